@@ -10,9 +10,10 @@ use core::hash::{Hash, Hasher};
 /// digests by accident with a probability of 2^-128. It is no protection against an attacker who
 /// builds collisions.
 ///
-/// The derived `Hash` writes the same bytes on every platform for ids, integers, strings and bytes.
-/// If two nodes disagreed about a value's digest, they would exchange more than a digest in every
-/// round, but lose nothing.
+/// Integers, `Digest`, [`Incarnation`](crate::Incarnation) and [`Stamp`](crate::Stamp) have the
+/// same digest everywhere. Rust does not specify what strings, slices and a derived `Hash` write.
+/// If nodes may be built by different compilers, implement `Hash` for ids, keys and elements with
+/// [`Hasher::write`] alone: a [`GrowSet`](crate::GrowSet) refuses an element whose digest differs.
 ///
 /// # Examples
 ///
@@ -23,7 +24,7 @@ use core::hash::{Hash, Hasher};
 /// assert_ne!(Digest::of(&"n1"), Digest::of(&"n2"));
 /// assert_eq!(Digest::of(&0u8).to_string(), "85051c9d29e1cc0397ad1c3d3abe4d4a");
 /// ```
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Digest(u128);
 
 impl Digest {
@@ -35,6 +36,14 @@ impl Digest {
     pub fn of<T: Hash + ?Sized>(value: &T) -> Self {
         let mut fnv = Fnv(Fnv::OFFSET);
         value.hash(&mut fnv);
+        Self(fnv.mixed())
+    }
+
+    /// The digest of an entry of a map: of the key's bytes, followed by the version's.
+    pub(crate) fn of_entry(key: &impl Hash, version: &impl Hash) -> Self {
+        let mut fnv = Fnv(Fnv::OFFSET);
+        key.hash(&mut fnv);
+        version.hash(&mut fnv);
         Self(fnv.mixed())
     }
 
@@ -58,6 +67,13 @@ impl Digest {
     /// The digest of the set after removing a value with the digest `member`.
     pub(crate) fn minus(self, member: Self) -> Self {
         Self(self.0.wrapping_sub(member.0))
+    }
+}
+
+/// These bytes are part of the protocol.
+impl Hash for Digest {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write(&self.0.to_le_bytes());
     }
 }
 

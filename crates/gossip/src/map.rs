@@ -191,7 +191,7 @@ impl<K: Hash + Clone + Eq, V: Versioned> VersionedMap<K, V> {
             if full {
                 return Merged::Refused;
             }
-            let digest = Digest::of(&(&key, value.version()));
+            let digest = Digest::of_entry(&key, &value.version());
             self.digest = self.digest.plus(digest);
             self.slots.insert(at, Slot { key, value, digest });
             self.mark_recent(at);
@@ -202,7 +202,7 @@ impl<K: Hash + Clone + Eq, V: Versioned> VersionedMap<K, V> {
             return Merged::Refused;
         }
         slot.value.merge(value);
-        let digest = Digest::of(&(&key, slot.value.version()));
+        let digest = Digest::of_entry(&key, &slot.value.version());
         if digest == slot.digest {
             return Merged::Known;
         }

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 use core::fmt;
+use core::hash::{Hash, Hasher};
 
 use crate::Versioned;
 
@@ -12,7 +13,7 @@ use crate::Versioned;
 /// and [supersedes](crate::Gossip::supersede) it. The nonce is a random number, drawn at each start
 /// and kept by the run. It distinguishes two processes that were started from copies of one disk
 /// and have equal counters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Incarnation {
     /// The number of starts of the node, or a greater number.
     pub boot: u64,
@@ -26,6 +27,14 @@ impl Incarnation {
     #[must_use]
     pub fn is_placeholder(self) -> bool {
         self.nonce == 0
+    }
+}
+
+/// These bytes are part of the protocol: see [`Digest`](crate::Digest).
+impl Hash for Incarnation {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write(&self.boot.to_le_bytes());
+        state.write(&self.nonce.to_le_bytes());
     }
 }
 
@@ -49,7 +58,7 @@ impl fmt::Display for Incarnation {
 }
 
 /// The version of a node's state. The greatest one wins.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
     /// The run that has set the state.
     pub incarnation: Incarnation,
@@ -61,6 +70,20 @@ pub struct Stamp {
     /// Whether another node suspects that the run is dead. The run denies it with a greater
     /// version.
     pub suspected: bool,
+}
+
+/// These bytes are part of the protocol: see [`Digest`](crate::Digest).
+impl Hash for Stamp {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Self { incarnation, version, rejects, suspected } = self;
+        incarnation.hash(state);
+        state.write(&version.to_le_bytes());
+        state.write(&u64::from(rejects.is_some()).to_le_bytes());
+        if let Some(rejected) = rejects {
+            rejected.hash(state);
+        }
+        state.write(&[u8::from(*suspected)]);
+    }
 }
 
 /// A node's published state: any data that the caller encodes, such as addresses or load, with its

@@ -1,4 +1,6 @@
 //! The data that gossip spreads, and its encoding.
+//!
+//! Digests travel between releases, so `Hash` spells out the bytes of ids and entries.
 
 use std::hash::{Hash, Hasher};
 
@@ -16,8 +18,23 @@ pub(crate) type Carried = (GrowSet<HistoryEntry>, VersionedMap<u32, Latest<Holde
 pub(crate) type Message = dynkv_gossip::Message<Id, <Carried as Payload>::Message>;
 
 /// The id of a node in gossip messages: its text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id(pub(crate) NodeId);
+
+impl Hash for Id {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let text = self.0.as_str().as_bytes();
+        let mut padded = [0; 64];
+        padded[..text.len()].copy_from_slice(text);
+        hash_bytes(&padded, state);
+        state.write(&[text.len() as u8]);
+    }
+}
+
+fn hash_bytes(bytes: &[u8], state: &mut impl Hasher) {
+    state.write(&(bytes.len() as u64).to_le_bytes());
+    state.write(bytes);
+}
 
 impl Codec for Id {
     fn encode(&self, to: &mut Vec<u8>) {
@@ -56,7 +73,7 @@ impl From<Entry> for HistoryEntry {
 
 impl Hash for HistoryEntry {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.bytes.hash(state);
+        hash_bytes(&self.bytes, state);
     }
 }
 
@@ -190,6 +207,29 @@ mod tests {
         let mut bytes = Vec::new();
         holders.encode(&mut bytes);
         assert_eq!(Holders::decode(&mut &bytes[..]), Some(holders));
+    }
+
+    /// Nodes of other releases compute these values, too.
+    #[test]
+    fn digests_and_bytes_stay_as_released() {
+        let (mut entries, mut configurations) = Carried::default();
+        let entry = Entry::new(5, id("n1"), Change::Leave(id("n2"))).expect("valid");
+        entries.insert(entry.into()).expect("room");
+        let value = Holders(vec![Holder { node: id("n2"), disk: 300 }]);
+        configurations.insert(9, Latest { version: 4, value }).expect("room");
+        let run = Incarnation { boot: 3, nonce: 7 };
+        let mut gossip =
+            Gossip::new(Config::default(), Id(id("n1")), run, [], (entries, configurations));
+        let bytes = gossip.open().to_bytes();
+        assert_eq!(
+            bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
+            "00000101004af758acfc170fed15f3a0f9e0e514a8000001026e31030700000000000000010000010101\
+             0063a0b7faca70d509e77591badac998be0000014af3ab33f5051d97a2270ca298ec6e1a140000000000\
+             000005026e31000300000003026e32010100104a2564a955f8723777681aeb29a015000001090401026e\
+             32ac02"
+        );
+        let longest = dynkv_gossip::Digest::of(&Id(id(&"n".repeat(64))));
+        assert_eq!(longest.to_string(), "17c7cf1a2ef9e62ffafa50859e174790");
     }
 
     #[test]
