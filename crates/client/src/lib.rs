@@ -19,6 +19,7 @@ mod backup;
 mod call;
 mod client;
 mod cluster_file;
+mod compat;
 mod context;
 mod error;
 mod get;
@@ -43,6 +44,8 @@ pub use admin::{Apply, CreateCluster, DrainHints, Hints, Metrics, Propose, Statu
 pub use backup::{BucketNames, CreateSnapshot, Freeze, ListBuckets, Snapshots};
 pub use client::Client;
 pub use cluster_file::{ClusterFile, ClusterFileError};
+#[doc(hidden)]
+pub use compat::*;
 pub use context::{Context, ParseContextError};
 pub use error::{ConnectError, Error, SeedFailure};
 pub use get::{Fetched, Get, Sibling};

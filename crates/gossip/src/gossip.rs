@@ -78,9 +78,6 @@ pub struct Gossip<N, P> {
 
 /// A tick may be this much early, since the clocks of most callers count milliseconds.
 const EARLY_MAX: Duration = Duration::from_millis(1);
-/// In a round, a node also contacts a seed or a dead node with a probability of at least one in
-/// this many, so that separated groups merge.
-const STRAY_EVERY_MAX: usize = 10;
 
 /// The effects that [`Gossip::tick`] and [`Gossip::handle`] return.
 pub(crate) type Effects<N, P> = Vec<Effect<N, <P as Payload>::Message>>;
@@ -190,7 +187,8 @@ impl<N: Ord + Hash + Clone, P: Payload> Gossip<N, P> {
         self.next_round = now.saturating_add((self.config.interval / 100).saturating_mul(percent));
         let _ = self.add_live(&eligible, partners) || self.add_stray(&eligible, partners);
         let live = self.peers.len().saturating_sub(self.watch.down().count());
-        let every = STRAY_EVERY_MAX.min(1 + live);
+        #[expect(deprecated)]
+        let every = (self.config.seed_every as usize).clamp(1, 1 + live);
         if self.random.below(every) == 0 {
             self.add_stray(eligible, partners);
         }

@@ -112,6 +112,7 @@ extern crate std;
 mod answer;
 mod codec;
 mod comparison;
+mod compat;
 mod content;
 mod entries;
 #[cfg(test)]
@@ -133,6 +134,8 @@ mod wire;
 pub use answer::{AnswerError, PendingAnswer};
 pub use codec::DecodeError;
 pub use comparison::{Comparison, Difference};
+#[doc(hidden)]
+pub use compat::*;
 pub use entries::{Entries, Entry, ReadError};
 pub use message::{Reply, Request};
 pub use rebuild::Rebuild;

@@ -25,6 +25,7 @@
 //! Each module uses only modules in lower rows. A test of the workspace reads these rows.
 //!
 //! ```text
+//! compat
 //! node
 //! server
 //! coordinator hints trees heal admission reconfig snapshots
@@ -50,6 +51,7 @@ mod admission;
 mod anti_entropy;
 mod background;
 mod cluster;
+mod compat;
 mod coordinator;
 mod core;
 mod data_dir;
@@ -81,6 +83,8 @@ mod trees;
 pub use anti_entropy::{CompareError, KeyDifference};
 pub use background::BACKGROUND_SHARE_PERCENT;
 pub use cluster::{LoadError, NotServing, Unfounded, disk::is_old as disk_is_old};
+#[doc(hidden)]
+pub use compat::*;
 pub use data_dir::DataDirError;
 pub use env::Env;
 pub use membership::JoinError;

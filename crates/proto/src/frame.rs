@@ -34,13 +34,17 @@ pub trait Message: Serialize + DeserializeOwned {
     const KIND: u16;
 
     /// Encodes the message as CBOR.
-    fn to_header(&self) -> Vec<u8>;
+    fn to_header(&self) -> Vec<u8> {
+        to_cbor(self)
+    }
 
     /// Decodes the message.
     ///
     /// # Errors
     /// [`DecodeError::Header`] if `header` is not this message.
-    fn from_header(header: &[u8]) -> Result<Self, DecodeError>;
+    fn from_header(header: &[u8]) -> Result<Self, DecodeError> {
+        from_cbor(header)
+    }
 }
 
 /// A message that is answered with another one.

@@ -42,6 +42,7 @@ mod array;
 mod backup;
 mod blob;
 mod bucket;
+mod compat;
 mod context;
 mod copy;
 mod error;
@@ -70,6 +71,8 @@ pub use bucket::{
     BUCKET_BYTES_MAX, BUCKET_CHANGE_KIND, BucketChange, BucketError, BucketProperties, Buckets,
     Conflict, DEFAULT_BUCKET, KEY_BYTES_MAX, VALUE_BYTES_MAX, check_bucket_name,
 };
+#[doc(hidden)]
+pub use compat::*;
 pub use context::{CONTEXT_BYTES_MAX, ContextError, ContextToken};
 pub use copy::{CopyRecords, CopyRecordsReply, put_copied, take_copied};
 pub use error::DecodeError;

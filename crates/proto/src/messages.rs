@@ -117,6 +117,9 @@ pub mod kinds {
     pub const RECONFIG_EXCHANGE_REPLY: u16 = REPLY | RECONFIG_EXCHANGE;
     pub const RECONFIG_READY_REPLY: u16 = REPLY | RECONFIG_READY;
     pub const FAILURE: u16 = 0xffff;
+
+    #[doc(hidden)]
+    pub use crate::compat::old_kinds::*;
 }
 
 /// How often a client's request was forwarded.

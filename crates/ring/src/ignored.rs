@@ -30,6 +30,7 @@ pub enum IgnoredReason {
     /// The node is not a member and never was.
     UnknownNode,
     /// The node left, was removed or was replaced.
+    #[cfg_attr(feature = "serde", serde(alias = "gone"))]
     Departed,
     /// The node that should join is a member already.
     AlreadyMember,

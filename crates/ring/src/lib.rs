@@ -5,6 +5,7 @@ extern crate alloc;
 
 mod change;
 mod codec;
+mod compat;
 mod decode_error;
 mod diff;
 mod founding;
@@ -19,6 +20,8 @@ mod ring;
 mod spread;
 
 pub use change::{Change, Entry, InvalidChange};
+#[doc(hidden)]
+pub use compat::*;
 pub use decode_error::DecodeError;
 pub use diff::{IncomparableRings, PartitionChange, RingDiff, Transfer};
 pub use founding::{Founding, FoundingId, InvalidFoundingId};

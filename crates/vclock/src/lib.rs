@@ -182,6 +182,7 @@ extern crate alloc;
 
 mod canonical;
 mod causality;
+mod compat;
 mod context;
 mod dot;
 mod hybrid;

@@ -80,7 +80,7 @@ pub enum StoreEnd {
 /// # }
 /// ```
 pub struct Node {
-    server: Arc<Server>,
+    pub(crate) server: Arc<Server>,
     endpoint: Endpoint,
     tasks: Tasks,
 }

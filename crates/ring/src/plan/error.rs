@@ -54,6 +54,9 @@ pub enum PlanError {
     Incomparable(IncomparableRings),
     /// The history has no room for the changes.
     History(HistoryError),
+    #[doc(hidden)]
+    #[deprecated(note = "does not occur: placement uses as many zones as it can")]
+    TooFewZones { partition: PartitionId, zones: usize, needed: usize, before: usize },
 }
 
 impl fmt::Display for PlanError {
@@ -80,6 +83,10 @@ impl fmt::Display for PlanError {
             ),
             Self::Incomparable(error) => error.fmt(f),
             Self::History(error) => error.fmt(f),
+            #[expect(deprecated)]
+            Self::TooFewZones { partition, zones, needed, .. } => {
+                write!(f, "partition {partition} would lie in {zones} zones, not in {needed}")
+            }
         }
     }
 }

@@ -91,6 +91,9 @@ pub struct PlannedShare {
     pub fair_share: f64,
     /// The status afterwards; `None` if the node has departed.
     pub status: Option<Status>,
+    #[doc(hidden)]
+    #[deprecated(note = "use `fair_share`, which counts all replicas")]
+    pub due: f64,
 }
 
 impl Plan {
@@ -223,6 +226,8 @@ impl Plan {
                 before: load(&self.before),
                 after: load(&self.after),
                 fair_share: ring.member(&node).map_or(0.0, |member| fair_share(ring, member)),
+                #[expect(deprecated)]
+                due: crate::compat::tokens_due(ring, &node),
                 status: self.after.member(&node).map(|state| state.status),
             }
         };
