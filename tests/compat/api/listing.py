@@ -1,0 +1,239 @@
+"""Turns rustdoc's JSON into facts that a program can rely on, one line each.
+
+A compatible addition only adds facts. Private modules and names of parameters appear in none.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+Json = Any
+
+IMPLEMENTS = " implements "
+# Traits that programs cannot name, or that change with private fields and the compiler.
+UNLISTED = {
+    "Freeze",
+    "StructuralPartialEq",
+    "UnsafeUnpin",
+    "TrivialClone",
+    "UnwindSafe",
+    "RefUnwindSafe",
+}
+
+
+def tagged(value: Json) -> tuple[str, Json]:
+    """The variant and content of an enum."""
+    return (value, None) if isinstance(value, str) else next(iter(value.items()))
+
+
+def angled(parts: Iterable[str]) -> str:
+    text = ", ".join(parts)
+    return text and f"<{text}>"
+
+
+class Crate:
+    def __init__(self, document: Json) -> None:
+        self.index = document["index"]
+        self.paths = document["paths"]
+        self.root = self.index[str(document["root"])]
+
+    def facts(self) -> set[str]:
+        return set(self.module("", self.root))
+
+    def items(self, ids: Iterable[int | None]) -> list[Json]:
+        return [self.index[str(id_)] for id_ in ids if id_ is not None]
+
+    def module(self, prefix: str, module: Json) -> Iterator[str]:
+        for item in self.items(module["inner"]["module"]["items"]):
+            use = item["inner"].get("use")
+            if not use:
+                yield from self.item(prefix + item["name"], item)
+            elif (target := self.index.get(str(use["id"]))) is None or target["crate_id"]:
+                yield f"{prefix}{use['name']} = {use['source']}"
+            elif use["is_glob"]:
+                yield from self.module(prefix, target)
+            else:
+                yield from self.item(prefix + use["name"], target)
+
+    def item(self, name: str, item: Json) -> Iterator[str]:
+        kind, inner = tagged(item["inner"])
+        match kind:
+            case "module" if name == "planted":
+                pass  # For the simulator only.
+            case "module":
+                yield from self.module(f"{name}::", item)
+            case "function":
+                header = "".join(f"{w} " for w in ("async", "unsafe") if inner["header"][f"is_{w}"])
+                yield f"{name} {header}fn{self.generics(inner)}{self.signature(inner['sig'])}"
+                if inner["header"]["is_const"]:
+                    yield f"{name} is const"
+            case "constant" | "assoc_const" | "static":
+                yield f"{name} {kind}: {self.type(inner['type'])}"
+            case "type_alias":
+                yield f"{name} type{self.generics(inner)} = {self.type(inner['type'])}"
+            case "assoc_type":
+                yield f"{name} type{self.generics(inner)}{self.bounded('', inner['bounds'])}"
+            case "variant":
+                yield f"{name} variant"
+                yield from self.fields(name, item, inner["kind"])
+            case "struct":
+                yield f"{name} struct{self.generics(inner)}"
+                yield from self.fields(name, item, inner["kind"])
+                yield from self.impls(name, inner["impls"])
+            case "enum":
+                yield f"{name} enum{self.generics(inner)}"
+                variants = self.items(inner["variants"])
+                yield from self.members(name, variants)
+                if "non_exhaustive" not in item["attrs"]:
+                    yield f"{name} has only {', '.join(sorted(v['name'] for v in variants))}"
+                yield from self.impls(name, inner["impls"])
+            case "trait":
+                yield from self.trait(name, inner)
+            case "macro":
+                yield f"{name} macro"
+            case _:
+                raise ValueError(f"{name} is a {kind}; teach {__file__} to list it")
+
+    def members(self, name: str, members: list[Json]) -> Iterator[str]:
+        for member in members:
+            yield from self.item(f"{name}::{member['name']}", member)
+
+    def trait(self, name: str, trait: Json) -> Iterator[str]:
+        def is_required(member: Json) -> bool:
+            kind, inner = tagged(member["inner"])
+            return not inner[{"function": "has_body", "assoc_const": "value"}.get(kind, "type")]
+
+        members = self.items(trait["items"])
+        required = sorted(member["name"] for member in members if is_required(member))
+        yield f"{name} trait{self.generics(trait)}{self.bounded('', trait['bounds'])}"
+        yield f"{name} requires only ({', '.join(required)})"
+        if trait["is_dyn_compatible"]:
+            yield f"{name} is dyn compatible"
+        yield from self.members(name, members)
+        yield from self.impls(name, trait["implementations"])
+
+    def fields(self, name: str, item: Json, shape: Json) -> Iterator[str]:
+        kind, inner = tagged(shape)
+        if inner is None:
+            fields, has_private = [], False
+        elif kind == "tuple":
+            fields, has_private = self.items(inner), None in inner
+        else:
+            fields, has_private = self.items(inner["fields"]), inner["has_stripped_fields"]
+        for field in fields:
+            yield f"{name}.{field['name']}: {self.type(field['inner']['struct_field'])}"
+        # Another field would break literals and patterns.
+        if not has_private and "non_exhaustive" not in item["attrs"]:
+            names = ", ".join(sorted(field["name"] for field in fields))
+            yield f"{name} is a unit" if inner is None else f"{name} has only ({names})"
+
+    def impls(self, name: str, ids: list[int]) -> Iterator[str]:
+        for impl in (item["inner"]["impl"] for item in self.items(ids)):
+            if impl["blanket_impl"] or impl["is_negative"]:
+                continue
+            subject, members = self.type(impl["for"]), self.items(impl["items"])
+            generics = "" if impl["is_synthetic"] else self.generics(impl)
+            if impl["trait"] is None:
+                context = f" in impl{generics} {subject}" if "<" in subject else ""
+                for fact in self.members(name, members):
+                    yield re.sub(r"\bSelf\b", subject, fact) + context
+            elif (trait := self.path(impl["trait"])) not in UNLISTED:
+                for member in sorted(members, key=lambda member: member["name"]):
+                    if assigned := member["inner"].get("assoc_type"):
+                        trait += f" with {member['name']} = {self.type(assigned['type'])}"
+                yield subject + IMPLEMENTS + trait + (generics and f" for{generics}")
+
+    def signature(self, signature: Json) -> str:
+        inputs = (
+            ("self: " if name == "self" else "") + self.type(type_)
+            for name, type_ in signature["inputs"]
+        )
+        return f"({', '.join(inputs)}){self.output(signature)}"
+
+    def output(self, function: Json) -> str:
+        return f" -> {self.type(function['output'])}" if function["output"] else ""
+
+    def generics(self, owner: Json) -> str:
+        parts = []
+        for parameter in owner["generics"]["params"]:
+            name, (kind, inner) = parameter["name"], tagged(parameter["kind"])
+            if kind == "lifetime":
+                parts.append(": ".join([name, *inner["outlives"]]))
+            elif kind == "const":
+                parts.append(f"const {name}: {self.type(inner['type'])}")
+            elif not inner["is_synthetic"]:
+                default = f" = {self.type(inner['default'])}" if inner["default"] else ""
+                parts.append(self.bounded(name, inner["bounds"]) + default)
+        for kind, inner in map(tagged, owner["generics"]["where_predicates"]):
+            if kind == "lifetime_predicate":
+                parts.append(": ".join([inner["lifetime"], *inner["outlives"]]))
+            else:
+                parts.append(self.bounded(self.type(inner["type"]), inner["bounds"]))
+        return angled(parts)
+
+    def bounded(self, subject: str, bounds: list[Json], separator: str = ": ") -> str:
+        parts = []
+        for kind, inner in map(tagged, bounds):
+            if kind == "trait_bound":
+                maybe = "?" if inner["modifier"] == "maybe" else ""
+                parts.append(maybe + self.path(inner["trait"]))
+            elif kind == "use":
+                parts.append(f"use<{', '.join(tagged(each)[1] for each in inner)}>")
+            else:
+                parts.append(inner)
+        return subject + separator + " + ".join(sorted(parts)) if parts else subject
+
+    def path(self, path: Json) -> str:
+        known = self.paths.get(str(path["id"]))
+        parts = known["path"] if known else [self.root["name"], *path["path"].split("::")]
+        crate, name = parts[0], str(parts[-1])
+        if crate in ("core", "alloc", "std"):
+            name = f"{parts[1]}::{name}" if parts[1] == "io" or name == "Error" else name
+        elif crate != self.root["name"]:
+            name = f"{crate}::{name}"
+        return name + self.arguments(path["args"])
+
+    def arguments(self, arguments: Json) -> str:
+        if not arguments:
+            return ""
+        kind, inner = tagged(arguments)
+        if kind == "parenthesized":
+            return f"({', '.join(map(self.type, inner['inputs']))}){self.output(inner)}"
+        parts = [self.type(argument) for argument in inner["args"]]
+        for constraint in inner["constraints"]:
+            name, (kind, value) = constraint["name"], tagged(constraint["binding"])
+            is_equality = kind == "equality"
+            parts.append(f"{name}={self.type(value)}" if is_equality else self.bounded(name, value))
+        return angled(parts)
+
+    def type(self, type_: Json) -> str:
+        kind, inner = tagged(type_)
+        match kind:
+            case "generic" | "primitive" | "lifetime":
+                return str(inner)
+            case "const":
+                return str(inner["expr"])
+            case "type":
+                return self.type(inner)
+            case "resolved_path":
+                return self.path(inner)
+            case "tuple":
+                return f"({', '.join(map(self.type, inner))})"
+            case "slice":
+                return f"[{self.type(inner)}]"
+            case "array":
+                return f"[{self.type(inner['type'])}; {inner['len']}]"
+            case "borrowed_ref":
+                words = [inner["lifetime"], inner["is_mutable"] and "mut", self.type(inner["type"])]
+                return "&" + " ".join(filter(None, words))
+            case "impl_trait":
+                return self.bounded("impl", inner, " ")
+            case "dyn_trait":
+                traits = sorted(self.path(each["trait"]) for each in inner["traits"])
+                return "dyn " + " + ".join(filter(None, [*traits, inner["lifetime"]]))
+            case "function_pointer":
+                return "fn" + self.signature(inner["sig"])
+            case "qualified_path":
+                return f"{self.type(inner['self_type'])}::{inner['name']}"
+            case _:
+                raise ValueError(f"a signature has a {kind}; teach {__file__} to list it")

@@ -1,0 +1,308 @@
+//! The number and the header of every kind of message.
+//!
+//! Fields get different values in the order in which this file names them, so that two fields
+//! cannot change places unnoticed.
+
+use std::{collections::BTreeMap, fmt::Debug};
+
+use dynkv_proto::*;
+use dynkv_ring::{FoundingId, Member, NodeId, PartitionCount};
+use dynkv_vclock::{CausalContext, HybridTime};
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{pins::Pins, placement::id, wire::context};
+
+#[derive(Default)]
+struct Source {
+    number: u8,
+    flag: bool,
+}
+
+impl Source {
+    fn number<T: From<u8>>(&mut self) -> T {
+        self.number += 1;
+        self.number.into()
+    }
+
+    fn flag(&mut self) -> bool {
+        self.flag = !self.flag;
+        self.flag
+    }
+}
+
+trait Sample {
+    fn sample(source: &mut Source) -> Self;
+}
+
+impl<T: Sample> Sample for Option<T> {
+    fn sample(source: &mut Source) -> Self {
+        Some(T::sample(source))
+    }
+}
+
+impl<T: Sample> Sample for Vec<T> {
+    fn sample(source: &mut Source) -> Self {
+        vec![T::sample(source)]
+    }
+}
+
+macro_rules! samples {
+    ($source:ident: $($($type:ty),+ => $value:expr;)+) => {$($(
+        impl Sample for $type {
+            fn sample($source: &mut Source) -> Self {
+                $value
+            }
+        }
+    )+)+};
+}
+
+samples! {
+    source:
+    bool => source.flag();
+    u8, u16, u32, u64 => source.number();
+    Digest, Hops, PutId, TreePosition => Self(source.number());
+    Actor, Round, Stamp => Self(source.number(), Sample::sample(source));
+    String => format!("s{}", source.number::<u8>());
+    Blob => String::sample(source).into();
+    NodeId => id(&String::sample(source));
+    FoundingId => Self::new(source.number());
+    HybridTime => Self::from_u64(source.number());
+    BTreeMap<String, String> => [(String::sample(source), String::sample(source))].into();
+}
+
+samples! {
+    _source:
+    CausalContext<Actor> => context();
+    FeatureSet => Self::from_iter([Feature::Moving]);
+    PartitionCount => Self::MAX;
+}
+
+fn part<T: Serialize + DeserializeOwned + PartialEq + Debug>(
+    pins: &mut Pins,
+    name: &str,
+    value: T,
+) {
+    let mut bytes = Vec::new();
+    ciborium::into_writer(&value, &mut bytes).unwrap();
+    assert_eq!(ciborium::from_reader::<T, _>(&bytes[..]).unwrap(), value);
+    pins.bytes(name, &bytes);
+}
+
+fn message<M: Message + PartialEq + Debug>(pins: &mut Pins, name: &str, message: M) {
+    let header = message.to_header();
+    assert_eq!(M::from_header(&header), Ok(message));
+    pins.text(name, format!("{} {}", M::KIND, data_encoding::HEXLOWER.encode(&header)));
+}
+
+macro_rules! structs {
+    ($all:ident with $pin:ident: $($name:ident { $($field:ident)+ })+) => {
+        samples! { source: $($name => Self { $($field: Sample::sample(source)),+ };)+ }
+
+        fn $all(pins: &mut Pins) {
+            $($pin(pins, stringify!($name), $name::sample(&mut Source::default()));)+
+        }
+    };
+}
+
+macro_rules! enums {
+    ($($name:ident { $($variant:ident)+ })+) => {
+        samples! { _source: $($name => [$(Self::$variant),+][1];)+ }
+
+        fn variants(pins: &mut Pins) {
+            $($(
+                let name = concat!(stringify!($name), "::", stringify!($variant));
+                part(pins, name, $name::$variant);
+            )+)+
+        }
+    };
+}
+
+enums! {
+    Conflict { Siblings Lww }
+    FailureCode { Invalid TooLarge Context SiblingLimit Forbidden NotServing NotHome Stale Quorum
+        Timeout Overloaded Storage UnknownKind NoAnswer HintsFull Behind HistoryMoved Founded }
+    Outcome { NotDone Unknown }
+    PutOutcome { Applied AppliedPerhapsTwice NotApplied Unknown }
+    Relation { MissingHere MissingThere OlderHere OlderThere Concurrent DamagedHere DamagedThere }
+    RunState { Running Done Stopped Failed }
+    TransferState { Receiving Received Serving HandingOver }
+    VerifyPhase { Records Index Hints Healing }
+}
+
+structs! {
+    parts with part:
+    Accepted { ballot members }
+    Announcement { address disk version load features }
+    BucketChange { bucket r w dw pr pw conflict key_bytes_max value_bytes_max siblings_max grace_ms
+        require_context }
+    Configuration { partition epoch members }
+    ContextToken { key context time fastest }
+    DiffKey { partition bucket key relation here there }
+    DiffSide { digest bytes versions }
+    FeatureChange { number name since }
+    FirstMember { member address }
+    GcKey { bucket key digest }
+    HintEntry { sequence bucket key bytes age_ms }
+    HintTotals { target hints bytes oldest_ms reachable last_error }
+    Holder { node disk }
+    KeyName { bucket key }
+    ListedKey { key digest live }
+    Marks { promise agreed decided }
+    Member { id weight zone host }
+    NodeInfo { id address boot disk version }
+    NodeLoad { records disk_bytes hints oldest_hint_s }
+    PartitionMarks { partition marks }
+    PeerStatus { id connected rtt_us last_error suspected phi_milli silent_ms address boot version
+        load features certificate_expired }
+    RepairRun { number partition state age_ms took_ms compared comparisons differences pulled pushed
+        bytes errors last_errors }
+    SnapshotInfo { name time_ms bytes state error path }
+    StateEntry { at bucket key len stamp }
+    StateQuery { position have marks }
+    StoredState { hint_for digest bytes context versions }
+    StoredVersion { actor counter time_ms tombstone len }
+    TraceStep { at_us node text }
+    Transfer { state peer partitions read records bytes rate_bytes idle_ms stalled reason }
+    TreeStatus { partition root entries depth }
+    VerifyRun { number state phase rate_bytes age_ms took_ms steps steps_all records hints bytes
+        damaged healed hints_damaged drifts errors last_errors unhealed }
+    VersionHeader { actor counter time put_id flags content_type meta len hash }
+    Vote { configuration promised accepted }
+}
+
+structs! {
+    messages with message:
+    Admit { node disk }
+    AdmitReply { marks history is_newcomer }
+    CopyRecords { partition after marks bytes_max }
+    CopyRecordsReply { marks through complete checksum records has_clients }
+    Create { partitions replicas members seeds }
+    CreateReply { founding view }
+    CreateSnapshot { name }
+    CreateSnapshotReply { frozen path }
+    Diff { peer partition keys limit timeout_ms }
+    DiffReply { node shared skipped differing keys more }
+    DrainHints { target }
+    DrainHintsReply { hints }
+    Failure { code outcome message view marks trace }
+    FoundingAccept { attempt participants history }
+    FoundingAcceptReply { promised }
+    FoundingPrepare { attempt }
+    FoundingPrepareReply { promised node features participants }
+    FoundingTell { history nodes }
+    FoundingTellReply { reserved }
+    Freeze { timeout_ms }
+    FreezeReply { reserved }
+    GcDecide { partition round view }
+    GcDecideReply { reserved }
+    GcDrop { partition round keys }
+    GcDropReply { dropped }
+    GcMarks { partition }
+    GcMarksReply { marks }
+    GcPrepare { partition round view decided keys }
+    GcPrepareReply { differing }
+    Get { bucket key r pr timeout_ms hops trace }
+    GetReply { context versions replicas homes view coordinator trace }
+    Gossip { wall_ms }
+    GossipReply { wall_ms }
+    Hints { target after limit }
+    HintsReply { node totals hints more limit_bytes refused_full }
+    InspectKey { bucket key }
+    InspectKeyReply { node home states damaged incarnation }
+    LimitTransfers { limit_bytes }
+    LimitTransfersReply { before_bytes }
+    List { bucket partition prefix after limit timeout_ms hops }
+    ListBuckets { after }
+    ListBucketsReply { buckets next }
+    ListReply { keys next complete view }
+    Metrics { reserved }
+    MetricsReply { text }
+    Propose { entry nodes more expect }
+    ProposeReply { entry view more }
+    Put { bucket key context put_id retry tombstone content_type meta hash w dw pw timeout_ms hops
+        tried attempt trace }
+    PutLookup { bucket key put_id attempt stamp }
+    PutLookupReply { outcome actor counter stamp }
+    PutReply { context actor counter replicas homes durable possible_duplicate view coordinator
+        trace }
+    ReconfigAccept { partition epoch ballot members all_members }
+    ReconfigAcceptReply { vote }
+    ReconfigExchange { configurations }
+    ReconfigExchangeReply { configurations }
+    ReconfigJoin { partition epoch sources }
+    ReconfigJoinReply { reserved }
+    ReconfigPrepare { partition epoch ballot replaced all_members }
+    ReconfigPrepareReply { vote }
+    ReconfigReady { partitions }
+    ReconfigReadyReply { partitions disk }
+    Repair { partition }
+    RepairReply { started run }
+    RepairStatus { reserved }
+    RepairStatusReply { node run }
+    ReplicaGet { bucket key stamp have promise }
+    ReplicaGetReply { same stamp }
+    ReplicaList { bucket partition prefix after limit }
+    ReplicaListReply { keys more }
+    ReplicaPut { bucket key stamp durable hint_for }
+    ReplicaPutReply { stamp }
+    SetBackgroundShare { percent }
+    SetBackgroundShareReply { before_percent }
+    Snapshots { reserved }
+    SnapshotsReply { snapshots }
+    States { asked bodies urgent }
+    StatesReply { through absent found }
+    Status { reserved }
+    StatusReply { node cluster serving reason uptime_ms view records disk_bytes peers hints
+        oldest_hint_s gc_paused features disk_problem live_bytes warnings certificate_expiry_s
+        ca_expiry_s }
+    StopRepair { reserved }
+    StopRepairReply { stopped run }
+    StopVerify { reserved }
+    StopVerifyReply { stopped run }
+    Transfers { reserved }
+    TransfersReply { node limit_bytes to_receive to_give_up transfers misplaced background_share
+        lost }
+    TreeCompare { exact }
+    TreeCompareReply { reserved }
+    TreeRoots { view exact }
+    TreeRootsReply { reserved }
+    Trees { partition after limit }
+    TreesReply { node view trees more partitions building }
+    Verify { rate_bytes }
+    VerifyReply { started run }
+    VerifyStatus { reserved }
+    VerifyStatusReply { node run }
+    View { view }
+    ViewReply { view history nodes }
+}
+
+#[test]
+fn messages_keep_their_numbers_and_bytes() {
+    let mut pins = Pins::default();
+    messages(&mut pins);
+    parts(&mut pins);
+    variants(&mut pins);
+    let round = Round(1, 2);
+    part(&mut pins, "equal marks", Marks { promise: round, agreed: round, decided: round });
+    part(&mut pins, "no marks", Marks::default());
+    part(&mut pins, "absent fields", BucketChange::new("carts"));
+    pins.text("BUCKET_CHANGE_KIND", BUCKET_CHANGE_KIND);
+    pins.text("FEATURE_CHANGE_KIND", FEATURE_CHANGE_KIND);
+    pins.text("Holder::FIRST_DISK", Holder::FIRST_DISK);
+    pins.text("Stamp::LACKS_DATA", Stamp::LACKS_DATA);
+    pins.text("Stamp::NO_EPOCH", Stamp::NO_EPOCH);
+    pins.check("messages");
+}
+
+#[test]
+fn every_listed_message_is_pinned() {
+    let pinned = include_str!("../../pinned/messages.txt");
+    let types = include_str!("../../api/dynkv-proto.txt")
+        .lines()
+        .filter_map(|line| line.split_once(" implements "));
+    let messages: Vec<_> = types.filter(|(_, traits)| traits.contains("| Message |")).collect();
+    assert!(!messages.is_empty());
+    for (name, _) in messages {
+        assert!(pinned.lines().any(|line| line.split(' ').next() == Some(name)), "pin {name} here");
+    }
+}
