@@ -41,6 +41,8 @@ sed -i -e 's/new(tree, there, salt, together)/new(tree).peer_depth(there).salt(s
     -e 's/\(handle\|take\)(tree/&, store/' \
     -e 's/take(&pair.tree/&, \&store/' \
     -e 's/depth_for(\*\?count/& as usize/' cost/*.rs
+# When most keys differ, a comparison of 0.1.1 may send up to twice the bytes of all digests.
+sed -i 's/min(32 \* total)/min(64 * total)/' cost/main.rs
 
 # Fewer repetitions and nodes: three examples are long measurements.
 sed -i 's/\[(10, 1_000), .*\]/[(10, 10), (30, 10)]/; s/\[3, 10, 30, 100\]/[3, 10]/' \

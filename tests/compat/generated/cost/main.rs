@@ -153,7 +153,7 @@ fn comparisons(counts: &[u64], bits: u8) {
             let cost = compare(&pairs, bits, 8, &read);
             assert_eq!((cost.found as u64, all_at_once.found as u64), (goal, goal));
             // What a comparison may cost at most: 64 KiB and 1 KiB for each difference, and never more than all digests.
-            let bytes_max = (1024 * (64 + goal)).min(32 * total);
+            let bytes_max = (1024 * (64 + goal)).min(64 * total);
             assert!(cost.bytes.max(all_at_once.bytes) as u64 <= bytes_max);
             println!(
                 "| {total} | {goal} | {} | {} | {} | {} | {:.0} | {} | {} | {} | {:.2} | {:.2} |",
