@@ -209,6 +209,7 @@ impl Plan {
 
     /// The load of every node before and after, ordered by id.
     #[must_use]
+    #[expect(deprecated)]
     pub fn shares(&self) -> Vec<PlannedShare> {
         let ids = |membership: &Membership| -> Vec<NodeId> {
             membership.members().map(|state| state.member.id).collect()
@@ -226,7 +227,6 @@ impl Plan {
                 before: load(&self.before),
                 after: load(&self.after),
                 fair_share: ring.member(&node).map_or(0.0, |member| fair_share(ring, member)),
-                #[expect(deprecated)]
                 due: crate::compat::tokens_due(ring, &node),
                 status: self.after.member(&node).map(|state| state.status),
             }
