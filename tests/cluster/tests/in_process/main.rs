@@ -9,6 +9,7 @@ mod hints;
 mod http;
 mod http_access;
 mod identity;
+mod layout;
 mod listing;
 mod operators;
 mod plans;

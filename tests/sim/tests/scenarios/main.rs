@@ -1,17 +1,22 @@
-//! Scenarios: written plans, each for a case that has broken similar stores.
+//! Simulated clusters. Most are written plans, each for a case that has broken similar stores.
 //!
 //! Each plan runs with several seeds, which determine the fate of datagrams, and must keep every
 //! promise. The additional assertions check that the case did occur, or its special result.
 
 mod clients;
 mod disks;
+mod empty_replica;
 mod failover;
+mod founding;
 mod garbage_collection;
+mod gossip;
 mod hints;
 mod membership;
 mod network;
 mod processes;
 mod repair;
+mod replay;
+mod seeds;
 mod upgrade;
 
 use dynkv_sim::{

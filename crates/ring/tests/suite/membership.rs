@@ -1,10 +1,7 @@
 //! Folding histories into memberships.
 
-mod common;
-
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::{arrivals, history, id};
 use dynkv_ring::IgnoredReason::{
     AlreadyLeaving, AlreadyMember, Departed, LastNode, NotFounded, NotLeaving, UnknownNode,
 };
@@ -13,6 +10,8 @@ use dynkv_ring::{
     Membership, PartitionCount, Status,
 };
 use proptest::prelude::*;
+
+use crate::common::{arrivals, history, id};
 
 fn founding(nodes: &[u8]) -> Change {
     Change::Create(Founding {

@@ -1,7 +1,5 @@
 //! Tests of connecting, the cluster view, damaged values, lists and operators' requests.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::future::IntoFuture;
 use std::sync::Arc;
@@ -18,7 +16,8 @@ use dynkv_client::proto::{
 };
 use dynkv_client::ring::{Change, Entry, FoundingId, History, Member, PartitionCount};
 use dynkv_client::{Client, ClusterFile, ClusterFileError, ConnectError, Context, Error, Options};
-use support::*;
+
+use crate::support::*;
 
 #[tokio::test]
 async fn one_living_seed_is_enough() {

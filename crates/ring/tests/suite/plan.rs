@@ -1,15 +1,14 @@
 //! Plans must show exactly what happens when the changes are made.
 
-mod common;
-
 use std::collections::BTreeSet;
 
-use common::{arrivals, history, id, member};
 use dynkv_ring::{
     Change, Departure, Entry, Founding, FoundingId, History, IgnoredReason, Member, Membership,
     NodeId, PartitionCount, PartitionId, Plan, PlanError, PlanId, Ring, Status, Warning,
 };
 use proptest::prelude::*;
+
+use crate::common::{arrivals, history, id, member};
 
 fn founded(partitions: u32, replicas: u8, members: Vec<Member>) -> History {
     let founding = Founding {

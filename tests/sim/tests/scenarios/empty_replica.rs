@@ -3,7 +3,7 @@
 //! The test with a million keys takes minutes and several gigabytes of memory:
 //!
 //! ```sh
-//! cargo test --release -p dynkv-sim --test empty_replica -- --ignored --nocapture
+//! cargo test --release -p dynkv-sim --test scenarios empty_replica -- --ignored --nocapture
 //! ```
 
 use std::time::Duration;

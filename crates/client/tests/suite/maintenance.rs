@@ -1,7 +1,5 @@
 //! Tests of operators' requests about replicas.
 
-mod support;
-
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +10,8 @@ use dynkv_client::proto::{
     VerifyStatusReply, kinds,
 };
 use dynkv_client::proto::{Digest, Outcome};
-use support::*;
+
+use crate::support::*;
 
 fn answer<M: Message>(message: &M) -> Option<Reaction> {
     Some(Reaction::Answer(Frame::new(message, Bytes::new())))

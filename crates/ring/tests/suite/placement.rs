@@ -1,12 +1,11 @@
 //! The rules of the placement, checked against their definitions.
 
-mod common;
-
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::{cluster, id, member};
 use dynkv_ring::{Member, NodeId, PartitionCount, PartitionId, Ring, Spread};
 use proptest::prelude::*;
+
+use crate::common::{cluster, id, member};
 
 #[derive(Debug, Clone)]
 enum Step {
@@ -174,7 +173,7 @@ proptest! {
     fn preference_lists_begin_with_homes_and_visit_zones_in_turn(
         bits in 0..=5_u32,
         replicas in 1..=5_u8,
-        members in common::members(20),
+        members in crate::common::members(20),
     ) {
         let ring = ring(1 << bits, replicas, members);
         for partition in ring.partitions().ids() {

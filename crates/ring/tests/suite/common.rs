@@ -1,6 +1,5 @@
 //! Random memberships for the property tests.
 // Each test binary uses only a part of this module.
-#![allow(dead_code)]
 
 use dynkv_ring::{Change, Entry, Founding, FoundingId, History, Member, NodeId, PartitionCount};
 use proptest::prelude::*;

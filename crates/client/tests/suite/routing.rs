@@ -1,7 +1,5 @@
 //! Tests of routing and retries.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::future::IntoFuture;
 use std::sync::Arc;
@@ -12,7 +10,8 @@ use bytes::Bytes;
 use dynkv_client::proto::{FailureCode, Frame, GetReply, Outcome, PutId, PutReply, kinds};
 use dynkv_client::ring::{Change, Member, NodeId};
 use dynkv_client::{Client, Context, Error, Options};
-use support::*;
+
+use crate::support::*;
 
 #[tokio::test]
 async fn requests_go_to_home_replicas() {

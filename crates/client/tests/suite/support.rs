@@ -1,7 +1,5 @@
 //! Fake nodes for tests: real endpoints on loopback with scripted answers and no storage.
 
-#![allow(dead_code, reason = "no test file uses all of it")]
-
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex};

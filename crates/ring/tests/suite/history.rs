@@ -1,12 +1,11 @@
 //! A history is a set: neither order nor repetition of arrivals matters.
 
-mod common;
-
-use common::{arrivals, entry, history, id};
 use dynkv_ring::{
     Change, Entry, Founding, FoundingId, History, HistoryError, Member, Membership, PartitionCount,
 };
 use proptest::prelude::*;
+
+use crate::common::{arrivals, entry, history, id};
 
 /// Everything on which two folds must agree.
 fn outcome(history: &History) -> (dynkv_ring::Ring, Vec<String>) {

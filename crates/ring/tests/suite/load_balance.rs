@@ -4,7 +4,7 @@
 use dynkv_ring::{Member, PartitionCount, Ring};
 
 #[allow(dead_code)]
-#[path = "../examples/load_balance/strategies.rs"]
+#[path = "../../examples/load_balance/strategies.rs"]
 mod strategies;
 
 use strategies::{RandomPartitions, RandomTokens, efficiency};

@@ -1,15 +1,14 @@
 //! Canonical bytes: each history has one encoding, and no input breaks the decoder.
 
-mod common;
-
 use std::cmp::Ordering;
 
-use common::{arrivals, entry, history, id};
 use dynkv_ring::{
     Change, DecodeError, Entry, Founding, FoundingId, History, HistoryError, InvalidChange, Member,
     Membership, PartitionCount,
 };
 use proptest::prelude::*;
+
+use crate::common::{arrivals, entry, history, id};
 
 proptest! {
     #[test]

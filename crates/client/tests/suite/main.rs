@@ -1,0 +1,6 @@
+//! The client with scripted nodes.
+
+mod cluster;
+mod maintenance;
+mod routing;
+mod support;

@@ -1,0 +1,9 @@
+//! Tests of the public interface.
+
+mod codec;
+mod common;
+mod history;
+mod load_balance;
+mod membership;
+mod placement;
+mod plan;

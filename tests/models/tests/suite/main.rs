@@ -1,0 +1,4 @@
+//! Each model keeps its invariants, and its broken variants do not.
+
+mod founding;
+mod reconfig;
