@@ -7,4 +7,7 @@ pub mod grpc;
 pub mod http;
 pub mod peer;
 pub mod process;
+mod skip;
 pub mod wait;
+
+pub use skip::skip;

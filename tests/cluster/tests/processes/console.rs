@@ -22,7 +22,7 @@ impl Console {
     /// Returns `None` and says so if there is no browser.
     fn start() -> Option<Console> {
         let Some(browser) = Browser::start(1280) else {
-            eprintln!("skipped: chromium and chromedriver are not installed");
+            dynkv_tests::skip("chromium and chromedriver are not installed");
             return None;
         };
         let home = tempfile::tempdir().unwrap();
@@ -162,7 +162,7 @@ fn console_is_accessible_on_all_screens() {
     let browser = &console.browser;
     let axe = std::env::var_os("DYNKV_AXE").map(|path| fs::read_to_string(path).unwrap());
     if axe.is_none() {
-        eprintln!("skipped: the rules of axe-core, because DYNKV_AXE names no file");
+        dynkv_tests::skip("the rules of axe-core, because DYNKV_AXE names no file");
     }
     console.dyn_(&["put", "carts/alice", "milk", "--blind"]).ok();
     console.dyn_(&["put", "carts/alice", "eggs", "--blind"]).ok();

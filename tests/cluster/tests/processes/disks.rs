@@ -85,7 +85,7 @@ fn hanging_disk_is_reported_and_avoided() {
     let probe = Command::new("sh").args(["-c", &probe]).output().unwrap();
     if !probe.status.success() {
         let reason = String::from_utf8_lossy(&probe.stderr).trim().replace('\n', "; ");
-        eprintln!("{test} was skipped, because it needs a disk of its own: {reason}");
+        dynkv_tests::skip(&format!("it needs a disk of its own: {reason}"));
         return;
     }
     let fleet = with_mount(|data| {

@@ -12,7 +12,7 @@ use crate::documents::check_examples;
 fn documented_stub_works() {
     let import = Command::new("python3").args(["-c", "import grpc_tools, grpc"]).output();
     if !import.is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: Python has no grpcio-tools");
+        return dynkv_tests::skip("Python has no grpcio-tools");
     }
     let home = tempfile::tempdir().unwrap();
     let mut dev = Process::start(command(DYN, home.path()).args(["dev", "--json"]));
@@ -43,7 +43,7 @@ fn documented_stub_works() {
 #[test]
 fn documented_answers_are_real() {
     if Command::new("curl").arg("--version").output().is_err() {
-        return eprintln!("skipped: curl is not installed");
+        return dynkv_tests::skip("curl is not installed");
     }
     let home = tempfile::tempdir().unwrap();
     let mut dev = Process::start(command(DYN, home.path()).args(["dev", "--json"]));

@@ -58,7 +58,7 @@ impl Drop for MemoryGroup {
 fn nodes_survive_large_values_with_little_memory() {
     let groups: Option<Vec<_>> = ["n1", "n2", "n3"].into_iter().map(MemoryGroup::create).collect();
     let Some(groups) = groups else {
-        eprintln!("skipped: this process may not create control groups with a memory limit");
+        dynkv_tests::skip("this process may not create control groups with a memory limit");
         return;
     };
     let mut fleet = Fleet::start_in_groups(groups);

@@ -27,7 +27,7 @@ fn has_prometheus() -> bool {
     let is_installed = |name| Command::new(name).arg("--version").output().is_ok();
     let installed = is_installed("prometheus") && is_installed("promtool");
     if !installed {
-        eprintln!("skipped: install Debian's package prometheus");
+        dynkv_tests::skip("install Debian's package prometheus");
     }
     installed
 }

@@ -57,9 +57,10 @@ pub(crate) fn run_isolated(test: &str, own: Isolation) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
-    // Without privileges, only a namespace with its own root user works.
+    // Without privileges, only a namespace with its own root user works. It is the second choice,
+    // because that user may not mount a disk.
     let mut reason = String::new();
-    for flags in [&["--map-root-user", own.flag()][..], &[own.flag()]] {
+    for flags in [&[own.flag()][..], &["--map-root-user", own.flag()]] {
         let probe = Command::new("unshare")
             .args(flags)
             .args(["sh", "-c", own.probe()])
@@ -69,18 +70,20 @@ pub(crate) fn run_isolated(test: &str, own: Isolation) -> bool {
             Ok(probe) if probe.status.success() => {
                 let this = std::env::current_exe().expect("this program has a path");
                 let mut again = Command::new("unshare");
-                again.args(flags).arg(this).args(["--exact", test, "--nocapture"]).env(INSIDE, "1");
-                let again = again.stdin(Stdio::null()).output().expect("it has just been started");
-                let told = String::from_utf8_lossy(&again.stderr).into_owned();
-                assert!(again.status.success(), "{}{told}", String::from_utf8_lossy(&again.stdout));
-                eprint!("{told}");
+                again.args(flags).arg(this).args(["--exact", test]).env(INSIDE, "1");
+                // The harness captures the output of the test. Only a skip goes to stderr.
+                again.stdin(Stdio::null()).stderr(Stdio::inherit());
+                let again = again.output().expect("it has just been started");
+                let told = String::from_utf8_lossy(&again.stdout);
+                // A wrong name would select no test, and succeed.
+                assert!(again.status.success() && told.contains(" 1 passed"), "{told}");
                 return false;
             }
             Ok(probe) => reason = String::from_utf8_lossy(&probe.stderr).trim().replace('\n', "; "),
             Err(error) => reason = format!("unshare: {error}"),
         }
     }
-    eprintln!("{test} was skipped, for there are no namespaces for it here: {reason}");
+    dynkv_tests::skip(&format!("there are no namespaces here: {reason}"));
     false
 }
 
