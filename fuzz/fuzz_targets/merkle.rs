@@ -11,7 +11,7 @@ use libfuzzer_sys::fuzz_target;
 
 /// A store with some hundred entries, most of them in few leaves, and its tree.
 fn side(count: u128, depth: u8) -> (BTreeMap<u128, u128>, Tree) {
-    let store: BTreeMap<u128, u128> = (0..count).map(|i| (i * i << 108, i)).collect();
+    let store: BTreeMap<u128, u128> = (0..count).map(|i| ((i * i) << 108, i)).collect();
     let entries = store.iter().map(|(&position, &digest)| Entry { position, digest });
     let tree = Tree::from_entries(Span::ALL, depth, entries).expect("all positions");
     (store, tree)

@@ -13,17 +13,20 @@ macro_rules! decoders {
 
 /// A decoder for each kind of message.
 const DECODERS: &[fn(&[u8])] = decoders!(
-    Admit AdmitReply Diff DiffReply DrainHints DrainHintsReply Failure GcDecide GcDecideReply
-    GcDrop GcDropReply GcMarks GcMarksReply GcPrepare GcPrepareReply Get GetReply Gossip
-    GossipReply Hints HintsReply InspectKey InspectKeyReply LimitTransfers LimitTransfersReply
-    List ListReply Metrics MetricsReply Propose ProposeReply Put PutLookup PutLookupReply
-    PutReply ReconfigAccept ReconfigAcceptReply ReconfigExchange ReconfigExchangeReply
-    ReconfigJoin ReconfigJoinReply ReconfigPrepare ReconfigPrepareReply ReconfigReady
-    ReconfigReadyReply Repair RepairReply RepairStatus RepairStatusReply ReplicaGet
-    ReplicaGetReply ReplicaList ReplicaListReply ReplicaPut ReplicaPutReply SetBackgroundShare SetBackgroundShareReply States StatesReply
-    Status StatusReply StopRepair StopRepairReply StopVerify StopVerifyReply Transfers
-    TransfersReply TreeCompare TreeCompareReply TreeRoots TreeRootsReply Trees TreesReply Verify
-    VerifyReply VerifyStatus VerifyStatusReply View ViewReply
+    Admit AdmitReply CopyRecords CopyRecordsReply Create CreateReply CreateSnapshot
+    CreateSnapshotReply Diff DiffReply DrainHints DrainHintsReply Failure FoundingAccept
+    FoundingAcceptReply FoundingPrepare FoundingPrepareReply FoundingTell FoundingTellReply Freeze
+    FreezeReply GcDecide GcDecideReply GcDrop GcDropReply GcMarks GcMarksReply GcPrepare
+    GcPrepareReply Get GetReply Gossip GossipReply Hints HintsReply InspectKey InspectKeyReply
+    LimitTransfers LimitTransfersReply List ListBuckets ListBucketsReply ListReply Metrics
+    MetricsReply Propose ProposeReply Put PutLookup PutLookupReply PutReply ReconfigAccept
+    ReconfigAcceptReply ReconfigExchange ReconfigExchangeReply ReconfigJoin ReconfigJoinReply
+    ReconfigPrepare ReconfigPrepareReply ReconfigReady ReconfigReadyReply Repair RepairReply
+    RepairStatus RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList ReplicaListReply
+    ReplicaPut ReplicaPutReply SetBackgroundShare SetBackgroundShareReply Snapshots SnapshotsReply
+    States StatesReply Status StatusReply StopRepair StopRepairReply StopVerify StopVerifyReply
+    Transfers TransfersReply TreeCompare TreeCompareReply TreeRoots TreeRootsReply Trees TreesReply
+    Verify VerifyReply VerifyStatus VerifyStatusReply View ViewReply
 );
 
 fn decode<M: Message>(header: &[u8]) {
@@ -36,4 +39,6 @@ fuzz_target!(|data: &[u8]| {
     if let Some((first, header)) = data.split_first() {
         DECODERS[usize::from(*first) % DECODERS.len()](header);
     }
+    let mut body = Bytes::copy_from_slice(data);
+    while let Ok(Some(_)) = take_copied(&mut body) {}
 });

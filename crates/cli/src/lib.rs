@@ -39,6 +39,8 @@ use clap::{CommandFactory, Parser};
 use crate::args::Cli;
 use crate::error::CliError;
 use crate::exit::Exit;
+#[doc(hidden)]
+pub use crate::import::count_import_entries;
 
 /// Runs the command line `args`, which begins with the program's name, and returns its exit code.
 ///

@@ -95,6 +95,9 @@ pub use snapshots::{RestoreError, Restored, restore_snapshot};
 
 pub use dynkv_net as net;
 
+#[doc(hidden)]
+pub use {peers::gossip::reencode_gossip, snapshots::count_snapshot_bytes};
+
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -10,3 +10,13 @@ mod service;
 
 pub use self::restore::{RestoreError, Restored, restore_snapshot};
 pub(crate) use self::service::SnapshotService;
+
+/// For the fuzzer: the bytes of all keys and values in a snapshot.
+#[doc(hidden)]
+pub fn count_snapshot_bytes(path: &std::path::Path) -> std::io::Result<usize> {
+    let (mut reader, mut bytes) = (file::Reader::open(path)?, 0);
+    while let Some((_, key, value)) = reader.next()? {
+        bytes += key.len() + value.len();
+    }
+    Ok(bytes)
+}

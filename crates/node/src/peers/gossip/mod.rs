@@ -9,3 +9,10 @@ mod tests;
 mod wire;
 
 pub(crate) use self::state::{GossipState, Opinion};
+
+/// For the fuzzer: decodes an announcement and a message, and encodes the message again.
+#[doc(hidden)]
+pub fn reencode_gossip(bytes: &[u8]) -> Option<Vec<u8>> {
+    let _ = wire::decode_announcement(bytes);
+    wire::decode(bytes).ok().map(|message| message.to_bytes())
+}

@@ -1,0 +1,10 @@
+//! Reading the lines of an import does not panic, and yields at most one entry for each line.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|data: &[u8]| {
+    if let Ok(entries) = dynkv_cli::count_import_entries(data) {
+        assert!(entries <= data.split(|byte| *byte == b'\n').count());
+    }
+});
