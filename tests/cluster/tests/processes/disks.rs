@@ -69,6 +69,22 @@ fn full_disk_accepts_deletes_and_recovers() {
     fleet.run(&["put", "strict/k", "value"]).ok();
 }
 
+/// A frozen file system. It thaws also if the test fails, or its node could not be killed.
+struct Frozen(std::path::PathBuf);
+
+impl Frozen {
+    fn new(path: std::path::PathBuf) -> Frozen {
+        run(Command::new("fsfreeze").arg("--freeze").arg(&path)).ok();
+        Frozen(path)
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        run(Command::new("fsfreeze").arg("--unfreeze").arg(&self.0)).ok();
+    }
+}
+
 #[test]
 fn hanging_disk_is_reported_and_avoided() {
     let test = "disks::hanging_disk_is_reported_and_avoided";
@@ -91,18 +107,15 @@ fn hanging_disk_is_reported_and_avoided() {
     let fleet = with_mount(|data| {
         run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(data)).ok();
     });
-    let freeze = |flag: &str| {
-        run(Command::new("fsfreeze").arg(flag).arg(fleet.path("data-n3"))).ok();
-    };
-    freeze("--freeze");
+    let frozen = Frozen::new(fleet.path("data-n3"));
     fleet.run(&["put", "a", "1"]).ok();
     wait_for_problem(&fleet, |problem| problem.contains("has not completed a write"));
     for key in 0..10 {
         let put = fleet.run(&["put", &format!("k{key}"), "value", "--timeout", "2s"]);
         assert!(!put.ok().contains("twice"));
     }
-    freeze("--unfreeze");
+    drop(frozen);
     wait_for_problem(&fleet, str::is_empty);
     std::thread::sleep(Duration::from_millis(100));
-    fleet.run(&["get", "k1", "--pr", "3"]).ok();
+    fleet.run(&["get", "k1", "-r", "3", "--pr", "3"]).ok();
 }
