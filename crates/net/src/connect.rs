@@ -8,7 +8,8 @@ use thiserror::Error;
 use crate::connection::describe;
 use crate::options::Options;
 use crate::verify::CertificateError;
-use crate::wire::StreamError;
+use crate::versions::VERSION;
+use crate::wire::{StreamError, close_code};
 
 /// Why an endpoint could not connect to a node. No request was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -52,7 +53,7 @@ pub enum ConnectError {
     },
     /// The peer speaks another protocol, or another version of it.
     #[error(
-        "{addr} does not speak this version of dynkv ({reason}): check the address and the node's version"
+        "{addr} does not speak the protocol of dynkv {VERSION} ({reason}): check the address, or upgrade the older one of the two"
     )]
     Protocol {
         /// The address of the node.
@@ -218,6 +219,9 @@ impl ConnectError {
             }
             Quic::LocallyClosed => ConnectError::EndpointClosed,
             Quic::VersionMismatch => ConnectError::Protocol { addr, reason },
+            Quic::ApplicationClosed(close) if close.error_code == close_code::PROTOCOL => {
+                ConnectError::Protocol { addr, reason }
+            }
             Quic::ConnectionClosed(close) => {
                 let alert = alert(u64::from(close.error_code));
                 match alert.and_then(Refusal::from_alert) {

@@ -26,6 +26,7 @@ use crate::options::Options;
 use crate::serve::{Handler, Service, serve_connection};
 use crate::tls;
 use crate::verify::{CertificateError, Expect, read_name};
+use crate::versions::{self, TWO_LANES};
 use crate::wire::{FrameReader, Lane, close_code};
 
 /// The size of the kernel's send and receive buffers, in bytes. Large enough for a burst from many
@@ -281,7 +282,11 @@ impl Endpoint {
             let mut streams = [
                 open_stream(&connection, Lane::Small, options).await?,
                 open_stream(&connection, Lane::Background, options).await?,
-                open_stream(&connection, Lane::Large, options).await?,
+                // The handshake has told how many streams the node allows, so only a surplus one
+                // has to wait.
+                timeout(std::time::Duration::ZERO, open_stream(&connection, Lane::Large, options))
+                    .await
+                    .map_err(|_| AttemptError::Protocol(format!("it runs {TWO_LANES}")))??,
             ];
             // The node repeats the lane when it accepts a stream. Only this proves that it has
             // accepted our certificate: in TLS 1.3 the client's handshake is complete before the
@@ -532,6 +537,9 @@ async fn accept(
         Ok(Err(error)) => return tracing::debug!(%remote, %error, "the peer ended the handshake"),
         Err(_) => return tracing::debug!(%remote, "the handshake was not finished in time"),
     };
+    if let Some(theirs) = versions::foreign_protocol(&connection) {
+        return versions::refuse(&connection, &theirs);
+    }
     match peer_name(&connection) {
         Ok((peer, _)) => {
             let service = Service { peer: Arc::new(peer), handler, options, budget, founding };

@@ -103,6 +103,7 @@ mod serve;
 mod silence;
 mod tls;
 mod verify;
+mod versions;
 mod wire;
 
 pub use call_error::CallError;

@@ -15,6 +15,7 @@ use crate::failure;
 use crate::gate::Gate;
 use crate::name::PeerName;
 use crate::options::Options;
+use crate::versions::{self, THIRD_LANE_WAIT, TWO_LANES};
 use crate::wire::{Batch, Class, FrameReader, Lane, NodeHead, StreamError, close_code, too_large};
 
 /// Handles the requests that a node receives.
@@ -104,6 +105,7 @@ pub(crate) struct Service {
 pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service, gate: Arc<Gate>) {
     let mut tasks = JoinSet::new();
     let mut streams = Vec::new();
+    let mut third = None;
     let drain = loop {
         tokio::select! {
             // In a fixed order, so that simulations are deterministic.
@@ -116,8 +118,18 @@ pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service,
                 }
                 streams.retain(|(_, stream): &(AbortHandle, Arc<RequestStream>)| !stream.is_closed());
             }
-            incoming = quinn.accept_bi() => {
+            incoming = async {
+                if let Some(third) = third.take() { third } else { quinn.accept_bi().await }
+            } => {
                 let Ok((send, recv)) = incoming else { break false };
+                // A peer sends no request before its second lane is answered.
+                if send.id().index() == 1 {
+                    third = tokio::time::timeout(THIRD_LANE_WAIT, quinn.accept_bi()).await.ok();
+                    if third.is_none() {
+                        versions::refuse(&quinn, TWO_LANES);
+                        break false;
+                    }
+                }
                 let stream = Arc::new(RequestStream::new(service.clone()));
                 let reader = FrameReader::new(recv, service.options.frame_bytes_max);
                 let (lane, accepted) = oneshot::channel();

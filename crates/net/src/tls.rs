@@ -27,7 +27,7 @@ pub(crate) fn server_config(identity: &Identity) -> Result<QuicServerConfig, rus
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.key().clone())));
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.alpn_protocols = crate::versions::handshake_protocols();
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     QuicServerConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()))

@@ -196,7 +196,7 @@ async fn other_protocol_is_detected() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options::default(), echo);
     let issued = cluster.issue(&client_name(Role::Reader));
-    let error = raw_connect(node.addr(), Some(&issued), b"dynkv/2").await.unwrap_err();
+    let error = raw_connect(node.addr(), Some(&issued), b"h3").await.unwrap_err();
     assert!(error.to_string().contains("protocol"), "{error}");
 
     let server = raw_server(&cluster.issue(&node_name("n1")), b"h3");
@@ -262,4 +262,48 @@ async fn identity_of_another_node_is_refused() {
     let refused = node.endpoint.set_identity(cluster.identity(&node_name("n2")));
     assert!(matches!(refused, Err(IdentityError::OtherName { .. })), "{refused:?}");
     assert_eq!(node.endpoint.identity().name(), &node_name("n1"));
+}
+
+#[tokio::test]
+async fn caller_of_another_version_learns_both_versions() {
+    let cluster = Cluster::new();
+    let node = cluster.node("n1", Options::default(), echo);
+    let issued = cluster.issue(&client_name(Role::Reader));
+    for (alpn, lanes, theirs) in [(b"dynkv/2", 0, "dynkv/2"), (b"dynkv/1", 2, "dynkv 0.1.0")] {
+        let (_endpoint, connection) = raw_connect(node.addr(), Some(&issued), alpn).await.unwrap();
+        let mut streams = Vec::new();
+        for lane in 0..lanes {
+            let (mut send, recv) = connection.open_bi().await.unwrap();
+            send.write_all(&[lane]).await.unwrap();
+            streams.push((send, recv));
+        }
+        let said = tokio::time::timeout(LONG, connection.closed()).await.unwrap().to_string();
+        let ours = env!("CARGO_PKG_VERSION");
+        assert!(
+            said.contains(&format!("{ours} (dynkv/1), its caller {theirs}: upgrade")),
+            "{said}"
+        );
+    }
+}
+
+/// Peers of other releases rely on these bytes.
+#[tokio::test]
+async fn streams_begin_as_released() {
+    let cluster = Cluster::new();
+    let node = cluster.node("n1", Options::default(), echo);
+    node.endpoint.set_founding("0102030405060708".parse().unwrap());
+    let issued = cluster.issue(&client_name(Role::Reader));
+    let (_endpoint, connection) =
+        raw_connect(node.addr(), Some(&issued), b"dynkv/1").await.unwrap();
+    let mut streams = Vec::new();
+    for lane in 0..3 {
+        let (mut send, recv) = connection.open_bi().await.unwrap();
+        send.write_all(&[lane]).await.unwrap();
+        streams.push((lane, send, recv));
+    }
+    for (lane, _, recv) in &mut streams {
+        let mut head = [0; 9];
+        recv.read_exact(&mut head).await.unwrap();
+        assert_eq!(head, [*lane, 1, 2, 3, 4, 5, 6, 7, 8]);
+    }
 }
