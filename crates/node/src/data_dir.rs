@@ -21,7 +21,7 @@ use thiserror::Error;
 use crate::storage::problem::explain;
 
 /// The format that this version reads and writes.
-const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 /// Why a data directory cannot be used. Nothing in it was changed.
 #[derive(Debug, Error)]
@@ -77,7 +77,8 @@ pub enum DataDirError {
     },
     /// The directory has a format that this version does not know.
     #[error(
-        "the data directory {path} has format {found}, and this version knows format {FORMAT}: start the node with the version that wrote it, or with a newer one"
+        "the data directory {path} has format {found}, and dynkv {} knows format {FORMAT}: start the node with the version that wrote it, or with a newer one. Nothing was changed",
+        env!("CARGO_PKG_VERSION")
     )]
     Format {
         /// The directory.
@@ -106,13 +107,16 @@ struct Stamp {
 /// The contents of `node.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    format: u32,
+    pub(crate) format: u32,
     cluster: String,
     pub(crate) node: String,
     pub(crate) disk: u64,
     boot: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     founding: Option<FoundingId>,
+    /// The members that a newer version has added.
+    #[serde(flatten)]
+    unknown: serde_json::Map<String, serde_json::Value>,
 }
 
 /// A locked data directory. Dropping the value releases the lock.
@@ -136,6 +140,14 @@ impl DataDir {
         node: NodeId,
         new_disk: u64,
     ) -> Result<DataDir, DataDirError> {
+        let identity_path = path.join("node.json");
+        // Not even a lock is created in a directory of another format.
+        if let Ok(bytes) = fs::read(&identity_path)
+            && let Err(error @ DataDirError::Format { .. }) =
+                read_identity(path, &identity_path, &bytes, cluster, node)
+        {
+            return Err(error);
+        }
         fs::create_dir_all(path).map_err(|error| io(path, error))?;
         let lock_path = path.join("lock");
         let lock = File::options()
@@ -148,7 +160,6 @@ impl DataDir {
             TryLockError::WouldBlock => DataDirError::InUse { path: path.into() },
             TryLockError::Error(error) => io(&lock_path, error),
         })?;
-        let identity_path = path.join("node.json");
         let identity = match fs::read(&identity_path) {
             Ok(bytes) => {
                 let mut identity = read_identity(path, &identity_path, &bytes, cluster, node)?;
@@ -172,6 +183,7 @@ impl DataDir {
                     disk: new_disk,
                     boot: 1,
                     founding: None,
+                    unknown: serde_json::Map::new(),
                 }
             }
             Err(error) => return Err(io(&identity_path, error)),
@@ -363,7 +375,10 @@ mod tests {
         let file = dir.path().join("node.json");
         let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 1", "\"format\": 2");
         fs::write(&file, &newer).unwrap();
+        fs::remove_file(dir.path().join("lock")).unwrap();
         assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Format { found: 2, .. })));
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_to_string(&file).unwrap(), newer);
         fs::write(&file, "{").unwrap();
         assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Damaged { .. })));
         assert_eq!(fs::read_to_string(&file).unwrap(), "{");
@@ -374,5 +389,17 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("store")).unwrap();
         assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Damaged { .. })));
+    }
+
+    #[test]
+    fn unknown_members_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(open(dir.path(), "c", "n1").unwrap());
+        let file = dir.path().join("node.json");
+        let member = r#""later": 18446744073709551615"#;
+        let text = fs::read_to_string(&file).unwrap();
+        fs::write(&file, text.replace('{', &format!("{{{member},"))).unwrap();
+        drop(open(dir.path(), "c", "n1").unwrap());
+        assert!(fs::read_to_string(&file).unwrap().contains(member));
     }
 }

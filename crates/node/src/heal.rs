@@ -21,7 +21,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dynkv_proto::{FailureCode, Marks};
+use dynkv_proto::{DecodeError, FailureCode, Marks};
 use dynkv_ring::NodeId;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{sync::oneshot, time::timeout};
@@ -148,9 +148,12 @@ fn is_gone(core: &Core, key: &Key) -> Result<bool, StorageError> {
 async fn ask(core: &Core, home: NodeId, key: &Key) -> PeerCopy {
     match remote::fetch(core, home, key, CALL_TIMEOUT).await {
         Ok((marks, state)) if state.is_empty() => PeerCopy::Absent(marks),
-        Ok((marks, state)) => {
-            Incoming::verify(state, marks).map_or(PeerCopy::Damaged, PeerCopy::Intact)
-        }
+        Ok((marks, state)) => match Incoming::verify(state, marks) {
+            Ok(incoming) => PeerCopy::Intact(incoming),
+            // It may hold versions that the other replicas lack.
+            Err(DecodeError::Newer { .. }) => PeerCopy::Unreachable,
+            Err(_) => PeerCopy::Damaged,
+        },
         Err(PeerError::Refused(failure)) if failure.code == FailureCode::Storage => {
             PeerCopy::Damaged
         }

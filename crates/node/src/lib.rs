@@ -16,7 +16,7 @@
 //!   replicas by the Merkle trees of `trees` and repairs what differs; `heal` repairs damaged
 //!   records.
 //! - `gc` removes tombstones and old context entries.
-//! - `snapshots` copies the store while the node serves.
+//! - `snapshots` copies the store while the node serves; `migration` converts an old one.
 //! - `reconfig` moves partitions to the nodes that should hold them, `transfers` reports on it.
 //! - `background` limits the work that no client waits for, `memory` the size of the other parts.
 //!
@@ -27,7 +27,7 @@
 //! ```text
 //! compat
 //! node
-//! server
+//! server migration
 //! coordinator hints trees heal admission reconfig snapshots
 //! anti_entropy gc membership
 //! transfers gossip
@@ -63,6 +63,7 @@ mod hints;
 mod membership;
 mod memory;
 mod metrics;
+mod migration;
 mod node;
 mod notify;
 mod peers;

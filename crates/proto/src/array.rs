@@ -1,5 +1,11 @@
 //! Macros that declare structs encoded as compact CBOR arrays.
 
+use std::{fmt, marker::PhantomData};
+
+use serde::de::{
+    Deserialize, Deserializer, IgnoredAny, SeqAccess, Visitor, value::SeqAccessDeserializer,
+};
+
 /// Declares a struct that is encoded as an array of its fields, in order.
 ///
 /// Add new fields at the end, with `= default`. Then messages of older peers, which are shorter,
@@ -78,6 +84,31 @@ macro_rules! message {
             type Reply = $reply;
         })?
     };
+}
+
+/// A value with the length of its array, which shows whether elements were skipped.
+pub(crate) struct Counted<T> {
+    pub(crate) value: T,
+    pub(crate) elements: Option<usize>,
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Counted<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Count<T>(PhantomData<T>);
+        impl<'de, T: Deserialize<'de>> Visitor<'de> for Count<T> {
+            type Value = Counted<T>;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an array")
+            }
+            fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Counted<T>, A::Error> {
+                let elements = seq.size_hint();
+                let value = T::deserialize(SeqAccessDeserializer::new(&mut seq))?;
+                while elements.is_some() && seq.next_element::<IgnoredAny>()?.is_some() {}
+                Ok(Counted { value, elements })
+            }
+        }
+        deserializer.deserialize_seq(Count(PhantomData))
+    }
 }
 
 pub(crate) use {array, element, message};

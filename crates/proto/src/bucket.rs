@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use dynkv_ring::{Change, Membership};
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{Error as _, IgnoredAny},
+};
 use thiserror::Error;
 
 use crate::{
@@ -340,6 +343,18 @@ impl BucketChange {
         from_cbor(payload)
     }
 
+    /// Like [`from_payload`](Self::from_payload), for a change that is not in the history yet.
+    ///
+    /// # Errors
+    /// Also [`DecodeError::Newer`] if it sets a property that this version would not enforce.
+    pub fn from_proposal(payload: &[u8]) -> Result<BucketChange, DecodeError> {
+        let fields: Vec<Option<IgnoredAny>> = from_cbor(payload)?;
+        if fields.iter().skip(1 + Self::PROPERTIES.len()).any(Option::is_some) {
+            return Err(DecodeError::Newer { what: "a property of the bucket" });
+        }
+        Self::from_payload(payload)
+    }
+
     /// Applies the change. It sets the property `conflict` only if it is the bucket's `first`.
     fn apply(&self, to: &mut BucketProperties, first: bool) {
         fn set<T: Copy>(to: &mut T, value: Option<T>) {
@@ -486,5 +501,19 @@ mod tests {
                 folded.key_bytes_max <= KEY_BYTES_MAX && folded.value_bytes_max <= VALUE_BYTES_MAX
             );
         }
+    }
+
+    #[test]
+    fn unknown_property_cannot_be_proposed() {
+        let change = BucketChange { require_context: Some(true), ..BucketChange::new("b") };
+        let with = |surplus: Option<u8>| {
+            let mut payload = [to_cbor(&change), to_cbor(&surplus)].concat();
+            payload[0] += 1;
+            payload
+        };
+        assert_eq!(BucketChange::from_proposal(&with(None)).as_ref(), Ok(&change));
+        assert_eq!(BucketChange::from_payload(&with(Some(5))).as_ref(), Ok(&change));
+        let refused = BucketChange::from_proposal(&with(Some(5)));
+        assert!(matches!(refused, Err(DecodeError::Newer { .. })), "{refused:?}");
     }
 }

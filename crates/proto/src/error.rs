@@ -46,4 +46,10 @@ pub enum DecodeError {
         /// The mismatch.
         reason: String,
     },
+    /// A newer version has added something that would be lost or ignored here.
+    #[error("{what} is unknown to dynkv {}: upgrade it", env!("CARGO_PKG_VERSION"))]
+    Newer {
+        /// The addition.
+        what: &'static str,
+    },
 }

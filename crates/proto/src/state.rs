@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::{
     Actor, Conflict, DecodeError, Digest, PutId,
-    array::array,
+    array::{Counted, array},
     frame::{HEADER_BYTES_MAX, from_cbor, to_cbor},
 };
 
@@ -131,13 +131,12 @@ impl VersionHeader {
     }
 }
 
-array! {
-    /// The header of a [`State`].
-    StateHeader {
-        context: CausalContext<Actor>,
-        versions: Vec<VersionHeader>,
-    }
-}
+/// The header of a [`State`], as it is read.
+type StateHeader = Counted<(CausalContext<Actor>, Vec<Counted<VersionHeader>>)>;
+
+/// The number of fields of a [`StateHeader`], and of a [`VersionHeader`].
+const STATE_FIELDS: usize = 2;
+const VERSION_FIELDS: usize = 9;
 
 /// The state of a key: its siblings and their causal context.
 ///
@@ -254,14 +253,8 @@ impl State {
 
     /// Encodes the state. Equal states have equal bytes.
     pub fn encode(&self) -> Bytes {
-        let header = to_cbor(&StateHeader {
-            context: self.siblings.context().clone(),
-            versions: self
-                .siblings
-                .iter()
-                .map(|(dot, version)| VersionHeader::new(dot, version))
-                .collect(),
-        });
+        let versions = self.siblings.iter().map(|(dot, version)| VersionHeader::new(dot, version));
+        let header = to_cbor(&(self.siblings.context(), versions.collect::<Vec<_>>()));
         let values: usize = self.siblings.values().map(|version| version.value.len()).sum();
         let mut out = BytesMut::with_capacity(4 + header.len() + values);
         // The length fits into a u32, because the number of versions and context entries is
@@ -277,12 +270,19 @@ impl State {
     /// Decodes a state from [`State::encode`]. The values are slices of `bytes`, not copies.
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes are not an encoded state.
+    /// [`DecodeError`] if the bytes are not an encoded state. Unknown fields and flags are
+    /// [`DecodeError::Newer`], because the next [`encode`](State::encode) would drop them.
     pub fn decode(bytes: Bytes) -> Result<State, DecodeError> {
         let (header, mut body) = split(bytes)?;
-        let header: StateHeader = from_cbor(&header)?;
-        let mut versions = Vec::with_capacity(header.versions.len());
-        for version in header.versions {
+        let StateHeader { value: (context, headers), elements } = from_cbor(&header)?;
+        if elements != Some(STATE_FIELDS) {
+            return Err(DecodeError::Newer { what: "a field of a key's state" });
+        }
+        let mut versions = Vec::with_capacity(headers.len());
+        for Counted { value: version, elements } in headers {
+            if elements != Some(VERSION_FIELDS) || version.flags & !TOMBSTONE != 0 {
+                return Err(DecodeError::Newer { what: "a field or flag of a version" });
+            }
             versions.push(version.into_version(&mut body)?);
         }
         if !body.is_empty() {
@@ -290,7 +290,7 @@ impl State {
                 reason: format!("{} surplus bytes after the last value", body.len()),
             });
         }
-        Ok(State { siblings: Siblings::from_parts(header.context, versions) })
+        Ok(State { siblings: Siblings::from_parts(context, versions) })
     }
 
     /// The digest of an encoded state: the xxh3-128 hash of its header.

@@ -275,7 +275,7 @@ fn local_states(
             }
             // The index lists a record that does not exist.
             Ok(None) => replica.check(&key),
-            Err(StorageError::Damaged { .. }) => {}
+            Err(StorageError::Damaged { .. } | StorageError::Newer { .. }) => {}
             Err(error) => return Err(error),
         }
     }

@@ -224,7 +224,9 @@ fn held(core: &Core, key: &Key) -> Result<KeyCopy, StorageError> {
             Ok(KeyCopy::State(record.state, state))
         }
         // The index lists a record that does not exist.
-        Ok(None) | Err(StorageError::Damaged { .. }) => Ok(KeyCopy::Damaged),
+        Ok(None) | Err(StorageError::Damaged { .. } | StorageError::Newer { .. }) => {
+            Ok(KeyCopy::Damaged)
+        }
         Err(error) => Err(error),
     }
 }

@@ -96,6 +96,8 @@ pub(crate) struct Cluster {
     pub(super) changed: ChangeNotifier,
     pub(crate) configurations: Arc<Configurations>,
     refused: OnceLock<NotServing>,
+    /// Set once an unknown feature is enabled.
+    pub(crate) outdated: tokio::sync::SetOnce<()>,
     /// Whether this node's disk is admitted, so that it may store records.
     admitted: AtomicBool,
     /// Held while the history or `record` is changed and stored, so that two changes at the same
@@ -137,6 +139,7 @@ impl Cluster {
             addresses,
             changed,
             refused: OnceLock::new(),
+            outdated: tokio::sync::SetOnce::new(),
             admitted,
             merging: tokio::sync::Mutex::new(()),
             record: Mutex::new(record),
@@ -261,7 +264,7 @@ impl Cluster {
         let view = self.view();
         let unknown: Vec<String> =
             view.features.unknown_to(&self.knows).map(ToString::to_string).collect();
-        if !unknown.is_empty() && self.refused().is_none() {
+        if !unknown.is_empty() && self.outdated.set(()).is_ok() {
             let reason = NotServing::Feature {
                 node: self.me.id,
                 cluster: self.name.clone(),

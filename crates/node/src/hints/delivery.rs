@@ -14,7 +14,7 @@ use crate::{
     core::Core,
     peers::PeerError,
     planted::{self, Bug},
-    record::{Incoming, Key, parse_record_key},
+    record::{Incoming, Key, parse_record_key, unreadable},
     remote::{self, SendError, SendOptions, Source, StampedState},
     replica::{Replica, hints::QueuedHint, marks::MergeError},
     storage::{Durability, StorageError},
@@ -100,7 +100,7 @@ async fn deliver_all(core: &Core, target: NodeId) {
     let hints = &core.replica.hints;
     let mut after = None;
     let mut refused: Option<String> = None;
-    while may_deliver(core, target) {
+    while !core.cluster.outdated.initialized() && may_deliver(core, target) {
         let read = move |replica: &Arc<Replica>| {
             replica.hints.page(&target, after, IN_FLIGHT_MAX, BYTES_IN_FLIGHT_MAX)
         };
@@ -134,7 +134,7 @@ async fn deliver_all(core: &Core, target: NodeId) {
 
 /// Why a hint was not delivered.
 enum Undelivered {
-    /// The target refused this hint. It may accept others.
+    /// This hint cannot be delivered. Others may be.
     Refused(String),
     /// The target, or this node's store, does not answer.
     NoAnswer(String),
@@ -154,12 +154,18 @@ async fn deliver(core: &Core, target: NodeId, queued: &QueuedHint) -> Result<(),
     let (stamped, damaged) = match remote::read_local(core, &key, &source) {
         Ok(Some(stamped)) => match Incoming::verify(stamped.state.clone(), stamped.marks) {
             Ok(_) => (Some(stamped), None),
+            Err(error @ DecodeError::Newer { .. }) => {
+                return Err(Undelivered::Refused(unreadable(error).to_string()));
+            }
             // The target would always refuse a damaged state.
             Err(error) => (Some(stamped), Some(error.to_string())),
         },
         // Delivered in the meantime.
         Ok(None) => return Ok(()),
         Err(StorageError::Damaged { reason }) => (None, Some(reason)),
+        Err(error @ StorageError::Newer { .. }) => {
+            return Err(Undelivered::Refused(error.to_string()));
+        }
         Err(error) => return Err(Undelivered::NoAnswer(format!("the store of hints: {error}"))),
     };
     let stamped = match (stamped, damaged) {
@@ -270,8 +276,7 @@ async fn give_to_members(
 
 /// Merges a state into this node's own record, and waits until it is on disk.
 async fn take_here(core: &Core, key: &Key, stamped: StampedState) -> Result<(), MergeError> {
-    let damaged = |error: DecodeError| StorageError::Damaged { reason: error.to_string() };
-    let incoming = Incoming::verify(stamped.state, stamped.marks).map_err(damaged)?;
+    let incoming = Incoming::verify(stamped.state, stamped.marks).map_err(unreadable)?;
     let conflict = core.cluster.view().buckets.get(&key.bucket).conflict;
     core.replica.merge(key, incoming, conflict, Durability::Disk).await.map(drop)
 }

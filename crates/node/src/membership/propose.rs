@@ -145,7 +145,7 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
     match changes {
         [Change::Other { kind: BUCKET_CHANGE_KIND, payload }] => {
             let change =
-                BucketChange::from_payload(payload).map_err(|error| invalid(error.to_string()))?;
+                BucketChange::from_proposal(payload).map_err(|error| invalid(error.to_string()))?;
             let n = view.membership.replicas();
             view.buckets.preview(&change, n).map(drop).map_err(|error| invalid(error.to_string()))
         }

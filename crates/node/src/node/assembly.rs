@@ -56,6 +56,9 @@ pub(super) fn assemble(
     let Parts { endpoint, storage, env, info, seeds, hint_bytes_max, anti_entropy, features } =
         parts;
     let core = load_core(data_dir, &endpoint, storage, env, info, hint_bytes_max, features)?;
+    if let Some(founding) = core.cluster.founding() {
+        core.note_founding(founding);
+    }
     let server = Arc::new(subsystems(core, &seeds));
     let tasks = spawn(&server, &endpoint, seeds, anti_entropy);
     Ok((server, endpoint, tasks))
@@ -153,13 +156,18 @@ fn spawn(
             }
         }
     };
+    // Under an unknown feature it delivers nothing, but still reports the hints.
+    let deliver = {
+        let (core, hints) = (core.clone(), server.hints.clone());
+        async move { core.background.measure(Work::HintDelivery, hints.run()).await }
+    };
     let handles = [
         tasks::spawn(serve),
         tasks::spawn(server.gossip.clone().run_rounds()),
         tasks::spawn(server.gossip.clone().ask_seeds(seeds)),
         tasks::spawn(server.gossip.clone().keep_connected()),
         tasks::spawn(server.gossip.clone().adopt_configurations()),
-        spawn_measured(core, Work::HintDelivery, server.hints.clone().run()),
+        tasks::spawn(deliver),
         spawn_measured(core, Work::TreeUpkeep, server.trees.clone().run()),
         spawn_measured(core, Work::AntiEntropy, compare),
         spawn_measured(core, Work::AntiEntropy, Healer::new(core.clone(), server.gc.clone()).run()),
@@ -176,12 +184,19 @@ fn spawn(
     Tasks { core: core.clone(), handles }
 }
 
-/// Starts a task whose time counts as background work.
+/// Starts a task whose time counts as background work. It ends under a feature that this version
+/// does not know, because it would repair or delete data that it does not understand.
 fn spawn_measured(
     core: &Arc<Core>,
     work: Work,
     task: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
     let core = core.clone();
-    tasks::spawn(async move { core.background.measure(work, task).await })
+    tasks::spawn(async move {
+        tokio::select! {
+            biased;
+            _ = core.cluster.outdated.wait() => {}
+            () = core.background.measure(work, task) => {}
+        }
+    })
 }

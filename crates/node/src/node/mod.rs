@@ -25,6 +25,7 @@ use crate::{
     env::Env,
     membership::JoinError,
     memory::{MemoryPlan, available_memory_bytes},
+    migration,
     node::assembly::{Tasks, assemble},
     notify::ChangeListener,
     placement,
@@ -131,6 +132,7 @@ impl Node {
         // Opening may replay a journal and block for a while. No other task runs on this runtime
         // yet.
         let mut storage = open_store(&data_dir, &options)?;
+        migration::migrate(&storage).await.map_err(LoadError::from)?;
         if disk::is_old(&storage).map_err(LoadError::from)? {
             let carried = cluster::carried_over(&storage).map_err(LoadError::from)?;
             storage.close();

@@ -310,6 +310,7 @@ fn read_records(
         }
         match Record::decode(value) {
             Ok(record) => put_copied(&mut body, &name_of(&record_key), &record.state),
+            Err(StorageError::Newer { .. }) => {}
             Err(_) => replica.damaged.note(&record_key),
         }
         last = record_key;

@@ -27,6 +27,8 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::storage::StorageError;
 
 const FORMAT: u8 = 1;
+/// The numbers that later formats will take. Any other first byte is damage.
+const LATER_FORMATS: std::ops::Range<u8> = 2..16;
 const STATE_AT: usize = 25;
 const PARTITION_BYTES: usize = 2;
 
@@ -102,20 +104,28 @@ impl Record {
     /// Decodes stored bytes without copying the state.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] for anything that `encode` did not write.
+    /// [`StorageError::Newer`] for a later format, and [`StorageError::Damaged`] for anything else
+    /// that `encode` did not write.
     pub(crate) fn decode(bytes: Bytes) -> Result<Record, StorageError> {
         let damaged = |reason: &str| StorageError::Damaged { reason: reason.into() };
+        if let Some(format) = bytes.first().filter(|format| LATER_FORMATS.contains(format))
+            // Otherwise only the first byte is damaged.
+            && Record::decode([&[FORMAT], &bytes[1..]].concat().into()).is_err()
+        {
+            let version = env!("CARGO_PKG_VERSION");
+            let reason = format!(
+                "it has format {format}, and dynkv {version} knows format {FORMAT}: upgrade the node"
+            );
+            return Err(StorageError::Newer { reason });
+        }
         let Some(head) = bytes.first_chunk::<STATE_AT>() else {
             return Err(damaged("a record is cut short"));
         };
-        if head[0] != FORMAT {
-            return Err(damaged("a record is of an unknown format"));
-        }
         let number =
             |at: usize| head[at..at + 8].iter().fold(0u64, |n, byte| n << 8 | u64::from(*byte));
         let actor = Actor(number(1), number(9));
         let state = bytes.slice(STATE_AT..);
-        if checksum(&head[..17], &state) != number(17) {
+        if head[0] != FORMAT || checksum(&head[..17], &state) != number(17) {
             return Err(damaged("a record fails its checksum"));
         }
         Ok(Record { local_actor: (actor != Actor::default()).then_some(actor), state })
@@ -128,17 +138,22 @@ impl Record {
 
     /// The digest of the state, the same on every replica that holds it.
     pub(crate) fn digest(&self) -> Result<Digest, StorageError> {
-        State::digest(&self.state).map_err(damaged)
+        State::digest(&self.state).map_err(unreadable)
     }
 
     /// The decoded state. Its values are not verified.
     pub(crate) fn decode_state(&self) -> Result<State, StorageError> {
-        State::decode(self.state.clone()).map_err(damaged)
+        State::decode(self.state.clone()).map_err(unreadable)
     }
 }
 
-fn damaged(error: DecodeError) -> StorageError {
-    StorageError::Damaged { reason: error.to_string() }
+/// The error for a stored state that cannot be decoded.
+pub(crate) fn unreadable(error: DecodeError) -> StorageError {
+    let reason = error.to_string();
+    match error {
+        DecodeError::Newer { .. } => StorageError::Newer { reason },
+        _ => StorageError::Damaged { reason },
+    }
 }
 
 /// The checksum of the record's head and the state's header.
@@ -184,7 +199,8 @@ mod tests {
             let mut bytes = record().encode().to_vec();
             let bit = bit % (bytes.len() * 8);
             bytes[bit / 8] ^= 1 << (bit % 8);
-            prop_assert!(Record::decode(bytes.into()).is_err());
+            let is_damage = matches!(Record::decode(bytes.into()), Err(StorageError::Damaged { .. }));
+            prop_assert!(is_damage);
         }
 
         #[test]

@@ -9,7 +9,7 @@ pub(crate) use self::format::record_key;
 pub(crate) use self::{
     format::{
         Record, bucket_prefix, name_of, parse_name, parse_record_key, partition_of,
-        partition_prefix,
+        partition_prefix, unreadable,
     },
     incoming::Incoming,
     key::{Key, Place, RecordAt},

@@ -8,7 +8,7 @@ use dynkv_ring::NodeId;
 use tokio::sync::oneshot;
 
 use crate::{
-    record::{Incoming, Key, Place, Record, RecordAt},
+    record::{Incoming, Key, Place, Record, RecordAt, unreadable},
     replica::{
         garbage::Garbage,
         hints::{Hint, HintChange, HintError},
@@ -207,5 +207,5 @@ fn merged(hints: Vec<Option<Hint>>, conflict: Conflict) -> Result<Option<Record>
 }
 
 fn decode(bytes: Bytes) -> Result<State, StorageError> {
-    State::decode(bytes).map_err(|error| StorageError::Damaged { reason: error.to_string() })
+    State::decode(bytes).map_err(unreadable)
 }

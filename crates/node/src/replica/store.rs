@@ -131,7 +131,7 @@ impl Replica {
         record_key: &Bytes,
     ) -> Result<State, StorageError> {
         let state = record.decode_state().and_then(intact);
-        if state.is_err() {
+        if matches!(state, Err(StorageError::Damaged { .. })) {
             self.damaged.note(record_key);
         }
         state

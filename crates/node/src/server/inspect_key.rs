@@ -45,10 +45,12 @@ pub(crate) fn inspect_key(
         match record.and_then(|record| record.map(|record| shown(hint_for, &record)).transpose()) {
             Ok(Some(state)) => states.push(state),
             Ok(None) => {}
-            Err(StorageError::Damaged { reason }) => damaged.push(match hint_for {
-                None => format!("the record: {reason}"),
-                Some(target) => format!("the hint for {target}: {reason}"),
-            }),
+            Err(StorageError::Damaged { reason } | StorageError::Newer { reason }) => {
+                damaged.push(match hint_for {
+                    None => format!("the record: {reason}"),
+                    Some(target) => format!("the hint for {target}: {reason}"),
+                })
+            }
             Err(error) => {
                 return Err(refused(FailureCode::Storage, format!("node {me}: {error}")));
             }

@@ -29,9 +29,10 @@ fn storage_failure(core: &Core, error: &StorageError) -> Failure {
         StorageError::Busy { .. } => Failure::not_done(FailureCode::Overloaded, message),
         // A failed write may still be on disk.
         StorageError::Failed { .. } => Failure::unknown(FailureCode::Storage, message),
-        StorageError::Damaged { .. } | StorageError::Refused(_) | StorageError::Closed => {
-            Failure::not_done(FailureCode::Storage, message)
-        }
+        StorageError::Damaged { .. }
+        | StorageError::Newer { .. }
+        | StorageError::Refused(_)
+        | StorageError::Closed => Failure::not_done(FailureCode::Storage, message),
     }
 }
 

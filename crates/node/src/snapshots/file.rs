@@ -7,6 +7,7 @@
 //! ```
 
 use std::{
+    fmt::Display,
     fs::File,
     io::{self, BufReader, BufWriter, Read, Write},
     path::Path,
@@ -16,7 +17,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{data_dir::Identity, storage::Space};
+use crate::{
+    data_dir::{FORMAT, Identity},
+    storage::Space,
+};
 
 const MAGIC: &[u8] = b"dynkv snapshot 1\n";
 
@@ -101,17 +105,31 @@ fn damaged(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
+fn newer(what: &str, found: impl Display, known: impl Display) -> io::Error {
+    let version = env!("CARGO_PKG_VERSION");
+    damaged(&format!(
+        "{what} has format {found}, and dynkv {version} knows format {known}: restore it with the version that wrote it"
+    ))
+}
+
 impl Reader {
     pub(super) fn open(path: &Path) -> io::Result<Reader> {
         let mut input = BufReader::with_capacity(256 * 1024, File::open(path)?);
         let mut magic = [0; MAGIC.len()];
-        let is_snapshot = input.read_exact(&mut magic).is_ok() && magic == *MAGIC;
-        if !is_snapshot {
-            return Err(damaged("it is no snapshot of a format that this version knows"));
+        let (name, known) = MAGIC.split_at(b"dynkv snapshot ".len());
+        if input.read_exact(&mut magic).is_err() || !magic.starts_with(name) {
+            return Err(damaged("it is no snapshot"));
+        }
+        if magic != *MAGIC {
+            let [found, known] = [&magic[name.len()..], known].map(<[u8]>::trim_ascii);
+            return Err(newer("it", found.escape_ascii(), known.escape_ascii()));
         }
         let mut line = Vec::new();
         io::BufRead::read_until(&mut (&mut input).take(64 * 1024), b'\n', &mut line)?;
-        let header = serde_json::from_slice(&line)?;
+        let header: Header = serde_json::from_slice(&line)?;
+        if header.identity.format != FORMAT {
+            return Err(newer("its store", header.identity.format, FORMAT));
+        }
         let mut sum = Xxh3::new();
         sum.update(&magic);
         sum.update(&line);

@@ -84,6 +84,12 @@ pub enum StorageError {
         /// What is damaged.
         reason: String,
     },
+    /// A newer version has written the record. It is neither served, replaced nor deleted.
+    #[error("a newer version has written a stored record, which is kept as it is: {reason}")]
+    Newer {
+        /// What this version does not know.
+        reason: String,
+    },
     /// The queue of writes is full. Nothing was written.
     #[error("{queued} writes are waiting for the disk: try again after a pause")]
     Busy {

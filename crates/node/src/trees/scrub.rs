@@ -239,8 +239,8 @@ fn verify_record(
             }
             Ok((record.stored_bytes(), true))
         }
-        // The read has noted the record for repair.
-        Err(StorageError::Damaged { .. }) => Ok((0, false)),
+        // The read has noted a damaged record for repair.
+        Err(StorageError::Damaged { .. } | StorageError::Newer { .. }) => Ok((0, false)),
         Ok(None) => {
             // If the index entry is gone as well, the record was deleted meanwhile. Otherwise it is
             // missing.

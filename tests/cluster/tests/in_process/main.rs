@@ -11,6 +11,7 @@ mod http_access;
 mod identity;
 mod layout;
 mod listing;
+mod newer;
 mod operators;
 mod plans;
 mod refusals;

@@ -50,7 +50,7 @@ pub(crate) fn check_page(
         };
         match outcome {
             Ok(()) => {}
-            Err(StorageError::Damaged { reason }) => {
+            Err(StorageError::Damaged { reason } | StorageError::Newer { reason }) => {
                 // It is no damage if the hint was delivered or replaced since it was read.
                 if storage.get(Space::Hints, &key)?.is_some_and(|now| now == value) {
                     checked.damaged.push(reason);

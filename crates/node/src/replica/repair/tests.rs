@@ -307,3 +307,47 @@ fn damaged_header_needs_answers_of_all_homes() {
         );
     }
 }
+
+/// States with a further field, with a further field in their version, and with a further flag.
+fn newer_states() -> [Bytes; 3] {
+    fn array(value: &mut ciborium::Value) -> &mut Vec<ciborium::Value> {
+        value.as_array_mut().unwrap()
+    }
+    [0, 1, 2].map(|case| {
+        let bytes = state(&[1]).bytes;
+        let mut rest = &bytes[4..];
+        let mut header = ciborium::from_reader(&mut rest).unwrap();
+        let version = array(&mut array(&mut array(&mut header)[1])[0]);
+        match case {
+            0 => array(&mut header).push(7.into()),
+            1 => version.push(7.into()),
+            _ => version[4] = 2.into(),
+        }
+        let mut out = Vec::new();
+        ciborium::into_writer(&header, &mut out).unwrap();
+        [&(out.len() as u32).to_be_bytes()[..], &out, rest].concat().into()
+    })
+}
+
+#[test]
+fn state_of_a_newer_version_is_not_accepted() {
+    for state in newer_states() {
+        let refused = Incoming::verify(state, Marks::default());
+        assert!(matches!(refused, Err(dynkv_proto::DecodeError::Newer { .. })), "{refused:?}");
+    }
+}
+
+#[test]
+fn record_of_a_newer_version_is_never_changed() {
+    let records = newer_states().map(|state| Record { local_actor: None, state }.encode());
+    for newer in records.into_iter().chain([Bytes::from_static(b"\x02another layout")]) {
+        let (replica, key, stored) = (replica(), key(1), newer.clone());
+        merge(&replica, &key, state(&[1])).unwrap();
+        tamper(&replica, Space::Records, key.record.clone(), move |_| Some(stored.to_vec()));
+        assert!(matches!(replica.read_intact(&key), Err(StorageError::Newer { .. })));
+        assert!(!write_version(&replica, &key, CausalContext::new(), 2));
+        assert!(merge(&replica, &key, state(&[2])).is_err());
+        assert!(heal(&replica, &key, state(&[1]), true).is_err());
+        assert_eq!(replica.storage.get(Space::Records, &key.record), Ok(Some(newer)));
+    }
+}

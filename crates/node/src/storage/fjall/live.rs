@@ -33,7 +33,7 @@ impl LiveBytes {
     pub(super) fn load(engine: &Engine) -> Result<LiveBytes, StorageError> {
         let stored = engine.get(Space::Meta, KEY)?;
         let bytes = stored.and_then(|bytes| bytes.first_chunk().map(|n| u64::from_be_bytes(*n)));
-        Ok(LiveBytes(AtomicU64::new(bytes.unwrap_or(0))))
+        Ok(LiveBytes(AtomicU64::new(bytes.unwrap_or_else(|| count(engine)))))
     }
 
     pub(super) fn get(&self) -> u64 {
@@ -61,6 +61,16 @@ impl LiveBytes {
         }
         after
     }
+}
+
+/// Counts the entries of a store that has no counter. The number is an estimate, so an unreadable
+/// entry only ends the count.
+fn count(engine: &Engine) -> u64 {
+    let of = |space: Space| -> u64 {
+        let entries = engine.keyspace(space).iter().map_while(|entry| entry.into_inner().ok());
+        entries.map(|(key, value)| bytes(space, &key.into(), Some(value.len() as u64))).sum()
+    };
+    Space::ALL.into_iter().filter(|space| is_counted(*space)).map(of).sum()
 }
 
 /// The index and the node's own data are small, or counted with the records.
