@@ -30,15 +30,19 @@ impl Fleet {
         Fleet::waiting_in(Vec::new(), Vec::new())
     }
 
+    /// So many nodes that do not run, and an empty folder for their files.
+    pub(crate) fn stopped(nodes: usize) -> Fleet {
+        Fleet {
+            nodes: (0..nodes).map(|_| None).collect(),
+            addresses: vec![None; nodes],
+            namespaces: Vec::new(),
+            groups: Vec::new(),
+            dir: tempfile::tempdir().unwrap(),
+        }
+    }
+
     fn waiting_in(namespaces: Vec<Namespace>, groups: Vec<MemoryGroup>) -> Fleet {
-        let dir = tempfile::tempdir().unwrap();
-        let mut fleet = Fleet {
-            nodes: vec![None, None, None],
-            addresses: vec![None; 3],
-            namespaces,
-            groups,
-            dir,
-        };
+        let mut fleet = Fleet { namespaces, groups, ..Fleet::stopped(3) };
         fleet.run(&["cert", "ca", "--cluster", "fleet", "--dir", &fleet.text("ca")]).ok();
         for node in ["n1", "n2", "n3", "n4", "n5"] {
             fleet

@@ -22,6 +22,7 @@ mod namespaces;
 mod partitions;
 mod playground;
 mod refusals;
+mod releases;
 mod signals;
 mod survival;
 mod tour;

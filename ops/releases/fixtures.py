@@ -1,0 +1,88 @@
+#!/usr/bin/env python3
+"""Lets a release write the files that every later version must open. Needs Linux."""
+
+import argparse
+import json
+import subprocess
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+from cluster import COMMITS, NODES, ROOT, Cluster, build, checkout, wait
+
+# The stores remember their addresses. No test listens on this one.
+HOST = "127.0.0.77"
+
+
+def write(cluster: Cluster, name: str, count: int) -> list[str]:
+    """Writes values, siblings and tombstones. Returns their keys."""
+    values = [f"plain/{name}{number}" for number in range(count)]
+    for key in values:
+        cluster.run(f"put {key} value-of-{key} -w 3")
+    carts, times, gone = f"carts/{name}", f"times/{name}", f"plain/gone-{name}"
+    for key in carts, times, gone:
+        cluster.run(f"put {key} milk --blind -w 3 --meta by=alice --content-type text/plain")
+        cluster.run(f"put {key} Käse --blind -w 3")
+    cluster.run(f"delete {gone} -w 3")
+    return [*values, carts, times, gone]
+
+
+def fill(cluster: Cluster, *, backups: bool) -> None:
+    """Four nodes found a cluster, n5 joins, and n2 misses the last writes."""
+
+    def save(name: str, text: str) -> None:
+        (cluster.folder / name).write_text(text)
+
+    cluster.create(NODES[:4])
+    cluster.run("bucket set times conflict=lww")
+    # A century, so that the tombstones stay.
+    cluster.run("bucket set plain siblings_max=7 dw=2 grace_ms=3153600000000")
+    keys = write(cluster, "first", 120)
+    cluster.start("n5", cluster.dyn, "--join")
+    cluster.settle()
+    keys += write(cluster, "joined", 10)
+    if backups:
+        save("keys-of-backups.json", json.dumps([cluster.get(key) for key in keys]))
+        save("export.ndjson", cluster.run("export"))
+        save("token", cluster.run("cert token app --role reader --ca ca --days 3650"))
+        cluster.run("snapshot create s")
+    cluster.stop("n2")
+    for key in keys[:10]:
+        cluster.run(f"delete {key} -w 3")
+    keys += write(cluster, "hinted", 10)
+    save("keys.json", json.dumps([cluster.get(key) for key in keys]))
+    save("hints.json", cluster.run("hints list --json", codes=(0, 5)))
+    cluster.stop("n1")
+    # The other three end as in a crash.
+    cluster.close()
+
+
+def fill_dev(cluster: Cluster) -> None:
+    """Makes a folder of `dyn dev`."""
+    cluster.spawn("dev", cluster.dyn, "dev --dir dev --nodes 5")
+    wait("dyn dev", (cluster.folder / "dev" / "cluster.toml").exists)
+    for number in range(20):
+        cluster.run(f"put b/k{number} v{number} --cluster dev/cluster.toml")
+    cluster.stop("dev")
+
+
+def main() -> None:
+    """Writes the fixture of one release."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("release", choices=COMMITS)
+    parser.add_argument("--old", type=Path, help="`dyn` of that release, instead of building it")
+    args = parser.parse_args()
+    dyn = args.old.resolve() if args.old else build(checkout(args.release))
+    is_first = args.release == "0.1.0"
+    out = ROOT / "tests" / "cluster" / "fixtures" / f"{args.release}.tar.gz"
+    with tempfile.TemporaryDirectory() as folder:
+        with closing(Cluster(dyn, Path(folder), HOST, http=not is_first)) as cluster:
+            fill(cluster, backups=not is_first)
+            fill_dev(cluster)
+        options = ["--sparse", "--numeric-owner", "--exclude=*.log", "--exclude=*.out"]
+        subprocess.run(["tar", "czf", str(out), *options, "."], cwd=folder, check=True)
+    print(f"wrote {out} ({out.stat().st_size} bytes)")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,222 @@
+//! Opens the files that released versions have written. `ops/releases/fixtures.py` makes them.
+
+use std::{
+    fs,
+    process::Command,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use dynkv_client::{Client, ClusterFile, Context, Sibling};
+use dynkv_net::{PeerName, Role, https::TokenVerifier};
+use dynkv_proto::ContextToken;
+use dynkv_tests::{
+    files::copy_folder,
+    process::{Process, command, run},
+    wait::eventually,
+};
+use serde_json::{Value, json};
+
+use crate::{DYN, fleet::Fleet, survival::runtime};
+
+const RELEASES: [&str; 2] = ["0.1.0", "0.1.1"];
+
+/// The index of n2, for which the other nodes keep hints.
+const HINTED: usize = 1;
+
+/// Unpacks a fixture. One test runs at a time, because the copies would accept each other's nodes.
+fn unpack(release: &str) -> (MutexGuard<'static, ()>, Fleet) {
+    static TURN: Mutex<()> = Mutex::new(());
+    let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let fleet = Fleet::stopped(5);
+    let archive = format!("{}/fixtures/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    run(Command::new("tar").args(["xzf", &archive]).current_dir(fleet.dir.path())).ok();
+    (turn, fleet)
+}
+
+/// Starts nodes. The release's cluster file gets their addresses, and keeps its certificate.
+fn start(fleet: &mut Fleet, nodes: &[usize]) {
+    nodes.iter().for_each(|node| fleet.start_node(*node));
+    nodes.iter().for_each(|node| drop(fleet.process(*node).wait_for("serving")));
+    let running = (0..5).filter(|node| fleet.nodes[*node].is_some());
+    let seeds = running.map(|node| fleet.address(node).to_owned()).collect();
+    let path = fleet.cluster_file();
+    ClusterFile { seeds, ..ClusterFile::load(&path).unwrap() }.save(&path).unwrap();
+}
+
+fn file(fleet: &Fleet, name: &str) -> Value {
+    serde_json::from_slice(&fs::read(fleet.path(name)).unwrap()).unwrap()
+}
+
+fn report(fleet: &Fleet, args: &[&str]) -> Value {
+    let ran = fleet.run(&[args, &["--json"]].concat());
+    serde_json::from_slice(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran:?}"))
+}
+
+/// Waits until no partition moves and no hint waits.
+fn settle(fleet: &Fleet) {
+    for (args, done) in [(&["hints", "list"][..], "no hints:"), (&["transfers"], "nothing moves:")]
+    {
+        runtime().block_on(eventually(done, async || {
+            fleet.run(args).stdout.starts_with(done.as_bytes()).then_some(())
+        }));
+    }
+}
+
+/// Compares bucket settings and every key with what the release itself has read. Returns the number
+/// of keys whose context is the same, too.
+fn compare(fleet: &Fleet, keys: &Value, r: u8) -> usize {
+    let keys = keys.as_array().unwrap();
+    assert!(keys.len() > 130);
+    runtime().block_on(async {
+        let cluster_file = ClusterFile::load(fleet.cluster_file()).unwrap();
+        let client = Client::connect(&cluster_file).await.unwrap();
+        let view = client.view();
+        assert_eq!(view.buckets().get("times").conflict.to_string(), "lww");
+        assert_eq!(view.buckets().get("plain").siblings_max, 7);
+        let mut same_contexts = 0;
+        for key in keys {
+            let text = |name: &str| key[name].as_str().unwrap().to_owned();
+            // Nodes that have just started may refuse. Their first answer counts.
+            let fetched = eventually("a key is read", async || {
+                client.get(text("bucket"), text("key")).r(r).pr(r).await.ok()
+            })
+            .await;
+            let now = |s: &Sibling| json!([str::from_utf8(&s.value).ok(), s.content_type, s.meta]);
+            let then = |s: &Value| json!([s["value"], s["content_type"], s["meta"]]);
+            let mut found: Vec<_> = fetched.siblings.iter().map(now).collect();
+            let mut expected: Vec<_> =
+                key["siblings"].as_array().unwrap().iter().map(then).collect();
+            found.sort_by_key(Value::to_string);
+            expected.sort_by_key(Value::to_string);
+            assert_eq!(found, expected, "{key}");
+            let dots = |token: Context| ContextToken::decode(token.as_bytes()).unwrap().context;
+            let before = dots(text("context").parse().unwrap());
+            same_contexts += usize::from(dots(fetched.context) == before);
+        }
+        same_contexts
+    })
+}
+
+#[test]
+fn data_directories_open_whole() {
+    for release in RELEASES {
+        let (_turn, mut fleet) = unpack(release);
+        let keys = file(&fleet, "keys.json");
+        let all = keys.as_array().unwrap();
+        start(&mut fleet, &[0, 2, 3, 4]);
+        // Garbage collection needs all members, so even the tombstones are as they were.
+        assert_eq!(compare(&fleet, &keys, 2), all.len());
+        let hints = file(&fleet, "hints.json")["hints"].clone();
+        assert!(hints.as_u64() > Some(0));
+        assert_eq!(report(&fleet, &["hints", "list"])["hints"], hints);
+
+        start(&mut fleet, &[HINTED]);
+        settle(&fleet);
+        compare(&fleet, &keys, 3);
+        let founding = |node| file(&fleet, &format!("data-n{node}/node.json"))["founding"].clone();
+        assert!(founding(1).is_string() && (2..=5).all(|node| founding(node) == founding(1)));
+
+        let cart = all.iter().find(|key| key["bucket"] == "carts").unwrap();
+        let context = cart["context"].as_str().unwrap();
+        fleet.run(&["put", "carts/first", "merged", "--context", context]).ok();
+        assert_eq!(fleet.run(&["get", "carts/first"]).ok(), "merged");
+    }
+}
+
+/// The empty disk computes other first replicas than 0.1.0 did, so it has to learn the real ones.
+#[test]
+fn disk_lost_during_migration_is_refilled() {
+    let (_turn, mut fleet) = unpack("0.1.0");
+    fs::remove_dir_all(fleet.path("data-n2")).unwrap();
+    start(&mut fleet, &[0, 2, 3, 4, HINTED]);
+    compare(&fleet, &file(&fleet, "keys.json"), 1);
+    settle(&fleet);
+    compare(&fleet, &file(&fleet, "keys.json"), 3);
+}
+
+/// A migration only appends to the journal, so a kill leaves some beginning of that.
+#[test]
+fn migration_survives_a_kill_at_any_point() {
+    let (_turn, mut fleet) = unpack("0.1.0");
+    for node in 0..5 {
+        let (data, before) = (fleet.path(&format!("data-n{}", node + 1)), fleet.path("before"));
+        copy_folder(&data, &before);
+        fleet.start_node(node);
+        fleet.kill(node);
+        let journal = fs::read(data.join("store/0.jnl")).unwrap();
+        let find = |from: usize, text: &[u8]| {
+            from + journal[from..].windows(text.len()).position(|at| at == text).unwrap()
+        };
+        let first = find(0, b"configurations/");
+        // The history is the last entry of the batch, and the engine ends batches with its name.
+        let history = find(first, b"history");
+        let end = find(history, b"FJL\x03") + 4;
+        let cut = [first - 100, first.midpoint(history), history + 40, end - 1, end][node];
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(&before, &data).unwrap();
+        fs::write(data.join("store/0.jnl"), &journal[..cut]).unwrap();
+    }
+    start(&mut fleet, &[0, 1, 2, 3, 4]);
+    // Once more while the partitions move.
+    (0..5).for_each(|node| fleet.kill(node));
+    start(&mut fleet, &[0, 1, 2, 3, 4]);
+    settle(&fleet);
+    compare(&fleet, &file(&fleet, "keys.json"), 3);
+}
+
+#[test]
+fn folders_of_dyn_dev_open() {
+    for release in RELEASES {
+        let (_turn, fleet) = unpack(release);
+        let args = ["dev", "--json", "--dir", &fleet.text("dev")];
+        let mut dev = Process::start(command(DYN, fleet.dir.path()).args(args));
+        dev.wait_for("ready");
+        let cluster = fleet.text("dev/cluster.toml");
+        for number in 0..20 {
+            let read = fleet.run(&["get", &format!("b/k{number}"), "--cluster", &cluster]);
+            assert_eq!(read.ok(), format!("v{number}"));
+        }
+    }
+}
+
+#[test]
+fn snapshots_and_token_are_accepted() {
+    let (_turn, mut fleet) = unpack("0.1.1");
+    for node in 1..=5 {
+        let (data, snapshot) = (fleet.text(&format!("data-n{node}")), fleet.text("s.snapshot"));
+        fs::rename(format!("{data}/snapshots/s.snapshot"), &snapshot).unwrap();
+        fs::remove_dir_all(&data).unwrap();
+        fleet.run(&["snapshot", "restore", &snapshot, "--data-dir", &data, "--whole-cluster"]).ok();
+    }
+    start(&mut fleet, &[0, 1, 2, 3, 4]);
+    compare(&fleet, &file(&fleet, "keys-of-backups.json"), 3);
+
+    let identity = ClusterFile::load(fleet.cluster_file()).unwrap().identity().unwrap();
+    let token = fs::read_to_string(fleet.path("token")).unwrap();
+    // It is valid until 2036, the longest that the release allows.
+    let (name, _) = TokenVerifier::new(&identity).unwrap().verify(token.trim()).unwrap();
+    assert_eq!(name, PeerName::client("shop", "app", Role::Reader).unwrap());
+}
+
+#[test]
+fn export_is_imported() {
+    let (_turn, old) = unpack("0.1.1");
+    let fleet = Fleet::start();
+    fleet.run(&["import", &old.text("export.ndjson")]).ok();
+    compare(&fleet, &file(&old, "keys-of-backups.json"), 3);
+}
+
+#[test]
+fn snapshot_of_a_later_format_is_refused() {
+    let (_turn, fleet) = unpack("0.1.1");
+    let snapshot = fs::read(fleet.path("data-n1/snapshots/s.snapshot")).unwrap();
+    for before in [&b"dynkv snapshot "[..], b"\"format\":"] {
+        let mut later = snapshot.clone();
+        let at = later.windows(before.len()).position(|at| at == before).unwrap();
+        later[at + before.len()] = b'9';
+        fs::write(fleet.path("later"), later).unwrap();
+        let args = ["snapshot", "restore", &fleet.text("later"), "--data-dir", &fleet.text("new")];
+        fleet.run(&args).fails(3, "has format 9, and dynkv");
+        assert!(!fleet.path("new").exists());
+    }
+}
