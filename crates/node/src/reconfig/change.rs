@@ -3,7 +3,7 @@
 //! A member that has promised is sealed: it serves no more requests at this epoch.
 //!
 //! Any node may propose. To avoid competing proposals, only the first reachable member does, and
-//! members that have been sealed for too long.
+//! nodes that have been sealed, or have waited with their copy, for too long.
 
 use std::{sync::Arc, time::Duration};
 

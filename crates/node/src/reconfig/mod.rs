@@ -44,7 +44,7 @@ use crate::{
     cluster::{View, configurations::Members},
     core::Core,
     placement::{
-        all_placed, has_its_disk, is_up,
+        all_placed, has_its_disk, is_up, receives,
         succession::{Freshness, next},
         target,
     },
@@ -62,6 +62,10 @@ const CHANGES_MAX: usize = 4;
 /// A member that has been sealed for this long, or up to twice as long, proposes a change itself.
 const SEALED_MAX: Duration = Duration::from_secs(1);
 
+/// A node that has copied partitions proposes itself after this long without progress. The replica
+/// that should propose may be cut off from another one, while this node reaches both.
+const COPIED_MAX: Duration = Duration::from_secs(5);
+
 /// The pause after a lost or aborted attempt, randomly up to twice as long.
 const BACKOFF: Duration = Duration::from_millis(250);
 
@@ -76,6 +80,8 @@ struct Pace {
     highest: BTreeMap<u32, Round>,
     /// When this node proposes a change although another member should.
     impatient_at: BTreeMap<u32, Instant>,
+    /// The partitions that this node has copied but does not serve, and when that last changed.
+    copied: Option<(Vec<u32>, Instant)>,
 }
 
 impl Reconfiguration {
@@ -110,7 +116,8 @@ impl Reconfiguration {
         if core.cluster.serving(&view).is_err() || !view.features.is_enabled(Feature::Moving) {
             return;
         }
-        let proposals = proposals(core, &view, pace);
+        let overdue = self.overdue(&view, pace);
+        let proposals = proposals(core, &view, pace, &overdue);
         if proposals.is_empty() {
             return;
         }
@@ -169,6 +176,17 @@ impl Reconfiguration {
         }
     }
 
+    /// The partitions that this node has copied, if none has moved for [`COPIED_MAX`]. Sorted.
+    fn overdue(&self, view: &View, pace: &mut Pace) -> Vec<u32> {
+        let core = &self.core;
+        let mut begun: Vec<u32> = self.transfers.copied.lock().keys().copied().collect();
+        begun.retain(|partition| receives(core, view, PartitionId(*partition), core.cluster.me.id));
+        let copied = self.transfers.copied.complete(core, &begun);
+        pace.copied.take_if(|(before, _)| *before != copied);
+        let (copied, since) = pace.copied.get_or_insert((copied, Instant::now()));
+        if since.elapsed() >= COPIED_MAX { copied.clone() } else { Vec::new() }
+    }
+
     /// Asks future members which partitions they have copied, and members that may have lost their
     /// disk which disk they have now.
     async fn ask_candidates(&self, view: &View, proposals: &[Proposal]) -> Candidates {
@@ -212,7 +230,7 @@ struct Proposal {
 }
 
 /// The changes that this node should propose now.
-fn proposals(core: &Core, view: &View, pace: &mut Pace) -> Vec<Proposal> {
+fn proposals(core: &Core, view: &View, pace: &mut Pace, overdue: &[u32]) -> Vec<Proposal> {
     let now = Instant::now();
     let me = core.cluster.me.id;
     let mut proposals = Vec::new();
@@ -238,7 +256,8 @@ fn proposals(core: &Core, view: &View, pace: &mut Pace) -> Vec<Proposal> {
             keep_sealed(core, partition);
         }
         let is_first = members.homes.iter().chain(next).find(|home| is_up(core, home)) == Some(&me);
-        let mine = is_first && !there || sealed && impatient_at <= now;
+        let is_overdue = overdue.binary_search(&partition.0).is_ok();
+        let mine = (is_first || is_overdue) && !there || sealed && impatient_at <= now;
         let waits = pace.not_before.get(&partition.0).is_some_and(|at| *at > now);
         if !mine || waits || target.is_empty() {
             continue;

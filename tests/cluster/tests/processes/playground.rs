@@ -153,3 +153,25 @@ async fn playground_is_for_this_machine() {
         assert!(refused.status >= 400 && detail.contains(expected), "{refused:?}");
     }
 }
+
+#[test]
+fn disk_is_refilled_while_the_others_are_cut_off() {
+    let home = Home::new();
+    let _dev = home.dev();
+    home.run(&["put", "carts/alice", "2 apples", "-w", "3"]).ok();
+    home.run(&["dev", "cut", "n1", "n2"]).ok();
+    // This ends when the data is copied, or when it has waited long enough.
+    let mut wipe = dynkv_tests::process::command(crate::DYN, &home.path(""));
+    let mut wipe = Process::start(wipe.args(["dev", "wipe", "n3"]));
+    wipe.wait_for("empty disk");
+    let give_up = Instant::now() + 3 * WAIT_MAX;
+    loop {
+        let told = home.run(&["transfers"]).ok();
+        if told.starts_with("nothing moves:") {
+            break;
+        }
+        assert!(Instant::now() < give_up, "{told}");
+    }
+    assert_eq!(seen(&home, "n1", "n2")["state"], "down");
+    assert_eq!(home.run(&["get", "carts/alice", "--pr", "2"]).ok(), "2 apples");
+}
