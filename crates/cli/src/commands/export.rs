@@ -21,6 +21,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::import::ndjson::EXPORT_FORMAT;
 use crate::json;
+use crate::nodes::{ANSWER_WITHIN, ask_status};
 use crate::signals::Stop;
 use crate::{output, text};
 
@@ -49,6 +50,10 @@ pub(crate) struct Export {
     /// The buckets [default: all that contain keys]
     #[arg(value_name = "BUCKET")]
     buckets: Vec<String>,
+    /// Read each key from only this many replicas, to save what the surviving nodes have. If that
+    /// can miss writes, the export is marked as not complete
+    #[arg(short, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
+    r: Option<u8>,
     /// How many keys to read at a time
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
@@ -63,8 +68,13 @@ impl Export {
             let client = self.connection.client().await?;
             let mut stop = Stop::listen()?;
             let started = Instant::now();
+            let statuses = ask_status(&client, ANSWER_WITHIN).await;
+            let timeout = self.connection.timeout().unwrap_or(TIMEOUT);
             let mut run = Run {
-                timeout: self.connection.timeout().unwrap_or(TIMEOUT),
+                timeout,
+                down: statuses.iter().filter(|status| status.answer.is_err()).count(),
+                short_timeout: self.connection.timeout().unwrap_or(ANSWER_WITHIN),
+                r: self.r,
                 concurrency: self.concurrency.into(),
                 writer: Writer::start(),
                 bar: progress(),
@@ -133,6 +143,11 @@ impl Problems {
 struct Run {
     client: Client,
     timeout: Duration,
+    /// The members that did not answer at the beginning.
+    down: usize,
+    /// The time limit of requests that may need one of these members.
+    short_timeout: Duration,
+    r: Option<u8>,
     concurrency: usize,
     writer: Writer,
     bar: ProgressBar,
@@ -141,11 +156,16 @@ struct Run {
 }
 
 impl Run {
+    /// The time limit of a request that can do without `spare` of the nodes that it asks.
+    fn timeout(&self, spare: u8) -> Duration {
+        if self.down > spare.into() { self.short_timeout } else { self.timeout }
+    }
+
     /// Writes the first line, and returns the buckets to export.
     async fn begin(&mut self, chosen: &[String]) -> Result<BTreeSet<String>, CliError> {
         let mut buckets: BTreeSet<String> = chosen.iter().cloned().collect();
         if buckets.is_empty() {
-            let found = self.client.list_buckets().timeout(self.timeout).await;
+            let found = self.client.list_buckets().timeout(self.timeout(0)).await;
             let found = found.map_err(CliError::of("export"))?;
             if let Err(error) = bucket::check_complete(&found) {
                 self.note(error.to_string());
@@ -172,8 +192,12 @@ impl Run {
         let view = self.client.view();
         let (properties, n) = (view.buckets().get(bucket), view.membership().replicas());
         // Any n - w + 1 home replicas have each acknowledged write.
-        let r = properties.r.max((n + 1).saturating_sub(properties.w)).min(n);
-        let mut list = self.client.list(bucket).timeout(self.timeout);
+        let enough = (n + 1).saturating_sub(properties.w);
+        let r = self.r.unwrap_or(properties.r.max(enough)).min(n);
+        if r < enough {
+            self.note(format!("{bucket}: with -r {r}, values may be missing, old or deleted"));
+        }
+        let mut list = self.client.list(bucket).timeout(self.timeout(n.saturating_sub(1)));
         let mut is_listed = false;
         let mut keys: VecDeque<Bytes> = VecDeque::new();
         let mut gets: JoinSet<(Bytes, Result<Fetched, Error>)> = JoinSet::new();
@@ -181,7 +205,9 @@ impl Run {
             while gets.len() < self.concurrency
                 && let Some(key) = keys.pop_front()
             {
-                let get = self.client.get(bucket, key.clone()).r(r).timeout(self.timeout);
+                let get = self.client.get(bucket, key.clone()).r(r).timeout(self.timeout(n - r));
+                // A sole survivor that has restarted cannot confirm that it is a home replica.
+                let get = if r < enough { get.pr(0) } else { get.pr(properties.pr.min(r)) };
                 gets.spawn(async move { (key, get.await) });
             }
             if is_listed && gets.is_empty() {
@@ -200,7 +226,7 @@ impl Run {
                     Some(Err(error)) => self.note(format!("{bucket}: a partition is missing: {error}")),
                 }
             }
-            if self.problems.in_a_row >= FAILURES_IN_A_ROW_MAX {
+            if self.r.is_none() && self.problems.in_a_row >= FAILURES_IN_A_ROW_MAX {
                 return Ok(false);
             }
         }
@@ -249,8 +275,14 @@ impl Run {
         self.bar.finish_and_clear();
         let keys = text::count(self.keys, "key");
         if !complete {
+            let advice = match self.r {
+                Some(_) => "keep the file: `dyn import` accepts it",
+                None => {
+                    "see `dyn status`, then repeat it; -r 1 saves what the surviving nodes have"
+                }
+            };
             return Err(CliError::Unknown(format!(
-                "the export is not complete, with {keys}: {}; see `dyn status`, then repeat it",
+                "the export is not complete, with {keys}: {}; {advice}",
                 self.problems.summary()
             )));
         }

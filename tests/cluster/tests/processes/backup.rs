@@ -77,6 +77,31 @@ fn export_is_restored_without_loss_of_newer_data() {
     assert!(told.stderr.contains("not complete"), "{told:?}");
 }
 
+#[test]
+fn sole_survivor_is_exported() {
+    let mut fleet = filled();
+    fleet.run(&["bucket", "set", "b", "pr=2"]).ok();
+    runtime().block_on(eventually("n1 has all keys", async || {
+        let is_equal = |other| fleet.run(&["merkle", "diff", "n1", other]).code == Some(0);
+        (is_equal("n2") && is_equal("n3")).then_some(())
+    }));
+    fleet.kill(2);
+    assert_eq!(fleet.run(&["export"]).ok().lines().count(), KEYS + 2);
+    fleet.kill(1);
+    fleet.restart(0);
+    fleet.process(0).wait_for("serving");
+    let saved = fleet.run(&["export", "-r", "1"]);
+    assert_eq!(saved.code, Some(5), "{saved:?}");
+    let saved = String::from_utf8(saved.stdout).unwrap();
+    let last = json(saved.lines().last().unwrap());
+    assert_eq!((&last["complete"], &last["keys"]), (&false.into(), &KEYS.into()));
+
+    let other = Fleet::start();
+    fs::write(other.path("saved"), saved).unwrap();
+    assert_eq!(other.run(&["import", &other.text("saved")]).code, Some(5));
+    assert_eq!(other.run(&["ls", "b"]).ok().lines().count(), KEYS);
+}
+
 /// Stops a node and gives it a data directory made from the snapshot `s`.
 fn restore(fleet: &mut Fleet, node: usize, more: &[&str]) {
     let (data, old) = (format!("data-n{}", node + 1), format!("old-n{}", node + 1));
