@@ -145,6 +145,11 @@ impl Connection {
         self.0.quinn.rtt()
     }
 
+    /// The shortest round trip so far, which shows the distance of the node.
+    pub(crate) fn rtt_min(&self) -> Duration {
+        self.0.quinn.stats().path.min_rtt
+    }
+
     /// The number of datagrams that have arrived from the node.
     pub(crate) fn datagrams_received(&self) -> u64 {
         self.0.quinn.stats().udp_rx.datagrams

@@ -11,6 +11,9 @@ use crate::connection::Connection;
 const CHECK_MIN: Duration = Duration::from_millis(75);
 /// The same in round-trip times. These grow if a node is busy.
 const CHECK_RTTS: u32 = 4;
+/// The longest time for a node that is near. A stall enters QUIC's estimate of the round trip, and
+/// a quiet connection keeps it: without this limit, the next stall would be noticed seconds late.
+const CHECK_MAX: Duration = Duration::from_millis(120);
 
 /// Watches whether a node reacts to a request at all.
 ///
@@ -60,5 +63,9 @@ impl SilenceWatch {
 }
 
 fn interval(connection: &Connection) -> Duration {
-    CHECK_MIN.max(connection.rtt() * CHECK_RTTS)
+    let usual = CHECK_MIN.max(connection.rtt() * CHECK_RTTS);
+    if usual <= CHECK_MAX {
+        return usual;
+    }
+    usual.min(CHECK_MAX.max(connection.rtt_min() * CHECK_RTTS))
 }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use dynkv_net::socket::{AsyncUdpSocket, RecvMeta, TokioRuntime, Transmit, UdpPoller};
 use dynkv_net::{
-    CallError, Class, ConnectError, Connection, Endpoint, Expect, Identity, Options, PeerName, Role,
+    CallError, Class, ConnectError, Connection, Endpoint, Expect, Identity, Options, PeerName,
+    Role, SilenceWatch,
 };
 use tokio::time::Instant;
 
@@ -20,7 +21,7 @@ use crate::support::{Cluster, Node, client_name, echo, node_name, request};
 #[derive(Debug)]
 struct Network {
     inboxes: Mutex<BTreeMap<SocketAddr, Inbox>>,
-    delay: Duration,
+    delay: Mutex<Duration>,
     traffic: Mutex<Traffic>,
 }
 
@@ -43,7 +44,11 @@ struct Traffic {
 impl Network {
     fn new(delay: Duration, lost_percent: u64) -> Arc<Network> {
         let traffic = Traffic { random: 1, lost_percent, sent: Vec::new(), start: Instant::now() };
-        Arc::new(Network { inboxes: Mutex::default(), delay, traffic: Mutex::new(traffic) })
+        Arc::new(Network {
+            inboxes: Mutex::default(),
+            delay: Mutex::new(delay),
+            traffic: Mutex::new(traffic),
+        })
     }
 
     /// Loses all further datagrams.
@@ -92,8 +97,9 @@ impl Network {
             }
         }
         let (network, contents) = (self.clone(), contents.to_vec());
+        let delay = *self.delay.lock().unwrap();
         tokio::spawn(async move {
-            tokio::time::sleep(network.delay).await;
+            tokio::time::sleep(delay).await;
             let mut inboxes = network.inboxes.lock().unwrap();
             let Some(inbox) = inboxes.get_mut(&to) else { return };
             inbox.datagrams.push_back((from, contents));
@@ -269,4 +275,35 @@ async fn connect_fails_exactly_at_its_timeout() {
     let error = client.connect(addr(9), Expect::AnyNode).await.unwrap_err();
     assert_eq!(error, ConnectError::Unreachable { addr: addr(9), timeout_ms: 2000 });
     assert_eq!(begun.elapsed().as_millis(), 2000);
+}
+
+/// How long after a request the node is taken for silent. `None` if it answers first.
+async fn silence(connection: &Connection) -> Option<Duration> {
+    let mut watch = SilenceWatch::new(connection);
+    tokio::select! {
+        silent = watch.silent() => Some(silent),
+        Ok(()) = ask(connection, Duration::from_secs(5)) => None,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_stall_is_noticed_soon() {
+    let world = world(1, 0).await;
+    *world.network.delay.lock().unwrap() = Duration::from_secs(1);
+    ask(&world.connection, Duration::from_secs(5)).await.unwrap();
+    world.network.partition();
+    // Datagrams that are under way still arrive.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(world.connection.rtt() > Duration::from_millis(100));
+    assert!(silence(&world.connection).await.unwrap() < Duration::from_millis(130));
+}
+
+#[tokio::test(start_paused = true)]
+async fn distant_node_is_not_taken_for_silent() {
+    for delay_ms in [40, 150] {
+        let world = world(delay_ms, 0).await;
+        for _ in 0..50 {
+            assert_eq!(silence(&world.connection).await, None);
+        }
+    }
 }

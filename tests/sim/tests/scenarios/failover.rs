@@ -60,6 +60,18 @@ fn paused_node_delays_no_client() {
     check_waits(ONE_FAILS, 3, |plan, node| plan.fault(1_500, 5_000, Fault::Pause(node)));
 }
 
+/// The first pause must not pass for the node's usual round trip.
+#[test]
+fn node_that_is_paused_again_delays_no_client() {
+    for (paused_ms, between_ms) in [(1_000, 100), (2_500, 300)] {
+        check_waits(ONE_FAILS, 3, |plan, node| {
+            (0..3).fold(plan, |plan, nth| {
+                plan.fault(500 + nth * (paused_ms + between_ms), paused_ms, Fault::Pause(node))
+            })
+        });
+    }
+}
+
 #[test]
 fn node_cut_off_delays_no_client() {
     check_waits(ONE_FAILS, 3, |plan, node| {
