@@ -25,7 +25,7 @@ fn write_io(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
     };
-    fs::create_dir_all(folder)?;
+    dynkv_node::create_dir_durably(folder)?;
     let mut options = tempfile::Builder::new();
     #[cfg(unix)]
     if access == Access::Public {
@@ -39,6 +39,9 @@ fn write_io(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
     file.write_all(bytes)?;
     file.as_file().sync_all()?;
     file.persist(path)?;
+    // The rename is durable only once the folder is synced.
+    #[cfg(unix)]
+    fs::File::open(folder)?.sync_all()?;
     Ok(())
 }
 

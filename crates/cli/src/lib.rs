@@ -50,6 +50,8 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return args::report(&error),
     };
+    // Stores and gateways fit themselves to whatever limit on open files results.
+    let _ = rlimit::increase_nofile_limit(1 << 16);
     let ended = cli.command.run();
     #[cfg(feature = "otel")]
     traces::stop();

@@ -65,7 +65,29 @@ pub(crate) fn start(default: &str, format: LogFormat) -> Result<(), CliError> {
     if tracing::subscriber::set_global_default(subscriber).is_ok() {
         FILTER.get_or_init(|| handle);
     }
+    if log::set_logger(&EngineLog).is_ok() {
+        log::set_max_level(log::LevelFilter::Warn);
+    }
     Ok(())
+}
+
+/// Forwards the warnings and errors of the storage engine. Only they say why a compaction failed.
+struct EngineLog;
+
+impl log::Log for EngineLog {
+    fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
+        ["fjall", "lsm_tree"].iter().any(|engine| metadata.target().starts_with(engine))
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        match record.level() {
+            _ if !self.enabled(record.metadata()) => {}
+            log::Level::Error => tracing::error!(target: "dynkv_node::engine", "{}", record.args()),
+            _ => tracing::warn!(target: "dynkv_node::engine", "{}", record.args()),
+        }
+    }
+
+    fn flush(&self) {}
 }
 
 /// Writes log lines to `writer`.

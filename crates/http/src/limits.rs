@@ -1,6 +1,7 @@
 //! Limits for the cost of requests: their number, their time and their memory.
 
 use std::sync::Arc;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -15,7 +16,14 @@ use tokio::time::timeout;
 use crate::problem::Problem;
 
 /// The connections that a listener serves at once. Further ones wait.
-pub(crate) const CONNECTIONS_MAX: usize = 1024;
+///
+/// They get at most a quarter of the files that the process may open, because a store in the same
+/// process fails if it cannot open one.
+pub(crate) static CONNECTIONS_MAX: LazyLock<usize> = LazyLock::new(|| {
+    // Asking for no increase returns the limit, and 0 on systems without one.
+    let files = rlimit::increase_nofile_limit(0).ok().filter(|files| *files > 0);
+    (files.unwrap_or(u64::MAX) / 4).min(1024) as usize
+});
 
 /// The time for a request's head. A connection without a request is closed after it, too.
 pub(crate) const HEAD_TIME: Duration = Duration::from_secs(60);

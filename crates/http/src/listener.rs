@@ -110,7 +110,7 @@ impl Listener {
                 Some(ended) = connections.join_next(), if !connections.is_empty() => {
                     gateway.connection_ended(ended);
                 }
-                accepted = self.tcp.accept(), if connections.len() < CONNECTIONS_MAX => {
+                accepted = self.tcp.accept(), if connections.len() < *CONNECTIONS_MAX => {
                     match accepted {
                         Ok((tcp, _)) => {
                             gateway.0.metrics.connections.inc();

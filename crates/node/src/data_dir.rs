@@ -18,7 +18,7 @@ use dynkv_ring::{FoundingId, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::storage::problem::explain;
+use crate::storage::{FjallStorage, problem::explain};
 
 /// The format that this version reads and writes.
 pub(crate) const FORMAT: u32 = 1;
@@ -148,7 +148,7 @@ impl DataDir {
         {
             return Err(error);
         }
-        fs::create_dir_all(path).map_err(|error| io(path, error))?;
+        create_dir_durably(path).map_err(|error| io(path, error))?;
         let lock_path = path.join("lock");
         let lock = File::options()
             .create(true)
@@ -164,7 +164,8 @@ impl DataDir {
             Ok(bytes) => {
                 let mut identity = read_identity(path, &identity_path, &bytes, cluster, node)?;
                 identity.boot += 1;
-                if !path.join("store").exists() {
+                let store = path.join("store");
+                if FjallStorage::is_missing(&store).map_err(|error| io(&store, error))? {
                     // The data of the old disk id is gone. Under that id, other nodes would expect
                     // it here.
                     identity.disk = new_disk;
@@ -190,6 +191,8 @@ impl DataDir {
         };
         write_atomically(path, &identity_path, &identity)
             .map_err(|error| io(&identity_path, error))?;
+        // The engine does not sync the name of its folder.
+        create_dir_durably(&path.join("store")).map_err(|error| io(path, error))?;
         Ok(DataDir {
             path: path.into(),
             disk: identity.disk,
@@ -211,6 +214,7 @@ impl DataDir {
         write_atomically(&self.path, &identity_path, &self.identity)
             .map_err(|error| io(&identity_path, error))?;
         fs::rename(self.store(), &aside).map_err(|error| io(&aside, error))?;
+        create_dir_durably(&self.store()).map_err(|error| io(&self.path, error))?;
         self.disk = new_disk;
         Ok(aside)
     }
@@ -256,7 +260,7 @@ pub(crate) fn restore<E: From<DataDirError>>(
     identity: &Identity,
     fill: impl FnOnce(&Path) -> Result<(), E>,
 ) -> Result<(), E> {
-    fs::create_dir_all(path).map_err(|error| io(path, error))?;
+    create_dir_durably(path).map_err(|error| io(path, error))?;
     let (identity_path, store) = (path.join("node.json"), path.join("store"));
     if identity_path.exists() || store.exists() {
         return Err(DataDirError::NotEmpty { path: path.into() }.into());
@@ -277,6 +281,18 @@ pub(crate) fn restore<E: From<DataDirError>>(
     // The identity is written last: without it, no node starts on the store.
     write_atomically(path, &identity_path, identity).map_err(|error| io(&identity_path, error))?;
     Ok(())
+}
+
+/// Creates a directory and its parents, so that they survive a power failure.
+///
+/// # Errors
+/// Those of the operating system.
+#[doc(hidden)]
+pub fn create_dir_durably(path: &Path) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let missing = path.ancestors().take_while(|folder| !folder.exists()).count();
+    fs::create_dir_all(&path)?;
+    path.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
 }
 
 fn io(path: &Path, error: io::Error) -> DataDirError {
@@ -341,7 +357,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let first = open(dir.path(), "c", "n1").unwrap();
         assert_eq!((first.disk, first.boot), (77, 1));
-        fs::create_dir(first.store()).unwrap();
+        drop(FjallStorage::open(&first.store(), &Default::default()).unwrap());
         drop(first);
         let second = DataDir::open(dir.path(), "c", id("n1"), 88).unwrap();
         assert_eq!((second.disk, second.boot), (77, 2));
@@ -351,11 +367,10 @@ mod tests {
     fn missing_or_set_aside_store_gets_new_disk_id() {
         let dir = tempfile::tempdir().unwrap();
         let mut data_dir = open(dir.path(), "c", "n1").unwrap();
-        fs::create_dir(data_dir.store()).unwrap();
         fs::write(data_dir.store().join("f"), "old").unwrap();
         let aside = data_dir.set_aside(88).unwrap();
         assert_eq!(fs::read_to_string(aside.join("f")).unwrap(), "old");
-        assert_eq!((data_dir.disk, data_dir.store().exists()), (88, false));
+        assert_eq!((data_dir.disk, fs::read_dir(data_dir.store()).unwrap().count()), (88, 0));
         assert_eq!(data_dir.founding(), None);
         data_dir.set_founding(FoundingId::new(7)).unwrap();
         drop(data_dir);
@@ -377,7 +392,7 @@ mod tests {
         fs::write(&file, &newer).unwrap();
         fs::remove_file(dir.path().join("lock")).unwrap();
         assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Format { found: 2, .. })));
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
         assert_eq!(fs::read_to_string(&file).unwrap(), newer);
         fs::write(&file, "{").unwrap();
         assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Damaged { .. })));
@@ -401,5 +416,21 @@ mod tests {
         fs::write(&file, text.replace('{', &format!("{{{member},"))).unwrap();
         drop(open(dir.path(), "c", "n1").unwrap());
         assert!(fs::read_to_string(&file).unwrap().contains(member));
+    }
+
+    #[test]
+    fn store_without_its_files_is_not_the_old_disk() {
+        for gone in [&["version"][..], &["0.jnl"], &["version", "0.jnl", "lock", "keyspaces"]] {
+            let dir = tempfile::tempdir().unwrap();
+            let store = open(dir.path(), "c", "n1").unwrap().store();
+            drop(FjallStorage::open(&store, &Default::default()).unwrap());
+            for name in gone {
+                fs::rename(store.join(name), dir.path().join(format!("gone-{name}"))).unwrap();
+            }
+            let disk = DataDir::open(dir.path(), "c", id("n1"), 88).unwrap().disk;
+            let opens = FjallStorage::open(&store, &Default::default()).is_ok();
+            // A single file can be put back, so the disk keeps its id.
+            assert_eq!((disk, opens), if gone.len() == 1 { (77, false) } else { (88, true) });
+        }
     }
 }

@@ -86,7 +86,7 @@ pub use background::BACKGROUND_SHARE_PERCENT;
 pub use cluster::{LoadError, NotServing, Unfounded, disk::is_old as disk_is_old};
 #[doc(hidden)]
 pub use compat::*;
-pub use data_dir::DataDirError;
+pub use data_dir::{DataDirError, create_dir_durably};
 pub use env::Env;
 pub use membership::JoinError;
 pub use memory::{MEMORY_BYTES_MIN, available_memory_bytes};

@@ -190,3 +190,12 @@ fn member_changes_are_planned_and_applied() {
         "{dead}"
     );
 }
+
+#[test]
+fn log_has_the_reason_of_the_storage_engine() {
+    let mut fleet = Fleet::waiting();
+    fleet.kill(0);
+    std::fs::write(fleet.path("data-n1/store/stray.jnl"), "").unwrap();
+    let ran = run(&mut fleet.node_command("n1", &fleet.path("data-n1"), "127.0.0.1:0"));
+    assert!(ran.stderr.contains("engine: Invalid journal file name: stray.jnl"), "{ran:?}");
+}

@@ -1,6 +1,6 @@
 //! The fjall engine with its key spaces, its errors, and its files.
 
-use std::{path::Path, thread::JoinHandle};
+use std::{io, path::Path, thread::JoinHandle};
 
 use bytes::Bytes;
 use fjall::{Database, Keyspace, OwnedWriteBatch, PersistMode};
@@ -52,6 +52,20 @@ impl Committed for Engine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         Ok(self.keyspace(space).get(key).map_err(failed)?.map(Into::into))
     }
+}
+
+/// Whether `directory` has the engine's file `version`, and whether it has a journal. The engine
+/// silently creates whichever is missing.
+pub(super) fn main_files(directory: &Path) -> io::Result<(bool, bool)> {
+    let (mut version, mut journal) = (false, false);
+    if directory.try_exists()? {
+        for entry in std::fs::read_dir(directory)? {
+            let path = entry?.path();
+            version |= path.ends_with("version");
+            journal |= path.extension().is_some_and(|extension| extension == "jnl");
+        }
+    }
+    Ok((version, journal))
 }
 
 /// The disk space of all files below `directory`. There are a few hundred files for each 10 GB, so

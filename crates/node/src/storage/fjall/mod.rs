@@ -35,7 +35,7 @@ use crate::storage::{
     Apply, Committed, DiskProblem, Durability, Frozen, Purpose, ReadFor, Space, Storage,
     StorageError, StorageStats, View, Visit,
     fjall::{
-        engine::{Engine, cannot_open, failed, occupied_bytes, spawn},
+        engine::{Engine, cannot_open, failed, main_files, occupied_bytes, spawn},
         health::Health,
         live::LiveBytes,
         monitor::Monitor,
@@ -46,6 +46,10 @@ use crate::storage::{
 
 /// Limit for the queue of writes. Beyond it, `submit` refuses more.
 const QUEUE_MAX: usize = 8192;
+
+/// The files that the engine keeps open: at least a few, at most its default on Linux.
+const OPEN_FILES_MIN: u64 = 10;
+const OPEN_FILES_MAX: u64 = 900;
 
 /// The settings of the engine.
 #[derive(Clone, Debug)]
@@ -120,13 +124,27 @@ impl fmt::Debug for FjallStorage {
 }
 
 impl FjallStorage {
+    /// Whether [`open`](FjallStorage::open) would create a new store in `directory`.
+    pub(crate) fn is_missing(directory: &Path) -> std::io::Result<bool> {
+        Ok(main_files(directory)? == (false, false))
+    }
+
     /// Opens the store in `directory`, or creates it.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] if the files in it cannot be read, and [`StorageError::Failed`]
     /// for all other reasons.
     pub fn open(directory: &Path, options: &FjallOptions) -> Result<FjallStorage, StorageError> {
+        let (version, journal) =
+            main_files(directory).map_err(|error| cannot_open(error.into()))?;
+        if version != journal {
+            let missing = if version { "journal" } else { "file `version`" };
+            return Err(StorageError::Damaged { reason: format!("its {missing} is missing") });
+        }
+        // Asking for no increase returns the limit. The other half is for connections.
+        let files = rlimit::increase_nofile_limit(0).unwrap_or(u64::MAX) / 2;
         let database = Database::builder(directory)
+            .max_cached_files(Some(files.clamp(OPEN_FILES_MIN, OPEN_FILES_MAX) as usize))
             .cache_size(options.cache_bytes)
             .max_journaling_size(options.journal_bytes_max)
             // With several workers, fjall's first one reserves itself for flushes and puts
