@@ -47,3 +47,14 @@ impl From<Exit> for ExitCode {
         ExitCode::from(exit as u8)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Exit::*;
+
+    #[test]
+    fn codes_keep_their_numbers() {
+        let all = [Ok, NotFound, Usage, Refused, Siblings, Unknown, Connect, Problems, Interrupted];
+        assert_eq!(all.map(|exit| exit as u8), [0, 1, 2, 3, 4, 5, 6, 7, 130]);
+    }
+}

@@ -5,12 +5,13 @@ use dynkv_client::{Fetched, Sibling, Stored};
 use serde_json::{Map, Value, json};
 
 use crate::address::Address;
+use crate::compat::{self, Output};
 
 pub(crate) use dynkv_http::json::{add_key, add_value, bucket, merged, of_key};
 
 /// The output of `get --json`.
 pub(crate) fn fetched(address: &Address, fetched: &Fetched) -> Value {
-    dynkv_http::json::fetched(&address.bucket, &address.key, fetched)
+    compat::extend(Output::Key, dynkv_http::json::fetched(&address.bucket, &address.key, fetched))
 }
 
 /// A line of `dyn export`. `dyn import` also reads the output of `get --json`.
@@ -40,5 +41,8 @@ fn exported_sibling(sibling: &Sibling) -> Value {
 
 /// The output of `put --json` and `delete --json`.
 pub(crate) fn stored(address: &Address, stored: &Stored, replaced: Option<usize>) -> Value {
-    dynkv_http::json::stored(&address.bucket, &address.key, stored, replaced)
+    compat::extend(
+        Output::Key,
+        dynkv_http::json::stored(&address.bucket, &address.key, stored, replaced),
+    )
 }

@@ -4,6 +4,7 @@ mod address;
 mod args;
 mod bench;
 mod commands;
+mod compat;
 mod config;
 mod connection;
 mod dev;

@@ -15,6 +15,7 @@ use crate::bench::values::{ValueBytes, ValueBytesError};
 use crate::bench::workload::{Phase, UnknownPhase};
 use crate::bench::{Popularity, chart, report};
 use crate::commands::put::WriteQuorum;
+use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -216,7 +217,10 @@ impl Bench {
             files::write(path, svg.as_bytes(), Access::Public)?;
         }
         if self.json {
-            output::json(&report::json(settings, cluster, measured))?;
+            output::json(&compat::extend(
+                Output::Bench,
+                report::json(settings, cluster, measured),
+            ))?;
         } else {
             output::line(report::table(measured))?;
         }

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::commands::cluster::features;
 use crate::commands::transfers;
+use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -60,12 +61,12 @@ impl Status {
             let status = status.map_err(CliError::of(format!("status of {node}")))?;
             if self.json {
                 let row = NodeStatus { info: status.node.clone(), answer: Ok(status) };
-                return Ok(as_json(client, &[row]).to_string());
+                return Ok(compat::extend(Output::Status, as_json(client, &[row])).to_string());
             }
             return Ok(format!("{}\n{}", summary(client), peers_table(&status)));
         }
         if self.json {
-            return Ok(report(client).await.to_string());
+            return Ok(compat::extend(Output::Status, report(client).await).to_string());
         }
         let ids = selected(&client.view(), None)?;
         let (rows, transfers) =

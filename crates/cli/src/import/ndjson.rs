@@ -70,6 +70,8 @@ struct Line {
     _replicas: Option<IgnoredAny>,
     #[serde(rename = "home_replicas")]
     _home_replicas: Option<IgnoredAny>,
+    #[serde(rename = "homes")]
+    _homes: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]

@@ -8,14 +8,17 @@ use std::{
 };
 
 use prometheus_client::{
-    encoding::text::encode,
+    encoding::text::{encode_eof, encode_registry},
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
     registry::Registry,
 };
 
 use crate::storage::{DiskProblem, StorageStats};
 
+mod compat;
 mod labels;
+#[cfg(test)]
+mod tests;
 mod unusual_keys;
 
 pub(crate) use self::{
@@ -41,6 +44,7 @@ macro_rules! metrics {
                     let $field: $ty = $new;
                     registry.register(stringify!($field), $help, $field.clone());
                 )+
+                compat::register(&mut registry);
                 Metrics { registry: Mutex::new(registry), $($field),+ }
             }
         }
@@ -197,7 +201,9 @@ impl Metrics {
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
-        encode(&mut text, &registry).expect("writing to a String cannot fail");
+        encode_registry(&mut text, &registry).expect("writing to a String cannot fail");
+        compat::extend(&mut text);
+        encode_eof(&mut text).expect("writing to a String cannot fail");
         text
     }
 }

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -48,6 +49,8 @@ pub(super) struct Create {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
+    force_unreachable: compat::ForceUnreachable,
+    #[command(flatten)]
     connection: Connection,
 }
 
@@ -83,6 +86,7 @@ fn mark_hosts(members: &mut [MemberSpec]) {
 
 impl Create {
     pub(super) fn run(mut self) -> Result<Exit, CliError> {
+        self.force_unreachable.warn();
         check_distinct(&self.member)?;
         mark_hosts(&mut self.member);
         let mut file = self.connection.file()?;
@@ -98,15 +102,17 @@ impl Create {
             let founding = self.create_cluster(&client, seeds).await?;
             let late = self.wait_serving(&client).await;
             let members = text::count(self.member.len() as u64, "member");
+            let refreshed = client.refresh().await;
             if self.json {
-                output::json(&json!({
+                let created = json!({
                     "cluster": client.cluster(),
                     "founding": founding.to_string(),
                     "members": self.member.iter().map(|spec| spec.member.id.to_string()).collect::<Vec<_>>(),
                     "partitions": self.partitions.get(),
                     "replicas": self.replicas,
                     "serving": late.is_empty(),
-                }))?;
+                });
+                output::json(&compat::extend(Output::Create(&client.view()), created))?;
             }
             if !late.is_empty() {
                 return Err(CliError::Unknown(format!(
@@ -116,7 +122,7 @@ impl Create {
                     late.join("; ")
                 )));
             }
-            let view = client.refresh().await.map_err(CliError::of("cluster create"))?;
+            let view = refreshed.map_err(CliError::of("cluster create"))?;
             for feature in Feature::ALL {
                 if !view.features().is_enabled(feature) {
                     output::note(format_args!(

@@ -203,5 +203,9 @@ mod tests {
             assert_eq!(text(&change), expected);
             assert_eq!(as_json(&change)["change"], kind);
         }
+        let other = as_json(&Change::Other { kind: 300, payload: vec![0; 5] });
+        assert!(other["kind"] == 300 && other["bytes"] == 5, "{other}");
+        assert_eq!(as_json(&Change::Disk { node, disk: 10 })["disk"], "000000000000000a");
+        assert_eq!(as_json(&Change::Left(node))["change"], "left");
     }
 }

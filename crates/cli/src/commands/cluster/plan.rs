@@ -8,6 +8,7 @@ use super::changes::Changes;
 use super::estimate::Estimate;
 use super::report::PlanReport;
 use super::risk::Risk;
+use crate::compat::{self, Output};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -44,7 +45,10 @@ impl PlanCommand {
         let client = self.connection.client().await?;
         let report = report(&client, self.changes, self.rate).await?;
         if self.json {
-            output::json(&report.as_json(client.cluster(), self.partitions))?;
+            output::json(&compat::extend(
+                Output::Plan(&report.plan),
+                report.as_json(client.cluster(), self.partitions),
+            ))?;
         } else {
             output::data(report.text(self.partitions).as_bytes())?;
         }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{Answer, Kept, ask_all, fallbacks, hint_count, kept};
+use crate::compat::{self, Output};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -40,7 +41,7 @@ pub(crate) struct Drain {
     #[arg(value_name = "TARGET")]
     target: Option<NodeId>,
     /// Deliver only hints that this node keeps [default: all nodes]
-    #[arg(long, value_name = "NODE")]
+    #[arg(long, value_name = "NODE", alias = compat::FALLBACK_FLAG)]
     fallback: Option<NodeId>,
     /// Print the result as JSON
     #[arg(long)]
@@ -83,7 +84,7 @@ impl Drain {
         bar.finish_and_clear();
         let took = started.elapsed();
         if self.json {
-            output::json(&progress.as_json(end, took))?;
+            output::json(&compat::extend(Output::HintsDrain, progress.as_json(end, took)))?;
         }
         progress.problem(end, took).map_or(Ok(()), Err)?;
         if !self.json {

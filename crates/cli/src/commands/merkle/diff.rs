@@ -274,6 +274,13 @@ mod tests {
             (&json["keys"][0]["difference"], &json["keys"][1]["key_hex"], &json["keys"][1]["here"]),
             (&"older on n2".into(), &"1bff".into(), &Value::Null)
         );
+        let first = &json["keys"][0];
+        assert!(first["bucket"] == "carts" && first["key"] == "alice" && first["partition"] == 7);
+        assert_eq!(json["differing"][0], 7);
+        for (side, versions) in [(&first["here"], 2), (&first["there"], 1)] {
+            assert!(side["digest"].is_string());
+            assert!(side["bytes"] == 2048 && side["versions"] == versions);
+        }
         assert_eq!(diff(&[]).as_json(&reply)["keys"], Value::Null);
     }
 }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::address_of;
 use super::versions::Versions;
 use crate::address::Address;
+use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -64,7 +65,7 @@ impl Locate {
             let client = self.connection.client().await?;
             let place = Place::find(&client, &address, self.versions).await?;
             if self.json {
-                output::json(&place.as_json(&address))?;
+                output::json(&compat::extend(Output::Key, place.as_json(&address)))?;
             } else {
                 let Place { position, partition, .. } = &place;
                 output::line(format_args!(

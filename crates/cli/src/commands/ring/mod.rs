@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use self::locate::Locate;
 pub(crate) use self::locate::report as locate;
+use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -73,7 +74,7 @@ impl Show {
             files::write(path, picture.as_bytes(), Access::Public)?;
         }
         if self.json {
-            output::json(&report(&client)?)?;
+            output::json(&compat::extend(Output::Ring(view.ring()), show_json(&client, &view)))?;
         } else {
             output::line(summary(&client))?;
             output::line(drawing::draw(view.ring(), output::stdout_colours()))?;

@@ -6,6 +6,7 @@ use clap::Args;
 use dynkv_client::ring::NodeId;
 
 use self::watch::Watch;
+use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -71,7 +72,7 @@ impl Verify {
                 watch.stop(&client, limit).await;
             }
             if self.json {
-                output::json(&watch.as_json())?;
+                output::json(&compat::extend(Output::Verify, watch.as_json()))?;
             } else {
                 output::line(watch.as_table())?;
             }

@@ -321,6 +321,19 @@ mod tests {
     }
 
     #[test]
+    fn damage_is_reported_under_all_names() {
+        let json = watch(vec![("n1", Some(run(RunState::Done, 3, 2)))]).as_json();
+        let json = crate::compat::extend(crate::compat::Output::Verify, json);
+        let run = &json["nodes"][0]["run"];
+        for name in ["unrepaired", "unhealed"] {
+            assert!(run[name][0]["bucket"] == "carts" && run[name][0]["key"] == "2", "{run}");
+        }
+        for (name, count) in [("repaired", 2), ("healed", 2), ("index_errors", 1), ("drifts", 1)] {
+            assert!(json[name] == count && run[name] == count, "{name} in {json}");
+        }
+    }
+
+    #[test]
     fn unverified_data_is_reported() {
         let mut failed = run(RunState::Failed, 0, 0);
         (failed.errors, failed.last_errors) = (1000, vec!["the disk is gone".into()]);
