@@ -25,6 +25,7 @@ mod playground;
 mod refusals;
 mod releases;
 mod signals;
+mod surface;
 mod survival;
 mod tour;
 #[cfg(feature = "otel")]

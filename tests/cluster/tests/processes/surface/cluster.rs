@@ -1,0 +1,153 @@
+//! The JSON, exit codes and metrics of the commands that all releases have.
+
+use dynkv_tests::process::Process;
+use serde_json::Value;
+
+use super::shell::{Shell, each, is_moving, is_settled};
+
+const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
+
+#[test]
+fn cluster_keeps_its_fields_and_exit_codes() {
+    let mut shell = Shell::new();
+    let (mut nodes, members) = start_nodes(&mut shell);
+    shell.json(&format!("cluster create | --partitions 16 {members}"));
+    for node in &mut nodes {
+        shell.note("node start", &node.wait_for("serving"));
+    }
+    shell.until("status", is_settled);
+    use_keys(&mut shell);
+    maintain(&mut shell);
+    change_members(&mut shell);
+    nodes.pop();
+    miss_a_node(&mut shell);
+    nodes.clear();
+    shell.exits(6, "get | b/k --timeout 100ms");
+    shell.facts.check("cluster");
+}
+
+/// Starts the nodes. Returns them with the flags that make them members.
+fn start_nodes(shell: &mut Shell) -> (Vec<Process>, String) {
+    shell.run("cert ca --cluster shop --dir ca").ok();
+    let (mut nodes, mut members, mut seeds) = (Vec::new(), String::new(), String::new());
+    for node in NODES {
+        shell.run(&format!("cert node {node} --ca ca --out certs")).ok();
+        let start = format!(
+            "node start | --listen 127.0.0.1:0 --data-dir {node} --ca certs/ca.pem \
+             --certificate certs/{node}.pem --key certs/{node}.key {seeds}"
+        );
+        let (process, listening) = shell.start(&start, "listening");
+        let address = listening["address"].as_str().unwrap();
+        members += &format!(" --member {node}={address},host={node}");
+        seeds += &format!(" --seed {address}");
+        nodes.push(process);
+    }
+    shell.run(&format!("cert client ops --role admin --ca ca --out admin.toml {seeds}")).ok();
+    (nodes, members)
+}
+
+fn use_keys(shell: &mut Shell) {
+    shell.json("bucket set | b r=3 w=3");
+    shell.json("bucket show | b");
+    shell.json("bucket list");
+    shell.exits(1, "get | b/k");
+    shell.exits(2, "put | b/k v --context wrong");
+    shell.json("put | b/k v -w 3 --meta by=me --content-type text/plain");
+    shell.json("get | b/k");
+    shell.write("keys.ndjson", r#"{"key": "i", "value": "v"}"#);
+    shell.json("import | keys.ndjson --bucket b --verify");
+    std::fs::write(shell.dir.path().join("binary"), [0xff]).unwrap();
+    shell.json("put | b/ff @binary -w 3 --key-hex");
+    shell.json("get | b/ff --key-hex");
+    shell.json("put | b/k w -w 3 --blind");
+    assert_eq!(shell.run("get b/k").code, Some(4));
+    shell.json("ls | b");
+    shell.json("ring locate | b/k --versions");
+    shell.json("delete | b/k");
+    shell
+        .json("bench | --keys 200 --value-bytes 20000 --phases load,a --seconds 0.5 --in-flight 4");
+}
+
+fn maintain(shell: &mut Shell) {
+    shell.json("ring show");
+    shell.until("merkle roots | n1", |roots| roots["building"] == 0);
+    shell.until("merkle diff | n1 n2 --keys", |diff| each(&diff["differing"]).count() == 0);
+    shell.until("repair start | --wait", |_| true);
+    shell.json("repair status");
+    shell.json("repair stop");
+    shell.json("verify");
+    shell.json("cluster features");
+    shell.json("cluster enable | moving");
+    let metrics = shell.json("metrics");
+    for node in NODES {
+        shell.facts.metrics("dynkv_", metrics[node].as_str().unwrap());
+    }
+}
+
+fn change_members(shell: &mut Shell) {
+    shell.json("cluster plan | --join n5 --leave n1 --zone n2=east --partitions");
+    shell.json("cluster plan | --replace n1=n5");
+    // At this limit the copies outlast the test.
+    shell.json("transfers limit | 1KiB");
+    let plan = shell.json("cluster plan | --weight n1=3");
+    shell.json(&format!("cluster apply | --weight n1=3 --plan {}", plan["plan"].as_str().unwrap()));
+    shell.until("transfers", is_moving);
+    shell.json("cluster history");
+}
+
+fn miss_a_node(shell: &mut Shell) {
+    let is_down = |peer: &Value| peer["node"] == "n4" && peer["connected"] == false;
+    shell.until("status | --timeout 1s", |status| {
+        each(&status["nodes"]).filter(|node| each(&node["peers"]).any(is_down)).count() == 3
+    });
+    let is_home = |node: &Value| node["node"] == "n4" && node["home"] == true;
+    let key = (0..100).map(|number| format!("b/k{number}")).find(|key| {
+        let place = shell.json(&format!("ring locate | {key}"));
+        each(&place["fallbacks"]).all(|node| node["node"] != "n4")
+    });
+    let key = key.expect("a key of n4");
+    shell.json(&format!("put | {key} v --blind"));
+    shell.exits(3, &format!("get | {key} --pr 3 --timeout 1s"));
+    shell.until(&format!("ring locate | {key} --versions --timeout 1s"), |place| {
+        let mut states = each(&place["nodes"]).flat_map(|node| each(&node["states"]));
+        each(&place["nodes"]).any(is_home) && states.any(|state| state["hint_for"] == "n4")
+    });
+    shell.until("hints list | --timeout 1s", |list| list["hints"] != 0);
+    shell.json("hints show | n4");
+    shell.until("hints drain | --timeout 1s", |drain| drain["left"] != 0);
+    shell.until("cluster plan | --remove n4 --timeout 1s", |_| true);
+    shell.exits(5, "verify | --timeout 1s");
+}
+
+#[test]
+fn former_names_have_real_values() {
+    let mut shell = Shell::new();
+    let (_nodes, members) = start_nodes(&mut shell);
+    let create = format!("cluster create | --partitions 16 --force-unreachable {members}");
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let silent = silent.local_addr().unwrap();
+    shell.exits(3, &format!("{create} --member n5={silent}"));
+    assert_eq!(shell.json("status")["founded"], false);
+    assert!(each(&shell.json(&create)["features"]).any(|name| name == "moving"));
+
+    let status = shell.until("status", is_settled);
+    assert_eq!(status["nodes"][0]["peers"][0]["seen"], status["nodes"][0]["peers"][0]["state"]);
+    assert_eq!(shell.json("put | b/k v -w 3 --pw 3")["homes"], 3);
+    assert_eq!(shell.json("hints show | n1 --holder n2")["total"], 0);
+    let read = shell.json("get | b/k");
+    shell.write("read.ndjson", &read.to_string());
+    assert_eq!(shell.json("import | read.ndjson")["unchanged"], 1);
+    let ring = shell.json("ring show");
+    for member in each(&ring["members"]) {
+        assert_eq!(member["replicas"], 12);
+    }
+    let plan = shell.json("cluster plan | --leave n4");
+    let sum = |all: &Value, at| each(all).filter_map(|one| one.pointer(at)?.as_u64()).sum::<u64>();
+    assert_eq!(sum(&ring["members"], "/tokens"), 16);
+    assert_eq!(sum(&plan["shares"], "/after/tokens"), 16);
+    assert_eq!(plan["shares"][3]["before"]["tokens"], ring["members"][3]["tokens"]);
+    assert_eq!(plan["shares"][3]["after"]["tokens"], 0);
+    assert!((plan["shares"][0]["tokens_due"].as_f64().unwrap() - 16.0 / 3.0).abs() < 1e-9);
+    assert_eq!(plan["replicas_moved_least"], 12);
+    assert!(shell.run("metrics").ok().contains("\ndynkv_versions_minted_total 1\n"));
+}
