@@ -52,7 +52,8 @@ class RealStore(unittest.TestCase):
         watch.cancel()
         if not ready:
             raise AssertionError(f"dyn dev was not ready within {START_S} s")
-        cls.store = dynkv.connect(f"http://{json.loads(ready)['http']}")
+        cls.url = f"http://{json.loads(ready)['http']}"
+        cls.store = dynkv.connect(cls.url)
         cls.addClassCleanup(cls.store.close)
 
     def test_values_of_all_codecs_survive(self):
@@ -140,6 +141,12 @@ class RealStore(unittest.TestCase):
         self.assertIsNone(next(changes))
         threading.Timer(0.1, bucket.put, ("k", 1)).start()
         self.assertEqual(next(changes), 1)
+
+    def test_long_time_limits_are_accepted(self):
+        with dynkv.connect(self.url, timeout_s=300) as store:
+            bucket = store.bucket("patient")
+            bucket.put("k", 1)
+            self.assertEqual((bucket.get("k"), list(bucket.keys())), (1, ["k"]))
 
     def test_status_names_the_nodes(self):
         self.assertIn("n1", str(self.store.status()))

@@ -6,22 +6,23 @@ import http.client
 import json
 import random
 import ssl
-import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import SplitResult, urlencode, urlsplit
 
+from ._connections import Pool, Response
 from ._errors import RequestError
+
+T = TypeVar("T")
 
 # Another gateway, or the same one a moment later, may answer instead.
 _REPEATED = {502, 503, 504}
 _PAUSE_S = 0.05
 _PAUSE_MAX_S = 1.0
-_IDLE_MAX = 32
-# Gateways close connections that are idle for longer.
-_IDLE_MAX_S = 5.0
+# Gateways refuse a longer time limit.
+_TIMEOUT_MAX_MS = 60_000
 
 
 @dataclass
@@ -54,7 +55,7 @@ class Request:
     def target(self, prefix: str, timeout_s: float) -> str:
         given = {name: value for name, value in self.parameters.items() if value is not None}
         if self.path.startswith("/v1/kv/"):
-            given["timeout"] = f"{max(1, int(timeout_s * 900))}ms"
+            given["timeout"] = f"{min(max(1, int(timeout_s * 900)), _TIMEOUT_MAX_MS)}ms"
         return f"{prefix}{self.path}" + (f"?{urlencode(given)}" if given else "")
 
     def all_headers(self) -> dict[str, str]:
@@ -78,24 +79,57 @@ class Transport:
 
     def send(self, request: Request) -> Answer:
         """Returns any answer that a repetition would not change. Raises RequestError."""
+
+        def attempt(gateway: _Gateway, timeout_s: float) -> Answer:
+            answer = gateway.exchange(request, self._headers, timeout_s)
+            if answer.status in _REPEATED:
+                raise problem(answer, request)
+            return answer
+
+        # A silent gateway must leave time for another attempt.
+        return self._repeat(request, attempt, self._timeout_s / 2)
+
+    def lines(self, request: Request) -> Iterator[Any]:
+        """Yields the lines of an answer while they arrive. Repeats only until the first one."""
+
+        def attempt(gateway: _Gateway, timeout_s: float) -> tuple[_Gateway, Any, Iterator[Any]]:
+            lines = gateway.lines(request, self._headers, timeout_s)
+            return gateway, next(lines, None), lines
+
+        # The first line may take long, and a second attempt at the same gateway just as long.
+        attempt_s = self._timeout_s / min(2, len(self._gateways))
+        gateway, first, rest = self._repeat(request, attempt, attempt_s)
+        if first is not None:
+            yield first
+        try:
+            yield from rest
+        except (OSError, http.client.HTTPException) as error:
+            raise _no_answer(gateway, error, request, "not_done") from error
+
+    def _repeat(
+        self, request: Request, attempt: Callable[[_Gateway, float], T], attempt_s: float
+    ) -> T:
         deadline = time.monotonic() + self._timeout_s
+        deadline_max = deadline + request.waits_s
         pause_s = _PAUSE_S
         at = self._preferred
+        untrusted = set()
         while True:
-            left_s = max(0.01, deadline - time.monotonic())
-            # A silent gateway must leave time for another attempt.
-            timeout_s = min(left_s, self._timeout_s / 2)
+            begun = time.monotonic()
             gateway = self._gateways[at % len(self._gateways)]
-            answer: Answer | None = None
             try:
-                answer = gateway.exchange(request, self._headers, timeout_s)
-                if answer.status not in _REPEATED:
-                    self._preferred = at % len(self._gateways)
-                    return answer
-                failure = problem(answer, request)
+                result = attempt(gateway, min(max(0.01, deadline - begun), attempt_s))
+                self._preferred = at % len(self._gateways)
+                return result
+            except RequestError as error:
+                if error.status not in _REPEATED:
+                    raise
+                failure = error
             except NotSent as error:
                 outcome = "unknown" if request.is_repeated else "not_done"
                 failure = _no_answer(gateway, error, request, outcome)
+                if _is_untrusted(error):
+                    untrusted.add(gateway)
             except (OSError, http.client.HTTPException) as error:
                 outcome = "not_done" if request.put_id is None else "unknown"
                 failure = _no_answer(gateway, error, request, outcome)
@@ -103,21 +137,15 @@ class Transport:
                 request.is_repeated = True
                 if failure.context is not None:
                     request.headers.setdefault("Dynkv-Context", failure.context)
-            if time.monotonic() + pause_s >= deadline:
+            # Waiting for a change does not use up the time for the next gateway.
+            deadline = min(deadline + time.monotonic() - begun, deadline_max)
+            if time.monotonic() + pause_s >= deadline or len(untrusted) == len(self._gateways):
                 raise failure
             at += 1
             # The next gateway is asked at once. After a whole round there is a pause.
             if (at - self._preferred) % len(self._gateways) == 0:
                 time.sleep(pause_s * random.uniform(0.5, 1.0))
                 pause_s = min(2 * pause_s, _PAUSE_MAX_S)
-
-    def lines(self, request: Request) -> Iterator[Any]:
-        """Yields the lines of an answer while they arrive."""
-        gateway = self._gateways[self._preferred]
-        try:
-            yield from gateway.lines(request, self._headers, self._timeout_s)
-        except (OSError, http.client.HTTPException) as error:
-            raise _no_answer(gateway, error, request, "not_done") from error
 
     def close(self) -> None:
         for gateway in self._gateways:
@@ -139,8 +167,7 @@ class _Gateway:
         self._host, self._port = parts.hostname, parts.port
         self._prefix = parts.path.rstrip("/")
         self._tls = (tls or ssl.create_default_context()) if parts.scheme == "https" else None
-        self._lock = threading.Lock()
-        self._idle: list[tuple[float, http.client.HTTPConnection]] = []
+        self._pool = Pool()
 
     def exchange(self, request: Request, headers: dict[str, str], timeout_s: float) -> Answer:
         connection = self._begin(request, headers, timeout_s)
@@ -150,24 +177,31 @@ class _Gateway:
         except BaseException:
             connection.close()
             raise
-        self._keep(connection, response)
+        self._own_pool().keep(connection)
         return answer
 
     def lines(
         self, request: Request, headers: dict[str, str], timeout_s: float
     ) -> Iterator[Any]:
+        pool = self._own_pool()
         connection = self._begin(request, headers, timeout_s)
         try:
-            response = connection.getresponse()
-            if response.status != 200:
-                raise problem(Answer(response.status, response.headers, response.read()), request)
-            for line in response:
-                if line.strip():
-                    yield json.loads(line)
-            self._keep(connection, response)
+            with connection.getresponse() as response:
+                if response.status != 200:
+                    answer = Answer(response.status, response.headers, response.read())
+                    raise problem(answer, request)
+                for line in response:
+                    if not line.endswith(b"\n"):
+                        raise http.client.IncompleteRead(line)
+                    if line.strip():
+                        yield json.loads(line)
+                    if pool.is_inherited():
+                        advice = "Call keys() again in this process."
+                        raise RequestError("the list began before a fork", advice=advice)
         except BaseException:
             connection.close()
             raise
+        pool.keep(connection)
 
     def _begin(
         self, request: Request, headers: dict[str, str], timeout_s: float
@@ -178,50 +212,43 @@ class _Gateway:
         while True:
             connection, is_new = self._connection(timeout_s)
             try:
-                connection.timeout = timeout_s + request.waits_s
                 if connection.sock is None:
                     connection.connect()
-                connection.sock.settimeout(connection.timeout)
+                connection.sock.settimeout(timeout_s + request.waits_s)
             except OSError as error:
                 connection.close()
                 raise NotSent(str(error)) from error
             try:
                 connection.request(request.method, target, request.body, all_headers)
                 return connection
-            except OSError:
+            except BaseException as error:
                 connection.close()
-                if is_new:
+                if is_new or not isinstance(error, OSError):
                     raise
                 # The gateway does not carry out requests that did not arrive completely.
 
     def _connection(self, timeout_s: float) -> tuple[http.client.HTTPConnection, bool]:
-        with self._lock:
-            while self._idle:
-                since, connection = self._idle.pop()
-                if time.monotonic() - since < _IDLE_MAX_S:
-                    return connection, False
-                connection.close()
+        connection = self._own_pool().take()
+        if connection is not None:
+            return connection, False
         if self._tls is None:
-            return http.client.HTTPConnection(self._host, self._port, timeout=timeout_s), True
-        connection = http.client.HTTPSConnection(
-            self._host, self._port, timeout=timeout_s, context=self._tls
-        )
+            connection = http.client.HTTPConnection(self._host, self._port, timeout=timeout_s)
+        else:
+            connection = http.client.HTTPSConnection(
+                self._host, self._port, timeout=timeout_s, context=self._tls
+            )
+        connection.response_class = Response
         return connection, True
 
-    def _keep(
-        self, connection: http.client.HTTPConnection, response: http.client.HTTPResponse
-    ) -> None:
-        with self._lock:
-            if not response.will_close and len(self._idle) < _IDLE_MAX:
-                self._idle.append((time.monotonic(), connection))
-                return
-        connection.close()
+    def _own_pool(self) -> Pool:
+        pool = self._pool
+        if pool.is_inherited():
+            pool.close()
+            pool = self._pool = Pool()
+        return pool
 
     def close(self) -> None:
-        with self._lock:
-            idle, self._idle = self._idle, []
-        for _, connection in idle:
-            connection.close()
+        self._pool.close()
 
 
 def problem(answer: Answer, request: Request) -> RequestError:
@@ -235,24 +262,39 @@ def problem(answer: Answer, request: Request) -> RequestError:
         described = {}
     is_write = request.put_id is not None
     default = "unknown" if is_write and answer.status >= 500 else "not_done"
+    context = answer.headers.get("Dynkv-Context") or described.get("context")
     return RequestError(
         described.get("detail") or f"the gateway answered {answer.status}",
         code=described.get("code", "other"),
-        outcome=described.get("outcome", default),
+        # A refusal says nothing about the attempts before it.
+        outcome="unknown" if request.is_repeated else described.get("outcome", default),
         status=answer.status,
         advice=described.get("advice", ""),
         put_id=request.put_id,
-        context=answer.headers.get("Dynkv-Context") or described.get("context"),
+        context=request.headers.get("Dynkv-Context", context),
     )
+
+
+def _is_untrusted(error: Exception) -> bool:
+    return isinstance(error.__cause__, ssl.SSLCertVerificationError)
 
 
 def _no_answer(
     gateway: _Gateway, error: Exception, request: Request, outcome: str
 ) -> RequestError:
     advice = "Repeat it with the same put_id." if outcome == "unknown" else "Check the address."
+    what = "does not answer"
+    if _is_untrusted(error):
+        what = "has a certificate that is not trusted"
+        advice = (
+            'Connect with tls=ssl.create_default_context(cafile="ca.pem"), '
+            "to a host that the certificate names."
+        )
     return RequestError(
-        f"{gateway.url} does not answer ({error or type(error).__name__})",
+        f"{gateway.url} {what} ({error or type(error).__name__})",
         outcome=outcome,
         advice=advice,
         put_id=request.put_id,
+        # Without it, the caller's repetition would replace values that the caller has not read.
+        context=request.headers.get("Dynkv-Context"),
     )
