@@ -333,8 +333,8 @@ impl Delete {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stored {
-    /// The context for your next write of the key. It covers this version and the context that you
-    /// gave.
+    /// The context for your next write of the key. It covers this version and does not grow with
+    /// the number of writes.
     ///
     /// It does not cover what other clients have written since you read the key. Those versions
     /// stay as siblings until a client reads and replaces them.

@@ -199,7 +199,9 @@ fn put_returns_what_its_writer_knows(ops: &Operations<'_>) -> Result<(), String>
         };
         let mut expected = put.context.clone();
         expected.insert(*dot);
-        if put.attempts == 1 && !possible_duplicate && *context != expected {
+        // Old single dots may be left out. So may collected dots, if the client library retried.
+        let is_right = expected.includes(context) && context.contains(dot);
+        if put.attempts == 1 && !possible_duplicate && !is_right {
             return Err(format!("{:?} had read {}, got {}", put.value, put.context, context));
         }
     }

@@ -149,6 +149,7 @@ pub(super) fn refusal(core: &Core, context: &Context, error: &WriteError) -> Fai
             FailureCode::SiblingLimit
         }
         WriteError::ContextLimit { .. } => FailureCode::TooLarge,
+        WriteError::IdReused => FailureCode::Invalid,
         WriteError::Superseded => FailureCode::NoAnswer,
         WriteError::NotHeld { .. } => FailureCode::NotHome,
         WriteError::Counter

@@ -19,6 +19,7 @@ mod retries;
 mod store;
 pub(crate) mod trees;
 mod write;
+mod writer_context;
 
 pub(crate) use self::{
     list::Page,

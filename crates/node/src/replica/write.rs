@@ -21,6 +21,7 @@ use crate::{
         hints::HintError,
         put_ids::{Attempt, Superseded},
         store::{Replica, damaged_value},
+        writer_context::{bounded, replaced_in},
     },
     storage::{Apply, Done, Durability, Purpose, StorageError, Transaction},
 };
@@ -61,7 +62,7 @@ pub(crate) struct WrittenVersion {
     /// The epoch and the marks, taken before the state was read.
     pub(crate) stamp: Stamp,
     pub(crate) dot: Dot<Actor>,
-    /// The request's context and the dot.
+    /// The context for the writer's next put.
     pub(crate) context: CausalContext<Actor>,
     pub(crate) time: HybridTime,
     /// Whether earlier attempts may have written it more than once.
@@ -85,6 +86,10 @@ pub(crate) enum WriteError {
     ContextLimit { entries: usize },
     #[error("another node carries out a later attempt of this put")]
     Superseded,
+    #[error(
+        "the put id belongs to a write with another value, and this one was not stored: give each write its own id"
+    )]
+    IdReused,
     #[error("the actor's counter is used up: try again")]
     Counter,
     #[error("this node does not hold partition {partition} any more")]
@@ -231,6 +236,12 @@ impl Replica {
         let remembered = self.put_ids().dot(put_id).filter(|dot| state.context().contains(dot));
         let earlier = state.find_put(put_id).copied().or(remembered);
         if let (Some(dot), Some(record)) = (earlier, before) {
+            let is_other = |version: &Version| {
+                version.hash != request.hash || version.tombstone != request.tombstone
+            };
+            if state.siblings().get(&dot).is_some_and(is_other) {
+                return Err(WriteError::IdReused);
+            }
             self.metrics.puts_repeated.inc();
             // The writer knows its own value, so its context also covers duplicates that earlier
             // attempts have left.
@@ -241,7 +252,7 @@ impl Replica {
             let is_another = ids.dot(put_id).is_some_and(|known| known != dot);
             let twins = own.len() > 1 || is_another || ids.has_twins(put_id);
             drop(ids);
-            let mut context = token.context;
+            let mut context = bounded(replaced_in(&state, &token.context));
             context.merge(&own);
             let time = state
                 .siblings()
@@ -345,7 +356,7 @@ fn latest_known(replaced: HybridTime, state: &State) -> HybridTime {
 fn context_for_client(written: CausalContext<Actor>, state: &State) -> CausalContext<Actor> {
     match planted::is(Bug::ContextOfCoordinator) {
         true => state.context().clone(),
-        false => written,
+        false => bounded(written),
     }
 }
 
