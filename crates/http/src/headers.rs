@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
+use axum::http::StatusCode;
+use axum::http::header::{
+    ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue, IF_MATCH,
+    IF_NONE_MATCH, TRANSFER_ENCODING,
+};
 use dynkv_client::proto::{PutId, value_hash};
 use dynkv_client::{Context, Sibling};
 
@@ -35,6 +39,35 @@ pub(crate) fn text<'a>(
     }
     let text = value.to_str();
     text.map(Some).map_err(|_| Problem::invalid(format!("the header {name} is not ASCII text")))
+}
+
+/// Refuses headers that would give a write another meaning than the gateway does.
+pub(crate) fn check_understood(headers: &HeaderMap) -> Result<(), Problem> {
+    for (name, value) in headers {
+        let is =
+            |word: &str| value.is_empty() || value.as_bytes().eq_ignore_ascii_case(word.as_bytes());
+        if (name == CONTENT_ENCODING && !is("identity"))
+            || (name == TRANSFER_ENCODING && !is("chunked"))
+        {
+            let detail = format!("the gateway neither decodes nor stores the {name} {value:?}");
+            let advice = "Send the plain body, or name its format in Content-Type.";
+            let problem =
+                Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "encoding", detail, advice);
+            return Err(problem.header(ACCEPT_ENCODING, "identity"));
+        }
+        if name == CONTENT_RANGE {
+            return Err(Problem::invalid(
+                "a write replaces the whole value: send all of it, without Content-Range",
+            ));
+        }
+        let is_known = name == CONTEXT || name == PUT_ID || name.as_str().starts_with(META_PREFIX);
+        if name.as_str().starts_with("dynkv-") && !is_known {
+            return Err(Problem::invalid(format!(
+                "there is no header {name}: use Dynkv-Context, Dynkv-Put-Id or Dynkv-Meta-NAME"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The context that a write replaces.
@@ -110,16 +143,16 @@ pub(crate) fn etag_of_dot(dot: &str) -> String {
 
 /// A condition on the current versions of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Condition {
+pub(crate) struct Condition {
     /// The key has one of these entity tags.
-    Match(Tags),
-    /// The key has none of them.
-    NoneMatch(Tags),
+    one_of: Option<Tags>,
+    /// The key has none of these.
+    none_of: Option<Tags>,
 }
 
 /// The value of `If-Match` or `If-None-Match`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Tags {
+enum Tags {
     /// `*`: any value.
     Any,
     List(Vec<String>),
@@ -131,7 +164,7 @@ impl Tags {
             "*" => Tags::Any,
             list => Tags::List(
                 // Our entity tags contain no commas.
-                list.split(',').map(|tag| tag.trim().trim_start_matches("W/").to_owned()).collect(),
+                list.split(',').map(|tag| tag.trim().to_owned()).collect(),
             ),
         }
     }
@@ -146,21 +179,25 @@ impl Tags {
 
 impl Condition {
     pub(crate) fn of(headers: &HeaderMap) -> Result<Option<Condition>, Problem> {
-        match (text(headers, &IF_MATCH)?, text(headers, &IF_NONE_MATCH)?) {
-            (None, None) => Ok(None),
-            (Some(tags), None) => Ok(Some(Condition::Match(Tags::parse(tags)))),
-            (None, Some(tags)) => Ok(Some(Condition::NoneMatch(Tags::parse(tags)))),
-            (Some(_), Some(_)) => {
-                Err(Problem::invalid("give either If-Match or If-None-Match, not both"))
-            }
-        }
+        let one_of = text(headers, &IF_MATCH)?.map(Tags::parse);
+        // Only `If-None-Match` takes a weak tag for the strong one (RFC 9110, section 13.1).
+        let none_of =
+            text(headers, &IF_NONE_MATCH)?.map(|tags| Tags::parse(&tags.replace("W/", "")));
+        Ok((one_of.is_some() || none_of.is_some()).then_some(Condition { one_of, none_of }))
     }
 
     pub(crate) fn holds(&self, etag: &str) -> bool {
-        match self {
-            Condition::Match(tags) => tags.contains(etag),
-            Condition::NoneMatch(tags) => !tags.contains(etag),
-        }
+        self.matches(etag) && !self.none_of.as_ref().is_some_and(|tags| tags.contains(etag))
+    }
+
+    /// Whether `If-Match` holds, or is not given.
+    pub(crate) fn matches(&self, etag: &str) -> bool {
+        self.one_of.as_ref().is_none_or(|tags| tags.contains(etag))
+    }
+
+    /// Whether only `If-None-Match` is given.
+    pub(crate) fn asks_for_change(&self) -> bool {
+        self.one_of.is_none()
     }
 }
 
@@ -200,7 +237,7 @@ mod tests {
         };
         for (name, value, etag, holds) in [
             (IF_MATCH, "\"a.0:1\"", "\"a.0:1\"", true),
-            (IF_MATCH, "\"b\", W/\"a.0:1\"", "\"a.0:1\"", true),
+            (IF_MATCH, "\"b\", W/\"a.0:1\"", "\"a.0:1\"", false),
             (IF_MATCH, "\"b\"", "\"a.0:1\"", false),
             (IF_MATCH, "*", "\"a.0:1\"", true),
             (IF_MATCH, "*", ABSENT, false),

@@ -24,7 +24,7 @@ use crate::access::Caller;
 use crate::address::{Address, Query};
 use crate::batch::{self, Ended, Operation};
 use crate::gateway::Inner;
-use crate::headers::{self, WriteId};
+use crate::headers::{self, CONTEXT, Condition, WriteId};
 use crate::json;
 use crate::limits::{BODY_TIME, held};
 use crate::list::NDJSON;
@@ -212,6 +212,11 @@ pub(crate) fn batch(
     body: Body,
 ) -> Result<Response<Body>, Problem> {
     Query::parse(&request.uri, &[])?;
+    if request.headers.contains_key(CONTEXT) || Condition::of(&request.headers)?.is_some() {
+        return Err(Problem::invalid(
+            "a batch takes no context or condition as a header: give each operation its \"context\"",
+        ));
+    }
     let operations = stream::unfold(Lines::new(body), |mut lines| async {
         let line = lines.next().await?;
         Some((line.and_then(|line| parse(&line)), lines))

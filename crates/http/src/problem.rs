@@ -52,7 +52,10 @@ impl Problem {
     /// This problem after an earlier attempt of the same write: that one may have been carried out.
     pub(crate) fn after_unknown(mut self) -> Problem {
         self.outcome = Outcome::Unknown;
-        self.advice = REPEAT_UNKNOWN;
+        // Repeating a wrong request does not help.
+        if self.status.is_server_error() {
+            self.advice = REPEAT_UNKNOWN;
+        }
         self
     }
 
@@ -147,10 +150,15 @@ impl From<Error> for Problem {
                 let (status, code, advice) = of_code(*code);
                 Problem::new(status, code, detail, advice)
             }
-            Error::Unknown { code, put_id, .. } => {
-                let code = code.map_or("no_answer", |code| of_code(code).1);
-                let problem = Problem::new(StatusCode::GATEWAY_TIMEOUT, code, detail, SEE_STATUS)
-                    .after_unknown();
+            Error::Unknown { code, put_id, message, .. } => {
+                let problem = match code {
+                    Some(FailureCode::Invalid) => Problem::invalid(message),
+                    _ => {
+                        let code = code.map_or("no_answer", |code| of_code(code).1);
+                        Problem::new(StatusCode::GATEWAY_TIMEOUT, code, detail, SEE_STATUS)
+                    }
+                };
+                let problem = problem.after_unknown();
                 match put_id {
                     None => problem,
                     Some(id) => problem

@@ -62,7 +62,7 @@ pub(crate) async fn get(
     let condition = Condition::of(&request.headers)?;
     let fetched = match (query.duration("wait")?, &condition) {
         (None, _) => read(&gateway.client, &address, options).await?,
-        (Some(wait), Some(known @ Condition::NoneMatch(_))) => {
+        (Some(wait), Some(known)) if known.asks_for_change() => {
             changed(gateway, &address, options, known, wait).await?
         }
         (Some(_), _) => {
@@ -104,13 +104,13 @@ async fn changed(
 
 /// The answer to a read whose condition fails: 304 if the caller has the current value already.
 fn unmet(condition: &Condition, fetched: &Fetched) -> Response<Body> {
-    let mut response = match condition {
-        Condition::NoneMatch(_) => {
+    let mut response = match condition.matches(&etag(&fetched.siblings)) {
+        true => {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response
         }
-        Condition::Match(_) => condition_failed().into_response(),
+        false => condition_failed().into_response(),
     };
     add_version(&mut response, fetched);
     response

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
-use axum::http::header::ALLOW;
+use axum::http::header::{ALLOW, CACHE_CONTROL, HeaderValue};
 use axum::http::{HeaderMap, Method, Response, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse;
@@ -18,6 +18,7 @@ use tracing::{Instrument, debug_span};
 use crate::access::{Caller, Tokens, check_local};
 use crate::address::{Address, parse_bucket, parse_path};
 use crate::gateway::{Inner, Report};
+use crate::headers::check_understood;
 use crate::metrics::Operation;
 use crate::problem::Problem;
 use crate::{buckets, cluster, console, events, grpc, lines, list, members, read, write};
@@ -116,7 +117,11 @@ async fn guard(
     let is_grpc = grpc::is_request(request.headers());
     let path = request.uri().path();
     let span = debug_span!("request", request_id = request_id(request.headers()), path);
-    let response = match authenticate(&mut request, tokens.as_ref().as_ref()) {
+    let mut checked = authenticate(&mut request, tokens.as_ref().as_ref());
+    if !is_grpc && !request.method().is_safe() {
+        checked = checked.and_then(|()| check_understood(request.headers()));
+    }
+    let mut response = match checked {
         Ok(()) if is_grpc => {
             next.run(grpc::limited(request, &gateway.budget)).instrument(span.clone()).await
         }
@@ -124,6 +129,10 @@ async fn guard(
         Err(problem) if is_grpc => grpc::refusal(problem),
         Err(problem) => problem.into_response(),
     };
+    if !is_grpc {
+        // Without it, a cache may guess how long a value, or its absence, stays current.
+        response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
+    }
     let (status, took) = (grpc::http_status(&response), begun.elapsed());
     span.in_scope(|| tracing::debug!(%status, ?took, "an HTTP request is answered"));
     gateway.metrics.answered(operation, status, took);

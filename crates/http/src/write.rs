@@ -8,8 +8,10 @@ use axum::http::header::{CONTENT_TYPE, ETAG, HeaderValue};
 use axum::http::request::Parts;
 use axum::http::{Response, StatusCode};
 use bytes::Bytes;
-use dynkv_client::{Client, Context, Stored};
+use dynkv_client::proto::{ContextToken, parse_dot};
+use dynkv_client::{Client, Context, Fetched, Stored};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::address::{Address, Query};
 use crate::buckets::json_response;
@@ -98,7 +100,7 @@ impl Write {
     }
 
     async fn run_once(self, client: &Client) -> Result<Written, Problem> {
-        let Write { address, value, context, blind, id, condition, options } = self;
+        let Write { address, value, context, blind, id, condition, mut options } = self;
         if blind && (context.is_some() || value.is_none()) {
             return Err(Problem::invalid(
                 "a blind write replaces nothing: it has no context, and deletes nothing",
@@ -115,33 +117,40 @@ impl Write {
         }
         let needs_read = condition.is_some() || (context.is_none() && !blind);
         let current = if needs_read {
-            let options = ReadOptions { timeout: options.timeout, ..ReadOptions::default() };
-            let current = read(client, &address, options).await.map_err(|mut problem| {
+            let (begun, limit) =
+                (Instant::now(), options.timeout.unwrap_or(client.options().timeout));
+            let reading = ReadOptions { timeout: Some(limit), ..ReadOptions::default() };
+            let current = read(client, &address, reading).await.map_err(|mut problem| {
                 let detail = "nothing was changed, because reading the key failed";
                 problem.detail = format!("{detail}: {}", problem.detail);
                 problem
             })?;
+            options.timeout = Some(limit.saturating_sub(begun.elapsed()));
             Some(current)
         } else {
             None
         };
+        let mut siblings = current.iter().flat_map(|current| &current.siblings);
+        let is_done = matches!(id, Some(WriteId::Repeated(id))
+            if siblings.any(|sibling| sibling.put_id == id));
         if let (Some(condition), Some(current)) = (&condition, &current) {
             let etag = etag(&current.siblings);
             // After a successful first attempt the condition cannot hold any more.
-            let is_done = matches!(id, Some(WriteId::Repeated(id))
-                if current.siblings.iter().any(|sibling| sibling.put_id == id));
             if !is_done && !condition.holds(&etag) {
                 return Err(condition_failed().header(ETAG, &etag).context(&current.context));
             }
         }
-        let (context, replaced) = match (context, &current) {
+        let (context, found) = match (context, &current) {
             (Some(context), _) => (Some(context), None),
             (None, Some(current)) if !blind => {
                 let is_first = !matches!(id, Some(WriteId::Repeated(_)));
                 if value.is_none() && current.is_absent() && is_first {
                     return Err(absent(&address, current));
                 }
-                (Some(current.context.clone()), Some(current.siblings.len()))
+                // Values beside that of the first attempt stay, also if the coordinator does not
+                // find that attempt and writes again.
+                let keeps_others = is_done && current.siblings.len() > 1;
+                ((!keeps_others).then(|| current.context.clone()), Some(current))
             }
             (None, _) => (None, None),
         };
@@ -166,7 +175,10 @@ impl Write {
             }
         };
         match stored {
-            Ok(stored) => Ok(Written { stored, replaced }),
+            Ok(stored) => {
+                let replaced = found.map(|found| replaced(found, &stored));
+                Ok(Written { stored, replaced })
+            }
             Err(error) => {
                 // With the context, the same write can be repeated.
                 let problem = Problem::from(error);
@@ -179,6 +191,16 @@ impl Write {
             }
         }
     }
+}
+
+/// How many of the values that were read a write has replaced. A repetition leaves them alone.
+fn replaced(found: &Fetched, stored: &Stored) -> usize {
+    let Ok(token) = ContextToken::decode(stored.context.as_bytes()) else {
+        return found.siblings.len();
+    };
+    let others = found.siblings.iter().filter(|sibling| sibling.put_id != stored.put_id);
+    let dots = others.filter_map(|sibling| parse_dot(&sibling.dot));
+    dots.filter(|dot| token.context.contains(dot)).count()
 }
 
 pub(crate) async fn put(

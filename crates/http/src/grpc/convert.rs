@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 use super::generated as message;
 use crate::address::Address;
 use crate::batch::Operation;
-use crate::headers::{CONTEXT, IDEMPOTENCY_KEY, WriteId, parse_context, parse_id};
+use crate::headers::{IDEMPOTENCY_KEY, WriteId, parse_context, parse_id};
 use crate::problem::Problem;
 use crate::read::ReadOptions;
 use crate::write::{NewValue, Write, WriteOptions, Written};
@@ -173,11 +173,13 @@ impl From<Problem> for message::Error {
             Outcome::NotDone => message::Outcome::NotDone,
             Outcome::Unknown => message::Outcome::Unknown,
         };
+        // A long context is missing from the headers.
+        let context = problem.more.as_ref().and_then(|more| more["context"].as_str());
         message::Error {
             code: problem.code.to_owned(),
             outcome: outcome.into(),
             put_id: header(IDEMPOTENCY_KEY),
-            context: header(CONTEXT),
+            context: context.unwrap_or_default().to_owned(),
             detail: problem.detail,
             advice: problem.advice.to_owned(),
         }

@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, Stream};
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 
 use super::convert;
@@ -56,7 +56,9 @@ impl Store {
         let write = Write::try_from(request.into_inner())?;
         caller.check(Right::Write(&write.address.bucket))?;
         let bytes = write.value.as_ref().map_or(0, |value| value.bytes.len());
+        let begun = Instant::now();
         let _part = self.gateway.budget.reserve(bytes).await?;
+        let timeout = timeout.map(|limit| limit.saturating_sub(begun.elapsed()));
         let options = WriteOptions { timeout, ..write.options };
         let written = Write { options, ..write }.run(&self.gateway.client).await?;
         Ok(Response::new(written.into()))

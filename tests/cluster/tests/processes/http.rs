@@ -28,7 +28,10 @@ fn documented_stub_works() {
     let protocol = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/http/proto");
     let generate = generate.replace("crates/http/proto", protocol);
     run(command("sh", home.path()).current_dir(&home).args(["-c", &generate])).ok();
-    std::fs::write(home.path().join("example.py"), block("python")).unwrap();
+    let large_siblings = "for _ in range(5):
+    store.Put(dynkv.PutRequest(key=b'large', value=bytes(1_000_000), blind=True))
+assert len(store.Get(dynkv.GetRequest(key=b'large')).siblings) == 5";
+    std::fs::write(home.path().join("example.py"), block("python") + large_siblings).unwrap();
     let printed = run(command("python3", home.path()).current_dir(&home).arg("example.py")).ok();
     assert_eq!(printed, "eggs, milk\n");
 
