@@ -64,8 +64,7 @@ fn use_keys(shell: &mut Shell) {
     shell.json("ls | b");
     shell.json("ring locate | b/k --versions");
     shell.json("delete | b/k");
-    shell
-        .json("bench | --keys 200 --value-bytes 20000 --phases load,a --seconds 0.5 --in-flight 4");
+    shell.json("bench | --keys 50 --phases load,c --seconds 0.5 --in-flight 4");
 }
 
 fn maintain(shell: &mut Shell) {
@@ -87,7 +86,7 @@ fn maintain(shell: &mut Shell) {
 fn change_members(shell: &mut Shell) {
     shell.json("cluster plan | --join n5 --leave n1 --zone n2=east --partitions");
     shell.json("cluster plan | --replace n1=n5");
-    // At this limit the copies outlast the test.
+    shell.slow_down_transfers();
     shell.json("transfers limit | 1KiB");
     let plan = shell.json("cluster plan | --weight n1=3");
     shell.json(&format!("cluster apply | --weight n1=3 --plan {}", plan["plan"].as_str().unwrap()));

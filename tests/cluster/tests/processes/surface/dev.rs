@@ -148,9 +148,7 @@ impl Dev {
     }
 
     fn change_members(&mut self) {
-        self.shell.run("bench --keys 200 --value-bytes 20000 --phases load --in-flight 4").ok();
-        // At this limit the copies outlast the test.
-        self.shell.run("transfers limit 1KiB").ok();
+        self.shell.slow_down_transfers();
         self.http(200, "POST /v1/cluster/plan", r#"{"remove":["n4"]}"#);
         let plan = self.http(200, "POST /v1/cluster/plan", r#"{"weight":["n1=3"]}"#).json();
         self.http(200, "POST /v1/cluster/apply", &plan["apply"].to_string());

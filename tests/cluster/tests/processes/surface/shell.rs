@@ -83,6 +83,14 @@ impl Shell {
         }
     }
 
+    /// Makes the copy of a quarter of the partitions outlast the test. A node receives its first
+    /// 2 MiB whatever the limit, so this stores 20 MB.
+    pub(super) fn slow_down_transfers(&self) {
+        let load = "bench --bucket x --keys 200 --value-bytes 100000 --phases load --in-flight 4";
+        self.run(load).ok();
+        self.run("transfers limit 1KiB").ok();
+    }
+
     /// Starts a command with `--json`, and notes the first line that contains `text`.
     pub(super) fn start(&mut self, line: &str, text: &str) -> (Process, Value) {
         let mut process = Process::start(&mut self.command(&format!("{line} --json")));
