@@ -49,7 +49,7 @@ pub(crate) fn inspect_key(
                 damaged.push(match hint_for {
                     None => format!("the record: {reason}"),
                     Some(target) => format!("the hint for {target}: {reason}"),
-                })
+                });
             }
             Err(error) => {
                 return Err(refused(FailureCode::Storage, format!("node {me}: {error}")));
