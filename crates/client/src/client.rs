@@ -48,7 +48,7 @@ const FOUNDED_SEED_WAIT: Duration = Duration::from_millis(500);
 /// needs about half the CPU time.
 #[derive(Clone)]
 pub struct Client {
-    inner: Arc<Inner>,
+    pub(crate) inner: Arc<Inner>,
 }
 
 impl Client {
@@ -139,7 +139,8 @@ impl Client {
                 Err(error) => tracing::error!(%error, "asking a seed failed"),
             }
         }
-        if is_connected {
+        // A seed may have sent its view while the failure of another one was handled.
+        if is_connected || inner.view().membership().is_founded() {
             inner.start_refreshing();
             return Ok(Client { inner });
         }

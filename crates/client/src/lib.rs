@@ -34,6 +34,7 @@ mod options;
 mod pool;
 mod put;
 mod redirects;
+mod redundancy;
 mod refresh;
 mod request;
 mod trace;

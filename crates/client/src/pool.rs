@@ -82,12 +82,21 @@ impl Pool {
     /// founding is replaced, because it does not tell to which founding the node belongs now.
     fn is_usable(&self, connection: &Connection) -> bool {
         !connection.is_closed()
-            && self.founding.get().is_none_or(|ours| connection.founding() == Some(*ours))
+            && self.founding.get().is_none_or(|ours| {
+                connection.founding().is_some_and(|theirs| self.is_same(*ours, theirs))
+            })
+    }
+
+    /// A client with the certificate of a node is told the generation, too.
+    fn is_same(&self, ours: FoundingId, theirs: FoundingId) -> bool {
+        ours == theirs
+            || self.endpoint.identity().name().node_id().is_some()
+                && dynkv_proto::Recoveries::generation_of(theirs, ours).is_some()
     }
 
     fn check_founding(&self, address: &str, connection: &Connection) -> Result<(), String> {
         match (self.founding.get(), connection.founding()) {
-            (Some(ours), Some(theirs)) if *ours != theirs => Err(format!(
+            (Some(ours), Some(theirs)) if !self.is_same(*ours, theirs) => Err(format!(
                 "{address} belongs to another founding of cluster {} ({theirs}, not {ours}): remove it from the seeds in the cluster file",
                 connection.peer().cluster()
             )),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use dynkv_proto::{Buckets, Digest, Features, NodeInfo, ViewReply};
+use dynkv_proto::{Buckets, Digest, Features, NodeInfo, Recoveries, ViewReply};
 use dynkv_ring::{DecodeError, History, HistoryError, Membership, NodeId, Ring};
 use thiserror::Error;
 
@@ -60,6 +60,13 @@ impl ClusterView {
     pub(crate) fn merged(&self, reply: ViewReply) -> Result<Option<ClusterView>, ViewError> {
         let theirs =
             reply.history.map(|bytes| History::from_bytes(&bytes)).transpose()?.unwrap_or_default();
+        // A restore takes the history and the boot counters back, which no merge can do.
+        let generation = |history| Recoveries::fold(history).generation();
+        if theirs.founding() == self.history.founding()
+            && generation(&theirs) != generation(&self.history)
+        {
+            return ClusterView::new().with(&theirs, reply.nodes);
+        }
         self.with(&theirs, reply.nodes)
     }
 

@@ -101,7 +101,7 @@ struct Inner {
     /// Shared by all connections that the endpoint serves.
     budget: Arc<ByteBudget>,
     /// The founding that new connections are told.
-    founding: Arc<OnceLock<FoundingId>>,
+    founding: Foundings,
 }
 
 impl Endpoint {
@@ -205,7 +205,7 @@ impl Endpoint {
             socket: weak_socket,
             gate,
             budget,
-            founding: Arc::default(),
+            founding: Foundings::default(),
         })))
     }
 
@@ -244,7 +244,13 @@ impl Endpoint {
     /// Tells all peers that connect from now on to which founding this node's cluster belongs; see
     /// [`Connection::founding`]. It cannot be changed again.
     pub fn set_founding(&self, founding: FoundingId) {
-        self.0.founding.get_or_init(|| founding);
+        self.set_foundings(founding, founding);
+    }
+
+    /// Like [`set_founding`](Endpoint::set_founding), but tells nodes another id than clients.
+    pub fn set_foundings(&self, for_clients: FoundingId, for_nodes: FoundingId) {
+        self.0.founding.for_clients.get_or_init(|| for_clients);
+        self.0.founding.for_nodes.get_or_init(|| for_nodes);
     }
 
     /// The number of open connections, in both directions.
@@ -518,13 +524,20 @@ async fn open_stream(
     Ok((send, FrameReader::new(recv, options.frame_bytes_max)))
 }
 
+/// The founding that new connections are told, by the kind of their peer.
+#[derive(Clone, Debug, Default)]
+struct Foundings {
+    for_clients: Arc<OnceLock<FoundingId>>,
+    for_nodes: Arc<OnceLock<FoundingId>>,
+}
+
 async fn accept(
     incoming: Incoming,
     handler: Arc<dyn Handler>,
     options: Arc<Options>,
     gate: Arc<Gate>,
     budget: Arc<ByteBudget>,
-    founding: Arc<OnceLock<FoundingId>>,
+    founding: Foundings,
 ) {
     let remote = canonical(incoming.remote_address());
     let accepted = timeout(options.connect_timeout(), async { incoming.accept()?.await }).await;
@@ -542,6 +555,8 @@ async fn accept(
     }
     match peer_name(&connection) {
         Ok((peer, _)) => {
+            let is_node = peer.node_id().is_some();
+            let founding = if is_node { founding.for_nodes } else { founding.for_clients };
             let service = Service { peer: Arc::new(peer), handler, options, budget, founding };
             serve_connection(connection, service, gate).await;
         }

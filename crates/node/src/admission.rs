@@ -9,7 +9,7 @@
 //!   stored its entry. After that, rounds that were started without the entry cannot be decided.
 //!
 //! A disk that was restored from a snapshot has a new id. It keeps its data, unless a round was
-//! decided since the snapshot.
+//! decided since the snapshot. So does a store that returns after its node has used another one.
 //!
 //! See `docs/protocols/garbage-collection.md`.
 
@@ -17,7 +17,9 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Admit, AdmitReply, Failure, FailureCode, Frame, Marks, PartitionMarks};
+use dynkv_proto::{
+    Admit, AdmitReply, Failure, FailureCode, Frame, Marks, PartitionMarks, RecoveryChange,
+};
 use dynkv_ring::{Change, History, NodeId};
 use futures_util::future::join_all;
 use tokio::{
@@ -29,6 +31,7 @@ use crate::{
     cluster::{NotServing, View, disk},
     core::Core,
     membership::MembershipChanges,
+    placement::losses,
     planted::{self, Bug},
     replica::marks::{MergeError, Written},
     storage::{Apply, Done, Durability, Space, StorageError},
@@ -60,6 +63,8 @@ impl Admission {
             match self.admit().await {
                 Ok(true) => break,
                 Ok(false) => drop(timeout(WAIT_MAX, changes.changed()).await),
+                // Old as it is, it may hold the last copies.
+                Err(AdmitError::OldDisk(_)) if is_awaited(core) => sleep(WAIT_MAX).await,
                 // `found_old` is notified.
                 Err(AdmitError::OldDisk(_)) => break,
                 Err(error) => {
@@ -68,19 +73,27 @@ impl Admission {
                 }
             }
         }
-        tokio::select! {
+        let is_old = tokio::select! {
             biased;
-            () = core.replica.marks.found_old.notified() => tracing::error!(
+            () = core.replica.marks.found_old.notified() => true,
+            () = confirm(core) => planted::is(Bug::ReturnedDiskSetAside),
+        };
+        let storage = &*core.replica.storage;
+        let noted = if is_old {
+            tracing::error!(
                 "this node has missed a decided garbage collection round: its disk is an old copy, and is set aside"
-            ),
-            () = confirm(core) => tracing::error!(
-                "the history names a newer disk of this node: the present disk is out of date, and is set aside"
-            ),
-        }
-        core.metrics.disks_set_aside.inc();
-        if let Err(error) = disk::note_old(&*core.replica.storage).await {
+            );
+            core.metrics.disks_set_aside.inc();
+            disk::note_old(storage).await
+        } else {
+            tracing::warn!(
+                "this node has used another disk meanwhile: the present one keeps its data, under a new id"
+            );
+            disk::rename(storage, core.cluster.me.disk, core.env.random().max(1)).await
+        };
+        if let Err(error) = noted {
             // The next run will notice it again.
-            tracing::warn!(%error, "the disk could not be marked as an old copy");
+            tracing::warn!(%error, "the disk could not be marked as out of date");
         }
         core.cluster.refuse(NotServing::OldDisk { node: core.cluster.me.id });
     }
@@ -113,7 +126,7 @@ impl Admission {
         if holds_data(core)? && !planted::is(Bug::RestoredTakenForEmpty) {
             keep_own_marks(core, &mut marks)?;
         }
-        enter(core, disk, marks).await?;
+        enter(core, disk, marks, state.first_disk != Some(disk)).await?;
         if !is_first {
             core.metrics.disks_admitted.inc();
             tracing::info!(%me, disk, "this node's disk is admitted");
@@ -125,8 +138,13 @@ impl Admission {
     /// Adds an entry to the history that names the disk.
     async fn announce(&self, disk: u64) -> Result<(), AdmitError> {
         let core = &self.core;
-        let change = Change::Disk { node: core.cluster.me.id, disk };
-        let announced = self.membership.commit(&[change], |_| Ok(())).await;
+        let node = core.cluster.me.id;
+        let mut changes = vec![Change::Disk { node, disk }];
+        if let [.., was, _] = disk::ids(&*core.replica.storage, disk)?[..] {
+            changes.push(RecoveryChange::Returned { node, was, disk }.to_change());
+        }
+        let announced = self.membership.commit(&changes, |_| Ok(())).await;
+        core.note_recoveries();
         announced.map(drop).map_err(|failure| AdmitError::History(failure.message))
     }
 
@@ -199,6 +217,7 @@ async fn confirm(core: &Core) {
         {
             return;
         }
+        core.note_recoveries();
         let members = view.membership.members().map(|state| state.member.id);
         let others: Vec<NodeId> = members.filter(|id| !confirmed.contains(id)).collect();
         let all = others.is_empty();
@@ -219,6 +238,12 @@ async fn confirm(core: &Core) {
             false => drop(timeout(WAIT_MAX, changes.changed()).await),
         }
     }
+}
+
+/// Whether a partition waits for a former disk of this node.
+fn is_awaited(core: &Core) -> bool {
+    let (_, awaited) = losses::waiting(core, &core.cluster.view());
+    awaited.iter().any(|disk| disk.node == core.cluster.me.id)
 }
 
 /// Why a disk was not admitted.
@@ -316,13 +341,21 @@ fn keep_own_marks(core: &Core, marks: &mut [PartitionMarks]) -> Result<(), Merge
 }
 
 /// Stores the marks, and that the disk is admitted.
-async fn enter(core: &Core, disk: u64, marks: Vec<PartitionMarks>) -> Result<(), StorageError> {
+async fn enter(
+    core: &Core,
+    disk: u64,
+    marks: Vec<PartitionMarks>,
+    replaces_disk: bool,
+) -> Result<(), StorageError> {
     let (sender, entered) = oneshot::channel();
     let book = core.replica.marks.clone();
     let apply: Apply = Box::new(move |tx| {
         let begin = |PartitionMarks { partition, marks }| book.begin_with(tx, partition, marks);
         let written: Vec<Written> = marks.into_iter().map(begin).collect();
         disk::note_admitted(tx, disk);
+        if replaces_disk {
+            tx.put(Space::Meta, disk::REFILLING, Bytes::from_static(b"1"));
+        }
         Box::new(move |outcome: Result<(), StorageError>| {
             if outcome.is_ok() {
                 written.into_iter().for_each(Written::synced);

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use dynkv_proto::Recoveries;
 use dynkv_ring::FoundingId;
 use tokio::time::Instant;
 
@@ -70,6 +71,17 @@ impl Core {
         if let Some(Err(error)) = data_dir.as_mut().map(|dir| dir.set_founding(founding)) {
             // The next start tries again.
             tracing::warn!(%error, "the founding was not noted in the data directory");
+        }
+    }
+
+    /// Raises the format of the data directory if the history has entries about recoveries. Older
+    /// versions would ignore them.
+    pub(crate) fn note_recoveries(&self) {
+        if self.cluster.view().recoveries != Recoveries::default()
+            && let Some(dir) = &mut *self.data_dir.lock().unwrap_or_else(PoisonError::into_inner)
+            && let Err(error) = dir.note_recovery(self.cluster.me.disk)
+        {
+            tracing::warn!(%error, "the format was not noted in the data directory");
         }
     }
 

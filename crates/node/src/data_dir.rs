@@ -20,8 +20,9 @@ use thiserror::Error;
 
 use crate::storage::{FjallStorage, problem::explain};
 
-/// The format that this version reads and writes.
-pub(crate) const FORMAT: u32 = 1;
+/// The latest format. A directory has format 1, which older versions open, until its history says
+/// that a disk has returned, was given up or was restored.
+pub(crate) const FORMAT: u32 = 2;
 
 /// Why a data directory cannot be used. Nothing in it was changed.
 #[derive(Debug, Error)]
@@ -178,7 +179,7 @@ impl DataDir {
                     return Err(DataDirError::Damaged { path: identity_path, reason });
                 }
                 Identity {
-                    format: FORMAT,
+                    format: 1,
                     cluster: cluster.into(),
                     node: node.to_string(),
                     disk: new_disk,
@@ -242,6 +243,25 @@ impl DataDir {
         let identity_path = self.path.join("node.json");
         write_atomically(&self.path, &identity_path, &self.identity)
             .map_err(|error| io(&identity_path, error))
+    }
+
+    /// Notes the present id of the store, and that it has the latest format.
+    pub(crate) fn note_recovery(&mut self, disk: u64) -> Result<(), DataDirError> {
+        let identity = Identity { format: FORMAT, disk, ..self.identity.clone() };
+        if identity != self.identity {
+            let file = self.path.join("node.json");
+            write_atomically(&self.path, &file, &identity).map_err(|error| io(&file, error))?;
+            (self.identity, self.disk) = (identity, disk);
+        }
+        Ok(())
+    }
+
+    /// The paths of the stores that were set aside; at most 16.
+    pub(crate) fn stores_aside(&self) -> Vec<String> {
+        let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
+        let aside =
+            entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("store.aside-"));
+        aside.take(16).map(|entry| entry.path().display().to_string()).collect()
     }
 
     /// The path of the store.
@@ -311,7 +331,7 @@ fn read_identity(
         reason: error.to_string(),
     };
     let stamp: Stamp = serde_json::from_slice(bytes).map_err(damaged)?;
-    if stamp.format != FORMAT {
+    if !(1..=FORMAT).contains(&stamp.format) {
         return Err(DataDirError::Format { path: dir.into(), found: stamp.format });
     }
     let identity: Identity = serde_json::from_slice(bytes).map_err(damaged)?;
@@ -388,10 +408,10 @@ mod tests {
         assert!(matches!(open(dir.path(), "other", "n1"), Err(DataDirError::OtherCluster { .. })));
 
         let file = dir.path().join("node.json");
-        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 1", "\"format\": 2");
+        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 1", "\"format\": 9");
         fs::write(&file, &newer).unwrap();
         fs::remove_file(dir.path().join("lock")).unwrap();
-        assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Format { found: 2, .. })));
+        assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Format { found: 9, .. })));
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
         assert_eq!(fs::read_to_string(&file).unwrap(), newer);
         fs::write(&file, "{").unwrap();

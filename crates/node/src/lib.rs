@@ -28,7 +28,7 @@
 //! compat
 //! node
 //! server migration
-//! coordinator hints trees heal admission reconfig snapshots
+//! coordinator hints trees heal admission reconfig redundancy snapshots
 //! anti_entropy gc membership
 //! transfers gossip
 //! placement remote
@@ -72,6 +72,7 @@ mod placement;
 pub mod planted;
 mod reconfig;
 mod record;
+mod redundancy;
 mod remote;
 mod replica;
 mod server;
@@ -92,12 +93,15 @@ pub use membership::JoinError;
 pub use memory::{MEMORY_BYTES_MIN, available_memory_bytes};
 pub use node::{HINT_BYTES_MAX, Node, NodeConfig, Parts, StartError, StoreEnd};
 pub use notify::ChangeListener;
-pub use snapshots::{RestoreError, Restored, restore_snapshot};
+pub use snapshots::{RestoreError, Restored, restore_generation, restore_snapshot};
 
 pub use dynkv_net as net;
 
 #[doc(hidden)]
-pub use {peers::gossip::reencode_gossip, snapshots::count_snapshot_bytes};
+pub use {
+    peers::gossip::reencode_gossip,
+    snapshots::{begin_generation, count_snapshot_bytes},
+};
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -140,6 +140,24 @@ bugs! {
     FoundingAcceptedForgotten,
     /// Nodes of different foundings exchange messages.
     FoundingsMixed,
+    /// A partition that has lost most disks gets new replicas without an operator.
+    PartitionGivenUpUnasked,
+    /// A store that returns after its node has used another one is set aside.
+    ReturnedDiskSetAside,
+    /// New replicas do not read the stores that have returned.
+    ReturnedDiskNotRead,
+    /// New disks alone acknowledge a write to a partition that waits for the former ones.
+    NewDisksAloneAcknowledge,
+    /// A hint is removed when a new disk has it that is no replica yet.
+    HintLeftToNewDisk,
+    /// A restored cluster accepts a disk from before the restore.
+    GenerationsMixed,
+    /// A node with a new disk is ready although hints wait.
+    RefilledDespiteHints,
+    /// A node with a new disk is ready before the others have sent each other what they lack.
+    RefilledWithoutSpreading,
+    /// Garbage is collected while a missing disk is still a replica.
+    GcWithoutMissingDisk,
     // The bugs from here on concern garbage collection: see `Bug::is_of_gc`.
     /// A tombstone is removed after its grace period without asking other nodes.
     TombstoneByTime,

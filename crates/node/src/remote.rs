@@ -62,6 +62,8 @@ pub(crate) enum SendError {
     Peer(#[from] PeerError),
     #[error("this node no longer has the state")]
     Gone,
+    #[error("it has to copy the partition first")]
+    Refilling,
     #[error(transparent)]
     Here(#[from] MergeError),
 }

@@ -56,6 +56,7 @@ mod ids;
 mod inspect;
 mod messages;
 mod reconfig;
+mod recovery;
 mod runs;
 mod state;
 mod trace;
@@ -107,6 +108,7 @@ pub use reconfig::{
     ReconfigExchangeReply, ReconfigJoin, ReconfigJoinReply, ReconfigPrepare, ReconfigPrepareReply,
     ReconfigReady, ReconfigReadyReply, Vote,
 };
+pub use recovery::{RECOVERY_CHANGE_KIND, Recoveries, RecoveryChange, Redundancy, RedundancyReply};
 pub use runs::{
     KeyName, Repair, RepairReply, RepairRun, RepairStatus, RepairStatusReply, RunState, StopRepair,
     StopRepairReply, StopVerify, StopVerifyReply, Verify, VerifyPhase, VerifyReply, VerifyRun,

@@ -44,6 +44,7 @@ pub mod kinds {
     pub const FREEZE: u16 = 24;
     pub const CREATE_SNAPSHOT: u16 = 25;
     pub const SNAPSHOTS: u16 = 26;
+    pub const REDUNDANCY: u16 = 27;
     pub const REPLICA_GET: u16 = 100;
     pub const REPLICA_PUT: u16 = 101;
     pub const REPLICA_LIST: u16 = 102;
@@ -94,6 +95,7 @@ pub mod kinds {
     pub const FREEZE_REPLY: u16 = REPLY | FREEZE;
     pub const CREATE_SNAPSHOT_REPLY: u16 = REPLY | CREATE_SNAPSHOT;
     pub const SNAPSHOTS_REPLY: u16 = REPLY | SNAPSHOTS;
+    pub const REDUNDANCY_REPLY: u16 = REPLY | REDUNDANCY;
     pub const REPLICA_GET_REPLY: u16 = REPLY | REPLICA_GET;
     pub const REPLICA_PUT_REPLY: u16 = REPLY | REPLICA_PUT;
     pub const REPLICA_LIST_REPLY: u16 = REPLY | REPLICA_LIST;

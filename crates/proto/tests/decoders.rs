@@ -101,6 +101,7 @@ fn decode_all(kind: u16, bytes: &Bytes) {
     one::<ListBuckets>(bytes);
     one::<ListBucketsReply>(bytes);
     one::<Freeze>(bytes);
+    one::<dynkv_proto::RedundancyReply>(bytes);
     one::<CreateSnapshot>(bytes);
     one::<CreateSnapshotReply>(bytes);
     one::<SnapshotsReply>(bytes);

@@ -111,6 +111,15 @@ impl Speed {
 #[derive(Clone)]
 pub struct Snapshot(Label, Map);
 
+impl Snapshot {
+    /// Prepares the copy of `node` for a restore of the whole cluster.
+    pub fn begin_generation(&mut self, node: &str) {
+        let history = self.1.get_mut(&(Space::Meta, Bytes::from_static(b"history")));
+        dynkv_node::begin_generation(history.expect("it is founded"), node, None)
+            .expect("it is intact");
+    }
+}
+
 impl Disk {
     /// An empty disk.
     pub fn new(seed: u64) -> Disk {

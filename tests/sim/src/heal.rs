@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use dynkv_client::Client;
 use dynkv_ring::{Membership, NodeId, Position, Status};
 use tokio::time::Instant;
 
@@ -14,6 +15,7 @@ use crate::{
     checker::Violation,
     converge, garbage,
     history::{GetRecord, History, Key, StoredVersion, lock},
+    operators::accept_losses,
     plan::Plan,
     replicas::{self, Records},
     run::REPLICAS,
@@ -63,7 +65,7 @@ pub(crate) async fn heal_and_read(
     let mut session =
         Session::new(99, client.clone(), Vec::new(), history.clone(), world.log.clone(), seed);
     let mut repairs = Vec::new();
-    partitions_arrive(world).await?;
+    partitions_arrive(world, (plan.lost_at_once > 1).then_some(&client)).await?;
     hints_are_delivered(world).await?;
     if world.anti_entropy {
         converge::converge_without_reads(world, plan).await?;
@@ -119,12 +121,15 @@ async fn equal_by_reads(
 }
 
 /// Waits until all partitions are on their home replicas only, leaving nodes have left, and removed
-/// nodes serve nothing.
-async fn partitions_arrive(world: &mut World) -> Result<(), Violation> {
+/// nodes serve nothing. An `operator` gives up the disks for which partitions wait.
+async fn partitions_arrive(world: &mut World, operator: Option<&Client>) -> Result<(), Violation> {
     let begun = Instant::now();
     loop {
         world.restart_refusing();
         world.stop_departed();
+        if let Some(operator) = operator {
+            accept_losses(world, operator).await;
+        }
         let members = world.membership();
         let leaving = members.members().find(|state| state.status == Status::Leaving);
         let away = world.running().find_map(|(id, node)| Some((id, node.misplaced()?)));

@@ -24,6 +24,7 @@
 //! - [`checker`]: the promises; [`replicas`], [`copies`]: what the nodes hold
 //! - [`gc_rounds`]: messages of garbage collection that a member must refuse
 //! - [`founding`]: clusters are founded at the same time, too late, or by mistake
+//! - [`operators`]: missing volumes, partial restores, and disks that are replaced in turn
 //! - [`planted`]: bugs that the checker must catch
 //! - [`report`], [`log`], [`node_log`]: what happened
 //! - [`scale`]: cost of membership in clusters of growing sizes
@@ -47,6 +48,7 @@ pub mod history;
 pub mod log;
 pub mod network;
 pub mod node_log;
+pub mod operators;
 pub mod plan;
 pub mod plan_file;
 pub mod plans;

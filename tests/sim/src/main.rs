@@ -11,7 +11,7 @@ use dynkv_node::planted::{Bug, IS_POSSIBLE, plant};
 use dynkv_sim::{
     batch::{Batch, cores, run_all},
     cost::Cost,
-    node_log,
+    node_log, operators,
     plan::Plan,
     plan_file,
     planted::{Caught, HOW_TO_BUILD, fault_at, hunt_all, plan},
@@ -64,6 +64,21 @@ struct Arguments {
 enum Command {
     Cost(Cost),
     Scale(Scale),
+    /// Run the scenarios with mistakes of operators.
+    Operators {
+        /// First seed.
+        #[arg(long, default_value_t = 0)]
+        start: u64,
+        /// Number of seeds for each scenario.
+        #[arg(long, default_value_t = 100)]
+        seeds: u64,
+        /// Only scenarios whose names contain this.
+        #[arg(long, default_value = "")]
+        only: String,
+        /// Print what the nodes log, for example `dynkv_node=debug`.
+        #[arg(long, value_name = "FILTER", default_value = "")]
+        log: String,
+    },
 }
 
 /// A batch of this many clusters must have the required coverage.
@@ -75,6 +90,11 @@ fn main() -> ExitCode {
         match command {
             Command::Cost(cost) => cost.run(),
             Command::Scale(scale) => scale.run(),
+            Command::Operators { start, seeds, only, log } => {
+                let run = || run_operators(start..start.saturating_add(seeds), &only);
+                return node_log::with_log(&log, run)
+                    .unwrap_or_else(|error| fail(&format!("--log {log}: {error}")));
+            }
         }
         return ExitCode::SUCCESS;
     }
@@ -112,6 +132,19 @@ fn main() -> ExitCode {
 fn fail(text: &str) -> ExitCode {
     eprintln!("{text}");
     ExitCode::FAILURE
+}
+
+fn run_operators(seeds: std::ops::Range<u64>, only: &str) -> ExitCode {
+    let mut exit = ExitCode::SUCCESS;
+    for (name, scenario) in operators::SCENARIOS.iter().filter(|(name, _)| name.contains(only)) {
+        println!("{name}");
+        for seed in seeds.clone() {
+            if let Err(violation) = scenario(seed) {
+                exit = fail(&format!("seed {seed}: {violation}"));
+            }
+        }
+    }
+    exit
 }
 
 fn run_batch(seeds: usize, start: Option<u64>, jobs: usize, shrink_for: Duration) -> ExitCode {

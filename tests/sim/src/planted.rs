@@ -14,6 +14,7 @@ use crate::{
     buckets::Bucket,
     founding, gc_rounds,
     history::Key,
+    operators,
     plan::{FaultKind, Plan},
     plans::{self, garbage, membership, moving},
     report::Report,
@@ -55,6 +56,7 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::RestoredTakenForEmpty
         | Bug::LateReadCounts
         | Bug::DiskNamedUnheard => 200,
+        _ if scenario(bug).is_some() => 60,
         _ => 1_000,
     }
 }
@@ -62,7 +64,8 @@ fn seeds_max(bug: Bug) -> u64 {
 /// A seed that caught `bug` when this was written, if the hunt took long. It is tried first.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        Bug::HintRemovedThoughChanged => Some(94),
+        Bug::HintRemovedThoughChanged => Some(34),
+        Bug::NodeCountsTwice => Some(225),
         Bug::NoSealOnReads => Some(18),
         Bug::AcceptedIgnored => Some(42),
         Bug::DecidedAfterOne => Some(23),
@@ -169,14 +172,24 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
     }
 }
 
-/// The scenario for a bug in the founding of clusters.
-fn founding_scenario(bug: Bug) -> Option<founding::Scenario> {
+/// The scenario for a bug that no plan can expose.
+fn scenario(bug: Bug) -> Option<founding::Scenario> {
     match bug {
         Bug::FoundingWithoutSilent => Some(founding::known_cluster_is_down),
         Bug::FoundingPromisedWithoutSeeds | Bug::FoundingSeedsNotAsked => {
             Some(founding::empty_disk_while_others_are_down)
         }
         Bug::FoundingAcceptedForgotten => Some(founding::restart_between_two_commands),
+        Bug::PartitionGivenUpUnasked
+        | Bug::ReturnedDiskSetAside
+        | Bug::ReturnedDiskNotRead
+        | Bug::NewDisksAloneAcknowledge
+        | Bug::HintLeftToNewDisk
+        | Bug::GcWithoutMissingDisk => Some(operators::volumes_are_missing),
+        Bug::GenerationsMixed => Some(operators::restore_is_partial),
+        Bug::RefilledDespiteHints | Bug::RefilledWithoutSpreading => {
+            Some(operators::disks_are_replaced_in_turn)
+        }
         Bug::FoundingsMixed => Some(founding::two_foundings_meet),
         _ => None,
     }
@@ -188,7 +201,7 @@ pub fn fault_at(bug: Bug, seed: u64) -> Option<(&'static str, String)> {
         let violation = gc_rounds::check_foreign_rounds(seed).err()?;
         return Some((violation.promise, violation.to_string()));
     }
-    if let Some(scenario) = founding_scenario(bug) {
+    if let Some(scenario) = scenario(bug) {
         let violation = scenario(seed).err()?;
         return Some((violation.promise, violation.to_string()));
     }

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use dynkv_client::proto::{CreateSnapshotReply, FailureCode, Outcome, RunState, SnapshotInfo};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, Error};
-use dynkv_node::restore_snapshot;
+use dynkv_node::{restore_generation, restore_snapshot};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -92,6 +92,10 @@ struct Restore {
     /// All nodes of the cluster are restored from snapshots of the same name, and none of them runs
     #[arg(long)]
     whole_cluster: bool,
+    /// Nodes refuse disks of another generation. If you repeat a restore, give all nodes a number
+    /// above that of the last one [default: one above that of the snapshot]
+    #[arg(long, value_name = "NUMBER", requires = "whole_cluster")]
+    generation: Option<u16>,
 }
 
 impl Snapshot {
@@ -285,7 +289,10 @@ impl Restore {
     fn run(self) -> Result<Exit, CliError> {
         // A disk id of 0 would mean that it is not known.
         let new_disk = (!self.whole_cluster).then(|| rand::random::<u64>().max(1));
-        let restored = restore_snapshot(&self.file, &self.data_dir, new_disk)?;
+        let restored = match self.generation {
+            Some(generation) => restore_generation(&self.file, &self.data_dir, generation)?,
+            None => restore_snapshot(&self.file, &self.data_dir, new_disk)?,
+        };
         output::note(format_args!(
             "restored {} of node {} as of {} to {}: start the node on this directory",
             text::count(restored.records, "record"),
@@ -293,6 +300,11 @@ impl Restore {
             text::utc(restored.time_ms),
             self.data_dir.display()
         ));
+        if let Some(generation) = restored.generation {
+            output::note(format_args!(
+                "the cluster continues as generation {generation}, and refuses disks of any other. If an earlier restore had this number, restore all nodes with a greater --generation"
+            ));
+        }
         Ok(Exit::Ok)
     }
 }

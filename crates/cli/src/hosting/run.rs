@@ -85,7 +85,11 @@ pub(super) async fn run_once(
         end = serve(&node, join, &events) => match end {
             // The process stays and tells clients the reason. A service manager would restart it
             // again and again, and no restart helps.
-            RunEnd::Refused(reason @ (NotServing::Duplicate { .. } | NotServing::Feature { .. })) => {
+            RunEnd::Refused(
+                reason @ (NotServing::Duplicate { .. }
+                | NotServing::Feature { .. }
+                | NotServing::NotFounded(_)),
+            ) => {
                 events.tell("refusing", &format!("node {id} does not serve: {reason}"));
                 stop.recv().await;
                 RunEnd::Refused(reason)

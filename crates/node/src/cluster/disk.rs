@@ -1,5 +1,4 @@
-//! Two facts that a disk stores about itself: whether it was admitted, and whether it is an old
-//! copy.
+//! What a disk stores about itself: its admission, its former ids, and whether it is an old copy.
 
 use bytes::Bytes;
 
@@ -11,6 +10,12 @@ const ADMITTED: Bytes = Bytes::from_static(b"admitted");
 
 /// The key of the mark of an old copy. The next start sets such a disk aside.
 const OLD: Bytes = Bytes::from_static(b"old-disk");
+
+/// The key of the ids that this store has had, oldest first, as u64.
+const IDS: Bytes = Bytes::from_static(b"disk-ids");
+
+/// The key of the mark of a disk that replaces a lost one, until the lost copies are made again.
+pub(crate) const REFILLING: Bytes = Bytes::from_static(b"refilling");
 
 /// Whether an earlier run has marked the store as an old copy. Then set it aside, and start the
 /// node with an empty store and a new disk id.
@@ -36,4 +41,18 @@ pub(crate) fn note_admitted(tx: &mut Transaction<'_>, disk: u64) {
 /// Marks this disk as an old copy, so that the next start sets it aside.
 pub(crate) async fn note_old(storage: &dyn Storage) -> Result<(), StorageError> {
     write_durably(storage, vec![(Space::Meta, OLD, Some(Bytes::from_static(b"1")))]).await
+}
+
+/// The ids of the store that has or had the id `disk`, oldest first. A restored snapshot has a new
+/// id that is not among the stored ones: it continues no other store.
+pub(crate) fn ids(storage: &dyn Storage, disk: u64) -> Result<Vec<u64>, StorageError> {
+    let stored = storage.get(Space::Meta, &IDS)?.unwrap_or_default();
+    let ids: Vec<u64> = stored.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
+    Ok(if ids.contains(&disk) { ids } else { vec![disk] })
+}
+
+/// Gives the store `disk` the id `new`, from the next start on.
+pub(crate) async fn rename(storage: &dyn Storage, disk: u64, new: u64) -> Result<(), StorageError> {
+    let ids = ids(storage, disk)?.into_iter().chain([new]).flat_map(u64::to_be_bytes).collect();
+    write_durably(storage, vec![(Space::Meta, IDS, Some(ids))]).await
 }

@@ -14,7 +14,7 @@ mod view;
 pub(crate) use self::{
     founding::{Committed, Promise},
     serving::OTHER_CA,
-    state::{Cluster, HistoryError, carried_over},
+    state::{Cluster, HISTORY, HistoryError, carried_over},
     view::View,
 };
 pub use self::{

@@ -31,9 +31,9 @@ pub enum NotServing {
         /// This node.
         node: NodeId,
     },
-    /// Its disk is an old copy.
+    /// Its disk is an old copy, or was replaced and has come back.
     #[error(
-        "the disk of node {node} is an old copy: it would bring back deleted values. The next start keeps its store under another name, and copies the data from the other replicas"
+        "the disk of node {node} is an old copy, or another disk was used meanwhile. The next start keeps its data (set aside, if it could bring back deleted values), and copies the rest from the other replicas"
     )]
     OldDisk {
         /// This node.
@@ -151,11 +151,9 @@ pub enum Unfounded {
         /// Its cluster.
         cluster: String,
     },
-    /// It has accepted one founding, and another one was committed.
-    #[error(
-        "node {node} has accepted a founding that cannot be completed, because {peer} belongs to founding {founding}{}",
-        if *.is_empty { ". This node has never stored data: stop it, empty its data directory, and start it again" } else { "" }
-    )]
+    /// It has accepted one founding, and another one was committed. Or it has data, and a restore
+    /// separates it from most members.
+    #[error("{}", conflict(*.node, *.peer, *.founding, *.is_empty))]
     Conflict {
         /// The node.
         node: NodeId,
@@ -166,6 +164,17 @@ pub enum Unfounded {
         /// Whether the node has no records.
         is_empty: bool,
     },
+}
+
+fn conflict(node: NodeId, peer: NodeId, founding: FoundingId, is_empty: bool) -> String {
+    match is_empty {
+        true => format!(
+            "node {node} has accepted a founding that cannot be completed, because {peer} belongs to founding {founding}. This node has never stored data: stop it, empty its data directory, and start it again"
+        ),
+        false => format!(
+            "the data of node {node} has another past than that of {peer} and the other members: only some nodes were restored with --whole-cluster. Keep its data directory, and start it on one that matches theirs, or on an empty one"
+        ),
+    }
 }
 
 impl From<NotServing> for Failure {

@@ -80,7 +80,7 @@ pub(crate) fn carried_over(
     Ok(carried)
 }
 
-pub(super) const HISTORY: Bytes = Bytes::from_static(b"history");
+pub(crate) const HISTORY: Bytes = Bytes::from_static(b"history");
 
 /// What this node knows about its cluster: the view, the addresses and the configurations.
 pub(crate) struct Cluster {
@@ -118,6 +118,7 @@ impl Cluster {
         if disk::is_old(&*storage)? {
             return Err(LoadError::OldDisk { disk: me.disk });
         }
+        me.disk = disk::ids(&*storage, me.disk)?.pop().unwrap_or(me.disk);
         let history = match storage.get(Space::Meta, &HISTORY)? {
             Some(bytes) => History::from_bytes(&bytes)
                 .map_err(|error| LoadError::History { reason: error.to_string() })?,

@@ -1,6 +1,6 @@
 //! The membership history and what follows from it.
 
-use dynkv_proto::{Buckets, Digest, Features};
+use dynkv_proto::{Buckets, Digest, Features, Recoveries};
 use dynkv_ring::{History, Membership};
 
 /// The history and everything folded from it. Immutable: a request works with one view from
@@ -11,6 +11,7 @@ pub(crate) struct View {
     pub(crate) membership: Membership,
     pub(crate) buckets: Buckets,
     pub(crate) features: Features,
+    pub(crate) recoveries: Recoveries,
     pub(crate) digest: Digest,
 }
 
@@ -30,6 +31,7 @@ impl View {
         let buckets = Buckets::fold(&membership);
         let features = Features::fold(&membership);
         let digest = Digest(u128::from_be_bytes(history.digest()));
-        View { history, membership, buckets, features, digest }
+        let recoveries = Recoveries::fold(&history);
+        View { history, membership, buckets, features, recoveries, digest }
     }
 }

@@ -7,7 +7,8 @@
 //!
 //! Invariant: if a replica without the data has answered, "does not exist" needs the answers of `r`
 //! other home replicas. If there are fewer than `r` others, all home replicas must answer, and at
-//! least one of them must have its data.
+//! least one of them must have its data. In a partition that waits for lost disks, it always needs
+//! `r` home replicas with their data.
 
 use dynkv_proto::Stamp;
 
@@ -16,6 +17,7 @@ use crate::{
         quorum::{Contact, Verdict, is_same_epoch},
         read::Read,
     },
+    placement::losses,
     planted::{self, Bug},
 };
 
@@ -36,12 +38,13 @@ impl Read<'_> {
     pub(super) fn verdict(&self) -> Verdict {
         let verdict = self.quorum.verdict();
         let found = || self.merged.state.visible().next().is_some();
-        if verdict != Verdict::Met || self.without_data.is_empty() || found() {
+        let waits = || losses::waits(&self.context.view, &self.context.members);
+        if verdict != Verdict::Met || found() || self.without_data.is_empty() && !waits() {
             return verdict;
         }
         let proofs = self.proofs_of_absence();
         let all = proofs > 0 && self.held.len() == self.context.members.homes.len();
-        if all || proofs >= self.need.replicas.into() {
+        if all && !waits() || proofs >= self.need.replicas.into() {
             Verdict::Met
         } else if self.unasked.is_empty() && self.quorum.outstanding().next().is_some() {
             Verdict::Waiting

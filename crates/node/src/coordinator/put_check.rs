@@ -7,6 +7,11 @@ use dynkv_ring::NodeId;
 use crate::{
     coordinator::request::{Context, checked_key, effective_properties, failure, fallbacks},
     core::Core,
+    placement::{
+        is_up,
+        losses::{self, Fate},
+    },
+    planted::{self, Bug},
     record::Key,
 };
 
@@ -23,7 +28,7 @@ pub(super) fn check(
     let view = &context.view;
     let key = checked_key(view, &request.bucket, &request.key)?;
     let homes = &context.members.homes;
-    let properties = effective_properties(context, homes.len(), |properties| {
+    let mut properties = effective_properties(context, homes.len(), |properties| {
         properties.w = request.w.unwrap_or(properties.w);
         // A lower w lowers dw and pw with it, unless the request sets them.
         properties.dw = request.dw.unwrap_or(properties.dw.min(properties.w));
@@ -78,6 +83,15 @@ pub(super) fn check(
     }
     let token = ContextToken::decode_for(&request.context, key.position)
         .map_err(|error| failure(view, FailureCode::Context, error.to_string()))?;
+    if losses::waits(view, &context.members) && !planted::is(Bug::NewDisksAloneAcknowledge) {
+        // The new disks go when the former ones return, so they must not have the only copies.
+        let mut left = losses::with_fate(view, &context.members, Fate::Present);
+        if !left.any(|replica| is_up(core, &replica.node)) {
+            let message = losses::why_waiting(view, &context.members);
+            return Err(failure(view, FailureCode::Quorum, message));
+        }
+        properties.pw = properties.pw.max(1);
+    }
     check_reachable(core, context, &key, homes, &properties)?;
     Ok((key, token, properties))
 }

@@ -21,6 +21,7 @@ use crate::{
         request::{Context, failure, fallbacks},
     },
     core::Core,
+    placement::losses,
     record::{Incoming, Key, Place},
     storage::{ReadFor, StorageError},
 };
@@ -369,6 +370,10 @@ impl<'a> Read<'a> {
     }
 
     pub(super) fn missed(&self, code: FailureCode) -> dynkv_proto::Failure {
+        let Context { view, members, .. } = &self.context;
+        if losses::waits(view, members) {
+            return failure(view, code, losses::why_waiting(view, members));
+        }
         let empty = self.without_data.iter();
         let empty = empty.map(|home| format!("{home}: its disk is new and has no copy yet"));
         let why: Vec<String> = self.errors.iter().cloned().chain(empty).collect();

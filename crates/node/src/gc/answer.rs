@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     core::Core,
+    placement::losses::disk_that_may_return,
     planted::{self, Bug},
     record::{Key, Record, RecordAt},
     replica::{
@@ -93,6 +94,10 @@ fn prepare_within(
     // Checked within the transaction. Requests for the admission of a disk are also answered from a
     // transaction, so each comes either before this one or after it.
     check_view(core, view)?;
+    // The issuer may know fewer configurations.
+    if disk_that_may_return(core, &core.cluster.view()).is_some() {
+        return Err(Refusal::View);
+    }
     let targets = hint_targets(replica)?;
     let written = replica.marks.agree(tx, partition, round, decided).map_err(Refusal::Promised)?;
     let differs = |(_, candidate): &(u32, &Candidate)| !replica.has_only(tx, candidate, &targets);

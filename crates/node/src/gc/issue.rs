@@ -24,6 +24,7 @@ use crate::{
     },
     metrics::{Abandoned, AbandonedLabel},
     peers::PeerError,
+    placement::losses::disk_that_may_return,
     planted::{self, Bug},
     record::Key,
     replica::trees::index::RecordSummary,
@@ -143,8 +144,13 @@ async fn walk(core: &Arc<Core>, view: &Arc<View>, partition: u32) -> Option<Stri
     }
 }
 
-/// Why no round can succeed now: a member that cannot be reached.
+/// Why no round can succeed now: a missing disk, or a member that cannot be reached.
 fn missing(core: &Core, view: &View) -> Option<String> {
+    if let Some(node) = disk_that_may_return(core, view) {
+        return Some(format!(
+            "{node} has a new disk: tombstones and old context entries stay until it is refilled"
+        ));
+    }
     let members = view.membership.members().map(|state| state.member.id);
     let down: Vec<NodeId> =
         members.filter(|id| *id != core.cluster.me.id && !core.peers.is_reachable(*id)).collect();

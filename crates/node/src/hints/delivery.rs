@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::DecodeError;
+use dynkv_proto::{DecodeError, Stamp};
 use dynkv_ring::NodeId;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{sync::oneshot, time::MissedTickBehavior};
@@ -13,6 +13,7 @@ use crate::{
     background::{Work, turn},
     core::Core,
     peers::PeerError,
+    placement::losses::{Fate, with_fate},
     planted::{self, Bug},
     record::{Incoming, Key, parse_record_key, unreadable},
     remote::{self, SendError, SendOptions, Source, StampedState},
@@ -150,6 +151,9 @@ async fn deliver(core: &Core, target: NodeId, queued: &QueuedHint) -> Result<(),
         Undelivered::Refused("a hint is stored under a key of an unknown form".into())
     })?;
     let key = Key::new(bucket, name, core.cluster.view().membership.partitions());
+    if is_refilling(core, target, &key) {
+        return Err(undelivered(target, SendError::Refilling));
+    }
     let source = Source::Hint(target);
     let (stamped, damaged) = match remote::read_local(core, &key, &source) {
         Ok(Some(stamped)) => match Incoming::verify(stamped.state.clone(), stamped.marks) {
@@ -210,6 +214,14 @@ fn may_deliver(core: &Core, target: NodeId) -> bool {
     core.peers.is_reachable(target) || core.cluster.view().membership.departure(&target).is_some()
 }
 
+/// Whether the new disk of `target` is not yet a replica of the key. It goes if the former disk
+/// returns, so it must not get the last copy of a write.
+fn is_refilling(core: &Core, target: NodeId, key: &Key) -> bool {
+    let (view, members) = (core.cluster.view(), core.configurations.members(key.partition));
+    with_fate(&view, &members, Fate::Missing).any(|replica| replica.node == target)
+        && !planted::is(Bug::HintLeftToNewDisk)
+}
+
 /// Sends a state to `to` and asks for a durable write, because the hint is removed afterwards.
 /// Returns the state that `to` has stored.
 async fn give(
@@ -222,7 +234,12 @@ async fn give(
     let durable = !planted::is(Bug::HintRemovedOnMemoryAck);
     let options =
         SendOptions { class: Class::Background, durable, hint_for: None, timeout: CALL_TIMEOUT };
-    remote::send(core, to, key, source, stamped, options).await.map(|(_, taken)| taken)
+    let (reply, taken) = remote::send(core, to, key, source, stamped, options).await?;
+    // This node may not know of the new disk yet.
+    match reply.stamp.0 == Stamp::LACKS_DATA && !planted::is(Bug::HintLeftToNewDisk) {
+        true => Err(SendError::Refilling),
+        false => Ok(taken),
+    }
 }
 
 fn undelivered(to: NodeId, error: SendError) -> Undelivered {
@@ -230,6 +247,7 @@ fn undelivered(to: NodeId, error: SendError) -> Undelivered {
         SendError::Peer(PeerError::Refused(failure)) => {
             Undelivered::Refused(format!("{to} refuses a hint: {failure}"))
         }
+        SendError::Refilling => Undelivered::Refused(format!("{to}: {error}")),
         error => Undelivered::NoAnswer(error.to_string()),
     }
 }

@@ -2,7 +2,7 @@
 
 use dynkv_proto::{
     BUCKET_CHANGE_KIND, Blob, BucketChange, Digest, FEATURE_CHANGE_KIND, Failure, FailureCode,
-    Propose, ProposeReply,
+    Propose, ProposeReply, RECOVERY_CHANGE_KIND, RecoveryChange,
 };
 use dynkv_ring::{Change, Entry, Plan};
 use dynkv_vclock::HybridTime;
@@ -14,6 +14,7 @@ use crate::{
         features::{self, invalid},
         service::MembershipChanges,
     },
+    placement::losses::{Fate, fate},
 };
 
 impl MembershipChanges {
@@ -152,7 +153,19 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
         [change @ Change::Other { kind: FEATURE_CHANGE_KIND, .. }] => {
             features::check_enabling(core, view, change)
         }
+        [change @ Change::Other { kind: RECOVERY_CHANGE_KIND, .. }] => check_loss(view, change),
         changes => check_members(core, view, changes),
+    }
+}
+
+/// Only a missing disk can be given up. Otherwise a later loss would be accepted in advance.
+fn check_loss(view: &View, change: &Change) -> Result<(), Failure> {
+    let Some(RecoveryChange::LossAccepted(disks)) = RecoveryChange::from_change(change) else {
+        return Err(invalid("only the node itself can record this change".into()));
+    };
+    match disks.iter().find(|disk| matches!(fate(view, disk), Fate::Present | Fate::Returned)) {
+        Some(disk) => Err(invalid(format!("{} has this disk: see `dyn diag` again", disk.node))),
+        None => Ok(()),
     }
 }
 

@@ -94,7 +94,8 @@ metrics! {
     configurations_adopted: Counter = Counter::default(), "Configurations of partitions learned from other nodes";
     configuration_attempts: Counter = Counter::default(), "Changes of a partition's members proposed by this node";
     partitions_given_up: Counter = Counter::default(), "Partitions handed over to their members and deleted here";
-    partitions_lost: Counter = Counter::default(), "Partitions that this node found without any disk that had their data: they began anew, empty";
+    partitions_lost: Counter = Counter::default(), "Partitions that continued without any of their disks, after an operator had given these up";
+    partitions_waiting: Gauge = Gauge::default(), "Partitions that have lost most of their disks, and wait for them or for an operator";
     partitions_to_receive: Gauge = Gauge::default(), "Partitions that this node should serve, but does not yet";
     partitions_to_give_up: Gauge = Gauge::default(), "Partitions that this node holds, but should not";
     transfer_bytes_received: Counter = Counter::default(), "Bytes of states received for partitions that this node should serve";

@@ -45,7 +45,7 @@ pub(crate) async fn migrate(storage: &dyn Storage) -> Result<(), StorageError> {
     }
     write_durably(storage, writes).await?;
     tracing::warn!(
-        "the store of dynkv 0.1.0 was converted, and 0.1.0 cannot open it any more: start all other nodes with this version, too"
+        "the store of dynkv 0.1.0 was converted, and 0.1.0 cannot open it any more; all nodes of a cluster need this version"
     );
     Ok(())
 }

@@ -25,6 +25,7 @@ use crate::{
     node::config::Parts,
     peers::{Peers, gossip::GossipState},
     reconfig::Reconfiguration,
+    redundancy::RedundancyWatch,
     replica::{Replica, hints::Hints, marks::MarksBook, trees::Trees},
     server::Server,
     snapshots::SnapshotService,
@@ -38,7 +39,7 @@ use crate::{
 /// speak in the name of a node that is started after it.
 pub(super) struct Tasks {
     core: Arc<Core>,
-    handles: [JoinHandle<()>; 18],
+    handles: [JoinHandle<()>; 19],
 }
 
 impl Drop for Tasks {
@@ -57,6 +58,7 @@ pub(super) fn assemble(
         parts;
     let core = load_core(data_dir, &endpoint, storage, env, info, hint_bytes_max, features)?;
     if let Some(founding) = core.cluster.founding() {
+        core.peers.set_founding(founding);
         core.note_founding(founding);
     }
     let server = Arc::new(subsystems(core, &seeds));
@@ -77,10 +79,9 @@ fn load_core(
     let metrics = Arc::new(Metrics::new());
     let name = endpoint.identity().name().cluster().to_owned();
     let cluster = Arc::new(Cluster::load(storage.clone(), name, info, features)?);
-    match (cluster.founding(), data_dir.as_ref().and_then(DataDir::founding)) {
-        (Some(founding), _) => endpoint.set_founding(founding),
-        (None, Some(lost)) => cluster.set_lost_founding(lost),
-        (None, None) => {}
+    if let (None, Some(lost)) = (cluster.founding(), data_dir.as_ref().and_then(DataDir::founding))
+    {
+        cluster.set_lost_founding(lost);
     }
     let configurations = cluster.configurations.clone();
     let gossip = Arc::new(GossipState::new(cluster.clone(), &env, metrics.clone()));
@@ -122,6 +123,7 @@ fn subsystems(core: Arc<Core>, seeds: &[String]) -> Server {
         trees: Arc::new(TreeUpkeep::new(core.clone())),
         gc: Arc::new(GarbageCollector::new(core.clone())),
         admission: Arc::new(Admission::new(core.clone(), membership.clone())),
+        redundancy: Arc::new(RedundancyWatch::new(core.clone(), anti_entropy.clone())),
         reconfig: Arc::new(reconfig),
         snapshots: Arc::new(SnapshotService::new(core.clone())),
         gossip,
@@ -180,6 +182,7 @@ fn spawn(
         tasks::spawn(server.membership.clone().leave_when_empty()),
         tasks::spawn(server.membership.clone().find_founding()),
         tasks::spawn(server.transfers.clone().run()),
+        spawn_measured(core, Work::AntiEntropy, server.redundancy.clone().run()),
     ];
     Tasks { core: core.clone(), handles }
 }

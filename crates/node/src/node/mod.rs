@@ -254,7 +254,7 @@ impl Node {
                     NotServing::NotFounded(_)
                     | NotServing::NotMember { .. }
                     | NotServing::Admitting { .. },
-                ) => {}
+                ) if self.server.core.cluster.refused().is_none() => {}
                 Err(refused) => return Err(refused),
             }
             changed.changed().await;
@@ -286,8 +286,8 @@ impl Node {
     }
 
     /// Waits until the node stops serving for good: another process has its place, its disk is an
-    /// old copy, or its version is too old for the cluster. May never return. The node goes on
-    /// refusing requests with this reason until it is stopped.
+    /// old copy, a restore separates it from the cluster, or its version is too old. May never
+    /// return. The node goes on refusing requests with this reason until it is stopped.
     pub async fn refused(&self) -> NotServing {
         let mut changed = self.server.core.cluster.subscribe();
         loop {

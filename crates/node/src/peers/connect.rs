@@ -7,12 +7,12 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_net::{CertificateError, Class, ConnectError, Connection, Expect, Refusal};
-use dynkv_proto::{Failure, FoundingTell, Frame, NodeInfo, kinds};
-use dynkv_ring::NodeId;
+use dynkv_proto::{Failure, FoundingTell, Frame, NodeInfo, Recoveries, kinds};
+use dynkv_ring::{FoundingId, NodeId};
 use tokio::time::Instant;
 
 use crate::{
-    cluster::OTHER_CA,
+    cluster::{NotServing, OTHER_CA, Unfounded},
     peers::{
         error::PeerError,
         peer::{Peer, PeerState},
@@ -223,12 +223,29 @@ impl Peers {
             connection = self.dial(address, Expect::Node(id)).await?;
         }
         match connection.founding() {
-            Some(theirs) if theirs == ours || planted::is(Bug::FoundingsMixed) => Ok(connection),
+            Some(_) if planted::is(Bug::FoundingsMixed) => Ok(connection),
             Some(theirs) => {
-                let error = format!(
-                    "{id} at {address} belongs to another founding of cluster {} ({theirs}, this one is {ours}): nothing is exchanged with it",
-                    self.cluster.name
-                );
+                let own = self.cluster.view().recoveries.generation();
+                let error = match Recoveries::generation_of(theirs, ours) {
+                    Some(other) if other == own || planted::is(Bug::GenerationsMixed) => {
+                        return Ok(connection);
+                    }
+                    Some(other) => {
+                        self.give_way_to_majority(id, theirs, other);
+                        let when = if other < own {
+                            "before a restore of the cluster"
+                        } else {
+                            "a restore that this node has missed"
+                        };
+                        format!(
+                            "{id} at {address} has data from {when} (generation {other}, not {own}): nothing is exchanged with it"
+                        )
+                    }
+                    None => format!(
+                        "{id} at {address} belongs to another founding of cluster {} ({theirs}, this one is {ours}): nothing is exchanged with it",
+                        self.cluster.name
+                    ),
+                };
                 let logged = self.peer(id).state().other_founding.replace(error.clone());
                 if logged.as_ref() != Some(&error) {
                     tracing::warn!("{error}");
@@ -236,6 +253,25 @@ impl Peers {
                 Err(error)
             }
             None => Err(format!("{id} has not taken over the founding yet")),
+        }
+    }
+
+    /// Notes that `peer` is of another generation, and stops serving if most members are. In a tie
+    /// the later generation wins. So one node that was restored by mistake stops only itself.
+    fn give_way_to_majority(&self, peer: NodeId, founding: FoundingId, generation: u16) {
+        self.peer(peer).state().other_generation = Some(generation);
+        let view = self.cluster.view();
+        let members = || view.membership.members().map(|state| state.member.id);
+        let node = self.cluster.me.id;
+        let is_theirs = |id: &NodeId| {
+            *id != node && self.peer(*id).state().other_generation == Some(generation)
+        };
+        let tie = usize::from(generation > view.recoveries.generation());
+        if 2 * members().filter(is_theirs).count() + tie > members().count()
+            && self.cluster.refused().is_none()
+        {
+            let conflict = Unfounded::Conflict { node, peer, founding, is_empty: false };
+            self.cluster.refuse(NotServing::NotFounded(conflict));
         }
     }
 

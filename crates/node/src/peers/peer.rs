@@ -50,6 +50,8 @@ pub(super) struct PeerState {
     pub(super) certificate_expired: bool,
     /// A description, if the node belongs to another founding.
     pub(super) other_founding: Option<String>,
+    /// The generation of the node, if a restore separates it from this one.
+    pub(super) other_generation: Option<u16>,
 }
 
 impl Peer {

@@ -100,7 +100,8 @@ impl Peers {
 
     /// Tells all nodes and clients that connect from now on to which founding this node belongs.
     pub(crate) fn set_founding(&self, founding: FoundingId) {
-        self.endpoint.set_founding(founding);
+        let for_nodes = self.cluster.view().recoveries.founding_among_nodes(founding);
+        self.endpoint.set_foundings(founding, for_nodes);
     }
 
     pub(super) fn peer(&self, id: NodeId) -> Arc<Peer> {

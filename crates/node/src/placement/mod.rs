@@ -1,6 +1,7 @@
 //! Which nodes hold a partition, and which should, in the view of this node.
 
 pub(crate) mod exchange;
+pub(crate) mod losses;
 pub(crate) mod succession;
 
 use dynkv_proto::Holder;

@@ -4,8 +4,11 @@ use dynkv_proto::{
     Accepted, Failure, FailureCode, Holder, ReconfigAccept, ReconfigAcceptReply, ReconfigJoin,
     ReconfigJoinReply, ReconfigPrepare, ReconfigPrepareReply, ReconfigReady, ReconfigReadyReply,
 };
+use dynkv_ring::PartitionId;
 
-use crate::{core::Core, reconfig::service::Reconfiguration, storage::StorageError};
+use crate::{
+    core::Core, placement::losses, reconfig::service::Reconfiguration, storage::StorageError,
+};
 
 impl Reconfiguration {
     pub(crate) async fn answer_prepare(
@@ -29,6 +32,12 @@ impl Reconfiguration {
                     view: view.digest,
                     ..Failure::not_done(FailureCode::Stale, message)
                 });
+            }
+            // Proposers of older versions do not check this.
+            let members = core.configurations.members(PartitionId(partition));
+            if members.epoch == epoch && losses::waits(&view, &members) {
+                let message = losses::why_waiting(&view, &members);
+                return Err(Failure::not_done(FailureCode::Stale, message));
             }
         }
         let vote =

@@ -19,7 +19,11 @@ use futures_util::future::join_all;
 use crate::{
     cluster::{View, configurations::Members},
     core::Core,
-    placement::{exchange, has_its_disk, succession::Freshness},
+    placement::{
+        exchange, has_its_disk,
+        losses::{Fate, with_fate},
+        succession::Freshness,
+    },
     planted::{self, Bug},
     reconfig::{answer::knows_disks, service::Reconfiguration},
 };
@@ -34,7 +38,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum Attempted {
     /// The new replicas were decided.
     Decided,
-    /// The new replicas were decided, but all old ones had lost their disks. The data is lost.
+    /// The new replicas were decided, and an operator had given up all old ones.
     DecidedWithoutData,
     /// Too few nodes have answered, or a competing proposal has won.
     Lost,
@@ -100,18 +104,26 @@ impl Reconfiguration {
         let proposal =
             Proposal { reconfig: self, partition: partition.0, members, ballot, electorate };
         let Some(promises) = proposal.prepare(view, highest).await else { return Attempted::Lost };
-        let has_data = members
-            .holders
-            .iter()
-            .any(|holder| promises.sealed.contains(&holder.node) && has_its_disk(view, holder));
+        let is_by_all = matches!(proposal.electorate.voters, Voters::Cluster(..));
+        // A returned store has all writes of its former id, and acknowledges none under that id.
+        let returned = with_fate(view, members, Fate::Returned).map(|replica| replica.node);
+        let returned = returned.filter(|_| is_by_all && !planted::is(Bug::ReturnedDiskNotRead));
+        let sources: Vec<NodeId> = promises.sealed.iter().copied().chain(returned).collect();
+        let has_data = sources.len() > promises.sealed.len()
+            || members
+                .holders
+                .iter()
+                .any(|holder| promises.sealed.contains(&holder.node) && has_its_disk(view, holder));
         let (chosen, aborted) = match promises.accepted {
             Some(accepted) if must_continue_accepted() => (accepted.members, false),
-            _ => match proposal.join(&wanted, &promises.sealed).await {
-                true => (wanted, false),
-                // Most old replicas are lost, so the partition cannot go back to them.
-                false if matches!(proposal.electorate.voters, Voters::Cluster(..)) => {
+            _ => match proposal.join(&wanted, &sources).await {
+                // A source that was restarted on another disk meanwhile has another view now.
+                true if is_by_all && proposal.prepare(view, highest).await.is_none() => {
                     return Attempted::Lost;
                 }
+                true => (wanted, false),
+                // Most old replicas are lost, so the partition cannot go back to them.
+                false if is_by_all => return Attempted::Lost,
                 // The old replicas need no copy.
                 false => (members.holders.clone(), true),
             },

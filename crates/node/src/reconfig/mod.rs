@@ -44,7 +44,7 @@ use crate::{
     cluster::{View, configurations::Members},
     core::Core,
     placement::{
-        all_placed, has_its_disk, is_up, receives,
+        all_placed, has_its_disk, is_up, losses, receives,
         succession::{Freshness, next},
         target,
     },
@@ -171,7 +171,7 @@ impl Reconfiguration {
             core.metrics.partitions_lost.inc_by(lost);
             tracing::error!(
                 partitions = lost,
-                "all disks with the data of some partitions were replaced: the partitions are empty now, and their keys can only come from a backup"
+                "all disks of some partitions were given up: they continue with what their new disks hold, and the rest can only come from a backup"
             );
         }
     }
@@ -259,7 +259,7 @@ fn proposals(core: &Core, view: &View, pace: &mut Pace, overdue: &[u32]) -> Vec<
         let is_overdue = overdue.binary_search(&partition.0).is_ok();
         let mine = (is_first || is_overdue) && !there || sealed && impatient_at <= now;
         let waits = pace.not_before.get(&partition.0).is_some_and(|at| *at > now);
-        if !mine || waits || target.is_empty() {
+        if !mine || waits || target.is_empty() || losses::waits(view, &members) {
             continue;
         }
         proposals.push(Proposal { partition, members, target });

@@ -40,6 +40,10 @@ pub(super) fn check_right(peer: &PeerName, right: Right<'_>) -> Result<(), Failu
 pub(super) fn check_serving(core: &Core, kind: u16) -> Result<(), Failure> {
     match core.cluster.refused() {
         Some(NotServing::Feature { .. }) if kind == kinds::GOSSIP => Ok(()),
+        // Clients must not take over the history of another generation.
+        Some(reason @ NotServing::NotFounded(_)) if kind == kinds::VIEW => {
+            Err(reason.clone().into())
+        }
         Some(reason) if !matches!(kind, kinds::VIEW | kinds::STATUS | kinds::METRICS) => {
             Err(Failure::not_done(FailureCode::NotServing, reason.to_string()))
         }

@@ -13,9 +13,9 @@ use dynkv_net::{Handler, PeerName, Responder, Right};
 use dynkv_proto::{
     DrainHints, Failure, FailureCode, Frame, GcDecide, GcDrop, GcMarks, GcMarksReply, GcPrepare,
     Get, Gossip as GossipRequest, InspectKey, LimitTransfers, List, Message, Metrics, MetricsReply,
-    Propose, Put, Repair, RepairStatus, SetBackgroundShare, SetBackgroundShareReply, Snapshots,
-    Status, StopRepair, StopVerify, Transfers as TransfersRequest, TreeCompare, TreeRoots, Verify,
-    VerifyStatus, View, kinds,
+    Propose, Put, Redundancy, Repair, RepairStatus, SetBackgroundShare, SetBackgroundShareReply,
+    Snapshots, Status, StopRepair, StopVerify, Transfers as TransfersRequest, TreeCompare,
+    TreeRoots, Verify, VerifyStatus, View, kinds,
 };
 use tokio::time::Instant;
 use tracing::Span;
@@ -37,6 +37,7 @@ use crate::{
     metrics::Operation,
     placement::exchange,
     reconfig::Reconfiguration,
+    redundancy::RedundancyWatch,
     snapshots::SnapshotService,
     transfers::Transfers,
     trees::TreeUpkeep,
@@ -55,6 +56,7 @@ pub(crate) struct Server {
     pub(crate) gc: Arc<GarbageCollector>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) reconfig: Arc<Reconfiguration>,
+    pub(crate) redundancy: Arc<RedundancyWatch>,
     pub(crate) snapshots: Arc<SnapshotService>,
     /// When the node was started.
     pub(crate) started: Instant,
@@ -264,6 +266,10 @@ impl Handler for Server {
                     )),
                 });
             }
+            kinds::REDUNDANCY => inline(frame, responder, |Redundancy { spread_for }| {
+                let new_disk = spread_for.map(|disk| sender().map(|node| (node, disk)));
+                Ok(bare(self.redundancy.answer(new_disk.transpose()?)))
+            }),
             kinds::FREEZE => {
                 spawned(&self.snapshots, frame, responder, |snapshots, request| async move {
                     snapshots.freeze(request).await.map(bare)

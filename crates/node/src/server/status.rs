@@ -8,8 +8,12 @@ use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
 use crate::{
-    anti_entropy::AntiEntropy, cluster::View, core::Core, gossip::others, peers::expiry_s,
-    placement::is_up,
+    anti_entropy::AntiEntropy,
+    cluster::View,
+    core::Core,
+    gossip::others,
+    peers::expiry_s,
+    placement::{is_up, losses},
 };
 
 /// The view and the addresses by which a client finds the home replicas of a key.
@@ -62,6 +66,7 @@ pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy) -> String {
     metrics.serving.set(core.cluster.serving(&view).is_ok().into());
     metrics.members.set(view.membership.members().count() as i64);
     metrics.partitions_without_majority.set(without_majority(core, &view));
+    metrics.partitions_waiting.set(losses::waiting(core, &view).0.into());
     metrics.set_disk(core.replica.storage.problem().as_ref(), core.replica.storage.stats());
     metrics.oldest_hint_seconds.set(core.gossip.own_load().oldest_hint_s.unwrap_or(0) as i64);
     let compared = anti_entropy.comparison_age().unwrap_or_default();

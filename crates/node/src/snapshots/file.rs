@@ -127,7 +127,7 @@ impl Reader {
         let mut line = Vec::new();
         io::BufRead::read_until(&mut (&mut input).take(64 * 1024), b'\n', &mut line)?;
         let header: Header = serde_json::from_slice(&line)?;
-        if header.identity.format != FORMAT {
+        if !(1..=FORMAT).contains(&header.identity.format) {
             return Err(newer("its store", header.identity.format, FORMAT));
         }
         let mut sum = Xxh3::new();

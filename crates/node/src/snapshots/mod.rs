@@ -8,7 +8,9 @@ mod file;
 mod restore;
 mod service;
 
-pub use self::restore::{RestoreError, Restored, restore_snapshot};
+pub use self::restore::{
+    RestoreError, Restored, begin_generation, restore_generation, restore_snapshot,
+};
 pub(crate) use self::service::SnapshotService;
 
 /// For the fuzzer: the bytes of all keys and values in a snapshot.

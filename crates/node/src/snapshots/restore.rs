@@ -7,9 +7,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use dynkv_proto::{Recoveries, RecoveryChange};
+use dynkv_ring::{Entry, History};
 use thiserror::Error;
 
 use crate::{
+    cluster::HISTORY,
     data_dir::{self, DataDirError},
     snapshots::file::Reader,
     storage::{
@@ -39,6 +42,12 @@ pub enum RestoreError {
     /// The store cannot be written.
     #[error("the snapshot was not restored: {0}")]
     Store(#[from] StorageError),
+    /// The generation would not tell the restored disks from those that the snapshot comes from.
+    #[error("the snapshot is of generation {found}: restore it as a greater one")]
+    Generation {
+        /// The generation of the snapshot.
+        found: u16,
+    },
 }
 
 /// The content of a restored snapshot.
@@ -51,14 +60,15 @@ pub struct Restored {
     pub time_ms: u64,
     /// The number of records.
     pub records: u64,
+    /// The generation that begins, if the whole cluster is restored.
+    pub generation: Option<u16>,
 }
 
 /// Makes the data directory `data_dir` from the snapshot `file`.
 ///
 /// With `new_disk`, a random number, the store counts as a new disk: the node serves no partition
-/// before it has copied what it lacks from the other replicas. Without it, the store counts as the
-/// disk from which the snapshot was taken. This is safe only if all nodes of the cluster are
-/// restored to the same moment.
+/// before it has copied what it lacks from the other replicas. Without it, this is
+/// [`restore_generation`] with the next generation.
 ///
 /// # Errors
 /// [`RestoreError`].
@@ -67,16 +77,77 @@ pub fn restore_snapshot(
     data_dir: &Path,
     new_disk: Option<u64>,
 ) -> Result<Restored, RestoreError> {
+    restore(file, data_dir, new_disk, None)
+}
+
+/// Makes the data directory of one node of a cluster whose nodes all return to the same moment.
+///
+/// The store counts as the disk from which the snapshot was taken. Nodes refuse disks of another
+/// `generation`, so it must be the same on all nodes, and differ from that of each earlier restore.
+///
+/// # Errors
+/// [`RestoreError`].
+pub fn restore_generation(
+    file: &Path,
+    data_dir: &Path,
+    generation: u16,
+) -> Result<Restored, RestoreError> {
+    restore(file, data_dir, None, Some(generation))
+}
+
+/// Adds the start of a generation, by default the next one, to the stored history of `node`.
+///
+/// # Errors
+/// [`RestoreError`].
+pub fn begin_generation(
+    stored: &mut Bytes,
+    node: &str,
+    generation: Option<u16>,
+) -> Result<u16, RestoreError> {
+    fn damaged(error: impl std::fmt::Display) -> StorageError {
+        StorageError::Damaged { reason: format!("the membership history: {error}") }
+    }
+    let mut history = History::from_bytes(stored).map_err(damaged)?;
+    let found = Recoveries::fold(&history).generation();
+    let generation = generation.unwrap_or(found.saturating_add(1));
+    if generation <= found {
+        return Err(RestoreError::Generation { found });
+    }
+    let time = history.latest_time().unwrap_or(0).saturating_add(1);
+    let change = RecoveryChange::Restored(generation).to_change();
+    let entry = Entry::new(time, node.parse().map_err(damaged)?, change).map_err(damaged)?;
+    history.insert(entry).map_err(damaged)?;
+    *stored = history.to_bytes().into();
+    Ok(generation)
+}
+
+fn restore(
+    file: &Path,
+    data_dir: &Path,
+    new_disk: Option<u64>,
+    generation: Option<u16>,
+) -> Result<Restored, RestoreError> {
     let unreadable = |error| RestoreError::File { path: file.into(), error };
     let mut reader = Reader::open(file).map_err(unreadable)?;
     let mut identity = reader.header.identity.clone();
-    identity.disk = new_disk.unwrap_or(identity.disk);
-    let mut restored =
-        Restored { node: identity.node.clone(), time_ms: reader.header.time_ms, records: 0 };
+    match new_disk {
+        Some(disk) => identity.disk = disk,
+        None => identity.format = data_dir::FORMAT,
+    }
+    let mut restored = Restored {
+        node: identity.node.clone(),
+        time_ms: reader.header.time_ms,
+        records: 0,
+        generation: None,
+    };
     data_dir::restore(data_dir, &identity, |path| {
         let storage = FjallStorage::open(path, &FjallOptions::default())?;
         let (mut batch, mut batch_bytes) = (Vec::new(), 0);
-        while let Some((space, key, value)) = reader.next().map_err(unreadable)? {
+        while let Some((space, key, mut value)) = reader.next().map_err(unreadable)? {
+            if new_disk.is_none() && space == Space::Meta && key == HISTORY {
+                restored.generation =
+                    Some(begin_generation(&mut value, &identity.node, generation)?);
+            }
             restored.records += u64::from(space == Space::Records);
             batch_bytes += key.len() + value.len();
             batch.push((space, key, value));

@@ -93,7 +93,8 @@ impl SnapshotService {
         else {
             return Err(refused(FailureCode::Storage, "it has no data directory"));
         };
-        let path = directory.join(&request.name).with_extension(COMPLETE);
+        // With the id, the files of all nodes can be copied to one folder.
+        let path = directory.join(format!("{}.{}.{COMPLETE}", request.name, core.cluster.me.id));
         let time_ms = core.env.wall_ms();
         {
             let mut latest = lock(&self.latest);
@@ -102,7 +103,7 @@ impl SnapshotService {
                 let reason = format!("it still writes snapshot {}: try again later", running.name);
                 return Err(refused(FailureCode::Overloaded, reason));
             }
-            if path.exists() {
+            if path.exists() || directory.join(&request.name).with_extension(COMPLETE).exists() {
                 let reason = format!("there is a snapshot {} already", request.name);
                 return Err(refused(FailureCode::Invalid, reason));
             }
@@ -275,7 +276,7 @@ fn info(path: &Path) -> Option<SnapshotInfo> {
     }
     let header = Reader::open(path).ok()?.header;
     Some(SnapshotInfo {
-        name: path.file_stem()?.to_str()?.to_owned(),
+        name: path.file_stem()?.to_str()?.split('.').next()?.to_owned(),
         time_ms: header.time_ms,
         bytes: fs::metadata(path).ok()?.len(),
         state: RunState::Done,

@@ -10,7 +10,11 @@ use dynkv_ring::{NodeId, PartitionId};
 use crate::{
     cluster::{View, configurations::Members},
     core::Core,
-    placement::{has_its_disk, target},
+    placement::{
+        losses::{Fate, fate},
+        target,
+    },
+    planted::{self, Bug},
 };
 
 /// The members from which each partition was copied: this node has everything they held then.
@@ -69,7 +73,7 @@ impl CopiedPartitions {
     }
 }
 
-/// The other members of a partition that have not lost their disks.
+/// The other members of a partition that have their stores.
 pub(crate) fn sources<'a>(
     core: &Core,
     view: &'a View,
@@ -79,6 +83,11 @@ pub(crate) fn sources<'a>(
     members
         .holders
         .iter()
-        .filter(move |holder| holder.node != me && has_its_disk(view, holder))
+        .filter(move |holder| holder.node != me)
+        .filter(|holder| match fate(view, holder) {
+            Fate::Present => true,
+            Fate::Returned => !planted::is(Bug::ReturnedDiskNotRead),
+            Fate::Missing | Fate::GivenUp => false,
+        })
         .map(|holder| holder.node)
 }

@@ -202,7 +202,8 @@ impl Transfers {
             // Before the other members know of a new disk, it seems to have its data.
             misplaced: misplaced(core).is_some() || !core.cluster.is_admitted(),
             background_share: core.background.share(),
-            lost: core.metrics.partitions_lost.get(),
+            // No partition is given up before an operator has acknowledged the loss.
+            lost: 0,
         }
     }
 

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::{
     core::Core,
+    placement::losses,
     transfers::{meter::Meter, survey::Partitions},
 };
 
@@ -39,6 +40,9 @@ pub(super) fn reason(
                 "copied; waits for the feature {moving}: run `dyn cluster enable {moving}`",
                 moving = Feature::Moving
             )
+        }
+        (TransferState::Received, _) if losses::waiting(core, &core.cluster.view()).0 > 0 => {
+            "partitions wait for lost disks: see `dyn diag`".into()
         }
         (TransferState::Received, _) if !partitions.missing.is_empty() => {
             format!(

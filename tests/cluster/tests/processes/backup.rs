@@ -109,7 +109,7 @@ fn restore(fleet: &mut Fleet, node: usize, more: &[&str]) {
         fleet.kill(node);
     }
     fs::rename(fleet.path(&data), fleet.path(&old)).unwrap();
-    let file = fleet.text(&format!("{old}/snapshots/s.snapshot"));
+    let file = fleet.text(&format!("{old}/snapshots/s.n{}.snapshot", node + 1));
     let data = fleet.text(&data);
     fleet.run(&[&["snapshot", "restore", &file, "--data-dir", &data], more].concat()).ok();
 }

@@ -1,4 +1,5 @@
 //! Each model keeps its invariants, and its broken variants do not.
 
+mod disks;
 mod founding;
 mod reconfig;

@@ -163,3 +163,12 @@ fn damaged_replica_does_not_count_as_empty() {
     assert_some(&coverage, "gets failed");
     assert_some(&coverage, "nodes: records_healed");
 }
+
+#[test]
+fn mistakes_of_operators_lose_nothing() {
+    for (name, scenario) in dynkv_sim::operators::SCENARIOS {
+        for seed in 0..6 {
+            assert_eq!(scenario(seed), Ok(()), "{name}, seed {seed}");
+        }
+    }
+}

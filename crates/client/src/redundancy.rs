@@ -1,0 +1,96 @@
+//! Whether a disk may be taken away, and the acceptance of lost ones.
+
+use std::time::Duration;
+
+use dynkv_proto::{Holder, RecoveryChange, Redundancy, RedundancyReply};
+use dynkv_ring::NodeId;
+use futures_util::future::join_all;
+
+use crate::{
+    Client, Error, Propose, admin::Recipient, attempts::RetryPolicy, client::deadline,
+    maintenance::ask_node,
+};
+
+const REFILLING: &str = "its disk is new, and not all lost copies are made again yet";
+
+impl Client {
+    /// Asks a node what it knows about missing copies and lost disks.
+    ///
+    /// # Errors
+    /// [`Error`] if the node does not answer within `timeout`.
+    pub async fn redundancy(
+        &self,
+        node: NodeId,
+        timeout: Duration,
+    ) -> Result<RedundancyReply, Error> {
+        let request = Redundancy { spread_for: None };
+        ask_node(
+            &self.inner,
+            &Recipient::Node(node),
+            deadline(&self.inner, Some(timeout)),
+            RetryPolicy::Read,
+            &request,
+        )
+        .await
+    }
+
+    /// Why an orchestrator must still wait for a node: it does not serve, or its disk is new and
+    /// being refilled. `None` if it is ready, for which a node with its old disk needs no other.
+    pub async fn why_unready(&self, node: NodeId, timeout: Duration) -> Option<String> {
+        let asked = async {
+            let status = self.status(node).timeout(timeout).await?;
+            if !status.serving {
+                return Ok(Some(status.reason));
+            }
+            Ok(self.redundancy(node, timeout).await?.is_refilling.then(|| REFILLING.into()))
+        };
+        asked.await.unwrap_or_else(|error: Error| Some(error.to_string()))
+    }
+
+    /// Why `nodes` and their disks must not be taken away now; empty if they may.
+    ///
+    /// Asks all members. One that is silent for `timeout` is a reason, because it may keep hints or
+    /// have lost its disk. The answer reserves nothing: ask again before the next node.
+    pub async fn removal_obstacles(&self, nodes: &[NodeId], timeout: Duration) -> Vec<String> {
+        let view = match self.refresh().await {
+            Ok(view) => view,
+            Err(error) => return vec![error.to_string()],
+        };
+        let (membership, ring) = (view.membership(), view.ring());
+        let mut reasons = Vec::new();
+        for node in nodes {
+            if membership.member(node).is_none() && membership.departure(node).is_none() {
+                reasons.push(format!("{node} is not a member"));
+            }
+        }
+        let needs_them = |partition: &_| {
+            let homes = ring.homes(*partition);
+            homes.iter().filter(|home| nodes.contains(home)).count() > homes.len() / 2
+        };
+        if let Some(partition) = ring.partitions().ids().find(needs_them) {
+            reasons.push(format!(
+                "partition {partition} has too few replicas elsewhere: let the node leave with `dyn cluster plan --leave`"
+            ));
+        }
+        let members: Vec<NodeId> = membership.members().map(|state| state.member.id).collect();
+        let replies = join_all(members.iter().map(|node| self.redundancy(*node, timeout))).await;
+        for (node, reply) in members.iter().zip(replies) {
+            let of_node = match reply {
+                Err(error) => vec![format!("its state is unknown: {error}")],
+                Ok(reply) if reply.is_refilling => vec![REFILLING.into()],
+                Ok(reply) if reply.obstacles.is_empty() && reply.view != view.digest() => {
+                    vec!["a change of the cluster is still spreading".into()]
+                }
+                Ok(reply) => reply.obstacles,
+            };
+            reasons.extend(of_node.iter().map(|reason| format!("{node}: {reason}")));
+        }
+        reasons
+    }
+
+    /// Gives up lost disks ([`RedundancyReply::awaited`]), and all writes that only they hold. The
+    /// partitions that wait for them continue. Needs an admin's certificate.
+    pub fn accept_loss(&self, disks: Vec<Holder>) -> Propose {
+        self.propose(RecoveryChange::LossAccepted(disks).to_change(), Vec::new())
+    }
+}

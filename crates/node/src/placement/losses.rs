@@ -1,0 +1,96 @@
+//! Replicas whose disks were replaced, and the partitions that wait for them.
+//!
+//! Invariant: while a majority of a partition's disks is missing, the partition keeps its replicas,
+//! until enough disks have returned or an operator has given them up. See
+//! `docs/protocols/lost-disks.md`.
+
+use dynkv_proto::Holder;
+use dynkv_ring::NodeId;
+
+use crate::{
+    cluster::{View, configurations::Members},
+    core::Core,
+    planted::{self, Bug},
+};
+
+/// What has become of the disk of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// Its node has it, as far as is known.
+    Present,
+    /// It was replaced, and its node has the store again, under a new id.
+    Returned,
+    /// Its node has another store. The disk may come back.
+    Missing,
+    /// An operator has accepted its loss, or has removed its node.
+    GivenUp,
+}
+
+pub(crate) fn fate(view: &View, replica: &Holder) -> Fate {
+    let Some(state) = view.membership.member(&replica.node) else { return Fate::GivenUp };
+    let disk =
+        if replica.disk == Holder::FIRST_DISK { state.first_disk } else { Some(replica.disk) };
+    let continues =
+        |now| view.recoveries.former_ids(replica.node, now).any(|was| Some(was) == disk);
+    if state.disk == disk {
+        Fate::Present
+    } else if state.disk.is_some_and(continues) {
+        Fate::Returned
+    } else if view.recoveries.is_given_up(replica) {
+        Fate::GivenUp
+    } else {
+        Fate::Missing
+    }
+}
+
+/// The replicas whose disks have this fate.
+pub(crate) fn with_fate<'a>(
+    view: &'a View,
+    members: &'a Members,
+    wanted: Fate,
+) -> impl Iterator<Item = &'a Holder> {
+    members.holders.iter().filter(move |replica| fate(view, replica) == wanted)
+}
+
+/// Whether a partition waits: its missing disks may hold the last copies of acknowledged writes.
+pub(crate) fn waits(view: &View, members: &Members) -> bool {
+    let missing = with_fate(view, members, Fate::Missing).count();
+    missing > 0
+        && missing + with_fate(view, members, Fate::GivenUp).count() > members.holders.len() / 2
+        && !planted::is(Bug::PartitionGivenUpUnasked)
+}
+
+/// Tells a client or an operator why a partition [`waits`].
+pub(crate) fn why_waiting(view: &View, members: &Members) -> String {
+    let nodes: Vec<String> =
+        with_fate(view, members, Fate::Missing).map(|replica| replica.node.to_string()).collect();
+    format!("the partition waits for the former disks of {}: see `dyn diag`", nodes.join(", "))
+}
+
+/// The number of partitions that wait, and the disks for which they do.
+pub(crate) fn waiting(core: &Core, view: &View) -> (u32, Vec<Holder>) {
+    let (mut partitions, mut awaited) = (0, Vec::new());
+    for partition in view.membership.partitions().ids() {
+        let members = core.configurations.members(partition);
+        if waits(view, &members) {
+            partitions += 1;
+            awaited.extend(with_fate(view, &members, Fate::Missing).cloned());
+        }
+    }
+    awaited.sort_by_key(|replica| (replica.node, replica.disk));
+    awaited.dedup();
+    (partitions, awaited)
+}
+
+/// A node whose missing disk is still a replica of some partition. No garbage may be collected
+/// then, in any partition: a disk that has missed a round cannot return.
+pub(crate) fn disk_that_may_return(core: &Core, view: &View) -> Option<NodeId> {
+    let was_replaced = view.membership.members().any(|state| state.disk != state.first_disk);
+    if !was_replaced || planted::is(Bug::GcWithoutMissingDisk) {
+        return None;
+    }
+    view.membership.partitions().ids().find_map(|partition| {
+        let members = core.configurations.members(partition);
+        with_fate(view, &members, Fate::Missing).next().map(|replica| replica.node)
+    })
+}

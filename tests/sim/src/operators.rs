@@ -1,0 +1,306 @@
+//! Mistakes of operators and orchestrators. Each seed draws the nodes, their order and the pauses.
+//!
+//! These runs take away more disks than a [`Plan`](crate::plan::Plan) may. Still every acknowledged
+//! put and delete must hold in the end, and each key is written once, so the check is a comparison.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use dynkv_client::{Client, Fetched};
+use dynkv_node::NotServing;
+use futures_util::future::join_all;
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    buckets::Bucket,
+    checker::Violation,
+    disk::Snapshot,
+    founding::Scenario,
+    world::{World, simulate},
+};
+
+const BUCKET: &str = "plain";
+const TIMEOUT: Duration = Duration::from_secs(1);
+const SETTLED_WITHIN: Duration = Duration::from_secs(120);
+
+/// All scenarios, with their names.
+pub const SCENARIOS: [(&str, Scenario); 4] = [
+    ("volumes are missing", volumes_are_missing),
+    ("a loss is accepted", loss_is_accepted),
+    ("a restore is partial", restore_is_partial),
+    ("disks are replaced in turn", disks_are_replaced_in_turn),
+];
+
+/// Gives up the disks for which partitions wait.
+pub(crate) async fn accept_losses(world: &World, operator: &Client) {
+    let waiting = world.gauges("partitions_waiting").into_iter().find(|(_, count)| *count > 0);
+    if let Some((node, _)) = waiting
+        && let Ok(reply) = operator.redundancy(node, TIMEOUT).await
+    {
+        // The caller tries again while partitions wait.
+        drop(operator.accept_loss(reply.awaited).await);
+    }
+}
+
+fn ensure(holds: bool, promise: &'static str, what: String) -> Result<(), Violation> {
+    if holds { Ok(()) } else { Err(Violation { promise, key: None, what }) }
+}
+
+/// A cluster, its operator, and an application.
+struct Site {
+    world: World,
+    client: Client,
+    random: StdRng,
+    /// All hosts, in random order.
+    order: Vec<usize>,
+    /// Whether each key must exist. Keys with unknown outcomes are left out.
+    expected: BTreeMap<String, bool>,
+    keys: usize,
+}
+
+impl Site {
+    async fn new(seed: u64, nodes: u8) -> Site {
+        let mut world = World::new(seed, nodes);
+        // It would hide missing copies.
+        world.anti_entropy = seed.is_multiple_of(4);
+        world.create_cluster(16, 3, 0).await;
+        let client = world.client(TIMEOUT).await;
+        let change = Bucket::Plain.change(true, Some(0)).to_change();
+        client.propose(change, Vec::new()).await.expect("no faults yet");
+        sleep(Duration::from_secs(6)).await;
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut order: Vec<usize> = (0..nodes.into()).collect();
+        order.shuffle(&mut random);
+        Site { world, client, random, order, expected: BTreeMap::new(), keys: 0 }
+    }
+
+    /// Writes new keys, and deletes every third again. Returns the keys that must exist.
+    async fn write(&mut self, count: usize, pw: u8) -> Vec<String> {
+        let client = &self.client;
+        let write = async |number: usize| {
+            let key = format!("k{number}");
+            let put = client.put(BUCKET, key.clone(), "v").pw(pw).await.ok()?;
+            let stays = !number.is_multiple_of(3);
+            if !stays {
+                client.delete(BUCKET, key.clone()).context(&put.context).await.ok()?;
+            }
+            Some((key, stays))
+        };
+        let done = join_all((self.keys..self.keys + count).map(write)).await;
+        self.keys += count;
+        self.expected.extend(done.iter().flatten().cloned());
+        done.into_iter().flatten().filter_map(|(key, stays)| stays.then_some(key)).collect()
+    }
+
+    /// Writes for a random time within these milliseconds.
+    async fn work(&mut self, ms: std::ops::Range<u64>) {
+        let until = Instant::now() + Duration::from_millis(self.random.random_range(ms));
+        while Instant::now() < until {
+            self.write(2, 0).await;
+            sleep(Duration::from_millis(300)).await;
+            self.world.restart_old_disks(self.order.len());
+        }
+    }
+
+    /// Kills a node and empties its disk. Returns the former content.
+    fn unmount(&mut self, node: usize) -> Snapshot {
+        self.world.kill(node);
+        let content = self.world.hosts[node].disk.snapshot();
+        self.world.hosts[node].disk.wipe();
+        content
+    }
+
+    fn start_on(&mut self, node: usize, content: &Snapshot) {
+        self.world.kill(node);
+        self.world.hosts[node].disk.restore(content);
+        self.world.start(node);
+    }
+
+    /// Reads that ask for `pr` home replicas may fail, but must not miss these keys.
+    async fn never_absent(&self, keys: &[String], pr: u8) -> Result<(), Violation> {
+        let gets = keys.iter().map(async |key| self.client.get(BUCKET, key.clone()).pr(pr).await);
+        let absent = join_all(gets).await.into_iter().flatten().filter(Fetched::is_absent).count();
+        ensure(absent == 0, "a read fails rather than miss a key", format!("{absent} not found"))
+    }
+
+    /// Waits until a node may be taken away. Meanwhile strict reads must not miss `keys`.
+    async fn settle(&mut self, keys: &[String]) -> Result<(), Violation> {
+        let until = Instant::now() + SETTLED_WITHIN;
+        loop {
+            sleep(Duration::from_millis(500)).await;
+            self.world.restart_old_disks(self.order.len());
+            self.never_absent(keys, 2).await?;
+            let reasons = self.client.removal_obstacles(&[self.world.hosts[0].id], TIMEOUT).await;
+            if reasons.is_empty() {
+                return Ok(());
+            }
+            ensure(Instant::now() < until, "all copies are made again", reasons.join("; "))?;
+        }
+    }
+
+    async fn compare(&self) -> Result<(), Violation> {
+        ensure(self.expected.len() > 10, "writes succeed", format!("{}", self.expected.len()))?;
+        for (key, exists) in &self.expected {
+            let got = self.client.get(BUCKET, key.clone()).r(3).pr(3).timeout(10 * TIMEOUT).await;
+            let found = got.map(|got| !got.is_absent());
+            let what = format!("{key} should exist: {exists}; found: {found:?}");
+            ensure(found.ok() == Some(*exists), "only an operator gives up data", what)?;
+        }
+        Ok(())
+    }
+
+    /// Writes keys that the last node lacks, then starts all others but `spared` without their
+    /// volumes. Returns the keys and the volumes.
+    async fn lose_volumes(&mut self, spared: usize) -> (Vec<String>, Vec<(usize, Snapshot)>) {
+        let last = self.order[self.order.len() - 1];
+        self.world.kill(last);
+        let keys = self.write(24, 2).await;
+        let victims = self.order[..self.order.len() - spared].to_vec();
+        let volumes = victims.iter().map(|node| (*node, self.unmount(*node))).collect();
+        self.world.start(last);
+        for node in victims {
+            self.work(0..3_000).await;
+            self.world.start(node);
+        }
+        self.work(12_000..18_000).await;
+        (keys, volumes)
+    }
+}
+
+/// Most nodes start once without their volumes. Then the volumes return, at times all but one.
+///
+/// # Errors
+/// The broken promise.
+pub fn volumes_are_missing(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (nodes, spared) = [(3, 1), (5, 2), (4, 2)][seed as usize % 3];
+        let mut site = Site::new(seed, nodes).await;
+        let (keys, mut volumes) = site.lose_volumes(spared).await;
+        site.never_absent(&keys, 0).await?;
+        volumes.shuffle(&mut site.random);
+        volumes.truncate(volumes.len() - site.random.random_range(0..2));
+        volumes.iter().for_each(|(node, _)| site.world.kill(*node));
+        for (node, volume) in &volumes {
+            site.start_on(*node, volume);
+            site.work(0..8_000).await;
+        }
+        site.settle(&keys).await?;
+        site.compare().await
+    })
+}
+
+/// Disks are lost for good. The alarm survives restarts, until an operator accepts the loss.
+///
+/// # Errors
+/// The broken promise.
+pub fn loss_is_accepted(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut site = Site::new(seed, 4).await;
+        site.lose_volumes(1 + seed as usize % 2).await;
+        for node in 0..4 {
+            site.world.kill(node);
+            site.world.start(node);
+        }
+        site.expected.clear();
+        site.work(10_000..12_000).await;
+        let waiting = site.world.gauges("partitions_waiting");
+        let all_know = waiting.iter().all(|(_, count)| *count > 0);
+        ensure(all_know, "a loss is reported until it is accepted", format!("{waiting:?}"))?;
+        accept_losses(&site.world, &site.client).await;
+        site.settle(&[]).await?;
+        site.write(24, 2).await;
+        site.compare().await
+    })
+}
+
+/// All nodes but one are restored, or only one is. The single node gives way, and keeps its disk.
+///
+/// # Errors
+/// The broken promise.
+pub fn restore_is_partial(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut site = Site::new(seed, 3 + (seed % 3) as u8).await;
+        site.write(24, 2).await;
+        sleep(TIMEOUT).await;
+        let mut copies: Vec<Snapshot> =
+            site.world.hosts.iter().map(|host| host.disk.snapshot()).collect();
+        let saved = site.expected.clone();
+        let later = Bucket::Lww.change(true, None).to_change();
+        site.client.propose(later, Vec::new()).await.expect("no faults yet");
+        site.work(4_000..8_000).await;
+        let (stray, most_are_restored) = (site.order[0], site.random.random_bool(0.7));
+        if most_are_restored {
+            site.expected.iter_mut().for_each(|(key, exists)| *exists &= saved.contains_key(key));
+        }
+        site.order.iter().for_each(|node| site.world.kill(*node));
+        for node in site.order.clone().into_iter().rev() {
+            if node == stray {
+                site.work(0..6_000).await;
+            }
+            if (node != stray) == most_are_restored {
+                copies[node].begin_generation(site.world.hosts[node].id.as_ref());
+                site.world.hosts[node].disk.restore(&copies[node]);
+            }
+            site.world.start(node);
+        }
+        site.work(8_000..12_000).await;
+        let promise = "a node with another past gives way";
+        for (id, node) in site.world.running() {
+            let reason = node.not_serving();
+            let gives_way = matches!(reason, Some(NotServing::NotFounded(_)));
+            ensure(
+                gives_way == (id == site.world.hosts[stray].id),
+                promise,
+                format!("{id}: {reason:?}"),
+            )?;
+        }
+        ensure(site.world.set_aside().is_empty(), promise, "a disk was set aside".into())?;
+        site.unmount(stray);
+        site.world.start(stray);
+        site.settle(&[]).await?;
+        let knows_later = site.client.view().buckets().iter().count() == 2;
+        ensure(knows_later != most_are_restored, "clients follow a restore", String::new())?;
+        site.compare().await
+    })
+}
+
+/// An orchestrator destroys one disk after the other, and waits only until the node is ready. Some
+/// writes are on two nodes only, and a cut link delays their hints.
+///
+/// # Errors
+/// The broken promise.
+pub fn disks_are_replaced_in_turn(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut site = Site::new(seed, 4 + (seed % 2) as u8).await;
+        let order = site.order.clone();
+        order[2..].iter().for_each(|node| site.world.kill(*node));
+        site.work(3_000..4_000).await;
+        site.write(48, 0).await;
+        site.world.kill(order[0]);
+        let [one, other] = [1, 2].map(|at| site.world.hosts[order[at]].address.ip());
+        site.world.network.cut(one, other);
+        let mended_at = Instant::now() + Duration::from_secs(site.random.random_range(0..40));
+        order[2..].iter().for_each(|node| site.world.start(*node));
+        for node in order {
+            site.unmount(node);
+            site.world.start(node);
+            let (id, until) = (site.world.hosts[node].id, Instant::now() + SETTLED_WITHIN);
+            while let Some(reason) = site.client.why_unready(id, TIMEOUT).await {
+                ensure(Instant::now() < until, "a refill ends", reason)?;
+                site.work(1..2).await;
+                if Instant::now() >= mended_at {
+                    site.world.network.clear();
+                }
+            }
+        }
+        site.world.network.clear();
+        site.settle(&[]).await?;
+        site.compare().await?;
+        // After a stop of all nodes, the first one must be ready alone.
+        site.order.iter().for_each(|node| site.world.kill(*node));
+        site.world.start(0);
+        sleep(30 * TIMEOUT).await;
+        let reason = site.client.why_unready(site.world.hosts[0].id, TIMEOUT).await;
+        ensure(reason.is_none(), "an intact node is ready alone", format!("{reason:?}"))
+    })
+}
