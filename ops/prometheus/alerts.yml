@@ -20,7 +20,7 @@ groups:
           summary: A member of {{ $labels.job }} does not serve
           description: >-
             `dyn status` names the node and the reason. Restart it. If it will not come back, see
-            "Replace a dead node" in docs/operations.md.
+            "Replace a dead node" in docs/members.md.
 
       - alert: DynkvPeerUnreachable
         expr: dynkv_peers_up < dynkv_members - 1
@@ -51,7 +51,7 @@ groups:
             All copies of {{ $value }} partitions of {{ $labels.job }} are lost
           description: >-
             All disks with their data were replaced. Their keys can only come from a backup: see
-            "Backups" in docs/operations.md. The alert ends when node {{ $labels.node }} restarts.
+            docs/backup.md. The alert ends when node {{ $labels.node }} restarts.
 
       - alert: DynkvCertificateExpires
         expr: >-
@@ -63,7 +63,7 @@ groups:
             A certificate of node {{ $labels.node }} expires in {{ $value | humanizeDuration }}
           description: >-
             `dyn status` says which one. Issue it again with `dyn cert node`, and send SIGHUP to the
-            node: see "Renew certificates" in docs/operations.md.
+            node: see "Renew certificates" in docs/deploy.md.
 
       - alert: DynkvClockWrong
         expr: abs(dynkv_clock_error_ms) > 0
@@ -136,7 +136,7 @@ groups:
           summary: Node {{ $labels.node }} refuses writes because of its disk
           description: >-
             `dyn status` says whether the disk is full, hangs or has failed. See "A disk is full"
-            and "A disk hangs" in docs/operations.md.
+            and "A disk hangs" in docs/troubleshooting.md.
 
       - alert: DynkvDiskSpaceLow
         expr: dynkv_disk_free_bytes < 0.25 * (dynkv_disk_free_bytes + dynkv_disk_bytes)

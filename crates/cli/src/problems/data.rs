@@ -112,7 +112,7 @@ pub(super) fn of_hints(rows: &[NodeAnswer<HintsReply>]) -> Vec<Problem> {
 
 /// Partitions that have lost all their copies.
 pub(super) fn of_losses(rows: &[NodeAnswer<TransfersReply>]) -> Option<Problem> {
-    let help = "their keys can only come from a backup: `dyn import FILE` (see \"Backups\" in docs/operations.md)";
+    let help = "their keys can only come from a backup: `dyn import FILE` (see docs/backup.md)";
     Some(Problem::of(Critical, "data_lost", None, lost_text(rows)?, help))
 }
 
@@ -160,7 +160,7 @@ pub(super) fn of_transfers(rows: &[NodeAnswer<TransfersReply>]) -> Vec<Problem> 
                     "the transfer of {partitions} with {} is stalled: {}",
                     transfer.peer, transfer.reason
                 ),
-                "see `dyn transfers`, and \"A transfer is stalled\" in the manual (docs/operations.md)",
+                "see `dyn transfers`, and \"A transfer is stalled\" in docs/troubleshooting.md",
             )
         })
         .collect()

@@ -1,4 +1,4 @@
-//! The renewal of certificates while a cluster serves, as `docs/operations.md` describes it.
+//! The renewal of certificates while a cluster serves, as `docs/deploy.md` describes it.
 
 use std::fs;
 
