@@ -44,14 +44,14 @@ groups:
             that `dyn status` shows as down.
 
       - alert: DynkvDataLost
-        expr: dynkv_partitions_lost_total > 0
+        expr: max by (job) (dynkv_partitions_waiting) > 0
         labels: { severity: critical }
         annotations:
           summary: >-
-            All copies of {{ $value }} partitions of {{ $labels.job }} are lost
+            {{ $value }} partitions of {{ $labels.job }} have lost most of their disks
           description: >-
-            All disks with their data were replaced. Their keys can only come from a backup: see
-            docs/backup.md. The alert ends when node {{ $labels.node }} restarts.
+            `dyn diag` names the disks. The alert ends when they are back, or when you give them
+            up: see "Several disks are missing" in docs/members.md.
 
       - alert: DynkvCertificateExpires
         expr: >-

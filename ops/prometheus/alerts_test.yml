@@ -10,7 +10,7 @@ tests:
       - { series: 'dynkv_serving{job="c", node="n2"}', values: 0x130 }
       - { series: 'dynkv_peers_up{job="c", node="n1"}', values: 1x130 }
       - { series: 'dynkv_partitions_without_majority{job="c", node="n1"}', values: 7x130 }
-      - { series: 'dynkv_partitions_lost_total{job="c", node="n1"}', values: 2x130 }
+      - { series: 'dynkv_partitions_waiting{job="c", node="n1"}', values: 2x130 }
       - { series: 'dynkv_certificate_expiry_time_seconds{job="c", node="n1"}', values: 9000x130 }
       - { series: 'dynkv_clock_error_ms{job="c", node="n1"}', values: -90000x130 }
       - { series: 'dynkv_requests_total{job="c", operation="Get", outcome="Done"}', values: 0+50x130 }
