@@ -18,6 +18,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     FoundingAcceptReply FoundingPrepare FoundingPrepareReply FoundingTell FoundingTellReply Freeze
     FreezeReply GcDecide GcDecideReply GcDrop GcDropReply GcMarks GcMarksReply GcPrepare
     GcPrepareReply Get GetReply Gossip GossipReply Hints HintsReply InspectKey InspectKeyReply
+    Health HealthReply Progress ProgressReply
     LimitTransfers LimitTransfersReply List ListBuckets ListBucketsReply ListReply Metrics
     MetricsReply Propose ProposeReply Put PutLookup PutLookupReply PutReply ReconfigAccept
     ReconfigAcceptReply ReconfigExchange ReconfigExchangeReply ReconfigJoin ReconfigJoinReply

@@ -6,9 +6,9 @@ use clap::error::ErrorKind;
 use clap::{Parser, Subcommand};
 
 use crate::commands;
+use crate::daemon::logging::{self, LogOptions};
 use crate::error::CliError;
 use crate::exit::{self, Exit};
-use crate::logging::{self, LogOptions};
 use crate::output;
 
 /// An always writable, masterless key-value store

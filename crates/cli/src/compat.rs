@@ -5,7 +5,8 @@
 use clap::Args;
 use dynkv_client::ClusterView;
 use dynkv_client::ring::{NodeId, PartitionId, Plan, Ring};
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::output;
 
@@ -49,7 +50,8 @@ pub(crate) enum Output<'a> {
 }
 
 /// Adds the former fields. Each row names the objects, the former field, and its source.
-pub(crate) fn extend(output: Output<'_>, mut value: Value) -> Value {
+pub(crate) fn extend(output: Output<'_>, report: impl Serialize) -> Value {
+    let mut value = json!(report);
     let mut row = |path: &str, old: &str, source: &dyn Fn(&Value) -> Value| {
         visit(&mut value, path, &mut |object| object[old] = source(object));
     };

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use dynkv_admin::AdminError;
+use dynkv_admin::members::spec::MemberError;
 use dynkv_client::net::certs::CertsError;
 use dynkv_client::net::{IdentityError, NameError};
 use dynkv_client::proto::{BucketError, FailureCode};
@@ -11,9 +13,8 @@ use dynkv_node::{RestoreError, StartError};
 use thiserror::Error;
 
 use crate::address::AddressError;
-use crate::config::ConfigError;
+use crate::daemon::config::ConfigError;
 use crate::exit::Exit;
-use crate::member::MemberError;
 use crate::value::ValueError;
 
 /// Why a command failed: what happened, to what, and what to do next.
@@ -64,6 +65,17 @@ pub(crate) enum CliError {
     Unknown(String),
     #[error("{0}")]
     Unreachable(String),
+}
+
+impl From<AdminError> for CliError {
+    fn from(error: AdminError) -> CliError {
+        match error {
+            AdminError::Invalid(text) => CliError::Usage(text),
+            AdminError::NotFound(text) => CliError::NotFound(text),
+            AdminError::Request(what, source) => CliError::Request { what, source },
+            other => CliError::Refused(other.to_string()),
+        }
+    }
 }
 
 impl CliError {
@@ -117,7 +129,7 @@ impl CliError {
 pub(crate) fn request_exit(error: &Error) -> Exit {
     match error {
         Error::Unknown { .. } => Exit::Unknown,
-        Error::Connect { .. } | Error::Certificate { .. } => Exit::Connect,
+        Error::Connect { .. } | Error::Certificate { .. } | Error::Protocol { .. } => Exit::Connect,
         Error::NotDone { code: FailureCode::Invalid | FailureCode::Context, .. } => Exit::Usage,
         // Errors that this version does not know are refusals, too.
         _ => Exit::Refused,

@@ -2,34 +2,31 @@
 
 mod address;
 mod args;
+mod authority;
 mod bench;
 mod commands;
 mod compat;
-mod config;
 mod connection;
+mod daemon;
 mod dev;
 mod error;
 mod exit;
 mod files;
-mod hosting;
-mod http;
 mod import;
 mod json;
-mod log_repeats;
-mod logging;
-mod member;
 mod nodes;
 mod output;
-mod problems;
-mod reload;
+mod quorum;
 mod screen;
 mod signals;
 mod text;
 mod trace;
-#[cfg(feature = "otel")]
-mod traces;
 mod value;
 mod watch;
+
+#[cfg(test)]
+#[path = "../../admin/src/fixtures.rs"]
+mod fixtures;
 
 use std::ffi::OsString;
 use std::io;
@@ -55,7 +52,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let _ = rlimit::increase_nofile_limit(1 << 16);
     let ended = cli.command.run();
     #[cfg(feature = "otel")]
-    traces::stop();
+    daemon::traces::stop();
     match ended {
         Ok(exit) => exit.into(),
         // The reader of the pipe has enough, as `head` does.

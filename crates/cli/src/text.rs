@@ -1,14 +1,12 @@
 //! How messages show names, numbers, sizes and times, and how arguments are written.
 
-use std::fmt::{Display, Write};
-use std::time::{Duration, UNIX_EPOCH};
+use std::fmt::Write;
+use std::time::Duration;
 
 use bytesize::ByteSize;
+pub(crate) use dynkv_admin::text::{bytes, count, duration, join, utc};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// The last millisecond of the year 9999: RFC 3339 has no later time.
-const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
 /// `text` on one line, with control characters escaped: text from files, keys and nodes must not
 /// break the line or control the terminal.
@@ -27,7 +25,9 @@ pub(crate) fn one_line(text: &str) -> String {
 pub(crate) fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        if c.is_control() {
+        // These reorder the text around them.
+        let is_bidi = matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if c.is_control() || is_bidi {
             // Writing to a string cannot fail.
             let _ = write!(out, "{}", c.escape_default());
         } else {
@@ -60,45 +60,6 @@ pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
     lines.into_iter().map(|line| line.replace(JOINED, " ")).collect()
 }
 
-/// `1 key`, `2 keys`.
-pub(crate) fn count(number: u64, noun: &str) -> String {
-    let s = if number == 1 { "" } else { "s" };
-    format!("{number} {noun}{s}")
-}
-
-/// Items separated by commas: `n1, n2`.
-pub(crate) fn join<T: Display>(items: impl IntoIterator<Item = T>) -> String {
-    let mut out = String::new();
-    for item in items {
-        let separator = if out.is_empty() { "" } else { ", " };
-        // Writing to a string cannot fail.
-        let _ = write!(out, "{separator}{item}");
-    }
-    out
-}
-
-/// A number of bytes: `1.5 MiB`.
-pub(crate) fn bytes(count: u64) -> String {
-    ByteSize(count).to_string()
-}
-
-/// A time in milliseconds since 1970: `2026-01-31T12:00:00Z`.
-pub(crate) fn utc(time_ms: u64) -> String {
-    let time = UNIX_EPOCH + Duration::from_millis(time_ms.min(TIME_MS_MAX));
-    humantime::format_rfc3339_seconds(time).to_string()
-}
-
-/// A duration without the parts that are too small to matter: `3h 5m`.
-pub(crate) fn duration(ms: u64) -> String {
-    let precision_ms = match ms {
-        0..1000 => 1,
-        1000..3_600_000 => 1000,
-        3_600_000..86_400_000 => 60_000,
-        _ => 3_600_000,
-    };
-    humantime::format_duration(Duration::from_millis(ms - ms % precision_ms)).to_string()
-}
-
 /// Reads `500ms`, `5s`, `2m`, `1d` or plain seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let seconds = text.parse().map(Duration::from_secs);
@@ -124,6 +85,7 @@ mod tests {
     fn control_characters_are_escaped() {
         assert_eq!(one_line(" a\n  b\tc\r\n"), "a b c");
         assert_eq!(one_line("key \u{1b}[2Jx"), "key \\u{1b}[2Jx");
+        assert_eq!(printable("a\u{202e}b"), "a\\u{202e}b");
         assert_eq!(printable("a b\0é"), "a b\\u{0}é");
     }
 
@@ -133,23 +95,6 @@ mod tests {
         assert_eq!(wrapped(text, 20), ["start it:", "`dyn dev start n3`,", "or wait"]);
         assert_eq!(wrapped(text, 3).len(), 5);
         assert_eq!(wrapped(text, 100), [text]);
-    }
-
-    #[test]
-    fn numbers_and_lists() {
-        assert_eq!((count(1, "key"), count(0, "key")), ("1 key".into(), "0 keys".into()));
-        assert_eq!(join(["n1", "n2"]), "n1, n2");
-        assert_eq!(join([0; 0]), "");
-        let shown = [0, 1023, 1536, 1 << 20, 5 << 30].map(bytes);
-        assert_eq!(shown, ["0 B", "1023 B", "1.5 KiB", "1.0 MiB", "5.0 GiB"]);
-    }
-
-    #[test]
-    fn times_and_durations() {
-        assert_eq!(utc(951_782_399_999), "2000-02-28T23:59:59Z");
-        assert_eq!(utc(u64::MAX), "9999-12-31T23:59:59Z");
-        let shown = [0, 999, 59_999, 61_000, 7_265_000, 90_000_000].map(duration);
-        assert_eq!(shown, ["0s", "999ms", "59s", "1m 1s", "2h 1m", "1day 1h"]);
     }
 
     #[test]

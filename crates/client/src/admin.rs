@@ -78,7 +78,12 @@ pub(crate) async fn ask<M: Message, T>(
     if let (Err(Error::Connect { .. }), Target::Node(node)) = (&answer, target)
         && let Some(problem) = inner.pool.refusal(node)
     {
-        return Err(Error::Certificate { node, problem: Box::new(problem) });
+        return Err(match problem {
+            dynkv_net::ConnectError::Protocol { .. } => {
+                Error::Protocol { node, message: problem.to_string() }
+            }
+            problem => Error::Certificate { node, problem: Box::new(problem) },
+        });
     }
     answer
 }

@@ -17,8 +17,9 @@ use crate::pool::Pool;
 use crate::{
     Apply, ClusterFile, ClusterView, ConnectError, CreateCluster, CreateSnapshot, Delete, Diff,
     DrainHints, Error, Freeze, Get, Hints, InspectKey, LimitTransfers, List, ListBuckets, Metrics,
-    Options, Propose, Put, Repair, RepairStatus, SeedFailure, SetBackgroundShare, Snapshots,
-    Status, StopRepair, StopVerify, Transfers, Trees, Verify, VerifyStatus,
+    NodeHealth, NodeProgress, Options, Propose, Put, Repair, RepairStatus, SeedFailure,
+    SetBackgroundShare, Snapshots, Status, StopRepair, StopVerify, Transfers, Trees, Verify,
+    VerifyStatus,
 };
 
 /// How long to wait for a seed that belongs to a founding after one without has answered.
@@ -306,6 +307,16 @@ impl Client {
     /// The share is lost when the node restarts.
     pub fn set_background_share(&self, node: NodeId, percent: u8) -> SetBackgroundShare {
         SetBackgroundShare::of(self.inner.clone(), node, percent)
+    }
+
+    /// Asks a node for its finished transfers and its pace.
+    pub fn progress(&self, node: NodeId) -> NodeProgress {
+        NodeProgress::of(self.inner.clone(), node)
+    }
+
+    /// Asks a node for the problems that it knows of.
+    pub fn health(&self, node: NodeId) -> NodeHealth {
+        NodeHealth::of(self.inner.clone(), node)
     }
 
     /// Asks all members for the buckets that contain keys.

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use data_encoding::BASE64URL_NOPAD;
 use dynkv_proto::{CONTEXT_BYTES_MAX, ContextError, ContextToken};
 use thiserror::Error;
 
@@ -70,7 +69,7 @@ impl Context {
 /// Base64url without padding.
 impl fmt::Display for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&URL_SAFE_NO_PAD.encode(&self.0))
+        f.write_str(&BASE64URL_NOPAD.encode(&self.0))
     }
 }
 
@@ -94,7 +93,8 @@ impl FromStr for Context {
         if text.len() > CONTEXT_BYTES_MAX.div_ceil(3) * 4 {
             return Err(ContextError::TooLong { bytes: text.len() / 4 * 3 }.into());
         }
-        let bytes = URL_SAFE_NO_PAD.decode(text.trim()).map_err(|_| ParseContextError::Text)?;
+        let bytes =
+            BASE64URL_NOPAD.decode(text.trim().as_bytes()).map_err(|_| ParseContextError::Text)?;
         Context::from_bytes(bytes)
     }
 }

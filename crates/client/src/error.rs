@@ -133,6 +133,14 @@ pub enum Error {
         /// The problem and what to do next, for people.
         message: String,
     },
+    /// The node runs, but speaks another version of the protocol. The request was not sent.
+    #[error("node {node}: {message}")]
+    Protocol {
+        /// The node.
+        node: NodeId,
+        /// The problem and what to do next, for people.
+        message: String,
+    },
 }
 
 impl Error {
@@ -143,6 +151,7 @@ impl Error {
             Error::NotDone { .. }
             | Error::Connect { .. }
             | Error::Certificate { .. }
+            | Error::Protocol { .. }
             | Error::Damaged { .. } => Outcome::NotDone,
         }
     }
@@ -152,7 +161,10 @@ impl Error {
         match self {
             Error::NotDone { code, .. } => Some(*code),
             Error::Unknown { code, .. } => *code,
-            Error::Connect { .. } | Error::Certificate { .. } | Error::Damaged { .. } => None,
+            Error::Connect { .. }
+            | Error::Certificate { .. }
+            | Error::Protocol { .. }
+            | Error::Damaged { .. } => None,
         }
     }
 
@@ -160,7 +172,7 @@ impl Error {
     pub fn node(&self) -> Option<NodeId> {
         match self {
             Error::NotDone { node, .. } | Error::Unknown { node, .. } => *node,
-            Error::Certificate { node, .. } => Some(*node),
+            Error::Certificate { node, .. } | Error::Protocol { node, .. } => Some(*node),
             Error::Damaged { nodes, .. } => nodes.last().copied(),
             Error::Connect { .. } => None,
         }

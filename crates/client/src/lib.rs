@@ -52,12 +52,13 @@ pub use get::{Fetched, Get, Sibling};
 pub use list::{List, Page};
 pub use load::{LoadSampler, NodeLoad, metric_samples};
 pub use maintenance::{
-    Diff, InspectKey, Repair, RepairStatus, StopRepair, StopVerify, Trees, Verify, VerifyStatus,
+    Diff, InspectKey, NodeHealth, Repair, RepairStatus, StopRepair, StopVerify, Trees, Verify,
+    VerifyStatus,
 };
 pub use options::Options;
 pub use put::{Delete, Put, Stored};
 pub use trace::{Trace, TracedStep};
-pub use transfers::{LimitTransfers, SetBackgroundShare, Transfers};
+pub use transfers::{LimitTransfers, NodeProgress, SetBackgroundShare, Transfers};
 pub use view::ClusterView;
 
 pub use dynkv_net as net;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_proto::{
-    DiffReply, Digest, Frame, InspectKeyReply, RepairReply, RepairStatusReply, Request,
-    StopRepairReply, StopVerifyReply, TreesReply, VerifyReply, VerifyStatusReply,
+    DiffReply, Digest, Frame, HealthReply, InspectKeyReply, RepairReply, RepairStatusReply,
+    Request, StopRepairReply, StopVerifyReply, TreesReply, VerifyReply, VerifyStatusReply,
 };
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
@@ -396,6 +396,30 @@ impl StopVerify {
     async fn run(self) -> Result<StopVerifyReply, Error> {
         let StopVerify { inner, recipient, timeout } = self;
         let request = dynkv_proto::StopVerify { reserved: 0 };
+        ask_node(&inner, &recipient, deadline(&inner, timeout), RetryPolicy::Read, &request).await
+    }
+}
+
+/// A request for a node's health. Created by [`Client::health`](crate::Client::health); await
+/// it to send it.
+#[derive(Clone)]
+#[must_use = "a request is only sent when it is awaited"]
+pub struct NodeHealth {
+    inner: Arc<Inner>,
+    recipient: Recipient,
+    timeout: Option<Duration>,
+}
+
+into_future!(NodeHealth -> HealthReply);
+
+impl NodeHealth {
+    pub(crate) fn of(inner: Arc<Inner>, node: NodeId) -> NodeHealth {
+        NodeHealth { inner, recipient: Recipient::Node(node), timeout: None }
+    }
+
+    async fn run(self) -> Result<HealthReply, Error> {
+        let NodeHealth { inner, recipient, timeout } = self;
+        let request = dynkv_proto::Health { reserved: 0 };
         ask_node(&inner, &recipient, deadline(&inner, timeout), RetryPolicy::Read, &request).await
     }
 }

@@ -52,7 +52,7 @@ pub(crate) struct Pool {
     links: Mutex<BTreeMap<NodeId, Link>>,
     /// The node that answered at each address for which no node id was known, such as a seed.
     node_at: Mutex<BTreeMap<String, NodeId>>,
-    /// The nodes with which the latest attempt to connect failed because of a certificate.
+    /// The nodes with which the latest attempt failed because of a certificate or the protocol.
     refused: Mutex<BTreeMap<NodeId, ConnectError>>,
     /// Notified when a connection is lost or cannot be opened.
     lost: Arc<Notify>,
@@ -125,7 +125,7 @@ impl Pool {
         }
     }
 
-    /// Why the latest attempt to connect to `node` failed, if a certificate was the reason.
+    /// Why the latest attempt to connect to `node` failed, if on a certificate or the protocol.
     pub(crate) fn refusal(&self, node: NodeId) -> Option<ConnectError> {
         self.refused.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
     }
@@ -244,9 +244,11 @@ impl Pool {
         if let Expect::Node(node) = expect {
             let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
             match &connected {
-                Err(error @ (ConnectError::Certificate { .. } | ConnectError::Refused { .. })) => {
-                    refused.insert(node, error.clone())
-                }
+                Err(
+                    error @ (ConnectError::Certificate { .. }
+                    | ConnectError::Refused { .. }
+                    | ConnectError::Protocol { .. }),
+                ) => refused.insert(node, error.clone()),
                 _ => refused.remove(&node),
             };
         }

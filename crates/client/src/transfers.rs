@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynkv_proto::{LimitTransfersReply, SetBackgroundShareReply, TransfersReply};
+use dynkv_proto::{LimitTransfersReply, ProgressReply, SetBackgroundShareReply, TransfersReply};
 use dynkv_ring::NodeId;
 
 use crate::Error;
@@ -100,6 +100,30 @@ impl SetBackgroundShare {
     async fn run(self) -> Result<SetBackgroundShareReply, Error> {
         let SetBackgroundShare { inner, recipient, percent, timeout } = self;
         let request = dynkv_proto::SetBackgroundShare { percent };
+        ask_node(&inner, &recipient, deadline(&inner, timeout), RetryPolicy::Read, &request).await
+    }
+}
+
+/// A request for a node's progress. Created by [`Client::progress`](crate::Client::progress); await
+/// it to send it.
+#[derive(Clone)]
+#[must_use = "a request is only sent when it is awaited"]
+pub struct NodeProgress {
+    inner: Arc<Inner>,
+    recipient: Recipient,
+    timeout: Option<Duration>,
+}
+
+into_future!(NodeProgress -> ProgressReply);
+
+impl NodeProgress {
+    pub(crate) fn of(inner: Arc<Inner>, node: NodeId) -> NodeProgress {
+        NodeProgress { inner, recipient: Recipient::Node(node), timeout: None }
+    }
+
+    async fn run(self) -> Result<ProgressReply, Error> {
+        let NodeProgress { inner, recipient, timeout } = self;
+        let request = dynkv_proto::Progress { reserved: 0 };
         ask_node(&inner, &recipient, deadline(&inner, timeout), RetryPolicy::Read, &request).await
     }
 }

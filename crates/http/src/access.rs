@@ -1,7 +1,7 @@
 //! Authenticates the senders of requests, and checks their rights.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use axum::http::StatusCode;
@@ -9,6 +9,7 @@ use axum::http::header::{AUTHORIZATION, HOST, HeaderMap, ORIGIN, WWW_AUTHENTICAT
 use axum::http::uri::{Authority, Uri};
 use dynkv_client::net::https::TokenVerifier;
 use dynkv_client::net::{PeerName, Right};
+use parking_lot::Mutex;
 
 use crate::headers;
 use crate::problem::Problem;
@@ -48,6 +49,15 @@ fn unauthenticated(detail: impl Into<String>) -> Problem {
         .header(WWW_AUTHENTICATE, "Bearer realm=\"dynkv\"")
 }
 
+/// The callers that a listener accepts.
+#[derive(Default)]
+pub(crate) struct Access {
+    /// Without them, only certificates count.
+    pub(crate) tokens: Option<Tokens>,
+    /// The proxies in front of a listener for development.
+    pub(crate) origins: Vec<String>,
+}
+
 /// Verifies the tokens of requests.
 pub(crate) struct Tokens {
     verifier: TokenVerifier,
@@ -67,7 +77,7 @@ impl Tokens {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
             _ => return Err(unauthenticated("the header Authorization has no bearer token")),
         };
-        let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.known.lock();
         if let Some((name, not_after)) = known().get(token)
             && *not_after > SystemTime::now()
         {
@@ -90,19 +100,27 @@ impl Tokens {
 ///
 /// `Origin` names the page's site. `Host` is wrong if that site has let its own name point to this
 /// machine.
-pub(crate) fn check_local(uri: &Uri, request: &HeaderMap) -> Result<(), Problem> {
+pub(crate) fn check_local(
+    uri: &Uri,
+    request: &HeaderMap,
+    origins: &[String],
+) -> Result<(), Problem> {
     let refuse = |detail: String| {
-        let advice = "Use http://127.0.0.1 or http://localhost, and no page of another site.";
+        let advice = "Use http://127.0.0.1 or http://localhost, and no page of another site. For a proxy: `dyn dev --allow-origin`.";
         Err(Problem::new(StatusCode::FORBIDDEN, "foreign_site", detail, advice))
     };
     // HTTP/2 has the host in the URI.
     let authority = uri.authority().map(Authority::as_str);
     let header = headers::text(request, &HOST)?;
     let host = authority.or(header).unwrap_or_default();
+    let proxies = || origins.iter().filter_map(|origin| Some(name_of(origin.split_once("://")?.1)));
+    let names = || ["127.0.0.1", "localhost", "[::1]"].into_iter().chain(proxies());
+    let is_local = |host| names().any(|name| name.eq_ignore_ascii_case(name_of(host)));
     if ![host, header.unwrap_or(host)].into_iter().all(is_local) {
         return refuse(format!("the request is for the host {host:?}, not for this machine"));
     }
     match headers::text(request, &ORIGIN)? {
+        Some(origin) if origins.iter().any(|known| known.eq_ignore_ascii_case(origin)) => Ok(()),
         Some(origin) if !origin.eq_ignore_ascii_case(&format!("http://{host}")) => {
             refuse(format!("the request comes from a page of {origin:?}"))
         }
@@ -110,13 +128,12 @@ pub(crate) fn check_local(uri: &Uri, request: &HeaderMap) -> Result<(), Problem>
     }
 }
 
-/// Whether a host, perhaps with a port, is this machine.
-fn is_local(host: &str) -> bool {
-    let name = match host.rsplit_once(':') {
+/// A host without its port.
+fn name_of(host: &str) -> &str {
+    match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
-    };
-    ["127.0.0.1", "localhost", "[::1]"].iter().any(|local| name.eq_ignore_ascii_case(local))
+    }
 }
 
 #[cfg(test)]
@@ -135,7 +152,7 @@ mod tests {
                     headers.insert(name, value.parse().unwrap());
                 }
             }
-            check_local(&Uri::from_static("/"), &headers).is_ok()
+            check_local(&Uri::from_static("/"), &headers, &["https://dev.test:8443".into()]).is_ok()
         };
         for host in ["127.0.0.1:7480", "localhost:7480", "LOCALHOST", "[::1]:7480", "[::1]"] {
             assert!(check(Some(host), None), "{host}");
@@ -146,11 +163,15 @@ mod tests {
         for host in ["evil.example", "127.0.0.1.evil.example:7480", "localhost.evil", "", ":7480"] {
             assert!(!check(Some(host), None), "{host}");
         }
+        for host in ["dev.test", "dev.test:8443", "127.0.0.1:7480"] {
+            assert!(check(Some(host), Some("https://dev.test:8443")), "{host}");
+            assert!(!check(Some(host), Some("https://dev.test:9")), "{host}");
+        }
         assert!(!check(None, None));
         assert!(!check(Some("localhost:7480"), Some("http://localhost:3000")));
         // HTTP/2 needs no header.
         for (uri, is_local) in [("http://localhost:7480/", true), ("http://evil.example/", false)] {
-            let checked = check_local(&Uri::from_static(uri), &HeaderMap::new());
+            let checked = check_local(&Uri::from_static(uri), &HeaderMap::new(), &[]);
             assert_eq!(checked.is_ok(), is_local, "{uri}");
         }
     }
@@ -173,7 +194,7 @@ mod tests {
             let peer = Some(Caller::Peer(Arc::new(name.clone())));
             assert_eq!(caller(&format!("bearer {token}")), Ok(peer));
         }
-        assert_eq!(tokens.known.lock().unwrap().len(), 1);
+        assert_eq!(tokens.known.lock().len(), 1);
         for header in ["", "Bearer", "Bearer x", "Basic eA==", &token] {
             assert_eq!(caller(header), Err(401), "{header}");
         }

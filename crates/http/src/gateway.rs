@@ -10,10 +10,10 @@ use dynkv_client::ring::NodeId;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use crate::events::Events;
 use crate::limits::Budget;
 use crate::metrics::Metrics;
 use crate::playground::Playground;
+use crate::viewers::Events;
 
 /// The requests that wait for a change of a key at the same time.
 pub(crate) const WAITING_MAX: usize = 1000;
@@ -72,8 +72,8 @@ pub struct Options {
     /// The nodes that run in the same process. `GET /readyz` says whether they serve, and
     /// `GET /metrics` has their metrics. Default: none.
     pub nodes: Vec<NodeId>,
-    /// Makes the reports about the cluster. The program provides this, so that it shows the same
-    /// elsewhere. Default: none, and these requests are refused.
+    /// Makes the reports about the cluster, and changes its members: usually
+    /// [`report`](crate::report). Default: none, and these requests are refused.
     pub report: Option<MakeReport>,
     /// Controls the nodes of a development cluster. Default: none.
     pub playground: Option<Playground>,

@@ -3,10 +3,19 @@
 //! Text is text. Keys that are not UTF-8 are written in hexadecimal, as `key_hex`, and such values
 //! in Base64, as `value_base64`.
 
+use axum::body::Body;
+use axum::http::Response;
+use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use data_encoding::{BASE64, DecodeError, HEXLOWER};
-use dynkv_client::proto::BucketProperties;
-use dynkv_client::{Fetched, Sibling, Stored};
+use dynkv_client::proto::{BucketProperties, Buckets};
+use dynkv_client::{BucketNames, Fetched, Sibling, Stored};
 use serde_json::{Map, Value, json};
+
+pub(crate) fn json_response(value: &Value) -> Response<Body> {
+    let mut response = Response::new(Body::from(format!("{value}\n")));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
 
 /// Adds `"key"`, or `"key_hex"` if the key is not UTF-8.
 pub fn add_key(object: &mut Map<String, Value>, key: &[u8]) {
@@ -127,6 +136,14 @@ pub fn bucket(name: &str, properties: &BucketProperties) -> Value {
         "value_bytes_max": value_bytes_max, "siblings_max": siblings_max, "grace_ms": grace_ms,
         "require_context": require_context,
     })
+}
+
+/// The buckets that contain keys or have properties of their own: `dyn bucket list --json`.
+pub fn buckets(found: &BucketNames, properties: &Buckets) -> Vec<Value> {
+    let mut names = found.buckets.clone();
+    names.extend(properties.iter().map(|(name, _)| name.to_owned()));
+    let has_keys = |name| json!({"has_keys": found.buckets.contains(name)});
+    names.iter().map(|name| merged(bucket(name, properties.get(name)), has_keys(name))).collect()
 }
 
 #[cfg(test)]

@@ -4,29 +4,25 @@
 
 mod access;
 mod address;
-mod batch;
-mod buckets;
-mod cluster;
+mod admin;
 mod console;
-mod events;
 mod gateway;
 pub mod grpc;
 mod headers;
 mod http2;
 pub mod json;
+mod kv;
 mod limits;
-mod lines;
-mod list;
 mod listener;
-mod members;
 mod metrics;
 mod playground;
+mod probes;
 mod problem;
-mod read;
 mod router;
 mod socket;
-mod write;
+mod viewers;
 
+pub use admin::reports::report;
 pub use gateway::{Gateway, MakeReport, Options, Report, ReportError};
 pub use listener::Listener;
 pub use playground::Playground;

@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 
-use crate::access::{Caller, Tokens};
+use crate::access::{Access, Caller, Tokens};
 use crate::gateway::Gateway;
 use crate::http2;
 use crate::limits::{CONNECTIONS_MAX, HEAD_BYTES_MAX, HEAD_TIME};
@@ -47,7 +47,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub struct Listener {
     tcp: TcpListener,
     tls: Option<TlsAcceptor>,
-    tokens: Option<Tokens>,
+    access: Access,
 }
 
 impl std::fmt::Debug for Listener {
@@ -74,7 +74,8 @@ impl Listener {
         tokens: TokenVerifier,
     ) -> io::Result<Listener> {
         let tcp = TcpListener::bind(address).await?;
-        Ok(Listener { tcp, tls: Some(tls.into()), tokens: Some(Tokens::new(tokens)) })
+        let access = Access { tokens: Some(Tokens::new(tokens)), origins: Vec::new() };
+        Ok(Listener { tcp, tls: Some(tls.into()), access })
     }
 
     /// Listens for plain HTTP from programs on this machine, for development. They need no
@@ -87,7 +88,19 @@ impl Listener {
             let reason = "other machines can reach this address, so it needs TLS";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
         }
-        Ok(Listener { tcp: TcpListener::bind(address).await?, tls: None, tokens: None })
+        Ok(Listener {
+            tcp: TcpListener::bind(address).await?,
+            tls: None,
+            access: Access::default(),
+        })
+    }
+
+    /// Lets a [local](Listener::bind_local) listener accept the hosts and pages of these proxies,
+    /// such as `http://dev.test:8080`. All their clients may do everything.
+    #[must_use]
+    pub fn allow_origins(mut self, origins: Vec<String>) -> Listener {
+        self.access.origins = origins;
+        self
     }
 
     /// The address on which it listens.
@@ -100,7 +113,7 @@ impl Listener {
 
     /// Answers requests until `stop` ends, and then those in progress, for some seconds.
     pub async fn serve(self, gateway: Gateway, stop: impl Future<Output = ()>) {
-        let router: Router = TowerToHyperService::new(router(gateway.0.clone(), self.tokens));
+        let router: Router = TowerToHyperService::new(router(gateway.0.clone(), self.access));
         let (stopping, stopped) = watch::channel(());
         let mut connections = JoinSet::new();
         let mut stop = pin!(stop);

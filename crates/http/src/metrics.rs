@@ -1,10 +1,10 @@
 //! The gateway's own metrics, and the union of the metrics of several nodes.
 
 use std::fmt::Write;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use parking_lot::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
@@ -71,7 +71,7 @@ impl Metrics {
             waiting: Gauge::default(),
             viewers: Gauge::default(),
         };
-        let mut registry = metrics.registry.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut registry = metrics.registry.lock();
         let Metrics {
             requests,
             seconds,
@@ -116,7 +116,7 @@ impl Metrics {
     /// The metrics as OpenMetrics text.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
-        let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
+        let registry = self.registry.lock();
         // Writing to a string cannot fail.
         let _ = encode(&mut text, &registry);
         text

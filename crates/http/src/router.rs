@@ -7,29 +7,34 @@ use std::time::Instant;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::header::{ALLOW, CACHE_CONTROL, HeaderValue};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, Response, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse;
 use axum::routing::{any, get};
 use axum::{Extension, Router};
 use dynkv_client::net::Right;
+use serde_json::json;
 use tracing::{Instrument, debug_span};
 
-use crate::access::{Caller, Tokens, check_local};
+use crate::access::{Access, Caller, check_local};
 use crate::address::{Address, parse_bucket, parse_path};
 use crate::gateway::{Inner, Report};
 use crate::headers::check_understood;
+use crate::json::json_response;
+use crate::kv::{buckets, lines, list, read, write};
 use crate::metrics::Operation;
 use crate::problem::Problem;
-use crate::{buckets, cluster, console, events, grpc, lines, list, members, read, write};
+use crate::{admin, console, grpc, probes};
 
 type Answer = Result<Response<Body>, Problem>;
 
 /// The paths that `GET /` lists.
-pub(crate) const PATHS: [&str; 18] = [
+const PATHS: &[&str] = &[
     "/v1/kv/BUCKET",
     "/v1/kv/BUCKET/KEY",
     "/v1/batch",
+    "/v1/buckets",
     "/v1/buckets/BUCKET",
     "/v1/status",
     "/v1/problems",
@@ -57,26 +62,29 @@ const OPEN: [&str; 2] = ["/livez", "/readyz"];
 /// The characters of a request's id that is chosen by the client.
 const REQUEST_ID_MAX: usize = 128;
 
-/// Without `tokens`, only certificates count.
-pub(crate) fn router(gateway: Arc<Inner>, tokens: Option<Tokens>) -> Router {
-    let shared = (gateway.clone(), Arc::new(tokens));
+pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
+    let shared = (gateway.clone(), Arc::new(access));
     let report = |report: Report| {
         get(
             async move |State(gateway): State<Arc<Inner>>,
                         caller: Extension<Caller>,
                         request: Request| {
                 caller.check(Right::Inspect)?;
-                cluster::report(&gateway, report.clone(), &request.into_parts().0).await
+                admin::report(&gateway, report.clone(), &request.into_parts().0).await
             },
         )
     };
     let mut router = grpc::add(Router::new(), &gateway);
     if let Some(playground) = gateway.options.playground.clone() {
-        router = router.route("/v1/dev", playground.route());
+        let play = async move |State(gateway): State<Arc<Inner>>, parts: Parts, body: Body| {
+            admin::play(&gateway, &playground, &parts, body).await
+        };
+        router = router.route("/v1/dev", get(play.clone()).post(play));
     }
     router
         .route("/v1/kv/{*path}", any(keys))
         .route("/v1/batch", any(many))
+        .route("/v1/buckets", get(all_buckets))
         .route("/v1/buckets/{bucket}", any(bucket))
         .route("/v1/status", report(Report::Status))
         .route("/v1/problems", report(Report::Problems))
@@ -88,16 +96,16 @@ pub(crate) fn router(gateway: Arc<Inner>, tokens: Option<Tokens>) -> Router {
         .route("/v1/locate/{*path}", get(locate))
         .route("/v1/cluster/{change}", any(change))
         .route("/console/{name}", get(console::get))
-        .route("/livez", get(async || cluster::livez()))
+        .route("/livez", get(async || probes::livez()))
         .route(
             "/readyz",
-            get(async |State(gateway): State<Arc<Inner>>| cluster::readyz(&gateway).await),
+            get(async |State(gateway): State<Arc<Inner>>| probes::readyz(&gateway).await),
         )
         .route(
             "/metrics",
             get(async |State(gateway): State<Arc<Inner>>, caller: Extension<Caller>| -> Answer {
                 caller.check(Right::Inspect)?;
-                Ok(cluster::metrics(&gateway).await)
+                Ok(probes::metrics(&gateway).await)
             }),
         )
         .route("/", get(index))
@@ -109,7 +117,7 @@ pub(crate) fn router(gateway: Arc<Inner>, tokens: Option<Tokens>) -> Router {
 
 /// Checks what all requests have in common, and counts them.
 async fn guard(
-    State((gateway, tokens)): State<(Arc<Inner>, Arc<Option<Tokens>>)>,
+    State((gateway, access)): State<(Arc<Inner>, Arc<Access>)>,
     mut request: Request,
     next: Next,
 ) -> Response<Body> {
@@ -117,7 +125,7 @@ async fn guard(
     let is_grpc = grpc::is_request(request.headers());
     let path = request.uri().path();
     let span = debug_span!("request", request_id = request_id(request.headers()), path);
-    let mut checked = authenticate(&mut request, tokens.as_ref().as_ref());
+    let mut checked = authenticate(&mut request, &access);
     if !is_grpc && !request.method().is_safe() {
         checked = checked.and_then(|()| check_understood(request.headers()));
     }
@@ -148,17 +156,17 @@ fn request_id(headers: &HeaderMap) -> String {
 }
 
 /// Finds out who sends the request. Refuses it if that is unknown, unless the path is open to all.
-fn authenticate(request: &mut Request, tokens: Option<&Tokens>) -> Result<(), Problem> {
+fn authenticate(request: &mut Request, Access { tokens, origins }: &Access) -> Result<(), Problem> {
     let mut caller = request.extensions().get().cloned().unwrap_or(Caller::Unknown);
     if caller == Caller::Local {
-        return check_local(request.uri(), request.headers());
+        return check_local(request.uri(), request.headers(), origins);
     }
     if is_open(request) {
         return Ok(());
     }
     // The token counts more than the certificate, which may be that of a proxy.
     if let Some(holder) =
-        tokens.map(|tokens| tokens.caller(request.headers())).transpose()?.flatten()
+        tokens.as_ref().map(|tokens| tokens.caller(request.headers())).transpose()?.flatten()
     {
         request.extensions_mut().insert(holder.clone());
         caller = holder;
@@ -244,7 +252,7 @@ async fn keys(
 async fn index(State(gateway): State<Arc<Inner>>, request: HeaderMap) -> Answer {
     match console::is_wanted(&request) {
         true => console::page(&request),
-        false => Ok(cluster::index(&gateway)),
+        false => Ok(json_response(&json!({"cluster": gateway.client.cluster(), "paths": PATHS}))),
     }
 }
 
@@ -254,7 +262,7 @@ async fn events(
     request: Request,
 ) -> Answer {
     caller.check(Right::Inspect)?;
-    events::stream(&gateway, &request.into_parts().0)
+    admin::events::stream(&gateway, &request.into_parts().0)
 }
 
 async fn locate(
@@ -264,11 +272,9 @@ async fn locate(
 ) -> Answer {
     let (parts, _) = request.into_parts();
     let path = parts.uri.path().strip_prefix(LOCATE).unwrap_or_default();
-    let (bucket, Some(key)) = parse_path(path)? else {
-        return Err(Problem::invalid("the key is missing: write /v1/locate/BUCKET/KEY"));
-    };
+    let (bucket, key) = parse_path(path)?;
     caller.check(Right::Read(&bucket))?;
-    cluster::locate(&gateway, Address { bucket, key }, &parts).await
+    admin::locate(&gateway, bucket, key, &parts).await
 }
 
 async fn change(
@@ -287,7 +293,7 @@ async fn change(
     }
     caller.check(right)?;
     let (parts, body) = request.into_parts();
-    members::change(&gateway, &parts, body, of).await
+    admin::change(&gateway, &parts, body, of).await
 }
 
 /// Checks the right of each operation when its line has been read.
@@ -301,6 +307,15 @@ async fn many(
         Method::POST => lines::batch(gateway, caller, &parts, body),
         _ => Err(not_allowed("POST")),
     }
+}
+
+async fn all_buckets(
+    State(gateway): State<Arc<Inner>>,
+    Extension(caller): Extension<Caller>,
+    parts: Parts,
+) -> Answer {
+    caller.check(Right::Inspect)?;
+    buckets::list(&gateway, &parts).await
 }
 
 async fn bucket(

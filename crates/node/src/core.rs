@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use dynkv_proto::{Warning, WarningKind};
 use dynkv_ring::FoundingId;
 use tokio::time::Instant;
 
@@ -80,10 +81,13 @@ impl Core {
         self.peers.clocks.error_ms(|node| view.membership.member(node).is_some())
     }
 
-    /// Warnings for operators about this node's clock and certificates.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    /// Warnings for operators about other foundings, and this node's clock and certificates.
+    pub(crate) fn warnings(&self) -> Vec<Warning> {
         let certificates = expiry_warnings(&self.peers.identity(), self.env.wall_ms());
-        self.clock_warning().into_iter().chain(certificates).collect()
+        let clock = self.clock_warning().map(|text| Warning::new(WarningKind::Clock, text));
+        let foundings = self.peers.other_foundings().into_iter();
+        let foundings = foundings.map(|text| Warning::new(WarningKind::Other, text));
+        foundings.chain(clock).chain(certificates).collect()
     }
 
     /// What an operator should know about this node's clock.

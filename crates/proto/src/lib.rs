@@ -51,6 +51,7 @@ mod feature;
 mod founding;
 mod frame;
 mod gc;
+mod health;
 mod hints;
 mod ids;
 mod inspect;
@@ -90,6 +91,7 @@ pub use gc::{
     Admit, AdmitReply, GcDecide, GcDecideReply, GcDrop, GcDropReply, GcKey, GcMarks, GcMarksReply,
     GcPrepare, GcPrepareReply, PartitionMarks,
 };
+pub use health::{Health, HealthReply, Warning, WarningKind};
 pub use hints::{DrainHints, DrainHintsReply, HintEntry, HintTotals, Hints, HintsReply};
 pub use ids::{Actor, Digest, Marks, PutId, Round, Stamp, TreePosition, display_dot, parse_dot};
 pub use inspect::{
@@ -115,8 +117,8 @@ pub use runs::{
 pub use state::{Merge, State, Version, VersionHeader, value_hash};
 pub use trace::TraceStep;
 pub use transfers::{
-    LimitTransfers, LimitTransfersReply, SetBackgroundShare, SetBackgroundShareReply, Transfer,
-    TransferState, Transfers, TransfersReply,
+    LimitTransfers, LimitTransfersReply, Progress, ProgressReply, SetBackgroundShare,
+    SetBackgroundShareReply, Transfer, TransferState, Transfers, TransfersReply,
 };
 pub use trees::{
     StateEntry, StateQuery, States, StatesReply, TreeCompare, TreeCompareReply, TreeRoots,

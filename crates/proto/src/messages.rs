@@ -44,6 +44,8 @@ pub mod kinds {
     pub const FREEZE: u16 = 24;
     pub const CREATE_SNAPSHOT: u16 = 25;
     pub const SNAPSHOTS: u16 = 26;
+    pub const PROGRESS: u16 = 98;
+    pub const HEALTH: u16 = 99;
     pub const REPLICA_GET: u16 = 100;
     pub const REPLICA_PUT: u16 = 101;
     pub const REPLICA_LIST: u16 = 102;
@@ -71,6 +73,8 @@ pub mod kinds {
     pub const GET_REPLY: u16 = REPLY | GET;
     pub const PUT_REPLY: u16 = REPLY | PUT;
     pub const LIST_REPLY: u16 = REPLY | LIST;
+    pub const PROGRESS_REPLY: u16 = REPLY | PROGRESS;
+    pub const HEALTH_REPLY: u16 = REPLY | HEALTH;
     pub const VIEW_REPLY: u16 = REPLY | VIEW;
     pub const STATUS_REPLY: u16 = REPLY | STATUS;
     pub const METRICS_REPLY: u16 = REPLY | METRICS;

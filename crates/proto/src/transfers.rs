@@ -115,3 +115,22 @@ message! {
         before_percent: u8,
     }
 }
+
+message! {
+    /// Asks a node for its finished transfers and its pace. Nodes before 0.1.2 refuse it.
+    PROGRESS, Progress => ProgressReply {
+        /// Unused.
+        reserved: u8,
+    }
+}
+
+message! {
+    /// The finished transfers and the pace of a node.
+    PROGRESS_REPLY, ProgressReply {
+        /// For each source, the partitions that have left the state
+        /// [`Receiving`](TransferState::Receiving). Empty once nothing is left to receive.
+        finished: Vec<(NodeId, Vec<u32>)>,
+        /// The share of [`SetBackgroundShare`]; `None` if the node has that of its configuration.
+        pace: Option<u8>,
+    }
+}

@@ -2,9 +2,10 @@
 //! instead of adding siblings.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use dynkv_client::Context;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// How many contexts are remembered, with about 150 bytes each. The contexts of other keys are read
@@ -53,7 +54,7 @@ impl Contexts {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Locks `key`, unless it is locked already.

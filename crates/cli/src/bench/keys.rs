@@ -1,10 +1,10 @@
 //! The choice of keys.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use clap::ValueEnum;
+use parking_lot::Mutex;
 use rand::{Rng, RngExt};
 use rand_distr::{Distribution, Zipf};
 
@@ -81,7 +81,7 @@ impl Inserts {
     }
 
     pub(crate) fn begin(&self) -> u64 {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         let number = state.next;
         state.next += 1;
         state.in_progress.insert(number);
@@ -90,12 +90,12 @@ impl Inserts {
 
     /// Ends the insertion of a key, whether it succeeded or not.
     pub(crate) fn end(&self, number: u64) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).in_progress.remove(&number);
+        self.0.lock().in_progress.remove(&number);
     }
 
     /// All insertions of keys below this number have ended.
     pub(crate) fn complete_below(&self) -> u64 {
-        let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.0.lock();
         state.in_progress.first().copied().unwrap_or(state.next)
     }
 }

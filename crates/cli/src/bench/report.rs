@@ -179,7 +179,7 @@ mod tests {
     use crate::bench::stats::{Operation, Stats};
     use crate::bench::values::ValueBytes;
     use crate::bench::workload::Phase;
-    use crate::commands::put::WriteQuorum;
+    use crate::quorum::WriteQuorum;
 
     const SCHEMA: &str = include_str!("../../../../docs/bench.schema.json");
 

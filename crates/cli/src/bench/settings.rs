@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Popularity;
 use super::values::ValueBytes;
-use crate::commands::put::WriteQuorum;
+use crate::quorum::WriteQuorum;
 
 /// What is measured, and how.
 #[derive(Clone, Debug)]

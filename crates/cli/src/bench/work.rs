@@ -1,9 +1,10 @@
 //! The workers of a phase, which make its operations.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dynkv_client::{Client, Context, Error, Fetched, Stored};
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 
@@ -14,7 +15,7 @@ use super::settings::Settings;
 use super::stats::{Operation, Stats};
 use super::values::Values;
 use super::workload::{Action, Phase};
-use crate::commands::put::with_quorum;
+use crate::quorum::with_quorum;
 
 /// A phase stops after this many failures without any success.
 const FAILURES_MAX: u64 = 100;
@@ -39,7 +40,7 @@ pub(crate) struct Work {
 
 impl Work {
     pub(super) fn stats(&self) -> MutexGuard<'_, Stats> {
-        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stats.lock()
     }
 
     pub(super) async fn run(self: Arc<Self>, client: Client, mut rng: SmallRng) {

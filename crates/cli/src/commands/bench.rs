@@ -14,12 +14,12 @@ use crate::bench::settings::Settings;
 use crate::bench::values::{ValueBytes, ValueBytesError};
 use crate::bench::workload::{Phase, UnknownPhase};
 use crate::bench::{Popularity, chart, report};
-use crate::commands::put::WriteQuorum;
 use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
+use crate::quorum::WriteQuorum;
 use crate::signals::Stop;
 use crate::{output, text};
 

@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use dynkv_client::BucketNames;
 use dynkv_client::proto::{BucketChange, BucketProperties, check_bucket_name};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::json::merged;
 use crate::nodes::wait_until_known;
 use crate::{json, output, text};
 
@@ -143,11 +142,7 @@ impl List {
             let set = view.buckets().iter().map(|(name, _)| name.to_owned());
             let names: BTreeSet<String> = set.chain(found.buckets.iter().cloned()).collect();
             if self.json {
-                let of = |name: &String| {
-                    let has_keys = json!({"has_keys": found.buckets.contains(name)});
-                    merged(json::bucket(name, view.buckets().get(name)), has_keys)
-                };
-                output::json(&names.iter().map(of).collect())?;
+                output::json(&dynkv_http::json::buckets(&found, view.buckets()).into())?;
             } else if names.is_empty() {
                 output::note("no bucket contains keys");
             } else {

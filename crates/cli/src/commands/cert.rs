@@ -1,17 +1,18 @@
 //! `dyn cert`
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use dynkv_admin::members::spec::check_address;
 use dynkv_client::ClusterFile;
 use dynkv_client::net::certs::{CertificateAuthority, Validity, cluster_of_ca};
 use dynkv_client::net::{PeerName, Role};
 use dynkv_client::ring::NodeId;
 
+use crate::authority::{ca_paths, load_ca, save_ca};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access, refuse_existing};
-use crate::member::address_arg;
 use crate::output;
 
 /// A hundred years. Certificates cannot express much more.
@@ -91,7 +92,7 @@ struct Client {
     #[command(flatten)]
     hosts: Hosts,
     /// The address of a node; may be repeated, and one that answers is enough
-    #[arg(long, required = true, value_name = "HOST:PORT", value_parser = address_arg)]
+    #[arg(long, required = true, value_name = "HOST:PORT", value_parser = check_address)]
     seed: Vec<String>,
     /// The cluster file to write
     #[arg(long, value_name = "FILE.toml")]
@@ -187,30 +188,6 @@ impl Cert {
         }?;
         Ok(Exit::Ok)
     }
-}
-
-/// The files of an authority in its folder.
-fn ca_paths(dir: &Path) -> [PathBuf; 2] {
-    [dir.join("ca.pem"), dir.join("ca.key")]
-}
-
-/// Reads the authority that `dyn cert ca` wrote to `dir`.
-pub(crate) fn load_ca(dir: &Path) -> Result<CertificateAuthority, CliError> {
-    let [cert, key] = ca_paths(dir);
-    if !cert.exists() {
-        let dir = dir.display();
-        return Err(CliError::Usage(format!(
-            "there is no certificate authority in {dir}: give the folder that `dyn cert ca` wrote, or create one with `dyn cert ca --cluster NAME --dir {dir}`"
-        )));
-    }
-    Ok(CertificateAuthority::from_pem(&files::read_text(&cert)?, &files::read_text(&key)?)?)
-}
-
-/// Writes an authority to `dir`.
-pub(crate) fn save_ca(ca: &CertificateAuthority, dir: &Path) -> Result<(), CliError> {
-    let [cert, key] = ca_paths(dir);
-    files::write(&key, ca.key_pem().as_bytes(), Access::Private)?;
-    files::write(&cert, ca.cert_pem().as_bytes(), Access::Public)
 }
 
 impl Ca {

@@ -4,10 +4,11 @@ use clap::Args;
 use dynkv_client::Context;
 
 use crate::address::Address;
-use crate::commands::put::{WriteQuorum, note_duplicate, read_current, with_quorum};
+use crate::commands::put::{note_duplicate, read_current};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
+use crate::quorum::{WriteQuorum, with_quorum};
 use crate::trace::{self, TraceOption};
 use crate::{json, output, text};
 

@@ -1,12 +1,15 @@
 //! `dyn diag`
 
+use std::fmt::Write;
+
 use clap::Args;
+use dynkv_admin::problems::{self, Problem, Severity};
+use serde_json::json;
 
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::problems::{self, Severity};
-use crate::{output, screen};
+use crate::{output, screen, text};
 
 /// List the problems of the cluster, the worst first, and what helps
 ///
@@ -26,14 +29,55 @@ impl Diag {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         block_on(async {
             let client = self.connection.client().await?;
-            let problems = problems::find(&client).await;
+            let report = problems::report(&client).await;
+            let problems = &report.problems;
             if self.json {
-                output::json(&problems::as_json(client.cluster(), &problems))?;
+                output::json(&json!(report))?;
             } else {
-                output::line(problems::as_text(client.cluster(), &problems, screen::width()))?;
+                output::line(as_text(client.cluster(), problems, screen::width()))?;
             }
             let is_wrong = problems.iter().any(|problem| problem.severity < Severity::Advice);
             Ok(if is_wrong { Exit::Problems } else { Exit::Ok })
         })
+    }
+}
+
+/// The problems as text, each with what helps below it. Lines have at most `width` columns, except
+/// for long commands.
+fn as_text(cluster: &str, problems: &[Problem], width: usize) -> String {
+    const INDENT: usize = 10;
+    let wrapped = |text: String| {
+        let lines = text::wrapped(&text::one_line(&text), width.saturating_sub(INDENT));
+        lines.join(&format!("\n{:INDENT$}", ""))
+    };
+    let mut text = match problems.len() {
+        0 => return format!("cluster {cluster} has no problems"),
+        count => format!("cluster {cluster} has {}", text::count(count as u64, "problem")),
+    };
+    for problem in problems {
+        let (severity, what) = (problem.severity.text(), wrapped(problem.to_string()));
+        // Writing to a string cannot fail.
+        let _ = write!(text, "\n\n{severity:INDENT$}{what}");
+        let _ = write!(text, "\n{:INDENT$}{}", "", wrapped(problem.help.clone()));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use dynkv_client::proto::{Digest, Features, StatusReply};
+
+    use super::*;
+    use crate::nodes::NodeStatus;
+    use crate::nodes::tests::{node_info, status};
+
+    #[test]
+    fn each_problem_has_its_help_below_it() {
+        let answer = Ok(StatusReply { warnings: vec!["is\nodd".into()], ..status("n1", vec![]) });
+        let rows = [NodeStatus { info: node_info("n1"), answer }];
+        let found = problems::of_nodes(Digest(1), &Features::default(), &rows, &[]);
+        let text = "cluster c has 1 problem\n\nwarning   n1: is odd\n          see the log of n1";
+        assert_eq!(as_text("c", &found, 80), text);
+        assert_eq!(as_text("c", &[], 80), "cluster c has no problems");
     }
 }

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use clap::Args;
 use serde_json::json;
 
-use crate::config::parse_listen;
 use crate::connection::{Connection, block_on};
+use crate::daemon::config::parse_listen;
+use crate::daemon::http::{Http, HttpsFiles, Listen, Upstream};
+use crate::daemon::logging::LogOptions;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::http::{Http, HttpsFiles, Listen, Upstream};
-use crate::logging::LogOptions;
 use crate::output;
 use crate::signals::{Reload, Stop};
 

@@ -4,18 +4,18 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use dynkv_admin::members::spec::{MemberError, check_address, split_address};
 use dynkv_client::ring::Member;
 use dynkv_node::{NodeConfig, available_memory_bytes};
 
-use crate::config::{TEMPLATE, parse_listen};
+use crate::daemon::config::{TEMPLATE, parse_listen};
+use crate::daemon::hosting::{Host, HostedNode};
+use crate::daemon::http::HttpsFiles;
+use crate::daemon::logging::LogOptions;
+use crate::daemon::reload::{NodeFiles, missing};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::hosting::{Host, HostedNode};
-use crate::http::HttpsFiles;
-use crate::logging::LogOptions;
-use crate::member::{MemberError, address_arg, check_address, split_address};
 use crate::output;
-use crate::reload::{NodeFiles, missing};
 
 /// Run one node of a cluster
 #[derive(Debug, Args)]
@@ -34,7 +34,7 @@ enum NodeCommand {
 #[derive(Debug, Args)]
 struct Config {}
 
-/// Run a node until SIGTERM or Ctrl-C, which shut it down in order
+/// Run a node until SIGTERM or Ctrl-C, which cause a graceful stop
 ///
 /// Options take precedence over the file of --config. On SIGHUP the node reads its certificates and
 /// the setting `log` again, without interrupting requests. Logs go to stderr. A node that is not a
@@ -55,10 +55,10 @@ struct Start {
     #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
     listen: Option<SocketAddr>,
     /// The address at which others reach this node [default: that of --listen]
-    #[arg(long, value_name = "HOST:PORT", value_parser = address_arg)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     advertise: Option<String>,
     /// The address of another node; may be repeated
-    #[arg(long, value_name = "HOST:PORT", value_parser = address_arg)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     seed: Vec<String>,
     /// Answer HTTP requests at this address, too (TCP, with TLS)
     #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
@@ -92,7 +92,7 @@ struct Start {
     #[arg(long, value_name = "BYTES")]
     cache_bytes: Option<u64>,
     /// The share of background work, such as transfers and repairs, in the node's time while
-    /// clients are active [default: 10 percent]
+    /// clients are active [default: 5 percent]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
     background_share: Option<u8>,
     /// Print events as lines of JSON

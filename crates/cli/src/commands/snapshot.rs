@@ -142,7 +142,7 @@ impl Create {
     ) -> Result<Exit, CliError> {
         let whole = complete.iter().all(|row| row.answer.is_ok());
         if self.json {
-            let rows = complete.iter().map(|row| row.as_json(info_json));
+            let rows = complete.iter().map(|row| row.with(info_json));
             output::json(&json!({
                 "name": name,
                 "complete": whole,

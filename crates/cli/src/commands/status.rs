@@ -1,26 +1,18 @@
 //! `dyn status`
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use clap::Args;
-use dynkv_client::Client;
-use dynkv_client::proto::{FeatureSet, Features, PeerStatus, StatusReply};
+use dynkv_admin::Survey;
+use dynkv_admin::problems::{Problem, of_copies, of_nodes};
+use dynkv_admin::status::{StatusReport, dead_bytes, report};
+use dynkv_client::proto::{PeerStatus, StatusReply};
 use dynkv_client::ring::NodeId;
-use futures_util::future::join;
-use serde_json::{Value, json};
+use dynkv_client::{Client, Error};
 
-use crate::commands::cluster::features;
-use crate::commands::transfers;
 use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::json::merged;
-use crate::nodes::{
-    ANSWER_WITHIN, NodeStatus, PeerState, answer_time, ask_status, has_expired, peer_state,
-    selected, summary,
-};
-use crate::problems::{Problem, of_copies, of_nodes};
+use crate::nodes::{NodeStatus, PeerState, answer_time, has_expired, peer_state, summary};
 use crate::watch::Watch;
 use crate::{output, text};
 
@@ -61,18 +53,16 @@ impl Status {
             let status = status.map_err(CliError::of(format!("status of {node}")))?;
             if self.json {
                 let row = NodeStatus { info: status.node.clone(), answer: Ok(status) };
-                return Ok(compat::extend(Output::Status, as_json(client, &[row])).to_string());
+                let report = StatusReport::of(client.cluster(), &client.view(), &[row]);
+                return Ok(compat::extend(Output::Status, report).to_string());
             }
             return Ok(format!("{}\n{}", summary(client), peers_table(&status)));
         }
         if self.json {
             return Ok(compat::extend(Output::Status, report(client).await).to_string());
         }
-        let ids = selected(&client.view(), None)?;
-        let (rows, transfers) =
-            join(ask_status(client, ANSWER_WITHIN), transfers::ask(client, &ids)).await;
-        let view = client.view();
-        let mut problems = of_nodes(view.digest(), view.features(), &rows);
+        let Survey { view, status: rows, health, transfers, .. } = Survey::take(client).await;
+        let mut problems = of_nodes(view.digest(), view.features(), &rows, &health);
         problems.extend(of_copies(&transfers));
         let mut text = format!("{}\n{}", summary(client), as_table(&rows, &problems));
         if let Some(peers) = peers_summary(&rows) {
@@ -83,11 +73,6 @@ impl Status {
         }
         Ok(text)
     }
-}
-
-/// The output of `dyn status --json`.
-pub(crate) async fn report(client: &Client) -> Value {
-    as_json(client, &ask_status(client, ANSWER_WITHIN).await)
 }
 
 fn as_table(rows: &[NodeStatus], problems: &[Problem]) -> String {
@@ -111,7 +96,12 @@ fn as_table(rows: &[NodeStatus], problems: &[Problem]) -> String {
                 let mut row = [(); 11].map(|()| String::new());
                 row[0] = info.id.to_string();
                 row[1] = info.address.clone();
-                row[2] = if has_expired(error) { "expired" } else { "no answer" }.into();
+                row[2] = match error {
+                    Error::Protocol { .. } => "other version",
+                    _ if has_expired(error) => "expired",
+                    _ => "no answer",
+                }
+                .into();
                 row[4] = info.boot.to_string();
                 row[9] = info.version.clone();
                 row[10] = note;
@@ -124,11 +114,6 @@ fn as_table(rows: &[NodeStatus], problems: &[Problem]) -> String {
         "note",
     ];
     output::table(header, &[3, 4, 5, 6, 7], rows.collect())
-}
-
-/// The part of the disk space that holds journals, and old versions that are not removed yet.
-fn dead_bytes(status: &StatusReply) -> u64 {
-    status.disk_bytes.saturating_sub(status.live_bytes)
 }
 
 /// The number of hints, and the age of the oldest.
@@ -229,90 +214,18 @@ fn note(problems: &[Problem], node: NodeId) -> String {
     here.map(|problem| &problem.text[..]).collect::<Vec<_>>().join("; ")
 }
 
-fn as_json(client: &Client, rows: &[NodeStatus]) -> Value {
-    let view = client.view();
-    let nodes = rows.iter().map(|NodeStatus { info, answer }| {
-        let node = json!({"node": info.id.to_string(), "address": info.address});
-        let more = match answer {
-            Err(error) => json!({"answers": false, "error": error.to_string()}),
-            Ok(status) => json!({
-                "answers": true,
-                "serving": status.serving,
-                "reason": status.reason,
-                "uptime_ms": status.uptime_ms,
-                "records": status.records,
-                "disk_bytes": status.disk_bytes,
-                "live_bytes": status.live_bytes,
-                "dead_bytes": dead_bytes(status),
-                "version": status.node.version,
-                "boot": status.node.boot,
-                "view": status.view.to_string(),
-                "hints": status.hints,
-                "oldest_hint_s": status.oldest_hint_s,
-                "gc_paused": status.gc_paused,
-                "disk_problem": status.disk_problem,
-                "warnings": status.warnings,
-                "certificate_expires": expiry(status.certificate_expiry_s),
-                "ca_expires": expiry(status.ca_expiry_s),
-                "features": names(view.features(), &status.features),
-                "peers": status.peers.iter().map(|peer| json!({
-                    "node": peer.id.to_string(),
-                    "address": peer.address,
-                    "state": peer_state(peer).text(),
-                    "connected": peer.connected,
-                    "phi": peer.phi_milli as f64 / 1000.0,
-                    "rtt_us": peer.rtt_us,
-                    "silent_ms": peer.silent_ms,
-                    "boot": peer.boot,
-                    "version": peer.version,
-                    "load": peer.load.as_ref().map(|load| json!({
-                        "records": load.records,
-                        "disk_bytes": load.disk_bytes,
-                        "hints": load.hints,
-                        "oldest_hint_s": load.oldest_hint_s,
-                    })),
-                    "features": peer.features.as_ref().map(|known| names(view.features(), known)),
-                    "last_error": peer.last_error,
-                })).collect::<Vec<_>>(),
-            }),
-        };
-        merged(node, more)
-    });
-    json!({
-        "cluster": client.cluster(),
-        "founded": view.membership().is_founded(),
-        "partitions": view.membership().partitions().get(),
-        "replicas": view.membership().replicas(),
-        "view": view.digest().to_string(),
-        "features": view.features().iter().map(|change| &change.name).collect::<Vec<_>>(),
-        "nodes": nodes.collect::<Vec<_>>(),
-    })
-}
-
-/// When a certificate expires and how many days are left; less than 0 once it has expired.
-fn expiry(expiry_s: Option<u64>) -> Value {
-    let Some(expiry_s) = expiry_s else { return Value::Null };
-    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    // The present second has begun, so it is not left.
-    let left_s = expiry_s.cast_signed().saturating_sub(now_s.cast_signed()).saturating_sub(1);
-    json!({"at": text::utc(expiry_s.saturating_mul(1000)), "days": left_s.div_euclid(24 * 60 * 60)})
-}
-
-fn names(on: &Features, known: &FeatureSet) -> Vec<String> {
-    known.numbers().map(|number| features::name(on, number)).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use dynkv_client::Error;
+    use std::time::UNIX_EPOCH;
+
     use dynkv_client::net::{CertificateError, ConnectError};
-    use dynkv_client::proto::Digest;
+    use dynkv_client::proto::{Digest, FeatureSet, Features};
 
     use super::*;
     use crate::nodes::tests::{lines, node_info as info, peer, status};
 
     fn table(view: Digest, rows: &[NodeStatus]) -> String {
-        as_table(rows, &of_nodes(view, &Features::default(), rows))
+        as_table(rows, &of_nodes(view, &Features::default(), rows, &[]))
     }
 
     #[test]

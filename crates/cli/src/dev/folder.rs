@@ -22,7 +22,7 @@ use dynkv_client::ring::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::CLUSTER;
-use crate::commands::cert::{load_ca, save_ca};
+use crate::authority::{load_ca, save_ca};
 use crate::error::CliError;
 use crate::files::{self, Access};
 

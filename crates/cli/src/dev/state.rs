@@ -3,10 +3,10 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use clap::Subcommand;
 use dynkv_client::ring::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::text::parse_duration;
@@ -70,7 +70,7 @@ pub(crate) enum Action {
     Stop {
         /// The node, for example n3
         node: NodeId,
-        /// Let it end in order, like a process on SIGTERM
+        /// Stop it gracefully, like a process on SIGTERM
         #[arg(long)]
         #[serde(default)]
         graceful: bool,
@@ -174,7 +174,7 @@ impl SharedState {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn get(&self) -> State {

@@ -10,11 +10,11 @@ use tonic::{Code, Status};
 
 use super::generated as message;
 use crate::address::Address;
-use crate::batch::Operation;
 use crate::headers::{IDEMPOTENCY_KEY, WriteId, parse_context, parse_id};
+use crate::kv::batch::Operation;
+use crate::kv::read::ReadOptions;
+use crate::kv::write::{NewValue, Write, WriteOptions, Written};
 use crate::problem::Problem;
-use crate::read::ReadOptions;
-use crate::write::{NewValue, Write, WriteOptions, Written};
 
 const CODE: HeaderName = HeaderName::from_static("dynkv-code");
 const OUTCOME: HeaderName = HeaderName::from_static("dynkv-outcome");

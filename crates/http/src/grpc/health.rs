@@ -10,8 +10,8 @@ use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server};
 
-use crate::cluster::not_ready;
 use crate::gateway::Inner;
+use crate::probes::not_ready;
 use crate::problem::Problem;
 
 /// How often the health is checked for a client that watches it.

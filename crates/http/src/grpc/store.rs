@@ -22,14 +22,14 @@ use super::generated::{
 use super::timeout;
 use crate::access::Caller;
 use crate::address::Address;
-use crate::batch::{self, Ended, Operation};
 use crate::gateway::Inner;
 use crate::headers::etag;
+use crate::kv::batch::{self, Ended, Operation};
+use crate::kv::list::{End, Piece, pieces};
+use crate::kv::read::{CHANGE_INTERVAL, ReadOptions, read};
+use crate::kv::write::{Write, WriteOptions};
 use crate::limits::Part;
-use crate::list::{End, Piece, pieces};
 use crate::problem::Problem;
-use crate::read::{CHANGE_INTERVAL, ReadOptions, read};
-use crate::write::{Write, WriteOptions};
 
 pub(super) struct Store {
     gateway: Arc<Inner>,

@@ -153,6 +153,7 @@ fn report_clock(core: &Core, is_wrong: &mut bool) {
 /// Logs once a day that certificates expire soon. `logged` has the latest warnings.
 fn report_expiries(core: &Core, logged: &mut Vec<String>) {
     let warnings = expiry_warnings(&core.peers.identity(), core.env.wall_ms());
+    let warnings: Vec<_> = warnings.into_iter().map(|warning| warning.text).collect();
     if warnings != *logged {
         let node = core.cluster.me.id;
         warnings.iter().for_each(|warning| tracing::warn!("node {node}: {warning}"));

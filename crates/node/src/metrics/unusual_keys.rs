@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use dynkv_proto::{Warning, WarningKind};
 use tokio::time::Instant;
 
 /// Of so many requests, one is a sample. A prime number: a client may repeat a few keys in turn.
@@ -73,17 +74,19 @@ impl UnusualKeys {
     }
 
     /// Warnings for operators.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<Warning> {
         let siblings = lock(&self.siblings);
         let siblings = siblings.as_ref().filter(|(at, ..)| at.elapsed() < REMEMBERED);
         let siblings = siblings.map(|(_, name, count)| {
-            format!("many siblings: {count} at the latest read of the key {}", text(name))
+            let key = text(name);
+            let text = format!("many siblings: {count} at the latest read of the key {key}");
+            Warning { kind: WarningKind::Siblings, key, text }
         });
         self.hot_key().into_iter().chain(siblings).collect()
     }
 
     /// The key that gets a large share of many requests.
-    fn hot_key(&self) -> Option<String> {
+    fn hot_key(&self) -> Option<Warning> {
         let samples = lock(&self.samples);
         let seconds = samples.front()?.0.elapsed().as_secs_f64().max(0.001);
         let per_second = (samples.len() as u64 * SAMPLE_EVERY) as f64 / seconds;
@@ -94,10 +97,11 @@ impl UnusualKeys {
         let (name, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
         let percent = count * 100 / SAMPLES;
         (percent >= PERCENT_MIN && per_second >= PER_SECOND_MIN).then(|| {
-            format!(
-                "hot key: {percent} % of {per_second:.0} requests per second are for {}",
-                text(name)
-            )
+            let key = text(name);
+            let text = format!(
+                "hot key: {percent} % of {per_second:.0} requests per second are for {key}"
+            );
+            Warning { kind: WarningKind::HotKey, key, text }
         })
     }
 }
@@ -125,7 +129,7 @@ mod tests {
             keys.note_request("b", format!("k{key}").as_bytes());
             advance(interval).await;
         }
-        keys.warnings()
+        keys.warnings().into_iter().map(|warning| warning.text).collect()
     }
 
     #[tokio::test(start_paused = true)]
@@ -143,10 +147,14 @@ mod tests {
         keys.note_siblings("b", b"k", SIBLINGS_MAX);
         assert!(keys.warnings().is_empty());
         keys.note_siblings("b", "é".repeat(200).as_bytes(), 12);
-        assert!(keys.warnings()[0].ends_with("é..."));
+        assert!(keys.warnings()[0].key.ends_with("é..."));
         keys.note_siblings("b", b"k", 11);
         keys.note_siblings("b", b"other", 1);
-        assert_eq!(keys.warnings(), ["many siblings: 11 at the latest read of the key b/k"]);
+        let text = "many siblings: 11 at the latest read of the key b/k".into();
+        assert_eq!(
+            keys.warnings(),
+            [Warning { kind: WarningKind::Siblings, key: "b/k".into(), text }]
+        );
         keys.note_siblings("b", b"k", 1);
         assert!(keys.warnings().is_empty());
         keys.note_siblings("b", b"k", 11);

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dynkv_net::Identity;
+use dynkv_proto::{Warning, WarningKind};
 
 const DAY_S: u64 = 24 * 60 * 60;
 
@@ -15,11 +16,12 @@ pub(crate) fn expiry_s(not_after: SystemTime) -> u64 {
 }
 
 /// Warnings for operators about the certificates of `identity`. The text changes once a day.
-pub(crate) fn expiry_warnings(identity: &Identity, now_ms: u64) -> Vec<String> {
+pub(crate) fn expiry_warnings(identity: &Identity, now_ms: u64) -> Vec<Warning> {
     let now_s = now_ms / 1000;
     let own = expiry_warning("its certificate", expiry_s(identity.not_after()), now_s);
     let ca = expiry_warning("the CA of its certificate", expiry_s(identity.ca_not_after()), now_s);
-    own.into_iter().chain(ca).collect()
+    let own = own.map(|text| Warning::new(WarningKind::Certificate, text));
+    own.into_iter().chain(ca.map(|text| Warning::new(WarningKind::Ca, text))).collect()
 }
 
 fn expiry_warning(what: &str, expiry_s: u64, now_s: u64) -> Option<String> {

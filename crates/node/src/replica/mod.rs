@@ -7,7 +7,6 @@ mod actor;
 mod clash;
 pub(crate) mod copied;
 mod damaged;
-mod fallback;
 pub(crate) mod garbage;
 pub(crate) mod hints;
 mod list;
@@ -19,6 +18,7 @@ mod retries;
 mod store;
 pub(crate) mod trees;
 mod write;
+mod write_copy;
 mod writer_context;
 
 pub(crate) use self::{

@@ -16,11 +16,11 @@ use crate::{
     planted::{self, Bug},
     record::{Key, Place, Record, RecordAt, partition_of},
     replica::{
-        fallback::StoredChange,
         garbage::{Garbage, garbage_in},
         hints::HintError,
         put_ids::{Attempt, Superseded},
         store::{Replica, damaged_value},
+        write_copy::StoredChange,
         writer_context::{bounded, replaced_in},
     },
     storage::{Apply, Done, Durability, Purpose, StorageError, Transaction},

@@ -40,7 +40,9 @@ pub(super) fn check_right(peer: &PeerName, right: Right<'_>) -> Result<(), Failu
 pub(super) fn check_serving(core: &Core, kind: u16) -> Result<(), Failure> {
     match core.cluster.refused() {
         Some(NotServing::Feature { .. }) if kind == kinds::GOSSIP => Ok(()),
-        Some(reason) if !matches!(kind, kinds::VIEW | kinds::STATUS | kinds::METRICS) => {
+        Some(reason)
+            if !matches!(kind, kinds::VIEW | kinds::STATUS | kinds::METRICS | kinds::HEALTH) =>
+        {
             Err(Failure::not_done(FailureCode::NotServing, reason.to_string()))
         }
         _ => Ok(()),

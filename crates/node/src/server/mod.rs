@@ -12,10 +12,10 @@ use bytes::Bytes;
 use dynkv_net::{Handler, PeerName, Responder, Right};
 use dynkv_proto::{
     DrainHints, Failure, FailureCode, Frame, GcDecide, GcDrop, GcMarks, GcMarksReply, GcPrepare,
-    Get, Gossip as GossipRequest, InspectKey, LimitTransfers, List, Message, Metrics, MetricsReply,
-    Propose, Put, Repair, RepairStatus, SetBackgroundShare, SetBackgroundShareReply, Snapshots,
-    Status, StopRepair, StopVerify, Transfers as TransfersRequest, TreeCompare, TreeRoots, Verify,
-    VerifyStatus, View, kinds,
+    Get, Gossip as GossipRequest, Health, InspectKey, LimitTransfers, List, Message, Metrics,
+    MetricsReply, Progress, Propose, Put, Repair, RepairStatus, SetBackgroundShare,
+    SetBackgroundShareReply, Snapshots, Status, StopRepair, StopVerify,
+    Transfers as TransfersRequest, TreeCompare, TreeRoots, Verify, VerifyStatus, View, kinds,
 };
 use tokio::time::Instant;
 use tracing::Span;
@@ -100,10 +100,12 @@ impl Handler for Server {
                 let mut status = status::status(core, self.started, self.gc.paused());
                 // Clients of single buckets must not learn the keys of others.
                 if check_right(peer, Right::Inspect).is_ok() {
-                    status.warnings.extend(core.unusual_keys.warnings());
+                    let warnings = core.unusual_keys.warnings().into_iter();
+                    status.warnings.extend(warnings.map(|warning| warning.text));
                 }
                 Ok(bare(status))
             }),
+            kinds::HEALTH => inline(frame, responder, |_: Health| Ok(bare(status::health(core)))),
             kinds::METRICS => inline(frame, responder, |_: Metrics| {
                 Ok(bare(MetricsReply { text: metrics(core, &self.anti_entropy) }))
             }),
@@ -250,13 +252,16 @@ impl Handler for Server {
             kinds::TRANSFERS => {
                 inline(frame, responder, |_: TransfersRequest| Ok(bare(self.transfers.status())));
             }
+            kinds::PROGRESS => {
+                inline(frame, responder, |_: Progress| Ok(bare(self.transfers.progress())));
+            }
             kinds::LIMIT_TRANSFERS => inline(frame, responder, |request: LimitTransfers| {
                 Ok(bare(self.transfers.set_limit(request.limit_bytes)?))
             }),
             kinds::SET_BACKGROUND_SHARE => {
                 inline(frame, responder, |SetBackgroundShare { percent }| match percent {
                     1..=100 => Ok(bare(SetBackgroundShareReply {
-                        before_percent: core.background.set_share(percent),
+                        before_percent: self.transfers.pace.set(core, percent),
                     })),
                     _ => Err(Failure::not_done(
                         FailureCode::Invalid,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dynkv_net::RequestBytes;
-use dynkv_proto::{Digest, StatusReply, ViewReply};
+use dynkv_proto::{Digest, HealthReply, StatusReply, ViewReply};
 use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
@@ -49,9 +49,20 @@ pub(super) fn status(core: &Core, started: Instant, gc_paused: String) -> Status
             .problem()
             .map(|problem| problem.to_string())
             .unwrap_or_default(),
-        warnings: core.peers.other_foundings().into_iter().chain(core.warnings()).collect(),
+        warnings: core.warnings().into_iter().map(|warning| warning.text).collect(),
         certificate_expiry_s: Some(expiry_s(identity.not_after())),
         ca_expiry_s: Some(expiry_s(identity.ca_not_after())),
+    }
+}
+
+/// The problems that this node knows of.
+pub(super) fn health(core: &Core) -> HealthReply {
+    HealthReply {
+        warnings: [core.warnings(), core.unusual_keys.warnings()].concat(),
+        partitions_without_majority: without_majority(core, &core.cluster.view()) as u64,
+        records_unhealed: core.metrics.records_unhealed.get() as u64,
+        puts_refused_siblings: core.metrics.puts_refused_siblings.get(),
+        requests_refused_memory: core.peers.request_bytes().refused,
     }
 }
 

@@ -6,17 +6,19 @@
 pub(crate) mod copied;
 mod limit;
 mod meter;
+mod pace;
 mod reason;
 mod survey;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use dynkv_proto::{
-    Failure, FailureCode, LimitTransfersReply, Transfer, TransferState, TransfersReply,
+    Failure, FailureCode, LimitTransfersReply, ProgressReply, Transfer, TransferState,
+    TransfersReply,
 };
 use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::{Instant, sleep};
@@ -25,13 +27,14 @@ use self::{
     copied::CopiedPartitions,
     limit::Limit,
     meter::Meter,
+    pace::Pace,
     reason::{reason, recent_error},
     survey::{Partitions, Survey, TransferKey},
 };
 use crate::{
     cluster::View,
     core::Core,
-    placement::{all_placed, misplaced, receives},
+    placement::{all_placed, misplaced, receives, target},
 };
 
 /// How often the gauges are updated.
@@ -51,7 +54,10 @@ pub(crate) struct Transfers {
     pub(crate) copied: CopiedPartitions,
     /// The limit on bytes received in a second.
     pub(crate) limit: Limit,
+    pub(crate) pace: Pace,
     meters: Mutex<Meters>,
+    /// For each source, the partitions to copy since there was last nothing to receive.
+    begun: parking_lot::Mutex<BTreeMap<NodeId, BTreeSet<u32>>>,
 }
 
 impl Transfers {
@@ -60,7 +66,9 @@ impl Transfers {
             core,
             copied: CopiedPartitions::default(),
             limit: Limit::new(),
+            pace: Pace::default(),
             meters: Mutex::default(),
+            begun: parking_lot::Mutex::default(),
         }
     }
 
@@ -88,6 +96,7 @@ impl Transfers {
         let core = &self.core;
         if receives(core, &core.cluster.view(), partition, core.cluster.me.id) {
             core.metrics.transfer_bytes_received.inc_by(bytes);
+            self.begun.lock().entry(peer).or_default().insert(partition.0);
             self.count(TransferState::Receiving, peer, records, bytes);
         }
     }
@@ -129,10 +138,16 @@ impl Transfers {
                 && !self.copied.is_copied(partition, &peer)
     }
 
-    /// Updates the gauges until the node stops.
+    /// Updates the gauges until the node stops. A node that joins takes the pace of the others.
     pub(crate) async fn run(self: Arc<Self>) {
+        let cluster = &self.core.cluster;
+        let mut is_new = cluster.view().membership.member(&cluster.me.id).is_none();
         loop {
             self.review();
+            if is_new && cluster.serving(&cluster.view()).is_ok() {
+                is_new = false;
+                self.pace.adopt(&self.core).await;
+            }
             sleep(PERIOD).await;
         }
     }
@@ -142,6 +157,7 @@ impl Transfers {
         let survey =
             if all_placed(core) { Survey::default() } else { Survey::new(core, &self.copied) };
         let now = Instant::now();
+        self.note_begun(&survey);
         let mut stalled = 0;
         let mut meters = self.meters();
         meters.retain(|key, _| survey.by.contains_key(key));
@@ -157,6 +173,36 @@ impl Transfers {
         core.metrics.partitions_to_receive.set(survey.to_receive.into());
         core.metrics.partitions_to_give_up.set(survey.to_give_up.into());
         core.metrics.transfers_stalled.set(stalled);
+    }
+
+    fn note_begun(&self, survey: &Survey) {
+        let mut begun = self.begun.lock();
+        if survey.to_receive == 0 {
+            begun.clear();
+        }
+        for ((state, peer), partitions) in &survey.by {
+            if *state == TransferState::Receiving {
+                begun.entry(*peer).or_default().extend(&partitions.all);
+            }
+        }
+    }
+
+    /// Answers [`Progress`](dynkv_proto::Progress).
+    pub(crate) fn progress(&self) -> ProgressReply {
+        let (core, view) = (&self.core, self.core.cluster.view());
+        let survey = Survey::new(core, &self.copied);
+        self.note_begun(&survey);
+        let open = survey.by.iter().filter(|((state, _), _)| *state == TransferState::Receiving);
+        let open: BTreeSet<u32> = open.flat_map(|(_, open)| open.all.iter().copied()).collect();
+        // A later change may have given a partition to another node.
+        let is_mine = |partition: &u32| {
+            target(&view, PartitionId(*partition)).iter().any(|it| it.node == core.cluster.me.id)
+        };
+        let begun = self.begun.lock();
+        let finished = begun
+            .iter()
+            .map(|(peer, all)| (*peer, all.difference(&open).copied().filter(is_mine).collect()));
+        ProgressReply { finished: finished.collect(), pace: self.pace.get() }
     }
 
     /// Whether an idle transfer is stalled. It is not if it waits for the limit, or if the peer

@@ -126,7 +126,7 @@ async fn call(
 
 /// Every endpoint, with the status for a reader, a writer of all buckets, a writer of bucket `a`
 /// and an admin.
-const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 17] = [
+const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 18] = [
     ("GET", "/v1/kv/a/k", "", [404; 4]),
     ("GET", "/v1/kv/b/k", "", [404, 404, 403, 404]),
     ("PUT", "/v1/kv/a/w", "v", [403, 200, 200, 200]),
@@ -138,6 +138,7 @@ const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 17] = [
     ("GET", "/v1/buckets/b", "", [200, 200, 403, 200]),
     ("PUT", "/v1/buckets/b", "{\"r\":1}", [403, 403, 403, 200]),
     // The gateway of this test makes no reports.
+    ("GET", "/v1/buckets", "", [200, 200, 403, 200]),
     ("GET", "/v1/status", "", [501, 501, 403, 501]),
     ("GET", "/v1/problems", "", [501, 501, 403, 501]),
     ("GET", "/v1/ring", "", [501, 501, 403, 501]),

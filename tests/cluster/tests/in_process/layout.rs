@@ -12,8 +12,9 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 /// The packages of the workspace on which each package may depend. Development dependencies are
 /// free, since they do not concern users of a package.
 const ALLOWED: &[(&str, &[&str])] = &[
-    ("dynkv-cli", &["dynkv-node", "dynkv-http", "dynkv-client"]),
-    ("dynkv-http", &["dynkv-client"]),
+    ("dynkv-cli", &["dynkv-node", "dynkv-http", "dynkv-admin", "dynkv-client"]),
+    ("dynkv-http", &["dynkv-admin", "dynkv-client"]),
+    ("dynkv-admin", &["dynkv-client"]),
     (
         "dynkv-node",
         &[
@@ -44,6 +45,7 @@ const HIDDEN: &[(&str, &str)] = &[
     ("rcgen", "dynkv-net"),
     ("x509-parser", "dynkv-net"),
     ("fjall", "dynkv-node"),
+    ("clap", "dynkv-cli"),
 ];
 
 /// Packages without I/O, and the libraries that they must not use: runtimes, sockets, clocks and
@@ -145,7 +147,9 @@ fn packages_are_described_and_inherit_settings() {
             "{name}: what is under crates/ is published, nothing else"
         );
         if is_published(package) {
-            assert!(manifest.contains("repository.workspace = true\n"), "{name}: repository");
+            for licence in ["LICENSE-APACHE", "LICENSE-MIT"] {
+                assert!(folder(package).join(licence).is_file(), "{name}: {licence}");
+            }
             assert!((1..=5).contains(&package.keywords.len()), "{name}: keywords");
             assert!(!package.categories.is_empty(), "{name}: categories");
             assert!(package.readme.is_some(), "{name}: readme");
@@ -225,13 +229,13 @@ fn every_kind_of_message_is_fuzzed() {
     }
 }
 
-/// Files of `dynkv-node` that may import each other in a circle, at most.
+/// Files of a crate that may import each other in a circle, at most.
 const CIRCLE_MAX: usize = 5;
 
 /// The rows of modules in the documentation of `dynkv-node`: each module uses lower rows only.
 #[test]
 fn node_modules_depend_on_lower_layers_only() {
-    let imports = node_imports();
+    let imports = imports(&node_sources());
     let documentation = fs::read_to_string(node_sources().join("lib.rs")).expect("the crate");
     let rows =
         documentation.split("//! ```text\n").nth(1).and_then(|rest| rest.split("```").next());
@@ -255,14 +259,25 @@ fn node_modules_depend_on_lower_layers_only() {
 }
 
 #[test]
-fn node_files_do_not_import_each_other_in_large_circles() {
-    let imports = node_imports();
-    let reachable: BTreeMap<_, _> =
-        imports.keys().map(|file| (file, reachable(&imports, file))).collect();
-    for (file, others) in &reachable {
-        let circle: Vec<_> =
-            others.iter().filter(|other| reachable[**other].contains(file)).collect();
-        assert!(circle.len() <= CIRCLE_MAX, "these files import each other: {circle:?}");
+fn files_do_not_import_each_other_in_large_circles() {
+    let metadata = metadata();
+    for package in members(&metadata).into_iter().filter(|package| is_published(package)) {
+        let (name, imports) = (&package.name, imports(&folder_of(package, "src")));
+        let reachable: BTreeMap<_, _> =
+            imports.keys().map(|file| (file, reachable(&imports, file))).collect();
+        for (file, others) in &reachable {
+            let circle: Vec<_> =
+                others.iter().filter(|other| reachable[**other].contains(file)).collect();
+            assert!(circle.len() <= CIRCLE_MAX, "files of {name} import each other: {circle:?}");
+        }
+    }
+}
+
+#[test]
+fn only_commands_import_commands() {
+    for (file, used) in imports(&node_sources().join("../../cli/src")) {
+        let is_command = |file: &String| file.starts_with("commands") || file == "args";
+        assert!(is_command(&file) || !used.iter().any(is_command), "{file} uses {used:?}");
     }
 }
 
@@ -282,19 +297,19 @@ fn node_sources() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/node/src")
 }
 
-/// The files of `dynkv-node`, by module path, each with the files that its `use crate::` lines
-/// name. Tests may use everything.
-fn node_imports() -> BTreeMap<String, BTreeSet<String>> {
+/// The files of a crate, by module path, each with the files that its `use crate::` lines name,
+/// and the neighbours that its `use super::` lines name. Tests may use everything.
+fn imports(folder: &Path) -> BTreeMap<String, BTreeSet<String>> {
     let mut sources = BTreeMap::new();
-    walk(&node_sources(), &mut |path, text| {
-        let path = path.strip_prefix(node_sources()).expect("a file of the crate");
+    walk(folder, &mut |path, text| {
+        let path = path.strip_prefix(folder).expect("a file of the crate");
         let module = path.with_extension("").to_string_lossy().replace('/', "::");
         if module != "lib" && !module.ends_with("tests") && !module.ends_with("suite") {
             let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
             sources.insert(module.trim_end_matches("::mod").to_owned(), text.to_owned());
         }
     });
-    assert!(sources.len() > 50, "the files were not found");
+    assert!(sources.len() > 2, "the files were not found");
     let file_of = |path: &str| {
         let mut path = path;
         while !sources.contains_key(path) {
@@ -306,7 +321,13 @@ fn node_imports() -> BTreeMap<String, BTreeSet<String>> {
         let uses = text.split("\nuse crate::").skip(1).filter_map(|rest| rest.split(';').next());
         let paths =
             uses.flat_map(|tree| paths_of("", &tree.split_whitespace().collect::<String>()));
-        let files = paths.filter_map(|path| file_of(&path)).filter(|file| file != module);
+        let parent = module.rsplit_once("::").unwrap_or_default().0;
+        let uses = text.split("\nuse super::").skip(1).filter_map(|rest| rest.split(';').next());
+        let near = uses.flat_map(|tree| {
+            paths_of(&format!("{parent}::"), &tree.split_whitespace().collect::<String>())
+        });
+        let files =
+            paths.chain(near).filter_map(|path| file_of(&path)).filter(|file| file != module);
         (module.clone(), files.collect())
     };
     sources.iter().map(imports).collect()

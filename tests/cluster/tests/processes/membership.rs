@@ -152,6 +152,9 @@ fn transfers_can_be_limited_and_dead_nodes_replaced() {
         assert!(left > 0, "the limit is so low that it takes minutes");
         (left < all).then_some(())
     }));
+    let told = transfers(&fleet).into_iter().find(|node| node["node"] == "n4").unwrap();
+    let [left, finished] = ["to_receive", "finished"].map(|name| told[name].as_u64().unwrap());
+    assert!(left + finished >= all, "finished partitions stay in the progress: {told}");
     check_all(&fleet);
     fleet.run(&["transfers", "limit", "none"]).ok();
     wait_until_settled(&fleet, 4);

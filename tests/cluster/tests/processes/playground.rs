@@ -106,7 +106,11 @@ fn wiped_and_new_nodes_copy_their_data() {
     let versions = home.run(&["ring", "locate", "carts/alice", "--versions"]).ok();
     assert!(versions.contains("all 3 home replicas are equal"), "{versions}");
 
+    home.run(&["transfers", "pace", "fast"]).ok();
     let told = home.run(&["dev", "add"]).ok();
+    let pace = || home.json(&["transfers", "pace", "--node", "n4"])["nodes"][0].clone();
+    let is_fast = async || (pace()["background_share"] == 20).then_some(());
+    crate::survival::runtime().block_on(dynkv_tests::wait::eventually("n4 has the pace", is_fast));
     assert!(told.contains("n4 joins the cluster\nit has its share of the data after"), "{told}");
     assert_eq!(members(&home.json(&["ring", "show"]), "members", "node").len(), 4);
     stop(dev);

@@ -1,22 +1,13 @@
 //! Changes of members on the command line.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::str::FromStr;
-
 use clap::Args;
-use dynkv_client::ClusterView;
-use dynkv_client::proto::NodeInfo;
-use dynkv_client::ring::{Change, Member, Membership, NodeId};
-use serde_json::{Map, Value};
-
-use super::remote::{read_values, values};
-use crate::error::CliError;
-use crate::member::{MemberError, MemberSpec, shared_host};
+use dynkv_admin::members::{Changes, Newcomer, Replacement, Setting};
+use dynkv_client::ring::NodeId;
 
 /// The changes by kind, in the order in which they are made. Nodes join before others go, so that
 /// no data moves to a node that goes.
 #[derive(Clone, Debug, Default, Args)]
-pub(super) struct Changes {
+pub(super) struct ChangeOptions {
     /// Add a node; give its address if it has not been started yet. May be repeated, like all of
     /// these
     #[arg(long, value_name = "NODE[=HOST:PORT]", help_heading = "Changes")]
@@ -26,14 +17,14 @@ pub(super) struct Changes {
     #[arg(long, value_name = "OLD=NEW[=HOST:PORT]", help_heading = "Changes")]
     replace: Vec<Replacement>,
     /// Set the zone of a node
-    #[arg(long, value_name = "NODE=ZONE", value_parser = of_node::<String>, help_heading = "Changes")]
-    zone: Vec<(NodeId, String)>,
+    #[arg(long, value_name = "NODE=ZONE", help_heading = "Changes")]
+    zone: Vec<Setting<String>>,
     /// Set the host of a node: nodes on one host fail together
-    #[arg(long, value_name = "NODE=HOST", value_parser = of_node::<String>, help_heading = "Changes")]
-    host: Vec<(NodeId, String)>,
+    #[arg(long, value_name = "NODE=HOST", help_heading = "Changes")]
+    host: Vec<Setting<String>>,
     /// Set the weight of a node, 1 to 100: its share of the data relative to others
-    #[arg(long, value_name = "NODE=WEIGHT", value_parser = of_node::<u32>, help_heading = "Changes")]
-    weight: Vec<(NodeId, u32)>,
+    #[arg(long, value_name = "NODE=WEIGHT", help_heading = "Changes")]
+    weight: Vec<Setting<u32>>,
     /// Let a node hand over its data and leave
     #[arg(long, value_name = "NODE", help_heading = "Changes")]
     leave: Vec<NodeId>,
@@ -42,355 +33,12 @@ pub(super) struct Changes {
     remove: Vec<NodeId>,
 }
 
-/// A node that joins: `n4`, or `n4=HOST:PORT`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Newcomer {
-    node: NodeId,
-    address: Option<String>,
-}
-
-impl FromStr for Newcomer {
-    type Err = MemberError;
-
-    fn from_str(text: &str) -> Result<Newcomer, MemberError> {
-        if text.contains('=') {
-            // The syntax of founding members, without their options: those are separate here.
-            let MemberSpec { member, address } = text.parse()?;
-            if member == Member::new(member.id) && !text.contains(',') {
-                return Ok(Newcomer { node: member.id, address: Some(address) });
-            }
-            return Err(MemberError::Option {
-                option: text.split_once(',').unwrap_or_default().1.into(),
-            });
-        }
-        let node = NodeId::try_from(text)
-            .map_err(|source| MemberError::Id { text: text.into(), source })?;
-        Ok(Newcomer { node, address: None })
-    }
-}
-
-/// A node that replaces another one: `n3=n4`, or `n3=n4=HOST:PORT`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Replacement {
-    old: NodeId,
-    new: Newcomer,
-}
-
-impl FromStr for Replacement {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Replacement, String> {
-        let (old, new) = text
-            .split_once('=')
-            .ok_or_else(|| format!("'{text}' is not a replacement: write OLD=NEW"))?;
-        let old = old.parse().map_err(|error| format!("'{old}': {error}"))?;
-        Ok(Replacement { old, new: new.parse().map_err(|error: MemberError| error.to_string())? })
-    }
-}
-
-/// Reads `NODE=VALUE`.
-fn of_node<T: FromStr>(text: &str) -> Result<(NodeId, T), String> {
-    let (node, value) =
-        text.split_once('=').ok_or_else(|| format!("'{text}': write NODE=VALUE"))?;
-    let node = node.parse().map_err(|error| format!("'{node}': {error}"))?;
-    let value =
-        value.parse().map_err(|_| format!("'{value}' is not a valid value for node {node}"))?;
-    Ok((node, value))
-}
-
-impl Changes {
-    /// Adds a host for each new node that runs at the same address as another new node, or as a
-    /// member whose host is known.
-    pub(super) fn mark_hosts(&mut self, view: &ClusterView) {
-        let new: Vec<(NodeId, String)> = self
-            .newcomers()
-            .filter_map(|Newcomer { node, address }| {
-                let known = || view.node(node).map(|info| &info.address);
-                let host = shared_host(address.as_ref().or_else(known)?);
-                (!host.is_empty()).then(|| (*node, host.to_owned()))
-            })
-            .collect();
-        for (node, host) in &new {
-            let mut members = view.membership().members().map(|state| &state.member);
-            let neighbour = members.find(|member| {
-                let address = view.node(&member.id).map_or("", |info| &info.address);
-                !member.host.is_empty() && shared_host(address) == host
-            });
-            let shared = new.iter().any(|(other, at)| other != node && at == host);
-            let host = match neighbour {
-                Some(member) => &member.host,
-                None if shared => host,
-                None => continue,
-            };
-            if find(&self.host, *node).is_none() {
-                self.host.push((*node, host.clone()));
-            }
-        }
-    }
-
-    fn newcomers(&self) -> impl Iterator<Item = &Newcomer> {
-        self.join.iter().chain(self.replace.iter().map(|replacement| &replacement.new))
-    }
-
-    /// Reads `{"leave": ["n3"]}`: each member is an option with the list of its values.
-    pub(super) fn from_json(members: Map<String, Value>) -> Result<Changes, CliError> {
-        let mut changes = Changes::default();
-        for (name, list) in members {
-            match name.as_str() {
-                "join" => changes.join = values(&name, list)?,
-                "replace" => changes.replace = values(&name, list)?,
-                "zone" => changes.zone = read_values(&name, list, of_node)?,
-                "host" => changes.host = read_values(&name, list, of_node)?,
-                "weight" => changes.weight = read_values(&name, list, of_node)?,
-                "leave" => changes.leave = values(&name, list)?,
-                "remove" => changes.remove = values(&name, list)?,
-                _ => {
-                    return Err(CliError::Usage(format!(
-                        "there is no change {name:?}: use join, replace, zone, host, weight, leave or remove"
-                    )));
-                }
-            }
-        }
-        Ok(changes)
-    }
-
-    /// The changes as entries of the history, given the current members.
-    pub(super) fn resolve(&self, membership: &Membership) -> Result<Vec<Change>, CliError> {
-        self.check_once()?;
-        let set = |mut member: Member| {
-            let of = |pairs: &[(NodeId, String)]| find(pairs, member.id);
-            let (zone, host, weight) =
-                (of(&self.zone), of(&self.host), find(&self.weight, member.id));
-            member.zone = zone.unwrap_or(member.zone);
-            member.host = host.unwrap_or(member.host);
-            member.weight = weight.unwrap_or(member.weight);
-            member
-        };
-        let mut changes = Vec::new();
-        let mut new = BTreeSet::new();
-        for Newcomer { node, .. } in &self.join {
-            new.insert(*node);
-            changes.push(Change::Join(set(Member::new(*node))));
-        }
-        for Replacement { old, new: Newcomer { node, .. } } in &self.replace {
-            new.insert(*node);
-            let mut member = Member::new(*node);
-            // The host is not taken over: the new node is usually on another machine.
-            if let Some(state) = membership.member(old) {
-                member = member.with_weight(state.member.weight).with_zone(&*state.member.zone);
-            }
-            changes.push(Change::Replace { old: *old, new: set(member) });
-        }
-        let placed: BTreeSet<NodeId> = self
-            .zone
-            .iter()
-            .chain(&self.host)
-            .map(|(node, _)| *node)
-            .filter(|node| !new.contains(node))
-            .collect();
-        for node in placed {
-            let known = membership.member(&node).map(|state| state.member.clone());
-            let Member { zone, host, .. } = set(known.unwrap_or_else(|| Member::new(node)));
-            changes.push(Change::Place { node, zone, host });
-        }
-        let weights = self.weight.iter().filter(|(node, _)| !new.contains(node));
-        changes.extend(weights.map(|&(node, weight)| Change::Weight { node, weight }));
-        changes.extend(self.leave.iter().copied().map(Change::Leave));
-        changes.extend(self.remove.iter().copied().map(Change::Remove));
-        if changes.is_empty() {
-            return Err(CliError::Usage(
-                "there are no changes: give some, for example --join n4=10.0.0.4:7400 or --leave n3"
-                    .into(),
-            ));
-        }
-        Ok(changes)
-    }
-
-    /// The addresses of new nodes, as far as they were given. Boot counter 0 is the lowest, so the
-    /// address that a node announces itself takes precedence.
-    pub(super) fn addresses(&self) -> Vec<NodeInfo> {
-        let info = |newcomer: &Newcomer| {
-            let address = newcomer.address.clone()?;
-            Some(NodeInfo { id: newcomer.node, address, boot: 0, disk: 0, version: String::new() })
-        };
-        self.newcomers().filter_map(info).collect()
-    }
-
-    /// The changes as options for another command line.
-    pub(super) fn arguments(&self) -> String {
-        let option = |(name, values): (&'static str, Vec<String>)| {
-            values.into_iter().map(move |value| format!("--{name} {}", quoted(&value)))
-        };
-        self.options().into_iter().flat_map(option).collect::<Vec<_>>().join(" ")
-    }
-
-    /// The changes as [`Changes::from_json`] reads them.
-    pub(super) fn to_json(&self) -> Value {
-        let given = self.options().into_iter().filter(|(_, values)| !values.is_empty());
-        given.map(|(name, values)| (name.to_owned(), values.into())).collect::<Map<_, _>>().into()
-    }
-
-    /// The options by name, with all their values.
-    fn options(&self) -> [(&'static str, Vec<String>); 7] {
-        fn texts<T>(values: &[T], text: impl Fn(&T) -> String) -> Vec<String> {
-            values.iter().map(text).collect()
-        }
-        let newcomer = |Newcomer { node, address }: &Newcomer| match address {
-            Some(address) => format!("{node}={address}"),
-            None => node.to_string(),
-        };
-        let replacement =
-            |Replacement { old, new }: &Replacement| format!("{old}={}", newcomer(new));
-        [
-            ("join", texts(&self.join, newcomer)),
-            ("replace", texts(&self.replace, replacement)),
-            ("zone", texts(&self.zone, |(node, zone)| format!("{node}={zone}"))),
-            ("host", texts(&self.host, |(node, host)| format!("{node}={host}"))),
-            ("weight", texts(&self.weight, |(node, weight)| format!("{node}={weight}"))),
-            ("leave", texts(&self.leave, NodeId::to_string)),
-            ("remove", texts(&self.remove, NodeId::to_string)),
-        ]
-    }
-
-    /// Checks that no node is named twice in one kind of change, or goes in two ways.
-    fn check_once(&self) -> Result<(), CliError> {
-        let mut seen: BTreeMap<(&str, NodeId), ()> = BTreeMap::new();
-        let going = self.replace.iter().map(|replacement| replacement.old);
-        let going = going.chain(self.leave.iter().copied()).chain(self.remove.iter().copied());
-        let named = self
-            .newcomers()
-            .map(|newcomer| ("to join", newcomer.node))
-            .chain(going.map(|node| ("to go", node)))
-            .chain(self.zone.iter().map(|(node, _)| ("with a zone", *node)))
-            .chain(self.host.iter().map(|(node, _)| ("with a host", *node)))
-            .chain(self.weight.iter().map(|(node, _)| ("with a weight", *node)));
-        for (what, node) in named {
-            if seen.insert((what, node), ()).is_some() {
-                return Err(CliError::Usage(format!(
-                    "node {node} is named twice {what}: name it once"
-                )));
-            }
-        }
-        Ok(())
-    }
-}
-
-fn find<T: Clone>(pairs: &[(NodeId, T)], wanted: NodeId) -> Option<T> {
-    pairs.iter().find(|(node, _)| *node == wanted).map(|(_, value)| value.clone())
-}
-
-/// `text` as one word for a shell.
-fn quoted(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "._-=:[],/".contains(c);
-    if text.chars().all(plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::{FromArgMatches, Parser};
-    use dynkv_client::ring::{Entry, Founding, FoundingId, History, PartitionCount};
-
-    use super::*;
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        changes: Changes,
-    }
-
-    fn parse(line: &str) -> Result<Changes, clap::Error> {
-        let words = std::iter::once("x").chain(line.split_whitespace());
-        let command = Changes::augment_args(clap::Command::new("x"));
-        Changes::from_arg_matches(&command.try_get_matches_from(words)?)
-    }
-
-    fn id(text: &str) -> NodeId {
-        text.parse().unwrap()
-    }
-
-    fn membership() -> Membership {
-        let member =
-            |node: &str| Member::new(id(node)).with_zone("a").with_host("rack").with_weight(3);
-        let founding = Founding {
-            id: FoundingId::new(7),
-            cluster: "c".into(),
-            partitions: PartitionCount::new(16).unwrap(),
-            replicas: 3,
-            members: ["n1", "n2", "n3"].map(member).to_vec(),
-        };
-        let mut history = History::new();
-        history.insert(Entry::new(1, id("n1"), Change::Create(founding)).unwrap()).unwrap();
-        Membership::fold(&history)
-    }
-
-    fn resolved(line: &str) -> Vec<Change> {
-        parse(line).unwrap().resolve(&membership()).unwrap()
-    }
-
-    #[test]
-    fn changes_have_a_fixed_order() {
-        assert!(Line::try_parse_from(["x"]).unwrap().changes.resolve(&membership()).is_err());
-        let changes = resolved(
-            "--remove n9 --leave n3 --weight n1=2 --join n4=h:1 --weight n4=5 --zone n4=b --zone n2=b",
-        );
-        assert_eq!(
-            changes,
-            [
-                Change::Join(Member::new(id("n4")).with_weight(5).with_zone("b")),
-                Change::Place { node: id("n2"), zone: "b".into(), host: "rack".into() },
-                Change::Weight { node: id("n1"), weight: 2 },
-                Change::Leave(id("n3")),
-                Change::Remove(id("n9")),
-            ]
-        );
-    }
-
-    #[test]
-    fn replacement_keeps_weight_and_zone() {
-        let new = Member::new(id("n4")).with_weight(3).with_zone("a");
-        assert_eq!(
-            resolved("--replace n1=n4"),
-            [Change::Replace { old: id("n1"), new: new.clone() }]
-        );
-        let elsewhere = new.with_zone("b").with_host("h7");
-        let line = "--replace n1=n4=10.0.0.4:7400 --zone n4=b --host n4=h7";
-        assert_eq!(resolved(line), [Change::Replace { old: id("n1"), new: elsewhere }]);
-        let addresses = parse(line).unwrap().addresses();
-        assert_eq!((addresses[0].id, addresses[0].address.as_str()), (id("n4"), "10.0.0.4:7400"));
-    }
-
-    #[test]
-    fn printed_options_can_be_parsed() {
-        let line = "--join n4=10.0.0.4:7400 --join n5 --replace n1=n6=[::1]:1 --zone n2=b --host n2=h --weight n3=4 --leave n7 --remove n8";
-        assert_eq!(parse(line).unwrap().arguments(), line);
-        let odd = Changes { host: vec![(id("n2"), "rack 7's".into())], ..Changes::default() };
-        assert_eq!(odd.arguments(), "--host 'n2=rack 7'\\''s'");
-    }
-
-    #[test]
-    fn invalid_changes_are_refused() {
-        for wrong in [
-            "--join N4",
-            "--join n4=h",
-            "--join n4=h:1,zone=b",
-            "--replace n1",
-            "--replace n1=N2",
-            "--zone n1",
-            "--weight n1=x",
-            "--weight n1=-1",
-            "--leave N1",
-        ] {
-            assert!(parse(wrong).is_err(), "{wrong}");
-        }
-        for twice in
-            ["--join n4 --replace n1=n4", "--leave n1 --remove n1", "--zone n1=a --zone n1=b"]
-        {
-            let error = parse(twice).unwrap().resolve(&membership()).unwrap_err();
-            assert!(error.to_string().contains("named twice"), "{error}");
-        }
+impl From<ChangeOptions> for Changes {
+    fn from(given: ChangeOptions) -> Changes {
+        let mut all = Changes::default();
+        (all.join, all.replace) = (given.join, given.replace);
+        (all.zone, all.host, all.weight) = (given.zone, given.host, given.weight);
+        (all.leave, all.remove) = (given.leave, given.remove);
+        all
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
+use dynkv_admin::members::spec::{MemberSpec, shared_host};
 use dynkv_client::proto::{self, Feature, FirstMember, StatusReply};
 use dynkv_client::ring::{Founding, FoundingId, Member, PartitionCount};
 use dynkv_client::{Client, Error};
@@ -15,7 +16,6 @@ use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::member::{MemberSpec, shared_host};
 use crate::nodes::about;
 use crate::text::parse_duration;
 use crate::{output, text};

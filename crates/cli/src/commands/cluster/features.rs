@@ -1,9 +1,8 @@
 //! `dyn cluster features`
 
-use std::collections::BTreeSet;
-
 use clap::Args;
-use dynkv_client::proto::{Feature, FeatureSet, Features};
+use dynkv_admin::features::{NodeFeatures, name, numbers};
+use dynkv_client::proto::{Feature, Features};
 use dynkv_client::ring::NodeId;
 use serde_json::{Value, json};
 
@@ -11,7 +10,7 @@ use crate::compat::{self, Output};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{ANSWER_WITHIN, NodeStatus, ask_status, check_founded};
+use crate::nodes::{ANSWER_WITHIN, ask_status, check_founded};
 use crate::{output, text};
 
 /// Show which features are enabled, which can be, and which nodes do not know them
@@ -25,63 +24,6 @@ pub(crate) struct FeaturesCommand {
     json: bool,
     #[command(flatten)]
     connection: Connection,
-}
-
-/// The features that one node knows.
-#[derive(Debug)]
-pub(crate) struct NodeFeatures {
-    node: NodeId,
-    version: String,
-    /// From the node itself, or else what other nodes last heard; `None` if there is neither.
-    known: Option<FeatureSet>,
-}
-
-impl NodeFeatures {
-    /// The features of each node, in the order of `rows`.
-    pub(crate) fn all(rows: &[NodeStatus]) -> Vec<NodeFeatures> {
-        let answers = || rows.iter().filter_map(|row| row.answer.as_ref().ok());
-        let of = |NodeStatus { info, answer }: &NodeStatus| {
-            let (node, own) = (info.id, answer.as_ref().ok());
-            let heard = answers().flat_map(|status| &status.peers).filter(|peer| peer.id == node);
-            let latest = heard.filter(|peer| peer.features.is_some()).max_by_key(|peer| peer.boot);
-            let version =
-                own.map(|status| &status.node.version).or(latest.map(|peer| &peer.version));
-            NodeFeatures {
-                node,
-                version: version.unwrap_or(&info.version).clone(),
-                known: own
-                    .map(|status| status.features.clone())
-                    .or(latest.and_then(|peer| peer.features.clone())),
-            }
-        };
-        rows.iter().map(of).collect()
-    }
-
-    fn knows(&self, number: u16) -> Option<bool> {
-        self.known.as_ref().map(|features| features.numbers().any(|known| known == number))
-    }
-}
-
-/// A note on the features that `node` does not know, among those that are enabled or that another
-/// node knows.
-pub(crate) fn missing(on: &Features, all: &[NodeFeatures], node: &NodeFeatures) -> Option<String> {
-    let missing = numbers(on, all).into_iter().filter(|number| node.knows(*number) == Some(false));
-    let names = text::join(missing.map(|number| name(on, number)));
-    (!names.is_empty()).then(|| format!("does not know the feature {names}"))
-}
-
-/// The numbers of all features that are enabled or that a node knows.
-fn numbers(on: &Features, all: &[NodeFeatures]) -> BTreeSet<u16> {
-    let known = all.iter().filter_map(|node| node.known.as_ref()).flat_map(FeatureSet::numbers);
-    on.iter().map(|change| change.number).chain(known).collect()
-}
-
-/// The name of a feature, which may be newer than this program.
-pub(crate) fn name(on: &Features, number: u16) -> String {
-    let switched_on =
-        || on.iter().find(|change| change.number == number).map(|change| change.name.clone());
-    let known = Feature::from_number(number).map(|feature| feature.name().to_owned());
-    known.or_else(switched_on).unwrap_or_else(|| format!("feature {number}"))
 }
 
 /// Whether a feature is enabled.
@@ -197,7 +139,8 @@ fn table(lines: &[Line]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use dynkv_client::proto::FeatureChange;
+    use dynkv_admin::features::missing;
+    use dynkv_client::proto::{FeatureChange, FeatureSet};
     use dynkv_client::ring::{Change, Entry, History, Membership};
 
     use super::*;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use dynkv_admin::members::describe;
 use dynkv_client::ClusterView;
 use dynkv_client::proto::Conflict;
 use dynkv_client::ring::Entry;
 use dynkv_client::vclock::HybridTime;
 use serde_json::{Value, json};
 
-use super::describe;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;

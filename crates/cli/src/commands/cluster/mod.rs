@@ -3,15 +3,11 @@
 mod apply;
 mod changes;
 mod create;
-mod describe;
 mod enable;
-pub(super) mod estimate;
-pub(crate) mod features;
+mod features;
 mod history;
 mod plan;
-pub(crate) mod remote;
 mod report;
-mod risk;
 
 use clap::{Args, Subcommand};
 

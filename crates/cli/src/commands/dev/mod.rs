@@ -15,13 +15,13 @@ use tokio::sync::mpsc;
 
 use self::play::Play;
 use crate::connection::block_on;
+use crate::daemon::http::{DevHttp, Http, Listen, Upstream};
+use crate::daemon::logging::LogOptions;
 use crate::dev::CLUSTER;
 use crate::dev::cluster::DevCluster;
 use crate::dev::folder::Folder;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::http::{Http, Listen, Upstream};
-use crate::logging::LogOptions;
 use crate::signals::Stop;
 use crate::{dev, output, text};
 
@@ -48,6 +48,8 @@ pub(crate) struct Dev {
     /// ones]
     #[arg(long, value_name = "BASE", value_parser = clap::value_parser!(u16).range(1..=65_520))]
     port: Option<u16>,
+    #[command(flatten)]
+    http: DevHttp,
     /// Print one line of JSON when the cluster is ready, or when a subcommand has acted
     #[arg(long, global = true)]
     json: bool,
@@ -78,7 +80,7 @@ impl Dev {
             let mut stop = Stop::listen()?;
             let ended = tokio::select! {
                 signal = stop.recv() => Ok(signal),
-                ready = start(&cluster) => match ready {
+                ready = start(&cluster, self.http.clone()) => match ready {
                     Err(error) => Err(error),
                     Ok(http) => {
                         self.report_ready(&cluster, &dir, http.address, begun);
@@ -149,10 +151,10 @@ impl Dev {
 }
 
 /// Starts the nodes and the HTTP gateway.
-async fn start(cluster: &Arc<DevCluster>) -> Result<Http, CliError> {
+async fn start(cluster: &Arc<DevCluster>, options: DevHttp) -> Result<Http, CliError> {
     let file = cluster.start().await?;
     let nodes = cluster.state().running().collect();
-    let listen = Listen::Dev(cluster.playground());
+    let listen = Listen::Dev(cluster.playground(), options);
     let http = Http::start(listen, Upstream::File(file), nodes).await?;
     cluster.announce(http.address).await?;
     Ok(http)

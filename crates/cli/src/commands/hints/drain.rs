@@ -108,7 +108,8 @@ async fn start_delivery(
             None => drain,
         }
     };
-    check_refused("hints drain", ask_each(client, fallbacks, deliver).await).map(drop)
+    check_refused("hints drain", ask_each(client, fallbacks, deliver).await)?;
+    Ok(())
 }
 
 /// The progress of the delivery, without I/O.

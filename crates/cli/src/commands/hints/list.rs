@@ -1,15 +1,16 @@
 //! `dyn hints list`
 
 use clap::Args;
+use dynkv_admin::hints::{HintsReport, report};
+use dynkv_admin::problems::hint_store;
 use dynkv_client::Client;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{Answer, ask_all, fallbacks, hint_count, kept, totals_json};
+use super::{Answer, ask_all, fallbacks};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{NodeAnswer, reason, short_row, unanswered, unanswered_names};
-use crate::problems::hint_store;
+use crate::nodes::{NodeAnswer, reason, short_row, unanswered_names};
 use crate::watch::Watch;
 use crate::{output, text};
 
@@ -35,21 +36,12 @@ impl List {
 
     async fn page(&self, client: &Client) -> Result<String, CliError> {
         if self.json {
-            return Ok(report(client).await?.to_string());
+            return Ok(json!(report(client).await).to_string());
         }
-        let rows = ask(client).await?;
+        let rows = ask_all(client, &fallbacks(&client.view(), None, None)?).await;
         let lines = as_table(&rows).into_iter().chain([summary(&rows)]).chain(warnings(&rows));
         Ok(lines.collect::<Vec<_>>().join("\n"))
     }
-}
-
-pub(super) async fn report(client: &Client) -> Result<Value, CliError> {
-    Ok(as_json(client, &ask(client).await?))
-}
-
-async fn ask(client: &Client) -> Result<Vec<Answer>, CliError> {
-    let fallbacks = fallbacks(&client.view(), None, None)?;
-    Ok(ask_all(client, &fallbacks).await)
 }
 
 /// A row for each pair of fallback and target; `None` if there are no hints.
@@ -78,7 +70,7 @@ fn as_table(rows: &[Answer]) -> Option<String> {
 
 /// One line about all hints.
 fn summary(rows: &[Answer]) -> String {
-    let (hints, bytes) = (hint_count(rows, None), bytes(rows));
+    let HintsReport { hints, bytes, .. } = HintsReport::of("", rows);
     let unanswered = unanswered_names(rows);
     let text = match hints {
         0 if unanswered.is_empty() => {
@@ -94,10 +86,6 @@ fn summary(rows: &[Answer]) -> String {
     }
 }
 
-fn bytes(rows: &[Answer]) -> u64 {
-    kept(rows, None).iter().map(|kept| kept.totals.bytes).fold(0, u64::saturating_add)
-}
-
 /// Warnings about nodes whose limit for hints is too low.
 fn warnings(rows: &[Answer]) -> Vec<String> {
     let stores = rows.iter().filter_map(NodeAnswer::answered);
@@ -108,29 +96,6 @@ fn warnings(rows: &[Answer]) -> Vec<String> {
                 .map(move |problem| format!("{node}: {}: {}", problem.text, problem.help))
         })
         .collect()
-}
-
-fn as_json(client: &Client, rows: &[Answer]) -> Value {
-    json!({
-        "cluster": client.cluster(),
-        "hints": hint_count(rows, None),
-        "bytes": bytes(rows),
-        "complete": unanswered(rows).is_empty(),
-        "nodes": nodes_json(rows),
-    })
-}
-
-fn nodes_json(rows: &[Answer]) -> Value {
-    let node = |row: &Answer| {
-        row.as_json(|reply| {
-            json!({
-                "limit_bytes": reply.limit_bytes,
-                "refused_full": reply.refused_full,
-                "targets": reply.totals.iter().map(totals_json).collect::<Vec<_>>(),
-            })
-        })
-    };
-    rows.iter().map(node).collect()
 }
 
 #[cfg(test)]
@@ -162,7 +127,7 @@ mod tests {
             summary(&rows),
             "68 hints to deliver (68.0 KiB); n2 did not answer and may keep more"
         );
-        let json = nodes_json(&rows);
+        let json = json!(HintsReport::of("c", &rows).nodes);
         assert_eq!(json[0]["targets"][0]["reachable"], false);
         assert_eq!((&json[1]["answers"], &json[2]["targets"]), (&false.into(), &json!([])));
     }

@@ -5,15 +5,15 @@ mod list;
 mod show;
 
 use clap::{Args, Subcommand};
+use dynkv_admin::hints::ask_all;
+use dynkv_client::ClusterView;
 use dynkv_client::proto::{HintTotals, HintsReply};
 use dynkv_client::ring::NodeId;
-use dynkv_client::{Client, ClusterView};
-use serde_json::{Value, json};
 
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{NodeAnswer, answer_time, ask_each, check_known, selected};
+use crate::nodes::{NodeAnswer, check_known, selected};
 
 /// Show or deliver hints: writes that nodes keep for others that were out of reach
 ///
@@ -42,11 +42,6 @@ impl Hints {
     }
 }
 
-/// The output of `dyn hints list --json`.
-pub(crate) async fn report(client: &Client) -> Result<Value, CliError> {
-    list::report(client).await
-}
-
 /// What one node keeps for others.
 pub(crate) type Answer = NodeAnswer<HintsReply>;
 
@@ -70,12 +65,6 @@ fn fallbacks(
     Ok(nodes)
 }
 
-/// Asks all of `fallbacks` for the number of their hints.
-pub(crate) async fn ask_all(client: &Client, fallbacks: &[NodeId]) -> Vec<Answer> {
-    let limit = answer_time(client);
-    ask_each(client, fallbacks, |node| client.hints(node).timeout(limit)).await
-}
-
 /// The hints for `target`, or for all nodes, as far as the fallbacks answered.
 fn kept(rows: &[Answer], target: Option<NodeId>) -> Vec<Kept<'_>> {
     let answered = rows.iter().filter_map(NodeAnswer::answered);
@@ -89,17 +78,6 @@ fn kept(rows: &[Answer], target: Option<NodeId>) -> Vec<Kept<'_>> {
 /// The number of hints for `target`, or for all nodes.
 fn hint_count(rows: &[Answer], target: Option<NodeId>) -> u64 {
     kept(rows, target).iter().map(|kept| kept.totals.hints).fold(0, u64::saturating_add)
-}
-
-fn totals_json(totals: &HintTotals) -> Value {
-    json!({
-        "target": totals.target.to_string(),
-        "hints": totals.hints,
-        "bytes": totals.bytes,
-        "oldest_ms": totals.oldest_ms,
-        "reachable": totals.reachable,
-        "last_error": totals.last_error,
-    })
 }
 
 #[cfg(test)]

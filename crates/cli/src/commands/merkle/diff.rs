@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
-use dynkv_client::proto::{DiffKey, DiffReply, DiffSide, Relation};
+use dynkv_admin::merkle::{Differences, Key, Side, report};
 use dynkv_client::ring::NodeId;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::address::key_cell;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::json::of_key;
-use crate::nodes::check_known;
 use crate::{output, text};
 
 /// The default time limit of the comparison.
@@ -58,28 +56,15 @@ pub(crate) struct Diff {
 impl Diff {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        let view = client.view();
-        let (node, peer) = (check_known(&view, self.node)?, check_known(&view, self.peer)?);
-        if node == peer {
-            return Err(CliError::Usage(format!(
-                "{node} cannot be compared with itself: name two nodes"
-            )));
-        }
-        let mut diff =
-            client.diff(node, peer).timeout(self.connection.timeout().unwrap_or(TIMEOUT));
-        if let Some(partition) = self.partition {
-            diff = diff.partition(partition);
-        }
-        if self.keys {
-            diff = diff.keys(self.limit);
-        }
-        let reply = diff.await.map_err(CliError::of(format!("merkle diff {node} {peer}")))?;
+        let (node, peer, limit) = (self.node, self.peer, self.keys.then_some(self.limit));
+        let timeout = self.connection.timeout().unwrap_or(TIMEOUT);
+        let reply = report(&client, [node, peer], self.partition, limit, timeout).await?;
         if self.json {
-            output::json(&self.as_json(&reply))?;
+            output::json(&json!(reply))?;
         } else {
             output::line(self.summary(&reply))?;
-            if !reply.keys.is_empty() {
-                output::line(self.as_table(&reply.keys))?;
+            if let Some(keys @ [_, ..]) = reply.keys.as_deref() {
+                output::line(self.as_table(keys))?;
             }
             if self.keys && !reply.differing.is_empty() {
                 output::line(self.keys_summary(&reply))?;
@@ -94,7 +79,7 @@ impl Diff {
         )))
     }
 
-    fn summary(&self, reply: &DiffReply) -> String {
+    fn summary(&self, reply: &Differences) -> String {
         let (node, peer) = (self.node, self.peer);
         let what = match self.partition {
             Some(partition) => format!("{node} and {peer}, partition {partition}"),
@@ -117,8 +102,8 @@ impl Diff {
         }
     }
 
-    fn keys_summary(&self, reply: &DiffReply) -> String {
-        match (reply.keys.len() as u64, reply.more) {
+    fn keys_summary(&self, reply: &Differences) -> String {
+        match (reply.keys.as_ref().map_or(0, Vec::len) as u64, reply.more) {
             (0, _) => {
                 "no key differs any more: the difference was a recent write, or is repaired".into()
             }
@@ -132,26 +117,11 @@ impl Diff {
         }
     }
 
-    /// The difference between the two states of a key, in words.
-    fn relation(&self, relation: Relation) -> String {
-        let (here, there) = (self.node, self.peer);
-        match relation {
-            Relation::MissingHere => format!("missing on {here}"),
-            Relation::MissingThere => format!("missing on {there}"),
-            Relation::OlderHere => format!("older on {here}"),
-            Relation::OlderThere => format!("older on {there}"),
-            Relation::Concurrent => "concurrent".into(),
-            Relation::DamagedHere => format!("damaged on {here}"),
-            Relation::DamagedThere => format!("damaged on {there}"),
-            _ => "differs".into(),
-        }
-    }
-
-    fn as_table(&self, keys: &[DiffKey]) -> String {
-        let side = |side: &Option<DiffSide>| match side {
+    fn as_table(&self, keys: &[Key]) -> String {
+        let side = |side: &Option<Side>| match side {
             None => "-".to_owned(),
             Some(side) => {
-                let digest = side.digest.to_string();
+                let digest = &side.digest;
                 let versions = text::count(side.versions.into(), "version");
                 format!("{} {versions}, {}", &digest[..DIGEST_DIGITS], text::bytes(side.bytes))
             }
@@ -161,7 +131,7 @@ impl Diff {
                 key.bucket.clone(),
                 key_cell(&key.key, self.key_hex),
                 key.partition.to_string(),
-                self.relation(key.relation),
+                key.difference.clone(),
                 side(&key.here),
                 side(&key.there),
             ]
@@ -171,41 +141,16 @@ impl Diff {
         let header = header.chain([on(self.node), on(self.peer)]).collect();
         output::table_of(header, &[2], rows.collect())
     }
-
-    fn as_json(&self, reply: &DiffReply) -> Value {
-        let side = |side: &Option<DiffSide>| {
-            side.as_ref().map(|side| {
-                json!({"digest": side.digest.to_string(), "bytes": side.bytes, "versions": side.versions})
-            })
-        };
-        let keys = reply.keys.iter().map(|key| {
-            let more = json!({
-                "partition": key.partition,
-                "difference": self.relation(key.relation),
-                "here": side(&key.here),
-                "there": side(&key.there),
-            });
-            of_key(&key.bucket, &key.key, more)
-        });
-        json!({
-            "node": self.node.to_string(),
-            "peer": self.peer.to_string(),
-            "shared": reply.shared,
-            "skipped": reply.skipped,
-            "differing": reply.differing,
-            "keys": self.keys.then(|| keys.collect::<Vec<_>>()),
-            "more": reply.more,
-        })
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use dynkv_client::proto::Digest;
+    use dynkv_client::proto::{DiffKey, DiffReply, DiffSide, Digest, Relation};
+    use serde_json::Value;
 
     use super::*;
-    use crate::nodes::tests::lines;
+    use crate::nodes::tests::{id, lines};
 
     fn diff(args: &[&str]) -> Diff {
         #[derive(Parser)]
@@ -223,6 +168,9 @@ mod tests {
 
     #[test]
     fn summary_names_differing_partitions() {
+        let reply = |shared, skipped, differing| {
+            Differences::of(&reply(shared, skipped, differing), id("n2"), false)
+        };
         let all = diff(&[]);
         assert_eq!(all.summary(&reply(16, vec![], vec![])), "n1 and n2 share 16 partitions: equal");
         assert_eq!(
@@ -258,18 +206,21 @@ mod tests {
             key(b"alice", Relation::OlderThere, side(0xabc, 2), side(0xdef, 1)),
             key(b"\x1b\xff", Relation::MissingHere, None, side(1, 1)),
         ];
+        assert!(Differences::of(&reply, id("n2"), false).keys.is_none());
+        let mut reply = Differences::of(&reply, id("n2"), true);
+        let keys = reply.keys.clone().unwrap();
         let shown = diff(&["--keys"]);
-        let table = shown.as_table(&reply.keys);
+        let table = shown.as_table(&keys);
         let lines = lines(&table);
         assert_eq!(lines[0], "BUCKET KEY PARTITION DIFFERENCE ON N1 ON N2");
         let alice = "carts alice 7 older on n2 000000000abc 2 versions, 2.0 KiB 000000000def 1 version, 2.0 KiB";
         assert_eq!(lines[1], alice);
         assert!(table.contains("missing on n1") && table.contains("\\u{1b}"), "{table}");
-        assert!(diff(&["--keys", "--key-hex"]).as_table(&reply.keys).contains("1bff"));
+        assert!(diff(&["--keys", "--key-hex"]).as_table(&keys).contains("1bff"));
         assert_eq!(shown.keys_summary(&reply), "2 keys differ");
         reply.more = true;
         assert!(shown.keys_summary(&reply).contains("--limit"));
-        let json = shown.as_json(&reply);
+        let json = json!(reply);
         assert_eq!(
             (&json["keys"][0]["difference"], &json["keys"][1]["key_hex"], &json["keys"][1]["here"]),
             (&"older on n2".into(), &"1bff".into(), &Value::Null)
@@ -281,6 +232,5 @@ mod tests {
             assert!(side["digest"].is_string());
             assert!(side["bytes"] == 2048 && side["versions"] == versions);
         }
-        assert_eq!(diff(&[]).as_json(&reply)["keys"], Value::Null);
     }
 }

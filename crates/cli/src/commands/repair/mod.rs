@@ -5,17 +5,13 @@ mod status;
 mod stop;
 
 use clap::{Args, Subcommand};
-use dynkv_client::Client;
-use dynkv_client::proto::{RepairRun, RunState};
-use dynkv_client::ring::NodeId;
-use serde_json::{Value, json};
+use dynkv_admin::repairs::{RepairAnswer, RepairsReport, Run, ask_repairs};
+use dynkv_client::proto::RepairRun;
 
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{
-    NodeAnswer, answer_time, ask_each, reason, run_state, run_state_text, selected, short_row,
-};
+use crate::nodes::{NodeAnswer, reason, run_state_text, short_row};
 use crate::{output, text};
 
 /// Compare replicas and repair differences now
@@ -45,34 +41,6 @@ impl Repair {
     }
 }
 
-/// The output of `dyn repair status --json`.
-pub(crate) async fn report(client: &Client) -> Result<Value, CliError> {
-    Ok(as_json(&ask_repairs(client, &selected(&client.view(), None)?).await))
-}
-
-/// A node and its current or latest repair since its start.
-type RepairAnswer = NodeAnswer<Option<RepairRun>>;
-
-/// Asks nodes for the state of their repairs.
-async fn ask_repairs(client: &Client, nodes: &[NodeId]) -> Vec<RepairAnswer> {
-    let limit = answer_time(client);
-    let rows = ask_each(client, nodes, |node| client.repair_status(node).timeout(limit)).await;
-    rows.into_iter().map(|row| row.map(|reply| reply.run)).collect()
-}
-
-/// Bytes moved per second.
-fn rate(run: &RepairRun) -> u64 {
-    u64::try_from(u128::from(run.bytes) * 1000 / u128::from(run.took_ms.max(1))).unwrap_or(u64::MAX)
-}
-
-/// The remaining time, if the repair continues at the same speed.
-fn eta_ms(run: &RepairRun) -> Option<u64> {
-    let left = run.comparisons.saturating_sub(run.compared);
-    let known = run.state == RunState::Running && run.compared > 0;
-    let eta = u128::from(run.took_ms) * u128::from(left) / u128::from(run.compared.max(1));
-    known.then(|| u64::try_from(eta).unwrap_or(u64::MAX))
-}
-
 fn as_table(rows: &[RepairAnswer]) -> String {
     let rows = rows.iter().map(|NodeAnswer { node, answer }| {
         let dash = || "-".to_owned();
@@ -87,9 +55,9 @@ fn as_table(rows: &[RepairAnswer]) -> String {
                 run.differences.to_string(),
                 run.pulled.to_string(),
                 run.pushed.to_string(),
-                format!("{} ({}/s)", text::bytes(run.bytes), text::bytes(rate(run))),
+                format!("{} ({}/s)", text::bytes(run.bytes), text::bytes(Run::of(run).bytes_per_s)),
                 text::duration(run.took_ms),
-                eta_ms(run).map_or_else(dash, text::duration),
+                Run::of(run).eta_ms.map_or_else(dash, text::duration),
                 note(run),
             ],
         }
@@ -119,33 +87,11 @@ fn note(run: &RepairRun) -> String {
     }
 }
 
-fn run_json(run: &RepairRun) -> Value {
-    json!({
-        "number": run.number,
-        "partition": run.partition,
-        "state": run_state(run.state),
-        "age_ms": run.age_ms,
-        "took_ms": run.took_ms,
-        "compared": run.compared,
-        "comparisons": run.comparisons,
-        "differences": run.differences,
-        "pulled": run.pulled,
-        "pushed": run.pushed,
-        "bytes": run.bytes,
-        "bytes_per_s": rate(run),
-        "eta_ms": eta_ms(run),
-        "errors": run.errors,
-        "last_errors": run.last_errors,
-    })
-}
-
-fn as_json(rows: &[RepairAnswer]) -> Value {
-    let node = |row: &RepairAnswer| row.as_json(|run| json!({"run": run.as_ref().map(run_json)}));
-    json!({ "nodes": rows.iter().map(node).collect::<Vec<_>>() })
-}
-
 #[cfg(test)]
 mod tests {
+    use dynkv_client::proto::RunState;
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::nodes::tests::{answer, lines, no_answer};
 
@@ -182,7 +128,7 @@ mod tests {
         assert!(lines[2].starts_with("n2 done in part all 16/32"), "{lines:?}");
         assert!(lines[2].ends_with("- n3 is out of reach (the latest of 2 errors)"), "{lines:?}");
         assert!(lines[3].starts_with("n3 none -") && lines[4].contains("no answer"), "{lines:?}");
-        let json = as_json(&rows);
+        let json = json!(RepairsReport::of(&rows));
         assert_eq!(
             (&json["nodes"][0]["run"]["eta_ms"], &json["nodes"][2]["run"]),
             (&12_000.into(), &Value::Null)
@@ -192,6 +138,7 @@ mod tests {
 
     #[test]
     fn only_a_running_repair_has_a_remaining_time() {
+        let eta_ms = |run: &RepairRun| Run::of(run).eta_ms;
         assert_eq!(eta_ms(&run(RunState::Running, 0)), None);
         assert_eq!(eta_ms(&run(RunState::Done, 32)), None);
         assert_eq!(eta_ms(&run(RunState::Running, 16)), Some(4000));

@@ -6,9 +6,10 @@ use clap::Args;
 use dynkv_client::Client;
 use dynkv_client::proto::RunState;
 use dynkv_client::ring::{NodeId, PartitionId};
+use serde_json::json;
 use tokio::time::sleep;
 
-use super::{RepairAnswer, as_json, as_table, ask_repairs};
+use super::{RepairAnswer, RepairsReport, as_table, ask_repairs};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -85,7 +86,7 @@ impl Start {
             rows.sort_by_key(|row| row.node);
         }
         if self.json {
-            output::json(&as_json(&rows))?;
+            output::json(&json!(RepairsReport::of(&rows)))?;
         } else if self.wait {
             output::line(as_table(&rows))?;
         } else if !running.is_empty() {

@@ -2,8 +2,9 @@
 
 use clap::Args;
 use dynkv_client::ring::NodeId;
+use serde_json::json;
 
-use super::{as_json, as_table, ask_repairs};
+use super::{RepairsReport, as_table, ask_repairs};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -32,7 +33,7 @@ impl Status {
         let nodes = selected(&client.view(), self.node)?;
         let rows = ask_repairs(&client, &nodes).await;
         if self.json {
-            output::json(&as_json(&rows))?;
+            output::json(&json!(RepairsReport::of(&rows)))?;
         } else {
             output::line(as_table(&rows))?;
         }

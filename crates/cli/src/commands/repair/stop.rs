@@ -3,8 +3,9 @@
 use clap::Args;
 use dynkv_client::proto::StopRepairReply;
 use dynkv_client::ring::NodeId;
+use serde_json::json;
 
-use super::{RepairAnswer, as_json};
+use super::{RepairAnswer, RepairsReport};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -38,7 +39,7 @@ impl Stop {
         if self.json {
             let rows: Vec<RepairAnswer> =
                 rows.into_iter().map(|row| row.map(|reply| reply.run)).collect();
-            output::json(&as_json(&rows))?;
+            output::json(&json!(RepairsReport::of(&rows)))?;
         } else {
             output::line(summary)?;
         }

@@ -1,21 +1,16 @@
 //! `dyn ring locate`
 
-use std::sync::Arc;
-
 use clap::Args;
-use dynkv_client::ring::{NodeId, PartitionId, Position};
-use dynkv_client::{Client, ClusterView};
-use serde_json::{Value, json};
+use dynkv_admin::locate::{Place, report};
+use dynkv_client::ClusterView;
 
-use super::address_of;
 use super::versions::Versions;
 use crate::address::Address;
 use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::check_founded;
-use crate::{json, output};
+use crate::output;
 
 /// Show where a key is stored: its partition, home replicas and fallbacks
 ///
@@ -39,93 +34,39 @@ pub(super) struct Locate {
     connection: Connection,
 }
 
-/// The place of a key on the ring, and on request its versions.
-struct Place {
-    view: Arc<ClusterView>,
-    position: Position,
-    partition: PartitionId,
-    home_replicas: Vec<NodeId>,
-    fallbacks: Vec<NodeId>,
-    versions: Option<Versions>,
-}
-
-/// The output of `dyn ring locate --json`.
-pub(crate) async fn report(
-    client: &Client,
-    address: &Address,
-    versions: bool,
-) -> Result<Value, CliError> {
-    Ok(Place::find(client, address, versions).await?.as_json(address))
-}
-
 impl Locate {
     pub(super) fn run(self) -> Result<Exit, CliError> {
         let address = Address::parse(&self.key, self.key_hex)?;
         block_on(async {
             let client = self.connection.client().await?;
-            let place = Place::find(&client, &address, self.versions).await?;
+            let place = report(&client, &address.bucket, &address.key, self.versions).await?;
+            let versions = place.nodes.as_deref().map(Versions::new);
             if self.json {
-                output::json(&compat::extend(Output::Key, place.as_json(&address)))?;
+                output::json(&compat::extend(Output::Key, &place))?;
             } else {
                 let Place { position, partition, .. } = &place;
                 output::line(format_args!(
                     "{address}: position {position}, partition {partition}"
                 ))?;
-                match &place.versions {
+                match &versions {
                     Some(versions) => {
                         output::line(versions.as_table())?;
                         output::line(versions.summary())?;
                     }
-                    None => output::line(place.as_table())?,
+                    None => output::line(as_table(&client.view(), &place))?,
                 }
             }
-            place.versions.and_then(|versions| versions.problem()).map_or(Ok(Exit::Ok), Err)
+            versions.and_then(|versions| versions.problem()).map_or(Ok(Exit::Ok), Err)
         })
     }
 }
 
-impl Place {
-    async fn find(client: &Client, address: &Address, versions: bool) -> Result<Place, CliError> {
-        check_founded(client)?;
-        let view = client.view();
-        let ring = view.ring();
-        let position = Position::of(&address.bucket, &address.key);
-        let partition = position.partition(ring.partitions());
-        let home_replicas = ring.homes(partition).to_vec();
-        let nodes: Vec<NodeId> = ring.preference_list(partition);
-        let versions = match versions {
-            true => Some(Versions::ask(client, address, &home_replicas, &nodes).await),
-            false => None,
-        };
-        let fallbacks = nodes.into_iter().filter(|node| !home_replicas.contains(node)).collect();
-        Ok(Place { position, partition, home_replicas, fallbacks, versions, view })
-    }
-
-    fn as_json(&self, address: &Address) -> Value {
-        let list = |nodes: &[NodeId]| -> Value {
-            let node = |id: &NodeId| json!({"node": id.to_string(), "address": address_of(&self.view, id)});
-            nodes.iter().map(node).collect()
-        };
-        let mut more = json!({
-            "position": self.position.to_string(),
-            "partition": self.partition.0,
-            "home_replicas": list(&self.home_replicas),
-            "fallbacks": list(&self.fallbacks),
+fn as_table(view: &ClusterView, place: &Place) -> String {
+    let homes = place.home_replicas.iter().map(|node| ("home", node));
+    let rows =
+        homes.chain(place.fallbacks.iter().map(|node| ("fallback", node))).map(|(role, it)| {
+            let zone = view.ring().member(&it.node).map_or("", |member| member.zone_name());
+            [role.into(), it.node.to_string(), it.address.clone(), zone.into()]
         });
-        if let Some(versions) = &self.versions {
-            more["nodes"] = versions.as_json();
-        }
-        json::of_key(&address.bucket, &address.key, more)
-    }
-
-    fn as_table(&self) -> String {
-        let Place { view, home_replicas, fallbacks, .. } = self;
-        let homes = home_replicas.iter().map(|id| ("home", id));
-        let rows = homes.chain(fallbacks.iter().map(|id| ("fallback", id))).map(|(role, id)| {
-            let member = view.ring().member(id);
-            let zone = member.map(|member| member.zone_name().to_owned()).unwrap_or_default();
-            [role.to_owned(), id.to_string(), address_of(view, id), zone]
-        });
-        output::table(["role", "node", "address", "zone"], &[], rows.collect())
-    }
+    output::table(["role", "node", "address", "zone"], &[], rows.collect())
 }

@@ -1,13 +1,10 @@
 //! `dyn ring locate --versions`: what each node stores of one key.
 
-use dynkv_client::Client;
-use dynkv_client::proto::{InspectKeyReply, StoredState, StoredVersion};
+use dynkv_admin::locate::{Completeness, Replica, State, Stored, Version};
 use dynkv_client::ring::NodeId;
-use serde_json::{Value, json};
 
-use crate::address::Address;
 use crate::error::CliError;
-use crate::nodes::{NodeAnswer, answer_time, ask_each, reason, unanswered_names};
+use crate::nodes::{NodeAnswer, reason, unanswered_names};
 use crate::{output, text};
 
 /// The digits of a digest that tables show, enough to tell digests apart.
@@ -16,64 +13,23 @@ const DIGEST_DIGITS: usize = 12;
 /// The states of one key on all nodes.
 pub(super) struct Versions {
     home_replicas: Vec<NodeId>,
-    rows: Vec<NodeAnswer<InspectKeyReply>>,
-}
-
-/// How complete a state is, compared with the states of all nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Completeness {
-    /// It covers the states of all nodes.
-    Latest,
-    /// Another state covers it and has more.
-    Behind,
-    /// It has writes that no other state has, and lacks some of theirs.
-    Concurrent,
-}
-
-impl Completeness {
-    fn text(self) -> &'static str {
-        match self {
-            Completeness::Latest => "latest",
-            Completeness::Behind => "behind",
-            Completeness::Concurrent => "concurrent",
-        }
-    }
+    rows: Vec<NodeAnswer<Stored>>,
 }
 
 impl Versions {
-    /// Asks `nodes`, which are in the order of the preference list.
-    pub(super) async fn ask(
-        client: &Client,
-        address: &Address,
-        home_replicas: &[NodeId],
-        nodes: &[NodeId],
-    ) -> Versions {
-        let limit = answer_time(client);
-        let question = |node| {
-            client.inspect_key(node, address.bucket.clone(), address.key.clone()).timeout(limit)
-        };
+    pub(super) fn new(replicas: &[Replica]) -> Versions {
         Versions {
-            home_replicas: home_replicas.to_vec(),
-            rows: ask_each(client, nodes, question).await,
+            home_replicas: replicas.iter().filter(|it| it.home).map(|it| it.stored.node).collect(),
+            rows: replicas.iter().map(|it| it.stored.clone()).collect(),
         }
     }
 
-    fn answered(&self) -> impl Iterator<Item = (NodeId, &InspectKeyReply)> {
+    fn answered(&self) -> impl Iterator<Item = (NodeId, &Stored)> {
         self.rows.iter().filter_map(NodeAnswer::answered)
     }
 
-    fn states(&self) -> impl Iterator<Item = &StoredState> {
+    fn states(&self) -> impl Iterator<Item = &State> {
         self.answered().flat_map(|(_, reply)| &reply.states)
-    }
-
-    fn completeness(&self, state: &StoredState) -> Completeness {
-        if self.states().all(|other| state.covers(other)) {
-            Completeness::Latest
-        } else if self.states().any(|other| other.covers(state) && !state.covers(other)) {
-            Completeness::Behind
-        } else {
-            Completeness::Concurrent
-        }
     }
 
     /// A row for each state and each damaged record, and for each home replica without a state and
@@ -103,12 +59,11 @@ impl Versions {
                     None if role == "home" => role.into(),
                     None => "former home".into(),
                 };
-                let digest = state.digest.to_string();
                 lines.push([
                     node.to_string(),
                     role,
-                    self.completeness(state).text().into(),
-                    digest[..DIGEST_DIGITS].into(),
+                    state.state.text().into(),
+                    state.digest[..DIGEST_DIGITS].into(),
                     text::bytes(state.bytes),
                     versions_text(&state.versions),
                 ]);
@@ -121,11 +76,11 @@ impl Versions {
     /// One line about the differences between the nodes.
     pub(super) fn summary(&self) -> String {
         let mut parts = Vec::new();
-        let homes: Vec<(NodeId, &InspectKeyReply)> =
+        let homes: Vec<(NodeId, &Stored)> =
             self.answered().filter(|(node, _)| self.home_replicas.contains(node)).collect();
-        let has_latest = |reply: &InspectKeyReply| {
+        let has_latest = |reply: &Stored| {
             let own = reply.states.iter().find(|state| state.hint_for.is_none());
-            own.is_some_and(|state| self.completeness(state) == Completeness::Latest)
+            own.is_some_and(|state| state.state == Completeness::Latest)
         };
         let behind: Vec<NodeId> =
             homes.iter().filter(|(_, reply)| !has_latest(reply)).map(|(node, _)| *node).collect();
@@ -169,63 +124,18 @@ impl Versions {
             CliError::Unknown(format!("no answer from {unanswered}: see `dyn status`, then repeat"))
         })
     }
-
-    pub(super) fn as_json(&self) -> Value {
-        let node = |row: &NodeAnswer<InspectKeyReply>| {
-            let mut value = row.as_json(|reply| {
-                json!({
-                    "states": reply.states.iter().map(|state| self.state_json(state)).collect::<Vec<_>>(),
-                    "damaged": reply.damaged,
-                })
-            });
-            value["home"] = self.home_replicas.contains(&row.node).into();
-            value
-        };
-        self.rows.iter().map(node).collect()
-    }
-
-    /// The node that has written a version. It is known only until its process ends.
-    fn writer(&self, version: &StoredVersion) -> Option<NodeId> {
-        let mut answered = self.answered();
-        let wrote = |reply: &InspectKeyReply| reply.incarnation == version.actor.0;
-        answered.find(|(_, reply)| wrote(reply)).map(|(node, _)| node)
-    }
-
-    fn state_json(&self, state: &StoredState) -> Value {
-        let versions = state.versions.iter().map(|version| {
-            json!({
-                "dot": dot(version),
-                "time_ms": version.time_ms,
-                "tombstone": version.tombstone,
-                "bytes": version.len,
-                "writer": self.writer(version).map(|node| node.to_string()),
-            })
-        });
-        json!({
-            "hint_for": state.hint_for.map(|target| target.to_string()),
-            "state": self.completeness(state).text(),
-            "digest": state.digest.to_string(),
-            "bytes": state.bytes,
-            "context": state.context.to_string(),
-            "versions": versions.collect::<Vec<_>>(),
-        })
-    }
 }
 
-fn dot(version: &StoredVersion) -> String {
-    format!("{}:{}", version.actor, version.counter)
-}
-
-fn versions_text(versions: &[StoredVersion]) -> String {
+fn versions_text(versions: &[Version]) -> String {
     text::join(versions.iter().map(|version| {
-        let size = if version.tombstone { "deleted".into() } else { text::bytes(version.len) };
-        format!("{} {size}", dot(version))
+        let size = if version.tombstone { "deleted".into() } else { text::bytes(version.bytes) };
+        format!("{} {size}", version.dot)
     }))
 }
 
 #[cfg(test)]
 mod tests {
-    use dynkv_client::proto::{Actor, Digest};
+    use dynkv_client::proto::{Actor, Digest, InspectKeyReply, StoredState, StoredVersion};
     use dynkv_vclock::Dot;
 
     use super::*;
@@ -269,7 +179,8 @@ mod tests {
     }
 
     fn versions(rows: Vec<NodeAnswer<InspectKeyReply>>) -> Versions {
-        Versions { home_replicas: ["n1", "n2", "n3"].map(id).to_vec(), rows }
+        let homes = ["n1", "n2", "n3"].map(id);
+        Versions::new(&rows.iter().map(|row| Replica::of(row, &homes, &rows)).collect::<Vec<_>>())
     }
 
     fn rows(versions: &Versions) -> Vec<String> {
@@ -296,7 +207,7 @@ mod tests {
         assert!(summary.starts_with("n2, n3 are behind"), "{summary}");
         assert!(summary.ends_with("1 hint to deliver"), "{summary}");
         assert!(all.problem().is_none());
-        let json = all.as_json();
+        let json = serde_json::json!(all.rows);
         assert_eq!(
             (&json[1]["states"][0]["state"], &json[3]["states"][0]["hint_for"]),
             (&"behind".into(), &"n3".into())

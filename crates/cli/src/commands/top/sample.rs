@@ -2,13 +2,13 @@
 
 use std::ops::Add;
 
+use dynkv_admin::transfers;
 use dynkv_client::proto::{StatusReply, TransfersReply};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, LoadSampler, NodeLoad};
 use futures_util::future::join3;
 use serde_json::{Value, json};
 
-use crate::commands::transfers;
 use crate::json::merged;
 use crate::nodes::{ANSWER_WITHIN, NodeAnswer, NodeStatus, ask_status, members};
 use crate::{output, text};

@@ -95,7 +95,7 @@ fn as_table(rows: &[NodeAnswer<Option<u64>>]) -> String {
 }
 
 fn as_json(rows: &[NodeAnswer<Option<u64>>]) -> Value {
-    let node = |row: &NodeAnswer<Option<u64>>| row.as_json(|limit| json!({"limit_bytes": limit}));
+    let node = |row: &NodeAnswer<Option<u64>>| row.with(|limit| json!({"limit_bytes": limit}));
     json!({ "nodes": rows.iter().map(node).collect::<Vec<_>>() })
 }
 

@@ -1,20 +1,18 @@
 //! `dyn transfers`
 
-mod amounts;
 mod limit;
 mod pace;
 
 use clap::{Args, Subcommand};
-use dynkv_client::Client;
-use dynkv_client::proto::{Transfer, TransferState, TransfersReply};
+use dynkv_admin::transfers::{NodeTransfers, Transfer, ask, lost_text, report};
+use dynkv_client::proto::TransferState;
 use dynkv_client::ring::NodeId;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use self::amounts::{RecordCounts, is_received};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{NodeAnswer, answer_time, ask_each, reason, selected, short_row};
+use crate::nodes::{NodeAnswer, reason, short_row};
 use crate::watch::Watch;
 use crate::{output, text};
 
@@ -61,43 +59,16 @@ impl Transfers {
     async fn show(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
         let page = async || {
-            let (rows, counts) = ask_with_counts(&client, self.node).await?;
-            Ok(match self.json {
-                true => as_json(&rows, &counts).to_string(),
-                false => as_text(&rows, &counts),
-            })
+            let report = report(&client, self.node).await?;
+            Ok(if self.json { json!(report).to_string() } else { as_text(&report.nodes) })
         };
         self.watch.print(page).await
     }
 }
 
-/// The output of `dyn transfers --json`.
-pub(crate) async fn report(client: &Client) -> Result<Value, CliError> {
-    let (rows, counts) = ask_with_counts(client, None).await?;
-    Ok(as_json(&rows, &counts))
-}
-
-/// Asks `node`, or all nodes, for their transfers. Counts records if any are to be received.
-async fn ask_with_counts(
-    client: &Client,
-    node: Option<NodeId>,
-) -> Result<(Vec<NodeAnswer<TransfersReply>>, RecordCounts), CliError> {
-    let rows = ask(client, &selected(&client.view(), node)?).await;
-    let receives =
-        rows.iter().filter_map(NodeAnswer::answered).any(|(_, reply)| reply.to_receive > 0);
-    let counts = if receives { RecordCounts::ask(client).await } else { RecordCounts::default() };
-    Ok((rows, counts))
-}
-
-/// Asks nodes for their transfers.
-pub(crate) async fn ask(client: &Client, nodes: &[NodeId]) -> Vec<NodeAnswer<TransfersReply>> {
-    let limit = answer_time(client);
-    ask_each(client, nodes, |node| client.transfers(node).timeout(limit)).await
-}
-
-fn as_text(rows: &[NodeAnswer<TransfersReply>], counts: &RecordCounts) -> String {
+fn as_text(rows: &[NodeAnswer<NodeTransfers>]) -> String {
     let mut lines = Vec::new();
-    let table: Vec<_> = rows.iter().flat_map(|row| table_rows(row, counts)).collect();
+    let table: Vec<_> = rows.iter().flat_map(table_rows).collect();
     if !table.is_empty() {
         let header = [
             "node",
@@ -114,9 +85,7 @@ fn as_text(rows: &[NodeAnswer<TransfersReply>], counts: &RecordCounts) -> String
         lines.push(output::table(header, &[3, 4, 5, 6, 7, 8], table));
     }
     let answered = || rows.iter().filter_map(NodeAnswer::answered).map(|(_, reply)| reply);
-    for reply in answered() {
-        lines.extend(summary(reply, counts));
-    }
+    lines.extend(rows.iter().filter_map(NodeAnswer::answered).flat_map(summary));
     if answered().all(|reply| reply.to_receive + reply.to_give_up == 0) {
         let text = if answered().any(|reply| reply.misplaced) {
             "partitions will move soon: the nodes that receive them are not ready yet, or cannot be reached"
@@ -127,93 +96,64 @@ fn as_text(rows: &[NodeAnswer<TransfersReply>], counts: &RecordCounts) -> String
         };
         lines.push(text.into());
     }
-    lines.extend(lost_text(rows).map(|text| format!("{text}. Import a backup")));
+    let lost = answered().map(|reply| reply.lost).sum();
+    lines.extend(lost_text(lost).map(|text| format!("{text}. Import a backup")));
     lines.join("\n")
 }
 
-fn table_rows(
-    NodeAnswer { node, answer }: &NodeAnswer<TransfersReply>,
-    counts: &RecordCounts,
-) -> Vec<[String; 10]> {
+fn table_rows(NodeAnswer { node, answer }: &NodeAnswer<NodeTransfers>) -> Vec<[String; 10]> {
     let dash = || "-".to_owned();
+    let row = |one: &Transfer| {
+        let (state, peer, moves) = match one.state {
+            TransferState::Receiving => ("receiving", one.from, true),
+            TransferState::Received => ("received", one.from, false),
+            TransferState::Serving => ("still serving", one.to, false),
+            TransferState::HandingOver => ("handing over", one.to, true),
+        };
+        let (count, read) = (one.partitions.len(), one.partitions_read.len());
+        let receiving = one.state == TransferState::Receiving;
+        let [records, bytes] = match one.records.zip(one.records_estimated) {
+            Some((here, all)) => {
+                let bytes = [one.bytes, one.bytes_estimated].map(|it| text::bytes(it.unwrap_or(0)));
+                [format!("{here} of ~{all}"), format!("~{} of ~{}", bytes[0], bytes[1])]
+            }
+            None if moves => [one.records_moved.to_string(), text::bytes(one.bytes_moved)],
+            None => [dash(), dash()],
+        };
+        [
+            node.to_string(),
+            if one.stalled { format!("stalled ({state})") } else { state.into() },
+            peer.to_string(),
+            if receiving { format!("{read}/{count}") } else { count.to_string() },
+            records,
+            bytes,
+            if moves { format!("{}/s", text::bytes(one.rate_bytes)) } else { dash() },
+            one.eta_ms.map_or_else(dash, |eta_ms| format!("~{}", text::duration(eta_ms))),
+            text::duration(one.idle_ms),
+            one.reason.clone(),
+        ]
+    };
     match answer {
         Err(error) => vec![short_row(*node, "no answer", reason(error))],
-        Ok(reply) => {
-            let row = |transfer: &Transfer| {
-                let count = transfer.partitions.len();
-                let receiving = transfer.state == TransferState::Receiving;
-                let moves = receiving || transfer.state == TransferState::HandingOver;
-                let amount = is_received(transfer.state).then(|| counts.received(reply, transfer));
-                let state = match transfer.stalled {
-                    true => format!("stalled ({})", state_text(transfer.state)),
-                    false => state_text(transfer.state).into(),
-                };
-                [
-                    node.to_string(),
-                    state,
-                    transfer.peer.to_string(),
-                    match receiving {
-                        true => format!("{}/{count}", transfer.read.len()),
-                        false => count.to_string(),
-                    },
-                    match &amount {
-                        Some(amount) => format!("{} of ~{}", amount.records_here, amount.records),
-                        None if moves => transfer.records.to_string(),
-                        None => dash(),
-                    },
-                    match &amount {
-                        Some(amount) => {
-                            let [here, all] = [amount.bytes_here, amount.bytes].map(text::bytes);
-                            format!("~{here} of ~{all}")
-                        }
-                        None if moves => text::bytes(transfer.bytes),
-                        None => dash(),
-                    },
-                    if moves { format!("{}/s", text::bytes(transfer.rate_bytes)) } else { dash() },
-                    match amount
-                        .filter(|_| receiving)
-                        .and_then(|amount| amount.eta_ms(transfer.rate_bytes))
-                    {
-                        Some(eta_ms) => format!("~{}", text::duration(eta_ms)),
-                        None => dash(),
-                    },
-                    text::duration(transfer.idle_ms),
-                    transfer.reason.clone(),
-                ]
-            };
-            reply.transfers.iter().map(row).collect()
-        }
-    }
-}
-
-fn state_text(state: TransferState) -> &'static str {
-    match state {
-        TransferState::Receiving => "receiving",
-        TransferState::Received => "received",
-        TransferState::Serving => "still serving",
-        TransferState::HandingOver => "handing over",
+        Ok(reply) => reply.transfers.iter().map(row).collect(),
     }
 }
 
 /// Lines about what a node receives and gives up, and about its limit.
-fn summary(reply: &TransfersReply, counts: &RecordCounts) -> Vec<String> {
-    let TransfersReply { node, limit_bytes, to_receive, to_give_up, .. } = reply;
+fn summary((node, reply): (NodeId, &NodeTransfers)) -> Vec<String> {
+    let NodeTransfers { limit_bytes, to_receive, to_give_up, finished, .. } = reply;
     let mut lines = Vec::new();
     if *to_receive > 0 {
-        let (amount, rate_bytes) = (counts.received_in_all(reply), rate(reply));
         let mut line = format!(
-            "{node} receives {}: {} of ~{} records, ~{} left",
-            text::count((*to_receive).into(), "partition"),
-            amount.records_here,
-            amount.records,
-            text::bytes(amount.bytes_left())
+            "{node} receives {}{}: {} of ~{} records, ~{} left",
+            text::count((to_receive + finished).into(), "partition"),
+            if *finished > 0 { format!(" ({finished} finished)") } else { String::new() },
+            reply.records,
+            reply.records_estimated,
+            text::bytes(reply.bytes_left_estimated)
         );
-        if let Some(eta_ms) = amount.eta_ms(rate_bytes) {
-            line.push_str(&format!(
-                ", at {}/s ~{}",
-                text::bytes(rate_bytes),
-                text::duration(eta_ms)
-            ));
+        if let Some(eta) = reply.eta_ms.map(text::duration) {
+            line += &format!(", at {}/s ~{eta}", text::bytes(reply.rate_bytes));
         }
         lines.push(line);
     }
@@ -229,75 +169,46 @@ fn summary(reply: &TransfersReply, counts: &RecordCounts) -> Vec<String> {
     lines
 }
 
-/// Says how many partitions have lost the data of all their replicas; `None` if there are none.
-pub(crate) fn lost_text(rows: &[NodeAnswer<TransfersReply>]) -> Option<String> {
-    let lost: u64 = rows.iter().filter_map(NodeAnswer::answered).map(|(_, reply)| reply.lost).sum();
-    let partitions = text::count(lost, "partition");
-    (lost > 0)
-        .then(|| format!("the data of {partitions} is lost: all disks that had it were replaced"))
-}
-
-/// Bytes that a node receives per second.
-pub(crate) fn rate(reply: &TransfersReply) -> u64 {
-    let received = reply.transfers.iter().filter(|transfer| is_received(transfer.state));
-    received.map(|transfer| transfer.rate_bytes).sum()
-}
-
-fn as_json(rows: &[NodeAnswer<TransfersReply>], counts: &RecordCounts) -> Value {
-    let node = |row: &NodeAnswer<TransfersReply>| {
-        row.as_json(|reply| {
-            let amount = counts.received_in_all(reply);
-            let transfers = reply.transfers.iter();
-            json!({
-                "limit_bytes": reply.limit_bytes,
-                "to_receive": reply.to_receive,
-                "to_give_up": reply.to_give_up,
-                "misplaced": reply.misplaced,
-                "lost": reply.lost,
-                "records": amount.records_here,
-                "records_estimated": amount.records,
-                "bytes_left_estimated": amount.bytes_left(),
-                "rate_bytes": rate(reply),
-                "eta_ms": amount.eta_ms(rate(reply)),
-                "transfers": transfers.map(|one| transfer_json(reply, one, counts)).collect::<Vec<_>>(),
-            })
-        })
-    };
-    json!({ "nodes": rows.iter().map(node).collect::<Vec<_>>() })
-}
-
-fn transfer_json(reply: &TransfersReply, transfer: &Transfer, counts: &RecordCounts) -> Value {
-    let amount = is_received(transfer.state).then(|| counts.received(reply, transfer));
-    let (here, there) = (reply.node.to_string(), transfer.peer.to_string());
-    let (from, to) = if is_received(transfer.state) { (there, here) } else { (here, there) };
-    json!({
-        "state": match transfer.state {
-            TransferState::Receiving => "receiving",
-            TransferState::Received => "received",
-            TransferState::Serving => "serving",
-            TransferState::HandingOver => "handing_over",
-        },
-        "from": from,
-        "to": to,
-        "partitions": transfer.partitions,
-        "partitions_read": transfer.read,
-        "records_moved": transfer.records,
-        "bytes_moved": transfer.bytes,
-        "records": amount.map(|amount| amount.records_here),
-        "records_estimated": amount.map(|amount| amount.records),
-        "bytes_estimated": amount.map(|amount| amount.bytes),
-        "rate_bytes": transfer.rate_bytes,
-        "eta_ms": amount.and_then(|amount| amount.eta_ms(transfer.rate_bytes)),
-        "idle_ms": transfer.idle_ms,
-        "stalled": transfer.stalled,
-        "reason": transfer.reason,
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use dynkv_admin::Sizes;
+    use dynkv_client::proto::{Transfer, TransfersReply};
+
     use super::*;
-    use crate::nodes::tests::{answer, lines, no_answer};
+    use crate::nodes::tests::{answer, id, lines, no_answer};
+
+    fn sizes(records: &[(u32, &str, u64)], record_bytes: f64) -> Sizes {
+        let mut sizes = Sizes::default();
+        for (partition, node, records) in records {
+            sizes.records.entry(*partition).or_default().insert(id(node), *records);
+        }
+        sizes.record_bytes = record_bytes;
+        sizes
+    }
+
+    fn estimated(
+        rows: &[NodeAnswer<TransfersReply>],
+        sizes: &Sizes,
+    ) -> Vec<NodeAnswer<NodeTransfers>> {
+        rows.iter().map(|row| row.with(|reply| NodeTransfers::new(reply, &[], sizes))).collect()
+    }
+
+    fn as_text(rows: &[NodeAnswer<TransfersReply>], sizes: &Sizes) -> String {
+        super::as_text(&estimated(rows, sizes))
+    }
+
+    #[test]
+    fn finished_partitions_stay_in_the_progress() {
+        let row = reply("n4", 1, 0, vec![transfer(TransferState::Receiving, "n1", &[1], &[])]);
+        let sizes = sizes(&[(0, "n4", 10), (1, "n1", 30)], 1.0);
+        let row = row.with(|reply| NodeTransfers::new(reply, &[(id("n1"), vec![0])], &sizes));
+        let lines = lines(&super::as_text(&[row]));
+        assert!(lines[1].starts_with("n4 receiving n1 1/2 10 of ~40"), "{lines:?}");
+        assert_eq!(
+            lines[2],
+            "n4 receives 2 partitions (1 finished): 10 of ~40 records, ~30 B left"
+        );
+    }
 
     fn transfer(state: TransferState, peer: &str, partitions: &[u32], read: &[u32]) -> Transfer {
         Transfer {
@@ -343,8 +254,7 @@ mod tests {
         waits.reason = "until n4 serves them".into();
         let rows =
             [reply("n1", 0, 2, vec![waits]), no_answer("n3"), reply("n4", 2, 0, vec![fast, slow])];
-        let counts =
-            RecordCounts::with(&[(0, "n1", 10), (1, "n1", 30), (0, "n4", 10), (1, "n4", 10)], 1.0);
+        let counts = sizes(&[(0, "n1", 10), (1, "n1", 30), (0, "n4", 10), (1, "n4", 10)], 1.0);
         let text = as_text(&rows, &counts);
         let lines = lines(&text);
         assert_eq!(lines[1], "n1 still serving n4 2 - - - - 2s until n4 serves them", "{text}");
@@ -365,7 +275,7 @@ mod tests {
             "n4 receives 2 partitions: 20 of ~40 records, ~20.0 KiB left, at 10.0 KiB/s ~2s"
         );
         assert_eq!(lines.len(), 7, "{text}");
-        let json = as_json(&rows, &counts);
+        let json = json!({"nodes": estimated(&rows, &counts)});
         assert_eq!(
             (&json["nodes"][2]["eta_ms"], &json["nodes"][1]["answers"]),
             (&2000.into(), &false.into())
@@ -381,23 +291,23 @@ mod tests {
     fn missing_transfers_and_limits_are_shown() {
         let mut row = reply("n1", 0, 0, vec![]);
         let nothing = "nothing moves: every partition is where it should be";
-        assert_eq!(as_text(&[reply("n2", 0, 0, vec![])], &RecordCounts::default()), nothing);
+        assert_eq!(as_text(&[reply("n2", 0, 0, vec![])], &Sizes::default()), nothing);
         if let Ok(reply) = &mut row.answer {
             reply.limit_bytes = Some(1 << 20);
         }
-        let text = as_text(std::slice::from_ref(&row), &RecordCounts::default());
+        let text = as_text(std::slice::from_ref(&row), &Sizes::default());
         assert_eq!(text, format!("n1 is limited to 1.0 MiB/s until it is restarted\n{nothing}"));
         if let Ok(reply) = &mut row.answer {
             reply.misplaced = true;
         }
-        assert!(as_text(&[row], &RecordCounts::default()).contains("will move soon"));
+        assert!(as_text(&[row], &Sizes::default()).contains("will move soon"));
     }
 
     #[test]
     fn lost_partitions_are_reported() {
         let mut row = reply("n4", 1, 0, vec![transfer(TransferState::Received, "n1", &[0], &[])]);
         row.answer.as_mut().unwrap().lost = 2;
-        let text = as_text(&[row], &RecordCounts::with(&[(0, "n1", 10)], 100.0));
+        let text = as_text(&[row], &sizes(&[(0, "n1", 10)], 100.0));
         assert!(text.contains("receives 1 partition: 10 of ~10 records, ~0 B left"), "{text}");
         assert!(text.contains("the data of 2 partitions is lost"), "{text}");
     }

@@ -19,7 +19,8 @@ use crate::output;
 /// While clients are active, background work gets this share of a node's time; otherwise it gets
 /// all of it. A greater share moves data faster and makes requests slower. `gentle` is 2 percent,
 /// `normal` 5 and `fast` 20. The share applies at once and until the node is restarted: the
-/// setting `background_share` is permanent. Changing it needs an admin's certificate.
+/// setting `background_share` is permanent. A node that joins takes the pace of the others.
+/// Changing it needs an admin's certificate.
 #[derive(Debug, Args)]
 pub(crate) struct Pace {
     /// `gentle`, `normal`, `fast`, or 1 to 100 percent [default: show the shares]
@@ -87,7 +88,7 @@ fn as_table(rows: &[NodeAnswer<u8>]) -> String {
 }
 
 fn as_json(rows: &[NodeAnswer<u8>]) -> Value {
-    let node = |row: &NodeAnswer<u8>| row.as_json(|percent| json!({"background_share": percent}));
+    let node = |row: &NodeAnswer<u8>| row.with(|percent| json!({"background_share": percent}));
     json!({ "nodes": rows.iter().map(node).collect::<Vec<_>>() })
 }
 

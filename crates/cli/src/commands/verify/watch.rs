@@ -202,7 +202,7 @@ impl Watch {
 
     pub(super) fn as_json(&self) -> Value {
         let node = |row: &NodeAnswer<Option<VerifyRun>>| {
-            row.as_json(|run| json!({"run": run.as_ref().map(run_json)}))
+            row.with(|run| json!({"run": run.as_ref().map(run_json)}))
         };
         let sum = |of: fn(&VerifyRun) -> u64| {
             self.runs().map(|(_, run)| of(run)).fold(0, u64::saturating_add)

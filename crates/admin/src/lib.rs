@@ -1,0 +1,25 @@
+#![doc = include_str!("../README.md")]
+
+mod error;
+pub mod features;
+pub mod hints;
+pub mod locate;
+pub mod members;
+pub mod merkle;
+pub mod nodes;
+pub mod problems;
+pub mod repairs;
+mod report;
+pub mod ring;
+mod sizes;
+pub mod status;
+mod survey;
+pub mod text;
+pub mod transfers;
+
+#[cfg(test)]
+mod fixtures;
+
+pub use error::AdminError;
+pub use sizes::Sizes;
+pub use survey::Survey;

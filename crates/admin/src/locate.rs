@@ -1,0 +1,155 @@
+//! Where a key is stored, and what each node has of it.
+
+use dynkv_client::proto::{InspectKeyReply, StoredState, StoredVersion};
+use dynkv_client::ring::{NodeId, Position};
+use dynkv_client::{Client, ClusterView};
+use serde::Serialize;
+
+use crate::error::AdminError;
+use crate::nodes::{NodeAnswer, answer_time, ask_each, check_founded};
+use crate::report::reports;
+use crate::ring::address_of;
+
+type Inspected = NodeAnswer<InspectKeyReply>;
+
+/// Finds a key on the ring. With `versions`, asks each node what it stores of the key; nothing is
+/// merged or repaired.
+pub async fn report(
+    client: &Client,
+    bucket: &str,
+    key: &[u8],
+    versions: bool,
+) -> Result<Place, AdminError> {
+    check_founded(client)?;
+    let view = client.view();
+    let partition = Position::of(bucket, key).partition(view.ring().partitions());
+    let (homes, nodes) = (view.ring().homes(partition), view.ring().preference_list(partition));
+    let mut place = Place::of(&view, bucket, key, partition.0, homes, &nodes);
+    if versions {
+        let limit = answer_time(client);
+        let ask = |node| client.inspect_key(node, bucket, key.to_vec()).timeout(limit);
+        let rows = ask_each(client, &nodes, ask).await;
+        place.nodes = Some(rows.iter().map(|row| Replica::of(row, homes, &rows)).collect());
+    }
+    Ok(place)
+}
+
+reports! {
+    /// The place of a key.
+    pub struct Place, fn of(
+        view: &ClusterView, bucket: &str, key: &[u8], partition: u32,
+        homes: &[NodeId], nodes: &[NodeId],
+    ) {
+        /// The bucket.
+        bucket: String = bucket.into(),
+        /// The key.
+        #[serde(flatten, serialize_with = "crate::report::key")]
+        key: Vec<u8> = key.into(),
+        /// Its position on the ring, in hexadecimal.
+        position: String = Position::of(bucket, key).to_string(),
+        /// Its partition.
+        partition: u32 = partition,
+        /// The nodes that store it.
+        home_replicas: Vec<Node> = homes.iter().map(|id| Node::of(view, id)).collect(),
+        /// The rest of the preference list.
+        fallbacks: Vec<Node> =
+            nodes.iter().filter(|id| !homes.contains(id)).map(|id| Node::of(view, id)).collect(),
+        /// What each node stores, if that was asked.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        nodes: Option<Vec<Replica>> = None,
+    }
+
+    /// A node of the preference list.
+    pub struct Node, fn of(view: &ClusterView, id: &NodeId) {
+        /// Its id.
+        node: NodeId = *id,
+        /// Its address; empty if unknown.
+        address: String = address_of(view, id),
+    }
+
+    /// The answer of one node, compared with `all` answers.
+    pub struct Replica, pub fn of(row: &Inspected, homes: &[NodeId], all: &[Inspected]) {
+        /// The node and what it stores.
+        #[serde(flatten)]
+        stored: NodeAnswer<Stored> = row.with(|reply| Stored::of(reply, all)),
+        /// Whether it is a home replica.
+        home: bool = homes.contains(&row.node),
+    }
+
+    /// What a node stores of a key.
+    pub struct Stored, fn of(reply: &InspectKeyReply, all: &[Inspected]) {
+        /// Its record and its hints.
+        states: Vec<State> = reply.states.iter().map(|state| State::of(state, all)).collect(),
+        /// A text for each of them that cannot be read.
+        damaged: Vec<String> = reply.damaged.clone(),
+    }
+
+    /// A record or a hint.
+    pub struct State, fn of(state: &StoredState, all: &[Inspected]) {
+        /// The target of a hint.
+        hint_for: Option<NodeId> = state.hint_for,
+        /// How it compares with the other states.
+        state: Completeness = completeness(state, all),
+        /// Equal states have equal digests.
+        digest: String = state.digest.to_string(),
+        /// Its length.
+        bytes: u64 = state.bytes,
+        /// The writes that it covers.
+        context: String = state.context.to_string(),
+        /// Its siblings.
+        versions: Vec<Version> = state.versions.iter().map(|it| Version::of(it, all)).collect(),
+    }
+
+    /// A value or a tombstone.
+    pub struct Version, fn of(version: &StoredVersion, all: &[Inspected]) {
+        /// The name of its write.
+        dot: String = format!("{}:{}", version.actor, version.counter),
+        /// When it was written, since 1970.
+        time_ms: u64 = version.time_ms,
+        /// Whether it is a delete.
+        tombstone: bool = version.tombstone,
+        /// The length of the value.
+        bytes: u64 = version.len,
+        /// The node that has written it. It is known only until its process ends.
+        writer: Option<NodeId> =
+            replies(all).find(|it| it.incarnation == version.actor.0).map(|it| it.node),
+    }
+}
+
+/// How complete a state is, compared with the states of all nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Completeness {
+    /// It covers the states of all nodes.
+    Latest,
+    /// Another state covers it and has more.
+    Behind,
+    /// It has writes that no other state has, and lacks some of theirs.
+    Concurrent,
+}
+
+impl Completeness {
+    /// The completeness in one word.
+    pub fn text(self) -> &'static str {
+        match self {
+            Completeness::Latest => "latest",
+            Completeness::Behind => "behind",
+            Completeness::Concurrent => "concurrent",
+        }
+    }
+}
+
+fn replies(all: &[Inspected]) -> impl Iterator<Item = &InspectKeyReply> {
+    all.iter().flat_map(|row| &row.answer)
+}
+
+fn completeness(state: &StoredState, all: &[Inspected]) -> Completeness {
+    let states = || replies(all).flat_map(|reply| &reply.states);
+    if states().all(|other| state.covers(other)) {
+        Completeness::Latest
+    } else if states().any(|other| other.covers(state) && !state.covers(other)) {
+        Completeness::Behind
+    } else {
+        Completeness::Concurrent
+    }
+}

@@ -1,0 +1,202 @@
+//! Changes of the history, as text and as JSON.
+
+use dynkv_client::proto::{BUCKET_CHANGE_KIND, BucketChange, FEATURE_CHANGE_KIND, FeatureChange};
+use dynkv_client::ring::{Change, Member};
+use serde::Serializer;
+use serde_json::{Value, json};
+
+use crate::text;
+
+/// A change as a short sentence.
+pub fn text(change: &Change) -> String {
+    match change {
+        Change::Create(founding) => {
+            let members: Vec<String> =
+                founding.members.iter().map(|member| member.id.to_string()).collect();
+            format!(
+                "cluster {} is founded: {}, {} replicas, by {}",
+                founding.cluster,
+                text::count(founding.partitions.get().into(), "partition"),
+                founding.replicas,
+                members.join(", ")
+            )
+        }
+        Change::Join(member) => format!("{} joins ({})", member.id, properties(member)),
+        Change::Leave(node) => format!("{node} leaves"),
+        Change::Left(node) => format!("{node} has left"),
+        Change::Remove(node) => format!("{node} is removed"),
+        Change::Replace { old, new } => {
+            format!("{} takes the place of {old} ({})", new.id, properties(new))
+        }
+        Change::Weight { node, weight } => format!("{node} gets weight {weight}"),
+        Change::Place { node, zone, host } => {
+            let place = Member::new(*node).with_zone(zone).with_host(host);
+            format!("{node} is in {}", domains(&place))
+        }
+        Change::Disk { node, disk } => format!("{node} stores on disk {disk:016x}"),
+        Change::Other { kind, payload } => match (bucket(change), feature(change)) {
+            (Some(change), _) => {
+                let set = set_properties(&change)
+                    .into_iter()
+                    .map(|(name, value)| format!("{name}={value}"));
+                format!("bucket {}: {}", change.bucket, set.collect::<Vec<_>>().join(" "))
+            }
+            (None, Some(change)) => format!("the feature {} is enabled", change.name),
+            (None, None) => format!(
+                "a change of kind {kind} ({}), which only newer versions know",
+                text::bytes(payload.len() as u64)
+            ),
+        },
+    }
+}
+
+fn properties(member: &Member) -> String {
+    format!("weight {}, {}", member.weight, domains(member))
+}
+
+fn domains(member: &Member) -> String {
+    match member.host.as_str() {
+        "" => format!("zone {}", member.zone_name()),
+        host => format!("zone {}, host {host}", member.zone_name()),
+    }
+}
+
+/// The change of a bucket's properties, if `change` is one.
+pub fn bucket(change: &Change) -> Option<BucketChange> {
+    match change {
+        Change::Other { kind: BUCKET_CHANGE_KIND, payload } => {
+            BucketChange::from_payload(payload).ok()
+        }
+        _ => None,
+    }
+}
+
+/// The enabled feature, if `change` enables one.
+fn feature(change: &Change) -> Option<FeatureChange> {
+    match change {
+        Change::Other { kind: FEATURE_CHANGE_KIND, payload } => {
+            FeatureChange::from_payload(payload).ok()
+        }
+        _ => None,
+    }
+}
+
+fn set_properties(change: &BucketChange) -> Vec<(&'static str, String)> {
+    let number = |value: &Option<u8>| value.map(|value| value.to_string());
+    let size = |value: &Option<u32>| value.map(|value| value.to_string());
+    let all = [
+        ("r", number(&change.r)),
+        ("w", number(&change.w)),
+        ("dw", number(&change.dw)),
+        ("pr", number(&change.pr)),
+        ("pw", number(&change.pw)),
+        ("conflict", change.conflict.map(|conflict| conflict.to_string())),
+        ("key_bytes_max", size(&change.key_bytes_max)),
+        ("value_bytes_max", size(&change.value_bytes_max)),
+        ("siblings_max", size(&change.siblings_max)),
+        ("grace_ms", change.grace_ms.map(|grace_ms| grace_ms.to_string())),
+        ("require_context", change.require_context.map(|required| required.to_string())),
+    ];
+    all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+fn member_json(member: &Member) -> Value {
+    json!({"node": member.id, "weight": member.weight, "zone": member.zone_name(), "host": member.host})
+}
+
+pub(super) fn serialize<S: Serializer>(changes: &[Change], out: S) -> Result<S::Ok, S::Error> {
+    out.collect_seq(changes.iter().map(as_json))
+}
+
+/// A change, with its kind in `"change"`.
+pub fn as_json(change: &Change) -> Value {
+    let of_member = |kind: &str, member: &Member| {
+        let mut value = member_json(member);
+        value["change"] = kind.into();
+        value
+    };
+    match change {
+        Change::Create(founding) => json!({
+            "change": "create",
+            "cluster": founding.cluster,
+            "partitions": founding.partitions.get(),
+            "replicas": founding.replicas,
+            "members": founding.members.iter().map(member_json).collect::<Vec<_>>(),
+        }),
+        Change::Join(member) => of_member("join", member),
+        Change::Leave(node) => json!({"change": "leave", "node": node}),
+        Change::Left(node) => json!({"change": "left", "node": node}),
+        Change::Remove(node) => json!({"change": "remove", "node": node}),
+        Change::Replace { old, new } => {
+            let mut value = of_member("replace", new);
+            value["old"] = old.to_string().into();
+            value
+        }
+        Change::Weight { node, weight } => {
+            json!({"change": "weight", "node": node, "weight": weight})
+        }
+        Change::Place { node, zone, host } => {
+            json!({"change": "place", "node": node, "zone": zone, "host": host})
+        }
+        Change::Disk { node, disk } => {
+            json!({"change": "disk", "node": node, "disk": format!("{disk:016x}")})
+        }
+        Change::Other { kind, payload } => match (bucket(change), feature(change)) {
+            (Some(change), _) => {
+                let set = set_properties(&change)
+                    .into_iter()
+                    .map(|(name, value)| (name.to_owned(), value.into()));
+                json!({"change": "bucket", "bucket": change.bucket, "set": Value::Object(set.collect())})
+            }
+            (None, Some(change)) => {
+                json!({"change": "feature", "feature": change.name, "number": change.number, "since": change.since})
+            }
+            (None, None) => json!({"change": "other", "kind": kind, "bytes": payload.len()}),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dynkv_client::proto::Feature;
+
+    use super::*;
+
+    #[test]
+    fn changes_read_as_sentences() {
+        let node = "n4".parse().unwrap();
+        let new = Member::new(node).with_zone("b").with_host("h7");
+        let mut carts = BucketChange::new("carts");
+        carts.set("r", "1").unwrap();
+        carts.set("conflict", "lww").unwrap();
+        carts.set("grace_ms", "60000").unwrap();
+        for (change, expected, kind) in [
+            (Change::Join(new.clone()), "n4 joins (weight 1, zone b, host h7)", "join"),
+            (
+                Change::Replace { old: "n1".parse().unwrap(), new },
+                "n4 takes the place of n1 (weight 1, zone b, host h7)",
+                "replace",
+            ),
+            (
+                Change::Place { node, zone: String::new(), host: String::new() },
+                "n4 is in zone default",
+                "place",
+            ),
+            (Change::Disk { node, disk: 10 }, "n4 stores on disk 000000000000000a", "disk"),
+            (Feature::Moving.to_change(), "the feature moving is enabled", "feature"),
+            (carts.to_change(), "bucket carts: r=1 conflict=lww grace_ms=60000", "bucket"),
+            (
+                Change::Other { kind: 300, payload: vec![0; 5] },
+                "a change of kind 300 (5 B), which only newer versions know",
+                "other",
+            ),
+        ] {
+            assert_eq!(text(&change), expected);
+            assert_eq!(as_json(&change)["change"], kind);
+        }
+        let other = as_json(&Change::Other { kind: 300, payload: vec![0; 5] });
+        assert!(other["kind"] == 300 && other["bytes"] == 5, "{other}");
+        assert_eq!(as_json(&Change::Disk { node, disk: 10 })["disk"], "000000000000000a");
+        assert_eq!(as_json(&Change::Left(node))["change"], "left");
+    }
+}

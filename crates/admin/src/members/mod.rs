@@ -1,0 +1,13 @@
+//! Changes of the members: [`plan()`] shows their effect, and [`apply()`] makes them.
+
+mod apply;
+mod changes;
+pub mod describe;
+mod plan;
+mod risk;
+pub mod spec;
+
+pub use self::apply::{Applied, Order, apply};
+pub use self::changes::{Changes, Newcomer, Replacement, Setting};
+pub use self::plan::*;
+pub use self::risk::Risk;

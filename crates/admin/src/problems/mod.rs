@@ -1,0 +1,179 @@
+//! The problems of a cluster, and what helps.
+//!
+//! This is the only place that decides what a problem is: `dyn status`, `dyn diag`, the console
+//! and `GET /v1/problems` show the same ones.
+
+mod data;
+mod nodes;
+mod settings;
+
+use std::fmt;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use dynkv_client::Client;
+use dynkv_client::proto::DEFAULT_BUCKET;
+use dynkv_client::ring::NodeId;
+use serde::Serialize;
+
+pub use self::data::{hint_store, of_copies};
+pub use self::nodes::of_nodes;
+use crate::nodes::NodeAnswer;
+use crate::report::reports;
+use crate::survey::Survey;
+
+/// How urgent a problem is, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Requests fail, or data could be lost.
+    Critical,
+    /// Something does not work. The others make up for it.
+    Warning,
+    /// Everything works, but could be safer.
+    Advice,
+}
+
+impl Severity {
+    /// The severity in one word.
+    pub fn text(self) -> &'static str {
+        match self {
+            Severity::Critical => "critical",
+            Severity::Warning => "warning",
+            Severity::Advice => "advice",
+        }
+    }
+}
+
+/// One problem.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Problem {
+    /// How urgent it is.
+    pub severity: Severity,
+    /// A name for programs, such as `node_down`.
+    pub code: &'static str,
+    /// The node that has the problem; `None` for the whole cluster.
+    pub node: Option<NodeId>,
+    /// The problem, for people.
+    #[serde(rename = "problem")]
+    pub text: String,
+    /// The remedy, with a command where there is one.
+    pub help: String,
+    /// Whether it ends when another problem is solved. It is then only shown beside its node.
+    #[serde(skip)]
+    follows: bool,
+    /// Whether it can wait until the rest works, like a certificate that will expire.
+    #[serde(skip)]
+    can_wait: bool,
+}
+
+impl Problem {
+    fn of(
+        severity: Severity,
+        code: &'static str,
+        node: impl Into<Option<NodeId>>,
+        text: impl Into<String>,
+        help: impl Into<String>,
+    ) -> Problem {
+        let (node, text, help) = (node.into(), text.into(), help.into());
+        Problem { severity, code, node, text, help, follows: false, can_wait: false }
+    }
+}
+
+/// The problem with its node in front.
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Nodes name themselves in some messages.
+        match self.node.filter(|node| !self.text.starts_with(&format!("node {node} "))) {
+            Some(node) => write!(f, "{node}: {}", self.text),
+            None => f.write_str(&self.text),
+        }
+    }
+}
+
+reports! {
+    /// The problems of a cluster.
+    pub struct Diagnosis, pub fn of(client: &Client, survey: &Survey) {
+        /// The name of the cluster.
+        cluster: String = client.cluster().into(),
+        /// The problems, the worst first.
+        problems: Vec<Problem> = ranked(find(client, survey)),
+    }
+}
+
+/// Asks all nodes, and finds the problems.
+pub async fn report(client: &Client) -> Diagnosis {
+    Diagnosis::of(client, &Survey::take(client).await)
+}
+
+fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
+    let Survey { view, status, health, hints, transfers } = survey;
+    let mut problems = of_nodes(view.digest(), view.features(), status, health);
+    if view.membership().is_founded() {
+        let w = view.buckets().get(DEFAULT_BUCKET).w.min(view.membership().replicas());
+        problems.extend(nodes::of_writes(status, w.into()));
+        problems.extend(data::of_partitions(status, health));
+        problems.extend(settings::of_placement(view.ring()));
+        problems.extend(settings::of_buckets(view.buckets(), view.ring()));
+    }
+    problems.extend(data::of_hints(hints));
+    problems.extend(data::of_losses(transfers));
+    problems.extend(data::of_copies(transfers));
+    problems.extend(data::of_transfers(transfers));
+    for (node, health) in health.iter().filter_map(NodeAnswer::answered) {
+        problems.extend(data::of_counters(node, health));
+    }
+    problems.extend(settings::of_versions(status));
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let expiry = client.certificate_expiry().duration_since(UNIX_EPOCH).unwrap_or_default();
+    problems.extend(settings::of_client(expiry.as_secs(), now.as_secs()));
+    problems
+}
+
+/// Leaves out what follows from other problems, and sorts the rest.
+fn ranked(mut problems: Vec<Problem>) -> Vec<Problem> {
+    problems.retain(|problem| !problem.follows);
+    problems.sort_by_key(|problem| (problem.severity, problem.can_wait));
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The severities and codes of problems: `warning node_down n3`.
+    pub(super) fn names(problems: &[Problem]) -> Vec<String> {
+        let name = |problem: &Problem| {
+            let node = problem.node.map(|node| format!(" {node}")).unwrap_or_default();
+            format!("{} {}{node}", problem.severity.text(), problem.code)
+        };
+        problems.iter().map(name).collect()
+    }
+
+    #[test]
+    fn worst_problems_come_first_and_consequences_are_left_out() {
+        let [n1, n2] = ["n1", "n2"].map(|id| id.parse::<NodeId>().unwrap());
+        let follows = Problem {
+            follows: true,
+            ..Problem::of(Severity::Critical, "no_connection", n2, "no connection to n1", "x")
+        };
+        let problems = ranked(vec![
+            Problem::of(Severity::Advice, "settings", None, "dw is 0", "set it"),
+            Problem {
+                can_wait: true,
+                ..Problem::of(Severity::Warning, "certificate", n1, "expires", "renew it")
+            },
+            Problem::of(Severity::Warning, "node_down", n1, "is down\nnow", "start it"),
+            follows,
+            Problem::of(Severity::Critical, "partitions", None, "no replica", "start n1"),
+        ]);
+        let expected = [
+            "critical partitions",
+            "warning node_down n1",
+            "warning certificate n1",
+            "advice settings",
+        ];
+        assert_eq!(names(&problems), expected);
+        assert_eq!(serde_json::json!(problems)[1]["node"], "n1");
+    }
+}

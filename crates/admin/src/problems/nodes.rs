@@ -1,0 +1,298 @@
+//! Problems of single nodes, from what they and their peers say about them.
+
+use dynkv_client::Error;
+use dynkv_client::proto::{
+    self, Digest, Features, HealthReply, PeerStatus, StatusReply, WarningKind,
+};
+use dynkv_client::ring::NodeId;
+
+use super::Severity::{Advice, Warning};
+use super::{Problem, Severity};
+use crate::features::{self, NodeFeatures};
+use crate::nodes::{NodeAnswer, NodeStatus, PeerState, needs_certificate, peer_state, reason};
+use crate::survey::from_sentence;
+use crate::text;
+
+/// The problems of each node, in the order of `rows`. `view` is the digest of the client's history.
+pub fn of_nodes(
+    view: Digest,
+    on: &Features,
+    rows: &[NodeStatus],
+    health: &[NodeAnswer<HealthReply>],
+) -> Vec<Problem> {
+    let known = NodeFeatures::all(rows);
+    let members: Vec<NodeId> = rows.iter().map(|row| row.info.id).collect();
+    let missed = |row: &NodeStatus| {
+        let is_missed = |peer: &&PeerStatus| !peer.connected && members.contains(&peer.id);
+        row.answer.as_ref().map_or(usize::MAX, |it| it.peers.iter().filter(is_missed).count())
+    };
+    let is_divided = rows.iter().any(|row| missed(row) > 0);
+    let mut problems = Vec::new();
+    for (row, known_here) in rows.iter().zip(&known) {
+        let node = row.info.id;
+        let health = health.iter().filter_map(NodeAnswer::answered).find(|(id, _)| *id == node);
+        match &row.answer {
+            Ok(status) => problems.extend(of_status(status, health.map(|(_, health)| health))),
+            Err(error) => problems.push(of_silence(node, error)),
+        }
+        if let Some(missing) = features::missing(on, &known, known_here) {
+            let help = format!("upgrade {node}: see `dyn cluster features`");
+            problems.push(Problem::of(Warning, "feature", node, missing, help));
+        }
+        let Ok(status) = &row.answer else { continue };
+        // A node that is cut off from many others explains why each of them misses it.
+        let worse = rows.iter().filter(|other| missed(other) > missed(row));
+        let worse: Vec<NodeId> = worse.map(|other| other.info.id).collect();
+        problems.extend(of_peers(status, &members, &worse));
+        if status.view != view {
+            problems.push(Problem::of(
+                Advice,
+                "view",
+                node,
+                "its view of the cluster is different",
+                "wait some seconds; if it stays, compare `view` in `dyn status --json`",
+            ));
+        }
+        if !status.gc_paused.is_empty() {
+            problems.push(Problem {
+                follows: is_divided,
+                ..Problem::of(
+                    Warning,
+                    "gc_paused",
+                    node,
+                    format!("garbage collection is paused: {}", status.gc_paused),
+                    format!("see `dyn status --from {node}`: all members must be in reach"),
+                )
+            });
+        }
+    }
+    problems
+}
+
+/// The problems that a node knows of itself.
+fn of_status(status: &StatusReply, health: Option<&HealthReply>) -> Vec<Problem> {
+    let node = status.node.id;
+    let mut problems = Vec::new();
+    if !status.reason.is_empty() {
+        let help = match status.reason.contains('`') {
+            true => format!("run this command; the log of {node} has more"),
+            false => format!(
+                "`dyn status --from {node}` shows which nodes it reaches, and its log has more"
+            ),
+        };
+        problems.push(Problem::of(Warning, "not_serving", node, &status.reason, help));
+    }
+    if !status.disk_problem.is_empty() {
+        problems.push(Problem::of(
+            Warning,
+            "disk",
+            node,
+            &status.disk_problem,
+            format!(
+                "look at the host with `df -h` and `dmesg`; to replace the node: `dyn cluster plan --join NEW --leave {node}`"
+            ),
+        ));
+    }
+    let warnings = match health {
+        Some(health) if !health.warnings.is_empty() => health.warnings.clone(),
+        _ => status.warnings.iter().map(|text| from_sentence(text)).collect(),
+    };
+    problems.extend(warnings.into_iter().map(|warning| of_warning(node, warning)));
+    problems
+}
+
+fn of_silence(node: NodeId, error: &Error) -> Problem {
+    let (code, help) = match error {
+        Error::Protocol { .. } => {
+            ("protocol", "keep its data, and give all nodes and `dyn` one version".into())
+        }
+        _ if needs_certificate(error) => ("certificate", renewal(node)),
+        _ => (
+            "node_down",
+            format!(
+                "start it, or repair the network; if it is gone for good: `dyn cluster plan --replace {node}=NEW`"
+            ),
+        ),
+    };
+    Problem::of(Warning, code, node, reason(error), help)
+}
+
+fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) -> Problem {
+    let bucket = key.split('/').next().unwrap_or_default();
+    let (code, help) = match kind {
+        WarningKind::HotKey => (
+            "hot_key",
+            format!(
+                "cache its value in the clients, or divide it among several keys; `dyn ring locate {key}` shows the nodes that bear the load"
+            ),
+        ),
+        WarningKind::Siblings => (
+            "siblings",
+            format!(
+                "merge them: `dyn get {key} --json`, then `dyn put {key} VALUE --context TOKEN`. If they grow again, a client writes without the context of its reads; `dyn bucket set {bucket} require_context=true` refuses such writes"
+            ),
+        ),
+        WarningKind::Ca => (
+            "certificate",
+            "create a new CA with `dyn cert ca`, then renew all certificates".into(),
+        ),
+        WarningKind::Certificate => ("certificate", renewal(node)),
+        WarningKind::Clock => {
+            ("clock", format!("set the clock of the host of {node}: see `timedatectl` there"))
+        }
+        _ => ("warning", format!("see the log of {node}")),
+    };
+    let is_advice = matches!(kind, WarningKind::HotKey | WarningKind::Siblings);
+    let problem = Problem::of(if is_advice { Advice } else { Warning }, code, node, text, help);
+    Problem { can_wait: code == "certificate", ..problem }
+}
+
+/// Puts fail if no coordinator finds `w` nodes that can store a value, itself included.
+pub(super) fn of_writes(rows: &[NodeStatus], w: usize) -> Option<Problem> {
+    let stores = |status: &StatusReply| status.serving && status.disk_problem.is_empty();
+    // A member that does not answer here may still store values for the nodes that reach it.
+    let able = rows.iter().filter(|row| row.answer.as_ref().map_or(true, stores));
+    let able: Vec<NodeId> = able.map(|row| row.info.id).collect();
+    let coordinators = rows.iter().flat_map(|row| &row.answer).filter(|status| stores(status));
+    let found = coordinators.map(|status| {
+        1 + status.peers.iter().filter(|peer| peer.connected && able.contains(&peer.id)).count()
+    });
+    let needed = w.min(rows.len());
+    let nodes = text::count(needed as u64, "connected node");
+    let text = format!("writes fail: they need {nodes} with a working disk");
+    let help = "solve the problems of the nodes below";
+    (found.max().unwrap_or(0) < needed)
+        .then(|| Problem::of(Severity::Critical, "writes", None, text, help))
+}
+
+fn renewal(node: NodeId) -> String {
+    format!(
+        "`dyn cert node {node} --ca ca --out {node} --force`, copy the folder to the host, and send the node SIGHUP"
+    )
+}
+
+/// Peers to which a node has no good connection.
+fn of_peers(status: &StatusReply, members: &[NodeId], worse: &[NodeId]) -> Vec<Problem> {
+    let node = status.node.id;
+    let mut problems = Vec::new();
+    for (state, code, text) in [
+        (PeerState::Expired, "certificate", "expired certificate:"),
+        (PeerState::Down, "no_connection", "no connection to"),
+        (PeerState::Suspect, "suspected", "suspects"),
+    ] {
+        let is_meant = |peer: &&PeerStatus| peer_state(peer) == state && members.contains(&peer.id);
+        let peers: Vec<NodeId> = status.peers.iter().filter(is_meant).map(|peer| peer.id).collect();
+        if !peers.is_empty() {
+            let help = format!("check the network between them: `dyn status --from {node}`");
+            problems.push(Problem {
+                // The other node has a problem of its own, which is to be solved first.
+                follows: state == PeerState::Expired
+                    || peers.iter().all(|peer| worse.contains(peer)),
+                ..Problem::of(
+                    Severity::Warning,
+                    code,
+                    node,
+                    format!("{text} {}", text::join(peers)),
+                    help,
+                )
+            });
+        }
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::super::ranked;
+    use super::super::tests::names;
+    use super::*;
+    use crate::fixtures::{node_info, peer, status};
+
+    fn row(id: &str, status: StatusReply) -> NodeStatus {
+        NodeStatus { info: node_info(id), answer: Ok(status) }
+    }
+
+    fn silent(id: &str) -> NodeStatus {
+        NodeStatus { info: node_info(id), answer: Err(Error::Connect { message: "long".into() }) }
+    }
+
+    fn found(rows: &[NodeStatus]) -> Vec<String> {
+        names(&ranked(of_nodes(Digest(1), &Features::default(), rows, &[])))
+    }
+
+    #[test]
+    fn silent_node_is_one_problem() {
+        let paused = StatusReply {
+            gc_paused: "n3 cannot be reached".into(),
+            ..status("n1", vec![peer("n2", true, 0), peer("n3", false, 9000)])
+        };
+        let n2 = status("n2", vec![peer("n1", true, 0), peer("n3", false, 9000)]);
+        assert_eq!(
+            found(&[row("n1", paused), row("n2", n2), silent("n3")]),
+            ["warning node_down n3"]
+        );
+    }
+
+    #[test]
+    fn broken_link_between_living_nodes_is_a_problem() {
+        let n1 = status("n1", vec![peer("n2", false, 9000)]);
+        let n2 = status("n2", vec![peer("n1", true, 8500)]);
+        let alone = [row("n1", status("n1", vec![])), row("n2", n2.clone())];
+        assert_eq!(found(&alone), ["warning suspected n2"]);
+        let expected = ["warning no_connection n1"];
+        assert_eq!(found(&[row("n1", n1), row("n2", n2)]), expected);
+        assert!(found(&[row("n1", status("n1", vec![peer("n2", true, 0)]))]).is_empty());
+    }
+
+    #[test]
+    fn node_of_another_version_is_not_down() {
+        let answer = Err(Error::Protocol { node: node_info("n1").id, message: String::new() });
+        assert_eq!(found(&[NodeStatus { info: node_info("n1"), answer }]), ["warning protocol n1"]);
+    }
+
+    #[test]
+    fn kind_of_a_warning_counts_and_not_its_words() {
+        let warning = proto::Warning::new(WarningKind::Clock, "its certificate".into());
+        assert_eq!(of_warning(node_info("n1").id, warning).code, "clock");
+    }
+
+    #[test]
+    fn writes_need_connected_nodes_with_working_disks() {
+        let n1 = |connected| row("n1", status("n1", vec![peer("n2", connected, 0)]));
+        let full = StatusReply { disk_problem: "full".into(), ..status("n2", vec![]) };
+        for (rows, fail) in [
+            (vec![n1(false)], false),
+            (vec![n1(true), silent("n2")], false),
+            (vec![n1(false), silent("n2")], true),
+            (vec![n1(true), row("n2", full)], true),
+            (vec![silent("n1"), silent("n2")], true),
+        ] {
+            assert_eq!(of_writes(&rows, 2).is_some(), fail, "{rows:?}");
+        }
+    }
+
+    #[test]
+    fn warnings_of_nodes_get_their_help() {
+        for (warning, code, help) in [
+            ("its certificate expires in 5 days: replace it", "certificate", "dyn cert node n1"),
+            ("the CA of its certificate has expired: replace it", "certificate", "dyn cert ca"),
+            ("its clock is 90 s behind those of most other members", "clock", "timedatectl"),
+            ("n9 at x:1 belongs to another founding", "warning", "log of n1"),
+            ("hot key: 50 % of 1000 requests per second are for b/k", "hot_key", "locate b/k"),
+            ("many siblings: 11 at the latest read of the key b/k", "siblings", "dyn get b/k"),
+        ] {
+            let problem = of_warning("n1".parse().unwrap(), from_sentence(warning));
+            assert_eq!((problem.code, &problem.text[..]), (code, warning));
+            assert!(problem.help.contains(help), "{problem:?}");
+        }
+        let sick = StatusReply {
+            reason: "waits".into(),
+            disk_problem: "the disk is nearly full".into(),
+            view: Digest(7),
+            ..status("n1", vec![])
+        };
+        let expected = ["warning not_serving n1", "warning disk n1", "advice view n1"];
+        assert_eq!(found(&[row("n1", sick)]), expected);
+    }
+}

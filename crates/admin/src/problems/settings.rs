@@ -1,0 +1,183 @@
+//! Risky settings, placement, versions, and the certificate of this client.
+
+use std::collections::BTreeMap;
+
+use dynkv_client::proto::Buckets;
+use dynkv_client::ring::{NodeId, Ring};
+
+use super::Problem;
+use super::Severity::{Advice, Warning};
+use crate::nodes::NodeStatus;
+use crate::text;
+
+const DAY_S: u64 = 24 * 60 * 60;
+
+/// Nodes warn so many days before their certificates expire, and so does this.
+const EXPIRY_DAYS: u64 = 30;
+
+/// Partitions with fewer copies than wanted, or with all copies in one place.
+pub(super) fn of_placement(ring: &Ring) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let (members, spread) = (ring.member_spread(), ring.spread());
+    let wanted = usize::from(ring.replica_count());
+    if members.nodes < wanted {
+        problems.push(Problem::of(
+            Warning,
+            "few_members",
+            None,
+            format!(
+                "each value has {} instead of {wanted}, because there are too few members",
+                text::count(members.nodes as u64, "replica")
+            ),
+            "add nodes: `dyn node start --join`",
+        ));
+    }
+    for (what, used, possible) in
+        [("host", spread.hosts, members.hosts), ("zone", spread.zones, members.zones)]
+    {
+        if used == 1 && possible > 1 && spread.nodes > 1 {
+            problems.push(Problem::of(
+                Advice,
+                "placement",
+                None,
+                format!("some partitions have all their replicas in one {what}"),
+                format!(
+                    "add nodes to the other {what}s, or change their weights: `dyn cluster plan`"
+                ),
+            ));
+        }
+    }
+    problems
+}
+
+/// Buckets that can lose acknowledged writes, or whose reads can miss them.
+pub(super) fn of_buckets(buckets: &Buckets, ring: &Ring) -> Vec<Problem> {
+    let replicas = usize::from(ring.replica_count()).min(ring.members().len());
+    let mut problems = Vec::new();
+    for (bucket, properties) in buckets.iter() {
+        if properties.dw == 0 {
+            problems.push(Problem::of(
+                Advice,
+                "settings",
+                None,
+                format!("bucket {bucket} has dw = 0: writes of the last moment are lost if all replicas lose power"),
+                format!("`dyn bucket set {bucket} dw=1`"),
+            ));
+        }
+        if usize::from(properties.r) + usize::from(properties.w) <= replicas {
+            problems.push(Problem::of(
+                Advice,
+                "settings",
+                None,
+                format!(
+                    "bucket {bucket} has r + w = {}, and {replicas} replicas: a get may miss the latest put",
+                    properties.r + properties.w
+                ),
+                format!("`dyn bucket set {bucket} r=2 w=2`"),
+            ));
+        }
+    }
+    problems
+}
+
+/// Nodes with different versions.
+pub(super) fn of_versions(rows: &[NodeStatus]) -> Option<Problem> {
+    let mut versions: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
+    for status in rows.iter().filter_map(|row| row.answer.as_ref().ok()) {
+        versions.entry(&status.node.version).or_default().push(status.node.id);
+    }
+    let on = |(version, nodes)| format!("{version} on {}", text::join::<&NodeId>(nodes));
+    let list: Vec<String> = versions.iter().map(on).collect();
+    (list.len() > 1).then(|| {
+        Problem::of(
+            Advice,
+            "versions",
+            None,
+            format!("the nodes have different versions: {}", list.join("; ")),
+            "complete the upgrade; `dyn cluster features` shows what it enables",
+        )
+    })
+}
+
+/// The certificate of the client that asks.
+pub(super) fn of_client(expiry_s: u64, now_s: u64) -> Option<Problem> {
+    let days = expiry_s.saturating_sub(now_s) / DAY_S;
+    let text = format!("the certificate of this client expires in {}", text::count(days, "day"));
+    let help = "`dyn cert client NAME --ca ca --seed HOST:PORT --out FILE --force`";
+    let problem = Problem::of(Warning, "certificate", None, text, help);
+    (days < EXPIRY_DAYS).then_some(Problem { can_wait: true, ..problem })
+}
+
+#[cfg(test)]
+mod tests {
+    use dynkv_client::proto::{BucketChange, StatusReply};
+    use dynkv_client::ring::{
+        Change, Entry, Founding, FoundingId, History, Member, Membership, PartitionCount,
+    };
+
+    use super::super::tests::names;
+    use super::*;
+    use crate::fixtures::{node_info, status};
+
+    fn ring(members: &[(&str, &str)]) -> Ring {
+        let members = members.iter().map(|(zone, host)| (*zone, *host)).enumerate().map(
+            |(n, (zone, host))| {
+                Member::new(format!("n{n}").parse().unwrap()).with_zone(zone).with_host(host)
+            },
+        );
+        let mut ring = Ring::empty(PartitionCount::new(16).unwrap(), 3);
+        members.for_each(|member| ring.join(member).unwrap());
+        ring
+    }
+
+    #[test]
+    fn replicas_should_be_in_several_places() {
+        let found = |members: &[(&str, &str)]| names(&of_placement(&ring(members)));
+        assert!(found(&[("a", ""), ("b", ""), ("c", "")]).is_empty());
+        assert!(found(&[("", ""), ("", ""), ("", "")]).is_empty());
+        assert_eq!(found(&[("", "")]), ["warning few_members"]);
+        // Only 16 partitions, and much more weight in one zone.
+        assert!(found(&[("a", "h"), ("a", "h"), ("a", "h")]).is_empty());
+    }
+
+    #[test]
+    fn risky_properties_of_buckets_are_named() {
+        let ring = ring(&[("", ""), ("", ""), ("", "")]);
+        let found = |properties: &[(&str, &str)]| {
+            let mut change = BucketChange::new("b");
+            properties.iter().for_each(|(name, value)| change.set(name, value).unwrap());
+            let member = Member::new("n1".parse().unwrap());
+            let founding = Founding {
+                id: FoundingId::new(7),
+                cluster: "c".into(),
+                partitions: PartitionCount::new(16).unwrap(),
+                replicas: 3,
+                members: vec![member.clone()],
+            };
+            let mut history = History::new();
+            for (time, change) in [(1, Change::Create(founding)), (2, change.to_change())] {
+                history.insert(Entry::new(time, member.id, change).unwrap()).unwrap();
+            }
+            let buckets = Buckets::fold(&Membership::fold(&history));
+            of_buckets(&buckets, &ring).into_iter().map(|problem| problem.text).collect::<Vec<_>>()
+        };
+        assert!(found(&[("conflict", "lww")]).is_empty());
+        assert!(found(&[("r", "1")])[0].contains("r + w = 3, and 3 replicas"));
+        assert!(found(&[("dw", "0")])[0].contains("dw = 0"));
+    }
+
+    #[test]
+    fn mixed_versions_and_old_certificates_are_problems() {
+        let row = |id: &str, version: &str| {
+            let mut status = StatusReply { ..status(id, vec![]) };
+            status.node.version = version.into();
+            NodeStatus { info: node_info(id), answer: Ok(status) }
+        };
+        assert_eq!(of_versions(&[row("n1", "1.0"), row("n2", "1.0")]), None);
+        let mixed = of_versions(&[row("n1", "1.0"), row("n2", "1.1"), row("n3", "1.0")]).unwrap();
+        assert!(mixed.text.ends_with("1.0 on n1, n3; 1.1 on n2"), "{mixed:?}");
+        assert_eq!(of_client(40 * DAY_S, 10 * DAY_S), None);
+        assert!(of_client(40 * DAY_S, 11 * DAY_S).unwrap().text.contains("29 days"));
+        assert!(of_client(5, 10).is_some());
+    }
+}

@@ -1,0 +1,81 @@
+//! One round of questions to all nodes, from which the diagnosis is made.
+
+use std::sync::Arc;
+
+use dynkv_client::proto::{
+    FailureCode, HealthReply, HintsReply, TransfersReply, Warning, WarningKind,
+};
+use dynkv_client::ring::NodeId;
+use dynkv_client::{Client, ClusterView, Error, metric_samples};
+
+use crate::nodes::{NodeAnswer, NodeStatus, Question, Round, answer_time, members};
+
+/// The answers of all members at one moment. All lists have the same nodes in the same order.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Survey {
+    /// The cluster as the client knew it after the answers.
+    pub view: Arc<ClusterView>,
+    /// The state of each node, and how it sees the others.
+    pub status: Vec<NodeStatus>,
+    /// The problems that each node knows of.
+    pub health: Vec<NodeAnswer<HealthReply>>,
+    /// The hints that each node keeps.
+    pub hints: Vec<NodeAnswer<HintsReply>>,
+    /// The partitions that move.
+    pub transfers: Vec<NodeAnswer<TransfersReply>>,
+}
+
+impl Survey {
+    /// Asks all members at the same time.
+    pub async fn take(client: &Client) -> Survey {
+        let (round, limit) = (Round::new(client), answer_time(client));
+        let members = members(&client.view());
+        let ids: Vec<NodeId> = members.iter().map(|info| info.id).collect();
+        let (status, health, hints, transfers) = tokio::join!(
+            round.status(members, limit),
+            round.ask(&ids, |node| health(client.clone(), node)),
+            round.ask(&ids, |node| client.hints(node).timeout(limit)),
+            round.ask(&ids, |node| client.transfers(node).timeout(limit)),
+        );
+        Survey { view: client.view(), status, health, hints, transfers }
+    }
+}
+
+/// Asks a node for its health. Nodes of 0.1.1 have the numbers in their metrics, and the warnings
+/// only in their status.
+fn health(client: Client, node: NodeId) -> Question<HealthReply> {
+    Box::pin(async move {
+        let limit = answer_time(&client);
+        let metrics = match client.health(node).timeout(limit).await {
+            Err(Error::NotDone { code: FailureCode::UnknownKind, .. }) => {
+                client.metrics(node).timeout(limit).await?
+            }
+            answer => return answer,
+        };
+        let sum = |name| metric_samples(&metrics, name).map(|(_, value)| value).sum::<f64>() as u64;
+        Ok(HealthReply {
+            warnings: Vec::new(),
+            partitions_without_majority: sum("dynkv_partitions_without_majority"),
+            records_unhealed: sum("dynkv_records_unhealed"),
+            puts_refused_siblings: sum("dynkv_puts_refused_siblings_total"),
+            requests_refused_memory: sum("dynkv_requests_refused_memory"),
+        })
+    })
+}
+
+/// The kind of a warning that came as a sentence only. These are the words of 0.1.1, which cannot
+/// change any more.
+pub(crate) fn from_sentence(text: &str) -> Warning {
+    let after = |words| text.split_once(words).unwrap_or_default().1;
+    let kinds = [
+        ("hot key", WarningKind::HotKey, after(" are for ")),
+        ("many siblings", WarningKind::Siblings, after(" the key ")),
+        ("the CA of", WarningKind::Ca, ""),
+        ("its certificate", WarningKind::Certificate, ""),
+        ("its clock", WarningKind::Clock, ""),
+    ];
+    let known = kinds.into_iter().find(|(start, ..)| text.starts_with(start));
+    let (_, kind, key) = known.unwrap_or(("", WarningKind::Other, ""));
+    Warning { kind, key: key.into(), text: text.into() }
+}

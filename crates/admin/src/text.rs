@@ -1,0 +1,64 @@
+//! How messages show lists, sizes and times.
+
+use std::fmt::Display;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytesize::ByteSize;
+
+/// The last millisecond of the year 9999: RFC 3339 has no later time.
+const TIME_MS_MAX: u64 = 253_402_300_799_999;
+
+/// `1 key`, `2 keys`.
+pub fn count(number: u64, noun: &str) -> String {
+    let s = if number == 1 { "" } else { "s" };
+    format!("{number} {noun}{s}")
+}
+
+/// Items separated by commas: `n1, n2`.
+pub fn join<T: Display>(items: impl IntoIterator<Item = T>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// A number of bytes: `1.5 MiB`.
+pub fn bytes(count: u64) -> String {
+    ByteSize(count).to_string()
+}
+
+/// A time in milliseconds since 1970: `2026-01-31T12:00:00Z`.
+pub fn utc(time_ms: u64) -> String {
+    let time = UNIX_EPOCH + Duration::from_millis(time_ms.min(TIME_MS_MAX));
+    humantime::format_rfc3339_seconds(time).to_string()
+}
+
+/// A duration without the parts that are too small to matter: `3h 5m`.
+pub fn duration(ms: u64) -> String {
+    let precision_ms = match ms {
+        0..1000 => 1,
+        1000..3_600_000 => 1000,
+        3_600_000..86_400_000 => 60_000,
+        _ => 3_600_000,
+    };
+    humantime::format_duration(Duration::from_millis(ms - ms % precision_ms)).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_and_lists() {
+        assert_eq!((count(1, "key"), count(0, "key")), ("1 key".into(), "0 keys".into()));
+        assert_eq!(join(["n1", "n2"]), "n1, n2");
+        assert_eq!(join([0; 0]), "");
+        let shown = [0, 1023, 1536, 1 << 20, 5 << 30].map(bytes);
+        assert_eq!(shown, ["0 B", "1023 B", "1.5 KiB", "1.0 MiB", "5.0 GiB"]);
+    }
+
+    #[test]
+    fn times_and_durations() {
+        assert_eq!(utc(951_782_399_999), "2000-02-28T23:59:59Z");
+        assert_eq!(utc(u64::MAX), "9999-12-31T23:59:59Z");
+        let shown = [0, 999, 59_999, 61_000, 7_265_000, 90_000_000].map(duration);
+        assert_eq!(shown, ["0s", "999ms", "59s", "1m 1s", "2h 1m", "1day 1h"]);
+    }
+}

@@ -1,0 +1,32 @@
+//! The files of a certificate authority.
+
+use std::path::{Path, PathBuf};
+
+use dynkv_client::net::certs::CertificateAuthority;
+
+use crate::error::CliError;
+use crate::files::{self, Access};
+
+/// The files of an authority in its folder.
+pub(crate) fn ca_paths(dir: &Path) -> [PathBuf; 2] {
+    [dir.join("ca.pem"), dir.join("ca.key")]
+}
+
+/// Reads the authority that `dyn cert ca` wrote to `dir`.
+pub(crate) fn load_ca(dir: &Path) -> Result<CertificateAuthority, CliError> {
+    let [cert, key] = ca_paths(dir);
+    if !cert.exists() {
+        let dir = dir.display();
+        return Err(CliError::Usage(format!(
+            "there is no certificate authority in {dir}: give the folder that `dyn cert ca` wrote, or create one with `dyn cert ca --cluster NAME --dir {dir}`"
+        )));
+    }
+    Ok(CertificateAuthority::from_pem(&files::read_text(&cert)?, &files::read_text(&key)?)?)
+}
+
+/// Writes an authority to `dir`.
+pub(crate) fn save_ca(ca: &CertificateAuthority, dir: &Path) -> Result<(), CliError> {
+    let [cert, key] = ca_paths(dir);
+    files::write(&key, ca.key_pem().as_bytes(), Access::Private)?;
+    files::write(&cert, ca.cert_pem().as_bytes(), Access::Public)
+}

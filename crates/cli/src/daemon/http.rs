@@ -1,0 +1,236 @@
+//! The HTTP gateway of `dyn dev`, `dyn node start` and `dyn gateway`.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
+
+use clap::Args;
+use dynkv_client::net::{Endpoint, Identity, https};
+use dynkv_client::ring::NodeId;
+use dynkv_client::{Client, ClusterFile, Options};
+use dynkv_http::{Gateway, Listener, MakeReport, Playground};
+use tokio::runtime;
+use tokio::sync::oneshot;
+
+use crate::daemon::config::NodeFile;
+use crate::error::CliError;
+use crate::files;
+
+/// The port of the gateway of `dyn dev`.
+const DEV_PORT: u16 = 7480;
+
+/// Shorter than usual, because reports about the cluster wait for nodes that are down, and people
+/// watch these reports.
+const CONNECT_TIMEOUT_MS: u32 = 1000;
+
+/// How many ports `dyn dev` tries before it lets the system choose one.
+const DEV_PORTS: u16 = 100;
+
+/// The certificate that the gateway presents, if it is not the one of the node or client.
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct HttpsFiles {
+    /// A certificate for HTTPS, with its chain [default: the certificate with which this process
+    /// connects to the cluster]
+    #[arg(long, value_name = "FILE", requires = "http_key")]
+    pub(crate) http_certificate: Option<PathBuf>,
+    /// The private key of that certificate
+    #[arg(long, value_name = "FILE", requires = "http_certificate")]
+    pub(crate) http_key: Option<PathBuf>,
+}
+
+impl HttpsFiles {
+    /// These files, or those of a node's configuration.
+    pub(crate) fn or(self, file: &NodeFile) -> HttpsFiles {
+        match self.http_certificate {
+            Some(_) => self,
+            None => HttpsFiles {
+                http_certificate: file.http_certificate.clone(),
+                http_key: file.http_key.clone(),
+            },
+        }
+    }
+
+    /// Reads the certificate, and what checks the tokens of clients.
+    pub(crate) fn read(
+        &self,
+        upstream: &Upstream,
+    ) -> Result<(Arc<https::ServerConfig>, https::TokenVerifier), CliError> {
+        let own = match (&self.http_certificate, &self.http_key) {
+            (Some(cert), Some(key)) => {
+                Some((cert, files::read_text(cert)?, files::read_text(key)?))
+            }
+            _ => None,
+        };
+        let pem = own.as_ref().map(|(_, cert, key)| (&cert[..], &key[..]));
+        let path = own.as_ref().map_or(Path::new(""), |(path, ..)| path.as_path());
+        let unusable = |source| CliError::NodeCertificate { path: path.to_owned(), source };
+        let identity = upstream.identity()?;
+        let tls = https::server_config(&identity, pem).map_err(unusable)?;
+        let tokens = https::TokenVerifier::new(&identity).map_err(unusable)?;
+        Ok((tls, tokens))
+    }
+}
+
+/// The options of the gateway of `dyn dev`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct DevHttp {
+    /// The port for HTTP and the console [default: 7480, or the next free one]
+    #[arg(long, value_name = "PORT")]
+    http_port: Option<u16>,
+    /// The address of a proxy in front of the console, such as http://dev.test:8080; may be
+    /// repeated. All its clients and pages may read and change everything
+    #[arg(long, value_name = "ORIGIN", value_parser = parse_origin)]
+    #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
+    allow_origin: Vec<String>,
+}
+
+fn parse_origin(text: &str) -> Result<String, &'static str> {
+    let origin = text.trim_end_matches('/');
+    match origin.split_once("://") {
+        Some(("http" | "https", host)) if !host.contains(['/', '*', ' ']) => Ok(origin.into()),
+        _ => Err("write http://HOST[:PORT] or https://HOST[:PORT], without a path"),
+    }
+}
+
+/// How the gateway reaches the cluster.
+pub(crate) enum Upstream {
+    /// As the client of a cluster file.
+    File(ClusterFile),
+    /// As the node in whose process it runs.
+    Node { identity: Identity, seeds: Vec<String> },
+}
+
+impl Upstream {
+    async fn connect(&self) -> Result<Client, CliError> {
+        let mut options = Options::default();
+        options.net.connect_timeout_ms = CONNECT_TIMEOUT_MS;
+        match self {
+            Upstream::File(file) => Ok(Client::with_options(file, options).await?),
+            Upstream::Node { identity, seeds } => {
+                let endpoint = Endpoint::client(identity.clone(), options.net.clone())
+                    .map_err(dynkv_client::ConnectError::from)?;
+                Ok(Client::with_endpoint(endpoint, seeds.clone(), options).await?)
+            }
+        }
+    }
+
+    fn identity(&self) -> Result<Identity, CliError> {
+        match self {
+            Upstream::File(file) => file.identity().map_err(CliError::ClusterFile),
+            Upstream::Node { identity, .. } => Ok(identity.clone()),
+        }
+    }
+}
+
+/// Where the gateway listens.
+pub(crate) enum Listen {
+    /// For programs on this machine, without TLS: at port 7480 or the next free one.
+    Dev(Playground, DevHttp),
+    /// With TLS.
+    Https(SocketAddr, HttpsFiles),
+}
+
+impl Listen {
+    async fn bind(&self, upstream: &Upstream) -> Result<Listener, CliError> {
+        match self {
+            Listen::Dev(_, DevHttp { http_port, allow_origin }) => {
+                // Port 0 takes any free one.
+                for port in (DEV_PORT..DEV_PORT + DEV_PORTS).chain([0]) {
+                    let address =
+                        SocketAddr::from((Ipv4Addr::LOCALHOST, http_port.unwrap_or(port)));
+                    match Listener::bind_local(address).await {
+                        Ok(listener) => return Ok(listener.allow_origins(allow_origin.clone())),
+                        Err(error)
+                            if error.kind() == io::ErrorKind::AddrInUse && http_port.is_none() => {}
+                        Err(error) => return Err(not_bound(address, "--http-port")(error)),
+                    }
+                }
+                Err(CliError::Refused("no port is free for HTTP: stop other programs".into()))
+            }
+            Listen::Https(address, files) => {
+                let (tls, tokens) = files.read(upstream)?;
+                Listener::bind(*address, tls, tokens).await.map_err(not_bound(*address, "--http"))
+            }
+        }
+    }
+}
+
+fn not_bound(address: SocketAddr, option: &str) -> impl FnOnce(io::Error) -> CliError {
+    move |error| {
+        CliError::Refused(format!(
+            "cannot listen for HTTP on {address} ({error}): choose another address with {option}"
+        ))
+    }
+}
+
+/// A running gateway. It has its own thread, so that its work does not delay that of a node.
+pub(crate) struct Http {
+    pub(crate) address: SocketAddr,
+    stop: oneshot::Sender<()>,
+    stopped: oneshot::Receiver<()>,
+}
+
+impl Http {
+    /// Connects to the cluster and listens. `nodes` run in this process.
+    pub(crate) async fn start(
+        listen: Listen,
+        upstream: Upstream,
+        nodes: Vec<NodeId>,
+    ) -> Result<Http, CliError> {
+        let failed = |error: io::Error| {
+            CliError::Refused(format!(
+                "cannot start a thread for HTTP ({error}): raise the limit on processes"
+            ))
+        };
+        let runtime =
+            runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+        let (ready, started) = oneshot::channel();
+        let (stop, stopping) = oneshot::channel::<()>();
+        let (ended, stopped) = oneshot::channel();
+        let run = async move {
+            let bound = async {
+                let listener = listen.bind(&upstream).await?;
+                let address = listener.local_addr().map_err(failed)?;
+                Ok::<_, CliError>((listener, address, upstream.connect().await?))
+            };
+            match bound.await {
+                Err(error) => drop(ready.send(Err(error))),
+                Ok((listener, address, client)) => {
+                    // If the command has ended meanwhile, `stopping` ends the gateway at once.
+                    let _ = ready.send(Ok(address));
+                    let playground = match listen {
+                        Listen::Dev(playground, _) => Some(playground),
+                        Listen::Https(..) => None,
+                    };
+                    let report = Some(dynkv_http::report as MakeReport);
+                    let options =
+                        dynkv_http::Options { nodes, report, playground, ..Default::default() };
+                    let gateway = Gateway::new(client.clone(), options);
+                    listener.serve(gateway, async { drop(stopping.await) }).await;
+                    client.close().await;
+                }
+            }
+            let _ = ended.send(());
+        };
+        thread::Builder::new().spawn(move || runtime.block_on(run)).map_err(failed)?;
+        match started.await {
+            Ok(started) => Ok(Http { address: started?, stop, stopped }),
+            Err(_) => Err(CliError::Refused(
+                "the HTTP gateway has stopped unexpectedly: see the log above".into(),
+            )),
+        }
+    }
+
+    /// Answers the requests in progress, and stops.
+    pub(crate) async fn stop(self) {
+        drop(self.stop);
+        let _ = self.stopped.await;
+    }
+
+    /// Resolves when the gateway has ended by itself, which is a bug.
+    pub(crate) async fn ended(&mut self) {
+        let _ = (&mut self.stopped).await;
+    }
+}

@@ -1,0 +1,171 @@
+//! Logs on stderr.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use clap::{Args, ValueEnum};
+use tracing_subscriber::filter::{FilterExt, Targets};
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::format::{Format, JsonFields};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::{Layer, Registry, fmt, reload};
+
+use crate::daemon::log_repeats::{LimitRepeats, Repeats, WithRepeats};
+use crate::error::CliError;
+use crate::output;
+
+/// The environment variable that holds the filter.
+const VARIABLE: &str = "DYN_LOG";
+
+/// The filter of the running log.
+static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+
+/// The option of commands that run for long.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct LogOptions {
+    /// How log lines are written to stderr
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    pub(crate) log_format: LogFormat,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LogFormat {
+    /// For people
+    #[default]
+    Text,
+    /// Each line is a JSON object
+    Json,
+}
+
+/// Sends logs to stderr, filtered by `DYN_LOG`, or by `default` if that is unset.
+pub(crate) fn start(default: &str, format: LogFormat) -> Result<(), CliError> {
+    let filter = match variable() {
+        Some(wanted) => parse(VARIABLE, &wanted)?,
+        None => parse("the default", default)?,
+    };
+    let (filter, handle) = reload::Layer::new(filter);
+    let repeats = Arc::<Repeats>::default();
+    let lines = lines(format, repeats.clone(), io::stderr, output::colours());
+    let lines = lines.with_filter(filter.and(LimitRepeats(repeats)));
+    // Not an `Option` of a layer: with `None`, all spans of all libraries would be kept for it.
+    let layers: Vec<Box<dyn Layer<Registry> + Send + Sync>> = vec![Box::new(lines)];
+    #[cfg(feature = "otel")]
+    let layers = {
+        let mut layers = layers;
+        if let Some(traces) = crate::daemon::traces::layer::<Registry>()? {
+            layers.push(Box::new(traces));
+        }
+        layers
+    };
+    let subscriber = tracing_subscriber::registry().with(layers);
+    if format == LogFormat::Json {
+        output::write_messages_as_json();
+    }
+    // Fails only if a subscriber is set already. That one stays.
+    if tracing::subscriber::set_global_default(subscriber).is_ok() {
+        FILTER.get_or_init(|| handle);
+    }
+    if log::set_logger(&EngineLog).is_ok() {
+        log::set_max_level(log::LevelFilter::Warn);
+    }
+    Ok(())
+}
+
+/// Forwards the warnings and errors of the storage engine. Only they say why a compaction failed.
+struct EngineLog;
+
+impl log::Log for EngineLog {
+    fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
+        ["fjall", "lsm_tree"].iter().any(|engine| metadata.target().starts_with(engine))
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        match record.level() {
+            _ if !self.enabled(record.metadata()) => {}
+            log::Level::Error => tracing::error!(target: "dynkv_node::engine", "{}", record.args()),
+            _ => tracing::warn!(target: "dynkv_node::engine", "{}", record.args()),
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+/// Writes log lines to `writer`.
+fn lines(
+    format: LogFormat,
+    repeats: Arc<Repeats>,
+    writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
+    colours: bool,
+) -> Box<dyn Layer<Registry> + Send + Sync> {
+    let lines = fmt::layer().with_writer(writer);
+    match format {
+        LogFormat::Text => {
+            let format = WithRepeats::text(repeats, Format::default());
+            lines.with_ansi(colours).event_format(format).boxed()
+        }
+        LogFormat::Json => {
+            let format = Format::default().json().flatten_event(true).with_current_span(false);
+            let format = WithRepeats::json(repeats, format);
+            lines.fmt_fields(JsonFields::new()).event_format(format).boxed()
+        }
+    }
+}
+
+/// The value of `DYN_LOG`, if it is set.
+pub(crate) fn variable() -> Option<String> {
+    std::env::var(VARIABLE).ok().filter(|filter| !filter.is_empty())
+}
+
+/// Reads a filter. `source` names it in errors.
+pub(crate) fn parse(source: &str, filter: &str) -> Result<Targets, CliError> {
+    filter.parse().map_err(|error| {
+        CliError::Usage(format!(
+            "{source} is not a valid filter ({error}): use error, warn, info, debug or trace, or for example dynkv_node=debug"
+        ))
+    })
+}
+
+/// Changes the filter of the running log.
+pub(crate) fn set_filter(filter: Targets) {
+    if let Some(running) = FILTER.get() {
+        // Fails only if the log has ended.
+        let _ = running.reload(filter);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use serde_json::Value;
+    use tracing::{Dispatch, dispatcher};
+
+    use super::*;
+
+    /// The line of a thread that says that its disk is full.
+    fn logged(thread: &str, format: LogFormat) -> String {
+        let (reader, writer) = io::pipe().unwrap();
+        let repeats = Arc::<Repeats>::default();
+        let lines = lines(format, repeats.clone(), Arc::new(writer), false);
+        let lines = lines.with_filter(LimitRepeats(repeats));
+        let log = Dispatch::new(tracing_subscriber::registry().with(lines));
+        let run = move || {
+            dispatcher::with_default(&log, || tracing::warn!(free = 5, "the disk is full"));
+        };
+        thread::Builder::new().name(thread.into()).spawn(run).unwrap().join().unwrap();
+        io::read_to_string(reader).unwrap()
+    }
+
+    #[test]
+    fn lines_name_the_node_if_several_share_the_process() {
+        let text = |thread| logged(thread, LogFormat::Text);
+        assert!(text("node n1").starts_with("n1: 20"), "{}", text("node n1"));
+        assert!(text("node n1 disk").starts_with("n1: 20"), "{}", text("node n1 disk"));
+        assert!(text("main").starts_with("20"), "{}", text("main"));
+        let json =
+            |thread| -> Value { serde_json::from_str(&logged(thread, LogFormat::Json)).unwrap() };
+        assert_eq!(json("node n1")["this_node"], "n1");
+        assert_eq!(json("node n1")["message"], "the disk is full");
+        assert_eq!(json("main").get("this_node"), None);
+    }
+}

@@ -1,0 +1,59 @@
+//! The reports of `dynkv-admin` as JSON.
+
+use axum::http::StatusCode;
+use dynkv_admin::members::{Changes, Order, apply, plan};
+use dynkv_admin::{AdminError, hints, locate, problems, repairs, ring, status, transfers};
+use dynkv_client::Client;
+use futures_util::future::BoxFuture;
+use serde_json::{Value, json};
+
+use crate::gateway::{Inner, Report, ReportError};
+use crate::problem::Problem;
+
+/// Makes the same reports as `dyn`: the value for [`Options::report`](crate::Options::report).
+pub fn report(client: Client, report: Report) -> BoxFuture<'static, Result<Value, ReportError>> {
+    Box::pin(async move {
+        as_json(&client, report).await.map_err(|error| match error {
+            AdminError::Request(_, source) => ReportError::Failed(source),
+            AdminError::Invalid(reason) => ReportError::Invalid(reason),
+            other => ReportError::Refused(other.to_string()),
+        })
+    })
+}
+
+async fn as_json(client: &Client, report: Report) -> Result<Value, AdminError> {
+    Ok(match report {
+        Report::Status => json!(status::report(client).await),
+        Report::Problems => json!(problems::report(client).await),
+        Report::Ring => json!(ring::report(client)?),
+        Report::Hints => json!(hints::report(client).await),
+        Report::Transfers => json!(transfers::report(client, None).await?),
+        Report::Repairs => json!(repairs::report(client).await),
+        Report::Locate { bucket, key, versions } => {
+            json!(locate::report(client, &bucket, &key, versions).await?)
+        }
+        Report::Plan(changes) => json!(plan(client, Changes::from_json(changes)?, None).await?),
+        Report::Apply(order) => json!(apply(client, &Order::from_json(order)?).await?),
+    })
+}
+
+/// Has the program make a report.
+pub(crate) async fn make_report(gateway: &Inner, report: Report) -> Result<Value, Problem> {
+    let Some(make) = gateway.options.report else {
+        return Err(Problem::new(
+            StatusCode::NOT_IMPLEMENTED,
+            "no_reports",
+            "this gateway makes no reports",
+            "Use the gateway of `dyn`, or set `Options::report` to `dynkv_http::report`.",
+        ));
+    };
+    let made = make(gateway.client.clone(), report).await;
+    made.map_err(|error| match error {
+        ReportError::Invalid(reason) => Problem::invalid(reason),
+        ReportError::Refused(reason) => {
+            let advice = "Repeat the request when this has changed.";
+            Problem::new(StatusCode::CONFLICT, "refused", reason, advice)
+        }
+        ReportError::Failed(error) => error.into(),
+    })
+}

@@ -1,0 +1,284 @@
+//! `POST /v1/batch`: a [batch](crate::kv::batch) as lines of JSON.
+//!
+//! Each line of the request is an operation, and each line of the answer the result of one, in the
+//! same order.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, BodyDataStream};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::http::{Response, StatusCode};
+use bytes::{Bytes, BytesMut};
+use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
+use dynkv_client::proto::{DEFAULT_BUCKET, VALUE_BYTES_MAX, check_bucket_name};
+use futures_util::{StreamExt, stream};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::access::Caller;
+use crate::address::{Address, Query};
+use crate::gateway::Inner;
+use crate::headers::{self, CONTEXT, Condition, WriteId};
+use crate::json;
+use crate::kv::batch::{self, Ended, Operation};
+use crate::kv::list::NDJSON;
+use crate::kv::read::ReadOptions;
+use crate::kv::write::{NewValue, Write, WriteOptions};
+use crate::limits::{BODY_TIME, held};
+use crate::problem::Problem;
+
+/// The longest line: a value in Base64, its key, and a long context.
+const LINE_BYTES_MAX: usize = VALUE_BYTES_MAX as usize / 3 * 4 + 1024 * 1024;
+
+/// One line of a batch. Unknown members are refused, because ignoring them could lose data.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Line {
+    op: Option<Op>,
+    bucket: Option<String>,
+    key: Option<String>,
+    key_hex: Option<String>,
+    value: Option<String>,
+    value_base64: Option<String>,
+    #[serde(default)]
+    content_type: String,
+    #[serde(default)]
+    meta: BTreeMap<String, String>,
+    context: Option<String>,
+    #[serde(default)]
+    blind: bool,
+    put_id: Option<String>,
+    idempotency_key: Option<String>,
+    r: Option<u8>,
+    pr: Option<u8>,
+    w: Option<u8>,
+    dw: Option<u8>,
+    pw: Option<u8>,
+    timeout_ms: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Op {
+    Get,
+    Put,
+    Delete,
+}
+
+/// Reads one operation.
+fn parse(line: &[u8]) -> Result<Operation, Problem> {
+    let line: Line = serde_json::from_slice(line)
+        .map_err(|error| Problem::invalid(format!("the line is no operation: {error}")))?;
+    let bucket = line.bucket.unwrap_or_else(|| DEFAULT_BUCKET.to_owned());
+    check_bucket_name(&bucket).map_err(|error| Problem::invalid(error.to_string()))?;
+    let hex = |text: &[u8]| HEXLOWER_PERMISSIVE.decode(text);
+    let key = json::bytes_of(("key", line.key), ("key_hex", line.key_hex), hex);
+    let key = key
+        .map_err(Problem::invalid)?
+        .ok_or_else(|| Problem::invalid("the operation has no key"))?;
+    let address = Address { bucket, key: key.into() };
+    let base64 = |text: &[u8]| BASE64.decode(text);
+    let value = json::bytes_of(("value", line.value), ("value_base64", line.value_base64), base64);
+    let value = value.map_err(Problem::invalid)?.map(Bytes::from);
+    let timeout = line.timeout_ms.map(|ms| Duration::from_millis(ms.clamp(1, 60_000)));
+    let op = line.op.ok_or_else(|| {
+        Problem::invalid("the operation has no op: write \"op\": \"get\", \"put\" or \"delete\"")
+    })?;
+    let value = match (op, value) {
+        (Op::Get, None) => {
+            let options = ReadOptions { r: line.r, pr: line.pr, timeout };
+            return Ok(Operation::Get(address, options));
+        }
+        (Op::Put, None) => return Err(Problem::invalid("the put has no value")),
+        (Op::Delete, None) => None,
+        (Op::Put, Some(bytes)) => {
+            Some(NewValue { bytes, content_type: line.content_type, meta: line.meta })
+        }
+        (_, Some(_)) => return Err(Problem::invalid("only a put has a value")),
+    };
+    let id = match (line.idempotency_key, line.put_id) {
+        (None, None) => None,
+        (Some(id), None) => Some(WriteId::Repeated(headers::parse_id(&id)?)),
+        (None, Some(id)) => Some(WriteId::First(headers::parse_id(&id)?)),
+        (Some(_), Some(_)) => {
+            return Err(Problem::invalid("give either put_id or idempotency_key"));
+        }
+    };
+    Ok(Operation::Write(Box::new(Write {
+        address,
+        value,
+        context: line.context.as_deref().map(headers::parse_context).transpose()?,
+        blind: line.blind,
+        id,
+        condition: None,
+        options: WriteOptions { w: line.w, dw: line.dw, pw: line.pw, timeout },
+    })))
+}
+
+/// The result of an operation as a line. One that could not be read has no key.
+fn line(ended: Ended) -> Bytes {
+    let line = |json: Value| Bytes::from(format!("{json}\n"));
+    let error = |problem: Problem| json!({"error": problem.to_json()});
+    match ended {
+        Ended::Fetched(Address { bucket, key }, fetched, part) => {
+            held(line(json::fetched(&bucket, &key, &fetched)), part)
+        }
+        Ended::Written(address, written) => line(written.to_json(&address)),
+        Ended::Failed(Some(Address { bucket, key }), problem) => {
+            line(json::of_key(&bucket, &key, error(problem)))
+        }
+        Ended::Failed(None, problem) => line(error(problem)),
+    }
+}
+
+/// The lines of a request's body.
+struct Lines {
+    body: BodyDataStream,
+    buffer: BytesMut,
+    /// How much of the buffer contains no line break.
+    searched: usize,
+    /// Whether the rest of a line that is too long is being discarded.
+    skips: bool,
+    is_ended: bool,
+}
+
+impl Lines {
+    fn new(body: Body) -> Lines {
+        Lines {
+            body: body.into_data_stream(),
+            buffer: BytesMut::new(),
+            searched: 0,
+            skips: false,
+            is_ended: false,
+        }
+    }
+
+    /// The next line that is not empty; `None` after the last one.
+    async fn next(&mut self) -> Option<Result<Bytes, Problem>> {
+        loop {
+            if let Some(at) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') {
+                let line = self.buffer.split_to(self.searched + at + 1).freeze();
+                self.searched = 0;
+                if std::mem::take(&mut self.skips) || line.trim_ascii().is_empty() {
+                    continue;
+                }
+                return Some(Ok(line));
+            }
+            self.searched = self.buffer.len();
+            if self.skips {
+                self.buffer.clear();
+                self.searched = 0;
+            } else if self.buffer.len() > LINE_BYTES_MAX {
+                self.skips = true;
+                return Some(Err(Problem::new(
+                    StatusCode::PAYLOAD_TOO_LARGE,
+                    "too_large",
+                    format!("the line is longer than {LINE_BYTES_MAX} bytes"),
+                    "Store less.",
+                )));
+            }
+            if self.is_ended {
+                let line = std::mem::take(&mut self.buffer).freeze();
+                self.searched = 0;
+                return (!line.trim_ascii().is_empty()).then_some(Ok(line));
+            }
+            match timeout(BODY_TIME, self.body.next()).await {
+                Ok(Some(Ok(chunk))) => self.buffer.extend_from_slice(&chunk),
+                Ok(None) => self.is_ended = true,
+                failed => {
+                    self.is_ended = true;
+                    self.buffer.clear();
+                    self.searched = 0;
+                    let reason = match failed {
+                        Ok(Some(Err(error))) => error.to_string(),
+                        _ => format!("nothing came for {} s", BODY_TIME.as_secs()),
+                    };
+                    return Some(Err(Problem::invalid(format!("the batch has no end: {reason}"))));
+                }
+            }
+        }
+    }
+}
+
+pub(crate) fn batch(
+    gateway: Arc<Inner>,
+    caller: Caller,
+    request: &Parts,
+    body: Body,
+) -> Result<Response<Body>, Problem> {
+    Query::parse(&request.uri, &[])?;
+    if request.headers.contains_key(CONTEXT) || Condition::of(&request.headers)?.is_some() {
+        return Err(Problem::invalid(
+            "a batch takes no context or condition as a header: give each operation its \"context\"",
+        ));
+    }
+    let operations = stream::unfold(Lines::new(body), |mut lines| async {
+        let line = lines.next().await?;
+        Some((line.and_then(|line| parse(&line)), lines))
+    });
+    let results = batch::run(gateway, caller, operations.boxed(), None);
+    let results = results.map(|ended| Ok::<_, Infallible>(line(ended)));
+    let mut response = Response::new(Body::from_stream(results));
+    response.headers_mut().insert(CONTENT_TYPE, NDJSON);
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operations_are_read() {
+        let Ok(Operation::Write(put)) =
+            parse(br#"{"op":"put","bucket":"b","key_hex":"ff","value_base64":"/wAB","w":1}"#)
+        else {
+            panic!("not a put");
+        };
+        assert_eq!((&put.address.bucket[..], &put.address.key[..]), ("b", &[0xff][..]));
+        assert_eq!((put.value.unwrap().bytes, put.options.w), (vec![0xff, 0, 1].into(), Some(1)));
+        let Ok(Operation::Get(address, _)) = parse(br#"{"op":"get","key":"k"}"#) else {
+            panic!("not a get");
+        };
+        assert_eq!(address, Address { bucket: "default".into(), key: "k".into() });
+    }
+
+    #[test]
+    fn wrong_operations_are_refused() {
+        for (line, expected) in [
+            ("", "EOF"),
+            ("{}", "no key"),
+            (r#"{"key":"k"}"#, "no op"),
+            (r#"{"op":"get","key":"k","colour":1}"#, "colour"),
+            (r#"{"op":"put","key":"k"}"#, "no value"),
+            (r#"{"op":"get","key":"k","value":"v"}"#, "only a put"),
+            (r#"{"op":"put","key":"k","key_hex":"00","value":""}"#, "two keys"),
+            (r#"{"op":"put","key":"k","value_base64":"x"}"#, "value_base64"),
+            (r#"{"op":"put","key":"k","value":"","context":"x"}"#, "context"),
+            (r#"{"op":"get","bucket":"a/b","key":"k"}"#, "a/b"),
+        ] {
+            let problem = parse(line.as_bytes()).unwrap_err();
+            assert!(problem.detail.contains(expected), "{line}: {}", problem.detail);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lines_are_split_and_bounded() {
+        let chunks = ["a", "b\n\n", "\r\nc\nd", "", "e"];
+        let long = "x".repeat(LINE_BYTES_MAX / 2 + 1);
+        let chunks = chunks.into_iter().map(str::to_owned);
+        let all = chunks.chain(["\n".into(), long.clone(), long, "y\nlast".into()]);
+        let body = Body::from_stream(stream::iter(all.map(Ok::<_, Infallible>)));
+        let mut lines = Lines::new(body);
+        let mut seen = Vec::new();
+        while let Some(line) = lines.next().await {
+            let line = line.map(|line| String::from_utf8_lossy(line.trim_ascii()).into_owned());
+            seen.push(line.unwrap_or_else(|problem| problem.code.to_owned()));
+        }
+        assert_eq!(seen, ["ab", "c", "de", "too_large", "last"]);
+    }
+}

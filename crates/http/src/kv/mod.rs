@@ -1,0 +1,8 @@
+//! Requests about keys and buckets.
+
+pub(crate) mod batch;
+pub(crate) mod buckets;
+pub(crate) mod lines;
+pub(crate) mod list;
+pub(crate) mod read;
+pub(crate) mod write;

@@ -1,0 +1,81 @@
+//! Messages about the problems that a node knows of.
+
+use serde::{Deserialize, Serialize};
+
+use crate::array::{array, message};
+
+/// The subject of a [`Warning`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum WarningKind {
+    /// The node's certificate expires soon, or has expired.
+    Certificate,
+    /// The certificate of its CA does.
+    Ca,
+    /// Its clock differs from those of most other members.
+    Clock,
+    /// One key gets a large share of the requests.
+    HotKey,
+    /// A key has many siblings.
+    Siblings,
+    /// Any other subject, including those of newer versions.
+    #[serde(other)]
+    Other,
+}
+
+array! {
+    /// A warning of a node for its operator.
+    pub Warning {
+        /// The subject, for programs.
+        kind: WarningKind,
+        /// The beginning of `BUCKET/KEY`; empty unless the warning is about a key.
+        key: String,
+        /// The warning, for people.
+        text: String,
+    }
+}
+
+impl Warning {
+    /// A warning that is about no key.
+    pub fn new(kind: WarningKind, text: String) -> Warning {
+        Warning { kind, key: String::new(), text }
+    }
+}
+
+message! {
+    /// Asks a node for the problems that it knows of. Nodes before 0.1.2 refuse it.
+    HEALTH, Health => HealthReply {
+        /// Unused.
+        reserved: u8,
+    }
+}
+
+message! {
+    /// The problems that a node knows of.
+    HEALTH_REPLY, HealthReply {
+        /// The warnings whose texts [`StatusReply`](crate::StatusReply) has.
+        warnings: Vec<Warning>,
+        /// Partitions of which the node reaches no majority of the replicas.
+        partitions_without_majority: u64,
+        /// Damaged records that no replica could repair yet.
+        records_unhealed: u64,
+        /// Puts refused since the start, because their keys had too many siblings.
+        puts_refused_siblings: u64,
+        /// Requests refused since the start for want of memory.
+        requests_refused_memory: u64,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_of_newer_versions_keep_their_text() {
+        let mut bytes = Vec::new();
+        ciborium::into_writer(&("weather", "", "it rains"), &mut bytes).unwrap();
+        let read: Warning = ciborium::from_reader(&bytes[..]).unwrap();
+        assert_eq!(read, Warning::new(WarningKind::Other, "it rains".into()));
+    }
+}
