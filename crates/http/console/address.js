@@ -1,10 +1,11 @@
 // Buckets and keys, as people type them and as addresses contain them.
 
 import { h } from "./dom.js";
+import { printable } from "./format.js";
 
 /** `carts/alice smith` as part of an address. The key may have further slashes. */
 export function pathOf(text) {
-    return text.trim().split("/").map(encodeURIComponent).join("/");
+    return text.split("/").map(encodeURIComponent).join("/");
 }
 
 /** The text that leads to `path`, or `path` itself if the key is not text. */
@@ -17,10 +18,10 @@ export function textOf(path) {
 }
 
 /** A key as text. Keys that are not text are hexadecimal. */
-export const labelOf = ({ key, key_hex: hex }) => key ?? `0x${hex}`;
+export const labelOf = ({ key, key_hex: hex }) => printable(key ?? `0x${hex}`);
 
 /** The same with its bucket. */
-export const nameOf = (answer) => `${answer.bucket}/${labelOf(answer)}`;
+export const nameOf = (answer) => `${printable(answer.bucket)}/${labelOf(answer)}`;
 
 /** The address of a key in a list. */
 export function pathOfKey(bucket, { key, key_hex: hex }) {
@@ -28,15 +29,24 @@ export function pathOfKey(bucket, { key, key_hex: hex }) {
     return `${encodeURIComponent(bucket)}/${bytes}`;
 }
 
+/** The request that finds a key. The key is a parameter, because browsers shorten `a/../c`. */
+export function locate(path) {
+    const [bucket, ...key] = path.replace(/[?&+#\\]/g, encodeURIComponent).split("/");
+    return `v1/locate/${bucket}?key=${key.join("/")}`;
+}
+
 /** A field for a key that leads to the address `prefix` and the key. */
 export function keyForm(prefix, verb, path, { bucketsToo = false } = {}) {
+    const shown = printable(textOf(path));
     return h(
         "form",
         {
             class: "line",
             onsubmit: (event) => {
                 event.preventDefault();
-                location.hash = prefix + pathOf(new FormData(event.target).get("key"));
+                const typed = new FormData(event.target).get("key");
+                // Escapes in the field are not part of the key.
+                location.hash = prefix + (typed === shown ? path : pathOf(typed));
             },
         },
         h(
@@ -45,7 +55,7 @@ export function keyForm(prefix, verb, path, { bucketsToo = false } = {}) {
             bucketsToo ? "BUCKET/KEY, or a BUCKET to list its keys" : "BUCKET/KEY",
             h("input", {
                 name: "key",
-                value: textOf(path),
+                value: shown,
                 placeholder: "carts/alice",
                 required: true,
                 pattern: bucketsToo ? null : "[^\\/]+\\/.+",

@@ -1,4 +1,4 @@
-// Requests to the gateway that has served this page.
+// Requests to the gateway that has served this page. Paths are relative: a proxy may add a prefix.
 
 /** The pause before the next attempt to reach the gateway. */
 const RETRY_MS = 1000;
@@ -50,9 +50,9 @@ export async function lines(method, path, body) {
         .map((line) => JSON.parse(line));
 }
 
-/** One operation of `/v1/batch`, which answers with JSON for every number of siblings. */
+/** One operation of `v1/batch`, which answers with JSON for every number of siblings. */
 export async function operate(operation) {
-    const [answer] = await lines("POST", "/v1/batch", operation);
+    const [answer] = await lines("POST", "v1/batch", operation);
     if (answer.error) throw new Problem(answer.error);
     return answer;
 }
@@ -70,7 +70,7 @@ export async function follow(told, ended) {
         const hide = () => document.hidden && stop.abort();
         document.addEventListener("visibilitychange", hide);
         try {
-            const response = await send("GET", "/v1/events", undefined, stop.signal);
+            const response = await send("GET", "v1/events", undefined, stop.signal);
             await read(response.body, told, () => stop.abort());
             ended(null);
         } catch (error) {

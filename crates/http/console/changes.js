@@ -16,7 +16,7 @@ const view = {
     isBusy: false,
 };
 
-export const title = "Changes";
+export const title = "Members";
 
 /** The kinds of changes, with their fields. Each makes the members of a request. */
 const KINDS = {
@@ -131,7 +131,7 @@ async function makePlan(event, redraw) {
     const change = KINDS[view.kind].change(fields);
     Object.assign(view, { node: fields.node, plan: null, applied: null, problem: null });
     try {
-        view.plan = await request("POST", "/v1/cluster/plan", change);
+        view.plan = await request("POST", "v1/cluster/plan", change);
     } catch (problem) {
         view.problem = problem;
     }
@@ -276,7 +276,7 @@ async function apply(event, redraw) {
     view.isBusy = true;
     redraw();
     try {
-        view.applied = await request("POST", "/v1/cluster/apply", view.plan.apply);
+        view.applied = await request("POST", "v1/cluster/apply", view.plan.apply);
         view.plan = null;
     } catch (problem) {
         view.problem = problem;

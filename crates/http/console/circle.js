@@ -1,12 +1,16 @@
 // Draws the ring: a band for each home replica, with the partitions in the colours of their nodes.
 
-import { cluster, colourOf, moving } from "./cluster.js";
+import { cluster, colourOf, hintsFor, moving, strangers } from "./cluster.js";
 import { s } from "./dom.js";
+import { count as counted } from "./format.js";
 
 const CENTRE = 200;
 
 /** The radii between which the first replicas are drawn, and the space for the others. */
-const [FIRST_OUTER, FIRST_INNER, OTHERS_OUTER, OTHERS_INNER] = [186, 152, 148, 118];
+const [FIRST_OUTER, FIRST_INNER, OTHERS_OUTER, OTHERS_INNER] = [186, 164, 161, 137];
+
+/** The radius on which the nodes are, their own radius, and how many of them fit. */
+const [NODES_RADIUS, NODE_RADIUS, NODES_MAX] = [100, 17, 16];
 
 const point = (turn, radius) => {
     const angle = turn * 2 * Math.PI;
@@ -42,12 +46,16 @@ function runs(values) {
     return found;
 }
 
-const drawn = { ring: null, paths: [] };
+/** `order` has the partitions as they are drawn, clockwise. */
+const drawn = { ring: null, isGrouped: true, order: [], paths: [] };
 
 /** One path for each node and replica. They only change with the ring. */
-function paths() {
-    if (drawn.ring === cluster.ring) return drawn.paths;
-    const { home_replicas: partitions, replicas } = cluster.ring;
+function paths(isGrouped) {
+    if (drawn.ring === cluster.ring && drawn.isGrouped === isGrouped) return drawn.paths;
+    const { home_replicas: all, replicas } = cluster.ring;
+    const [order, names] = [[...all.keys()], all.map(String)];
+    if (isGrouped) order.sort((one, other) => names[one].localeCompare(names[other]));
+    const partitions = order.map((partition) => all[partition]);
     const shapes = new Map();
     for (let replica = 0; replica < replicas; replica++) {
         for (const [node, from, to] of runs(partitions.map((homes) => homes[replica]))) {
@@ -62,7 +70,7 @@ function paths() {
         }
     }
     drawn.paths = [...shapes].map(([key, shape]) => [key.split(" ")[1], shape]);
-    drawn.ring = cluster.ring;
+    Object.assign(drawn, { ring: cluster.ring, isGrouped, order });
     return drawn.paths;
 }
 
@@ -75,19 +83,56 @@ function partitionAt(event) {
     const radius = Math.hypot(x, y);
     if (radius < OTHERS_INNER || radius > FIRST_OUTER) return null;
     const turn = (Math.atan2(x, -y) / (2 * Math.PI) + 1) % 1;
-    return Math.floor(turn * cluster.ring.partitions);
+    return drawn.order[Math.floor(turn * cluster.ring.partitions)];
+}
+
+/** The nodes inside the ring, with lines for missing connections and arrows for hints. */
+function network(down) {
+    const nodes = cluster.ring.members.map(({ node }) => node);
+    if (nodes.length > NODES_MAX) return null;
+    const place = (node) => point((nodes.indexOf(node) + 0.5) / nodes.length, NODES_RADIUS);
+    const link = (kind, from, to, text) => {
+        if (!nodes.includes(from) || !nodes.includes(to)) return null;
+        const [x, y, toX, toY] = `${place(from)} ${place(to)}`.split(" ").map(Number);
+        const length = Math.hypot(toX - x, toY - y);
+        const angle = (Math.atan2(toY - y, toX - x) * 180) / Math.PI;
+        // Hints run beside the cut between the same nodes, and beside those of the other direction.
+        const [side, head] = kind === "hints" ? [13, "m-7 -4l7 4l-7 4"] : [0, ""];
+        const upright = Math.abs(angle) > 90 ? 180 : 0;
+        return s(
+            "g",
+            { class: kind, transform: `translate(${x} ${y}) rotate(${angle}) translate(0 ${side})` },
+            s("path", { d: `M${NODE_RADIUS + 3} 0H${length - NODE_RADIUS - 3}${head}` }),
+            s("text", { transform: `translate(${length * 0.42}) rotate(${upright})` }, text),
+        );
+    };
+    const pairs = nodes.flatMap((node) => strangers(node).map((it) => [node, it].sort().join(" ")));
+    return [
+        [...new Set(pairs)].map((pair) => link("cut", ...pair.split(" "), "cut")),
+        hintsFor().map((it) => link("hints", it.from, it.target, counted(it.hints, "hint"))),
+        nodes.map((node) =>
+            s(
+                "g",
+                { class: colourOf(node), transform: `translate(${place(node)})` },
+                s("circle", { r: NODE_RADIUS, class: down.includes(node) ? "pale" : null }),
+                s("text", {}, down.includes(node) ? `✕ ${node}` : node),
+            ),
+        ),
+    ];
 }
 
 /**
  * The ring. `down` nodes are pale, and so are all but `chosen`, if there is one. `mark` is a
- * partition to point at, `text` the lines in the middle. `pointed(partition)` is called when the
- * pointer moves.
+ * partition to point at, and `isGrouped` puts those with equal replicas side by side.
+ * `pointed(partition)` is called when the pointer moves.
  */
-export function circle({ down, chosen, mark, text, label, pointed }) {
+export function circle({ down, chosen, mark, isGrouped, label, pointed }) {
     const count = cluster.ring.partitions;
     const pale = (node) => down.includes(node) || (chosen && chosen !== node);
     const targets = moving();
-    const moves = runs(Array.from({ length: count }, (_, partition) => targets.get(partition)));
+    const shapes = paths(isGrouped);
+    const at = drawn.order.indexOf(mark);
+    const moves = runs(drawn.order.map((partition) => targets.get(partition)));
     return s(
         "svg",
         {
@@ -98,7 +143,7 @@ export function circle({ down, chosen, mark, text, label, pointed }) {
             onpointermove: (event) => pointed(partitionAt(event)),
             onpointerleave: () => pointed(null),
         },
-        paths().map(([node, shape]) =>
+        shapes.map(([node, shape]) =>
             s("path", { class: `${colourOf(node)}${pale(node) ? " pale" : ""}`, d: shape }),
         ),
         moves
@@ -112,18 +157,8 @@ export function circle({ down, chosen, mark, text, label, pointed }) {
         mark != null &&
             s("path", {
                 class: "mark",
-                d: sector(mark / count, (mark + 1) / count, OTHERS_INNER - 4, FIRST_OUTER + 4),
+                d: sector(at / count, (at + 1) / count, OTHERS_INNER - 4, FIRST_OUTER + 4),
             }),
-        text.map((line, index) =>
-            s(
-                "text",
-                {
-                    class: index === 0 ? "large" : "",
-                    x: CENTRE,
-                    y: CENTRE + (index - (text.length - 1) / 2) * 24 + 6,
-                },
-                line,
-            ),
-        ),
+        network(down),
     );
 }

@@ -29,7 +29,7 @@ function remember(nodes) {
 }
 
 /** Whether enough is known to show the page. */
-export const isKnown = () => Boolean(cluster.ring && cluster.status);
+export const isKnown = () => Boolean(cluster.ring && cluster.status && cluster.problems);
 
 /** The members of the ring, each with its `status` and a colour. */
 export function members() {
@@ -90,7 +90,7 @@ export function strangers(node) {
 }
 
 /** Whether most of the other nodes have no connection to `node`. */
-export function isCutOff(node) {
+function isCutOff(node) {
     const lost = strangers(node).length;
     return lost > 0 && lost * 2 > settled().length - 1;
 }

@@ -2,7 +2,7 @@
 
 import { operate } from "./api.js";
 import { h } from "./dom.js";
-import { bytes } from "./format.js";
+import { bytes, printable } from "./format.js";
 import { failure } from "./parts.js";
 import { preview, sizeOf } from "./versions.js";
 
@@ -22,6 +22,44 @@ export function draftOf({ value, value_base64, content_type, meta }) {
     return { ...bytes, content_type, meta };
 }
 
+/** A draft with the type and metadata of all siblings. Where they differ, the latest counts. */
+export function merged(siblings, value) {
+    const byTime = siblings.toSorted((one, other) => one.time_ms - other.time_ms);
+    return {
+        value,
+        content_type: byTime.findLast((each) => each.content_type)?.content_type,
+        meta: Object.fromEntries(byTime.flatMap(({ meta }) => Object.entries(meta))),
+    };
+}
+
+/** The type and the metadata of a sibling or a draft. */
+function labels({ content_type: type, meta = {} }) {
+    const pairs = Object.entries(meta).map(([name, text]) => `${name}: ${text}`);
+    return printable([type, ...pairs].filter(Boolean).join(" · "));
+}
+
+/** A box that must be ticked before text that is no JSON is saved with the type of JSON. */
+function jsonWarning({ value, content_type: type = "" }) {
+    if (value === undefined || !/[/+]json\s*(;|$)/i.test(type)) return null;
+    try {
+        JSON.parse(value);
+        return null;
+    } catch {
+        return h(
+            "label",
+            { class: "notice option", "data-key": "invalid" },
+            h("input", { type: "checkbox", required: true }),
+            "This is not valid JSON, so programs may fail to read it. Save it anyway",
+        );
+    }
+}
+
+/** A random UUID. `crypto.randomUUID` is missing behind a proxy without TLS. */
+function randomId() {
+    const digit = () => (crypto.getRandomValues(new Uint8Array(1))[0] % 16).toString(16);
+    return "xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx".replace(/x/g, digit);
+}
+
 /** Replaces the value to save. */
 export function setDraft(view, draft) {
     view.draft = draft;
@@ -38,10 +76,7 @@ export function editor(view, redraw, reopen) {
         redraw("value");
     };
     const texts = siblings.every(({ value }) => value !== undefined);
-    const joined = () => ({
-        value: siblings.map(({ value }) => value).join("\n"),
-        content_type: siblings[0].content_type,
-    });
+    const joined = () => merged(siblings, siblings.map(({ value }) => value).join("\n"));
     return h(
         "section",
         { "aria-labelledby": "edit" },
@@ -51,10 +86,11 @@ export function editor(view, redraw, reopen) {
             h(
                 "ul",
                 { class: "siblings" },
-                siblings.map((sibling) =>
+                siblings.map((sibling, index) =>
                     h(
                         "li",
                         { "data-key": sibling.dot },
+                        h("small", {}, h("strong", {}, `Sibling ${index + 1} `), labels(sibling)),
                         h("pre", { tabindex: 0 }, preview(sibling, SHOWN_MAX)),
                         h(
                             "button",
@@ -78,6 +114,8 @@ export function editor(view, redraw, reopen) {
             "form",
             { onsubmit: (event) => save(event, view, redraw, reopen) },
             field(view, redraw),
+            labels(view.draft) && h("p", { class: "soft" }, `With ${labels(view.draft)}`),
+            (view.draft.value || siblings.length === 1) && jsonWarning(view.draft),
             h("button", { class: "main" }, view.failed && view.attempt ? "Save again" : "Save"),
             h(
                 "p",
@@ -103,7 +141,7 @@ function field(view, redraw) {
                 ? `binary, ${bytes(sizeOf(base64))}`
                 : `${bytes(value.length)} long`;
         const replace = () => {
-            setDraft(view, { value: "" });
+            setDraft(view, { value: "", meta: view.draft.meta });
             redraw();
         };
         return h(
@@ -120,7 +158,10 @@ function field(view, redraw) {
         spellcheck: "false",
         // An empty value is only meant if a value was deleted from the field.
         required: view.read.siblings.length !== 1,
-        oninput: (event) => (view.draft.value = event.target.value),
+        oninput: (event) => {
+            view.draft.value = event.target.value;
+            redraw();
+        },
     });
     area.value = view.draft.value;
     return h("label", { "data-key": "text" }, "New value", area);
@@ -136,7 +177,7 @@ async function save(event, view, redraw, reopen) {
     const operation = { op: "put", ...identity(before), ...draft, context: before.context };
     const text = JSON.stringify(operation);
     const isRepeated = view.attempt?.text === text;
-    if (!isRepeated) view.attempt = { text, id: crypto.randomUUID() };
+    if (!isRepeated) view.attempt = { text, id: randomId() };
     const id = { [isRepeated ? "idempotency_key" : "put_id"]: view.attempt.id };
     Object.assign(view, { saved: null, failed: null });
     try {

@@ -57,3 +57,12 @@ export function list(names) {
 export function sentence(text) {
     return /^[a-z]+[ ,]/.test(text) ? text[0].toUpperCase() + text.slice(1) : text;
 }
+
+/** Escapes characters that are invisible or reorder the text, except those in `kept`. */
+export function printable(text, kept = "") {
+    return text.replace(/[\p{Cc}\p{Bidi_Control}]/gu, (letter) => {
+        if (kept.includes(letter)) return letter;
+        const short = { "\n": "\\n", "\r": "\\r", "\t": "\\t" }[letter];
+        return short ?? `\\u{${letter.codePointAt(0).toString(16)}}`;
+    });
+}

@@ -1,10 +1,10 @@
 // A key: its versions at each replica side by side, and the merging of siblings.
 
-import { keyForm, labelOf, nameOf, pathOfKey } from "./address.js";
+import { keyForm, labelOf, locate, nameOf, pathOfKey } from "./address.js";
 import { lines, operate, request } from "./api.js";
 import { h } from "./dom.js";
-import { draftOf, editor, identity, setDraft } from "./editor.js";
-import { count } from "./format.js";
+import { draftOf, editor, identity, merged, setDraft } from "./editor.js";
+import { count, printable } from "./format.js";
 import { failure } from "./parts.js";
 import { hasChanged, versions } from "./versions.js";
 
@@ -31,6 +31,7 @@ function reset(path) {
         /** The values and their context, as they were read. */
         read: null,
         keys: null,
+        buckets: null,
         problem: null,
         /** The value to save: `{value}` or `{value_base64}`, with its type. */
         draft: null,
@@ -41,14 +42,14 @@ function reset(path) {
     });
 }
 
-/** Reads the key, or lists the bucket, in the address of the page. */
+/** Reads the key, or lists the bucket, in the address of the page. Otherwise lists the buckets. */
 export async function open(path, redraw) {
     reset(path);
-    if (!path) return;
     try {
-        if (path.includes("/")) await read(path);
+        if (!path) view.buckets = await request("GET", "v1/buckets");
+        else if (path.includes("/")) await read(path);
         else {
-            const keys = await lines("GET", `/v1/kv/${path}?limit=${KEYS_MAX}`);
+            const keys = await lines("GET", `v1/kv/${path}?limit=${KEYS_MAX}`);
             const end = keys.pop();
             // The gateway lists them by partition.
             keys.sort((one, other) => labelOf(one).localeCompare(labelOf(other), "en", NUMERIC));
@@ -66,10 +67,8 @@ async function read(path) {
     if (view.path !== path) return;
     view.read = found;
     const [only] = found.siblings;
-    setDraft(view, found.siblings.length === 1 ? draftOf(only) : { value: "" });
+    setDraft(view, found.siblings.length === 1 ? draftOf(only) : merged(found.siblings, ""));
 }
-
-const locate = (path) => `/v1/locate/${path}`;
 
 /**
  * Asks the replicas for their versions again and again. A replica that is down delays the answer,
@@ -79,7 +78,7 @@ async function watch(path, redraw) {
     const { read } = view;
     const place = document.hidden
         ? null
-        : await request("GET", `${locate(path)}?versions`).catch(() => null);
+        : await request("GET", `${locate(path)}&versions`).catch(() => null);
     if (view.read !== read || !location.hash.startsWith("#keys/")) return;
     if (place) {
         view.place = place;
@@ -95,16 +94,30 @@ export function render(redraw) {
         view.keys && keyList(),
         view.read && [
             summary(redraw),
-            versions(view),
             editor(view, redraw, () => open(view.path, redraw)),
+            versions(view),
         ],
-        !view.path &&
-            h(
-                "p",
-                { class: "soft" },
-                "Shows what each node stores of a key, and lets you merge siblings.",
-            ),
+        !view.path && view.buckets && bucketList(view.buckets),
     ];
+}
+
+function bucketList({ buckets, complete }) {
+    const link = ({ bucket }) =>
+        h("li", {}, h("a", { href: `#keys/${encodeURIComponent(bucket)}` }, printable(bucket)));
+    return h(
+        "section",
+        {},
+        h("h3", {}, "Buckets"),
+        h(
+            "p",
+            { class: "soft" },
+            buckets.length === 0
+                ? "There are none. Look at a key, such as carts/alice, to write its first value."
+                : "Choose one to see its keys, their versions at each node, and their siblings.",
+            !complete && " Nodes are missing, so buckets may be, too.",
+        ),
+        h("ul", { class: "keys" }, buckets.map(link)),
+    );
 }
 
 function keyList() {
@@ -119,7 +132,7 @@ function keyList() {
     return h(
         "section",
         { "aria-live": "polite" },
-        h("h3", {}, `Bucket ${bucket}`),
+        h("h3", {}, `Bucket ${printable(bucket)}`),
         h(
             "p",
             { class: "soft" },

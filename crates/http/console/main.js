@@ -91,7 +91,8 @@ function drawHealth() {
             found.map((problem) => h("li", {}, h("strong", {}, problem.title), explain(problem))),
         ),
     );
-    banner(worst.level, worst.title, [explain(worst), found.length > 0 && more]);
+    const remedies = cluster.playground && playground.remedies();
+    banner(worst.level, worst.title, [explain(worst), remedies, found.length > 0 && more]);
 }
 
 function drawLoss() {
@@ -102,12 +103,8 @@ function drawLoss() {
     banner("bad", title, [h("p", {}, isKnown() && "What you see below is old. ", help)]);
 }
 
-function explain({ detail, advice, nodes = [] }) {
-    const isSimulated = cluster.playground && nodes.length > 0;
-    return [
-        detail && h("p", {}, detail),
-        isSimulated ? playground.remedies(nodes) : advice && h("p", {}, prose(advice)),
-    ];
+function explain({ detail, advice }) {
+    return h("p", {}, detail && `${detail} `, advice && prose(advice));
 }
 
 /** The first lines of the page. Screen readers announce the title when it changes. */

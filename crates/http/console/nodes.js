@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { bytes, count, duration, latency, number } from "./format.js";
 import { graph, spanOf } from "./graph.js";
 import { badge, nodeName, progress } from "./parts.js";
-import { panel } from "./playground.js";
+import { controls, panel } from "./playground.js";
 
 /** The largest cluster for which all pairs of nodes are shown. */
 const MATRIX_NODES_MAX = 12;
@@ -34,6 +34,7 @@ function card(member, top) {
         "section",
         { class: "card", "data-key": node, "aria-labelledby": `node-${node}` },
         h("header", {}, h("h3", { id: `node-${node}` }, nodeName(node)), badge(stateOf(member))),
+        cluster.playground && controls(node),
         h(
             "p",
             { class: "soft" },

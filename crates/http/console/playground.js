@@ -3,7 +3,6 @@
 import { request } from "./api.js";
 import { cluster, isCut, members } from "./cluster.js";
 import { h } from "./dom.js";
-import { nodeName } from "./parts.js";
 
 const SLOW_MS = 100;
 const LOADS = [0, 20, 200];
@@ -21,7 +20,7 @@ export function init(redraw) {
 async function act(...actions) {
     view.problem = null;
     try {
-        for (const action of actions) cluster.playground = await request("POST", "/v1/dev", action);
+        for (const action of actions) cluster.playground = await request("POST", "v1/dev", action);
     } catch (problem) {
         view.problem = problem;
     }
@@ -52,9 +51,10 @@ const isFaulty = () => cluster.playground.cuts.length + cluster.playground.slow.
 
 const heal = () => button("Heal the network", isFaulty(), [{ action: "heal" }]);
 
-/** The buttons that end the trouble of these nodes. */
-export function remedies(nodes) {
-    const stopped = nodes.filter((node) => stateOf(node) !== "running");
+/** The buttons that undo what was broken on purpose. */
+export function remedies() {
+    const nodes = members().map(({ node }) => node);
+    const stopped = nodes.filter((node) => ["stopped", "paused"].includes(stateOf(node)));
     const start = (node) => button(`Start ${node}`, true, [{ action: "start", node }]);
     return h("div", { class: "buttons" }, stopped.map(start), isFaulty() && heal());
 }
@@ -69,7 +69,7 @@ export function mainControl(node) {
 }
 
 /** All buttons for one node. */
-function controls(node) {
+export function controls(node) {
     const others = members().filter((other) => other.node !== node);
     const isRunning = stateOf(node) === "running";
     const isWhole = !others.every((other) => isCut(node, other.node));
@@ -84,7 +84,6 @@ function controls(node) {
             role: "group",
             "aria-label": `Try something with ${node}`,
         },
-        nodeName(node),
         mainControl(node),
         control("Pause", node, isRunning, { action: "pause", node }),
         control("Cut off", node, isRunning && isWhole, ...cut),
@@ -93,7 +92,7 @@ function controls(node) {
     );
 }
 
-/** The controls of all nodes. They are above all that can change its height. */
+/** The controls of the whole cluster. They are above all that can change its height. */
 export function panel() {
     const rate = cluster.playground.load?.per_second ?? 0;
     const load = (each) =>
@@ -102,8 +101,7 @@ export function panel() {
         });
     return h(
         "section",
-        { class: "playground", "aria-labelledby": "playground" },
-        h("h3", { id: "playground" }, "Playground"),
+        { class: "playground", "aria-label": "Playground" },
         h(
             "div",
             { class: "buttons" },
@@ -115,6 +113,5 @@ export function panel() {
                 LOADS.map(load),
             ),
         ),
-        members().map(({ node }) => controls(node)),
     );
 }

@@ -5,12 +5,13 @@ import { circle } from "./circle.js";
 import { cluster, members, moving, stateOf, transfers } from "./cluster.js";
 import { h } from "./dom.js";
 import { count, duration, list, percent } from "./format.js";
-import { keyForm, nameOf } from "./address.js";
+import { keyForm, locate, nameOf } from "./address.js";
 import { badge, failure, nodeName } from "./parts.js";
 import { mainControl } from "./playground.js";
 
 const view = {
     chosen: null,
+    isGrouped: true,
     pointed: null,
     /** The key to find, where it is, and in which state of the ring. */
     path: "",
@@ -32,7 +33,7 @@ async function find(redraw) {
     if (!path || ring === cluster.ring.view) return;
     view.ring = cluster.ring.view;
     try {
-        const place = await request("GET", `/v1/locate/${path}`);
+        const place = await request("GET", locate(path));
         if (view.path === path) Object.assign(view, { place, problem: null });
     } catch (problem) {
         if (view.path === path) view.problem = problem;
@@ -54,6 +55,11 @@ export function render(redraw) {
         view.pointed = partition;
         redraw();
     };
+    const { chosen, isGrouped } = view;
+    const group = (event) => {
+        view.isGrouped = event.target.checked;
+        redraw();
+    };
     const { partitions, replicas } = cluster.ring;
     const nodes = count(all.length, "node");
     const label = `The ring: ${partitions} partitions, each on ${replicas} of ${nodes}`;
@@ -64,11 +70,13 @@ export function render(redraw) {
             h(
                 "div",
                 {},
-                circle({ down, chosen: view.chosen, mark, text: middle(), label, pointed }),
+                circle({ down, chosen, mark, isGrouped, label, pointed }),
+                h("p", { class: "soft centred" }, caption(mark)),
                 h(
-                    "p",
-                    { class: "soft centred" },
-                    "The outer band shows the first replicas, the inner bands the others.",
+                    "label",
+                    { class: "option centred" },
+                    h("input", { type: "checkbox", checked: isGrouped, onchange: group }),
+                    "Sort partitions by replicas, not by position",
                 ),
             ),
             h("div", {}, table(all, choose), moves(), finder()),
@@ -76,12 +84,10 @@ export function render(redraw) {
     ];
 }
 
-function middle() {
-    const { partitions, home_replicas: homes, cluster: name } = cluster.ring;
-    if (view.pointed !== null) return [`Partition ${view.pointed}`, homes[view.pointed].join(", ")];
-    if (view.place)
-        return [`Partition ${view.place.partition}`, homes[view.place.partition].join(", ")];
-    return [name, `${partitions} partitions`];
+function caption(mark) {
+    const { partitions, home_replicas: homes } = cluster.ring;
+    if (mark != null) return `Partition ${mark} is on ${list(homes[mark])}.`;
+    return `${partitions} partitions. The outer band shows their first replicas.`;
 }
 
 function table(all, choose) {

@@ -1,7 +1,7 @@
 // The versions of a key at each replica, side by side.
 
 import { h } from "./dom.js";
-import { ago, bytes } from "./format.js";
+import { ago, bytes, printable } from "./format.js";
 import { nodeName } from "./parts.js";
 
 function roleOf({ hint_for: target }, home) {
@@ -88,7 +88,8 @@ export function versions({ read, place }) {
 
 function describe(version, siblings) {
     const sibling = siblings.find(({ dot }) => dot === version.dot);
-    const value = sibling ? preview(sibling) : "an older or newer value";
+    const name = siblings.length > 1 ? `Sibling ${siblings.indexOf(sibling) + 1}` : "The value";
+    const value = sibling ? name : "an older or newer value";
     const text = version.tombstone ? "deleted" : value;
     return [
         h("span", { class: "value" }, text),
@@ -107,7 +108,7 @@ function writer({ writer }) {
 /** The beginning of a value. */
 export function preview({ value, value_base64: base64 }, max = 60) {
     if (value === undefined) return `binary, ${bytes(sizeOf(base64))}`;
-    return value.length > max ? `${value.slice(0, max)}…` : value || "(empty)";
+    return printable(value.length > max ? `${value.slice(0, max)}…` : value || "(empty)", "\n\t");
 }
 
 export const sizeOf = (base64) => Math.floor((base64.replace(/=+$/, "").length * 3) / 4);

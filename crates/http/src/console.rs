@@ -113,7 +113,17 @@ mod tests {
         for (name, text) in FILES {
             // The name of the XML dialect is no address to load from.
             let text = text.replace("http://www.w3.org/2000/svg", "");
-            for forbidden in ["http:", "https:", "innerHTML", "insertAdjacent", "eval(", "style="] {
+            for forbidden in [
+                "http:",
+                "https:",
+                "innerHTML",
+                "insertAdjacent",
+                "eval(",
+                "\"/v1",
+                "`/v1",
+                "\"/console",
+                "style=",
+            ] {
                 assert!(!text.contains(forbidden), "{name} contains {forbidden}");
             }
         }

@@ -18,6 +18,8 @@ use crate::{
     wait::{POLL_INTERVAL, WAIT_MAX},
 };
 
+const STARTS_MAX: usize = 10;
+
 /// A browser with one page. It ends when it is dropped.
 #[derive(Debug)]
 pub struct Browser {
@@ -35,8 +37,13 @@ impl Browser {
     pub fn start(width: u32) -> Option<Browser> {
         let driver = find("chromedriver")?;
         let chromium = find("chromium").or_else(|| find("google-chrome"))?;
-        let mut driver = Process::start(Command::new(driver).arg("--port=0"));
-        let line = driver.wait_for("started successfully on port");
+        // The driver takes a free port of IPv6, and ends if that port of IPv4 is in use.
+        let started = (0..STARTS_MAX).find_map(|_| {
+            let mut driver = Process::start(Command::new(&driver).arg("--port=0"));
+            let line = driver.wait_unless_ended("started successfully on port")?;
+            Some((driver, line))
+        });
+        let (driver, line) = started.expect("chromedriver ends at each start");
         let digits = line.trim_end_matches('.').rsplit(' ').next();
         let port = digits.and_then(|digits| digits.parse().ok()).expect("the port");
         let mut arguments = vec![

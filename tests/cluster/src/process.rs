@@ -46,18 +46,23 @@ impl Process {
     /// # Panics
     /// If the process ends first, or after [`WAIT_MAX`].
     pub fn wait_for(&mut self, text: &str) -> String {
+        self.wait_unless_ended(text).unwrap_or_else(|| {
+            let (status, errors) = self.wait_for_exit();
+            panic!("{status} before a line with {text:?} in {:?}: {errors}", self.seen);
+        })
+    }
+
+    /// Like [`wait_for`](Process::wait_for), but returns `None` if the process ends before.
+    pub(crate) fn wait_unless_ended(&mut self, text: &str) -> Option<String> {
         let give_up = Instant::now() + WAIT_MAX;
         loop {
             match self.lines.recv_timeout(give_up.saturating_duration_since(Instant::now())) {
-                Ok(line) if line.contains(text) => return line,
+                Ok(line) if line.contains(text) => return Some(line),
                 Ok(line) => self.seen.push(line),
                 Err(RecvTimeoutError::Timeout) => {
                     panic!("no line with {text:?} in {:?}", self.seen)
                 }
-                Err(RecvTimeoutError::Disconnected) => {
-                    let (status, errors) = self.wait_for_exit();
-                    panic!("{status} before a line with {text:?} in {:?}: {errors}", self.seen);
-                }
+                Err(RecvTimeoutError::Disconnected) => return None,
             }
         }
     }

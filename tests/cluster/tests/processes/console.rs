@@ -1,6 +1,6 @@
 //! The console in a browser, against three nodes of which one stops, is cut off and returns.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use dynkv_tests::{
     browser::{Browser, keys},
@@ -9,7 +9,11 @@ use dynkv_tests::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::DYN;
+use crate::{
+    DYN,
+    membership::fill_up,
+    namespaces::{self, Isolation},
+};
 
 /// `dyn dev`, and a browser that shows its page.
 struct Console {
@@ -21,11 +25,14 @@ struct Console {
 impl Console {
     /// Returns `None` and says so if there is no browser.
     fn start() -> Option<Console> {
+        Console::start_in(tempfile::tempdir().unwrap())
+    }
+
+    fn start_in(home: TempDir) -> Option<Console> {
         let Some(browser) = Browser::start(1280) else {
             dynkv_tests::skip("chromium and chromedriver are not installed");
             return None;
         };
-        let home = tempfile::tempdir().unwrap();
         let mut dev = Process::start(command(DYN, home.path()).args(["dev", "--json"]));
         let ready: Value = serde_json::from_str(&dev.wait_for("ready")).unwrap();
         let url = format!("http://{}/", ready["http"].as_str().unwrap());
@@ -47,6 +54,24 @@ impl Console {
         place
     }
 
+    /// Starts the wiped node n3 with so low a limit that its refill outlasts the test.
+    fn refill_slowly(&self) {
+        let act = |action: Value| {
+            let request = json!({"method": "POST", "body": action.to_string()});
+            assert_eq!(
+                self.browser
+                    .run(&format!("return fetch('v1/dev', {request}).then(({{ok}}) => ok)")),
+                true
+            );
+        };
+        // Cut off until it has the limit.
+        act(json!({"action": "cut", "from": "n3", "to": "n1"}));
+        act(json!({"action": "cut", "from": "n3", "to": "n2"}));
+        act(json!({"action": "start", "node": "n3"}));
+        self.dyn_(&["transfers", "limit", "1KiB", "--node", "n3"]).ok();
+        act(json!({"action": "heal"}));
+    }
+
     /// Shows another page of the console.
     fn go(&self, page: &str) {
         self.browser.run(&format!("location.hash = {}", json!(page)));
@@ -59,13 +84,16 @@ fn console_shows_a_node_that_stops_is_cut_off_and_returns() {
     let browser = &console.browser;
     let places = ["Stop n2", "Stop n3"].map(|label| console.place_of(label));
     browser.click("Stop n3");
-    browser.until_shown("n3 does not answer");
+    browser.until_shown("n3: is down");
     // A second click must not stop another node.
     assert_eq!(["Stop n2", "Start n3"].map(|label| console.place_of(label)), places);
     for number in 0..10 {
         console.dyn_(&["put", &format!("carts/{number}"), "milk"]).ok();
     }
     browser.until_shown("10 writes wait as hints");
+    browser.until("hints on the ring", |_| {
+        browser.run("return document.querySelector('.ring .hints') !== null") == true
+    });
     browser.click("Nodes");
     browser.until_shown("10 writes, kept by others");
     browser.click("Start n3");
@@ -75,11 +103,75 @@ fn console_shows_a_node_that_stops_is_cut_off_and_returns() {
 
     let place = console.place_of("Cut off n3");
     browser.click("Cut off n3");
-    browser.until_shown("n3 is cut off from n1 and n2");
+    browser.until_shown("n3: no connection to n1, n2");
     assert_eq!(console.place_of("Cut off n3"), place);
+    console.go("#ring");
+    browser.until("cuts on the ring", |_| {
+        browser.run("return document.querySelectorAll('.ring .cut').length") == 2
+    });
     browser.click("Heal the network");
     browser.until_shown("All 3 nodes are up");
     assert_eq!(browser.errors(), Vec::<String>::new());
+}
+
+#[test]
+fn headline_diag_and_puts_agree() {
+    if !namespaces::run_isolated("console::headline_diag_and_puts_agree", Isolation::FileSystems) {
+        return;
+    }
+    // A small disk for all nodes, which vanishes with the namespace.
+    run(Command::new("mount").args(["-t", "tmpfs", "-o", "size=256m", "tmpfs", "/mnt"])).ok();
+    let Some(console) = Console::start_in(tempfile::tempdir_in("/mnt").unwrap()) else { return };
+    let line = |key| {
+        format!(
+            "{}\n",
+            json!({"bucket": "b", "key": format!("k{key}"), "value": "x".repeat(20_000)})
+        )
+    };
+    fs::write("/mnt/keys.ndjson", (0..300).map(line).collect::<String>()).unwrap();
+    console.dyn_(&["import", "/mnt/keys.ndjson"]).ok();
+    // The steps lead from one state to the next. Then: the worst problem, and whether puts work.
+    for (state, steps, code, is_writable) in [
+        ("one-way cut", "cut n3 n1 --one-way", "no_connection", true),
+        ("split", "cut n3 n2", "no_connection", true),
+        ("all cut", "cut n1 n2", "writes", false),
+        ("refilling", "heal, stop n3, wipe n3, REFILL", "few_replicas", true),
+        ("disks full", "FILL", "writes", false),
+    ] {
+        for step in steps.split(", ") {
+            match step {
+                "FILL" => fill_up(&console.home.path().join("ballast"), 4 << 20),
+                "REFILL" => console.refill_slowly(),
+                _ => drop(
+                    console
+                        .dyn_(&["dev"].into_iter().chain(step.split(' ')).collect::<Vec<_>>())
+                        .ok(),
+                ),
+            }
+        }
+        let (severity, level) = if is_writable { ("warning", "fair") } else { ("critical", "bad") };
+        console.browser.until(state, |_| {
+            let diag: Value =
+                serde_json::from_slice(&console.dyn_(&["diag", "--json"]).stdout).unwrap();
+            let worst = &diag["problems"][0];
+            let text = worst["problem"].as_str().unwrap_or_default().split(": ").next().unwrap();
+            let script = format!("return document.querySelector('#health.{level} h1')?.innerText");
+            let headline = console.browser.run(&script).to_string().to_lowercase();
+            worst["code"] == code && worst["severity"] == severity && headline.contains(text)
+        });
+        // Several keys, so that different nodes are asked first.
+        for key in ["a", "b", "c", "d"] {
+            let put = console.dyn_(&[
+                "put",
+                key,
+                state,
+                "--blind",
+                "--timeout",
+                if is_writable { "20s" } else { "300ms" },
+            ]);
+            assert_eq!(put.code == Some(0), is_writable, "{state}: {put:?}");
+        }
+    }
 }
 
 #[test]
@@ -91,7 +183,8 @@ fn siblings_are_merged_in_the_console() {
     for value in ["<script>document.title = 'broken'</script>", "2 eggs"] {
         console.dyn_(&["put", key, value, "--blind", "-w", "3"]).ok();
     }
-    console.go("#keys/carts");
+    console.go("#keys");
+    browser.click("carts");
     browser.click(key.strip_prefix("carts/").unwrap());
     let shown = browser.until_shown("2 siblings");
     assert!(shown.contains(key) && shown.contains("<script>document.title"), "{shown}");
@@ -113,6 +206,26 @@ fn siblings_are_merged_in_the_console() {
     browser.until("the new value", |_| {
         browser.run("return document.getElementById('value')?.value") == "tea"
     });
+
+    // Browsers would shorten this key to `c`, and show its end reversed.
+    let key = "odd/a/../c+\u{202e}\n ";
+    for (value, meta) in [(r#"{"milk":1}"#, "owner=al"), (r#"{"eggs":2}"#, "shop=7")] {
+        let typed = "--content-type=application/json";
+        console.dyn_(&["put", key, value, "--blind", "-w3", typed, "--meta", meta]).ok();
+    }
+    console.go("#keys/odd");
+    browser.click(r"a/../c+\u{202e}\n");
+    browser.click("Take both");
+    browser.until_shown("This is not valid JSON");
+    assert_eq!(browser.run("return document.getElementById('value').form.checkValidity()"), false);
+    browser.select("#value");
+    browser.press("[1,2]");
+    browser.until("no warning", |shown| !shown.contains("not valid JSON"));
+    browser.click("Save");
+    browser.until_shown("one value replaces the 2 siblings");
+    let read: Value = serde_json::from_str(&console.dyn_(&["get", key, "--json"]).ok()).unwrap();
+    let saved = ["value", "content_type", "meta"].map(|name| &read["siblings"][0][name]);
+    assert_eq!(json!(saved), json!(["[1,2]", "application/json", {"owner": "al", "shop": "7"}]));
     assert_eq!(browser.errors(), Vec::<String>::new());
 }
 
@@ -130,7 +243,7 @@ fn members_are_changed_with_the_keyboard() {
         }
         panic!("the tabulator does not reach {name}");
     };
-    focused("Changes");
+    focused("Members");
     browser.press(keys::ENTER);
     browser.until_shown("A plan shows what would move");
     browser.click("Change a weight");
