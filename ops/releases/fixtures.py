@@ -5,6 +5,7 @@ import argparse
 import json
 import subprocess
 import tempfile
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
@@ -27,13 +28,37 @@ def write(cluster: Cluster, name: str, count: int) -> list[str]:
     return [*values, carts, times, gone]
 
 
-def fill(cluster: Cluster, *, backups: bool) -> None:
+def recover(cluster: Cluster) -> None:
+    """Restores the cluster, gives up two disks, and lets one of them return."""
+
+    def replace(nodes: list[str], make: Callable[[str], object], old: str) -> None:
+        for node in nodes:
+            cluster.stop(node)
+            (cluster.folder / f"data-{node}").rename(cluster.folder / f"{node}.{old}.old")
+            make(node)
+        for node in nodes:
+            cluster.start(node, cluster.dyn)
+
+    cluster.run("snapshot create s")
+    restore = "snapshot restore {0}.a.old/snapshots/s.{0}.snapshot --data-dir data-{0}"
+    replace(NODES[:4], lambda node: cluster.run(f"{restore.format(node)} --whole-cluster"), "a")
+    replace(["n3", "n4"], lambda _: None, "b")
+    wait("the alarm", lambda: "n3 n4" in cluster.run("diag --json", codes=tuple(range(8))))
+    cluster.run("cluster accept-loss n3 n4")
+    cluster.run("node removable n3 --wait")
+    replace(["n3"], lambda _: (cluster.folder / "n3.b.old").rename(cluster.folder / "data-n3"), "c")
+    cluster.run("node removable n3 --wait")
+
+
+def fill(cluster: Cluster, *, backups: bool, recoveries: bool) -> None:
     """Four nodes found a cluster, n5 joins, and n2 misses the last writes."""
 
     def save(name: str, text: str) -> None:
         (cluster.folder / name).write_text(text)
 
     cluster.create(NODES[:4])
+    if recoveries:
+        recover(cluster)
     cluster.run("bucket set times conflict=lww")
     # A century, so that the tombstones stay.
     cluster.run("bucket set plain siblings_max=7 dw=2 grace_ms=3153600000000")
@@ -69,17 +94,20 @@ def fill_dev(cluster: Cluster) -> None:
 def main() -> None:
     """Writes the fixture of one release."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("release", choices=COMMITS)
+    parser.add_argument("release", choices=[*COMMITS, "format-2"])
     parser.add_argument("--old", type=Path, help="`dyn` of that release, instead of building it")
     args = parser.parse_args()
-    dyn = args.old.resolve() if args.old else build(checkout(args.release))
+    is_release = args.release in COMMITS
+    dyn = args.old.resolve() if args.old else build(checkout(args.release) if is_release else ROOT)
     is_first = args.release == "0.1.0"
     out = ROOT / "tests" / "cluster" / "fixtures" / f"{args.release}.tar.gz"
     with tempfile.TemporaryDirectory() as folder:
         with closing(Cluster(dyn, Path(folder), HOST, http=not is_first)) as cluster:
-            fill(cluster, backups=not is_first)
-            fill_dev(cluster)
+            fill(cluster, backups=is_release and not is_first, recoveries=not is_release)
+            if is_release:
+                fill_dev(cluster)
         options = ["--sparse", "--numeric-owner", "--exclude=*.log", "--exclude=*.out"]
+        options.append("--exclude=*.old")
         subprocess.run(["tar", "czf", str(out), *options, "."], cwd=folder, check=True)
     print(f"wrote {out} ({out.stat().st_size} bytes)")
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dynkv_client::proto::{
-    FailureCode, HealthReply, HintsReply, TransfersReply, Warning, WarningKind,
+    FailureCode, HealthReply, HintsReply, RedundancyReply, TransfersReply, Warning, WarningKind,
 };
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error, metric_samples};
@@ -24,6 +24,8 @@ pub struct Survey {
     pub hints: Vec<NodeAnswer<HintsReply>>,
     /// The partitions that move.
     pub transfers: Vec<NodeAnswer<TransfersReply>>,
+    /// Lost disks, and stores that were set aside.
+    pub redundancy: Vec<NodeAnswer<RedundancyReply>>,
 }
 
 impl Survey {
@@ -32,13 +34,17 @@ impl Survey {
         let (round, limit) = (Round::new(client), answer_time(client));
         let members = members(&client.view());
         let ids: Vec<NodeId> = members.iter().map(|info| info.id).collect();
-        let (status, health, hints, transfers) = tokio::join!(
+        let (status, health, hints, transfers, redundancy) = tokio::join!(
             round.status(members, limit),
             round.ask(&ids, |node| health(client.clone(), node)),
             round.ask(&ids, |node| client.hints(node).timeout(limit)),
             round.ask(&ids, |node| client.transfers(node).timeout(limit)),
+            round.ask(&ids, |node| -> Question<_> {
+                let client = client.clone();
+                Box::pin(async move { client.redundancy(node, limit).await })
+            }),
         );
-        Survey { view: client.view(), status, health, hints, transfers }
+        Survey { view: client.view(), status, health, hints, transfers, redundancy }
     }
 }
 

@@ -47,7 +47,8 @@ impl Client {
         asked.await.unwrap_or_else(|error: Error| Some(error.to_string()))
     }
 
-    /// Why `nodes` and their disks must not be taken away now; empty if they may.
+    /// Why `nodes` and their disks must not be taken away now; empty if they may. Without `nodes`,
+    /// the answer holds for any one member.
     ///
     /// Asks all members. One that is silent for `timeout` is a reason, because it may keep hints or
     /// have lost its disk. The answer reserves nothing: ask again before the next node.
@@ -57,6 +58,9 @@ impl Client {
             Err(error) => return vec![error.to_string()],
         };
         let (membership, ring) = (view.membership(), view.ring());
+        if !membership.is_founded() {
+            return vec!["no node that answers belongs to the cluster".into()];
+        }
         let mut reasons = Vec::new();
         for node in nodes {
             if membership.member(node).is_none() && membership.departure(node).is_none() {
@@ -65,7 +69,7 @@ impl Client {
         }
         let needs_them = |partition: &_| {
             let homes = ring.homes(*partition);
-            homes.iter().filter(|home| nodes.contains(home)).count() > homes.len() / 2
+            homes.iter().filter(|home| nodes.contains(home)).count().max(1) > homes.len() / 2
         };
         if let Some(partition) = ring.partitions().ids().find(needs_them) {
             reasons.push(format!(

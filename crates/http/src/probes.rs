@@ -23,17 +23,24 @@ pub(crate) fn livez() -> Response<Body> {
 
 /// `GET /readyz`
 pub(crate) async fn readyz(gateway: &Inner) -> Response<Body> {
-    let reasons = not_ready(gateway).await;
-    let is_ready = reasons.is_empty();
-    let mut response = json_response(&json!({"ready": is_ready, "reasons": reasons}));
-    if !is_ready {
+    verdict("ready", &not_ready(gateway).await)
+}
+
+/// `GET /removable`: whether the nodes of this process and their disks may be taken away now.
+pub(crate) async fn removable(Inner { client, options, .. }: &Inner) -> Response<Body> {
+    verdict("removable", &client.removal_obstacles(&options.nodes, OWN_NODE_TIME).await)
+}
+
+fn verdict(question: &str, reasons: &[String]) -> Response<Body> {
+    let mut response = json_response(&json!({question: reasons.is_empty(), "reasons": reasons}));
+    if !reasons.is_empty() {
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
     response
 }
 
-/// Why this process is not ready: none if its nodes serve. A gateway without nodes is ready as soon
-/// as it knows its cluster.
+/// Why this process is not ready: none if its nodes serve and have their data. A gateway without
+/// nodes is ready as soon as it knows its cluster.
 pub(crate) async fn not_ready(gateway: &Inner) -> Vec<String> {
     let Inner { client, options, .. } = gateway;
     let view = client.view();
@@ -43,11 +50,7 @@ pub(crate) async fn not_ready(gateway: &Inner) -> Vec<String> {
         let _ = timeout(OWN_NODE_TIME, client.refresh()).await;
     }
     let statuses = options.nodes.iter().map(|node| async move {
-        match client.status(*node).timeout(OWN_NODE_TIME).await {
-            Ok(status) if status.serving => None,
-            Ok(status) => Some(format!("{node}: {}", status.reason)),
-            Err(error) => Some(format!("{node}: {error}")),
-        }
+        Some(format!("{node}: {}", client.why_unready(*node, OWN_NODE_TIME).await?))
     });
     let mut reasons: Vec<String> = join_all(statuses).await.into_iter().flatten().collect();
     if options.nodes.is_empty() && !client.view().membership().is_founded() {

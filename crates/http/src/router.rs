@@ -48,6 +48,7 @@ const PATHS: &[&str] = &[
     "/v1/cluster/apply",
     "/livez",
     "/readyz",
+    "/removable",
     "/metrics",
     "/",
 ];
@@ -97,6 +98,10 @@ pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
         .route("/v1/cluster/{change}", any(change))
         .route("/console/{name}", get(console::get))
         .route("/livez", get(async || probes::livez()))
+        .route(
+            "/removable",
+            get(async |State(gateway): State<Arc<Inner>>| probes::removable(&gateway).await),
+        )
         .route(
             "/readyz",
             get(async |State(gateway): State<Arc<Inner>>| probes::readyz(&gateway).await),

@@ -259,8 +259,12 @@ impl DataDir {
     /// The paths of the stores that were set aside; at most 16.
     pub(crate) fn stores_aside(&self) -> Vec<String> {
         let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
-        let aside =
-            entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("store.aside-"));
+        let aside = entries.filter(|entry| {
+            let name = entry.file_name();
+            ["store.aside-", "store.damaged-"]
+                .iter()
+                .any(|start| name.to_string_lossy().starts_with(start))
+        });
         aside.take(16).map(|entry| entry.path().display().to_string()).collect()
     }
 

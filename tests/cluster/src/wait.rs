@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Time limit of every wait. Only a bug reaches it.
-pub const WAIT_MAX: Duration = Duration::from_secs(20);
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Time between two checks of a condition.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(10);

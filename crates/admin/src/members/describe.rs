@@ -1,6 +1,8 @@
 //! Changes of the history, as text and as JSON.
 
-use dynkv_client::proto::{BUCKET_CHANGE_KIND, BucketChange, FEATURE_CHANGE_KIND, FeatureChange};
+use dynkv_client::proto::{
+    BUCKET_CHANGE_KIND, BucketChange, FEATURE_CHANGE_KIND, FeatureChange, RecoveryChange,
+};
 use dynkv_client::ring::{Change, Member};
 use serde::Serializer;
 use serde_json::{Value, json};
@@ -42,10 +44,12 @@ pub fn text(change: &Change) -> String {
                 format!("bucket {}: {}", change.bucket, set.collect::<Vec<_>>().join(" "))
             }
             (None, Some(change)) => format!("the feature {} is enabled", change.name),
-            (None, None) => format!(
-                "a change of kind {kind} ({}), which only newer versions know",
-                text::bytes(payload.len() as u64)
-            ),
+            (None, None) => recovery(change).unwrap_or_else(|| {
+                format!(
+                    "a change of kind {kind} ({}), which only newer versions know",
+                    text::bytes(payload.len() as u64)
+                )
+            }),
         },
     }
 }
@@ -69,6 +73,20 @@ pub fn bucket(change: &Change) -> Option<BucketChange> {
         }
         _ => None,
     }
+}
+
+fn recovery(change: &Change) -> Option<String> {
+    Some(match RecoveryChange::from_change(change)? {
+        RecoveryChange::Returned { node, was, disk } => {
+            format!("disk {was:016x} of {node} has returned, as {disk:016x}")
+        }
+        RecoveryChange::LossAccepted(disks) => {
+            let nodes: Vec<&str> = disks.iter().map(|disk| disk.node.as_ref()).collect();
+            format!("the former disks of {} are given up", nodes.join(", "))
+        }
+        RecoveryChange::Restored(number) => format!("restored, as generation {number}"),
+        _ => return None,
+    })
 }
 
 /// The enabled feature, if `change` enables one.
@@ -151,7 +169,9 @@ pub fn as_json(change: &Change) -> Value {
             (None, Some(change)) => {
                 json!({"change": "feature", "feature": change.name, "number": change.number, "since": change.since})
             }
-            (None, None) => json!({"change": "other", "kind": kind, "bytes": payload.len()}),
+            (None, None) => {
+                json!({"change": "other", "kind": kind, "bytes": payload.len(), "text": text(change)})
+            }
         },
     }
 }

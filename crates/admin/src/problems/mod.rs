@@ -4,6 +4,7 @@
 //! and `GET /v1/problems` show the same ones.
 
 mod data;
+mod disks;
 mod nodes;
 mod settings;
 
@@ -107,8 +108,9 @@ pub async fn report(client: &Client) -> Diagnosis {
 }
 
 fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
-    let Survey { view, status, health, hints, transfers } = survey;
-    let mut problems = of_nodes(view.digest(), view.features(), status, health);
+    let Survey { view, status, health, hints, transfers, redundancy } = survey;
+    let mut problems = disks::of_disks(redundancy);
+    problems.extend(of_nodes(view.digest(), view.features(), status, health));
     if view.membership().is_founded() {
         let w = view.buckets().get(DEFAULT_BUCKET).w.min(view.membership().replicas());
         problems.extend(nodes::of_writes(status, w.into()));

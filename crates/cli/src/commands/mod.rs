@@ -19,6 +19,7 @@ pub(crate) mod merkle;
 pub(crate) mod metrics;
 pub(crate) mod node;
 pub(crate) mod put;
+mod removable;
 pub(crate) mod repair;
 pub(crate) mod ring;
 pub(crate) mod snapshot;

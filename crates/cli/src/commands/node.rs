@@ -8,6 +8,8 @@ use dynkv_admin::members::spec::{MemberError, check_address, split_address};
 use dynkv_client::ring::Member;
 use dynkv_node::{NodeConfig, available_memory_bytes};
 
+use crate::commands::removable::Removable;
+use crate::connection::block_on;
 use crate::daemon::config::{TEMPLATE, parse_listen};
 use crate::daemon::hosting::{Host, HostedNode};
 use crate::daemon::http::HttpsFiles;
@@ -28,6 +30,7 @@ pub(crate) struct Node {
 enum NodeCommand {
     Start(Box<Start>),
     Config(Config),
+    Removable(Removable),
 }
 
 /// Print a commented configuration file with the defaults
@@ -106,13 +109,14 @@ impl Node {
     pub(crate) fn log_options(&self) -> LogOptions {
         match &self.command {
             NodeCommand::Start(start) => start.log,
-            NodeCommand::Config(_) => LogOptions::default(),
+            NodeCommand::Config(_) | NodeCommand::Removable(_) => LogOptions::default(),
         }
     }
 
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         match self.command {
             NodeCommand::Start(start) => start.run(),
+            NodeCommand::Removable(removable) => block_on(removable.run()),
             NodeCommand::Config(Config {}) => output::data(TEMPLATE.as_bytes()).map(|()| Exit::Ok),
         }
     }

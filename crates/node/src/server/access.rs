@@ -44,7 +44,9 @@ pub(super) fn check_serving(core: &Core, kind: u16) -> Result<(), Failure> {
         Some(reason @ NotServing::NotFounded(_)) if kind == kinds::VIEW => {
             Err(reason.clone().into())
         }
-        Some(reason) if !matches!(kind, kinds::VIEW | kinds::STATUS | kinds::METRICS | kinds::HEALTH) => {
+        Some(reason)
+            if !matches!(kind, kinds::VIEW | kinds::STATUS | kinds::METRICS | kinds::HEALTH) =>
+        {
             Err(Failure::not_done(FailureCode::NotServing, reason.to_string()))
         }
         _ => Ok(()),

@@ -18,7 +18,7 @@ fn counts(told: &Value, names: [&str; 3]) -> [u64; 3] {
 }
 
 /// A cluster of three nodes with some keys.
-fn filled() -> Fleet {
+pub(crate) fn filled() -> Fleet {
     let fleet = Fleet::start();
     let line = |key| format!("{{\"key\": \"k{key}\", \"value\": \"{key}\"}}\n");
     fs::write(fleet.path("keys.ndjson"), (0..KEYS).map(line).collect::<String>()).unwrap();
@@ -26,7 +26,7 @@ fn filled() -> Fleet {
     fleet
 }
 
-fn check_all(fleet: &Fleet) {
+pub(crate) fn check_all(fleet: &Fleet) {
     let import = ["import", &fleet.text("keys.ndjson"), "--bucket", "b", "--verify", "--json"];
     let told = json(&fleet.run(&import).ok());
     assert_eq!(counts(&told, ["unchanged", "verified", "different"]), [300, 300, 0], "{told}");
@@ -103,7 +103,7 @@ fn sole_survivor_is_exported() {
 }
 
 /// Stops a node and gives it a data directory made from the snapshot `s`.
-fn restore(fleet: &mut Fleet, node: usize, more: &[&str]) {
+pub(crate) fn restore(fleet: &mut Fleet, node: usize, more: &[&str]) {
     let (data, old) = (format!("data-n{}", node + 1), format!("old-n{}", node + 1));
     if fleet.nodes[node].is_some() {
         fleet.kill(node);

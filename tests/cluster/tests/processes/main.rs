@@ -14,6 +14,7 @@ mod fleet;
 mod founding;
 mod http;
 mod load;
+mod lost_disks;
 mod machines;
 mod membership;
 mod memory;

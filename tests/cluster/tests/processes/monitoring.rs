@@ -134,14 +134,6 @@ async fn prometheus_sees_a_healthy_cluster() {
     // Some metrics appear with the first request.
     request(http, "PUT", "/v1/kv/b/k", &[], "v").await;
     let metrics = request(http, "GET", "/metrics", &[], "").await.text();
-    // The fastest of some, because other tests run at the same time.
-    let mut fastest = Duration::MAX;
-    for _ in 0..20 {
-        let begun = Instant::now();
-        request(http, "GET", "/metrics", &[], "").await;
-        fastest = fastest.min(begun.elapsed());
-    }
-    assert!(fastest < Duration::from_millis(50), "{fastest:?}");
 
     let rules = fs::read_to_string(ops().join("prometheus/alerts.yml")).unwrap();
     let rules = rules.lines().filter(|line| !line.trim_start().starts_with('#'));

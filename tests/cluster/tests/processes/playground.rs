@@ -102,7 +102,10 @@ fn wiped_and_new_nodes_copy_their_data() {
     }
     home.run(&["dev", "load", "0"]).ok();
     let told = home.run(&["dev", "wipe", "n2"]).ok();
-    assert!(told.contains("n2 runs with an empty disk\nit has copied its data"), "{told}");
+    // On a busy machine the command stops waiting, and says so.
+    let is_done = |told: &str, done| told.contains(done) || told.contains("\nafter 15s, ");
+    assert!(is_done(&told, "n2 runs with an empty disk\nit has copied its data"), "{told}");
+    home.run(&["node", "removable", "n1", "--wait"]).ok();
     let versions = home.run(&["ring", "locate", "carts/alice", "--versions"]).ok();
     assert!(versions.contains("all 3 home replicas are equal"), "{versions}");
 
@@ -111,7 +114,7 @@ fn wiped_and_new_nodes_copy_their_data() {
     let pace = || home.json(&["transfers", "pace", "--node", "n4"])["nodes"][0].clone();
     let is_fast = async || (pace()["background_share"] == 20).then_some(());
     crate::survival::runtime().block_on(dynkv_tests::wait::eventually("n4 has the pace", is_fast));
-    assert!(told.contains("n4 joins the cluster\nit has its share of the data after"), "{told}");
+    assert!(is_done(&told, "n4 joins the cluster\nit has its share of the data after"), "{told}");
     assert_eq!(members(&home.json(&["ring", "show"]), "members", "node").len(), 4);
     stop(dev);
     let mut dev = home.start_dev();

@@ -99,7 +99,7 @@ fn compare(fleet: &Fleet, keys: &Value, r: u8) -> usize {
 
 #[test]
 fn data_directories_open_whole() {
-    for release in RELEASES {
+    for release in RELEASES.into_iter().chain(["format-2"]) {
         let (_turn, mut fleet) = unpack(release);
         let keys = file(&fleet, "keys.json");
         let all = keys.as_array().unwrap();
@@ -113,6 +113,10 @@ fn data_directories_open_whole() {
         start(&mut fleet, &[HINTED]);
         settle(&fleet);
         compare(&fleet, &keys, 3);
+        let history = fleet.run(&["cluster", "history"]).ok();
+        for entry in ["as generation 1", "are given up", "has returned"] {
+            assert_eq!(history.contains(entry), release == "format-2", "{history}");
+        }
         let founding = |node| file(&fleet, &format!("data-n{node}/node.json"))["founding"].clone();
         assert!(founding(1).is_string() && (2..=5).all(|node| founding(node) == founding(1)));
 

@@ -1,5 +1,6 @@
 //! `dyn cluster`
 
+mod accept_loss;
 mod apply;
 mod changes;
 mod create;
@@ -30,6 +31,7 @@ enum ClusterCommand {
     History(history::HistoryCommand),
     Features(features::FeaturesCommand),
     Enable(enable::Enable),
+    AcceptLoss(accept_loss::AcceptLoss),
 }
 
 impl Cluster {
@@ -41,6 +43,7 @@ impl Cluster {
             ClusterCommand::History(history) => block_on(history.run()),
             ClusterCommand::Features(features) => block_on(features.run()),
             ClusterCommand::Enable(enable) => block_on(enable.run()),
+            ClusterCommand::AcceptLoss(accept) => block_on(accept.run()),
         }
     }
 }

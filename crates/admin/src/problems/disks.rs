@@ -1,0 +1,40 @@
+//! Disks for which partitions wait, and stores that were set aside.
+
+use std::collections::BTreeSet;
+
+use dynkv_client::proto::RedundancyReply;
+
+use super::Problem;
+use super::Severity::{Critical, Warning};
+use crate::nodes::NodeAnswer;
+use crate::text;
+
+pub(super) fn of_disks(rows: &[NodeAnswer<RedundancyReply>]) -> Vec<Problem> {
+    let answers = || rows.iter().filter_map(NodeAnswer::answered);
+    let mut problems = Vec::new();
+    if let Some(waiting @ 1..) = answers().map(|(_, reply)| reply.waiting).max() {
+        let awaited = answers().flat_map(|(_, reply)| &reply.awaited);
+        let nodes: BTreeSet<&str> = awaited.map(|disk| disk.node.as_ref()).collect();
+        let nodes = Vec::from_iter(nodes);
+        let problem = format!(
+            "the former disks of {} may have the last copies of writes in {}: requests fail there",
+            nodes.join(", "),
+            text::count(waiting.into(), "partition"),
+        );
+        let help = format!(
+            "start these nodes on their former data directories. Only if those are gone for good: `dyn cluster accept-loss {}`",
+            nodes.join(" ")
+        );
+        problems.push(Problem::of(Critical, "data_lost", None, problem, help));
+    }
+    for (node, reply) in answers() {
+        problems.extend(reply.set_aside.iter().map(|path| {
+            let help = format!(
+                "if keys are missing, `dyn export --from` reads it. Otherwise move it away once `dyn node removable {node}` succeeds"
+            );
+            let problem = format!("has set a store aside: {path}");
+            Problem { can_wait: true, ..Problem::of(Warning, "store_set_aside", node, problem, help) }
+        }));
+    }
+    problems
+}

@@ -1,0 +1,54 @@
+//! `dyn cluster accept-loss`
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use dynkv_admin::Survey;
+use dynkv_client::ring::NodeId;
+
+use crate::connection::Connection;
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::nodes::{NodeAnswer, check_founded, wait_until_known};
+use crate::output;
+
+/// Give up lost disks, and all writes that only they hold
+///
+/// A partition waits if most of its replicas were started on other disks. If the former disks still
+/// exist, start the nodes on them instead. This cannot be undone. Needs an admin's certificate.
+#[derive(Debug, Args)]
+pub(super) struct AcceptLoss {
+    /// The nodes whose former disks are gone for good, as `dyn diag` names them
+    #[arg(value_name = "NODE", required = true)]
+    nodes: Vec<NodeId>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl AcceptLoss {
+    pub(super) async fn run(self) -> Result<Exit, CliError> {
+        let client = self.connection.client().await?;
+        check_founded(&client)?;
+        let survey = Survey::take(&client).await;
+        let answers = survey.redundancy.iter().filter_map(NodeAnswer::answered);
+        let mut awaited: Vec<_> = answers.flat_map(|(_, reply)| reply.awaited.clone()).collect();
+        awaited.sort_by_key(|disk| (disk.node, disk.disk));
+        awaited.dedup();
+        let mut others: BTreeSet<NodeId> = awaited.iter().map(|disk| disk.node).collect();
+        if let Some(node) = self.nodes.iter().find(|node| !others.contains(node)) {
+            return Err(CliError::Refused(format!(
+                "no partition waits for a disk of {node}, so nothing was changed: see `dyn diag`"
+            )));
+        }
+        others.retain(|node| !self.nodes.contains(node));
+        awaited.retain(|disk| self.nodes.contains(&disk.node));
+        let failed = |source| CliError::Request { what: "cluster accept-loss".into(), source };
+        client.accept_loss(awaited).await.map_err(failed)?;
+        wait_until_known(&client).await;
+        output::line(match others.first() {
+            Some(node) => format!("the loss is accepted; partitions still wait for the disk of {node}"),
+            None => "the loss is accepted: the partitions continue with what is left, and `dyn import` of a backup restores missing keys".into(),
+        })?;
+        Ok(Exit::Ok)
+    }
+}

@@ -1,0 +1,70 @@
+//! `dyn node removable`
+
+use std::time::Duration;
+
+use clap::Args;
+use dynkv_client::ring::NodeId;
+use serde_json::json;
+
+use crate::connection::Connection;
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::nodes::{answer_time, check_founded, selected};
+use crate::output;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Say whether a node and its disk may be taken away now
+///
+/// The exit code is 0 for yes, and 3 for no: while partitions are copied, hints wait, or a member
+/// is silent. The answer reserves nothing, so take one node at a time.
+#[derive(Debug, Args)]
+pub(super) struct Removable {
+    /// The node, or all nodes of one machine
+    #[arg(value_name = "NODE", required = true)]
+    nodes: Vec<NodeId>,
+    /// Wait until the answer is yes
+    #[arg(long)]
+    wait: bool,
+    /// Print the answer as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl Removable {
+    pub(super) async fn run(self) -> Result<Exit, CliError> {
+        let client = self.connection.client().await?;
+        check_founded(&client)?;
+        let view = client.view();
+        for node in self.nodes.iter().filter(|node| view.membership().departure(node).is_none()) {
+            selected(&view, Some(*node))?;
+        }
+        let mut told = Vec::new();
+        let reasons = loop {
+            let reasons = client.removal_obstacles(&self.nodes, answer_time(&client)).await;
+            if reasons.is_empty() || !self.wait {
+                break reasons;
+            }
+            for reason in reasons.iter().filter(|reason| !told.contains(*reason)) {
+                output::note(format_args!("waiting: {reason}"));
+            }
+            told = reasons;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
+        if self.json {
+            output::json(&json!({"removable": reasons.is_empty(), "reasons": reasons}))?;
+        }
+        if !reasons.is_empty() {
+            return Err(CliError::Refused(format!(
+                "take no node away now: {}",
+                reasons.join("; ")
+            )));
+        }
+        for node in self.nodes.iter().filter(|_| !self.json) {
+            output::line(format_args!("{node} and its disk may be taken away now"))?;
+        }
+        Ok(Exit::Ok)
+    }
+}
