@@ -5,6 +5,7 @@
 //!  DIR/lock        locked while a process uses the directory
 //!  DIR/store/      fjall
 //!  DIR/store.aside-<disk>-<boot>/   a store that was an old copy, kept for the operator
+//!  DIR/store.damaged-<disk>-<boot>/ a store that was rebuilt (`salvage`), kept likewise
 //!  DIR/snapshots/   copies of the store (`snapshots`)
 //! ```
 
@@ -22,6 +23,12 @@ use crate::storage::{FjallStorage, problem::explain};
 
 /// The format that this version reads and writes.
 pub(crate) const FORMAT: u32 = 1;
+
+/// The folder in which a store is rebuilt.
+const REBUILDING: &str = "store.rebuilding";
+
+/// A rebuilt store that is complete, until it has taken the place of the damaged one.
+const REBUILT: &str = "store.rebuilt";
 
 /// Why a data directory cannot be used. Nothing in it was changed.
 #[derive(Debug, Error)]
@@ -165,6 +172,9 @@ impl DataDir {
                 let mut identity = read_identity(path, &identity_path, &bytes, cluster, node)?;
                 identity.boot += 1;
                 let store = path.join("store");
+                if !store.exists() && path.join(REBUILT).exists() {
+                    rename(path, &path.join(REBUILT), &store)?;
+                }
                 if FjallStorage::is_missing(&store).map_err(|error| io(&store, error))? {
                     // The data of the old disk id is gone. Under that id, other nodes would expect
                     // it here.
@@ -217,6 +227,40 @@ impl DataDir {
         create_dir_durably(&self.store()).map_err(|error| io(&self.path, error))?;
         self.disk = new_disk;
         Ok(aside)
+    }
+
+    /// Returns an empty folder in which the store can be rebuilt.
+    pub(crate) fn begin_rebuild(&self) -> Result<PathBuf, DataDirError> {
+        self.end_rebuild()?;
+        let work = self.path.join(REBUILDING);
+        fs::create_dir(&work).map_err(|error| io(&work, error))?;
+        Ok(work)
+    }
+
+    /// Removes the files of a rebuild. They are copies of a store that still exists.
+    pub(crate) fn end_rebuild(&self) -> Result<(), DataDirError> {
+        let folders = [REBUILDING, REBUILT].map(|name| self.path.join(name));
+        let mut found = folders.iter().filter(|folder| folder.exists());
+        found.try_for_each(|folder| fs::remove_dir_all(folder).map_err(|error| io(folder, error)))
+    }
+
+    /// Puts `rebuilt` in the place of the store. Returns the new path of the former store.
+    pub(crate) fn replace_store(
+        &mut self,
+        rebuilt: &Path,
+        new_disk: Option<u64>,
+    ) -> Result<PathBuf, DataDirError> {
+        let kept = self.path.join(format!("store.damaged-{:016x}-{}", self.disk, self.boot));
+        self.disk = new_disk.unwrap_or(self.disk);
+        self.identity.disk = self.disk;
+        // The identity is written first: a store that lacks writes must never have the old id.
+        let identity_path = self.path.join("node.json");
+        write_atomically(&self.path, &identity_path, &self.identity)
+            .map_err(|error| io(&identity_path, error))?;
+        rename(&self.path, rebuilt, &self.path.join(REBUILT))?;
+        rename(&self.path, &self.store(), &kept)?;
+        rename(&self.path, &self.path.join(REBUILT), &self.store())?;
+        Ok(kept)
     }
 
     /// The contents of `node.json`, for a copy of the directory.
@@ -293,6 +337,11 @@ pub fn create_dir_durably(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|folder| !folder.exists()).count();
     fs::create_dir_all(&path)?;
     path.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+/// Renames a folder to a name in `dir`, durably.
+fn rename(dir: &Path, from: &Path, to: &Path) -> Result<(), DataDirError> {
+    fs::rename(from, to).and_then(|()| File::open(dir)?.sync_all()).map_err(|error| io(to, error))
 }
 
 fn io(path: &Path, error: io::Error) -> DataDirError {

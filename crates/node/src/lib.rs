@@ -16,7 +16,8 @@
 //!   replicas by the Merkle trees of `trees` and repairs what differs; `heal` repairs damaged
 //!   records.
 //! - `gc` removes tombstones and old context entries.
-//! - `snapshots` copies the store while the node serves; `migration` converts an old one.
+//! - `snapshots` copies the store while the node serves; `migration` converts an old one, and
+//!   `salvage` rebuilds a damaged one.
 //! - `reconfig` moves partitions to the nodes that should hold them, `transfers` reports on it.
 //! - `background` limits the work that no client waits for, `memory` the size of the other parts.
 //!
@@ -27,7 +28,7 @@
 //! ```text
 //! compat
 //! node
-//! server migration
+//! server migration salvage
 //! coordinator hints trees heal admission reconfig snapshots
 //! anti_entropy gc membership
 //! transfers gossip
@@ -74,6 +75,7 @@ mod reconfig;
 mod record;
 mod remote;
 mod replica;
+mod salvage;
 mod server;
 mod snapshots;
 pub mod storage;

@@ -28,7 +28,7 @@ use crate::{
     migration,
     node::assembly::{Tasks, assemble},
     notify::ChangeListener,
-    placement,
+    placement, salvage,
     server::{self, Server},
     storage::{DiskProblem, FjallOptions, FjallStorage, Storage, write_durably},
 };
@@ -92,9 +92,13 @@ impl fmt::Debug for Node {
     }
 }
 
-fn open_store(data_dir: &DataDir, options: &FjallOptions) -> Result<FjallStorage, StartError> {
-    let path = data_dir.store();
-    FjallStorage::open(&path, options).map_err(|error| StartError::Store { path, error })
+fn open_store(
+    data_dir: &mut DataDir,
+    options: &FjallOptions,
+    env: &Env,
+) -> Result<FjallStorage, StartError> {
+    let opened = salvage::open(data_dir, options, env.random())?;
+    opened.map_err(|error| StartError::Store { path: data_dir.store(), error })
 }
 
 impl Node {
@@ -131,7 +135,7 @@ impl Node {
         let options = FjallOptions::of_node(&id, memory.memtable_bytes).with_cache(cache_bytes);
         // Opening may replay a journal and block for a while. No other task runs on this runtime
         // yet.
-        let mut storage = open_store(&data_dir, &options)?;
+        let mut storage = open_store(&mut data_dir, &options, &env)?;
         migration::migrate(&storage).await.map_err(LoadError::from)?;
         if disk::is_old(&storage).map_err(LoadError::from)? {
             let carried = cluster::carried_over(&storage).map_err(LoadError::from)?;
@@ -139,7 +143,7 @@ impl Node {
             drop(storage);
             let aside = data_dir.set_aside(env.random())?;
             tracing::warn!(store = %aside.display(), "the store is an old copy and was set aside; the other replicas will fill an empty one");
-            storage = open_store(&data_dir, &options)?;
+            storage = open_store(&mut data_dir, &options, &env)?;
             write_durably(&storage, carried).await.map_err(LoadError::from)?;
         }
         let info = NodeInfo {

@@ -15,7 +15,7 @@ use crate::{
 
 /// The prefix of the keys in [`Space::Meta`] that tell how far the copies of partitions have come.
 /// The partition (u16) follows. The value is the name of the last record.
-const COPIED: &[u8] = b"copied/";
+pub(crate) const COPIED: &[u8] = b"copied/";
 
 fn copied_key(partition: u32) -> Bytes {
     let mut out = BytesMut::from(COPIED);

@@ -27,7 +27,7 @@ use thiserror::Error;
 use crate::storage::{Apply, Done, Durability, Space, Storage, StorageError, Transaction};
 
 /// The prefix of the keys of marks in [`Space::Meta`]. The partition (u16) follows.
-const MARKS: &[u8] = b"marks/";
+pub(crate) const MARKS: &[u8] = b"marks/";
 
 /// A member that has agreed to a round takes no part in comparisons until the round is over, or for
 /// this long: one side would give back what the other has just dropped. This only saves work.

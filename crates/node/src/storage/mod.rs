@@ -30,6 +30,7 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 pub use fjall::{FjallOptions, FjallStorage};
+pub(crate) use fjall::{LIVE_BYTES, Remains};
 pub use memory::MemoryStorage;
 pub use problem::{DiskProblem, Purpose};
 

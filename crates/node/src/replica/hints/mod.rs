@@ -11,7 +11,7 @@
 //! and writes them for requests.
 
 pub(crate) mod check;
-mod layout;
+pub(crate) mod layout;
 mod queue;
 mod store;
 #[cfg(test)]

@@ -33,4 +33,4 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::store::{OfPartition, TreeChange, Trees};
+pub(crate) use self::store::{OfPartition, SAVED, TreeChange, Trees};

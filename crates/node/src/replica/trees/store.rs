@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The prefix of the keys of saved trees in [`Space::Meta`].
-const SAVED: &[u8] = b"tree/";
+pub(crate) const SAVED: &[u8] = b"tree/";
 
 /// All trees of a node.
 pub(crate) struct Trees {

@@ -92,13 +92,27 @@ fn file_bytes(metadata: &std::fs::Metadata) -> u64 {
     metadata.len()
 }
 
-pub(super) fn failed(error: fjall::Error) -> StorageError {
-    match error {
-        fjall::Error::Storage(fjall::LsmError::ChecksumMismatch { .. }) => {
-            StorageError::Damaged { reason: "a block of the store fails its checksum".into() }
+/// The error of a read.
+pub(super) fn failed(error: impl Into<fjall::Error>) -> StorageError {
+    match error.into() {
+        fjall::Error::Storage(fjall::LsmError::Io(error)) if !is_bad_sector(&error) => {
+            io_failed(error)
         }
+        fjall::Error::Storage(_) => StorageError::Damaged {
+            reason: "a block of the store is unreadable; the node's next start rebuilds the store"
+                .into(),
+        },
         error => StorageError::Failed { reason: reason(&error) },
     }
+}
+
+pub(super) fn io_failed(error: io::Error) -> StorageError {
+    StorageError::Failed { reason: explain(&error) }
+}
+
+/// Whether a read has failed with `EIO`, for which the standard library has no kind.
+pub(super) fn is_bad_sector(error: &io::Error) -> bool {
+    cfg!(unix) && error.raw_os_error() == Some(5)
 }
 
 pub(super) fn reason(error: &fjall::Error) -> String {

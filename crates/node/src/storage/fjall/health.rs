@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::storage::{DiskProblem, Purpose, StorageError, fjall::engine::reason, problem::explain};
+use crate::storage::{DiskProblem, Purpose, StorageError, fjall::{check::suspect, engine::reason}, problem::explain};
 
 /// A write that takes this long counts as stalled. Syncs of healthy disks take milliseconds, on
 /// busy ones a few hundred.
@@ -135,6 +135,8 @@ impl Health {
         let Err(error) = outcome else { return Ok(()) };
         let reason = match (error, test_write(directory)) {
             (fjall::Error::Poisoned, Ok(())) => {
+                // A compaction that has met a bad block would fail again after each start.
+                suspect(directory);
                 "a background task of the storage engine has failed".into()
             }
             (fjall::Error::Poisoned, Err(error)) => explain(&error),

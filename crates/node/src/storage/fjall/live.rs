@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::storage::{Committed, Overlay, Space, StorageError, fjall::engine::Engine};
 
 /// The key of the counter in [`Space::Meta`].
-const KEY: &[u8] = b"live-bytes";
+pub(crate) const KEY: &[u8] = b"live-bytes";
 
 /// The bytes of an entry in the digest index, without the record key that it contains. Counted with
 /// its record.

@@ -4,15 +4,24 @@
 //! sleep. So one thread does all writing: it takes everything that is queued, commits it as one
 //! batch, and syncs once.
 
+mod check;
 mod engine;
 mod health;
+mod journal;
 mod live;
 mod monitor;
 mod reader;
 mod reclaim;
+mod remains;
+mod synced;
+#[cfg(test)]
+mod tests;
 mod writer;
 
+pub(crate) use self::{live::KEY as LIVE_BYTES, remains::Remains};
+
 use std::{
+    cell::RefCell,
     fmt,
     ops::ControlFlow,
     path::{Path, PathBuf},
@@ -27,7 +36,7 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_ring::NodeId;
-use fjall::{Database, KeyspaceCreateOptions, Readable};
+use fjall::{Database, DatabaseBuilder, KeyspaceCreateOptions, Readable};
 use tokio::sync::oneshot;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -35,11 +44,12 @@ use crate::storage::{
     Apply, Committed, DiskProblem, Durability, Frozen, Purpose, ReadFor, Space, Storage,
     StorageError, StorageStats, View, Visit,
     fjall::{
-        engine::{Engine, cannot_open, failed, main_files, occupied_bytes, spawn},
+        engine::{Engine, cannot_open, failed, io_failed, main_files, occupied_bytes, spawn},
         health::Health,
         live::LiveBytes,
         monitor::Monitor,
         reader::{Outlook, Reader},
+        synced::Synced,
         writer::{Submitted, Writer},
     },
 };
@@ -132,42 +142,17 @@ impl FjallStorage {
     /// Opens the store in `directory`, or creates it.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] if the files in it cannot be read, and [`StorageError::Failed`]
-    /// for all other reasons.
+    /// [`StorageError::Damaged`] if the files in it cannot be read or lack synced writes, and
+    /// [`StorageError::Failed`] for all other reasons.
     pub fn open(directory: &Path, options: &FjallOptions) -> Result<FjallStorage, StorageError> {
-        let (version, journal) =
-            main_files(directory).map_err(|error| cannot_open(error.into()))?;
-        if version != journal {
-            let missing = if version { "journal" } else { "file `version`" };
-            return Err(StorageError::Damaged { reason: format!("its {missing} is missing") });
-        }
-        // Asking for no increase returns the limit. The other half is for connections.
-        let files = rlimit::increase_nofile_limit(0).unwrap_or(u64::MAX) / 2;
-        let database = Database::builder(directory)
-            .max_cached_files(Some(files.clamp(OPEN_FILES_MIN, OPEN_FILES_MAX) as usize))
-            .cache_size(options.cache_bytes)
-            .max_journaling_size(options.journal_bytes_max)
-            // With several workers, fjall's first one reserves itself for flushes and puts
-            // compactions back into the queue, so it spins while another worker compacts. A single
-            // worker flushes a little later.
-            .worker_threads(1)
-            .open()
-            .map_err(cannot_open)?;
-        let keyspace = |name: &str, space: Space| {
-            let memtable_bytes = options.memtable_bytes_of(space);
-            database
-                .keyspace(name, || {
-                    KeyspaceCreateOptions::default().max_memtable_size(memtable_bytes)
-                })
-                .map_err(cannot_open)
-        };
-        let engine = Engine {
-            records: keyspace("records", Space::Records)?,
-            meta: keyspace("meta", Space::Meta)?,
-            hints: keyspace("hints", Space::Hints)?,
-            digests: keyspace("digests", Space::Digests)?,
-            database: database.clone(),
-        };
+        let end = check::prepare(directory)?;
+        // With several workers, fjall's first one reserves itself for flushes and puts compactions
+        // back into the queue, so it spins while another worker compacts. A single worker flushes
+        // a little later.
+        let engine = open_engine(Database::builder(directory).worker_threads(1), options)?;
+        check::check_tables(&engine, directory)?;
+        // The engine has synced its journal while opening.
+        let synced = RefCell::new(Synced::create(directory, end).map_err(io_failed)?);
         let (queue, submitted) = sync_channel(QUEUE_MAX);
         let health = Arc::new(Health::new());
         let live = Arc::new(LiveBytes::load(&engine)?);
@@ -179,7 +164,7 @@ impl FjallStorage {
             spawn("dynkv-storage", move || {
                 let (engine, directory) = (&engine, &*directory);
                 let (health, live, outlook) = (&*health, &*live, &*outlook);
-                let writer = Writer { engine, directory, health, live, outlook };
+                let writer = Writer { engine, directory, health, live, outlook, synced };
                 writer.run(&submitted);
             })?
         };
@@ -213,12 +198,51 @@ impl FjallStorage {
         })
     }
 
+    /// Has the next start rebuild a store with a bad block.
+    fn note_failed_read(&self, space: Space, error: &StorageError) {
+        if let StorageError::Damaged { reason } = error {
+            check::suspect(&self.directory);
+            // Records are healed from other replicas while the node serves.
+            if space != Space::Records {
+                let reason = reason.clone();
+                self.health.set_failed(DiskProblem::Failed { reason, can_reopen: false });
+            }
+        }
+    }
+
     fn with_engine<T>(
         &self,
         call: impl FnOnce(&Engine) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         with_engine(&self.engine, call)
     }
+}
+
+fn open_engine(
+    builder: DatabaseBuilder<Database>,
+    options: &FjallOptions,
+) -> Result<Engine, StorageError> {
+    // Asking for no increase returns the limit. The other half is for connections.
+    let files = rlimit::increase_nofile_limit(0).unwrap_or(u64::MAX) / 2;
+    let database = builder
+        .max_cached_files(Some(files.clamp(OPEN_FILES_MIN, OPEN_FILES_MAX) as usize))
+        .cache_size(options.cache_bytes)
+        .max_journaling_size(options.journal_bytes_max)
+        .open()
+        .map_err(cannot_open)?;
+    let keyspace = |name: &str, space: Space| {
+        let memtable_bytes = options.memtable_bytes_of(space);
+        database
+            .keyspace(name, || KeyspaceCreateOptions::default().max_memtable_size(memtable_bytes))
+            .map_err(cannot_open)
+    };
+    Ok(Engine {
+        records: keyspace("records", Space::Records)?,
+        meta: keyspace("meta", Space::Meta)?,
+        hints: keyspace("hints", Space::Hints)?,
+        digests: keyspace("digests", Space::Digests)?,
+        database,
+    })
 }
 
 fn with_engine<T>(
@@ -236,13 +260,14 @@ fn with_engine<T>(
 struct FjallView {
     engine: Arc<RwLock<Option<Engine>>>,
     snapshot: fjall::Snapshot,
+    directory: PathBuf,
 }
 
 impl View for FjallView {
     fn scan(&self, space: Space, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StorageError> {
         with_engine(&self.engine, |engine| {
             for entry in self.snapshot.range(engine.keyspace(space), from..) {
-                let (key, value) = entry.into_inner().map_err(failed)?;
+                let (key, value) = entry.into_inner().map_err(failed).inspect_err(|_| check::suspect(&self.directory))?;
                 if visit(key.into(), value.into()) == ControlFlow::Break(()) {
                     break;
                 }
@@ -263,7 +288,7 @@ impl Storage for FjallStorage {
         let begun = Instant::now();
         let read = self.with_engine(|engine| engine.get(space, key));
         self.outlook.note_read(begun.elapsed());
-        read
+        read.inspect_err(|error| self.note_failed_read(space, error))
     }
 
     fn reads_may_wait(&self) -> bool {
@@ -306,6 +331,7 @@ impl Storage for FjallStorage {
             }
             Ok(())
         })
+        .inspect_err(|error| self.note_failed_read(space, error))
     }
 
     fn submit(&self, durability: Durability, apply: Apply) -> Result<(), StorageError> {
@@ -314,7 +340,7 @@ impl Storage for FjallStorage {
 
     fn view(&self) -> Result<Box<dyn View>, StorageError> {
         let snapshot = self.with_engine(|engine| Ok(engine.database.snapshot()))?;
-        Ok(Box::new(FjallView { engine: self.engine.clone(), snapshot }))
+        Ok(Box::new(FjallView { engine: self.engine.clone(), snapshot, directory: self.directory.clone() }))
     }
 
     fn freeze(&self, limit: Duration, began: oneshot::Sender<Frozen>) -> Result<(), StorageError> {

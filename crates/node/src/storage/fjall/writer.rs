@@ -1,6 +1,7 @@
 //! The thread that does all writing.
 
 use std::{
+    cell::RefCell,
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
     sync::mpsc::{Receiver, RecvTimeoutError},
@@ -17,6 +18,7 @@ use crate::storage::{
         health::Health,
         live::{Lengths, LiveBytes},
         reader::Outlook,
+        synced::Synced,
     },
 };
 
@@ -45,6 +47,7 @@ pub(super) struct Writer<'a> {
     pub(super) health: &'a Health,
     pub(super) live: &'a LiveBytes,
     pub(super) outlook: &'a Outlook,
+    pub(super) synced: RefCell<Synced>,
 }
 
 impl Writer<'_> {
@@ -116,7 +119,10 @@ impl Writer<'_> {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        let synced = self.health.watch(|| self.engine.sync());
+        let synced = self.health.watch(|| {
+            self.engine.sync()?;
+            Ok(self.synced.borrow_mut().note_sync()?)
+        });
         self.health.note(self.directory, synced)
     }
 
@@ -129,7 +135,11 @@ impl Writer<'_> {
         let new_bytes = overlay.iter().map(length).sum::<usize>() as u64;
         let committed = self.health.watch(|| {
             self.outlook.check(self.engine, new_bytes);
-            self.engine.commit(overlay)
+            if overlay.is_empty() {
+                return Ok(());
+            }
+            let seqno = self.engine.database.seqno();
+            self.synced.borrow_mut().commit(seqno, || self.engine.commit(overlay))
         });
         self.health.note(self.directory, committed)?;
         self.live.set(live);

@@ -1,0 +1,215 @@
+//! Reads the engine's journals, to tell a torn tail from lost writes.
+//!
+//! The engine cannot tell them apart. It silently cuts a journal at an entry that it cannot parse,
+//! and refuses to open if a checksum fails.
+//!
+//! ```text
+//!  batch = 1 | items: u32 | sequence number: u64 | item ... | 3 | xxh3-64 of the items | "FJL\x03"
+//!  item  = 2 | type: u8 | compression: u8 | key space: u64 | K: u16 | u32 | V: u32 | key | value
+//! ```
+//!
+//! Numbers are little-endian. K and V are the stored lengths. Zeros may follow the last batch.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write},
+    ops::Range,
+    path::Path,
+};
+
+use bytes::Buf;
+use xxhash_rust::xxh3::Xxh3Default;
+
+use crate::storage::fjall::synced::{Position, journal_path};
+
+const START: u8 = 1;
+const ITEM: u8 = 2;
+const END: u8 = 3;
+const MAGIC: &[u8] = b"FJL\x03";
+
+/// No store counts this far, and the engine panics at twice as much.
+const SEQNO_MAX: u64 = 1 << 62;
+
+static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
+
+/// An intact batch.
+struct Batch {
+    seqno: u64,
+    bytes: Range<u64>,
+}
+
+struct Journal {
+    number: u64,
+    batches: Vec<Batch>,
+    /// How many of them precede the first damage.
+    leading: usize,
+    has_damage: bool,
+    /// No checksum covers sequence numbers, so only their order shows damage.
+    is_ordered: bool,
+}
+
+/// Synced batches that are damaged or missing.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Loss {
+    pub(super) journal: u64,
+    /// All batches with lower sequence numbers are intact.
+    pub(super) seqno: u64,
+}
+
+/// The journals of a store, oldest first.
+pub(super) struct Journals<'a> {
+    directory: &'a Path,
+    journals: Vec<Journal>,
+    synced: Option<Position>,
+}
+
+impl Journals<'_> {
+    pub(super) fn read(directory: &Path) -> io::Result<Journals<'_>> {
+        let mut journals = Vec::new();
+        for entry in fs::read_dir(directory)? {
+            let name = entry?.file_name();
+            let number = name.to_str().and_then(|name| name.strip_suffix(".jnl")?.parse().ok());
+            journals.extend(number.map(|number| Journal::read(directory, number)).transpose()?);
+        }
+        journals.sort_by_key(|journal| journal.number);
+        Ok(Journals { directory, journals, synced: Position::load(directory)? })
+    }
+
+    /// The first damage that a power cut does not explain.
+    pub(super) fn loss(&self) -> Option<Loss> {
+        let (first, mut seqno) = (self.journals.first()?.number, 0);
+        let last = self.journals.last()?;
+        for (expected, journal) in (first..).zip(&self.journals) {
+            if journal.number != expected {
+                return Some(Loss { journal: expected, seqno });
+            }
+            seqno = seqno.max(journal.end());
+            // The engine syncs a journal before it begins the next.
+            let is_sealed = journal.number != last.number;
+            if !journal.is_ordered || is_sealed && (journal.has_damage || journal.leading == 0) {
+                return Some(Loss { journal: expected, seqno });
+            }
+        }
+        let (journal, is_lost) = match self.synced {
+            // The engine deletes a journal when all of it is in tables.
+            Some(Position { journal, end }) => {
+                (journal, journal > last.number || journal >= first && seqno < end)
+            }
+            None => (last.number, last.leading < last.batches.len()),
+        };
+        is_lost.then_some(Loss { journal, seqno })
+    }
+
+    /// Removes the torn tail of journals without a [`loss`](Journals::loss). Returns their end.
+    pub(super) fn cut_tail(&self) -> io::Result<Position> {
+        let Some(last) = self.journals.last() else { return Ok(Position::default()) };
+        if last.has_damage {
+            let path = journal_path(self.directory, last.number);
+            let length = last.batches[..last.leading].last().map_or(0, |batch| batch.bytes.end);
+            if last.leading < last.batches.len() {
+                // If the file `synced` lagged behind, these batches may have been acknowledged.
+                let kept = path.with_extension(format!("torn-{length}"));
+                copy(&path, &last.batches[last.leading..], &kept)?;
+                File::open(self.directory)?.sync_all()?;
+            }
+            let file = File::options().write(true).open(&path)?;
+            file.set_len(length)?;
+            file.sync_all()?;
+            tracing::warn!(journal = %path.display(), length, "an incomplete write after the last known sync was cut off");
+        }
+        Ok(Position { journal: last.number, end: last.end() })
+    }
+
+    /// Writes journals with only the intact batches into another directory.
+    pub(super) fn copy_intact(&self, to: &Path) -> io::Result<()> {
+        self.journals.iter().try_for_each(|Journal { number, batches, .. }| {
+            copy(&journal_path(self.directory, *number), batches, &journal_path(to, *number))
+        })
+    }
+}
+
+impl Journal {
+    fn read(directory: &Path, number: u64) -> io::Result<Journal> {
+        let file = File::open(journal_path(directory, number))?;
+        let mut input = BufReader::with_capacity(ZEROS.len(), file);
+        let mut batches: Vec<Batch> = Vec::new();
+        let (mut at, mut has_garbage, mut is_ordered) = (0, false, true);
+        while let buffer @ [first, ..] = input.fill_buf()? {
+            if *first != START {
+                let is_zero = ZEROS.starts_with(buffer);
+                let next = if is_zero { None } else { buffer.iter().position(|b| *b == START) };
+                let skipped = next.unwrap_or(buffer.len());
+                has_garbage |= !is_zero;
+                input.consume(skipped);
+                at += skipped as u64;
+                continue;
+            }
+            let mut counted = (&mut input).take(u64::MAX);
+            let seqno = match read_batch(&mut counted) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => None,
+                read => read?,
+            };
+            let length = u64::MAX - counted.limit();
+            let Some(seqno) = seqno else {
+                input.seek_relative(1 - length as i64)?;
+                (at, has_garbage) = (at + 1, true);
+                continue;
+            };
+            // Either of two numbers that are out of order may be the wrong one.
+            match batches.pop_if(|before| before.seqno >= seqno) {
+                Some(_) => is_ordered = false,
+                None => batches.push(Batch { seqno, bytes: at..at + length }),
+            }
+            at += length;
+        }
+        let ends = [0].into_iter().chain(batches.iter().map(|batch| batch.bytes.end));
+        let leading = ends.zip(&batches).take_while(|(end, next)| *end == next.bytes.start).count();
+        let has_damage = has_garbage || leading < batches.len();
+        Ok(Journal { number, batches, leading, has_damage, is_ordered })
+    }
+
+    fn end(&self) -> u64 {
+        self.batches[..self.leading].last().map_or(0, |batch| batch.seqno + 1)
+    }
+}
+
+/// Reads a batch. Returns its sequence number if it is intact.
+fn read_batch(input: &mut impl BufRead) -> io::Result<Option<u64>> {
+    let (mut start, mut item, mut end) = ([0; 13], [0; 21], [0; 13]);
+    input.read_exact(&mut start)?;
+    let (items, seqno) = ((&start[1..]).get_u32_le(), (&start[5..]).get_u64_le());
+    let mut sum = Xxh3Default::new();
+    for _ in 0..items {
+        input.read_exact(&mut item)?;
+        // Most bytes of values that resemble a batch fail here, before a long read.
+        if item[0] != ITEM || item[5..11] != [0; 6] {
+            return Ok(None);
+        }
+        sum.update(&item);
+        let length = u64::from((&item[11..]).get_u16_le()) + u64::from((&item[17..]).get_u32_le());
+        hash(&mut input.by_ref().take(length), &mut sum)?;
+    }
+    input.read_exact(&mut end)?;
+    let is_intact = end[0] == END && end[1..9] == sum.digest().to_le_bytes() && end.ends_with(MAGIC);
+    Ok((is_intact && seqno < SEQNO_MAX).then_some(seqno))
+}
+
+/// Adds all of `input` to `sum`.
+pub(super) fn hash(input: &mut impl BufRead, sum: &mut Xxh3Default) -> io::Result<()> {
+    while let buffer @ [_, ..] = input.fill_buf()? {
+        sum.update(buffer);
+        let length = buffer.len();
+        input.consume(length);
+    }
+    Ok(())
+}
+
+fn copy(from: &Path, batches: &[Batch], to: &Path) -> io::Result<()> {
+    let (mut input, mut output) = (File::open(from)?, BufWriter::new(File::create(to)?));
+    for run in batches.chunk_by(|batch, next| batch.bytes.end == next.bytes.start) {
+        let start = input.seek(SeekFrom::Start(run[0].bytes.start))?;
+        io::copy(&mut (&input).take(run[run.len() - 1].bytes.end - start), &mut output)?;
+    }
+    output.flush()?;
+    output.get_ref().sync_all()
+}

@@ -1,0 +1,144 @@
+//! The real engine after power cuts and damage.
+
+use std::fs;
+
+use super::{journal::Journals, *};
+use crate::storage::write_durably;
+
+impl FjallStorage {
+    /// Writes the memtable to a table.
+    pub(crate) fn flush(&self, space: Space) {
+        self.engine().keyspace(space).rotate_memtable_and_wait().unwrap();
+    }
+
+    fn engine(&self) -> Engine {
+        self.with_engine(|engine| Ok(engine.clone())).unwrap()
+    }
+
+    async fn put(&self, key: u8, value: &[u8]) -> Result<(), StorageError> {
+        let value = Some(Bytes::copy_from_slice(value));
+        write_durably(self, vec![(Space::Records, vec![key].into(), value)]).await
+    }
+}
+
+fn open(directory: &Path) -> Result<FjallStorage, StorageError> {
+    FjallStorage::open(directory, &FjallOptions::default())
+}
+
+fn noise(bytes: u64) -> Vec<u8> {
+    (0..bytes / 8).flat_map(|number| xxh3_64(&number.to_be_bytes()).to_be_bytes()).collect()
+}
+
+/// Adds batches. Returns the journal without its zeros, and the file `synced`.
+async fn append(directory: &Path, keys: std::ops::Range<u8>, bytes: u64) -> (Vec<u8>, Vec<u8>) {
+    let storage = open(directory).unwrap();
+    for key in keys {
+        storage.put(key, &noise(bytes)).await.unwrap();
+    }
+    let synced = fs::read(directory.join("synced")).unwrap();
+    drop(storage);
+    drop(open(directory).unwrap());
+    fs::write(directory.join("synced"), &synced).unwrap();
+    (fs::read(directory.join("0.jnl")).unwrap(), synced)
+}
+
+fn is_lost(directory: &Path) -> bool {
+    Journals::read(directory).unwrap().loss().is_some()
+}
+
+#[tokio::test]
+async fn any_flip_or_cut_is_noticed_or_harmless() {
+    let dir = tempfile::tempdir().unwrap();
+    let (whole, synced) = append(dir.path(), 0..3, 8).await;
+    for at in 0..whole.len() {
+        fs::write(dir.path().join("0.jnl"), &whole[..at]).unwrap();
+        assert!(is_lost(dir.path()), "cut at {at}");
+        for bit in [1, 128] {
+            let mut journal = whole.clone();
+            journal[at] ^= bit;
+            fs::write(dir.path().join("0.jnl"), journal).unwrap();
+            if !is_lost(dir.path()) {
+                let storage = open(dir.path()).unwrap();
+                for key in 0..3 {
+                    assert_eq!(storage.get(Space::Records, &[key]), Ok(Some(noise(8).into())));
+                }
+                drop(storage);
+                fs::write(dir.path().join("synced"), &synced).unwrap();
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn any_page_after_the_sync_may_be_missing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (before, synced) = append(dir.path(), 0..1, 8).await;
+    let (whole, _) = append(dir.path(), 1..3, 10_000).await;
+    for page in 0..whole.len().div_ceil(4096) {
+        let mut journal = whole.clone();
+        journal[before.len().max(page * 4096)..whole.len().min((page + 1) * 4096)].fill(0);
+        fs::write(dir.path().join("0.jnl"), journal).unwrap();
+        fs::remove_file(dir.path().join("synced")).unwrap();
+        assert_eq!(is_lost(dir.path()), page < 2, "without the file, later batches count as synced");
+        fs::write(dir.path().join("synced"), &synced).unwrap();
+        open(dir.path()).unwrap().put(3, b"later").await.unwrap();
+        let storage = open(dir.path()).unwrap();
+        let has = [0, 1, 2, 3].map(|key| storage.get(Space::Records, &[key]).unwrap().is_some());
+        assert_eq!(has, [true, page > 2, false, true]);
+    }
+    assert!(dir.path().join(format!("0.torn-{}", before.len())).exists());
+}
+
+#[tokio::test]
+async fn checks_follow_the_engine_to_a_new_journal() {
+    let dir = tempfile::tempdir().unwrap();
+    let (storage, value) = (open(dir.path()).unwrap(), noise(8_100_000));
+    let path = |name: &str| dir.path().join(name);
+    for key in 0..8 {
+        storage.put(key, &value).await.unwrap();
+    }
+    storage.flush(Space::Records);
+    let before = fs::read(path("synced")).unwrap();
+    assert!(path("1.jnl").exists() && !is_lost(dir.path()));
+    storage.put(9, b"v").await.unwrap();
+    drop(storage);
+
+    fs::rename(path("1.jnl"), path("gone")).unwrap();
+    assert!(is_lost(dir.path()));
+    fs::rename(path("gone"), path("1.jnl")).unwrap();
+    fs::File::options().write(true).open(path("0.jnl")).unwrap().set_len(9_000_000).unwrap();
+    assert!(is_lost(dir.path()));
+    // As the engine does when all of it is in tables.
+    fs::remove_file(path("0.jnl")).unwrap();
+    assert!(!is_lost(dir.path()));
+    fs::write(path("1.jnl"), []).unwrap();
+    assert!(is_lost(dir.path()));
+    fs::write(path("synced"), before).unwrap();
+    assert!(!is_lost(dir.path()));
+}
+
+#[tokio::test]
+async fn failed_compaction_is_not_repeated() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open(dir.path()).unwrap();
+    for key in [0, 255] {
+        storage.put(key, &noise(10_000)).await.unwrap();
+    }
+    storage.flush(Space::Records);
+    let table = dir.path().join("keyspaces/1/tables/0");
+    let mut bytes = fs::read(&table).unwrap();
+    bytes[100] ^= 1;
+    fs::write(table, bytes).unwrap();
+    let records = storage.engine().records;
+    // No read meets the bad block.
+    for _ in 0..6000 {
+        if storage.put(255, b"v").await.is_err() {
+            break;
+        } else if records.sealed_memtable_count() == 0 {
+            records.rotate_memtable().unwrap();
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    drop((records, storage));
+    assert!(matches!(open(dir.path()), Err(StorageError::Damaged { .. })));
+}
