@@ -15,7 +15,7 @@ const LOOPBACK: &str = "127.0.0.1:0";
 pub(crate) struct Fleet {
     pub(crate) nodes: Vec<Option<Process>>,
     /// The latest address of each node.
-    addresses: Vec<Option<String>>,
+    pub(crate) addresses: Vec<Option<String>>,
     /// The network namespace of each node, if the nodes have their own.
     namespaces: Vec<Namespace>,
     /// The control group of each node, if its memory is limited.
@@ -167,7 +167,7 @@ impl Fleet {
         self.nodes.len() - 1
     }
 
-    fn start_node_with(&mut self, node: usize, listen: &str, more: &[&str]) {
+    pub(crate) fn start_node_with(&mut self, node: usize, listen: &str, more: &[&str]) {
         let name = format!("n{}", node + 1);
         let data = self.path(&format!("data-{name}"));
         let mut command = match self.namespaces.get(node) {

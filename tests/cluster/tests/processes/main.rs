@@ -19,6 +19,7 @@ mod membership;
 mod memory;
 mod monitoring;
 mod namespaces;
+mod no_lost_write;
 mod open_files;
 mod partitions;
 mod playground;

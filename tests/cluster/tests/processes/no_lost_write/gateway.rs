@@ -1,0 +1,152 @@
+//! Single requests to `dyn gateway`, over HTTP or gRPC. Both give the JSON of the HTTP answer.
+
+use std::{
+    net::SocketAddr,
+    path::Path,
+    sync::{Arc, Mutex},
+};
+
+use dynkv_http::grpc::generated::{DeleteRequest, GetReply, GetRequest, PutRequest, WriteReply};
+use dynkv_sim::history::{Key, PutRecord};
+use dynkv_tests::{
+    grpc::{Http2, frame, next_message},
+    http::{HttpAnswer, exchange, request_bytes},
+};
+use http_body_util::BodyExt;
+use prost::Message;
+use rustls::{
+    ClientConfig, RootCertStore,
+    pki_types::{CertificateDer, pem::PemObject},
+};
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsConnector, client::TlsStream};
+
+/// The versions that a write replaces.
+#[derive(Clone, Copy)]
+pub(super) enum Replaces<'a> {
+    Nothing,
+    Context(&'a str),
+    /// All that the gateway reads.
+    All,
+}
+
+pub(super) struct Gateway {
+    /// `None` while no gateway runs.
+    pub(super) address: Mutex<Option<SocketAddr>>,
+    tls: ClientConfig,
+    authorization: String,
+}
+
+impl Gateway {
+    pub(super) fn new(ca: &Path, token: &str) -> Gateway {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let tls = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        Gateway { address: Mutex::default(), tls, authorization: format!("Bearer {token}") }
+    }
+
+    /// `None` if there is no answer.
+    pub(super) async fn get(&self, key: &Key, is_grpc: bool) -> Option<Value> {
+        if !is_grpc {
+            return self.get_with(key, json!({})).await;
+        }
+        let (bucket, key) = (key.bucket.to_string(), key.name.clone().into());
+        let request = GetRequest { bucket, key, ..Default::default() };
+        self.grpc("Get", &request, |reply: GetReply| {
+            let siblings = reply.siblings.iter().map(|sibling| {
+                let value = str::from_utf8(&sibling.value).unwrap();
+                json!({"value": value, "dot": sibling.dot, "put_id": sibling.put_id})
+            });
+            json!({"context": reply.context, "siblings": siblings.collect::<Value>()})
+        })
+        .await
+    }
+
+    /// Reads in a batch, because a plain answer with one value lacks its put id.
+    pub(super) async fn get_with(&self, key: &Key, options: Value) -> Option<Value> {
+        let get = json!({"op": "get", "bucket": key.bucket.name(), "key": key.name, "timeout_ms": 1000});
+        let line = dynkv_http::json::merged(get, options).to_string();
+        self.http("POST", "/v1/batch", Vec::new(), &line).await
+    }
+
+    /// Sends the latest attempt of a put or delete. `None` if there is no answer.
+    pub(super) async fn write(
+        &self,
+        put: &PutRecord,
+        replaces: Replaces<'_>,
+        is_grpc: bool,
+    ) -> Option<Value> {
+        let (id, is_first) = (put.put_id.to_string(), put.attempts == 1);
+        let blind = matches!(replaces, Replaces::Nothing);
+        let context = if let Replaces::Context(context) = replaces { Some(context) } else { None };
+        if !is_grpc {
+            let mut headers = vec![(if is_first { "dynkv-put-id" } else { "idempotency-key" }, &*id)];
+            headers.extend(context.map(|context| ("dynkv-context", context)));
+            let (method, body) = put.value.as_deref().map_or(("DELETE", ""), |body| ("PUT", body));
+            let target = format!("/v1/kv/{}?timeout=1s&blind={blind}", put.key);
+            return self.http(method, &target, headers, body).await;
+        }
+        let (bucket, key) = (put.key.bucket.to_string(), put.key.name.clone().into());
+        let (put_id, retry_of) = if is_first { (id, String::new()) } else { (String::new(), id) };
+        let context = context.unwrap_or_default().to_owned();
+        let to_json = |WriteReply { context, dot, possible_duplicate, .. }| {
+            json!({"context": context, "dot": dot, "possible_duplicate": possible_duplicate})
+        };
+        let Some(value) = put.value.clone().map(Into::into) else {
+            let delete = DeleteRequest { bucket, key, context, put_id, retry_of, ..Default::default() };
+            return self.grpc("Delete", &delete, to_json).await;
+        };
+        let rest = PutRequest::default();
+        let put = PutRequest { bucket, key, value, context, blind, put_id, retry_of, ..rest };
+        self.grpc("Put", &put, to_json).await
+    }
+
+    async fn connect(&self, protocol: &str) -> Option<TlsStream<TcpStream>> {
+        let address = (*self.address.lock().unwrap())?;
+        let tcp = TcpStream::connect(address).await.ok()?;
+        tcp.set_nodelay(true).ok()?;
+        let mut tls = self.tls.clone();
+        tls.alpn_protocols = vec![protocol.into()];
+        TlsConnector::from(Arc::new(tls)).connect("localhost".try_into().unwrap(), tcp).await.ok()
+    }
+
+    async fn http<'a>(
+        &'a self,
+        method: &str,
+        target: &str,
+        mut headers: Vec<(&str, &'a str)>,
+        body: &str,
+    ) -> Option<Value> {
+        headers.push(("authorization", &self.authorization));
+        let request = request_bytes("localhost", method, target, &headers, body.as_bytes());
+        let answer = HttpAnswer::parse(&exchange(self.connect("http/1.1").await?, &request).await)?;
+        assert!(![400, 401, 403].contains(&answer.status), "{}", answer.text());
+        Some(answer.json())
+    }
+
+    async fn grpc<T: Message + Default>(
+        &self,
+        method: &str,
+        request: &impl Message,
+        to_json: impl FnOnce(T) -> Value,
+    ) -> Option<Value> {
+        let mut connection = Http2::new(self.connect("h2").await?, "localhost").await.ok()?;
+        let headers = [
+            ("authorization", &*self.authorization),
+            ("content-type", "application/grpc"),
+            ("grpc-timeout", "1S"),
+        ];
+        let path = format!("/dynkv.v1.Store/{method}");
+        let answer = connection.send("POST", &path, &headers, frame(request)).await.ok()?;
+        if let Some(outcome) = answer.headers().get("dynkv-outcome") {
+            return Some(json!({"outcome": outcome.to_str().unwrap()}));
+        }
+        next_message(&mut answer.into_body().collect().await.ok()?.to_bytes()).map(to_json)
+    }
+}

@@ -1,0 +1,107 @@
+//! From the application to the disk: real processes under faults, judged by the simulator's checker.
+//!
+//! Each round has its own keys and one fault, and ends when all data is in place again. So at most
+//! one disk is lost at a time. The seed fixes the choices of clients and faults, but not their timing.
+
+mod files;
+mod gateway;
+mod session;
+mod world;
+
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    sync::atomic::Ordering,
+    thread,
+    time::{Duration, Instant},
+};
+
+use dynkv_sim::{
+    checker::{Circumstances, check},
+    history::{History, PutOutcome},
+};
+use rand::{prelude::*, rngs::StdRng};
+
+use self::{
+    session::{Round, Session, read_all},
+    world::{FAULTS, Fault, World},
+};
+use crate::survival::runtime;
+
+const SESSIONS: usize = 3;
+
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().expect(name))
+}
+
+#[test]
+fn promises_hold_under_faults() {
+    let seed = setting("DYNKV_FAULTS_SEED", 1);
+    let until = Instant::now() + Duration::from_secs(setting("DYNKV_FAULTS_SECONDS", 0));
+    let mut world = World::start();
+    let run = AssertUnwindSafe(|| run(&mut world, &mut StdRng::seed_from_u64(seed), until));
+    if let Err(panic) = catch_unwind(run) {
+        println!("seed {seed} has failed; logs and data are in {}", world.keep().display());
+        resume_unwind(panic);
+    }
+}
+
+fn run(world: &mut World, random: &mut StdRng, until: Instant) {
+    let mut histories = Vec::new();
+    for lap in (0..).take_while(|lap| *lap == 0 || Instant::now() < until) {
+        // With garbage collection, most damaged stores count as old copies. Without it, none does.
+        world.set_buckets(lap % 2 == 1);
+        let mut faults = FAULTS;
+        faults.shuffle(random);
+        for fault in faults {
+            println!("round {}: {fault:?}", histories.len());
+            let history = play(world, random, histories.len(), fault);
+            judge(world, &history);
+            histories.push(history);
+        }
+    }
+    // Later faults must have left the keys of earlier rounds alone.
+    histories.iter().for_each(|history| judge(world, history));
+    let puts = histories.iter().flat_map(|history| &history.puts);
+    let done: Vec<_> = puts.filter(|put| matches!(put.outcome, PutOutcome::Done { .. })).collect();
+    let repeated = done.iter().filter(|put| put.attempts > 1).count();
+    let reads: usize = histories.iter().map(|history| history.gets.len()).sum();
+    println!("{} acknowledged writes, {repeated} of them repeated; {reads} reads", done.len());
+    assert!(repeated > 0 && reads > 0);
+}
+
+fn play(world: &mut World, random: &mut StdRng, number: usize, fault: Fault) -> History {
+    let round = Round::new(number, world.gateway.clone());
+    thread::scope(|scope| {
+        for number in 0..SESSIONS {
+            let session = Session::new(&round, number, random.random());
+            scope.spawn(|| runtime().block_on(session.run()));
+        }
+        let mut random = StdRng::seed_from_u64(random.random());
+        let played = catch_unwind(AssertUnwindSafe(|| world.suffer(fault, &round, &mut random)));
+        round.is_over.store(true, Ordering::Relaxed);
+        played.unwrap_or_else(|panic| resume_unwind(panic));
+    });
+    world.settle();
+    round.history.into_inner().unwrap()
+}
+
+fn judge(world: &World, history: &History) {
+    let last = runtime().block_on(read_all(&world.gateway, history));
+    let circumstances = Circumstances {
+        power_lost: true,
+        disks_lost: 1,
+        two_disks: true,
+        collects_garbage: world.has_collected,
+        ..Circumstances::default()
+    };
+    if let Err(violation) = check(history, &last, &[], circumstances) {
+        let key = violation.key.as_ref();
+        for put in history.puts.iter().filter(|put| Some(&put.key) == key) {
+            println!("{put:?}");
+        }
+        for get in history.gets.iter().chain(&last).filter(|get| Some(&get.key) == key) {
+            println!("{get:?}");
+        }
+        panic!("{violation}");
+    }
+}
