@@ -127,7 +127,8 @@ fn bad_block_costs_only_its_records() {
         drop(store);
         disk.flip("store/keyspaces/1/tables/1", b"0000-key");
         let mut store = disk.open(false);
-        let is_bad = |number: &usize| store.storage.get(Space::Records, &at(*number).record).is_err();
+        let is_bad =
+            |number: &usize| store.storage.get(Space::Records, &at(*number).record).is_err();
         let bad = (0..1000).filter(is_bad).count();
         assert!((1..200).contains(&bad), "{bad}");
         if is_healed {

@@ -11,7 +11,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::storage::{DiskProblem, Purpose, StorageError, fjall::{check::suspect, engine::reason}, problem::explain};
+use crate::storage::{
+    DiskProblem, Purpose, StorageError,
+    fjall::{check::suspect, engine::reason},
+    problem::explain,
+};
 
 /// A write that takes this long counts as stalled. Syncs of healthy disks take milliseconds, on
 /// busy ones a few hundred.

@@ -190,7 +190,8 @@ fn read_batch(input: &mut impl BufRead) -> io::Result<Option<u64>> {
         hash(&mut input.by_ref().take(length), &mut sum)?;
     }
     input.read_exact(&mut end)?;
-    let is_intact = end[0] == END && end[1..9] == sum.digest().to_le_bytes() && end.ends_with(MAGIC);
+    let is_intact =
+        end[0] == END && end[1..9] == sum.digest().to_le_bytes() && end.ends_with(MAGIC);
     Ok((is_intact && seqno < SEQNO_MAX).then_some(seqno))
 }
 

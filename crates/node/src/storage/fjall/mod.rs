@@ -267,7 +267,10 @@ impl View for FjallView {
     fn scan(&self, space: Space, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StorageError> {
         with_engine(&self.engine, |engine| {
             for entry in self.snapshot.range(engine.keyspace(space), from..) {
-                let (key, value) = entry.into_inner().map_err(failed).inspect_err(|_| check::suspect(&self.directory))?;
+                let (key, value) = entry
+                    .into_inner()
+                    .map_err(failed)
+                    .inspect_err(|_| check::suspect(&self.directory))?;
                 if visit(key.into(), value.into()) == ControlFlow::Break(()) {
                     break;
                 }
@@ -340,7 +343,11 @@ impl Storage for FjallStorage {
 
     fn view(&self) -> Result<Box<dyn View>, StorageError> {
         let snapshot = self.with_engine(|engine| Ok(engine.database.snapshot()))?;
-        Ok(Box::new(FjallView { engine: self.engine.clone(), snapshot, directory: self.directory.clone() }))
+        Ok(Box::new(FjallView {
+            engine: self.engine.clone(),
+            snapshot,
+            directory: self.directory.clone(),
+        }))
     }
 
     fn freeze(&self, limit: Duration, began: oneshot::Sender<Frozen>) -> Result<(), StorageError> {

@@ -89,7 +89,8 @@ impl Remains {
                     continue;
                 };
                 let key = entry.key.user_key;
-                match readable(keyspace.tree.get_internal_entry(&key, SeqNo::MAX).map_err(failed))? {
+                match readable(keyspace.tree.get_internal_entry(&key, SeqNo::MAX).map_err(failed))?
+                {
                     Some(Some(current)) if current.key.seqno == entry.key.seqno => {
                         visit(key.into(), entry.value.into())?;
                     }

@@ -35,7 +35,8 @@ impl Position {
     }
 
     fn encode(self) -> Vec<u8> {
-        let mut out = [&[FORMAT][..], &self.journal.to_be_bytes(), &self.end.to_be_bytes()].concat();
+        let mut out =
+            [&[FORMAT][..], &self.journal.to_be_bytes(), &self.end.to_be_bytes()].concat();
         out.extend(xxh3_64(&out).to_be_bytes());
         out
     }

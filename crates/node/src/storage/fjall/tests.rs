@@ -79,7 +79,11 @@ async fn any_page_after_the_sync_may_be_missing() {
         journal[before.len().max(page * 4096)..whole.len().min((page + 1) * 4096)].fill(0);
         fs::write(dir.path().join("0.jnl"), journal).unwrap();
         fs::remove_file(dir.path().join("synced")).unwrap();
-        assert_eq!(is_lost(dir.path()), page < 2, "without the file, later batches count as synced");
+        assert_eq!(
+            is_lost(dir.path()),
+            page < 2,
+            "without the file, later batches count as synced"
+        );
         fs::write(dir.path().join("synced"), &synced).unwrap();
         open(dir.path()).unwrap().put(3, b"later").await.unwrap();
         let storage = open(dir.path()).unwrap();

@@ -70,7 +70,8 @@ impl Gateway {
 
     /// Reads in a batch, because a plain answer with one value lacks its put id.
     pub(super) async fn get_with(&self, key: &Key, options: Value) -> Option<Value> {
-        let get = json!({"op": "get", "bucket": key.bucket.name(), "key": key.name, "timeout_ms": 1000});
+        let get =
+            json!({"op": "get", "bucket": key.bucket.name(), "key": key.name, "timeout_ms": 1000});
         let line = dynkv_http::json::merged(get, options).to_string();
         self.http("POST", "/v1/batch", Vec::new(), &line).await
     }
@@ -86,7 +87,8 @@ impl Gateway {
         let blind = matches!(replaces, Replaces::Nothing);
         let context = if let Replaces::Context(context) = replaces { Some(context) } else { None };
         if !is_grpc {
-            let mut headers = vec![(if is_first { "dynkv-put-id" } else { "idempotency-key" }, &*id)];
+            let mut headers =
+                vec![(if is_first { "dynkv-put-id" } else { "idempotency-key" }, &*id)];
             headers.extend(context.map(|context| ("dynkv-context", context)));
             let (method, body) = put.value.as_deref().map_or(("DELETE", ""), |body| ("PUT", body));
             let target = format!("/v1/kv/{}?timeout=1s&blind={blind}", put.key);
@@ -95,11 +97,10 @@ impl Gateway {
         let (bucket, key) = (put.key.bucket.to_string(), put.key.name.clone().into());
         let (put_id, retry_of) = if is_first { (id, String::new()) } else { (String::new(), id) };
         let context = context.unwrap_or_default().to_owned();
-        let to_json = |WriteReply { context, dot, possible_duplicate, .. }| {
-            json!({"context": context, "dot": dot, "possible_duplicate": possible_duplicate})
-        };
+        let to_json = |WriteReply { context, dot, possible_duplicate, .. }| json!({"context": context, "dot": dot, "possible_duplicate": possible_duplicate});
         let Some(value) = put.value.clone().map(Into::into) else {
-            let delete = DeleteRequest { bucket, key, context, put_id, retry_of, ..Default::default() };
+            let delete =
+                DeleteRequest { bucket, key, context, put_id, retry_of, ..Default::default() };
             return self.grpc("Delete", &delete, to_json).await;
         };
         let rest = PutRequest::default();

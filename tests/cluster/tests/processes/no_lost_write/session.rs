@@ -196,7 +196,7 @@ fn get_record(session: usize, key: &Key, began_at: Instant, answer: &Value) -> O
     let version = |sibling: &Value| SeenVersion {
         dot: parse_dot(text(&sibling["dot"])).unwrap(),
         value: text(&sibling["value"]).into(),
-        put_id: text(&sibling["put_id"]).parse().unwrap(),
+        put_id: PutId(u128::from_str_radix(text(&sibling["put_id"]), 16).unwrap()),
     };
     let versions = answer["siblings"].as_array()?.iter().map(version).collect();
     let ContextToken { context, time, .. } = token(text(&answer["context"]));

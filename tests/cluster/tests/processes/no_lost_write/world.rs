@@ -56,7 +56,9 @@ impl World {
         let token = fleet.run(&["cert", "token", "app", "--role", "writer", "--ca", &ca]).ok();
         let gateway = Arc::new(Gateway::new(&fleet.path("ca/ca.pem"), token.trim()));
         for name in NODES.map(name) {
-            fleet.run(&["cert", "node", &name, "--host", "localhost", "--ca", &ca, "--out", &certs]).ok();
+            fleet
+                .run(&["cert", "node", &name, "--host", "localhost", "--ca", &ca, "--out", &certs])
+                .ok();
         }
         let mut world = World { gateway_process: None, fleet, gateway, has_collected: false };
         world.start_nodes(&NODES);
