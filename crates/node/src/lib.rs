@@ -99,7 +99,9 @@ pub use snapshots::{RestoreError, Restored, restore_snapshot};
 pub use dynkv_net as net;
 
 #[doc(hidden)]
-pub use {peers::gossip::reencode_gossip, snapshots::count_snapshot_bytes};
+pub use {
+    peers::gossip::reencode_gossip, salvage::offline::NodeCopy, snapshots::count_snapshot_bytes,
+};
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

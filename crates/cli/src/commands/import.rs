@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use dynkv_client::proto::check_bucket_name;
+use dynkv_client::proto::{BucketChange, check_bucket_name};
 use dynkv_client::{Client, Error};
 use indicatif::ProgressBar;
 use serde_json::json;
@@ -16,10 +16,11 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::import::ndjson::Header;
 use crate::import::pass::{self, End, Limits, Processed};
+use crate::import::room::Room;
 use crate::import::rule::{Decision, Known, decide, holds};
 use crate::import::source::Source;
 use crate::import::tally::{Tally, Written};
-use crate::import::{Entry, Item, Target, Version};
+use crate::import::{Entry, Item, ItemError, Target, Version};
 use crate::nodes::wait_until_known;
 use crate::signals::Stop;
 use crate::{output, text};
@@ -41,13 +42,13 @@ const IN_FLIGHT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// The entries of an export never replace newer data: a key that was changed or deleted after the
 /// export stays as it is, and older versions are replaced. An entry without times is a new value,
 /// and replaces what the key holds. Buckets that were never set get the properties that they had
-/// when they were exported.
+/// when they were exported. Limits that an exported key exceeds are raised until the import ends.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
     /// A file of JSON lines, or a folder
     path: PathBuf,
-    /// The bucket for all entries, whatever bucket they name [default: the bucket of each entry, or
-    /// `default`]
+    /// The bucket for all entries, whatever bucket they name; not for an export of several
+    /// buckets [default: the bucket of each entry, or `default`]
     #[arg(long, value_name = "BUCKET")]
     bucket: Option<String>,
     /// Also restore keys that were changed or deleted after the export
@@ -79,13 +80,31 @@ impl Import {
                 self.path.display()
             )));
         }
+        let mut opened = source.open().map_err(read())?;
+        if opened.is_empty().map_err(read())? {
+            return Err(CliError::Usage(format!(
+                "{} is empty: check the command that has written it",
+                self.path.display()
+            )));
+        }
+        let is_export = opened.header().is_some();
+        if is_export && self.bucket.is_some() && source.can_be_read_again() {
+            for item in source.open().map_err(read())?.items(Target::of_export(self.bucket.clone()))
+            {
+                if let Err(error @ ItemError::Merged { .. }) = item.entry {
+                    return Err(CliError::Usage(error.to_string()));
+                }
+            }
+        }
         block_on(async {
             let client = self.connection.client().await?;
-            let opened = source.open().map_err(read())?;
             if let (Some(header), None) = (opened.header(), &self.bucket) {
                 set_properties(&client, header).await?;
             }
-            let target = Target::new(self.bucket.clone(), client.view().buckets());
+            let target = match is_export {
+                true => Target::of_export(self.bucket.clone()),
+                false => Target::new(self.bucket.clone(), client.view().buckets()),
+            };
             let mut stop = Stop::listen()?;
             let started = Instant::now();
             let mut tally = Tally::default();
@@ -94,15 +113,19 @@ impl Import {
                 "{bar:30} {bytes}/{total_bytes} {msg}, {binary_bytes_per_sec}, {eta} left",
             );
             let items = opened.items(target.clone());
-            let mut end = self.write_all(&client, items, &bar, &mut tally, &mut stop).await;
+            let room = Room::default();
+            let mut end = self
+                .write_all(&client, is_export.then_some(&room), items, &bar, &mut tally, &mut stop)
+                .await;
             let took = started.elapsed();
+            let restored = room.restore(&client).await;
             if self.verify && end == End::Finished {
                 bar.reset();
                 let items = source.open().map_err(read())?.items(target);
                 end = self.verify_all(&client, items, &bar, &mut tally, &mut stop).await;
             }
             bar.finish_and_clear();
-            self.report(&tally, end, took)
+            restored.and(self.report(&tally, end, took))
         })
     }
 
@@ -117,12 +140,14 @@ impl Import {
     async fn write_all(
         &self,
         client: &Client,
+        room: Option<&Room>,
         items: Box<dyn Iterator<Item = Item> + Send>,
         bar: &ProgressBar,
         tally: &mut Tally,
         stop: &mut Stop,
     ) -> End {
-        let write = |entry: Entry| write(client.clone(), entry, self.timeout(), self.replace_newer);
+        let write =
+            |entry: Entry| write(client.clone(), room, entry, self.timeout(), self.replace_newer);
         let report = |processed: Processed<Result<Written, Error>>| {
             bar.set_position(processed.read_bytes.max(bar.position()));
             let problem = tally.count_write(processed);
@@ -241,9 +266,16 @@ async fn set_properties(client: &Client, header: &Header) -> Result<(), CliError
     let is_set = |name: &str| view.buckets().iter().any(|(set, _)| set == name);
     let mut changes = Vec::new();
     for properties in &header.buckets {
-        let change = change_of(properties)?;
+        let mut change = change_of(properties)?;
         if !is_set(&change.bucket) {
-            view.buckets().preview(&change, view.membership().replicas())?;
+            let replicas = view.membership().replicas();
+            lower_quorums(&mut change, replicas);
+            view.buckets().preview(&change, replicas).map_err(|error| {
+                CliError::Usage(format!(
+                    "bucket {} in the export's first line: {error}",
+                    change.bucket
+                ))
+            })?;
             changes.push(change);
         }
     }
@@ -260,9 +292,23 @@ async fn set_properties(client: &Client, header: &Header) -> Result<(), CliError
     Ok(())
 }
 
+/// Fits the quorums of an exported bucket to a cluster with fewer replicas.
+fn lower_quorums(change: &mut BucketChange, replicas: u8) {
+    let BucketChange { bucket, r, w, dw, pr, pw, .. } = change;
+    for (name, quorum) in [("r", r), ("w", w), ("dw", dw), ("pr", pr), ("pw", pw)] {
+        if let Some(exported) = quorum.filter(|quorum| *quorum > replicas) {
+            *quorum = Some(replicas);
+            output::note(format_args!(
+                "warning: bucket {bucket}: {name} is lowered from {exported} to {replicas}, the number of replicas here"
+            ));
+        }
+    }
+}
+
 /// Writes an entry, unless the key holds it already, or was changed since its export.
 async fn write(
     client: Client,
+    room: Option<&Room>,
     entry: Entry,
     timeout: Duration,
     replace_newer: bool,
@@ -273,6 +319,9 @@ async fn write(
         Decision::Unchanged => return Ok(Written::Unchanged),
         Decision::Newer => return Ok(Written::Newer),
         Decision::Write => {}
+    }
+    if let Some(room) = room {
+        room.make(&client, &entry).await?;
     }
     let Entry { address: Address { bucket, key }, versions } = entry;
     let all = versions.len();

@@ -2,13 +2,17 @@
 
 pub(crate) mod ndjson;
 pub(crate) mod pass;
+pub(crate) mod room;
 pub(crate) mod rule;
 pub(crate) mod source;
 pub(crate) mod tally;
 
 use std::collections::BTreeMap;
 
-use dynkv_client::proto::{Actor, BucketProperties, Buckets, DEFAULT_BUCKET, check_bucket_name};
+use dynkv_client::proto::{
+    Actor, BucketProperties, Buckets, DEFAULT_BUCKET, KEY_BYTES_MAX, VALUE_BYTES_MAX,
+    check_bucket_name,
+};
 use dynkv_client::vclock::Dot;
 
 use crate::address::Address;
@@ -80,6 +84,10 @@ pub(crate) enum ItemError {
         "is not an entry ({reason}): write {{\"key\": ..., \"value\": ...}}, with key_hex or value_base64 for binary data"
     )]
     Syntax { reason: String },
+    #[error(
+        "--bucket would merge the exported buckets {first} and {second}: leave it out, or export one bucket"
+    )]
+    Merged { first: String, second: String },
     /// The end of an export that lacks keys.
     #[error("this export is not complete: {reason}")]
     Incomplete { reason: String },
@@ -102,6 +110,12 @@ impl Target {
     pub(crate) fn new(bucket: Option<String>, buckets: &Buckets) -> Target {
         let limits = buckets.iter().map(|(name, set)| (name.to_owned(), Limits::of(set)));
         Target { bucket, limits: limits.collect(), default: Limits::of(buckets.get("")) }
+    }
+
+    /// With the highest limits that a bucket can have: see [`room`].
+    pub(crate) fn of_export(bucket: Option<String>) -> Target {
+        let default = Limits { key: KEY_BYTES_MAX.into(), value: VALUE_BYTES_MAX.into() };
+        Target { bucket, limits: BTreeMap::new(), default }
     }
 
     #[cfg(test)]

@@ -180,6 +180,8 @@ pub(crate) struct Lines<R> {
     number: u64,
     read_bytes: u64,
     export: Export,
+    /// The bucket of the first entry, if an export goes into another bucket.
+    renamed: Option<String>,
     ended: bool,
 }
 
@@ -193,7 +195,16 @@ impl<R: BufRead> Lines<R> {
             true => (line_bytes_max.max(SIBLING_LINE_BYTES), 1, Export::Open),
             false => (line_bytes_max, 0, Export::No),
         };
-        Lines { reader, target, line_bytes_max, number, read_bytes: 0, export, ended: false }
+        Lines {
+            reader,
+            target,
+            line_bytes_max,
+            number,
+            read_bytes: 0,
+            export,
+            renamed: None,
+            ended: false,
+        }
     }
 
     /// Reads an entry, or the last line of an export. `None` if that is complete.
@@ -207,7 +218,7 @@ impl<R: BufRead> Lines<R> {
             )));
         }
         if !line.starts_with(END_START) {
-            return Some(parse_line(line, &self.target));
+            return Some(self.check_one_bucket(line).and_then(|()| parse_line(line, &self.target)));
         }
         self.export = Export::Ended;
         match serde_json::from_slice(line) {
@@ -215,6 +226,19 @@ impl<R: BufRead> Lines<R> {
             Ok(End { reason, .. }) => Some(Err(ItemError::Incomplete { reason })),
             Err(error) => Some(Err(syntax(error))),
         }
+    }
+
+    /// Ends an export whose buckets would be merged, because their equal keys would collide.
+    fn check_one_bucket(&mut self, line: &[u8]) -> Result<(), ItemError> {
+        if self.target.bucket.is_some()
+            && let Ok(Line { bucket: Some(second), .. }) = serde_json::from_slice(line)
+            && let Some(first) = self.renamed.replace(second.clone())
+            && first != second
+        {
+            self.ended = true;
+            return Err(ItemError::Merged { first, second });
+        }
+        Ok(())
     }
 
     /// The next line, or `None` at the end. Skips a line that is too long without keeping it.

@@ -1,7 +1,7 @@
 //! The source of an import: a file of JSON lines, or a folder of files.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use walkdir::{DirEntry, WalkDir};
@@ -74,6 +74,14 @@ impl Opened {
         match self {
             Opened::Ndjson { header, .. } => header.as_ref(),
             Opened::Tree(_) => None,
+        }
+    }
+
+    /// Whether the source is a file without a single byte.
+    pub(crate) fn is_empty(&mut self) -> io::Result<bool> {
+        match self {
+            Opened::Ndjson { reader, header: None } => Ok(reader.fill_buf()?.is_empty()),
+            _ => Ok(false),
         }
     }
 

@@ -5,6 +5,7 @@
 //! - A store keeps its disk id only if it has every synced write.
 //! - Its marks are not newer than any of its records and hints.
 
+pub(crate) mod offline;
 #[cfg(test)]
 mod tests;
 
@@ -66,7 +67,8 @@ pub(crate) fn open(
 
 /// Writes a new store. Returns whether it is certain that nothing was lost.
 fn rebuild(old: &Remains, path: &Path, options: &FjallOptions) -> Result<bool, StorageError> {
-    let mut new = Filler { storage: FjallStorage::open(path, options)?, batch: Vec::new(), bytes: 0 };
+    let mut new =
+        Filler { storage: FjallStorage::open(path, options)?, batch: Vec::new(), bytes: 0 };
     let meta = copy_meta(old, &mut new)?;
     let hints = copy_hints(old, &mut new)?;
     let records = copy_records(old, &mut new)?;

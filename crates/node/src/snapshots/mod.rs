@@ -11,6 +11,16 @@ mod service;
 pub use self::restore::{RestoreError, Restored, restore_snapshot};
 pub(crate) use self::service::SnapshotService;
 
+type Entry = (crate::storage::Space, bytes::Bytes, bytes::Bytes);
+
+/// The entries of a snapshot. Stop at the first error.
+pub(crate) fn snapshot_entries(
+    path: &std::path::Path,
+) -> std::io::Result<impl Iterator<Item = std::io::Result<Entry>>> {
+    let mut reader = file::Reader::open(path)?;
+    Ok(std::iter::from_fn(move || reader.next().transpose()))
+}
+
 /// For the fuzzer: the bytes of all keys and values in a snapshot.
 #[doc(hidden)]
 pub fn count_snapshot_bytes(path: &std::path::Path) -> std::io::Result<usize> {

@@ -92,6 +92,7 @@ fn sole_survivor_is_exported() {
     fleet.process(0).wait_for("serving");
     let saved = fleet.run(&["export", "-r", "1"]);
     assert_eq!(saved.code, Some(5), "{saved:?}");
+    assert!(!saved.stderr.contains("then repeat"), "{saved:?}");
     let saved = String::from_utf8(saved.stdout).unwrap();
     let last = json(saved.lines().last().unwrap());
     assert_eq!((&last["complete"], &last["keys"]), (&false.into(), &KEYS.into()));

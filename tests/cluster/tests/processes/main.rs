@@ -8,6 +8,7 @@ mod console;
 mod dev;
 mod disks;
 mod documents;
+mod export;
 mod failover;
 mod faults;
 mod fleet;

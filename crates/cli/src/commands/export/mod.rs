@@ -1,21 +1,23 @@
 //! `dyn export`
 
+mod offline;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use clap::Args;
-use dynkv_client::proto::check_bucket_name;
+use dynkv_client::proto::{Buckets, check_bucket_name};
 use dynkv_client::{Client, Error, Fetched};
 use indicatif::ProgressBar;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::address::Address;
-use crate::commands::bucket;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -54,6 +56,11 @@ pub(crate) struct Export {
     /// can miss writes, the export is marked as not complete
     #[arg(short, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     r: Option<u8>,
+    /// Read one node's files instead of a cluster: a snapshot, the data directory of a stopped
+    /// node, or a store that was set aside. They are not changed. The export is marked as not
+    /// complete
+    #[arg(long, value_name = "PATH", conflicts_with = "r")]
+    from: Option<PathBuf>,
     /// How many keys to read at a time
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
@@ -64,6 +71,9 @@ pub(crate) struct Export {
 impl Export {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         self.buckets.iter().try_for_each(|bucket| check_bucket_name(bucket))?;
+        if let Some(path) = &self.from {
+            return offline::run(path, &self.buckets);
+        }
         block_on(async {
             let client = self.connection.client().await?;
             let mut stop = Stop::listen()?;
@@ -103,6 +113,18 @@ impl Export {
             Ok(if interrupted { Exit::Interrupted } else { exit })
         })
     }
+}
+
+/// The first line, with the members of `origin` and the `chosen` buckets, or all.
+fn header(origin: Value, buckets: &Buckets, chosen: &[String]) -> Value {
+    let is_chosen = |name: &str| chosen.is_empty() || chosen.iter().any(|chosen| chosen == name);
+    let wanted = buckets.iter().filter(|(name, _)| is_chosen(name));
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let rest = json!({
+        "time_ms": now.as_millis() as u64,
+        "buckets": wanted.map(|(name, set)| json::bucket(name, set)).collect::<Vec<_>>(),
+    });
+    json::merged(json::merged(json!({"dynkv_export": EXPORT_FORMAT}), origin), rest)
 }
 
 /// A progress bar on stderr, unless the lines appear on the same terminal.
@@ -167,21 +189,14 @@ impl Run {
         if buckets.is_empty() {
             let found = self.client.list_buckets().timeout(self.timeout(0)).await;
             let found = found.map_err(CliError::of("export"))?;
-            if let Err(error) = bucket::check_complete(&found) {
-                self.note(error.to_string());
+            if !found.complete {
+                let silent = text::join(found.unanswered.iter().map(|(node, _)| node));
+                self.note(format!("buckets may be missing, because {silent} did not answer"));
             }
             buckets = found.buckets;
         }
-        let view = self.client.view();
-        let set = view.buckets().iter();
-        let wanted = set.filter(|(name, _)| chosen.is_empty() || buckets.contains(*name));
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let header = json!({
-            "dynkv_export": EXPORT_FORMAT,
-            "cluster": self.client.cluster(),
-            "time_ms": now.as_millis() as u64,
-            "buckets": wanted.map(|(name, set)| json::bucket(name, set)).collect::<Vec<_>>(),
-        });
+        let origin = json!({"cluster": self.client.cluster()});
+        let header = header(origin, self.client.view().buckets(), chosen);
         self.writer.line(&header).await?;
         Ok(buckets)
     }

@@ -1,0 +1,76 @@
+//! `dyn export --from`
+
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+
+use dynkv_node::NodeCopy;
+use dynkv_node::storage::StorageError;
+use serde_json::json;
+
+use crate::address::Address;
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::{json, text};
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Source(#[from] StorageError),
+    #[error("stdout cannot be written ({0})")]
+    Output(#[from] io::Error),
+}
+
+/// Exports the `chosen` buckets of one node's files, or all.
+pub(super) fn run(path: &Path, chosen: &[String]) -> Result<Exit, CliError> {
+    let scratch = tempfile::tempdir().map_err(CliError::file("write to", std::env::temp_dir()))?;
+    let copy = NodeCopy::open(path, scratch.path()).map_err(|error| {
+        let reason = match error {
+            StorageError::Failed { reason } | StorageError::Damaged { reason } => reason,
+            other => other.to_string(),
+        };
+        CliError::Refused(format!(
+            "{} cannot be exported ({reason}): name a snapshot, or a data directory or store that no node uses",
+            path.display()
+        ))
+    })?;
+    Err(CliError::Unknown(match write(&copy, path, chosen) {
+        Ok((keys, reason)) => format!(
+            "the export is not complete, with {}: {reason}; keep the file: `dyn import` accepts it",
+            text::count(keys, "key")
+        ),
+        Err(failure) => format!("the export has ended early: {failure}"),
+    }))
+}
+
+/// Returns the number of keys, and why the export is not complete.
+fn write(copy: &NodeCopy, path: &Path, chosen: &[String]) -> Result<(u64, String), Failure> {
+    let mut out = BufWriter::with_capacity(super::PIECE_BYTES, io::stdout().lock());
+    let origin = json!({"copy_of": path.to_string_lossy()});
+    writeln!(
+        out,
+        "{}",
+        super::header(origin, &copy.buckets().cloned().unwrap_or_default(), chosen)
+    )?;
+    let mut keys = 0;
+    let is_intact = copy.scan::<Failure>(|bucket, key, state| {
+        if !state.is_absent() && (chosen.is_empty() || chosen.contains(&bucket)) {
+            keys += 1;
+            writeln!(
+                out,
+                "{}",
+                json::exported_state(&Address { bucket, key: key.into() }, &state)
+            )?;
+        }
+        Ok(())
+    })?;
+    let mut reason = "it is one node's copy, so values may be missing, old or deleted".to_owned();
+    if !is_intact {
+        reason += "; the source is damaged, and its unreadable parts are left out";
+    }
+    if copy.buckets().is_none() {
+        reason += "; the properties of its buckets are unknown";
+    }
+    writeln!(out, "{}", json!({"complete": false, "keys": keys, "reason": reason}))?;
+    out.flush()?;
+    Ok((keys, reason))
+}
