@@ -1,7 +1,7 @@
-//! From the application to the disk: real processes under faults, judged by the simulator's checker.
+//! Real processes under faults, judged by the simulator's checker.
 //!
 //! Each round has its own keys and one fault, and ends when all data is in place again. So at most
-//! one disk is lost at a time. The seed fixes the choices of clients and faults, but not their timing.
+//! one disk is lost at a time. The seed fixes the choices of clients and faults, not their timing.
 
 mod files;
 mod gateway;

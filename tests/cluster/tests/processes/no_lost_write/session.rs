@@ -114,9 +114,14 @@ impl Session<'_> {
             if self.random.random() {
                 (other.context, replaces) = (next.context.clone(), Replaces::Context(&context));
             }
+            let other_id = other.put_id.to_string();
             let others = self.write(other, replaces).await?;
             let context = self.attempt(&mut first, Replaces::All).await;
-            if !matches!(first.outcome, PutOutcome::Done { possible_duplicate: false, .. }) {
+            let read = self.round.gateway.get_with(&key, json!({"r": 3, "pr": 3})).await;
+            let is_kept = read.is_some_and(|read| read["siblings"].to_string().contains(&other_id));
+            let is_repetition = matches!(&first.outcome, PutOutcome::Done { dot, possible_duplicate, .. }
+                if next.context.contains(dot) && (is_kept || !possible_duplicate));
+            if !is_repetition {
                 // It may have been carried out anew, and then has replaced what it found.
                 (first.outcome, first.context) = (PutOutcome::Unknown, token(&others).context);
                 return None;
