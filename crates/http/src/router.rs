@@ -100,7 +100,10 @@ pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
         .route("/livez", get(async || probes::livez()))
         .route(
             "/removable",
-            get(async |State(gateway): State<Arc<Inner>>| probes::removable(&gateway).await),
+            get(async |State(gateway): State<Arc<Inner>>, caller: Extension<Caller>| -> Answer {
+                caller.check(Right::Inspect)?;
+                Ok(probes::removable(&gateway).await)
+            }),
         )
         .route(
             "/readyz",

@@ -16,7 +16,8 @@
 //!   replicas by the Merkle trees of `trees` and repairs what differs; `heal` repairs damaged
 //!   records.
 //! - `gc` removes tombstones and old context entries.
-//! - `snapshots` copies the store while the node serves; `migration` converts an old one.
+//! - `snapshots` copies the store while the node serves; `migration` converts an old one, and
+//!   `salvage` rebuilds a damaged one.
 //! - `reconfig` moves partitions to the nodes that should hold them, `transfers` reports on it.
 //! - `background` limits the work that no client waits for, `memory` the size of the other parts.
 //!
@@ -27,7 +28,7 @@
 //! ```text
 //! compat
 //! node
-//! server migration
+//! server migration salvage
 //! coordinator hints trees heal admission reconfig redundancy snapshots
 //! anti_entropy gc membership
 //! transfers gossip
@@ -75,6 +76,7 @@ mod record;
 mod redundancy;
 mod remote;
 mod replica;
+mod salvage;
 mod server;
 mod snapshots;
 pub mod storage;
@@ -100,6 +102,7 @@ pub use dynkv_net as net;
 #[doc(hidden)]
 pub use {
     peers::gossip::reencode_gossip,
+    salvage::offline::NodeCopy,
     snapshots::{begin_generation, count_snapshot_bytes},
 };
 
