@@ -84,7 +84,7 @@ fn node_that_was_not_restored_gives_way() {
     (0..3).for_each(|node| fleet.kill(node));
     (0..2).for_each(|node| restore(&mut fleet, node, &["--whole-cluster"]));
     (0..3).for_each(|node| fleet.start_node(node));
-    fleet.process(2).wait_for("has another past");
+    fleet.process(2).wait_for("refusing");
     fleet.write_cluster_file();
     swap(&mut fleet, &[2], "stray", None);
     fleet.run(&["node", "removable", "n1", "--wait"]).ok();
