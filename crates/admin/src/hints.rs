@@ -45,7 +45,7 @@ reports! {
     }
 
     /// The hints of one node for another.
-    pub struct Target, fn of(totals: &HintTotals) {
+    pub struct Target, pub fn of(totals: &HintTotals) {
         /// The node that has missed the writes.
         target: NodeId = totals.target,
         /// Their number.

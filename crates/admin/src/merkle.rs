@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use dynkv_client::Client;
-use dynkv_client::proto::{DiffKey, DiffReply, DiffSide, Relation};
+use dynkv_client::proto::{DiffKey, DiffReply, DiffSide, Relation, TreesReply};
 use dynkv_client::ring::NodeId;
 
 use crate::error::AdminError;
-use crate::nodes::check_known;
+use crate::nodes::{Question, check_known};
 use crate::report::reports;
 
 /// Compares one partition, or all that both nodes store, and lists up to `keys` keys that differ.
@@ -33,6 +33,23 @@ pub async fn report(
     }
     let reply = diff.await.map_err(AdminError::of(format!("merkle diff {node} {peer}")))?;
     Ok(Differences::of(&reply, peer, keys.is_some()))
+}
+
+/// Reads the root of one partition, or all roots of a node, page by page.
+pub fn trees(client: Client, node: NodeId, partition: Option<u32>) -> Question<TreesReply> {
+    Box::pin(async move {
+        let mut ask = client.trees(node).limit(4096);
+        if let Some(partition) = partition {
+            ask = ask.partition(partition);
+        }
+        let mut all = ask.clone().await?;
+        while let Some(last) = all.trees.last().filter(|_| all.more) {
+            let page = ask.clone().after(last.partition).await?;
+            all.more = page.more && !page.trees.is_empty();
+            all.trees.extend(page.trees);
+        }
+        Ok(all)
+    })
 }
 
 reports! {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use dynkv_client::Client;
-use dynkv_client::proto::TreeStatus;
 use dynkv_client::ring::NodeId;
 
-use crate::nodes::{NodeStatus, Question, ask_each};
+use crate::merkle::trees;
+use crate::nodes::{NodeStatus, ask_each};
 
 /// The sizes of the partitions, as far as nodes told them.
 #[derive(Clone, Debug, Default)]
@@ -33,8 +33,9 @@ impl Sizes {
             mean_records: (records / f64::from(replicas.max(1))).round() as u64,
             record_bytes: if records > 0.0 { bytes / records } else { 0.0 },
         };
-        for row in ask_each(client, &nodes, |node| trees_of(client.clone(), node)).await {
-            for tree in row.answer.iter().flatten().filter(|tree| tree.root.is_some()) {
+        for row in ask_each(client, &nodes, |node| trees(client.clone(), node, None)).await {
+            let trees = row.answer.iter().flat_map(|reply| &reply.trees);
+            for tree in trees.filter(|tree| tree.root.is_some()) {
                 sizes.records.entry(tree.partition).or_default().insert(row.node, tree.entries);
             }
         }
@@ -55,25 +56,6 @@ impl Sizes {
     pub(crate) fn bytes(&self, records: u64) -> u64 {
         (records as f64 * self.record_bytes) as u64
     }
-}
-
-/// Reads all trees of a node, page by page.
-fn trees_of(client: Client, node: NodeId) -> Question<Vec<TreeStatus>> {
-    Box::pin(async move {
-        let mut trees: Vec<TreeStatus> = Vec::new();
-        loop {
-            let mut page = client.trees(node).limit(4096);
-            if let Some(last) = trees.last() {
-                page = page.after(last.partition);
-            }
-            let mut reply = page.await?;
-            let ended = !reply.more || reply.trees.is_empty();
-            trees.append(&mut reply.trees);
-            if ended {
-                return Ok(trees);
-            }
-        }
-    })
 }
 
 #[cfg(test)]

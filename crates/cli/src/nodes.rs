@@ -7,6 +7,8 @@ use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, Error};
 use serde_json::{Value, json};
 
+use crate::error::CliError;
+use crate::exit::Exit;
 use crate::{output, text};
 
 /// Waits until all nodes that answer have learned the latest change, so that the next command finds
@@ -26,6 +28,13 @@ pub(crate) fn note_late(late: &[NodeId]) {
 /// The ids of the nodes that did not answer: `n1, n2`.
 pub(crate) fn unanswered_names<T>(answers: &[NodeAnswer<T>]) -> String {
     text::join(unanswered(answers).iter().map(|(node, _)| node))
+}
+
+/// Ends a command that has told nodes to act. `effect` is what may hold for those without answer.
+pub(crate) fn check_answered<T>(answers: &[NodeAnswer<T>], effect: &str) -> Result<Exit, CliError> {
+    let silent = unanswered_names(answers);
+    let text = format!("{silent} did not answer and may {effect}: see `dyn status`, then repeat");
+    if silent.is_empty() { Ok(Exit::Ok) } else { Err(CliError::Unknown(text)) }
 }
 
 pub(crate) fn unanswered_json<T>(answers: &[NodeAnswer<T>]) -> Value {

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use axum::Router;
 use axum::body::Body;
-use axum::extract::{Path, Request, State};
+use axum::extract::{FromRequest, Path, Request, State};
 use axum::http::header::{ALLOW, CACHE_CONTROL, HeaderValue};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, Response, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse;
 use axum::routing::{any, get};
-use axum::{Extension, Router};
 use dynkv_client::net::Right;
 use serde_json::json;
 use tracing::{Instrument, debug_span};
@@ -62,21 +62,35 @@ const OPEN: [&str; 2] = ["/livez", "/readyz"];
 /// The characters of a request's id that is chosen by the client.
 const REQUEST_ID_MAX: usize = 128;
 
+/// What a handler gets.
+struct Call {
+    gateway: Arc<Inner>,
+    caller: Caller,
+    parts: Parts,
+    body: Body,
+}
+
+impl FromRequest<Arc<Inner>> for Call {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, gateway: &Arc<Inner>) -> Result<Call, Problem> {
+        let (mut parts, body) = request.into_parts();
+        let caller = parts.extensions.remove().unwrap_or(Caller::Unknown);
+        Ok(Call { gateway: gateway.clone(), caller, parts, body })
+    }
+}
+
 pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
     let shared = (gateway.clone(), Arc::new(access));
     let report = |report: Report| {
-        get(
-            async move |State(gateway): State<Arc<Inner>>,
-                        caller: Extension<Caller>,
-                        request: Request| {
-                caller.check(Right::Inspect)?;
-                admin::report(&gateway, report.clone(), &request.into_parts().0).await
-            },
-        )
+        get(async move |Call { gateway, caller, parts, .. }: Call| {
+            caller.check(Right::Inspect)?;
+            admin::report(&gateway, report.clone(), &parts).await
+        })
     };
     let mut router = grpc::add(Router::new(), &gateway);
     if let Some(playground) = gateway.options.playground.clone() {
-        let play = async move |State(gateway): State<Arc<Inner>>, parts: Parts, body: Body| {
+        let play = async move |Call { gateway, parts, body, .. }: Call| {
             admin::play(&gateway, &playground, &parts, body).await
         };
         router = router.route("/v1/dev", get(play.clone()).post(play));
@@ -97,13 +111,10 @@ pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
         .route("/v1/cluster/{change}", any(change))
         .route("/console/{name}", get(console::get))
         .route("/livez", get(async || probes::livez()))
-        .route(
-            "/readyz",
-            get(async |State(gateway): State<Arc<Inner>>| probes::readyz(&gateway).await),
-        )
+        .route("/readyz", get(async |call: Call| probes::readyz(&call.gateway).await))
         .route(
             "/metrics",
-            get(async |State(gateway): State<Arc<Inner>>, caller: Extension<Caller>| -> Answer {
+            get(async |Call { gateway, caller, .. }: Call| -> Answer {
                 caller.check(Right::Inspect)?;
                 Ok(probes::metrics(&gateway).await)
             }),
@@ -212,12 +223,7 @@ fn not_allowed(allowed: &'static str) -> Problem {
     .header(ALLOW, allowed)
 }
 
-async fn keys(
-    State(gateway): State<Arc<Inner>>,
-    Extension(caller): Extension<Caller>,
-    request: Request,
-) -> Answer {
-    let (parts, body) = request.into_parts();
+async fn keys(Call { gateway, caller, parts, body }: Call) -> Answer {
     // The raw path, because keys are bytes and need not be UTF-8.
     let path = parts.uri.path().strip_prefix(KEYS).unwrap_or_default();
     let (bucket, key) = parse_path(path)?;
@@ -256,75 +262,45 @@ async fn index(State(gateway): State<Arc<Inner>>, request: HeaderMap) -> Answer 
     }
 }
 
-async fn events(
-    State(gateway): State<Arc<Inner>>,
-    Extension(caller): Extension<Caller>,
-    request: Request,
-) -> Answer {
+async fn events(Call { gateway, caller, parts, .. }: Call) -> Answer {
     caller.check(Right::Inspect)?;
-    admin::events::stream(&gateway, &request.into_parts().0)
+    admin::events::stream(&gateway, &parts)
 }
 
-async fn locate(
-    State(gateway): State<Arc<Inner>>,
-    Extension(caller): Extension<Caller>,
-    request: Request,
-) -> Answer {
-    let (parts, _) = request.into_parts();
+async fn locate(Call { gateway, caller, parts, .. }: Call) -> Answer {
     let path = parts.uri.path().strip_prefix(LOCATE).unwrap_or_default();
     let (bucket, key) = parse_path(path)?;
     caller.check(Right::Read(&bucket))?;
     admin::locate(&gateway, bucket, key, &parts).await
 }
 
-async fn change(
-    State(gateway): State<Arc<Inner>>,
-    Extension(caller): Extension<Caller>,
-    Path(change): Path<String>,
-    request: Request,
-) -> Answer {
+async fn change(Path(change): Path<String>, Call { gateway, caller, parts, body }: Call) -> Answer {
     let (right, of): (_, fn(_) -> _) = match change.as_str() {
         "plan" => (Right::Inspect, Report::Plan),
         "apply" => (Right::Administer, Report::Apply),
         _ => return Err(no_path()),
     };
-    if *request.method() != Method::POST {
+    if parts.method != Method::POST {
         return Err(not_allowed("POST"));
     }
     caller.check(right)?;
-    let (parts, body) = request.into_parts();
     admin::change(&gateway, &parts, body, of).await
 }
 
 /// Checks the right of each operation when its line has been read.
-async fn many(
-    State(gateway): State<Arc<Inner>>,
-    Extension(caller): Extension<Caller>,
-    request: Request,
-) -> Answer {
-    let (parts, body) = request.into_parts();
+async fn many(Call { gateway, caller, parts, body }: Call) -> Answer {
     match parts.method {
         Method::POST => lines::batch(gateway, caller, &parts, body),
         _ => Err(not_allowed("POST")),
     }
 }
 
-async fn all_buckets(
-    State(gateway): State<Arc<Inner>>,
-    Extension(caller): Extension<Caller>,
-    parts: Parts,
-) -> Answer {
+async fn all_buckets(Call { gateway, caller, parts, .. }: Call) -> Answer {
     caller.check(Right::Inspect)?;
     buckets::list(&gateway, &parts).await
 }
 
-async fn bucket(
-    State(gateway): State<Arc<Inner>>,
-    Extension(caller): Extension<Caller>,
-    Path(bucket): Path<String>,
-    request: Request,
-) -> Answer {
-    let (parts, body) = request.into_parts();
+async fn bucket(Path(bucket): Path<String>, Call { gateway, caller, parts, body }: Call) -> Answer {
     // axum has decoded the name. Encoding it again would only hide its errors.
     let bucket = parse_bucket(&bucket.replace('%', "%25"))?;
     match parts.method {

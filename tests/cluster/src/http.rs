@@ -62,16 +62,17 @@ impl HttpAnswer {
 
     /// Reads the first answer in `bytes`; `None` if it is not complete.
     pub fn parse(bytes: &[u8]) -> Option<HttpAnswer> {
-        let end = bytes.windows(4).position(|four| four == b"\r\n\r\n")?;
-        let head = str::from_utf8(&bytes[..end]).ok()?;
-        let mut lines = head.split("\r\n");
-        let status = lines.next()?.split(' ').nth(1)?.parse().ok()?;
-        let header = |line: &str| {
-            let (name, value) = line.split_once(':')?;
-            Some((name.to_lowercase(), value.trim().to_owned()))
+        let mut room = vec![httparse::EMPTY_HEADER; 1024];
+        let mut head = httparse::Response::new(&mut room);
+        let Ok(httparse::Status::Complete(end)) = head.parse(bytes) else { return None };
+        let headers = head.headers.iter().map(|header| {
+            (header.name.to_lowercase(), String::from_utf8_lossy(header.value).into_owned())
+        });
+        let mut answer = HttpAnswer {
+            status: head.code?,
+            headers: headers.collect(),
+            body: bytes[end..].to_vec(),
         };
-        let headers = lines.map(header).collect::<Option<Vec<_>>>()?;
-        let mut answer = HttpAnswer { status, headers, body: bytes[end + 4..].to_vec() };
         if answer.header("transfer-encoding") == "chunked" {
             answer.body = unchunked(&answer.body)?;
         } else if let Ok(length) = answer.header("content-length").parse::<usize>() {
@@ -87,10 +88,13 @@ impl HttpAnswer {
 fn unchunked(mut rest: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     loop {
-        let end = rest.windows(2).position(|two| two == b"\r\n")?;
-        let length = usize::from_str_radix(str::from_utf8(&rest[..end]).ok()?, 16).ok()?;
-        body.extend_from_slice(rest.get(end + 2..end + 2 + length)?);
-        rest = rest.get(end + 2 + length + 2..)?;
+        let Ok(httparse::Status::Complete((begin, length))) = httparse::parse_chunk_size(rest)
+        else {
+            return None;
+        };
+        let end = begin + length as usize;
+        body.extend_from_slice(rest.get(begin..end)?);
+        rest = rest.get(end + 2..)?;
         if length == 0 {
             return Some(body);
         }

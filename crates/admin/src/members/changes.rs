@@ -63,40 +63,21 @@ impl FromStr for Newcomer {
     }
 }
 
-/// A node that replaces another one: `n3=n4`, or `n3=n4=HOST:PORT`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Replacement {
-    /// The node to remove.
-    pub old: NodeId,
-    /// The node to add.
-    pub new: Newcomer,
-}
-
-impl FromStr for Replacement {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Replacement, String> {
-        let (old, new) = text
-            .split_once('=')
-            .ok_or_else(|| format!("'{text}' is not a replacement: write OLD=NEW"))?;
-        let old = old.parse().map_err(|error| format!("'{old}': {error}"))?;
-        Ok(Replacement { old, new: new.parse().map_err(|error: MemberError| error.to_string())? })
-    }
-}
+/// An old node and the one that replaces it: `n3=n4`, or `n3=n4=HOST:PORT`.
+pub type Replacement = Setting<Newcomer>;
 
 /// A value for a node: `n1=2`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting<T>(pub NodeId, pub T);
 
-impl<T: FromStr> FromStr for Setting<T> {
+impl<T: FromStr<Err: Display>> FromStr for Setting<T> {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Setting<T>, String> {
         let (node, value) =
             text.split_once('=').ok_or_else(|| format!("'{text}': write NODE=VALUE"))?;
         let node = node.parse().map_err(|error| format!("'{node}': {error}"))?;
-        let value =
-            value.parse().map_err(|_| format!("'{value}' is not a valid value for node {node}"))?;
+        let value = value.parse().map_err(|why| format!("'{value}' for node {node}: {why}"))?;
         Ok(Setting(node, value))
     }
 }
@@ -132,7 +113,7 @@ impl Changes {
     }
 
     pub(super) fn newcomers(&self) -> impl Iterator<Item = &Newcomer> {
-        self.join.iter().chain(self.replace.iter().map(|replacement| &replacement.new))
+        self.join.iter().chain(self.replace.iter().map(|replacement| &replacement.1))
     }
 
     /// Reads `{"leave": ["n3"]}`: each member is an option with the list of its values.
@@ -175,7 +156,7 @@ impl Changes {
             new.insert(*node);
             changes.push(Change::Join(set(Member::new(*node))));
         }
-        for Replacement { old, new: Newcomer { node, .. } } in &self.replace {
+        for Setting(old, Newcomer { node, .. }) in &self.replace {
             new.insert(*node);
             let mut member = Member::new(*node);
             // The host is not taken over: the new node is usually on another machine.
@@ -236,8 +217,7 @@ impl Changes {
             Some(address) => format!("{node}={address}"),
             None => node.to_string(),
         };
-        let replacement =
-            |Replacement { old, new }: &Replacement| format!("{old}={}", newcomer(new));
+        let replacement = |Setting(old, new): &Replacement| format!("{old}={}", newcomer(new));
         [
             ("join", texts(&self.join, newcomer)),
             ("replace", texts(&self.replace, replacement)),
@@ -252,7 +232,7 @@ impl Changes {
     /// Checks that no node is named twice in one kind of change, or goes in two ways.
     fn check_once(&self) -> Result<(), AdminError> {
         let mut seen: BTreeMap<(&str, NodeId), ()> = BTreeMap::new();
-        let going = self.replace.iter().map(|replacement| replacement.old);
+        let going = self.replace.iter().map(|replacement| replacement.0);
         let going = going.chain(self.leave.iter().copied()).chain(self.remove.iter().copied());
         let named = self
             .newcomers()

@@ -1,7 +1,5 @@
 //! `dyn bucket`
 
-use std::collections::BTreeSet;
-
 use clap::{Args, Subcommand};
 use dynkv_client::BucketNames;
 use dynkv_client::proto::{BucketChange, BucketProperties, check_bucket_name};
@@ -138,28 +136,20 @@ impl List {
             let client = self.connection.client().await?;
             let found =
                 client.list_buckets().await.map_err(CliError::of("bucket list".to_owned()))?;
-            let view = client.view();
-            let set = view.buckets().iter().map(|(name, _)| name.to_owned());
-            let names: BTreeSet<String> = set.chain(found.buckets.iter().cloned()).collect();
+            let buckets = dynkv_http::json::buckets(&found, client.view().buckets());
             if self.json {
-                output::json(&dynkv_http::json::buckets(&found, view.buckets()).into())?;
-            } else if names.is_empty() {
+                output::json(&buckets.into())?;
+            } else if buckets.is_empty() {
                 output::note("no bucket contains keys");
             } else {
-                let rows = names.iter().map(|name| {
-                    let mut row = std::array::from_fn(|_| name.clone());
-                    let has_keys = found.buckets.contains(name);
-                    row[1] = if has_keys { "yes" } else { "no" }.into();
-                    for (cell, (_, value)) in
-                        row[2..].iter_mut().zip(texts(view.buckets().get(name)))
-                    {
-                        *cell = value;
-                    }
-                    row
-                });
                 let mut header = ["bucket"; 13];
                 header[1] = "has keys";
                 header[2..].copy_from_slice(&BucketChange::PROPERTIES);
+                let rows = buckets.iter().map(|bucket| {
+                    let mut row = header.map(|name| text_of(&bucket[name]));
+                    row[1] = if bucket["has_keys"] == true { "yes" } else { "no" }.into();
+                    row
+                });
                 let numbers = [2, 3, 4, 5, 6, 8, 9, 10, 11];
                 output::line(output::table(header, &numbers, rows.collect()))?;
             }

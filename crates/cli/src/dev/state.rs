@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Subcommand;
 use dynkv_client::ring::NodeId;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::text::parse_duration;
@@ -173,16 +173,12 @@ impl SharedState {
         SharedState { state: Mutex::new(state), has_faults: AtomicBool::new(false) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub(crate) fn get(&self) -> State {
-        self.lock().clone()
+        self.state.lock().clone()
     }
 
     pub(crate) fn change(&self, change: impl FnOnce(&mut State)) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         change(&mut state);
         let has_faults = !state.cuts.is_empty() || !state.slow.is_empty();
         self.has_faults.store(has_faults, Ordering::Relaxed);
@@ -215,7 +211,7 @@ impl SharedState {
         if !self.has_faults.load(Ordering::Relaxed) {
             return Some(0);
         }
-        let state = self.lock();
+        let state = self.state.lock();
         let target = state.nodes.iter().find(|node| node.address == to).map(|node| node.node);
         if target.is_some_and(|to| state.cuts.contains(&Cut { from, to })) {
             return None;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
+use dynkv_admin::hints::Target;
 use dynkv_client::Client;
 use dynkv_client::ring::NodeId;
 use serde_json::{Value, json};
@@ -14,6 +15,7 @@ use crate::compat::{self, Output};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
+use crate::json::merged;
 use crate::nodes::{
     answer_time, ask_each, check_refused, reason, unanswered_json, unanswered_names,
 };
@@ -250,16 +252,9 @@ impl Progress {
     }
 
     fn as_json(&self, end: End, took: Duration) -> Value {
-        let left = kept(&self.rows, self.target).into_iter().map(|kept| {
-            json!({
-                "fallback": kept.fallback.to_string(),
-                "target": kept.totals.target.to_string(),
-                "hints": kept.totals.hints,
-                "bytes": kept.totals.bytes,
-                "reachable": kept.totals.reachable,
-                "last_error": kept.totals.last_error,
-            })
-        });
+        let left = kept(&self.rows, self.target)
+            .into_iter()
+            .map(|kept| merged(json!({"fallback": kept.fallback}), json!(Target::of(kept.totals))));
         json!({
             "target": self.target.map(|target| target.to_string()),
             "before": self.before,

@@ -34,27 +34,13 @@ impl Roots {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
         let node = check_known(&client.view(), self.node)?;
-        let mut trees = Vec::new();
-        let reply = loop {
-            let mut page = client.trees(node);
-            if let Some(partition) = self.partition {
-                page = page.partition(partition);
-            }
-            if let Some(last) = trees.last().map(|tree: &TreeStatus| tree.partition) {
-                page = page.after(last);
-            }
-            let mut reply = page.await.map_err(CliError::of(format!("trees of {node}")))?;
-            let ended = !reply.more || reply.trees.is_empty();
-            trees.append(&mut reply.trees);
-            if ended {
-                break reply;
-            }
-        };
+        let reply = dynkv_admin::merkle::trees(client, node, self.partition).await;
+        let reply = reply.map_err(CliError::of(format!("trees of {node}")))?;
         if self.json {
-            output::json(&as_json(&reply, &trees))?;
+            output::json(&as_json(&reply, &reply.trees))?;
         } else {
-            if !trees.is_empty() {
-                output::line(as_table(&trees))?;
+            if !reply.trees.is_empty() {
+                output::line(as_table(&reply.trees))?;
             }
             output::line(summary(&reply))?;
         }

@@ -14,7 +14,7 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{
-    NodeAnswer, about, answer_time, ask_each, check_refused, selected, unanswered, unanswered_names,
+    NodeAnswer, about, answer_time, ask_each, check_answered, check_refused, selected, unanswered,
 };
 use crate::{output, text};
 
@@ -69,7 +69,7 @@ impl Start {
             .collect();
         let running: Vec<NodeId> =
             started.iter().filter_map(NodeAnswer::answered).map(|(node, _)| node).collect();
-        let unanswered = unanswered_names(&started);
+        let all_started = check_answered(&started, "not have started a repair");
         let mut rows: Vec<RepairAnswer> =
             started.into_iter().map(|row| row.map(|reply| Some(reply.run))).collect();
         if !busy.is_empty() {
@@ -95,11 +95,7 @@ impl Start {
                 text::join(&running)
             ))?;
         }
-        if !unanswered.is_empty() {
-            return Err(CliError::Unknown(format!(
-                "{unanswered} did not answer and may not have started a repair: see `dyn status`, then repeat"
-            )));
-        }
+        all_started?;
         if self.wait { problem(&rows).map_or(Ok(Exit::Ok), Err) } else { Ok(Exit::Ok) }
     }
 

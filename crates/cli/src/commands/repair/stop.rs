@@ -5,11 +5,11 @@ use dynkv_client::proto::StopRepairReply;
 use dynkv_client::ring::NodeId;
 use serde_json::json;
 
-use super::{RepairAnswer, RepairsReport};
+use super::RepairsReport;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{NodeAnswer, answer_time, ask_each, check_refused, selected, unanswered_names};
+use crate::nodes::{NodeAnswer, answer_time, ask_each, check_answered, check_refused, selected};
 use crate::{output, text};
 
 /// Stop repairs that were started with `dyn repair start`
@@ -35,20 +35,13 @@ impl Stop {
         let limit = answer_time(&client);
         let rows = ask_each(&client, &nodes, |node| client.stop_repair(node).timeout(limit)).await;
         let rows = check_refused("repair stop", rows)?;
-        let (summary, unanswered) = (summary(&rows), unanswered_names(&rows));
         if self.json {
-            let rows: Vec<RepairAnswer> =
-                rows.into_iter().map(|row| row.map(|reply| reply.run)).collect();
-            output::json(&json!(RepairsReport::of(&rows)))?;
+            let runs: Vec<_> = rows.iter().map(|row| row.with(|reply| reply.run.clone())).collect();
+            output::json(&json!(RepairsReport::of(&runs)))?;
         } else {
-            output::line(summary)?;
+            output::line(summary(&rows))?;
         }
-        if unanswered.is_empty() {
-            return Ok(Exit::Ok);
-        }
-        Err(CliError::Unknown(format!(
-            "{unanswered} did not answer and may go on with a repair: see `dyn status`, then repeat"
-        )))
+        check_answered(&rows, "go on with a repair")
     }
 }
 

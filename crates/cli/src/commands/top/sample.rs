@@ -9,7 +9,6 @@ use dynkv_client::{Client, LoadSampler, NodeLoad};
 use futures_util::future::join3;
 use serde_json::{Value, json};
 
-use crate::json::merged;
 use crate::nodes::{ANSWER_WITHIN, NodeAnswer, NodeStatus, ask_status, members};
 use crate::{output, text};
 
@@ -118,21 +117,19 @@ impl Row {
 
     fn as_json(&self) -> Value {
         let (status, load) = (self.status.as_ref(), self.load.as_ref());
-        let of_load = json!({
-            "requests_per_second": load.map(|load| load.requests_per_second),
-            "errors_per_second": load.map(|load| load.errors_per_second),
-            "p50_ms": load.and_then(|load| load.p50_ms),
-            "p99_ms": load.and_then(|load| load.p99_ms),
-            "p999_ms": load.and_then(|load| load.p999_ms),
-            "hints": status.map(|status| status.hints),
-            "partitions_to_receive": self.transfers.as_ref().map(|reply| reply.to_receive),
-            "partitions_to_give_up": self.transfers.as_ref().map(|reply| reply.to_give_up),
-        });
-        let node = self.node.to_string();
-        merged(
-            json!({"node": node, "answers": status.is_some(), "serving": self.serves()}),
-            of_load,
-        )
+        json!({
+                    "node": self.node,
+                    "answers": status.is_some(),
+                    "serving": self.serves(),
+                    "requests_per_second": load.map(|load| load.requests_per_second),
+                    "errors_per_second": load.map(|load| load.errors_per_second),
+                    "p50_ms": load.and_then(|load| load.p50_ms),
+                    "p99_ms": load.and_then(|load| load.p99_ms),
+                    "p999_ms": load.and_then(|load| load.p999_ms),
+                    "hints": status.map(|status| status.hints),
+                    "partitions_to_receive": self.transfers.as_ref().map(|reply| reply.to_receive),
+                    "partitions_to_give_up": self.transfers.as_ref().map(|reply| reply.to_give_up),
+        })
     }
 }
 

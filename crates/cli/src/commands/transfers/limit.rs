@@ -2,14 +2,14 @@
 
 use clap::Args;
 use dynkv_client::ring::NodeId;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::ask;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{
-    NodeAnswer, answer_time, ask_each, check_refused, reason, selected, unanswered_names,
+    NodeAnswer, answer_time, ask_each, check_answered, check_refused, reason, selected,
 };
 use crate::text::parse_rate;
 use crate::{output, text};
@@ -64,17 +64,12 @@ impl Limit {
             }
         };
         if self.json {
-            output::json(&as_json(&rows))?;
+            let nodes = rows.iter().map(|row| row.with(|it| json!({"limit_bytes": it})));
+            output::json(&json!({"nodes": nodes.collect::<Vec<_>>()}))?;
         } else {
             output::line(as_table(&rows))?;
         }
-        let unanswered = unanswered_names(&rows);
-        match self.limit {
-            Some(_) if !unanswered.is_empty() => Err(CliError::Unknown(format!(
-                "{unanswered} did not answer and may have the old limit: see `dyn status`, then repeat"
-            ))),
-            _ => Ok(Exit::Ok),
-        }
+        self.limit.map_or(Ok(Exit::Ok), |_| check_answered(&rows, "have the old limit"))
     }
 }
 
@@ -92,11 +87,6 @@ fn as_table(rows: &[NodeAnswer<Option<u64>>]) -> String {
         Err(error) => [row.node.to_string(), "no answer".into(), reason(error)],
     });
     output::table(["node", "limit", "note"], &[1], rows.collect())
-}
-
-fn as_json(rows: &[NodeAnswer<Option<u64>>]) -> Value {
-    let node = |row: &NodeAnswer<Option<u64>>| row.with(|limit| json!({"limit_bytes": limit}));
-    json!({ "nodes": rows.iter().map(node).collect::<Vec<_>>() })
 }
 
 #[cfg(test)]

@@ -3,14 +3,14 @@
 use clap::Args;
 use dynkv_client::ring::NodeId;
 use dynkv_node::BACKGROUND_SHARE_PERCENT;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::ask;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{
-    NodeAnswer, answer_time, ask_each, check_refused, reason, selected, unanswered_names,
+    NodeAnswer, answer_time, ask_each, check_answered, check_refused, reason, selected,
 };
 use crate::output;
 
@@ -65,17 +65,12 @@ impl Pace {
             }
         };
         if self.json {
-            output::json(&as_json(&rows))?;
+            let nodes = rows.iter().map(|row| row.with(|it| json!({"background_share": it})));
+            output::json(&json!({"nodes": nodes.collect::<Vec<_>>()}))?;
         } else {
             output::line(as_table(&rows))?;
         }
-        let unanswered = unanswered_names(&rows);
-        match self.percent {
-            Some(_) if !unanswered.is_empty() => Err(CliError::Unknown(format!(
-                "{unanswered} did not answer and may have the old share: see `dyn status`, then repeat"
-            ))),
-            _ => Ok(Exit::Ok),
-        }
+        self.percent.map_or(Ok(Exit::Ok), |_| check_answered(&rows, "have the old share"))
     }
 }
 
@@ -85,11 +80,6 @@ fn as_table(rows: &[NodeAnswer<u8>]) -> String {
         Err(error) => [row.node.to_string(), "no answer".into(), reason(error)],
     });
     output::table(["node", "share", "note"], &[1], rows.collect())
-}
-
-fn as_json(rows: &[NodeAnswer<u8>]) -> Value {
-    let node = |row: &NodeAnswer<u8>| row.with(|percent| json!({"background_share": percent}));
-    json!({ "nodes": rows.iter().map(node).collect::<Vec<_>>() })
 }
 
 #[cfg(test)]
