@@ -4,13 +4,12 @@ use dynkv_client::Client;
 use dynkv_client::proto::{HintTotals, HintsReply};
 use dynkv_client::ring::NodeId;
 
-use crate::nodes::{NodeAnswer, answer_time, ask_each, members};
+use crate::nodes::{NodeAnswer, answer_time, ask_each, member_ids};
 use crate::report::reports;
 
 /// Asks all members for the number of their hints.
 pub async fn report(client: &Client) -> HintsReport {
-    let nodes: Vec<NodeId> = members(&client.view()).iter().map(|info| info.id).collect();
-    HintsReport::of(client.cluster(), &ask_all(client, &nodes).await)
+    HintsReport::of(client.cluster(), &ask_all(client, &member_ids(&client.view())).await)
 }
 
 /// Asks all of `fallbacks` for the number of their hints.

@@ -208,11 +208,16 @@ pub fn members(view: &ClusterView) -> Vec<NodeInfo> {
     view.nodes().filter(belongs).cloned().collect()
 }
 
+/// The ids of the [`members`].
+pub fn member_ids(view: &ClusterView) -> Vec<NodeId> {
+    members(view).iter().map(|info| info.id).collect()
+}
+
 /// `node` alone, or all members if the command names none.
 pub fn selected(view: &ClusterView, node: Option<NodeId>) -> Result<Vec<NodeId>, AdminError> {
     match node {
         Some(node) => Ok(vec![check_known(view, node)?]),
-        None => Ok(members(view).iter().map(|info| info.id).collect()),
+        None => Ok(member_ids(view)),
     }
 }
 

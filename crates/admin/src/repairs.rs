@@ -4,13 +4,12 @@ use dynkv_client::Client;
 use dynkv_client::proto::{RepairRun, RunState};
 use dynkv_client::ring::NodeId;
 
-use crate::nodes::{NodeAnswer, answer_time, ask_each, members, run_state};
+use crate::nodes::{NodeAnswer, answer_time, ask_each, member_ids, run_state};
 use crate::report::reports;
 
 /// Asks all members for the state of their repairs.
 pub async fn report(client: &Client) -> RepairsReport {
-    let nodes: Vec<NodeId> = members(&client.view()).iter().map(|info| info.id).collect();
-    RepairsReport::of(&ask_repairs(client, &nodes).await)
+    RepairsReport::of(&ask_repairs(client, &member_ids(&client.view())).await)
 }
 
 /// A node and its current or latest repair since its start.

@@ -92,7 +92,7 @@ function drawHealth() {
         ),
     );
     const remedies = cluster.playground && playground.remedies();
-    banner(worst.level, worst.title, [explain(worst), remedies, found.length > 0 && more]);
+    banner(worst.level, worst.title, [explain(worst), found.length > 0 && more], remedies);
 }
 
 function drawLoss() {
@@ -108,11 +108,12 @@ function explain({ detail, advice }) {
 }
 
 /** The first lines of the page. Screen readers announce the title when it changes. */
-function banner(level, title, details) {
+function banner(level, title, details, buttons) {
     health.className = cluster.playground ? `${level} steady` : level;
     const signs = { good: "All is well", fair: "Attention", bad: "Problem" };
     show(
         health,
+        buttons,
         h(
             "div",
             { role: "status" },

@@ -56,7 +56,7 @@ export function remedies() {
     const nodes = members().map(({ node }) => node);
     const stopped = nodes.filter((node) => ["stopped", "paused"].includes(stateOf(node)));
     const start = (node) => button(`Start ${node}`, true, [{ action: "start", node }]);
-    return h("div", { class: "buttons" }, stopped.map(start), isFaulty() && heal());
+    return h("span", { class: "buttons" }, stopped.map(start), isFaulty() && heal());
 }
 
 const MAIN = { running: ["Stop", "stop"], paused: ["Continue", "start"] };
@@ -87,7 +87,7 @@ export function controls(node) {
         mainControl(node),
         control("Pause", node, isRunning, { action: "pause", node }),
         control("Cut off", node, isRunning && isWhole, ...cut),
-        control("Slow down", node, isRunning && !isSlow, slow),
+        control("Slow", node, isRunning && !isSlow, slow),
         control("Wipe", node, stateOf(node) === "stopped", { action: "wipe", node }),
     );
 }

@@ -11,14 +11,12 @@ use crate::text;
 pub fn text(change: &Change) -> String {
     match change {
         Change::Create(founding) => {
-            let members: Vec<String> =
-                founding.members.iter().map(|member| member.id.to_string()).collect();
             format!(
                 "cluster {} is founded: {}, {} replicas, by {}",
                 founding.cluster,
                 text::count(founding.partitions.get().into(), "partition"),
                 founding.replicas,
-                members.join(", ")
+                text::join(founding.members.iter().map(|member| member.id))
             )
         }
         Change::Join(member) => format!("{} joins ({})", member.id, properties(member)),

@@ -32,8 +32,7 @@ pub struct Risk {
 impl Risk {
     /// The risk of each node that the plan removes at once.
     pub(super) fn all(plan: &Plan, rows: &[NodeStatus]) -> Vec<Risk> {
-        let answered: Vec<&StatusReply> =
-            rows.iter().filter_map(|row| row.answer.as_ref().ok()).collect();
+        let answered: Vec<&StatusReply> = rows.iter().flat_map(|row| &row.answer).collect();
         let up: BTreeSet<NodeId> = answered.iter().map(|status| status.node.id).collect();
         let dropped: Vec<NodeId> = plan.removed_at_once().collect();
         let ring = plan.before().ring();

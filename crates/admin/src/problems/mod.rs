@@ -133,7 +133,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
 /// Leaves out what follows from other problems, and sorts the rest.
 fn ranked(mut problems: Vec<Problem>) -> Vec<Problem> {
     problems.retain(|problem| !problem.follows);
-    problems.sort_by_key(|problem| (problem.severity, problem.can_wait));
+    problems.sort_by_key(|it| (it.severity, it.can_wait, it.code != "node_down"));
     problems
 }
 

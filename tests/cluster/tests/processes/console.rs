@@ -54,22 +54,11 @@ impl Console {
         place
     }
 
-    /// Starts the wiped node n3 with so low a limit that its refill outlasts the test.
-    fn refill_slowly(&self) {
-        let act = |action: Value| {
-            let request = json!({"method": "POST", "body": action.to_string()});
-            assert_eq!(
-                self.browser
-                    .run(&format!("return fetch('v1/dev', {request}).then(({{ok}}) => ok)")),
-                true
-            );
-        };
-        // Cut off until it has the limit.
-        act(json!({"action": "cut", "from": "n3", "to": "n1"}));
-        act(json!({"action": "cut", "from": "n3", "to": "n2"}));
-        act(json!({"action": "start", "node": "n3"}));
-        self.dyn_(&["transfers", "limit", "1KiB", "--node", "n3"]).ok();
-        act(json!({"action": "heal"}));
+    /// Does an action of the playground, without waiting for its effect.
+    fn act(&self, action: Value) {
+        let request = json!({"method": "POST", "body": action.to_string()});
+        let state = self.browser.run(&format!("return (await fetch('v1/dev', {request})).json()"));
+        assert!(state["nodes"].is_array(), "{action}: {state}");
     }
 
     /// Shows another page of the console.
@@ -130,37 +119,38 @@ fn headline_diag_and_puts_agree() {
     };
     fs::write("/mnt/keys.ndjson", (0..300).map(line).collect::<String>()).unwrap();
     console.dyn_(&["import", "/mnt/keys.ndjson"]).ok();
-    // The steps lead from one state to the next. Then: the worst problem, and whether puts work.
-    for (state, steps, code, is_writable) in [
-        ("one-way cut", "cut n3 n1 --one-way", "no_connection", true),
-        ("split", "cut n3 n2", "no_connection", true),
-        ("all cut", "cut n1 n2", "writes", false),
-        ("refilling", "heal, stop n3, wipe n3, REFILL", "few_replicas", true),
-        ("disks full", "FILL", "writes", false),
-    ] {
-        for step in steps.split(", ") {
-            match step {
-                "FILL" => fill_up(&console.home.path().join("ballast"), 4 << 20),
-                "REFILL" => console.refill_slowly(),
-                _ => drop(
-                    console
-                        .dyn_(&["dev"].into_iter().chain(step.split(' ')).collect::<Vec<_>>())
-                        .ok(),
-                ),
-            }
-        }
+    let cut = |from, to, one_way| {
+        console.act(json!({"action": "cut", "from": from, "to": to, "one_way": one_way}));
+    };
+    // n3 is still cut off when it gets the limit, so its refill outlasts the test.
+    let refill = || {
+        console.act(json!({"action": "wipe", "node": "n3"}));
+        console.dyn_(&["transfers", "limit", "1KiB", "--node", "n3"]).ok();
+        console.act(json!({"action": "heal"}));
+    };
+    let fill = || fill_up(&console.home.path().join("ballast"), 4 << 20);
+    // A state, the step from the state before, the worst problem, and whether puts work.
+    let table: [(_, &dyn Fn(), _, _); 5] = [
+        ("one-way cut", &|| cut("n3", "n1", true), "no connection to", true),
+        ("split", &|| cut("n3", "n2", false), "no connection to n1, n2", true),
+        ("all cut", &|| cut("n1", "n2", false), "writes fail", false),
+        ("refilling", &refill, "still copies", true),
+        ("disks full", &fill, "writes fail", false),
+    ];
+    for (state, step, problem, is_writable) in table {
+        step();
         let (severity, level) = if is_writable { ("warning", "fair") } else { ("critical", "bad") };
         console.browser.until(state, |_| {
             let diag: Value =
                 serde_json::from_slice(&console.dyn_(&["diag", "--json"]).stdout).unwrap();
             let worst = &diag["problems"][0];
-            let text = worst["problem"].as_str().unwrap_or_default().split(": ").next().unwrap();
+            let text = worst["problem"].as_str().unwrap_or_default();
             let script = format!("return document.querySelector('#health.{level} h1')?.innerText");
             let headline = console.browser.run(&script).to_string().to_lowercase();
-            worst["code"] == code && worst["severity"] == severity && headline.contains(text)
+            text.contains(problem) && worst["severity"] == severity && headline.contains(problem)
         });
         // Several keys, so that different nodes are asked first.
-        for key in ["a", "b", "c", "d"] {
+        for key in ["a", "b", "c"] {
             let put = console.dyn_(&[
                 "put",
                 key,

@@ -9,7 +9,7 @@ use dynkv_client::{Client, LoadSampler, NodeLoad};
 use futures_util::future::join3;
 use serde_json::{Value, json};
 
-use crate::nodes::{ANSWER_WITHIN, NodeAnswer, NodeStatus, ask_status, members};
+use crate::nodes::{ANSWER_WITHIN, NodeAnswer, NodeStatus, ask_status, member_ids};
 use crate::{output, text};
 
 pub(super) struct Sample {
@@ -29,11 +29,10 @@ pub(super) struct Row {
 
 impl Sample {
     pub(super) async fn take(client: &Client, sampler: &mut LoadSampler) -> Sample {
-        let nodes: Vec<NodeId> = members(&client.view()).iter().map(|info| info.id).collect();
         let (status, loads, transfers) = join3(
             ask_status(client, ANSWER_WITHIN),
             sampler.sample(),
-            transfers::ask(client, &nodes),
+            transfers::ask(client, &member_ids(&client.view())),
         )
         .await;
         Sample::of(client.cluster().to_owned(), status, &loads, transfers)
