@@ -131,6 +131,7 @@ metrics! {
     put_ids: Gauge = Gauge::default(), "Put ids remembered for retries";
     history_entries: Gauge = Gauge::default(), "Entries of the membership history";
     store_failed: Gauge = Gauge::default(), "1: the store has failed, and accepts no writes until it is opened again";
+    store_backlog: Gauge<f64, AtomicU64> = Gauge::default(), "How far flushes and compactions are behind: above 0 writes slow down, and at 1 they wait";
     disk_stalled: Gauge = Gauge::default(), "1: the disk has not completed a write for seconds, and the node refuses writes";
     disk_nearly_full: Gauge = Gauge::default(), "1: new values are refused, so that deletes and repairs still find space";
     disk_bytes: Gauge = Gauge::default(), "Bytes on disk";
@@ -185,7 +186,7 @@ impl Metrics {
         let (mut failed, mut stalled, mut nearly_full) = (false, false, false);
         match problem {
             Some(DiskProblem::Failed { .. } | DiskProblem::ThreadStopped { .. }) => failed = true,
-            Some(DiskProblem::Stalled { .. }) => stalled = true,
+            Some(DiskProblem::Stalled { .. } | DiskProblem::Backlog { .. }) => stalled = true,
             Some(DiskProblem::NearlyFull { .. }) => nearly_full = true,
             None => {}
         }

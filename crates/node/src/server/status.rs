@@ -62,6 +62,7 @@ pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy) -> String {
     metrics.serving.set(core.cluster.serving(&view).is_ok().into());
     metrics.members.set(view.membership.members().count() as i64);
     metrics.partitions_without_majority.set(without_majority(core, &view));
+    metrics.store_backlog.set(f64::from(core.replica.storage.backlog_percent()) / 100.0);
     metrics.set_disk(core.replica.storage.problem().as_ref(), core.replica.storage.stats());
     metrics.oldest_hint_seconds.set(core.gossip.own_load().oldest_hint_s.unwrap_or(0) as i64);
     let compared = anti_entropy.comparison_age().unwrap_or_default();

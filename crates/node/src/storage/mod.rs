@@ -183,6 +183,11 @@ pub trait Storage: Send + Sync + 'static {
         None
     }
 
+    /// How far flushes and compactions are behind. Above 0 writes slow down, and at 100 they wait.
+    fn backlog_percent(&self) -> u8 {
+        0
+    }
+
     /// Checks that a write that adds a value leaves enough free space. Deletes and the node's own
     /// bookkeeping need no check: they may use all of it.
     ///

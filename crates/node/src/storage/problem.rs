@@ -41,6 +41,14 @@ pub enum DiskProblem {
         /// The message of the panic.
         message: String,
     },
+    /// Writes arrive faster than the engine writes and merges its files. All are refused meanwhile.
+    #[error(
+        "writes have waited {seconds} s for flushes and compactions: this node refuses writes until these catch up. Write less, or give the node more memory or a faster disk"
+    )]
+    Backlog {
+        /// How long the write has waited so far, in seconds.
+        seconds: u64,
+    },
 }
 
 /// What a write is for. Decides how much free space it must leave.

@@ -13,8 +13,10 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 use crate::storage::{
     Space, StorageError,
     fjall::{
+        FjallOptions,
         engine::{Engine, cannot_open, io_failed, is_bad_sector, main_files},
         journal::{Journals, hash},
+        memtables::resize,
         synced::{self, Position},
     },
 };
@@ -50,18 +52,20 @@ impl Drop for Lock {
     }
 }
 
-/// Checks that no synced write is missing, and cuts off a torn tail. Returns the journals' end.
-pub(super) fn prepare(directory: &Path) -> Result<Position, StorageError> {
+/// Checks that no synced write is missing, applies the options, and cuts off a torn tail. Returns
+/// the journals' end.
+pub(super) fn prepare(directory: &Path, options: &FjallOptions) -> Result<Position, StorageError> {
     if main_files(directory).map_err(io_failed)? == (false, false) {
         return remove(&directory.join(synced::FILE)).map(|()| Position::default());
     }
     let _lock = Lock::take(directory)?;
     check_structure(directory)?;
     let journals = Journals::read(directory).map_err(io_failed)?;
-    match journals.loss() {
-        Some(loss) => damaged(format!("the journal {}.jnl lacks synced writes", loss.journal)),
-        None => journals.cut_tail().map_err(io_failed),
+    if let Some(loss) = journals.loss() {
+        return damaged(format!("the journal {}.jnl lacks synced writes", loss.journal));
     }
+    resize(directory, options).map_err(|error| cannot_open(error.into()))?;
+    journals.cut_tail().map_err(io_failed)
 }
 
 /// Checks the files that list the others. The engine trusts them, and deletes what they omit.

@@ -54,6 +54,15 @@ impl Committed for Engine {
     }
 }
 
+pub(super) fn name_of(space: Space) -> &'static str {
+    match space {
+        Space::Records => "records",
+        Space::Meta => "meta",
+        Space::Hints => "hints",
+        Space::Digests => "digests",
+    }
+}
+
 /// Whether `directory` has the engine's file `version`, and whether it has a journal. The engine
 /// silently creates whichever is missing.
 pub(super) fn main_files(directory: &Path) -> io::Result<(bool, bool)> {

@@ -6,7 +6,7 @@ use std::{
     path::Path,
     sync::{
         Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU8, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -35,6 +35,7 @@ pub(super) struct Health {
     /// When the current call of the engine began, in milliseconds after `opened`, plus 1. 0 while
     /// the writing thread waits for work.
     call_began: AtomicU64,
+    backlog_percent: AtomicU8,
     free_bytes: AtomicU64,
     reserve_bytes: AtomicU64,
     failure: Mutex<Option<DiskProblem>>,
@@ -45,6 +46,7 @@ impl Health {
         Health {
             opened: Instant::now(),
             call_began: AtomicU64::new(0),
+            backlog_percent: AtomicU8::new(0),
             free_bytes: AtomicU64::new(u64::MAX),
             reserve_bytes: AtomicU64::new(0),
             failure: Mutex::new(None),
@@ -95,7 +97,18 @@ impl Health {
             return Some(problem.clone());
         }
         let taken = Duration::from_millis(if began == 0 { 0 } else { self.now_ms() - began });
-        (taken >= STALLED_AFTER).then_some(DiskProblem::Stalled { seconds: taken.as_secs() })
+        (taken >= STALLED_AFTER).then(|| match self.backlog() {
+            100 => DiskProblem::Backlog { seconds: taken.as_secs() },
+            _ => DiskProblem::Stalled { seconds: taken.as_secs() },
+        })
+    }
+
+    pub(super) fn backlog(&self) -> u8 {
+        self.backlog_percent.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_backlog(&self, percent: u8) {
+        self.backlog_percent.store(percent, Ordering::Relaxed);
     }
 
     pub(super) fn check_space(&self, purpose: Purpose) -> Result<(), DiskProblem> {

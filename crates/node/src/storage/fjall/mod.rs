@@ -9,6 +9,7 @@ mod engine;
 mod health;
 mod journal;
 mod live;
+mod memtables;
 mod monitor;
 mod reader;
 mod reclaim;
@@ -44,9 +45,12 @@ use crate::storage::{
     Apply, Committed, DiskProblem, Durability, Frozen, Purpose, ReadFor, Space, Storage,
     StorageError, StorageStats, View, Visit,
     fjall::{
-        engine::{Engine, cannot_open, failed, io_failed, main_files, occupied_bytes, spawn},
+        engine::{
+            Engine, cannot_open, failed, io_failed, main_files, name_of, occupied_bytes, spawn,
+        },
         health::Health,
         live::LiveBytes,
+        memtables::Memtables,
         monitor::Monitor,
         reader::{Outlook, Reader},
         synced::Synced,
@@ -145,7 +149,7 @@ impl FjallStorage {
     /// [`StorageError::Damaged`] if the files in it cannot be read or lack synced writes, and
     /// [`StorageError::Failed`] for all other reasons.
     pub fn open(directory: &Path, options: &FjallOptions) -> Result<FjallStorage, StorageError> {
-        let end = check::prepare(directory)?;
+        let end = check::prepare(directory, options)?;
         // With several workers, fjall's first one reserves itself for flushes and puts compactions
         // back into the queue, so it spins while another worker compacts. A single worker flushes
         // a little later.
@@ -158,17 +162,18 @@ impl FjallStorage {
         let live = Arc::new(LiveBytes::load(&engine)?);
         let directory = directory.to_owned();
         let outlook = Arc::new(Outlook::new(options.clone()));
+        let memtables = Memtables::new(options.clone());
         let writer = {
             let (engine, directory) = (engine.clone(), directory.clone());
             let (health, live, outlook) = (health.clone(), live.clone(), outlook.clone());
             spawn("dynkv-storage", move || {
                 let (engine, directory) = (&engine, &*directory);
                 let (health, live, outlook) = (&*health, &*live, &*outlook);
-                let writer = Writer { engine, directory, health, live, outlook, synced };
+                let writer = Writer { engine, directory, health, live, outlook, synced, memtables };
                 writer.run(&submitted);
             })?
         };
-        let monitor = Monitor::start(&engine, &directory, &health, &live)?;
+        let monitor = Monitor::start(&engine, &directory, &health, &live, options)?;
         let reader = Reader::start(&outlook)?;
         Ok(FjallStorage {
             directory,
@@ -230,17 +235,19 @@ fn open_engine(
         .max_journaling_size(options.journal_bytes_max)
         .open()
         .map_err(cannot_open)?;
-    let keyspace = |name: &str, space: Space| {
+    let keyspace = |space: Space| {
         let memtable_bytes = options.memtable_bytes_of(space);
         database
-            .keyspace(name, || KeyspaceCreateOptions::default().max_memtable_size(memtable_bytes))
+            .keyspace(name_of(space), || {
+                KeyspaceCreateOptions::default().max_memtable_size(memtable_bytes)
+            })
             .map_err(cannot_open)
     };
     Ok(Engine {
-        records: keyspace("records", Space::Records)?,
-        meta: keyspace("meta", Space::Meta)?,
-        hints: keyspace("hints", Space::Hints)?,
-        digests: keyspace("digests", Space::Digests)?,
+        records: keyspace(Space::Records)?,
+        meta: keyspace(Space::Meta)?,
+        hints: keyspace(Space::Hints)?,
+        digests: keyspace(Space::Digests)?,
         database,
     })
 }
@@ -356,6 +363,10 @@ impl Storage for FjallStorage {
 
     fn problem(&self) -> Option<DiskProblem> {
         self.health.problem()
+    }
+
+    fn backlog_percent(&self) -> u8 {
+        self.health.backlog()
     }
 
     fn check_space(&self, purpose: Purpose) -> Result<(), DiskProblem> {

@@ -15,9 +15,11 @@ use fjall::AbstractTree;
 use crate::storage::{
     DiskProblem, Purpose, StorageError,
     fjall::{
+        FjallOptions,
         engine::{Engine, spawn},
         health::{Health, test_write},
         live::LiveBytes,
+        memtables::Memtables,
         reclaim::Reclaimer,
     },
 };
@@ -40,6 +42,7 @@ impl Monitor {
         directory: &Path,
         health: &Arc<Health>,
         live: &Arc<LiveBytes>,
+        options: &FjallOptions,
     ) -> Result<Monitor, StorageError> {
         health.measure(directory, unflushed_bytes(engine));
         let (stop, stopped) = channel();
@@ -53,8 +56,10 @@ impl Monitor {
         let directory = directory.to_owned();
         let mut reclaimer =
             Reclaimer::new(engine.clone(), directory.clone(), health.clone(), live.clone());
+        let memtables = Memtables::new(options.clone());
         let thread = spawn("dynkv-disk", move || {
             while stopped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
+                memtables.measure(&observer.engine, &observer.health);
                 observer.observe(&directory);
                 reclaimer.reclaim_if_useful();
             }
@@ -114,7 +119,9 @@ impl Observer {
             tracing::info!(seconds, "the disk is no longer nearly full");
         }
         let refused = self.health.refuses_all();
-        let stalled = refused.filter(|problem| matches!(problem, DiskProblem::Stalled { .. }));
+        let stalled = refused.filter(|problem| {
+            matches!(problem, DiskProblem::Stalled { .. } | DiskProblem::Backlog { .. })
+        });
         if let Some(seconds) = note(&mut self.stalled_since, stalled) {
             tracing::info!(seconds, "the disk completes writes again");
         }

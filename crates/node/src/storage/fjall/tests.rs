@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use fjall::AbstractTree;
+
 use super::{journal::Journals, *};
 use crate::storage::write_durably;
 
@@ -145,4 +147,59 @@ async fn failed_compaction_is_not_repeated() {
     }
     drop((records, storage));
     assert!(matches!(open(dir.path()), Err(StorageError::Damaged { .. })));
+}
+
+fn open_with(directory: &Path, memtable_bytes: u64) -> FjallStorage {
+    FjallStorage::open(directory, &FjallOptions { memtable_bytes, ..Default::default() }).unwrap()
+}
+
+#[tokio::test]
+async fn memtable_size_follows_the_setting() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(open(dir.path()));
+    for (memtable_bytes, is_flushed) in [(10_000, true), (1_000_000, false), (15_000, true)] {
+        let storage = open_with(dir.path(), memtable_bytes);
+        storage.flush(Space::Records);
+        storage.put(0, &noise(20_000)).await.unwrap();
+        // The worker takes its requests in order.
+        storage.flush(Space::Meta);
+        storage.engine().meta.insert("k", "v").unwrap();
+        storage.flush(Space::Meta);
+        assert_eq!(storage.engine().records.tree.active_memtable().is_empty(), is_flushed);
+    }
+}
+
+#[test]
+fn busy_worker_slows_writes_and_then_refuses_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open_with(dir.path(), 50_000);
+    let engine = storage.engine();
+    std::thread::scope(|scope| {
+        let busy = engine.records.tree.get_flush_lock();
+        // More commits than the worker's queue has places.
+        let writer = scope.spawn(|| {
+            let commit = |key: u32| {
+                let (sender, written) = std::sync::mpsc::channel();
+                let apply: Apply = Box::new(move |tx| {
+                    tx.put(Space::Records, key.to_string().into(), "v".into());
+                    Box::new(move |outcome| sender.send(outcome).unwrap())
+                });
+                storage.submit(Durability::Later, apply).unwrap();
+                written.recv().unwrap().unwrap();
+                storage.backlog_percent()
+            };
+            (0..5000).map(commit).collect::<std::collections::BTreeSet<u8>>()
+        });
+        while !matches!(storage.problem(), Some(DiskProblem::Backlog { .. })) {
+            assert!(!writer.is_finished(), "the memtables have no limit");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        assert_eq!(engine.records.sealed_memtable_count(), 3);
+        assert!(engine.records.tree.active_memtable().size() < 51_000);
+        let refused = storage.submit(Durability::Later, Box::new(|_| Box::new(drop)));
+        assert!(matches!(refused, Err(StorageError::Refused(DiskProblem::Backlog { .. }))));
+        drop(busy);
+        assert!(writer.join().unwrap().len() > 90, "the backlog grows in small steps");
+    });
+    assert_eq!(engine.records.len().unwrap(), 5000);
 }

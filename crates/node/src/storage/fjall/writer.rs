@@ -17,6 +17,7 @@ use crate::storage::{
         engine::Engine,
         health::Health,
         live::{Lengths, LiveBytes},
+        memtables::Memtables,
         reader::Outlook,
         synced::Synced,
     },
@@ -48,6 +49,7 @@ pub(super) struct Writer<'a> {
     pub(super) live: &'a LiveBytes,
     pub(super) outlook: &'a Outlook,
     pub(super) synced: RefCell<Synced>,
+    pub(super) memtables: Memtables,
 }
 
 impl Writer<'_> {
@@ -138,6 +140,7 @@ impl Writer<'_> {
             if overlay.is_empty() {
                 return Ok(());
             }
+            self.memtables.make_room(self.engine, self.health, new_bytes)?;
             let seqno = self.engine.database.seqno();
             self.synced.borrow_mut().commit(seqno, || self.engine.commit(overlay))
         });
