@@ -144,6 +144,7 @@ pub(super) fn cannot_open(error: fjall::Error) -> StorageError {
         fjall::Error::Io(_)
         | fjall::Error::Storage(fjall::LsmError::Io(_))
         | fjall::Error::Locked
+        | fjall::Error::JournalRecovery(fjall::JournalRecoveryError::InvalidFileName)
         | fjall::Error::InvalidVersion(Some(_))
         | fjall::Error::Poisoned => StorageError::Failed { reason },
         _ => StorageError::Damaged { reason },
