@@ -54,6 +54,15 @@ impl Committed for Engine {
     }
 }
 
+pub(super) fn name_of(space: Space) -> &'static str {
+    match space {
+        Space::Records => "records",
+        Space::Meta => "meta",
+        Space::Hints => "hints",
+        Space::Digests => "digests",
+    }
+}
+
 /// Whether `directory` has the engine's file `version`, and whether it has a journal. The engine
 /// silently creates whichever is missing.
 pub(super) fn main_files(directory: &Path) -> io::Result<(bool, bool)> {
@@ -135,6 +144,7 @@ pub(super) fn cannot_open(error: fjall::Error) -> StorageError {
         fjall::Error::Io(_)
         | fjall::Error::Storage(fjall::LsmError::Io(_))
         | fjall::Error::Locked
+        | fjall::Error::JournalRecovery(fjall::JournalRecoveryError::InvalidFileName)
         | fjall::Error::InvalidVersion(Some(_))
         | fjall::Error::Poisoned => StorageError::Failed { reason },
         _ => StorageError::Damaged { reason },
