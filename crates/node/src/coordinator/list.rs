@@ -22,6 +22,7 @@ use crate::{
         request::{Context, effective_properties, failure},
     },
     core::Core,
+    placement::losses,
     record::Key,
     replica::Page,
 };
@@ -81,7 +82,8 @@ async fn page(core: &Core, context: &Context, request: &List) -> Result<ListRepl
             }
         }
     }
-    if pages.is_empty() {
+    // A client would repeat a failure until its deadline, for each partition that waits.
+    if pages.is_empty() && !losses::waits(&context.view, &context.members) {
         let message = format!(
             "no replica of partition {partition} can be listed ({}): see `dyn status`",
             errors.join("; ")

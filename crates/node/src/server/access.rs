@@ -37,11 +37,13 @@ pub(super) fn check_right(peer: &PeerName, right: Right<'_>) -> Result<(), Failu
 
 /// Refuses requests if this process may not act as its node, except those about its status. A
 /// process whose version is too old still gossips, so that the others know its address.
-pub(super) fn check_serving(core: &Core, kind: u16) -> Result<(), Failure> {
+pub(super) fn check_serving(core: &Core, peer: &PeerName, kind: u16) -> Result<(), Failure> {
     match core.cluster.refused() {
         Some(NotServing::Feature { .. }) if kind == kinds::GOSSIP => Ok(()),
-        // Clients must not take over the history of another generation.
-        Some(reason @ NotServing::NotFounded(_)) if kind == kinds::VIEW => {
+        // Clients must not take over the history of another generation. The own gateway needs it.
+        Some(reason @ NotServing::NotFounded(_))
+            if kind == kinds::VIEW && peer.node_id() != Some(&core.cluster.me.id) =>
+        {
             Err(reason.clone().into())
         }
         Some(reason)

@@ -69,7 +69,8 @@ impl Handler for Server {
     fn handle(&self, peer: &Arc<PeerName>, frame: Frame, responder: Responder) {
         let _entered = self.span.enter();
         let core = &self.core;
-        let may = check_allowed(peer, frame.kind).and_then(|()| check_serving(core, frame.kind));
+        let may =
+            check_allowed(peer, frame.kind).and_then(|()| check_serving(core, peer, frame.kind));
         if let Err(failure) = may.and_then(|()| features::check_kind(core, frame.kind)) {
             return responder.send(Frame::new(&failure, Bytes::new()));
         }

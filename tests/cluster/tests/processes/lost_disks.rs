@@ -86,6 +86,7 @@ fn node_that_was_not_restored_gives_way() {
     (0..3).for_each(|node| fleet.start_node(node));
     fleet.process(2).wait_for("refusing");
     fleet.write_cluster_file();
+    assert!(!fleet.run(&["get", "b/k1"]).ok().is_empty());
     swap(&mut fleet, &[2], "stray", None);
     fleet.run(&["node", "removable", "n1", "--wait"]).ok();
     check_all(&fleet);
