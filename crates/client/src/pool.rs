@@ -97,7 +97,7 @@ impl Pool {
     fn check_founding(&self, address: &str, connection: &Connection) -> Result<(), String> {
         match (self.founding.get(), connection.founding()) {
             (Some(ours), Some(theirs)) if !self.is_same(*ours, theirs) => Err(format!(
-                "{address} belongs to another founding of cluster {} ({theirs}, not {ours}): remove it from the seeds in the cluster file",
+                "{address} belongs to another founding of cluster {} ({theirs}, not {ours}): remove it from the seeds in the cluster file, or restart this client if the cluster was founded anew",
                 connection.peer().cluster()
             )),
             _ => Ok(()),

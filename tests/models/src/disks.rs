@@ -250,6 +250,7 @@ impl Model for World {
                 let away: Vec<usize> = state.away().collect();
                 away.into_iter().for_each(|store| state.stores[store].is_given_up = true);
                 let left = (0..HOMES).filter(|home| state.mounted[*home] == state.replicas[*home]);
+                let left = left.filter(|home| !state.stores[state.mounted[*home]].is_given_up);
                 state.promised &= state.held_by(left);
             }
             Step::Deliver(node) => {

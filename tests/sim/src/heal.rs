@@ -65,7 +65,8 @@ pub(crate) async fn heal_and_read(
     let mut session =
         Session::new(99, client.clone(), Vec::new(), history.clone(), world.log.clone(), seed);
     let mut repairs = Vec::new();
-    partitions_arrive(world, (plan.lost_at_once > 1).then_some(&client)).await?;
+    let disks_lost = plan.faults.iter().filter(|planned| planned.fault.loses_disk()).count();
+    partitions_arrive(world, (disks_lost > 1).then_some(&client)).await?;
     hints_are_delivered(world).await?;
     if world.anti_entropy {
         converge::converge_without_reads(world, plan).await?;

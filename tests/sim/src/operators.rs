@@ -59,10 +59,11 @@ struct Site {
 }
 
 impl Site {
-    async fn new(seed: u64, nodes: u8) -> Site {
+    async fn new(seed: u64, nodes: u8, zones: usize) -> Site {
         let mut world = World::new(seed, nodes);
         // It would hide missing copies.
         world.anti_entropy = seed.is_multiple_of(4);
+        world.zones = zones;
         world.create_cluster(16, 3, 0).await;
         let client = world.client(TIMEOUT).await;
         let change = Bucket::Plain.change(true, Some(0)).to_change();
@@ -175,7 +176,7 @@ impl Site {
 pub fn volumes_are_missing(seed: u64) -> Result<(), Violation> {
     simulate(async {
         let (nodes, spared) = [(3, 1), (5, 2), (4, 2)][seed as usize % 3];
-        let mut site = Site::new(seed, nodes).await;
+        let mut site = Site::new(seed, nodes, 0).await;
         let (keys, mut volumes) = site.lose_volumes(spared).await;
         site.never_absent(&keys, 0).await?;
         volumes.shuffle(&mut site.random);
@@ -196,7 +197,7 @@ pub fn volumes_are_missing(seed: u64) -> Result<(), Violation> {
 /// The broken promise.
 pub fn loss_is_accepted(seed: u64) -> Result<(), Violation> {
     simulate(async {
-        let mut site = Site::new(seed, 4).await;
+        let mut site = Site::new(seed, 4, 0).await;
         site.lose_volumes(1 + seed as usize % 2).await;
         for node in 0..4 {
             site.world.kill(node);
@@ -220,7 +221,7 @@ pub fn loss_is_accepted(seed: u64) -> Result<(), Violation> {
 /// The broken promise.
 pub fn restore_is_partial(seed: u64) -> Result<(), Violation> {
     simulate(async {
-        let mut site = Site::new(seed, 3 + (seed % 3) as u8).await;
+        let mut site = Site::new(seed, 3 + (seed % 3) as u8, 0).await;
         site.write(24, 2).await;
         sleep(TIMEOUT).await;
         let mut copies: Vec<Snapshot> =
@@ -272,8 +273,10 @@ pub fn restore_is_partial(seed: u64) -> Result<(), Violation> {
 /// The broken promise.
 pub fn disks_are_replaced_in_turn(seed: u64) -> Result<(), Violation> {
     simulate(async {
-        let mut site = Site::new(seed, 4 + (seed % 2) as u8).await;
-        let order = site.order.clone();
+        let (nodes, zones) = [(5, 0), (4, 3), (4, 0)][seed as usize % 3];
+        let mut site = Site::new(seed, nodes, zones).await;
+        // Only between nodes without a common partition does a cut stop nothing but hints.
+        let order = if zones > 0 { vec![1, 3, 0, 2] } else { site.order.clone() };
         order[2..].iter().for_each(|node| site.world.kill(*node));
         site.work(3_000..4_000).await;
         site.write(48, 0).await;

@@ -17,12 +17,12 @@ pub(super) fn of_disks(rows: &[NodeAnswer<RedundancyReply>]) -> Vec<Problem> {
         let nodes: BTreeSet<&str> = awaited.map(|disk| disk.node.as_ref()).collect();
         let nodes = Vec::from_iter(nodes);
         let problem = format!(
-            "the former disks of {} may have the last copies of writes in {}: requests fail there",
+            "the former disks of {} may have the last copies of writes in {}: requests fail there, or return old values",
             nodes.join(", "),
             text::count(waiting.into(), "partition"),
         );
         let help = format!(
-            "start these nodes on their former data directories. Only if those are gone for good: `dyn cluster accept-loss {}`",
+            "start these nodes on their former data directories (after a restore of all nodes: repeat it with --whole-cluster). Only if the disks are gone for good: `dyn cluster accept-loss {}`",
             nodes.join(" ")
         );
         problems.push(Problem::of(Critical, "data_lost", None, problem, help));

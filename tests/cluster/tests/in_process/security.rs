@@ -312,7 +312,7 @@ async fn unknown_message_kind_is_reported() {
     let other: NodeId = id("n2");
     let as_node = cluster.connect_as(node, &PeerName::node(CLUSTER, other).unwrap()).await;
     let of_kind = |kind| Frame { kind, header: Bytes::from_static(b"\x80"), body: Bytes::new() };
-    assert_eq!(code(&client, of_kind(99)).await, FailureCode::UnknownKind);
+    assert_eq!(code(&client, of_kind(97)).await, FailureCode::UnknownKind);
     assert_eq!(code(&as_node, of_kind(999)).await, FailureCode::UnknownKind);
     // Clients may not learn which kinds exist among nodes.
     assert_eq!(code(&client, of_kind(999)).await, FailureCode::Forbidden);

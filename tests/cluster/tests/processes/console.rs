@@ -79,12 +79,17 @@ fn console_shows_a_node_that_stops_is_cut_off_and_returns() {
     for number in 0..10 {
         console.dyn_(&["put", &format!("carts/{number}"), "milk"]).ok();
     }
-    browser.until_shown("10 writes wait as hints");
+    // A slow put is sent to both nodes, and each keeps a hint.
+    let until_all = |text: &str| {
+        browser
+            .until(text, |shown| (10..=20).any(|count| shown.contains(&format!("{count} {text}"))));
+    };
+    until_all("writes wait as hints");
     browser.until("hints on the ring", |_| {
         browser.run("return document.querySelector('.ring .hints') !== null") == true
     });
     browser.click("Nodes");
-    browser.until_shown("10 writes, kept by others");
+    until_all("writes, kept by others");
     browser.click("Start n3");
     browser.until("no hints are left", |shown| {
         shown.contains("All 3 nodes are up") && !shown.contains("kept by others")

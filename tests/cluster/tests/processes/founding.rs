@@ -86,6 +86,8 @@ fn empty_disk_does_not_take_over_the_cluster() {
             let got = fleet.run(&["get", key, "--timeout", "1s"]);
             assert!(got.stdout == b"v" || got.code != Some(1), "{key}: {got:?}");
         }
+        // This is refused until the partitions wait for both disks.
+        fleet.run(&["cluster", "accept-loss", "n2", "n3"]);
         assert!(begun.elapsed() < WAIT_MAX, "the disks are not full again");
     }
     fleet.run(&["get", "a", "--pr", "3", "-r", "3"]).ok();

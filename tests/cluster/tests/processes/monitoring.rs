@@ -130,6 +130,10 @@ async fn prometheus_sees_a_healthy_cluster() {
     let target = ready["http"].as_str().unwrap().trim_start_matches("http://").to_owned();
     let http: SocketAddr = target.parse().unwrap();
     let prometheus = Prometheus::start(home.path(), &target);
+    eventually("Prometheus is ready", async || {
+        (request(prometheus.address, "GET", "/-/ready", &[], "").await.status == 200).then_some(())
+    })
+    .await;
     // Some metrics appear with the first request.
     request(http, "PUT", "/v1/kv/b/k", &[], "v").await;
     let metrics = request(http, "GET", "/metrics", &[], "").await.text();

@@ -15,7 +15,7 @@ use crate::output;
 /// Give up lost disks, and all writes that only they hold
 ///
 /// A partition waits if most of its replicas were started on other disks. If the former disks still
-/// exist, start the nodes on them instead. This cannot be undone. Needs an admin's certificate.
+/// exist, start the nodes on them instead. Needs an admin's certificate.
 #[derive(Debug, Args)]
 pub(super) struct AcceptLoss {
     /// The nodes whose former disks are gone for good, as `dyn diag` names them
@@ -37,7 +37,8 @@ impl AcceptLoss {
         let mut others: BTreeSet<NodeId> = awaited.iter().map(|disk| disk.node).collect();
         if let Some(node) = self.nodes.iter().find(|node| !others.contains(node)) {
             return Err(CliError::Refused(format!(
-                "no partition waits for a disk of {node}, so nothing was changed: see `dyn diag`"
+                "no partition waits for a disk of {node}, so nothing was changed; awaited are those of: {}",
+                names(&others)
             )));
         }
         others.retain(|node| !self.nodes.contains(node));
@@ -45,10 +46,15 @@ impl AcceptLoss {
         let failed = |source| CliError::Request { what: "cluster accept-loss".into(), source };
         client.accept_loss(awaited).await.map_err(failed)?;
         wait_until_known(&client).await;
-        output::line(match others.first() {
-            Some(node) => format!("the loss is accepted; partitions still wait for the disk of {node}"),
-            None => "the loss is accepted: the partitions continue with what is left, and `dyn import` of a backup restores missing keys".into(),
+        output::line(match others.is_empty() {
+false => format!("the loss is accepted; partitions still wait for the disks of {}", names(&others)),
+true => "the loss is accepted: the partitions continue with what is left, and `dyn import` of a backup restores missing keys".into(),
         })?;
         Ok(Exit::Ok)
     }
+}
+
+fn names(nodes: &BTreeSet<NodeId>) -> String {
+    let names: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
+    if names.is_empty() { "no node".into() } else { names.join(", ") }
 }

@@ -13,10 +13,10 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 use crate::storage::{
     Space, StorageError,
     fjall::{
-        FjallOptions,
         engine::{Engine, cannot_open, io_failed, is_bad_sector, main_files},
         journal::{Journals, hash},
         memtables::resize,
+        options::FjallOptions,
         synced::{self, Position},
     },
 };

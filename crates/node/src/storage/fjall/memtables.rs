@@ -12,9 +12,9 @@ use lsm_tree::{Config, Guard, SequenceNumberCounter};
 use crate::storage::{
     Space,
     fjall::{
-        FjallOptions,
         engine::{Engine, name_of},
         health::Health,
+        options::FjallOptions,
     },
 };
 

@@ -15,11 +15,11 @@ use fjall::AbstractTree;
 use crate::storage::{
     DiskProblem, Purpose, StorageError,
     fjall::{
-        FjallOptions,
         engine::{Engine, spawn},
         health::{Health, test_write},
         live::LiveBytes,
         memtables::Memtables,
+        options::FjallOptions,
         reclaim::Reclaimer,
     },
 };

@@ -26,8 +26,8 @@ use fjall::AbstractTree;
 use crate::storage::{
     ReadFor, Space, StorageError,
     fjall::{
-        FjallOptions,
         engine::{Engine, spawn},
+        options::FjallOptions,
     },
 };
 

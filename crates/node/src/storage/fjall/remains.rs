@@ -11,11 +11,11 @@ use fjall::{AbstractTree, Database, SeqNo};
 use crate::storage::{
     Committed, Space, StorageError,
     fjall::{
-        FjallOptions,
         check::{Lock, check_structure},
         engine::{Engine, cannot_open, failed, io_failed},
         journal::{Journals, Loss},
         open_engine,
+        options::FjallOptions,
     },
 };
 
