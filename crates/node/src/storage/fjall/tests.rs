@@ -4,6 +4,8 @@ use std::fs;
 
 use fjall::AbstractTree;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::{journal::Journals, *};
 use crate::storage::write_durably;
 
