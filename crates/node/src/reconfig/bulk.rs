@@ -130,7 +130,7 @@ impl Reconfiguration {
         let request = CopyRecords {
             partition,
             after: after.clone().into(),
-            marks: core.replica.marks.durable(partition),
+            marks: core.replica.marks.announced(partition),
             bytes_max: core.background.piece(PIECE_BYTES) as u32,
         };
         let frame = Frame::new(&request, Bytes::new());

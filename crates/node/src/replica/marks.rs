@@ -287,9 +287,9 @@ impl MarksBook {
         }
     }
 
-    /// Whether another member has promised a later round.
+    /// Whether another member has promised a later round. A promise whose write failed is none.
     pub(crate) fn is_behind(&self, partition: u32, theirs: &Marks) -> bool {
-        self.promised(partition) < theirs.promise
+        self.durable(partition).promise < theirs.promise
     }
 
     /// Whether comparisons of the partition are suspended.

@@ -28,7 +28,7 @@ fn random_plans_keep_every_promise() {
 }
 
 /// Seeds whose plans have found bugs.
-const PAST_FAILURES: [u64; 14] = [
+const PAST_FAILURES: [u64; 15] = [
     // Every home denied a put that was still on its way, and it was written twice.
     1040,
     // A retry found its own version and another home's, and did not report a possible duplicate.
@@ -61,6 +61,8 @@ const PAST_FAILURES: [u64; 14] = [
     // others waited for its proposal.
     91103084025195,
     4203395,
+    // A promise had failed on a full disk and was never written again, so a refill stalled.
+    5000029,
 ];
 
 #[test]
