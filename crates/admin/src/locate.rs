@@ -54,7 +54,7 @@ reports! {
         /// The rest of the preference list.
         fallbacks: Vec<Node> =
             nodes.iter().filter(|id| !homes.contains(id)).map(|id| Node::of(view, id)).collect(),
-        /// What each node stores, if that was asked.
+        /// The versions on each node, if they were requested.
         #[serde(skip_serializing_if = "Option::is_none")]
         nodes: Option<Vec<Replica>> = None,
     }
@@ -76,7 +76,7 @@ reports! {
         home: bool = homes.contains(&row.node),
     }
 
-    /// What a node stores of a key.
+    /// The versions of a key on one node.
     pub struct Stored, fn of(reply: &InspectKeyReply, all: &[Inspected]) {
         /// Its record and its hints.
         states: Vec<State> = reply.states.iter().map(|state| State::of(state, all)).collect(),

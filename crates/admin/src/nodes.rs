@@ -37,7 +37,7 @@ const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// [`late_after_change`] does not wait for nodes that take longer than this to answer.
 const CHANGE_ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
-/// What one node answered.
+/// The answer of one node.
 #[derive(Clone, Debug, Serialize)]
 pub struct NodeAnswer<T> {
     /// The node.

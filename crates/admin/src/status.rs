@@ -46,7 +46,7 @@ reports! {
         answer: Result<State, Error> = row.answer.clone().map(|status| State::of(&status, on)),
     }
 
-    /// What a node says about itself.
+    /// The state that a node reports.
     pub struct State, fn of(status: &StatusReply, on: &Features) {
         /// Whether it serves requests.
         serving: bool = status.serving,
@@ -108,7 +108,7 @@ reports! {
         boot: u64 = peer.boot,
         /// Its version of dynkv.
         version: String = peer.version.clone(),
-        /// What it stores, by gossip.
+        /// Its load, as gossip reports it.
         load: Option<Load> = peer.load.as_ref().map(Load::of),
         /// The features that it knows, by gossip.
         features: Option<Vec<String>> = peer.features.as_ref().map(|known| names(on, known)),
@@ -116,7 +116,7 @@ reports! {
         last_error: String = peer.last_error.clone(),
     }
 
-    /// What a peer stores, roughly.
+    /// The approximate load of a peer.
     pub struct Load, fn of(load: &NodeLoad) {
         /// Its records.
         records: u64 = load.records,

@@ -66,6 +66,8 @@ impl RedundancyWatch {
             spreads.insert(node, (disk, false));
             self.spread_wanted.notify_one();
         }
+        let is_spreading = spreads.values().any(|(_, done)| !done);
+        drop(spreads);
         let hints = match core.replica.hints.targets() {
             None => Some("it does not know its hints at the moment".into()),
             Some(targets) => targets.first().map(|target| format!("it keeps hints for {target}")),
@@ -81,14 +83,14 @@ impl RedundancyWatch {
             core.replica.storage.problem().map(|problem| problem.to_string()),
             (!all_placed(core)).then(|| moves.into()),
             hints.filter(|_| !planted::is(Bug::RefilledDespiteHints)),
-            (spreads.values().any(|(_, done)| !done))
-                .then(|| "it sends other replicas what they lack".into()),
+            is_spreading.then(|| "it sends other replicas what they lack".into()),
         ];
+        let is_refilling = self.is_refilling();
         let data_dir = core.data_dir.lock().unwrap_or_else(PoisonError::into_inner);
         RedundancyReply {
             view: view.digest,
             obstacles: obstacles.into_iter().flatten().collect(),
-            is_refilling: self.is_refilling(),
+            is_refilling,
             waiting,
             awaited,
             set_aside: data_dir.as_ref().map(DataDir::stores_aside).unwrap_or_default(),

@@ -82,7 +82,7 @@ pub struct PlanReport {
     pub spread: Spreads,
     /// All points to consider, for people.
     pub warnings: Vec<String>,
-    /// What could be lost with each node that is removed at once.
+    /// The data at risk on each node that is removed at once.
     pub risks: Vec<Risk>,
     /// New nodes whose address is unknown.
     pub without_address: Vec<NodeId>,
@@ -193,15 +193,15 @@ reports! {
             (_, Some(Status::Leaving)) => "leaves",
             (_, None) => "removed",
         },
-        /// What it stores now.
+        /// Its load before the changes.
         before: Option<Load> = share.before.map(Load::of),
-        /// What it will store.
+        /// Its load after the changes.
         after: Option<Load> = share.after.map(Load::of),
-        /// What it would store by its weight alone.
+        /// Its number of partitions by its weight alone.
         partitions_by_weight: f64 = share.fair_share,
     }
 
-    /// What a node stores.
+    /// The load of a node.
     pub struct Load, fn of(load: ring::Load) {
         /// The partitions of which it is a home replica.
         partitions: u32 = load.partitions,

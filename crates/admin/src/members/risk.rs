@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::nodes::NodeStatus;
 use crate::text;
 
-/// What could be lost with one node, as far as the others know.
+/// The data at risk on one node, as far as the others know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Risk {
