@@ -59,10 +59,21 @@ def fill(cluster: Cluster, *, backups: bool, recoveries: bool) -> None:
     cluster.create(NODES[:4])
     if recoveries:
         recover(cluster)
+        for node in NODES[:4]:
+            cluster.stop(node)
+            cluster.start(node, cluster.dyn, f"--memory-bytes {128 << 20}")
+        cluster.settle()
     cluster.run("bucket set times conflict=lww")
     # A century, so that the tombstones stay.
     cluster.run("bucket set plain siblings_max=7 dw=2 grace_ms=3153600000000")
     keys = write(cluster, "first", 120)
+    if recoveries:
+        # More than a memtable, so that there are blob files.
+        keys += [f"plain/large{number}" for number in range(5)]
+        for key in keys[-5:]:
+            cluster.run(f"put {key} {key * 100} -w 3")
+        for _ in range(55):
+            cluster.run(f"put times/ballast {'0' * 100_000} --blind -w 3")
     cluster.start("n5", cluster.dyn, "--join")
     cluster.settle()
     keys += write(cluster, "joined", 10)
@@ -94,7 +105,7 @@ def fill_dev(cluster: Cluster) -> None:
 def main() -> None:
     """Writes the fixture of one release."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("release", choices=[*COMMITS, "format-2"])
+    parser.add_argument("release", choices=[*COMMITS, "format-3"])
     parser.add_argument("--old", type=Path, help="`dyn` of that release, instead of building it")
     args = parser.parse_args()
     is_release = args.release in COMMITS

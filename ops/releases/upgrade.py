@@ -145,6 +145,13 @@ def one_by_one(cluster: Cluster, release: str, new: Path) -> list[Writer]:
             cluster.settle()
             step()
             print(f"{node} runs {release if dyn == old else 'this checkout'}", flush=True)
+        for node in NODES:
+            cluster.stop(node)
+            cluster.run(f"node convert --data-dir data-{node}", new)
+            cluster.start(node, new)
+            cluster.settle()
+            step()
+            print(f"{node} is converted", flush=True)
     return writers
 
 

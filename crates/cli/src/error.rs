@@ -9,7 +9,7 @@ use dynkv_client::net::certs::CertsError;
 use dynkv_client::net::{IdentityError, NameError};
 use dynkv_client::proto::{BucketError, FailureCode};
 use dynkv_client::{ClusterFileError, ConnectError, Error, ParseContextError};
-use dynkv_node::{RestoreError, StartError};
+use dynkv_node::{ConvertError, RestoreError, StartError};
 use thiserror::Error;
 
 use crate::address::AddressError;
@@ -50,6 +50,8 @@ pub(crate) enum CliError {
     Start(#[from] StartError),
     #[error(transparent)]
     Restore(#[from] RestoreError),
+    #[error(transparent)]
+    Convert(#[from] ConvertError),
     /// A file of the user; `action` is a verb.
     #[error("cannot {action} {} ({source}): check the path and its permissions", path.display())]
     File { action: &'static str, path: PathBuf, source: io::Error },
@@ -115,6 +117,7 @@ impl CliError {
             CliError::Value(ValueError::TooLarge { .. })
             | CliError::Start(_)
             | CliError::Restore(_)
+            | CliError::Convert(_)
             | CliError::Output(_)
             | CliError::Refused(_) => Exit::Refused,
             CliError::NotFound(_) => Exit::NotFound,

@@ -8,7 +8,7 @@ use dynkv_ring::NodeId;
 use tokio::time::{Instant, sleep_until};
 
 use crate::attempts::{ATTEMPT_LIMIT_MIN, AttemptError, Attempts, NextStep, RetryPolicy};
-use crate::inner::{Inner, lock};
+use crate::inner::Inner;
 use crate::open_attempts::{Ended, OpenAttempts};
 use crate::request::{Answer, Routing, Target, Tier};
 use crate::view::ClusterView;
@@ -192,7 +192,7 @@ where
                 is_silent = asked.watch.check(), if may_overtake => {
                     let waited = asked.watch.elapsed();
                     let may_overtake = || {
-                        lock(&self.inner.health).may_overtake(asked.node, waited, asked.transfer)
+                        self.inner.health.lock().may_overtake(asked.node, waited, asked.transfer)
                     };
                     if is_silent || may_overtake() {
                         tracing::debug!(node = %asked.node, ?waited, "another node is asked as well");

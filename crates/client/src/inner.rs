@@ -1,9 +1,10 @@
 //! The state that all clones of a client share.
 
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use dynkv_proto::{Digest, PutId};
+use parking_lot::{Mutex, RwLock};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::AbortHandle;
@@ -38,10 +39,6 @@ pub(crate) struct Inner {
     pub(crate) refresher: OnceLock<AbortHandle>,
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Inner {
     pub(crate) fn new(
         pool: Arc<Pool>,
@@ -72,11 +69,11 @@ impl Inner {
     }
 
     pub(crate) fn new_put_id(&self) -> PutId {
-        PutId(lock(&self.random).random())
+        PutId(self.random.lock().random())
     }
 
     pub(crate) fn view(&self) -> Arc<ClusterView> {
-        self.view.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.view.read().clone()
     }
 
     /// Replaces the view with the result of `change`, unless that is `None`. Returns whether the
@@ -85,12 +82,12 @@ impl Inner {
         &self,
         change: impl FnOnce(&ClusterView) -> Result<Option<ClusterView>, E>,
     ) -> Result<bool, E> {
-        let _one_at_a_time = lock(&self.updating);
+        let _one_at_a_time = self.updating.lock();
         let Some(view) = change(&self.view())? else { return Ok(false) };
         if let Some(founding) = view.membership().founding() {
             self.pool.set_founding(founding.id);
         }
-        *self.view.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(view);
+        *self.view.write() = Arc::new(view);
         Ok(true)
     }
 }

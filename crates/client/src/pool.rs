@@ -1,13 +1,14 @@
 //! The client's connections: one for each node, shared by all requests.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dynkv_net::{ConnectError, Connection, Endpoint, Expect, PeerName};
 use dynkv_ring::{FoundingId, NodeId};
 use futures_util::FutureExt;
 use futures_util::future::Shared;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
@@ -105,7 +106,7 @@ impl Pool {
     }
 
     fn links(&self) -> MutexGuard<'_, BTreeMap<NodeId, Link>> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+        self.links.lock()
     }
 
     pub(crate) fn runtime(&self) -> &Handle {
@@ -136,7 +137,7 @@ impl Pool {
 
     /// Why the latest attempt to connect to `node` failed, if on a certificate or the protocol.
     pub(crate) fn refusal(&self, node: NodeId) -> Option<ConnectError> {
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+        self.refused.lock().get(&node).cloned()
     }
 
     /// Starts to connect to `node`, unless it is connected, connecting, or has failed just now.
@@ -214,8 +215,7 @@ impl Pool {
         self: &Arc<Self>,
         address: &str,
     ) -> Result<(NodeId, Connection), String> {
-        let known =
-            self.node_at.lock().unwrap_or_else(PoisonError::into_inner).get(address).copied();
+        let known = self.node_at.lock().get(address).copied();
         if let Some(node) = known
             && let Some(Link::Up(connection)) = self.links().get(&node)
             && self.is_usable(connection)
@@ -234,7 +234,7 @@ impl Pool {
                 connection.peer()
             ));
         };
-        self.node_at.lock().unwrap_or_else(PoisonError::into_inner).insert(address.to_owned(), id);
+        self.node_at.lock().insert(address.to_owned(), id);
         let mut links = self.links();
         match links.get(&id) {
             // Another task has connected in the meantime. One connection is enough.
@@ -251,7 +251,7 @@ impl Pool {
     async fn connect(&self, address: &str, expect: Expect) -> Connected {
         let connected = self.endpoint.connect_to(address, expect).await;
         if let Expect::Node(node) = expect {
-            let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut refused = self.refused.lock();
             match &connected {
                 Err(
                     error @ (ConnectError::Certificate { .. }

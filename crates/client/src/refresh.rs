@@ -11,7 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout, t
 
 use crate::Error;
 use crate::attempts::{AttemptError, Attempts, RetryPolicy};
-use crate::inner::{Inner, lock};
+use crate::inner::Inner;
 use crate::request::{Routing, Target, Tier, read_reply};
 
 /// The time that the first node may take to send its view. Each further one has twice as long, up
@@ -37,7 +37,7 @@ impl Inner {
         }
         let now = Instant::now();
         {
-            let mut cause = lock(&self.refresh_cause);
+            let mut cause = self.refresh_cause.lock();
             if cause.is_some_and(|(known, at)| {
                 known == digest && now.saturating_duration_since(at) < REFRESH_PAUSE
             }) {

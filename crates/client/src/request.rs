@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::attempts::{AttemptError, RetryPolicy};
 use crate::health::Reach;
-use crate::inner::{Inner, lock};
+use crate::inner::Inner;
 use crate::redirects::Routes;
 use crate::view::ClusterView;
 use crate::{Error, Trace};
@@ -102,7 +102,7 @@ impl Inner {
                     }
                 }
                 let Routes { direct, forwarding } =
-                    lock(&self.redirects).routes(partition, homes, Instant::now());
+                    self.redirects.lock().routes(partition, homes, Instant::now());
                 let preferred = routing.preferred.filter(|node| direct.contains(node));
                 let mut nodes = self.rank(direct, preferred);
                 nodes.extend(self.rank(forwarding, None));
@@ -120,7 +120,7 @@ impl Inner {
     fn rank(&self, nodes: Vec<NodeId>, preferred: Option<NodeId>) -> Vec<NodeId> {
         let mut nodes: Vec<_> =
             nodes.into_iter().map(|node| (node, self.pool.reach(node))).collect();
-        lock(&self.health).rank(&mut nodes, preferred, Instant::now());
+        self.health.lock().rank(&mut nodes, preferred, Instant::now());
         nodes.into_iter().map(|(node, _)| node).collect()
     }
 
@@ -176,7 +176,7 @@ impl Inner {
             return Err(AttemptError::Failure(failure));
         }
         let now = Instant::now();
-        lock(&self.health).answered(node, now - asked_at, now);
+        self.health.lock().answered(node, now - asked_at, now);
         Ok(frame)
     }
 
@@ -189,7 +189,7 @@ impl Inner {
         if routing.preferred == Some(node) {
             return "the home replica that answered first when the key was read".into();
         }
-        match lock(&self.health).latency(node) {
+        match self.health.lock().latency(node) {
             Some(latency) => {
                 let latency_ms = latency.as_secs_f64() * 1000.0;
                 format!("a home replica that usually answers within {latency_ms:.1} ms")
@@ -203,7 +203,7 @@ impl Inner {
         self.note_digest(node, answer.view);
         if let Target::Partition(partition) = routing.target {
             let now = Instant::now();
-            lock(&self.redirects).answered(partition, node, answer.coordinator, now);
+            self.redirects.lock().answered(partition, node, answer.coordinator, now);
         }
     }
 
@@ -227,8 +227,8 @@ impl Inner {
     }
 
     pub(crate) fn note_problem(&self, node: NodeId) {
-        lock(&self.health).failed(node, Instant::now());
-        lock(&self.redirects).failed(node);
+        self.health.lock().failed(node, Instant::now());
+        self.redirects.lock().failed(node);
     }
 }
 

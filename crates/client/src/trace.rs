@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dynkv_proto::TraceStep;
 use dynkv_ring::NodeId;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::attempts::AttemptError;
-use crate::inner::lock;
 
 /// Records what happens during requests: which nodes are asked and why, and when each replica
 /// answers. Clones share the record.
@@ -58,7 +58,7 @@ impl Trace {
     /// Clocks of hosts differ, so a node measures from the arrival of the request. Its steps are
     /// placed as if the request and the answer had spent the same time on the network.
     pub fn steps(&self) -> Vec<TracedStep> {
-        let mut steps = lock(&self.0).steps.clone();
+        let mut steps = self.0.lock().steps.clone();
         steps.sort_by_key(|step| step.at);
         steps
     }
@@ -66,7 +66,7 @@ impl Trace {
     /// Records that the client sends a request to `node`, and `why`.
     pub(crate) fn asked(&self, node: NodeId, is_read: bool, why: &str) {
         let now = Instant::now();
-        lock(&self.0).asked.insert(node, now);
+        self.0.lock().asked.insert(node, now);
         let does = if is_read { "reads from" } else { "writes to" };
         self.note(now, format_args!("{does} {node}, {why}"));
     }
@@ -110,14 +110,14 @@ impl Trace {
 
     /// Adds a step of the client.
     fn note(&self, at: Instant, text: fmt::Arguments<'_>) {
-        let mut record = lock(&self.0);
+        let mut record = self.0.lock();
         let begun = *record.begun.get_or_insert(at);
         record.steps.push(TracedStep { at: at - begun, node: None, text: text.to_string() });
     }
 
     /// Adds the steps of a coordinator whose answer came through `node`.
     fn add(&self, node: NodeId, now: Instant, steps: Vec<TraceStep>) {
-        let mut record = lock(&self.0);
+        let mut record = self.0.lock();
         let begun = *record.begun.get_or_insert(now);
         let asked = record.asked.remove(&node).unwrap_or(now);
         let worked = Duration::from_micros(steps.last().map_or(0, |step| step.at_us));

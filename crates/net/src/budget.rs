@@ -45,6 +45,11 @@ impl ByteBudget {
         self.refused.load(Ordering::Relaxed)
     }
 
+    /// Whether so many more bytes would leave half of the clients' room free.
+    pub(crate) fn has_spare(&self, bytes: usize) -> bool {
+        self.used().saturating_add(bytes) <= self.bytes_max / 4
+    }
+
     /// Reserves room for a frame.
     ///
     /// Clients may use half of the budget. The rest is for nodes: a write that one node has

@@ -3,11 +3,12 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dynkv_proto::Frame;
 use dynkv_ring::FoundingId;
+use parking_lot::{Mutex, MutexGuard};
 use quinn::SendStream;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -198,7 +199,7 @@ struct CallStream {
 
 impl CallStream {
     fn calls(&self) -> MutexGuard<'_, Calls> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.calls.lock()
     }
 
     fn begin(&self, frame: Frame) -> Result<(u64, Reply), CallError> {

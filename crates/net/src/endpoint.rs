@@ -3,10 +3,11 @@
 use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use dynkv_ring::FoundingId;
+use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{AsyncUdpSocket, Incoming, Runtime, TokioRuntime};
 use rustls::pki_types::CertificateDer;
@@ -216,7 +217,7 @@ impl Endpoint {
 
     /// The identity with which the endpoint connects and serves.
     pub fn identity(&self) -> Identity {
-        self.0.identity.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.identity.lock().clone()
     }
 
     /// Replaces the certificate, the key and the CA for all connections made from now on. Open
@@ -226,7 +227,7 @@ impl Endpoint {
     /// [`IdentityError::OtherName`] if the certificate contains another name than the current one,
     /// [`IdentityError::Tls`] if it cannot be used. The endpoint keeps its identity then.
     pub fn set_identity(&self, identity: Identity) -> Result<(), IdentityError> {
-        let mut current = self.0.identity.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.0.identity.lock();
         if identity.name() != current.name() {
             let (expected, found) = (current.name().to_string(), identity.name().to_string());
             return Err(IdentityError::OtherName { expected, found });

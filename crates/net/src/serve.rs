@@ -2,10 +2,12 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use dynkv_proto::{Frame, Outcome};
 use dynkv_ring::FoundingId;
+use parking_lot::{Mutex, MutexGuard};
 use quinn::SendStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
@@ -17,6 +19,12 @@ use crate::name::PeerName;
 use crate::options::Options;
 use crate::versions::{self, THIRD_LANE_WAIT, TWO_LANES};
 use crate::wire::{Batch, Class, FrameReader, Lane, NodeHead, StreamError, close_code, too_large};
+
+/// After answers of this size, a client's requests wait for room in the byte budget.
+const LARGE_ANSWER_BYTES: usize = 32 * 1024;
+
+/// If no answer is sent for this long, twice as many requests are let in.
+const DEFER_MAX: Duration = Duration::from_millis(200);
 
 /// Handles the requests that a node receives.
 ///
@@ -183,6 +191,8 @@ struct Answers {
     queued_bytes: usize,
     /// The number of requests that the handler has not answered yet.
     in_flight: usize,
+    /// The mean size of the latest answers.
+    usual_bytes: usize,
     /// No further requests will come, so the stream ends after the last answer.
     draining: bool,
     /// The stream is closed, so answers are dropped.
@@ -196,6 +206,9 @@ enum Admission {
     Overloaded,
     /// Wait until the caller has read more answers.
     Wait,
+    /// Wait for earlier answers, because this one would probably exceed the byte budget. Refused
+    /// answers would be requested again after a pause, and later requests would overtake them.
+    Defer,
     Closed,
 }
 
@@ -210,7 +223,7 @@ impl RequestStream {
     }
 
     fn answers(&self) -> MutexGuard<'_, Answers> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.answers.lock()
     }
 
     /// Reserves room for a request or an answer of this peer.
@@ -245,13 +258,15 @@ impl RequestStream {
             Some((length, length_max)) => failure::answer_too_large(length, length_max),
             None => frame,
         };
-        let (frame, reservation) = match self.reserve(frame.wire_len()) {
+        let bytes = frame.wire_len();
+        let (frame, reservation) = match self.reserve(bytes) {
             Some(reservation) => (frame, Some(reservation)),
             // The handler may have changed something.
             None => (failure::out_of_memory(options.request_bytes_max, Outcome::Unknown), None),
         };
         let mut answers = self.answers();
         answers.in_flight -= usize::from(was_handled);
+        answers.usual_bytes = (3 * answers.usual_bytes + bytes) / 4;
         if !answers.closed {
             answers.queued_bytes += frame.wire_len();
             answers.queue.push_back((id, frame, reservation));
@@ -268,6 +283,12 @@ impl RequestStream {
             Admission::Wait
         } else if answers.in_flight >= self.service.options.in_flight_max {
             Admission::Overloaded
+        } else if answers.usual_bytes >= LARGE_ANSWER_BYTES
+            && answers.in_flight + answers.queued_bytes > 0
+            && !self.service.peer.is_node()
+            && !self.service.budget.has_spare((answers.in_flight + 1) * answers.usual_bytes)
+        {
+            Admission::Defer
         } else {
             answers.in_flight += 1;
             Admission::Handle
@@ -351,6 +372,13 @@ impl RequestStream {
                     }
                     Admission::Wait => {
                         self.written.notified().await;
+                        continue;
+                    }
+                    Admission::Defer => {
+                        // Slow requests must not hold up the stream.
+                        if tokio::time::timeout(DEFER_MAX, self.written.notified()).await.is_err() {
+                            self.answers().usual_bytes /= 2;
+                        }
                         continue;
                     }
                     Admission::Closed => return StreamError::Ended,

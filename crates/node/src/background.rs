@@ -19,12 +19,13 @@ use std::{
     cell::Cell,
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     task::yield_now,
@@ -166,7 +167,7 @@ impl Background {
         // The semaphore is never closed.
         permit._slot = Some(lane.slots.acquire().await.ok()?);
         while self.has_clients() {
-            let free_at = *lock(&lane.free_at);
+            let free_at = *lane.free_at.lock();
             if free_at <= Instant::now() {
                 break;
             }
@@ -213,7 +214,7 @@ impl Background {
             .inc_by(used.as_secs_f64());
         if self.has_clients() {
             let now = Instant::now();
-            let mut free_at = lock(&self.lane(work).free_at);
+            let mut free_at = self.lane(work).free_at.lock();
             *free_at = ((*free_at).max(now) + self.pause_after(work, used)).min(now + PAUSE_MAX);
         }
     }
@@ -301,11 +302,6 @@ pub(crate) async fn turn() {
     yield_now().await;
 }
 
-fn lock(instant: &Mutex<Instant>) -> MutexGuard<'_, Instant> {
-    // Each change is one assignment.
-    instant.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
@@ -365,7 +361,7 @@ mod tests {
         let background = background(1);
         background.note_request();
         background.charge(Work::Joining, Duration::from_secs(3600));
-        assert!(*lock(&background.lane(Work::Joining).free_at) <= Instant::now() + PAUSE_MAX);
+        assert!(*background.lane(Work::Joining).free_at.lock() <= Instant::now() + PAUSE_MAX);
     }
 
     #[tokio::test]

@@ -59,3 +59,8 @@ macro_rules! failed {
 }
 
 failed!(dyn Storage, FjallStorage, MemoryStorage);
+
+// Their locks do not poison, but guard only values that a panic leaves whole.
+impl std::panic::RefUnwindSafe for MemoryStorage {}
+impl std::panic::RefUnwindSafe for FjallStorage {}
+impl std::panic::UnwindSafe for FjallStorage {}

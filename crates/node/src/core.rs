@@ -1,9 +1,10 @@
 //! What all subsystems of a node use.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use dynkv_proto::{Recoveries, Warning, WarningKind};
 use dynkv_ring::FoundingId;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
@@ -67,7 +68,7 @@ impl Core {
     /// Notes in the data directory to which founding this node belongs, so that it does not forget
     /// that with its store.
     pub(crate) fn note_founding(&self, founding: FoundingId) {
-        let mut data_dir = self.data_dir.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut data_dir = self.data_dir.lock();
         if let Some(Err(error)) = data_dir.as_mut().map(|dir| dir.set_founding(founding)) {
             // The next start tries again.
             tracing::warn!(%error, "the founding was not noted in the data directory");
@@ -78,7 +79,7 @@ impl Core {
     /// versions would ignore them.
     pub(crate) fn note_recoveries(&self) {
         if self.cluster.view().recoveries != Recoveries::default()
-            && let Some(dir) = &mut *self.data_dir.lock().unwrap_or_else(PoisonError::into_inner)
+            && let Some(dir) = &mut *self.data_dir.lock()
             && let Err(error) = dir.note_recovery(self.cluster.me.disk)
         {
             tracing::warn!(%error, "the format was not noted in the data directory");

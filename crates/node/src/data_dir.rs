@@ -19,11 +19,20 @@ use dynkv_ring::{FoundingId, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::storage::{FjallStorage, problem::explain};
+use crate::{
+    env::Env,
+    storage::{FjallStorage, problem::explain},
+};
 
-/// The latest format. A directory has format 1, which older versions open, until its history says
-/// that a disk has returned, was given up or was restored.
-pub(crate) const FORMAT: u32 = 2;
+/// The latest format: that of a store with blob files.
+pub(crate) const FORMAT: u32 = 3;
+
+/// An older store has format 1, which older versions open, until its history says that a disk has
+/// returned, was given up or was restored.
+const FORMAT_OF_RECOVERIES: u32 = 2;
+
+/// The folders of a conversion begin with this.
+const CONVERTING: &str = "store.converting-";
 
 /// The folder in which a store is rebuilt.
 const REBUILDING: &str = "store.rebuilding";
@@ -103,6 +112,12 @@ pub enum DataDirError {
         path: PathBuf,
         /// The reason.
         reason: String,
+    },
+    /// A directory that is to be converted has no store.
+    #[error("{path} holds no store: name the folder of one node, which contains node.json")]
+    NoStore {
+        /// The directory.
+        path: PathBuf,
     },
 }
 
@@ -189,7 +204,7 @@ impl DataDir {
                     return Err(DataDirError::Damaged { path: identity_path, reason });
                 }
                 Identity {
-                    format: 1,
+                    format: FORMAT,
                     cluster: cluster.into(),
                     node: node.to_string(),
                     disk: new_disk,
@@ -258,10 +273,61 @@ impl DataDir {
         let identity_path = self.path.join("node.json");
         write_atomically(&self.path, &identity_path, &self.identity)
             .map_err(|error| io(&identity_path, error))?;
-        rename(&self.path, rebuilt, &self.path.join(REBUILT))?;
-        rename(&self.path, &self.store(), &kept)?;
-        rename(&self.path, &self.path.join(REBUILT), &self.store())?;
+        self.swap(rebuilt, &kept)?;
         Ok(kept)
+    }
+
+    fn swap(&self, new: &Path, old: &Path) -> Result<(), DataDirError> {
+        rename(&self.path, new, &self.path.join(REBUILT))?;
+        rename(&self.path, &self.store(), old)?;
+        rename(&self.path, &self.path.join(REBUILT), &self.store())
+    }
+
+    /// Opens the directory of any node, which must have a store.
+    pub(crate) fn open_existing(path: &Path) -> Result<DataDir, DataDirError> {
+        let file = path.join("node.json");
+        let damaged = |reason: String| DataDirError::Damaged { path: file.clone(), reason };
+        let has_store = !FjallStorage::is_missing(&path.join("store")).unwrap_or(false);
+        if !has_store && !path.join(REBUILT).exists() {
+            return Err(DataDirError::NoStore { path: path.into() });
+        }
+        let bytes = fs::read(&file).map_err(|error| io(&file, error))?;
+        let Identity { cluster, node, .. } =
+            serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
+        let node = node.parse::<NodeId>().map_err(|error| damaged(error.to_string()))?;
+        DataDir::open(path, &cluster, node, Env::system().random())
+    }
+
+    /// The folder for a converted store. It has the work of an interrupted conversion, unless the
+    /// node has run since.
+    pub(crate) fn begin_conversion(&self) -> Result<PathBuf, DataDirError> {
+        let (earlier, work) = (self.converting(self.boot - 1), self.converting(self.boot));
+        if earlier.exists() {
+            rename(&self.path, &earlier, &work)?;
+        }
+        self.remove_copies().map(|()| work)
+    }
+
+    /// Puts the converted store in the place of the store, and deletes that.
+    pub(crate) fn end_conversion(&mut self) -> Result<(), DataDirError> {
+        self.raise_format(FORMAT, self.disk)?;
+        self.swap(&self.converting(self.boot), &self.converting(0))?;
+        self.remove_copies()
+    }
+
+    fn converting(&self, boot: u64) -> PathBuf {
+        self.path.join(format!("{CONVERTING}{boot}"))
+    }
+
+    /// Removes what earlier rebuilds and conversions have left. The store must be intact.
+    pub(crate) fn remove_copies(&self) -> Result<(), DataDirError> {
+        for entry in fs::read_dir(&self.path).into_iter().flatten().flatten() {
+            let is_copy = entry.file_name().to_string_lossy().starts_with(CONVERTING);
+            if is_copy && entry.path() != self.converting(self.boot) {
+                fs::remove_dir_all(entry.path()).map_err(|error| io(&entry.path(), error))?;
+            }
+        }
+        self.end_rebuild()
     }
 
     /// The contents of `node.json`, for a copy of the directory.
@@ -289,9 +355,14 @@ impl DataDir {
             .map_err(|error| io(&identity_path, error))
     }
 
-    /// Notes the present id of the store, and that it has the latest format.
+    /// Notes the present id of the store, and that its history has a recovery.
     pub(crate) fn note_recovery(&mut self, disk: u64) -> Result<(), DataDirError> {
-        let identity = Identity { format: FORMAT, disk, ..self.identity.clone() };
+        self.raise_format(FORMAT_OF_RECOVERIES, disk)
+    }
+
+    pub(crate) fn raise_format(&mut self, format: u32, disk: u64) -> Result<(), DataDirError> {
+        let format = format.max(self.identity.format);
+        let identity = Identity { format, disk, ..self.identity.clone() };
         if identity != self.identity {
             let file = self.path.join("node.json");
             write_atomically(&self.path, &file, &identity).map_err(|error| io(&file, error))?;
@@ -461,7 +532,7 @@ mod tests {
         assert!(matches!(open(dir.path(), "other", "n1"), Err(DataDirError::OtherCluster { .. })));
 
         let file = dir.path().join("node.json");
-        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 1", "\"format\": 9");
+        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 3", "\"format\": 9");
         fs::write(&file, &newer).unwrap();
         fs::remove_file(dir.path().join("lock")).unwrap();
         assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Format { found: 9, .. })));

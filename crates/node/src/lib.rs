@@ -16,8 +16,8 @@
 //!   replicas by the Merkle trees of `trees` and repairs what differs; `heal` repairs damaged
 //!   records.
 //! - `gc` removes tombstones and old context entries.
-//! - `snapshots` copies the store while the node serves; `migration` converts an old one, and
-//!   `salvage` rebuilds a damaged one.
+//! - `snapshots` copies the store while the node serves; `migration` and `conversion` update an old
+//!   one, and `salvage` rebuilds a damaged one.
 //! - `reconfig` moves partitions to the nodes that should hold them, `transfers` reports on it.
 //! - `background` limits the work that no client waits for, `memory` the size of the other parts.
 //!
@@ -28,7 +28,7 @@
 //! ```text
 //! compat
 //! node
-//! server migration salvage
+//! server conversion migration salvage
 //! coordinator hints trees heal admission reconfig redundancy snapshots
 //! anti_entropy gc membership
 //! transfers gossip
@@ -53,6 +53,7 @@ mod anti_entropy;
 mod background;
 mod cluster;
 mod compat;
+mod conversion;
 mod coordinator;
 mod core;
 mod data_dir;
@@ -89,6 +90,7 @@ pub use background::BACKGROUND_SHARE_PERCENT;
 pub use cluster::{LoadError, NotServing, Unfounded, disk::is_old as disk_is_old};
 #[doc(hidden)]
 pub use compat::*;
+pub use conversion::{ConvertError, convert_store};
 pub use data_dir::{DataDirError, create_dir_durably};
 pub use env::Env;
 pub use membership::JoinError;

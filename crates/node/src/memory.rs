@@ -28,7 +28,7 @@ impl MemoryPlan {
         let store = FjallOptions::default();
         MemoryPlan {
             request_bytes_max: (total / 8).min(1024 * MIB),
-            cache_bytes: (total / 8).min(store.cache_bytes),
+            cache_bytes: (total / 8).min(1024 * MIB),
             memtable_bytes: (total / 32).min(store.memtable_bytes),
         }
     }
@@ -116,9 +116,6 @@ mod tests {
         }
         let usual = FjallOptions::default();
         let plan = MemoryPlan::new(u64::MAX);
-        assert_eq!(
-            (plan.cache_bytes, plan.memtable_bytes),
-            (usual.cache_bytes, usual.memtable_bytes)
-        );
+        assert_eq!((plan.cache_bytes, plan.memtable_bytes), (1024 * MIB, usual.memtable_bytes));
     }
 }

@@ -4,17 +4,14 @@
 //! any other disk had it. To copy the partitions is not enough: the other copy may be a hint, and
 //! the lost one may have been. See `docs/protocols/lost-disks.md`.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{FailureCode, Frame, Redundancy, RedundancyReply};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::Notify, time::sleep};
 
 use crate::{
@@ -52,7 +49,7 @@ impl RedundancyWatch {
     }
 
     fn spreads(&self) -> MutexGuard<'_, Spreads> {
-        self.spreads.lock().unwrap_or_else(PoisonError::into_inner)
+        self.spreads.lock()
     }
 
     /// Reports missing copies. Begins to spread this node's data if `new_disk` is new to it.
@@ -86,7 +83,7 @@ impl RedundancyWatch {
             is_spreading.then(|| "it sends other replicas what they lack".into()),
         ];
         let is_refilling = self.is_refilling();
-        let data_dir = core.data_dir.lock().unwrap_or_else(PoisonError::into_inner);
+        let data_dir = core.data_dir.lock();
         RedundancyReply {
             view: view.digest,
             obstacles: obstacles.into_iter().flatten().collect(),

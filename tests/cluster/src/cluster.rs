@@ -295,6 +295,7 @@ impl Cluster {
                     StartError::DataDir(dynkv_node::DataDirError::InUse { .. })
                     | StartError::Bind(_),
                 ) => None,
+                Err(error) if error.to_string().contains("open in another process") => None,
                 Err(error) => panic!("{node}: {error}"),
             }
         })

@@ -1,9 +1,8 @@
 //! Many runs in parallel. Each run is single-threaded.
 
-use std::sync::{
-    Mutex, PoisonError,
-    atomic::{AtomicUsize, Ordering},
-};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
 
 use crate::{
     plan::Plan,
@@ -31,7 +30,7 @@ pub fn cores() -> usize {
 pub fn run_all(count: usize, jobs: usize, plan: impl Fn(usize) -> Plan + Sync) -> Batch {
     let next = AtomicUsize::new(0);
     let batch = Mutex::new(Batch { coverage: Coverage::new(), runs: 0, failed: None });
-    let lock = || batch.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || batch.lock();
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
@@ -51,5 +50,5 @@ pub fn run_all(count: usize, jobs: usize, plan: impl Fn(usize) -> Plan + Sync) -
             });
         }
     });
-    batch.into_inner().unwrap_or_else(PoisonError::into_inner)
+    batch.into_inner()
 }

@@ -1,16 +1,13 @@
 //! Number of copies of an acknowledged version, read from the disks at its acknowledgement and
 //! later.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dynkv_node::storage::{CONFIGURATIONS, Space};
 use dynkv_proto::{Actor, Holder};
 use dynkv_ring::{NodeId, PartitionId, Position, Ring};
 use dynkv_vclock::Dot;
+use parking_lot::Mutex;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde::de::IgnoredAny;
 
@@ -94,7 +91,7 @@ impl Copies {
         let mut random = StdRng::seed_from_u64(seed);
         loop {
             tokio::time::sleep(PERIOD).await;
-            let mut history = history.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut history = history.lock();
             for _ in 0..AT_ONCE.min(history.puts.len()) {
                 let at = random.random_range(0..history.puts.len());
                 let put = &mut history.puts[at];

@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     fmt,
     ops::{Bound, ControlFlow},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -17,6 +17,7 @@ use dynkv_node::storage::{
     Apply, Committed, DiskProblem, Done, Durability, Overlay, Purpose, ReadFor, Space, Storage,
     StorageError, StorageStats, Transaction, Visit,
 };
+use parking_lot::{Mutex, MutexGuard};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -140,7 +141,7 @@ impl Disk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Gives a node access to the disk, and takes it from the previous user. `gate` can pause the
@@ -365,7 +366,7 @@ impl SimStorage {
     }
 
     fn take_queue(&self) -> VecDeque<(Durability, Apply)> {
-        std::mem::take(&mut *self.queue.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.queue.lock())
     }
 
     /// Runs and commits a batch. Some failed batches are on the disk nevertheless, and the writer
@@ -501,7 +502,7 @@ impl Storage for SimStorage {
 
     fn submit(&self, durability: Durability, apply: Apply) -> Result<(), StorageError> {
         drop(self.state()?);
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).push_back((durability, apply));
+        self.queue.lock().push_back((durability, apply));
         self.queued.notify_one();
         Ok(())
     }

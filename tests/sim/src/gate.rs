@@ -10,12 +10,13 @@ use std::{
     future::{Future, poll_fn},
     io,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, Waker},
     time::Instant,
 };
 
 use dynkv_net::socket::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
+use parking_lot::{Mutex, MutexGuard};
 
 /// A gate that a process must pass, shut during a pause.
 #[derive(Clone, Default)]
@@ -29,7 +30,7 @@ struct State {
 
 impl Gate {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Shuts the gate.

@@ -1,14 +1,11 @@
 //! The time after all faults: within certain limits, partitions arrive, hints are delivered, and
 //! replicas become equal.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dynkv_client::Client;
 use dynkv_ring::{Membership, NodeId, Position, Status};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{

@@ -1,14 +1,11 @@
 //! All requests of clients, with their answers.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 use dynkv_client::Context;
 use dynkv_proto::{Actor, ContextToken, PutId};
 use dynkv_vclock::{CausalContext, Dot, HybridTime};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -149,7 +146,7 @@ impl History {
 pub type SharedHistory = Arc<Mutex<History>>;
 
 pub(crate) fn lock(history: &SharedHistory) -> MutexGuard<'_, History> {
-    history.lock().unwrap_or_else(PoisonError::into_inner)
+    history.lock()
 }
 
 /// Parses a dot in the form that clients show, `incarnation.birth:counter`.

@@ -1,12 +1,8 @@
 //! The events of a run, in simulated time.
 
-use std::{
-    cell::Cell,
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{cell::Cell, fmt, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::history::Key;
@@ -62,7 +58,7 @@ impl Log {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Line>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records an event that may concern all keys.

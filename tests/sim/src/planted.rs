@@ -1,14 +1,12 @@
 //! Bugs planted in the node. The checker must catch them, which shows what it can find.
 
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicUsize, Ordering},
     time::{Duration, Instant},
 };
 
 use dynkv_node::planted::{Bug, plant};
+use parking_lot::Mutex;
 
 use crate::{
     buckets::Bucket,
@@ -274,12 +272,12 @@ pub fn hunt_all(jobs: usize, name: &str, ended: impl Fn(&Caught) + Sync) -> Vec<
                 while let Some(&bug) = wanted.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let caught = hunt(bug);
                     ended(&caught);
-                    hunted.lock().unwrap_or_else(PoisonError::into_inner).push(caught);
+                    hunted.lock().push(caught);
                 }
             });
         }
     });
-    let mut hunted = hunted.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut hunted = hunted.into_inner();
     hunted.sort_by_key(|caught| Bug::ALL.iter().position(|bug| *bug == caught.bug));
     hunted
 }

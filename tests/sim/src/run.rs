@@ -4,12 +4,13 @@ use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, panic_any, set_hook, take_hook},
-    sync::{Arc, Mutex, Once, PoisonError},
+    sync::{Arc, Once},
     time::Duration,
 };
 
 use dynkv_client::Client;
 use dynkv_ring::NodeId;
+use parking_lot::Mutex;
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::Instant;
 
@@ -137,7 +138,7 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
     let mut nemesis = Nemesis::new(plan, clients, (admin, admin_at));
     nemesis.work(&mut world, begin, until).await;
     // Then all processes may restart at once, which delays the requests in progress.
-    let longest_wait = history.lock().unwrap_or_else(PoisonError::into_inner).longest_wait;
+    let longest_wait = history.lock().longest_wait;
     // A restart is a fault, too: it can interrupt the last requests.
     let restart = random.random_bool(0.5) && !plan.faults.is_empty();
     nemesis.heal(&mut world, restart);
@@ -153,7 +154,7 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
         healed = Err(violation);
     }
     watch.abort();
-    let history = history.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let history = history.lock().clone();
     let history = History { longest_wait, ..history };
     let mut coverage = nemesis.coverage;
     count_outcomes(&mut coverage, &history);

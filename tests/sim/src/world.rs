@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicI64, Ordering},
     },
     task::Poll,
@@ -20,6 +20,7 @@ use dynkv_net::{
 use dynkv_node::{Env, Node, NotServing, Parts};
 use dynkv_proto::{Create, FeatureSet, FirstMember, NodeInfo};
 use dynkv_ring::{Departure, History, Member, Membership, NodeId, PartitionCount};
+use parking_lot::Mutex;
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 use tokio::{runtime::Runtime, time::Instant};
 
@@ -159,9 +160,7 @@ impl World {
             now.saturating_add_signed(skew_ms.load(Ordering::Relaxed))
         };
         let random = Mutex::new(StdRng::seed_from_u64(seed ^ 1));
-        let env = Env::new(wall_ms, move || {
-            random.lock().unwrap_or_else(PoisonError::into_inner).next_u64()
-        });
+        let env = Env::new(wall_ms, move || random.lock().next_u64());
         let info = NodeInfo {
             id: host.id,
             address: host.address.to_string(),

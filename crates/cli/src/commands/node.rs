@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use dynkv_admin::members::spec::{MemberError, check_address, split_address};
 use dynkv_client::ring::Member;
-use dynkv_node::{NodeConfig, available_memory_bytes};
+use dynkv_node::{NodeConfig, available_memory_bytes, convert_store};
 
 use crate::commands::removable::Removable;
 use crate::connection::block_on;
-use crate::daemon::config::{TEMPLATE, parse_listen};
+use crate::daemon::config::{Engine, TEMPLATE, parse_listen};
 use crate::daemon::hosting::{Host, HostedNode};
 use crate::daemon::http::HttpsFiles;
 use crate::daemon::logging::LogOptions;
@@ -31,6 +31,35 @@ enum NodeCommand {
     Start(Box<Start>),
     Config(Config),
     Removable(Removable),
+    Convert(Convert),
+}
+
+/// Convert the store of a stopped node to the layout for large stores (format 3)
+///
+/// Convert one node at a time. It needs free space for a second copy of the store. If it is
+/// interrupted, run it again, or start the node as it was. Release 0.1.1 cannot open the result.
+#[derive(Debug, Args)]
+struct Convert {
+    /// The folder with the node's data
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+}
+
+impl Convert {
+    fn run(self) -> Result<Exit, CliError> {
+        let mut shown = 0;
+        let progress = |copied: u64, all: u64| {
+            let tenths = copied * 10 / all.max(1);
+            if std::mem::replace(&mut shown, tenths) < tenths {
+                output::note(format_args!("copied {tenths}0 %"));
+            }
+        };
+        let outcome = match convert_store(&self.data_dir, progress)? {
+            true => "the store is converted: start the node\n",
+            false => "the store has the latest layout already\n",
+        };
+        output::data(outcome.as_bytes()).map(|()| Exit::Ok)
+    }
 }
 
 /// Print a commented configuration file with the defaults
@@ -54,6 +83,9 @@ struct Start {
     /// The folder for the node's data
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Where the node keeps its data [default: disk]
+    #[arg(long)]
+    engine: Option<Engine>,
     /// The address to listen on (UDP); port 0 takes any free one
     #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
     listen: Option<SocketAddr>,
@@ -91,7 +123,7 @@ struct Start {
     #[arg(long, value_name = "BYTES")]
     memory_bytes: Option<u64>,
     /// Memory for cached blocks of the store, in bytes [default: an eighth of the memory, at most
-    /// 64 MiB]
+    /// 1 GiB]
     #[arg(long, value_name = "BYTES")]
     cache_bytes: Option<u64>,
     /// The share of background work, such as transfers and repairs, in the node's time while
@@ -109,13 +141,14 @@ impl Node {
     pub(crate) fn log_options(&self) -> LogOptions {
         match &self.command {
             NodeCommand::Start(start) => start.log,
-            NodeCommand::Config(_) | NodeCommand::Removable(_) => LogOptions::default(),
+            _ => LogOptions::default(),
         }
     }
 
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         match self.command {
             NodeCommand::Start(start) => start.run(),
+            NodeCommand::Convert(convert) => convert.run(),
             NodeCommand::Removable(removable) => block_on(removable.run()),
             NodeCommand::Config(Config {}) => output::data(TEMPLATE.as_bytes()).map(|()| Exit::Ok),
         }
@@ -134,10 +167,15 @@ impl Start {
     fn resolve(self) -> Result<Vec<HostedNode>, CliError> {
         let (file, identities) = self.files.read()?;
         let mut http = self.http.or(file.http).map(|address| (address, self.https.or(&file)));
-        let data_dir = self
-            .data_dir
-            .or(file.data_dir)
-            .ok_or_else(|| missing("a folder for its data", "data-dir"))?;
+        let engine = self.engine.or(file.engine).unwrap_or(Engine::Disk);
+        let data_dir = match (engine, self.data_dir.or(file.data_dir)) {
+            (Engine::Disk, None) => return Err(missing("a folder for its data", "data-dir")),
+            (Engine::Memory, Some(_)) => {
+                let text = "the memory engine uses no data directory: remove one of both settings";
+                return Err(CliError::Usage(text.into()));
+            }
+            (_, data_dir) => data_dir.unwrap_or_default(),
+        };
         let listen = self
             .listen
             .or(file.listen)
@@ -184,7 +222,7 @@ impl Start {
                 _ => None,
             };
             // One gateway serves them all.
-            nodes.push(HostedNode { config, join, http: http.take() });
+            nodes.push(HostedNode { config, engine, join, http: http.take() });
         }
         Ok(nodes)
     }

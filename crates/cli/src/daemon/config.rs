@@ -12,11 +12,22 @@ use thiserror::Error;
 /// The commented file that `dyn node config` prints.
 pub(crate) const TEMPLATE: &str = include_str!("node.toml");
 
+/// Where a node keeps its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Engine {
+    /// In the data directory
+    Disk,
+    /// In half of the node's memory. A restart loses all of it, like a lost disk
+    Memory,
+}
+
 /// The settings in a node's configuration file. Each has a flag, which takes precedence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NodeFile {
     pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) engine: Option<Engine>,
     #[serde(default, deserialize_with = "deserialize_listen")]
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) advertise: Option<String>,
@@ -111,6 +122,7 @@ mod tests {
         let all = NodeFile::parse(&all.collect::<Vec<_>>().join("\n")).unwrap();
         let NodeFile {
             data_dir,
+            engine,
             listen,
             advertise,
             seeds,
@@ -136,6 +148,7 @@ mod tests {
         assert!(http.is_some() && http_certificate.is_some() && http_key.is_some());
         assert!(zone.is_some() && host.is_some() && weight == Some(1));
         assert_eq!(hint_bytes_max, Some(dynkv_node::HINT_BYTES_MAX));
+        assert_eq!(engine, Some(Engine::Disk));
         assert_eq!(memory_bytes, Some(1 << 30));
         assert_eq!(log.as_deref(), Some("info"));
         assert_eq!(background_share, Some(dynkv_node::BACKGROUND_SHARE_PERCENT));

@@ -424,3 +424,21 @@ async fn new_connections_learn_the_founding() {
     assert_eq!((early.founding(), late.founding()), (None, Some(founding)));
     assert!(late.call(Class::Background, request("x"), LONG).await.is_ok());
 }
+
+#[tokio::test]
+async fn large_answers_wait_for_their_turn() {
+    let cluster = Cluster::new();
+    let options = Options { request_bytes_max: 4 << 20, ..Options::default() };
+    let large = |_: &Arc<PeerName>, _: Frame, responder: Responder| {
+        responder.send(request(vec![7; 400_000]));
+    };
+    let node = cluster.node("n1", options, large);
+    let client = cluster.client(Options::default());
+    let connection = client.connect(node.addr(), Expect::AnyNode).await.unwrap();
+    let mut calls = tokio::task::JoinSet::new();
+    for _ in 0..16 {
+        let connection = connection.clone();
+        calls.spawn(async move { ask(&connection, "get").await.unwrap().body.len() });
+    }
+    assert_eq!(calls.join_all().await, [400_000; 16]);
+}

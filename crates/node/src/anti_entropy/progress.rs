@@ -3,11 +3,11 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     ops::AddAssign,
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use dynkv_proto::{RepairRun, RunState};
 use dynkv_ring::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::Notify, time::Instant};
 
 /// Errors kept for the report.
@@ -125,7 +125,7 @@ impl Run {
 impl Repairs {
     pub(super) fn latest(&self) -> MutexGuard<'_, Option<Run>> {
         // Changes are plain arithmetic: a panic leaves no partial one.
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock()
     }
 
     /// The number of the running repair.

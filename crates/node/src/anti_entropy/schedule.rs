@@ -1,12 +1,9 @@
 //! The times of the next comparisons with each peer.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use dynkv_ring::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::Notify, time::Instant};
 
 use crate::env::Env;
@@ -38,7 +35,7 @@ impl Schedule {
 
     fn due(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
         // Each change is a single insertion or removal: a panic leaves no partial one.
-        self.due.lock().unwrap_or_else(PoisonError::into_inner)
+        self.due.lock()
     }
 
     /// When the next comparison with `peer` is due; `None`: now.
@@ -76,7 +73,7 @@ impl Schedule {
     }
 
     fn completed_at(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
-        self.completed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.completed.lock()
     }
 
     /// Lets `peer` begin the next comparison, by waiting for two periods.

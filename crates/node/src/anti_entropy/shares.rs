@@ -1,12 +1,10 @@
 //! The partitions that this node shares with each peer.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use dynkv_proto::Digest;
 use dynkv_ring::NodeId;
+use parking_lot::Mutex;
 
 use crate::{
     cluster::{View, configurations::Configurations},
@@ -24,7 +22,7 @@ impl SharesCache {
     /// The shares under `view`.
     pub(super) fn get(&self, core: &Core, view: &View) -> Shares {
         let version = (view.digest, core.configurations.changes());
-        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.0.lock();
         match &*cached {
             Some((before, shares)) if *before == version => shares.clone(),
             _ => {

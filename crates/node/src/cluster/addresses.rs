@@ -1,13 +1,11 @@
 //! The addresses of the nodes, as far as this node knows them.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use dynkv_proto::NodeInfo;
 use dynkv_ring::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     notify::ChangeNotifier,
@@ -129,7 +127,7 @@ impl Addresses {
     }
 
     fn lock(&self) -> MutexGuard<'_, Nodes> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock()
     }
 }
 

@@ -3,8 +3,6 @@
 //! docs/protocols/founding.md explains the protocol. Everything here is on disk before it is
 //! answered, and never expires.
 
-use std::sync::PoisonError;
-
 use bytes::Bytes;
 use dynkv_proto::{Blob, Failure, FailureCode, NodeInfo, Round};
 use dynkv_ring::{FoundingId, History, NodeId};
@@ -235,12 +233,12 @@ impl Cluster {
     }
 
     fn search(&self) -> Search {
-        self.search.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.search.lock().clone()
     }
 
     fn change_search(&self, change: impl FnOnce(&mut Search)) {
         let before = self.unfounded();
-        change(&mut self.search.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.search.lock());
         if self.unfounded() != before {
             self.changed.notify();
         }
@@ -272,13 +270,13 @@ impl Cluster {
     }
 
     fn record(&self) -> Record {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.record.lock().clone()
     }
 
     async fn store(&self, record: &Record) -> Result<(), Failure> {
         let stored = vec![(Space::Meta, RECORD, Some(record.encode()))];
         write_durably(&*self.storage, stored).await.map_err(|error| storage(self, error))?;
-        *self.record.lock().unwrap_or_else(PoisonError::into_inner) = record.clone();
+        *self.record.lock() = record.clone();
         self.changed.notify();
         Ok(())
     }
@@ -288,7 +286,7 @@ impl Cluster {
         let history_bytes = history.to_bytes().into();
         let stored = vec![(Space::Meta, HISTORY, Some(history_bytes)), (Space::Meta, RECORD, None)];
         write_durably(&*self.storage, stored).await?;
-        *self.record.lock().unwrap_or_else(PoisonError::into_inner) = Record::default();
+        *self.record.lock() = Record::default();
         self.publish(View::new(history));
         Ok(())
     }

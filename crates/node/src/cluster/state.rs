@@ -1,13 +1,14 @@
 //! What a node knows about its cluster.
 
 use std::sync::{
-    Arc, Mutex, OnceLock, PoisonError, RwLock,
+    Arc, OnceLock,
     atomic::{AtomicBool, Ordering},
 };
 
 use bytes::Bytes;
 use dynkv_proto::{FeatureSet, NodeInfo};
 use dynkv_ring::{Departure, Entry, History};
+use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
 
 use crate::{
@@ -153,8 +154,7 @@ impl Cluster {
 
     /// The current view.
     pub(crate) fn view(&self) -> Arc<View> {
-        // The view is replaced as a whole, so it is consistent even if the lock is poisoned.
-        self.view.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.view.read().clone()
     }
 
     /// Returns the reason if this node serves no requests.
@@ -254,7 +254,7 @@ impl Cluster {
         tracing::info!(view = %view.digest, entries = view.history.len(), "the membership history has grown");
         // First, so that each partition of a founded cluster has a configuration.
         self.configurations.follow(&view);
-        *self.view.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(view);
+        *self.view.write() = Arc::new(view);
         self.check_features();
         self.changed.notify();
     }

@@ -1,9 +1,10 @@
 //! Records the steps of a request whose client asks for them. Other requests have no recorder.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use dynkv_proto::TraceStep;
 use dynkv_ring::NodeId;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The steps of one request; nothing if the client did not ask for them. Clones share the steps.
@@ -32,7 +33,7 @@ impl Trace {
     pub(super) fn add(&self, node: NodeId, text: impl FnOnce() -> String) {
         let Some(recorder) = &self.0 else { return };
         let at_us = recorder.begun.elapsed().as_micros() as u64;
-        let mut steps = recorder.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut steps = recorder.steps.lock();
         if steps.len() < TraceStep::STEPS_MAX {
             steps.push(TraceStep { at_us, node, text: text() });
         }
@@ -41,7 +42,7 @@ impl Trace {
     /// The steps so far, for the answer.
     pub(super) fn steps(&self) -> Vec<TraceStep> {
         let Some(recorder) = &self.0 else { return Vec::new() };
-        recorder.steps.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        recorder.steps.lock().clone()
     }
 }
 

@@ -1,6 +1,8 @@
 //! The state of a node's garbage collection.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::core::Core;
 
@@ -30,7 +32,7 @@ pub(super) struct Paused(Mutex<String>);
 impl Paused {
     fn lock(&self) -> MutexGuard<'_, String> {
         // Only assignments: a panic elsewhere leaves the text whole.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The reason, or an empty text.

@@ -1,16 +1,13 @@
 //! How a node without a founding finds its cluster: it asks its seeds.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::{Class, Connection, Expect};
 use dynkv_proto::{Frame, NodeInfo, View as ViewRequest, ViewReply, kinds};
 use dynkv_ring::History;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::{core::Core, membership::service::MembershipChanges};
@@ -36,7 +33,7 @@ impl Seeds {
     }
 
     async fn connection(&self, core: &Core, address: &str) -> Result<Connection, String> {
-        let lock = || self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.connections.lock();
         let open = lock().get(address).filter(|connection| !connection.is_closed()).cloned();
         if let Some(connection) = open {
             return Ok(connection);
@@ -65,7 +62,7 @@ impl MembershipChanges {
             news.mark_unchanged();
             drop(timeout(PERIOD, news.changed()).await);
         }
-        self.seeds.connections.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.seeds.connections.lock().clear();
     }
 
     /// Asks all seeds, and the participants of the attempt that this node has accepted. Takes over

@@ -2,11 +2,9 @@
 //!
 //! Each node has its own registry, because several nodes share a process in `dyn dev` and in tests.
 
-use std::{
-    sync::{Mutex, PoisonError, atomic::AtomicU64},
-    time::Duration,
-};
+use std::{sync::atomic::AtomicU64, time::Duration};
 
+use parking_lot::Mutex;
 use prometheus_client::{
     encoding::text::{encode_eof, encode_registry},
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
@@ -188,7 +186,9 @@ impl Metrics {
         match problem {
             Some(DiskProblem::Failed { .. } | DiskProblem::ThreadStopped { .. }) => failed = true,
             Some(DiskProblem::Stalled { .. } | DiskProblem::Backlog { .. }) => stalled = true,
-            Some(DiskProblem::NearlyFull { .. }) => nearly_full = true,
+            Some(DiskProblem::NearlyFull { .. } | DiskProblem::MemoryFull { .. }) => {
+                nearly_full = true;
+            }
             None => {}
         }
         self.store_failed.set(failed.into());
@@ -202,7 +202,7 @@ impl Metrics {
     /// All metrics as OpenMetrics text.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
-        let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
+        let registry = self.registry.lock();
         encode_registry(&mut text, &registry).expect("writing to a String cannot fail");
         compat::extend(&mut text);
         encode_eof(&mut text).expect("writing to a String cannot fail");

@@ -2,14 +2,12 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
 use dynkv_proto::{Warning, WarningKind};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Of so many requests, one is a sample. A prime number: a client may repeat a few keys in turn.
@@ -46,17 +44,13 @@ pub(crate) struct UnusualKeys {
 /// A bucket and a key.
 type Name = (String, Vec<u8>);
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl UnusualKeys {
     /// Counts a request.
     pub(crate) fn note_request(&self, bucket: &str, key: &[u8]) {
         if !self.requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(SAMPLE_EVERY) {
             return;
         }
-        let mut samples = lock(&self.samples);
+        let mut samples = self.samples.lock();
         if samples.len() == SAMPLES {
             samples.pop_front();
         }
@@ -65,7 +59,7 @@ impl UnusualKeys {
 
     /// Notes how many siblings a read has found.
     pub(crate) fn note_siblings(&self, bucket: &str, key: &[u8], count: usize) {
-        let mut siblings = lock(&self.siblings);
+        let mut siblings = self.siblings.lock();
         if count > SIBLINGS_MAX {
             *siblings = Some((Instant::now(), (bucket.to_owned(), key.to_owned()), count));
         } else if siblings.as_ref().is_some_and(|(_, (b, k), _)| b == bucket && k == key) {
@@ -75,7 +69,7 @@ impl UnusualKeys {
 
     /// Warnings for operators.
     pub(crate) fn warnings(&self) -> Vec<Warning> {
-        let siblings = lock(&self.siblings);
+        let siblings = self.siblings.lock();
         let siblings = siblings.as_ref().filter(|(at, ..)| at.elapsed() < REMEMBERED);
         let siblings = siblings.map(|(_, name, count)| {
             let key = text(name);
@@ -87,7 +81,7 @@ impl UnusualKeys {
 
     /// The key that gets a large share of many requests.
     fn hot_key(&self) -> Option<Warning> {
-        let samples = lock(&self.samples);
+        let samples = self.samples.lock();
         let seconds = samples.front()?.0.elapsed().as_secs_f64().max(0.001);
         let per_second = (samples.len() as u64 * SAMPLE_EVERY) as f64 / seconds;
         let mut counts: BTreeMap<_, usize> = BTreeMap::new();

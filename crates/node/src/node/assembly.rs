@@ -1,9 +1,10 @@
 //! Assembles a node from its core, its subsystems and their tasks.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use dynkv_net::Endpoint;
 use dynkv_proto::{FeatureSet, NodeInfo};
+use parking_lot::Mutex;
 use tokio::{task::JoinHandle, time::Instant};
 use tracing::debug_span;
 

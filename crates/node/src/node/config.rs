@@ -35,7 +35,7 @@ pub struct NodeConfig {
     /// else the machine's memory. At least [`MEMORY_BYTES_MIN`](crate::MEMORY_BYTES_MIN) counts.
     pub memory_bytes: Option<u64>,
     /// Memory for cached blocks of the store, in bytes. `None`: an eighth of the memory, at most
-    /// 64 MiB.
+    /// 1 GiB.
     pub cache_bytes: Option<u64>,
     /// Limit for the bytes of hints that this node keeps for others. Beyond it, another node must
     /// keep them.

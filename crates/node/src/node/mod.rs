@@ -4,12 +4,7 @@ mod assembly;
 mod config;
 
 pub use self::config::{HINT_BYTES_MAX, NodeConfig, Parts, StartError};
-use std::{
-    fmt,
-    net::SocketAddr,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use dynkv_net::{Endpoint, Identity, IdentityError, Options, socket::WrapSocket};
 use dynkv_proto::{Create, CreateReply, Failure, NodeInfo};
@@ -21,16 +16,16 @@ use crate::{
     anti_entropy::{CompareError, KeyDifference},
     cluster::{self, LoadError, NotServing, disk},
     core::Core,
-    data_dir::DataDir,
+    data_dir::{DataDir, FORMAT},
     env::Env,
     membership::JoinError,
-    memory::{MemoryPlan, available_memory_bytes},
+    memory::{MEMORY_BYTES_MIN, MemoryPlan, available_memory_bytes},
     migration,
     node::assembly::{Tasks, assemble},
     notify::ChangeListener,
     placement, salvage,
     server::{self, Server},
-    storage::{DiskProblem, FjallOptions, FjallStorage, Storage, write_durably},
+    storage::{DiskProblem, FjallOptions, FjallStorage, MemoryStorage, Storage, write_durably},
 };
 
 /// How often the state of the store is checked.
@@ -98,7 +93,34 @@ fn open_store(
     env: &Env,
 ) -> Result<FjallStorage, StartError> {
     let opened = salvage::open(data_dir, options, env.random())?;
-    opened.map_err(|error| StartError::Store { path: data_dir.store(), error })
+    let storage = opened.map_err(|error| StartError::Store { path: data_dir.store(), error })?;
+    data_dir.remove_copies()?;
+    if storage.has_blobs() {
+        data_dir.raise_format(FORMAT, data_dir.disk)?;
+    }
+    Ok(storage)
+}
+
+/// Opens the store, and makes it fit to serve.
+async fn prepare_store(
+    data_dir: &mut DataDir,
+    options: &FjallOptions,
+    env: &Env,
+) -> Result<FjallStorage, StartError> {
+    // Opening may replay a journal and block for a while. No other task runs on this runtime
+    // yet.
+    let mut storage = open_store(data_dir, options, env)?;
+    migration::migrate(&storage).await.map_err(LoadError::from)?;
+    if disk::is_old(&storage).map_err(LoadError::from)? {
+        let carried = cluster::carried_over(&storage).map_err(LoadError::from)?;
+        storage.close();
+        drop(storage);
+        let aside = data_dir.set_aside(env.random())?;
+        tracing::warn!(store = %aside.display(), "the store is an old copy and was set aside; the other replicas will fill an empty one");
+        storage = open_store(data_dir, options, env)?;
+        write_durably(&storage, carried).await.map_err(LoadError::from)?;
+    }
+    Ok(storage)
 }
 
 impl Node {
@@ -117,6 +139,23 @@ impl Node {
     /// # Errors
     /// [`StartError`].
     pub async fn start_wrapped(config: NodeConfig, wrap: WrapSocket) -> Result<Node, StartError> {
+        Node::start_with(config, wrap, true).await
+    }
+
+    /// Like [`start`](Node::start), but keeps the data in half of the node's memory, and does not
+    /// use the data directory. To the cluster, each start is a node that has lost its disk.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start_in_memory(config: NodeConfig) -> Result<Node, StartError> {
+        Node::start_with(config, Box::new(|socket| socket), false).await
+    }
+
+    async fn start_with(
+        config: NodeConfig,
+        wrap: WrapSocket,
+        on_disk: bool,
+    ) -> Result<Node, StartError> {
         let name = config.identity.name();
         let Some(&id) = name.node_id() else {
             return Err(StartError::NotANode { name: name.to_string() });
@@ -125,37 +164,32 @@ impl Node {
             return Err(StartError::NoAddress { listen: config.listen });
         }
         let env = Env::system();
-        let mut data_dir = DataDir::open(&config.data_dir, name.cluster(), id, env.random())?;
-        let memory = MemoryPlan::new(config.memory_bytes.unwrap_or_else(available_memory_bytes));
+        let open = || DataDir::open(&config.data_dir, name.cluster(), id, env.random());
+        let mut data_dir = on_disk.then(open).transpose()?;
+        let memory_bytes =
+            config.memory_bytes.unwrap_or_else(available_memory_bytes).max(MEMORY_BYTES_MIN);
+        let memory = MemoryPlan::new(if on_disk { memory_bytes } else { memory_bytes / 2 });
         let request_bytes_max = usize::try_from(memory.request_bytes_max).unwrap_or(usize::MAX);
         let options = Options { request_bytes_max, ..Options::default() };
         let endpoint =
             Endpoint::bind_wrapped(config.listen, config.identity.clone(), options, wrap)?;
         let cache_bytes = config.cache_bytes.unwrap_or(memory.cache_bytes);
         let options = FjallOptions::of_node(&id, memory.memtable_bytes).with_cache(cache_bytes);
-        // Opening may replay a journal and block for a while. No other task runs on this runtime
-        // yet.
-        let mut storage = open_store(&mut data_dir, &options, &env)?;
-        migration::migrate(&storage).await.map_err(LoadError::from)?;
-        if disk::is_old(&storage).map_err(LoadError::from)? {
-            let carried = cluster::carried_over(&storage).map_err(LoadError::from)?;
-            storage.close();
-            drop(storage);
-            let aside = data_dir.set_aside(env.random())?;
-            tracing::warn!(store = %aside.display(), "the store is an old copy and was set aside; the other replicas will fill an empty one");
-            storage = open_store(&mut data_dir, &options, &env)?;
-            write_durably(&storage, carried).await.map_err(LoadError::from)?;
-        }
+        let storage: Arc<dyn Storage> = match &mut data_dir {
+            Some(data_dir) => Arc::new(prepare_store(data_dir, &options, &env).await?),
+            None => Arc::new(MemoryStorage::with_limit(memory_bytes / 2)),
+        };
+        let (boot, disk) = data_dir.as_ref().map_or((1, env.random()), |dir| (dir.boot, dir.disk));
         let info = NodeInfo {
             id,
             address: config.advertise.unwrap_or_else(|| endpoint.local_addr().to_string()),
-            boot: data_dir.boot,
-            disk: data_dir.disk,
+            boot,
+            disk,
             version: env!("CARGO_PKG_VERSION").into(),
         };
         let parts = Parts {
             endpoint,
-            storage: Arc::new(storage),
+            storage,
             env,
             info,
             seeds: config.seeds,
@@ -163,7 +197,7 @@ impl Node {
             anti_entropy: true,
             features: config.features,
         };
-        let (server, endpoint, tasks) = assemble(Some(data_dir), parts)?;
+        let (server, endpoint, tasks) = assemble(data_dir, parts)?;
         server.core.background.set_share(config.background_share);
         Ok(Node { server, endpoint, tasks })
     }
@@ -394,5 +428,5 @@ impl Node {
 /// Closes the store, and unlocks the data directory. Blocks for the last fsync.
 fn release_disk(core: &Core) {
     core.replica.storage.close();
-    drop(core.data_dir.lock().unwrap_or_else(PoisonError::into_inner).take());
+    drop(core.data_dir.lock().take());
 }

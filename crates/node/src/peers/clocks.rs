@@ -1,11 +1,9 @@
 //! Compares this node's clock with those of the other members.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use dynkv_ring::NodeId;
+use parking_lot::Mutex;
 
 use crate::env::CLOCK_ERROR_MS_MAX;
 
@@ -19,13 +17,13 @@ impl Clocks {
     pub(crate) fn observe(&self, other: NodeId, their_ms: u64, own_ms: u64) {
         // Both are below 2^48 unless a clock is absurd, and then the difference is, too.
         let ahead_ms = own_ms.cast_signed().saturating_sub(their_ms.cast_signed());
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(other, ahead_ms);
+        self.0.lock().insert(other, ahead_ms);
     }
 
     /// By how many milliseconds this clock is ahead of those of most other `members` (negative:
     /// behind), if it differs from them by more than [`CLOCK_ERROR_MS_MAX`].
     pub(crate) fn error_ms(&self, is_member: impl Fn(&NodeId) -> bool) -> Option<i64> {
-        let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.0.lock();
         let heard = heard.iter().filter(|(node, _)| is_member(node));
         let mut ahead_ms: Vec<i64> = heard.map(|(_, ahead_ms)| *ahead_ms).collect();
         ahead_ms.sort_unstable();

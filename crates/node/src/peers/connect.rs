@@ -1,9 +1,6 @@
 //! Connects to peers, and checks that they belong to the same founding.
 
-use std::{
-    sync::{PoisonError, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::{CertificateError, Class, ConnectError, Connection, Expect, Refusal};
@@ -128,7 +125,7 @@ impl Peers {
     /// node's port.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.lock();
         for peer in peers.values() {
             peer.state().connection = None;
         }
@@ -277,7 +274,7 @@ impl Peers {
 
     /// The nodes of other foundings that were found at known addresses, each with a description.
     pub(crate) fn other_foundings(&self) -> Vec<String> {
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.lock();
         peers.values().filter_map(|peer| peer.state().other_founding.clone()).collect()
     }
 

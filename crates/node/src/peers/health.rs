@@ -1,9 +1,6 @@
 //! The health of peers: which are up, how fast they answer, and which accept hints.
 
-use std::{
-    sync::{PoisonError, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use dynkv_net::CallError;
 use dynkv_proto::PeerStatus;
@@ -93,7 +90,7 @@ impl Peers {
 
     /// Logs when a member goes down, and when it is back.
     fn log_change(&self, peer: &Peer, up: bool) {
-        let mut down_since = peer.down_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut down_since = peer.down_since.lock();
         if up {
             match down_since.take() {
                 Some(since) => tracing::info!(
@@ -138,13 +135,12 @@ impl Peers {
 
     /// Notes that `node` has refused a hint because it has no room.
     pub(crate) fn hints_full(&self, node: NodeId) {
-        *self.peer(node).hints_full.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Instant::now());
+        *self.peer(node).hints_full.lock() = Some(Instant::now());
     }
 
     /// Whether hints may be sent to `node`.
     pub(crate) fn takes_hints(&self, node: NodeId) -> bool {
-        let full = *self.peer(node).hints_full.lock().unwrap_or_else(PoisonError::into_inner);
+        let full = *self.peer(node).hints_full.lock();
         full.is_none_or(|at| at.elapsed() >= HINTS_FULL_FOR)
     }
 

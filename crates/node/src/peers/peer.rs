@@ -1,16 +1,14 @@
 //! One peer: its connection, and how it has answered lately.
 
 use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
 };
 
 use dynkv_net::Connection;
 use dynkv_proto::kinds;
 use dynkv_ring::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// One other node.
@@ -56,7 +54,7 @@ pub(super) struct PeerState {
 
 impl Peer {
     pub(super) fn state(&self) -> MutexGuard<'_, PeerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn connected(&self) -> Option<Connection> {
@@ -109,7 +107,7 @@ impl UsualLatency {
 
     fn state(&self) -> MutexGuard<'_, Option<(Duration, Instant)>> {
         // Each change is one assignment.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

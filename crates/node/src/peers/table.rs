@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64},
     },
     time::Duration,
@@ -12,6 +12,7 @@ use std::{
 use dynkv_net::{CallError, Class, Connection, Endpoint, Identity, RequestBytes, SilenceWatch};
 use dynkv_proto::{Feature, Frame, Message, kinds};
 use dynkv_ring::{FoundingId, NodeId};
+use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{
@@ -105,7 +106,7 @@ impl Peers {
     }
 
     pub(super) fn peer(&self, id: NodeId) -> Arc<Peer> {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         let new = || {
             Arc::new(Peer {
                 id,

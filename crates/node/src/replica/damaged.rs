@@ -1,11 +1,9 @@
 //! The damaged records that are known, until they are healed.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::{metrics::Metrics, record::parse_record_key};
@@ -28,7 +26,7 @@ impl Damaged {
 
     fn records(&self) -> MutexGuard<'_, BTreeSet<Bytes>> {
         // Only inserts and removals: a panic elsewhere leaves the set whole.
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+        self.records.lock()
     }
 
     /// Counts a damaged record and requests its repair.

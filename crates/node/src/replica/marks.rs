@@ -9,7 +9,7 @@ use std::{
     collections::BTreeMap,
     ops::ControlFlow,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -17,6 +17,7 @@ use std::{
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dynkv_proto::{Marks, Round};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, oneshot},
     time::Instant,
@@ -142,7 +143,7 @@ impl MarksBook {
 
     fn cells(&self) -> MutexGuard<'_, BTreeMap<u32, Cell>> {
         // Only assignments of plain values: a panic elsewhere leaves the cells whole.
-        self.cells.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cells.lock()
     }
 
     fn cell(&self, partition: u32) -> Cell {

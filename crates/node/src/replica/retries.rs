@@ -1,7 +1,5 @@
 //! Answers questions about puts that clients retry.
 
-use std::sync::PoisonError;
-
 use bytes::Bytes;
 use dynkv_proto::{Actor, Conflict, PutId, PutLookupReply, PutOutcome};
 use dynkv_vclock::Dot;
@@ -103,8 +101,8 @@ impl Replica {
         self.metrics.incarnations_renewed.inc();
     }
 
-    pub(super) fn put_ids(&self) -> std::sync::MutexGuard<'_, PutIds> {
+    pub(super) fn put_ids(&self) -> parking_lot::MutexGuard<'_, PutIds> {
         // Only inserts that cannot fail: a panic elsewhere leaves the memory whole.
-        self.put_ids.lock().unwrap_or_else(PoisonError::into_inner)
+        self.put_ids.lock()
     }
 }

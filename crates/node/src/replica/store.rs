@@ -1,10 +1,11 @@
 //! The records of one node.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dynkv_proto::{Conflict, Digest, Stamp, State};
 use dynkv_vclock::HybridClock;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{

@@ -1,9 +1,6 @@
 //! Writes new versions: gives each a dot and a timestamp, and checks the limits of its key.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use dynkv_proto::{Actor, Conflict, ContextToken, PutId, Stamp, State, Version};
@@ -336,7 +333,7 @@ impl Replica {
     /// A timestamp later than `past`.
     fn time_after(&self, past: HybridTime) -> HybridTime {
         let wall_ms = self.env.wall_ms();
-        let mut clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clock = self.clock.lock();
         if clock.observe(past, wall_ms, CLOCK_ERROR_MS_MAX).is_err() {
             // A node with a wrong clock has written this key. Other keys keep to this clock.
             self.metrics.timestamps_ahead.inc();

@@ -9,9 +9,8 @@ pub(crate) mod offline;
 #[cfg(test)]
 mod tests;
 
-use std::{path::Path, sync::mpsc};
+use std::path::Path;
 
-use bytes::Bytes;
 use dynkv_ring::Position;
 
 use crate::{
@@ -27,14 +26,8 @@ use crate::{
             index::{index_key, index_value, place_of},
         },
     },
-    storage::{
-        Apply, Durability, FjallOptions, FjallStorage, LIVE_BYTES, Remains, Space, Storage,
-        StorageError,
-    },
+    storage::{Filler, FjallOptions, FjallStorage, Remains, Space, Storage, StorageError},
 };
-
-/// Bytes written in one batch.
-const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Opens the store. If it has lost data, the directory gets the disk id `new_disk`.
 pub(crate) fn open(
@@ -67,8 +60,7 @@ pub(crate) fn open(
 
 /// Writes a new store. Returns whether it is certain that nothing was lost.
 fn rebuild(old: &Remains, path: &Path, options: &FjallOptions) -> Result<bool, StorageError> {
-    let mut new =
-        Filler { storage: FjallStorage::open(path, options)?, batch: Vec::new(), bytes: 0 };
+    let mut new = Filler::new(FjallStorage::open(path, options)?);
     let meta = copy_meta(old, &mut new)?;
     let hints = copy_hints(old, &mut new)?;
     let records = copy_records(old, &mut new)?;
@@ -79,7 +71,7 @@ fn rebuild(old: &Remains, path: &Path, options: &FjallOptions) -> Result<bool, S
 fn copy_meta(old: &Remains, new: &mut Filler) -> Result<bool, StorageError> {
     old.scan(Space::Meta, |key, value| {
         // These describe records that may be missing now.
-        if [SAVED, COPIED, LIVE_BYTES].iter().any(|prefix| key.starts_with(prefix)) {
+        if [SAVED, COPIED].iter().any(|prefix| key.starts_with(prefix)) {
             return Ok(());
         }
         let is_marks = key.starts_with(MARKS);
@@ -129,31 +121,4 @@ fn has_all_indexed(old: &Remains, new: &FjallStorage) -> Result<bool, StorageErr
         Ok(())
     })?;
     Ok(all_read && has_all)
-}
-
-/// Writes entries in batches.
-struct Filler {
-    storage: FjallStorage,
-    batch: Vec<(Space, Bytes, Bytes)>,
-    bytes: usize,
-}
-
-impl Filler {
-    fn put(&mut self, space: Space, key: Bytes, value: Bytes) -> Result<(), StorageError> {
-        self.bytes += key.len() + value.len();
-        // A slice would keep its whole block in memory.
-        self.batch.push((space, Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value)));
-        if self.bytes >= BATCH_BYTES { self.write() } else { Ok(()) }
-    }
-
-    fn write(&mut self) -> Result<(), StorageError> {
-        let (batch, (sender, written)) = (std::mem::take(&mut self.batch), mpsc::channel());
-        self.bytes = 0;
-        let apply: Apply = Box::new(move |tx| {
-            batch.into_iter().for_each(|(space, key, value)| tx.put(space, key, value));
-            Box::new(move |outcome| drop(sender.send(outcome)))
-        });
-        self.storage.submit(Durability::Disk, apply)?;
-        written.recv().unwrap_or(Err(StorageError::Closed))
-    }
 }

@@ -31,7 +31,7 @@ impl Disk {
         let after = data_dir.disk;
         drop(data_dir);
         assert_eq!(open_dir().disk, after, "the id is stored");
-        Ok((Filler { storage, batch: Vec::new(), bytes: 0 }, after != before))
+        Ok((Filler::new(storage), after != before))
     }
 
     #[track_caller]
@@ -162,11 +162,37 @@ fn store_without_its_list_of_tables_is_kept() {
     let mut store = disk.open(false);
     store.records(0..10, "marks");
     store.storage.flush(Space::Records);
+    store.put(Space::Records, at(0).record, vec![7; 1000].into()).unwrap();
+    store.write().unwrap();
+    store.storage.flush(Space::Records);
     drop(store);
-    for name in ["store/keyspaces/1/current", "store/keyspaces/1", "store/keyspaces/0"] {
+    for name in ["1/current", "1/blobs/1", "1/blobs", "1", "0"] {
+        let name = &format!("store/keyspaces/{name}");
         fs::rename(disk.path(name), disk.path("gone")).unwrap();
         assert!(matches!(disk.try_open(), Err(StorageError::Damaged { .. })), "{name}");
         fs::rename(disk.path("gone"), disk.path(name)).unwrap();
     }
     assert_eq!(disk.open(false).count(Space::Records), 10);
+}
+
+#[test]
+fn bad_blob_costs_only_its_record() {
+    let disk = Disk::new();
+    let mut store = disk.open(false);
+    store.records(0..3, "marks");
+    for number in 0..3 {
+        store.put(Space::Records, at(number).record, vec![number as u8; 1000].into()).unwrap();
+    }
+    store.write().unwrap();
+    store.storage.flush(Space::Records);
+    drop(store);
+    // Intact files pass the check.
+    fs::write(disk.path("store/suspect"), []).unwrap();
+    drop(FjallStorage::open(&disk.path("store"), &FjallOptions::default()).unwrap());
+    disk.flip("store/keyspaces/1/blobs/0", &[1; 100]);
+    let read = disk.open(false).storage.get(Space::Records, &at(1).record);
+    assert!(matches!(read, Err(StorageError::Damaged { .. })));
+    let storage = disk.open(true).storage;
+    let found = [0, 1, 2].map(|number| storage.get(Space::Records, &at(number).record).unwrap());
+    assert_eq!(found, [Some(vec![0; 1000].into()), None, Some(vec![2; 1000].into())]);
 }

@@ -149,7 +149,7 @@ pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) 
         }
     }
     // Two paths may answer: the callback after the write, and the refusal of a full queue below.
-    let responder = Arc::new(std::sync::Mutex::new(Some(responder)));
+    let responder = Arc::new(parking_lot::Mutex::new(Some(responder)));
     let answer = {
         let (core, responder, partition) = (core.clone(), responder.clone(), key.partition.0);
         move |result: Result<u64, Failure>| {
@@ -217,8 +217,8 @@ fn take_failure(core: &Core, error: &MergeError) -> Failure {
     }
 }
 
-fn take(responder: &std::sync::Mutex<Option<Responder>>) -> Option<Responder> {
-    responder.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
+fn take(responder: &parking_lot::Mutex<Option<Responder>>) -> Option<Responder> {
+    responder.lock().take()
 }
 
 pub(super) fn replica_list(

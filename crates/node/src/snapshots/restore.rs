@@ -3,7 +3,6 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::mpsc,
 };
 
 use bytes::Bytes;
@@ -15,14 +14,8 @@ use crate::{
     cluster::HISTORY,
     data_dir::{self, DataDirError},
     snapshots::file::Reader,
-    storage::{
-        Apply, Done, Durability, FjallOptions, FjallStorage, Space, Storage, StorageError,
-        problem::explain,
-    },
+    storage::{Filler, FjallOptions, FjallStorage, Space, StorageError, problem::explain},
 };
-
-/// Bytes written in one batch.
-const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Why a snapshot was not restored. The directory holds no store then.
 #[derive(Debug, Error)]
@@ -130,10 +123,7 @@ fn restore(
     let unreadable = |error| RestoreError::File { path: file.into(), error };
     let mut reader = Reader::open(file).map_err(unreadable)?;
     let mut identity = reader.header.identity.clone();
-    match new_disk {
-        Some(disk) => identity.disk = disk,
-        None => identity.format = data_dir::FORMAT,
-    }
+    (identity.disk, identity.format) = (new_disk.unwrap_or(identity.disk), data_dir::FORMAT);
     let mut restored = Restored {
         node: identity.node.clone(),
         time_ms: reader.header.time_ms,
@@ -141,38 +131,17 @@ fn restore(
         generation: None,
     };
     data_dir::restore(data_dir, &identity, |path| {
-        let storage = FjallStorage::open(path, &FjallOptions::default())?;
-        let (mut batch, mut batch_bytes) = (Vec::new(), 0);
+        let mut new = Filler::new(FjallStorage::open(path, &FjallOptions::default())?);
         while let Some((space, key, mut value)) = reader.next().map_err(unreadable)? {
             if new_disk.is_none() && space == Space::Meta && key == HISTORY {
                 restored.generation =
                     Some(begin_generation(&mut value, &identity.node, generation)?);
             }
             restored.records += u64::from(space == Space::Records);
-            batch_bytes += key.len() + value.len();
-            batch.push((space, key, value));
-            if batch_bytes >= BATCH_BYTES {
-                write(&storage, std::mem::take(&mut batch), Durability::Memory)?;
-                batch_bytes = 0;
-            }
+            new.put(space, key, value)?;
         }
-        write(&storage, batch, Durability::Disk)?;
-        storage.close();
+        new.write()?;
         Ok::<(), RestoreError>(())
     })?;
     Ok(restored)
-}
-
-fn write(
-    storage: &FjallStorage,
-    entries: Vec<(Space, Bytes, Bytes)>,
-    durability: Durability,
-) -> Result<(), StorageError> {
-    let (sender, written) = mpsc::channel();
-    let apply: Apply = Box::new(move |tx| {
-        entries.into_iter().for_each(|(space, key, value)| tx.put(space, key, value));
-        Box::new(move |outcome| drop(sender.send(outcome))) as Done
-    });
-    storage.submit(durability, apply)?;
-    written.recv().unwrap_or(Err(StorageError::Closed))
 }

@@ -4,7 +4,7 @@ use std::{
     fs, io,
     ops::ControlFlow,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use dynkv_proto::{
     CreateSnapshot, CreateSnapshotReply, Failure, FailureCode, Freeze, FreezeReply, RunState,
     SnapshotInfo, SnapshotsReply,
 };
+use parking_lot::Mutex;
 use tokio::{sync::oneshot, task::spawn_blocking, time::Instant};
 
 use crate::{
@@ -47,11 +48,6 @@ pub(crate) struct SnapshotService {
     latest: Mutex<Option<SnapshotInfo>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Each change is one assignment.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The client adds the name of the node.
 fn refused(code: FailureCode, reason: impl std::fmt::Display) -> Failure {
     Failure::not_done(code, reason.to_string())
@@ -72,7 +68,7 @@ impl SnapshotService {
             Err(error) => Err(error),
         };
         let frozen = frozen.map_err(|error| refused(FailureCode::Storage, error))?;
-        *lock(&self.frozen) = Some(frozen);
+        *self.frozen.lock() = Some(frozen);
         Ok(FreezeReply { reserved: 0 })
     }
 
@@ -82,14 +78,14 @@ impl SnapshotService {
         request: CreateSnapshot,
     ) -> Result<CreateSnapshotReply, Failure> {
         let core = &self.core;
-        let frozen = lock(&self.frozen).take();
+        let frozen = self.frozen.lock().take();
         check_name(&request.name).map_err(|reason| refused(FailureCode::Invalid, reason))?;
         let storage = &core.replica.storage;
         storage
             .check_space(Purpose::NewValue)
             .map_err(|problem| refused(FailureCode::Storage, problem))?;
         let Some((identity, directory)) =
-            lock(&core.data_dir).as_ref().map(|dir| (dir.identity().clone(), dir.snapshots()))
+            core.data_dir.lock().as_ref().map(|dir| (dir.identity().clone(), dir.snapshots()))
         else {
             return Err(refused(FailureCode::Storage, "it has no data directory"));
         };
@@ -97,7 +93,7 @@ impl SnapshotService {
         let path = directory.join(format!("{}.{}.{COMPLETE}", request.name, core.cluster.me.id));
         let time_ms = core.env.wall_ms();
         {
-            let mut latest = lock(&self.latest);
+            let mut latest = self.latest.lock();
             let running = latest.as_ref().filter(|latest| latest.state == RunState::Running);
             if let Some(running) = running {
                 let reason = format!("it still writes snapshot {}: try again later", running.name);
@@ -132,7 +128,7 @@ impl SnapshotService {
             match service.write(view, header, &directory, &path).await {
                 Ok(()) => {
                     tracing::info!(path = %path.display(), "a snapshot is complete");
-                    *lock(&service.latest) = None;
+                    *service.latest.lock() = None;
                 }
                 Err(error) => {
                     let reason = explain(&error);
@@ -145,7 +141,7 @@ impl SnapshotService {
     }
 
     fn end(&self, state: RunState, error: String) {
-        if let Some(latest) = lock(&self.latest).as_mut() {
+        if let Some(latest) = self.latest.lock().as_mut() {
             (latest.state, latest.error) = (state, error);
         }
     }
@@ -173,7 +169,7 @@ impl SnapshotService {
             let (stepped, advanced) = spawn_blocking(move || copy.advance()).await?;
             copy = stepped;
             core.background.charge(work, begun.elapsed());
-            if let Some(latest) = lock(&self.latest).as_mut() {
+            if let Some(latest) = self.latest.lock().as_mut() {
                 latest.bytes = copy.writer.bytes;
             }
             match advanced {
@@ -199,11 +195,11 @@ impl SnapshotService {
 
     /// The snapshots on the disk, oldest first, with the one that is being written.
     pub(crate) fn list(&self) -> SnapshotsReply {
-        let directory = lock(&self.core.data_dir).as_ref().map(DataDir::snapshots);
+        let directory = self.core.data_dir.lock().as_ref().map(DataDir::snapshots);
         let files = directory.and_then(|directory| fs::read_dir(directory).ok());
         let complete = files.into_iter().flatten().flatten().filter_map(|file| info(&file.path()));
         let mut snapshots: Vec<SnapshotInfo> = complete.take(LISTED_MAX).collect();
-        snapshots.extend(lock(&self.latest).clone());
+        snapshots.extend(self.latest.lock().clone());
         snapshots.sort_by_key(|snapshot| snapshot.time_ms);
         SnapshotsReply { snapshots }
     }

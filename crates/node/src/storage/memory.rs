@@ -3,25 +3,35 @@
 use std::{
     collections::BTreeMap,
     ops::{Bound, ControlFlow},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::atomic::{AtomicU64, Ordering},
 };
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::storage::{
-    Apply, Committed, Durability, Overlay, Space, Storage, StorageError, StorageStats, Transaction,
-    Visit,
+    Apply, Committed, DiskProblem, Durability, Overlay, Purpose, Space, Storage, StorageError,
+    StorageStats, Transaction, Visit,
 };
+
+/// The memory of an entry, with its place in the map and the allocator's rounding.
+fn cost(key: &Bytes, value: &Bytes) -> u64 {
+    (key.len() + value.len()) as u64 / 4 * 5 + 160
+}
 
 /// One ordered map. A write is complete when `submit` returns.
 #[derive(Default)]
 pub struct MemoryStorage {
     data: Mutex<Data>,
+    bytes_max: Option<u64>,
+    /// Outside the lock, because operations check it.
+    bytes: AtomicU64,
 }
 
 #[derive(Default)]
 struct Data {
     map: BTreeMap<(Space, Bytes), Bytes>,
+    records: u64,
     closed: bool,
 }
 
@@ -31,10 +41,15 @@ impl MemoryStorage {
         MemoryStorage::default()
     }
 
+    /// An empty store that uses this much memory. The last tenth is for repairs.
+    pub fn with_limit(bytes_max: u64) -> MemoryStorage {
+        MemoryStorage { bytes_max: Some(bytes_max), ..MemoryStorage::default() }
+    }
+
     fn data(&self) -> MutexGuard<'_, Data> {
         // Batches are applied by inserts that cannot fail, so a panic elsewhere leaves the map
         // whole.
-        self.data.lock().unwrap_or_else(PoisonError::into_inner)
+        self.data.lock()
     }
 
     fn open_data(&self) -> Result<MutexGuard<'_, Data>, StorageError> {
@@ -87,11 +102,21 @@ impl Storage for MemoryStorage {
             let mut data = self.open_data()?;
             let mut overlay = Overlay::new();
             let done = apply(&mut Transaction::new(&*data, &mut overlay));
-            for (key, value) in overlay {
-                match value {
-                    Some(value) => data.map.insert(key, value),
-                    None => data.map.remove(&key),
-                };
+            for ((space, key), value) in overlay {
+                let is_record = u64::from(space == Space::Records);
+                if let Some(old) = data.map.remove(&(space, key.clone())) {
+                    self.bytes.fetch_sub(cost(&key, &old), Ordering::Relaxed);
+                    data.records -= is_record;
+                }
+                if let Some(value) = value {
+                    self.bytes.fetch_add(cost(&key, &value), Ordering::Relaxed);
+                    data.records += is_record;
+                    // A slice would keep its whole frame in memory.
+                    data.map.insert(
+                        (space, Bytes::copy_from_slice(&key)),
+                        Bytes::copy_from_slice(&value),
+                    );
+                }
             }
             done
         };
@@ -99,11 +124,21 @@ impl Storage for MemoryStorage {
         Ok(())
     }
 
+    fn problem(&self) -> Option<DiskProblem> {
+        self.check_space(Purpose::NewValue).err()
+    }
+
+    fn check_space(&self, purpose: Purpose) -> Result<(), DiskProblem> {
+        let Some(bytes_max) = self.bytes_max else { return Ok(()) };
+        let reserve = if purpose == Purpose::NewValue { bytes_max / 10 } else { 0 };
+        let fits = self.bytes.load(Ordering::Relaxed) + reserve < bytes_max;
+        if fits { Ok(()) } else { Err(DiskProblem::MemoryFull { bytes_max }) }
+    }
+
     fn stats(&self) -> StorageStats {
-        let data = self.data();
-        let records =
-            data.map.range((Space::Records, Bytes::new())..(Space::Meta, Bytes::new())).count();
-        StorageStats { records: records as u64, disk_bytes: 0, live_bytes: 0, free_bytes: u64::MAX }
+        let live_bytes = self.bytes.load(Ordering::Relaxed);
+        let free_bytes = self.bytes_max.map_or(u64::MAX, |max| max.saturating_sub(live_bytes));
+        StorageStats { records: self.data().records, disk_bytes: 0, live_bytes, free_bytes }
     }
 
     fn close(&self) {

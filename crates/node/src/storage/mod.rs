@@ -9,6 +9,7 @@
 //!                              each in turn          one for all that were queued
 //! ```
 
+mod filler;
 mod fjall;
 mod memory;
 pub(crate) mod problem;
@@ -29,8 +30,9 @@ use bytes::Bytes;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
+pub(crate) use filler::Filler;
+pub(crate) use fjall::Remains;
 pub use fjall::{FjallOptions, FjallStorage};
-pub(crate) use fjall::{LIVE_BYTES, Remains};
 pub use memory::MemoryStorage;
 pub use problem::{DiskProblem, Purpose};
 
@@ -48,7 +50,7 @@ pub enum Space {
 }
 
 impl Space {
-    const ALL: [Space; 4] = [Space::Records, Space::Meta, Space::Hints, Space::Digests];
+    pub(crate) const ALL: [Space; 4] = [Space::Records, Space::Meta, Space::Hints, Space::Digests];
 }
 
 /// Prefix of the keys in [`Space::Meta`] whose values are configurations. The partition follows, as

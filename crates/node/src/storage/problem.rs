@@ -49,6 +49,15 @@ pub enum DiskProblem {
         /// How long the write has waited so far, in seconds.
         seconds: u64,
     },
+    /// A store in memory has reached its limit. Deletes are accepted.
+    #[error(
+        "the store in memory is nearly full (its limit is {}): new values are refused. Delete keys, or add nodes",
+        mebibytes(*bytes_max)
+    )]
+    MemoryFull {
+        /// The limit, in bytes.
+        bytes_max: u64,
+    },
 }
 
 /// What a write is for. Decides how much free space it must leave.

@@ -1,11 +1,9 @@
 //! The partitions that this node has copied, and from which members.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_ring::{NodeId, PartitionId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     cluster::{View, configurations::Members},
@@ -24,7 +22,7 @@ pub(crate) struct CopiedPartitions(Mutex<BTreeMap<u32, BTreeSet<NodeId>>>);
 impl CopiedPartitions {
     pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, BTreeSet<NodeId>>> {
         // Each change is a single insertion or removal: a panic leaves no partial one.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records that this node has copied `partitions` from `peer`.

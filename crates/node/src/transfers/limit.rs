@@ -1,10 +1,8 @@
 //! The limit on bytes per second that a node receives as a new member of partitions.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
 
 use crate::notify::{ChangeListener, ChangeNotifier};
@@ -33,7 +31,7 @@ impl Limit {
 
     fn state(&self) -> MutexGuard<'_, LimitState> {
         // Each change is one assignment.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn get(&self) -> Option<u64> {

@@ -12,7 +12,7 @@ mod survey;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -21,6 +21,7 @@ use dynkv_proto::{
     TransfersReply,
 };
 use dynkv_ring::{NodeId, PartitionId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use self::{
@@ -57,7 +58,7 @@ pub(crate) struct Transfers {
     pub(crate) pace: Pace,
     meters: Mutex<Meters>,
     /// For each source, the partitions to copy since there was last nothing to receive.
-    begun: parking_lot::Mutex<BTreeMap<NodeId, BTreeSet<u32>>>,
+    begun: Mutex<BTreeMap<NodeId, BTreeSet<u32>>>,
 }
 
 impl Transfers {
@@ -68,13 +69,13 @@ impl Transfers {
             limit: Limit::new(),
             pace: Pace::default(),
             meters: Mutex::default(),
-            begun: parking_lot::Mutex::default(),
+            begun: Mutex::default(),
         }
     }
 
     fn meters(&self) -> MutexGuard<'_, Meters> {
         // Changes are plain arithmetic: a panic leaves no partial one.
-        self.meters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.meters.lock()
     }
 
     fn count(&self, state: TransferState, peer: NodeId, records: u64, bytes: u64) {

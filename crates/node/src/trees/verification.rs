@@ -1,12 +1,10 @@
 //! The progress of the verification that an operator has requested.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use dynkv_proto::{RunState, VerifyPhase};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::core::Core;
@@ -70,7 +68,7 @@ impl Run {
 impl Verification {
     pub(super) fn latest(&self) -> MutexGuard<'_, Option<Run>> {
         // Only plain arithmetic: a panic elsewhere leaves the run whole.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The number of the verification in progress.

@@ -20,6 +20,8 @@ pub(crate) struct Fleet {
     namespaces: Vec<Namespace>,
     /// The control group of each node, if its memory is limited.
     groups: Vec<MemoryGroup>,
+    /// The nodes that start with the memory engine.
+    pub(crate) in_memory: Vec<&'static str>,
     // Dropped after the nodes, which have open files in it.
     pub(crate) dir: TempDir,
 }
@@ -37,6 +39,7 @@ impl Fleet {
             addresses: vec![None; nodes],
             namespaces: Vec::new(),
             groups: Vec::new(),
+            in_memory: Vec::new(),
             dir: tempfile::tempdir().unwrap(),
         }
     }
@@ -134,7 +137,12 @@ impl Fleet {
     ) -> std::process::Command {
         let mut start = command(DYN, self.dir.path());
         start.args(["node", "start", "--json", "--listen", listen, "--cache-bytes", "1000000"]);
-        start.arg("--data-dir").arg(data).arg("--ca").arg(self.path("certs/ca.pem"));
+        if self.in_memory.contains(&node) {
+            start.args(["--engine", "memory"]);
+        } else {
+            start.arg("--data-dir").arg(data);
+        }
+        start.arg("--ca").arg(self.path("certs/ca.pem"));
         start.arg("--certificate").arg(self.path(&format!("certs/{node}.pem")));
         start.arg("--key").arg(self.path(&format!("certs/{node}.key")));
         for (index, address) in self.addresses.iter().enumerate() {

@@ -72,3 +72,21 @@ fn nodes_survive_large_values_with_little_memory() {
     let limit = format!("dynkv_request_bytes_max {}", MEMORY_BYTES / 8);
     assert!(metrics.contains(&limit), "{metrics}");
 }
+
+#[test]
+fn memory_engine_is_refilled_after_each_start() {
+    let mut fleet = Fleet::start();
+    fleet.in_memory.push("n3");
+    for key in ["first", "second"] {
+        fleet.run(&["put", key, key, "--timeout", "30s"]).ok();
+        fleet.kill(2);
+        fleet.start_node(2);
+        fleet.process(2).wait_for("serving");
+        fleet.run(&["node", "removable", "n1", "--wait"]).ok();
+    }
+    fleet.write_cluster_file();
+    (0..2).for_each(|node| fleet.kill(node));
+    for key in ["first", "second"] {
+        assert_eq!(fleet.run(&["get", key, "-r", "1", "--timeout", "30s"]).ok(), key);
+    }
+}

@@ -1,10 +1,6 @@
 //! Opens the files that released versions have written. `ops/releases/fixtures.py` makes them.
 
-use std::{
-    fs,
-    process::Command,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{fs, process::Command};
 
 use dynkv_client::{Client, ClusterFile, Context, Sibling};
 use dynkv_net::{PeerName, Role, https::TokenVerifier};
@@ -14,6 +10,7 @@ use dynkv_tests::{
     process::{Process, command, run},
     wait::eventually,
 };
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use crate::{DYN, fleet::Fleet, survival::runtime};
@@ -26,7 +23,7 @@ const HINTED: usize = 1;
 /// Unpacks a fixture. One test runs at a time, because the copies would accept each other's nodes.
 fn unpack(release: &str) -> (MutexGuard<'static, ()>, Fleet) {
     static TURN: Mutex<()> = Mutex::new(());
-    let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let turn = TURN.lock();
     let fleet = Fleet::stopped(5);
     let archive = format!("{}/fixtures/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     run(Command::new("tar").args(["xzf", &archive]).current_dir(fleet.dir.path())).ok();
@@ -99,10 +96,15 @@ fn compare(fleet: &Fleet, keys: &Value, r: u8) -> usize {
 
 #[test]
 fn data_directories_open_whole() {
-    for release in RELEASES.into_iter().chain(["format-2"]) {
+    for release in RELEASES.into_iter().chain(["format-2", "format-3"]) {
         let (_turn, mut fleet) = unpack(release);
         let keys = file(&fleet, "keys.json");
         let all = keys.as_array().unwrap();
+        for name in ["data-n3", "data-n4"] {
+            let said = fleet.run(&["node", "convert", "--data-dir", &fleet.text(name)]).ok();
+            assert_eq!(said.contains("already"), release == "format-3", "{said}");
+            assert_eq!(file(&fleet, &format!("{name}/node.json"))["format"], 3);
+        }
         start(&mut fleet, &[0, 2, 3, 4]);
         // Garbage collection needs all members, so even the tombstones are as they were.
         assert_eq!(compare(&fleet, &keys, 2), all.len());
@@ -115,7 +117,7 @@ fn data_directories_open_whole() {
         compare(&fleet, &keys, 3);
         let history = fleet.run(&["cluster", "history"]).ok();
         for entry in ["as generation 1", "are given up", "has returned"] {
-            assert_eq!(history.contains(entry), release == "format-2", "{history}");
+            assert_eq!(history.contains(entry), release.starts_with("format"), "{history}");
         }
         let founding = |node| file(&fleet, &format!("data-n{node}/node.json"))["founding"].clone();
         assert!(founding(1).is_string() && (2..=5).all(|node| founding(node) == founding(1)));

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use self::run::{End, run_once};
 use crate::connection::block_on;
+use crate::daemon::config::Engine;
 use crate::daemon::http::HttpsFiles;
 use crate::daemon::reload::NodeFiles;
 use crate::error::CliError;
@@ -25,6 +26,7 @@ pub(crate) type Https = (SocketAddr, HttpsFiles);
 
 /// A node to run.
 pub(crate) struct HostedNode {
+    pub(crate) engine: Engine,
     pub(crate) config: NodeConfig,
     /// The member as which the node joins, if it is to join.
     pub(crate) join: Option<Member>,

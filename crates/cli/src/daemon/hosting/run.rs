@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::events::Events;
 use super::{Host, HostedNode, Https};
+use crate::daemon::config::Engine;
 use crate::daemon::http::{Http, Listen, Upstream};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -59,10 +60,16 @@ pub(super) async fn run_once(
     stop: &mut Stop,
     reload: &mut Reload,
 ) -> Result<End, CliError> {
-    let HostedNode { config, join, http } = hosted;
+    let HostedNode { config, engine, join, http } = hosted;
     let (join, http) = (join.as_ref(), http.as_ref());
     let cluster = config.identity.name().cluster().to_owned();
-    let node = RunningNode::start(config.clone()).await?;
+    let node = match engine {
+        Engine::Disk => RunningNode::start(config.clone()).await?,
+        Engine::Memory => {
+            tracing::warn!("the node keeps its data only in memory: a restart loses all of it");
+            RunningNode::start_in_memory(config.clone()).await?
+        }
+    };
     let id = node.id();
     let events = Events::new(host.json, &node);
     events

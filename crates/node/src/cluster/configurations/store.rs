@@ -3,12 +3,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::ControlFlow,
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard},
+    sync::Arc,
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dynkv_proto::{Configuration, Digest, Holder, Round, Stamp};
 use dynkv_ring::{NodeId, PartitionId};
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::{
     cluster::{
@@ -86,12 +87,11 @@ impl Configurations {
     }
 
     pub(super) fn state(&self) -> RwLockReadGuard<'_, State> {
-        // A poisoned lock is safe to use, because cells are replaced as a whole.
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         state.version += 1;
         change(&mut state)
     }
@@ -109,7 +109,7 @@ impl Configurations {
         };
         let done = is_done();
         if done {
-            self.state.write().unwrap_or_else(PoisonError::into_inner).all_placed_at = Some(of);
+            self.state.write().all_placed_at = Some(of);
         }
         done
     }

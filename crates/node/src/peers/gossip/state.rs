@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use dynkv_gossip::{Config, Effect, Gossip, GrowSet, Incarnation, Latest, VersionedMap};
 use dynkv_proto::{Announcement, Configuration, DecodeError, FeatureSet, NodeInfo, NodeLoad};
 use dynkv_ring::{Entry, History, NodeId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{
@@ -96,7 +97,7 @@ impl GossipState {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// The time on the clock of gossip, which begins at the node's start.

@@ -4,13 +4,14 @@ use std::{
     collections::BTreeMap,
     ops::ControlFlow,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use bytes::Bytes;
 use dynkv_ring::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
 use tokio::sync::Notify;
 
@@ -191,7 +192,7 @@ impl Hints {
 
     fn book(&self) -> MutexGuard<'_, BTreeMap<NodeId, Totals>> {
         // Only plain arithmetic: a panic elsewhere leaves the totals whole.
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.book.lock()
     }
 
     /// Refuses new hints from now on.
@@ -323,7 +324,7 @@ impl Hints {
     }
 
     pub(crate) fn note_outcome(&self, target: NodeId, outcome: Option<String>) {
-        let mut outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outcomes = self.outcomes.lock();
         match outcome {
             Some(error) => drop(outcomes.insert(target, error)),
             None => drop(outcomes.remove(&target)),
@@ -332,7 +333,7 @@ impl Hints {
 
     /// The error of the latest delivery to `target`. Empty if it succeeded.
     pub(crate) fn outcome(&self, target: &NodeId) -> String {
-        let outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        let outcomes = self.outcomes.lock();
         outcomes.get(target).cloned().unwrap_or_default()
     }
 }

@@ -3,13 +3,14 @@
 use std::{
     collections::BTreeSet,
     ops::{Bound, ControlFlow},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dynkv_merkle::{Roots, RootsError, Span, Tree};
 use dynkv_proto::{Digest, TreePosition};
 use dynkv_ring::PartitionId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::{
@@ -96,7 +97,7 @@ impl Trees {
 
     pub(super) fn book(&self) -> MutexGuard<'_, Book> {
         // Only arithmetic and lookups: a panic elsewhere leaves the trees whole.
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.book.lock()
     }
 
     /// Keeps trees of exactly the partitions that this node stores.

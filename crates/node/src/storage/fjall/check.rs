@@ -114,13 +114,16 @@ pub(super) fn check_tables(engine: &Engine, directory: &Path) -> Result<(), Stor
     let flag = directory.join(SUSPECT);
     let spaces = if flag.exists() { &Space::ALL[..] } else { &[Space::Meta, Space::Hints] };
     for space in spaces {
-        for table in engine.keyspace(*space).tree.current_version().iter_tables() {
-            let file = File::open(&*table.path).map_err(io_failed)?;
+        let version = engine.keyspace(*space).tree.current_version();
+        let tables = version.iter_tables().map(|table| (table.path.as_path(), table.checksum()));
+        let blobs = version.blob_files.iter().map(|file| (file.path(), file.checksum()));
+        for (path, checksum) in tables.chain(blobs) {
+            let file = File::open(path).map_err(io_failed)?;
             let mut sum = Xxh3Default::new();
             match hash(&mut BufReader::with_capacity(256 * 1024, file), &mut sum) {
-                Ok(()) if sum.digest128() == table.checksum().into_u128() => {}
+                Ok(()) if sum.digest128() == checksum.into_u128() => {}
                 Err(error) if !is_bad_sector(&error) => return Err(io_failed(error)),
-                _ => return damaged(format!("{} fails its checksum", table.path.display())),
+                _ => return damaged(format!("{} fails its checksum", path.display())),
             }
         }
     }

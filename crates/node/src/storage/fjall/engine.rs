@@ -3,9 +3,12 @@
 use std::{io, path::Path, thread::JoinHandle};
 
 use bytes::Bytes;
-use fjall::{Database, Keyspace, OwnedWriteBatch, PersistMode};
+use fjall::{AbstractTree, Database, Keyspace, OwnedWriteBatch, PersistMode};
 
 use crate::storage::{Committed, Overlay, Space, StorageError, problem::explain};
+
+/// A key in the space `meta`, written only to advance the engine's clock.
+pub(super) const CLOCK_KEY: &[u8] = b"compacted";
 
 #[derive(Clone)]
 pub(super) struct Engine {
@@ -28,6 +31,26 @@ impl Engine {
             Space::Hints => &self.hints,
             Space::Digests => &self.digests,
         }
+    }
+
+    /// Whether the store has the [layout](super::layout) of format 3.
+    pub(super) fn has_blobs(&self) -> bool {
+        self.records.is_kv_separated()
+    }
+
+    /// Lets the engine forget all versions that no scan uses. It does so when a memtable becomes a
+    /// file, for everything before the latest write. Only then it deletes merged files.
+    pub(super) fn release_old_versions(&self) -> fjall::Result<()> {
+        self.meta.insert(CLOCK_KEY, [])?;
+        self.seal(&self.meta)
+    }
+
+    /// Has the memtable written to a file, while another thread may be committing.
+    pub(super) fn seal(&self, keyspace: &Keyspace) -> fjall::Result<()> {
+        // No flush may take it along before its last batch is synced.
+        let _no_flush = keyspace.tree.get_flush_lock();
+        keyspace.rotate_memtable()?;
+        self.sync()
     }
 
     pub(super) fn commit(&self, overlay: Overlay) -> fjall::Result<()> {
@@ -90,6 +113,12 @@ pub(super) fn occupied_bytes(directory: &Path) -> u64 {
     entries.map(bytes).sum()
 }
 
+/// The disk space of the files in `directory` itself.
+pub(super) fn journal_bytes(directory: &Path) -> u64 {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.flat_map(|entry| entry.metadata()).map(|file| file_bytes(&file)).sum()
+}
+
 #[cfg(unix)]
 fn file_bytes(metadata: &std::fs::Metadata) -> u64 {
     // The unit is 512 bytes on all file systems.
@@ -104,7 +133,10 @@ fn file_bytes(metadata: &std::fs::Metadata) -> u64 {
 /// The error of a read.
 pub(super) fn failed(error: impl Into<fjall::Error>) -> StorageError {
     match error.into() {
-        fjall::Error::Storage(fjall::LsmError::Io(error)) if !is_bad_sector(&error) => {
+        // No checksum covers the lengths in a blob file.
+        fjall::Error::Storage(fjall::LsmError::Io(error))
+            if !is_bad_sector(&error) && error.kind() != io::ErrorKind::UnexpectedEof =>
+        {
             io_failed(error)
         }
         fjall::Error::Storage(_) => StorageError::Damaged {
@@ -165,4 +197,16 @@ pub(super) fn spawn(
     std::thread::Builder::new().name(name).spawn(run).map_err(|error| StorageError::Failed {
         reason: format!("no thread for the store: {}", explain(&error)),
     })
+}
+
+/// Whether the caller runs on this thread.
+pub(super) fn is_current(thread: &JoinHandle<()>) -> bool {
+    thread.thread().id() == std::thread::current().id()
+}
+
+/// Waits for a thread, unless it is this one: an operation may hold the store's last reference.
+pub(super) fn join(thread: JoinHandle<()>) {
+    if !is_current(&thread) {
+        drop(thread.join());
+    }
 }

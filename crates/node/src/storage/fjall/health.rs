@@ -4,12 +4,11 @@ use std::{
     fs::File,
     io::{self, Write},
     path::Path,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU8, AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU8, AtomicU64, Ordering},
     time::{Duration, Instant},
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::storage::{
     DiskProblem, Purpose, StorageError,
@@ -67,7 +66,7 @@ impl Health {
 
     fn failure(&self) -> MutexGuard<'_, Option<DiskProblem>> {
         // Only assignments: a panic elsewhere leaves the value whole.
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failure.lock()
     }
 
     /// Records why the engine accepts no more writes. The first reason stays.

@@ -14,13 +14,16 @@ use bytes::Bytes;
 use crate::storage::{Committed, Overlay, Space, StorageError, fjall::engine::Engine};
 
 /// The key of the counter in [`Space::Meta`].
-pub(crate) const KEY: &[u8] = b"live-bytes";
+pub(super) const KEY: &[u8] = b"live-bytes";
 
 /// The bytes of an entry in the digest index, without the record key that it contains. Counted with
 /// its record.
 const DIGEST_BYTES: u64 = 40;
 
-pub(super) struct LiveBytes(AtomicU64);
+pub(super) struct LiveBytes {
+    bytes: AtomicU64,
+    replaced: AtomicU64,
+}
 
 /// The committed data, with the lengths of the values that were read: most writes have read the
 /// value that they replace.
@@ -33,15 +36,21 @@ impl LiveBytes {
     pub(super) fn load(engine: &Engine) -> Result<LiveBytes, StorageError> {
         let stored = engine.get(Space::Meta, KEY)?;
         let bytes = stored.and_then(|bytes| bytes.first_chunk().map(|n| u64::from_be_bytes(*n)));
-        Ok(LiveBytes(AtomicU64::new(bytes.unwrap_or_else(|| count(engine)))))
+        let bytes = AtomicU64::new(bytes.unwrap_or_else(|| count(engine)));
+        Ok(LiveBytes { bytes, replaced: AtomicU64::new(0) })
     }
 
     pub(super) fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// The bytes that were overwritten or deleted since the store was opened.
+    pub(super) fn replaced(&self) -> u64 {
+        self.replaced.load(Ordering::Relaxed)
     }
 
     pub(super) fn set(&self, bytes: u64) {
-        self.0.store(bytes, Ordering::Relaxed);
+        self.bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// The number of live bytes after the writes in `overlay`, to which it is added.
@@ -52,7 +61,9 @@ impl LiveBytes {
             if is_counted(*space) {
                 let new = value.as_ref().map(|value| value.len() as u64);
                 after += bytes(*space, key, new);
-                after = after.saturating_sub(bytes(*space, key, read.length(*space, key)));
+                let old = bytes(*space, key, read.length(*space, key));
+                self.replaced.fetch_add(old, Ordering::Relaxed);
+                after = after.saturating_sub(old);
             }
         }
         if after != before {
@@ -95,7 +106,7 @@ impl<'a> Lengths<'a> {
         if let Some(length) = self.read.borrow().get(&(space, key.clone())) {
             return *length;
         }
-        self.engine.get(space, key).ok().flatten().map(|value| value.len() as u64)
+        self.engine.keyspace(space).size_of(key).ok().flatten().map(u64::from)
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::{cell::Cell, path::Path, thread::sleep, time::Duration};
 
+use bytes::Buf;
 use fjall::{AbstractTree, PersistMode, SeqNo};
 use lsm_tree::{Config, Guard, SequenceNumberCounter};
 
@@ -25,7 +26,7 @@ const OVERDUE_MAX: u32 = 8;
 const MEMTABLES: (f64, f64) = (2.0, 4.0);
 
 /// The same for tables that wait for their first compaction. The engine itself waits at 30.
-const RUNS: (f64, f64) = (20.0, 30.0);
+const RUNS: (f64, f64) = (16.0, 25.0);
 
 /// At the greatest backlog, the pauses for one memtable of writes add up to this.
 const PAUSE_PER_MEMTABLE: Duration = Duration::from_secs(4);
@@ -52,6 +53,9 @@ impl Memtables {
         let pause = PAUSE_PER_MEMTABLE.mul_f64(backlog * bytes as f64 / self.limit(Space::Records));
         sleep(pause.min(PAUSE_MAX));
         while backlog >= 1.0 {
+            if health.has_failed() {
+                return Err(fjall::Error::Poisoned);
+            }
             // Fails if the worker has ended. The engine's own wait would not notice.
             engine.database.persist(PersistMode::Buffer)?;
             sleep(Duration::from_millis(10));
@@ -107,6 +111,11 @@ pub(super) fn resize(directory: &Path, options: &FjallOptions) -> lsm_tree::Resu
         let (id, name) = entry.into_inner()?;
         let space = Space::ALL.into_iter().find(|space| name_of(*space).as_bytes() == &*name);
         let Some(space) = space else { continue };
+        // The engine would take a missing folder for an empty one, and forget its files.
+        let blobs = directory.join(format!("keyspaces/{}/blobs", (&id[1..]).get_u64()));
+        if tree.contains_key([b"c", &id[1..], b"blob"].concat(), SeqNo::MAX)? && !blobs.exists() {
+            return Err(lsm_tree::Error::Unrecoverable);
+        }
         let key = [b"c", &id[1..], b"max_memtable_size"].concat();
         let wanted = options.memtable_bytes_of(space).to_le_bytes();
         if tree.get(&key, SeqNo::MAX)?.is_some_and(|stored| *stored != wanted) {

@@ -8,8 +8,13 @@ mod check;
 mod engine;
 mod health;
 mod journal;
+mod layout;
 mod live;
 mod memtables;
+mod merge_hook;
+#[cfg(test)]
+mod merge_tests;
+mod merges;
 mod monitor;
 mod options;
 mod reader;
@@ -21,7 +26,7 @@ mod tests;
 mod writer;
 
 pub use self::options::FjallOptions;
-pub(crate) use self::{live::KEY as LIVE_BYTES, remains::Remains};
+pub(crate) use self::remains::Remains;
 
 use std::{
     cell::RefCell,
@@ -29,7 +34,7 @@ use std::{
     ops::ControlFlow,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicBool, Ordering},
         mpsc::{SyncSender, TrySendError, sync_channel},
     },
@@ -38,7 +43,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use fjall::{Database, DatabaseBuilder, KeyspaceCreateOptions, Readable};
+use fjall::{CompressionType, Database, DatabaseBuilder, Readable};
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
 use crate::storage::{
@@ -46,11 +52,14 @@ use crate::storage::{
     StorageError, StorageStats, View, Visit,
     fjall::{
         engine::{
-            Engine, cannot_open, failed, io_failed, main_files, name_of, occupied_bytes, spawn,
+            Engine, cannot_open, failed, io_failed, is_current, join, main_files, name_of,
+            occupied_bytes, spawn,
         },
         health::Health,
         live::LiveBytes,
         memtables::Memtables,
+        merge_hook::Hooks,
+        merges::Levels,
         monitor::Monitor,
         reader::{Outlook, Reader},
         synced::Synced,
@@ -61,7 +70,8 @@ use crate::storage::{
 /// Limit for the queue of writes. Beyond it, `submit` refuses more.
 const QUEUE_MAX: usize = 8192;
 
-/// The files that the engine keeps open: at least a few, at most its default on Linux.
+/// The files that the engine keeps open: at least a few, usually its default on Linux. More only
+/// under a limit that leaves enough for the other nodes of the process.
 const OPEN_FILES_MIN: u64 = 10;
 const OPEN_FILES_MAX: u64 = 900;
 
@@ -79,6 +89,8 @@ pub struct FjallStorage {
     closing: AtomicBool,
     health: Arc<Health>,
     live: Arc<LiveBytes>,
+    #[cfg(test)]
+    levels: std::sync::Weak<Levels>,
 }
 
 impl fmt::Debug for FjallStorage {
@@ -101,8 +113,7 @@ impl FjallStorage {
     pub fn open(directory: &Path, options: &FjallOptions) -> Result<FjallStorage, StorageError> {
         let end = check::prepare(directory, options)?;
         // With several workers, fjall's first one reserves itself for flushes and puts compactions
-        // back into the queue, so it spins while another worker compacts. A single worker flushes
-        // a little later.
+        // back into the queue, so it spins while another worker compacts.
         let engine = open_engine(Database::builder(directory).worker_threads(1), options)?;
         check::check_tables(&engine, directory)?;
         // The engine has synced its journal while opening.
@@ -123,7 +134,9 @@ impl FjallStorage {
                 writer.run(&submitted);
             })?
         };
-        let monitor = Monitor::start(&engine, &directory, &health, &live, options)?;
+        let levels =
+            Levels::new(engine.clone(), directory.clone(), health.clone(), outlook.clone());
+        let monitor = Monitor::start(&levels, &live, options)?;
         let reader = Reader::start(&outlook)?;
         Ok(FjallStorage {
             directory,
@@ -136,7 +149,24 @@ impl FjallStorage {
             closing: AtomicBool::new(false),
             health,
             live,
+            #[cfg(test)]
+            levels: Arc::downgrade(&levels),
         })
+    }
+
+    /// Whether large values are kept apart from their keys, as in every new store.
+    pub(crate) fn has_blobs(&self) -> bool {
+        self.with_engine(|engine| Ok(engine.has_blobs())).unwrap_or_default()
+    }
+
+    /// Whether the store writes this entry itself, so that copies leave it out.
+    pub(crate) fn is_own(space: Space, key: &[u8]) -> bool {
+        space == Space::Meta && [live::KEY, engine::CLOCK_KEY].contains(&key)
+    }
+
+    pub(crate) fn last_key(&self, space: Space) -> Result<Option<Bytes>, StorageError> {
+        let last = self.with_engine(|engine| Ok(engine.keyspace(space).last_key_value()))?;
+        last.map(|entry| entry.key().map(Into::into).map_err(failed)).transpose()
     }
 
     /// Queues something for the thread that writes.
@@ -180,24 +210,27 @@ fn open_engine(
     // Asking for no increase returns the limit. The other half is for connections.
     let files = rlimit::increase_nofile_limit(0).unwrap_or(u64::MAX) / 2;
     let database = builder
-        .max_cached_files(Some(files.clamp(OPEN_FILES_MIN, OPEN_FILES_MAX) as usize))
+        .max_cached_files(
+            Some(files.clamp(OPEN_FILES_MIN, OPEN_FILES_MAX).max(files / 32) as usize),
+        )
+        .journal_compression(CompressionType::None)
+        .with_compaction_filter_factories(Arc::new(|_| Some(Arc::new(Hooks))))
         .cache_size(options.cache_bytes)
         .max_journaling_size(options.journal_bytes_max)
         .open()
         .map_err(cannot_open)?;
-    let keyspace = |space: Space| {
-        let memtable_bytes = options.memtable_bytes_of(space);
+    let open = |space: Space, has_blobs| {
         database
-            .keyspace(name_of(space), || {
-                KeyspaceCreateOptions::default().max_memtable_size(memtable_bytes)
-            })
+            .keyspace(name_of(space), || layout::of(space, options, has_blobs))
             .map_err(cannot_open)
     };
+    let records = open(Space::Records, true)?;
+    let keyspace = |space| open(space, records.is_kv_separated());
     Ok(Engine {
-        records: keyspace(Space::Records)?,
         meta: keyspace(Space::Meta)?,
         hints: keyspace(Space::Hints)?,
         digests: keyspace(Space::Digests)?,
+        records,
         database,
     })
 }
@@ -206,8 +239,7 @@ fn with_engine<T>(
     engine: &RwLock<Option<Engine>>,
     call: impl FnOnce(&Engine) -> Result<T, StorageError>,
 ) -> Result<T, StorageError> {
-    // Only replaced as a whole, so a poisoned lock still guards a whole engine.
-    match &*engine.read().unwrap_or_else(PoisonError::into_inner) {
+    match &*engine.read() {
         Some(engine) => call(engine),
         None => Err(StorageError::Closed),
     }
@@ -339,15 +371,16 @@ impl Storage for FjallStorage {
 
     fn close(&self) {
         self.closing.store(true, Ordering::Relaxed);
-        let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(writer) = writer {
+        let writer = self.writer.lock().take();
+        // Dropped by the writing thread, the store ends that thread by dropping the queue.
+        if let Some(writer) = writer.filter(|writer| !is_current(writer)) {
             // Fails only if the thread has ended already.
             drop(self.queue.send(Submitted::Close));
-            drop(writer.join());
+            join(writer);
         }
         self.reader.stop();
         self.monitor.stop();
         // The engine releases its lock on the directory with its last handle.
-        *self.engine.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.engine.write() = None;
     }
 }

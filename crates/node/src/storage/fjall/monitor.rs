@@ -1,9 +1,10 @@
 //! The thread that observes the disk: free space, stalled writes, recovery after a failure.
 
 use std::{
-    path::Path,
+    collections::BTreeMap,
+    path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         mpsc::{RecvTimeoutError, Sender, channel},
     },
     thread::JoinHandle,
@@ -11,6 +12,8 @@ use std::{
 };
 
 use fjall::AbstractTree;
+use lsm_tree::Memtable;
+use parking_lot::Mutex;
 
 use crate::storage::{
     DiskProblem, Purpose, StorageError,
@@ -19,8 +22,9 @@ use crate::storage::{
         health::{Health, test_write},
         live::LiveBytes,
         memtables::Memtables,
+        merges::{Levels, Merges},
         options::FjallOptions,
-        reclaim::Reclaimer,
+        reclaim::{Reclaimer, Store},
     },
 };
 
@@ -38,12 +42,11 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn start(
-        engine: &Engine,
-        directory: &Path,
-        health: &Arc<Health>,
+        levels: &Arc<Levels>,
         live: &Arc<LiveBytes>,
         options: &FjallOptions,
     ) -> Result<Monitor, StorageError> {
+        let Levels { engine, directory, health, .. } = &**levels;
         health.measure(directory, unflushed_bytes(engine));
         let (stop, stopped) = channel();
         let mut observer = Observer {
@@ -54,15 +57,18 @@ impl Monitor {
             test_at: None,
         };
         let directory = directory.to_owned();
-        let mut reclaimer =
-            Reclaimer::new(engine.clone(), directory.clone(), health.clone(), live.clone());
+        let mut reclaimer = Reclaimer::new(Store::new(levels.clone(), live.clone()));
+        let (mut merges, mut in_use) = (Merges::new(levels.clone()), InUse::default());
         let memtables = Memtables::new(options.clone());
         let thread = spawn("dynkv-disk", move || {
             while stopped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
                 memtables.measure(&observer.engine, &observer.health);
                 observer.observe(&directory);
+                in_use.update(&observer.engine);
+                merges.start_due();
                 reclaimer.reclaim_if_useful();
             }
+            merges.stop();
             reclaimer.stop();
         })?;
         Ok(Monitor { running: Mutex::new(Some((stop, thread))) })
@@ -70,11 +76,35 @@ impl Monitor {
 
     /// Stops the thread. Waits for a compaction in progress.
     pub(super) fn stop(&self) {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let running = self.running.lock().take();
         if let Some((stop, thread)) = running {
             drop(stop);
             drop(thread.join());
         }
+    }
+}
+
+/// Keeps files and memtables a moment longer than the engine, which blocks reads while it frees
+/// them.
+#[derive(Default)]
+struct InUse {
+    /// By the paths of their manifests, which the engine deletes when it is done with them.
+    versions: BTreeMap<PathBuf, Box<dyn Send>>,
+    memtables: Vec<Arc<Memtable>>,
+}
+
+impl InUse {
+    fn update(&mut self, engine: &Engine) {
+        for keyspace in engine.keyspaces() {
+            let (version, active) =
+                (keyspace.tree.current_version(), keyspace.tree.active_memtable());
+            self.versions
+                .insert(keyspace.path().join(format!("v{}", version.id())), Box::new(version));
+            self.memtables
+                .retain(|kept| Arc::strong_count(kept) > 1 && !Arc::ptr_eq(kept, &active));
+            self.memtables.push(active);
+        }
+        self.versions.retain(|manifest, _| manifest.exists());
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc::{Sender, channel},
     },
@@ -22,11 +22,12 @@ use std::{
 };
 
 use fjall::AbstractTree;
+use parking_lot::Mutex;
 
 use crate::storage::{
     ReadFor, Space, StorageError,
     fjall::{
-        engine::{Engine, spawn},
+        engine::{Engine, join, spawn},
         options::FjallOptions,
     },
 };
@@ -42,8 +43,11 @@ const THREADS: usize = REQUEST_THREADS + BACKGROUND_THREADS;
 /// A read that takes longer has waited.
 const WAITED: Duration = Duration::from_millis(1);
 
-/// After a read has waited or a memtable was written, others may wait for this long.
-const AFTERMATH: Duration = Duration::from_millis(500);
+/// How long reads may wait around new files.
+const NEW_FILES: Duration = Duration::from_millis(100);
+
+/// After a read has waited, others may wait for ten times as long, and at most for this long.
+const AFTERMATH_MAX: Duration = Duration::from_millis(500);
 
 /// A read, with all that is to be done with its result.
 type Read = Box<dyn FnOnce() + Send>;
@@ -67,7 +71,7 @@ impl Reader {
             let reads = Arc::new(Mutex::new(reads));
             for number in numbers {
                 let (reads, outlook) = (reads.clone(), outlook.clone());
-                let next = move || reads.lock().unwrap_or_else(PoisonError::into_inner).recv().ok();
+                let next = move || reads.lock().recv().ok();
                 let run =
                     move || std::iter::from_fn(next).for_each(|read| outlook.run(number, read));
                 threads.push(spawn(name, run)?);
@@ -82,7 +86,7 @@ impl Reader {
 
     /// Queues a read. The numbers of requests and of pieces of background work are limited.
     pub(super) fn read(&self, what_for: ReadFor, read: Read) {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = self.running.lock();
         if let Some(Running { for_requests, for_background, .. }) = &*running {
             let queue = match what_for {
                 ReadFor::Request => for_requests,
@@ -94,10 +98,10 @@ impl Reader {
 
     /// Completes the queued reads.
     pub(super) fn stop(&self) {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let running = self.running.lock().take();
         if let Some(Running { for_requests, for_background, threads }) = running {
             drop((for_requests, for_background));
-            threads.into_iter().for_each(|thread| drop(thread.join()));
+            threads.into_iter().for_each(join);
         }
     }
 }
@@ -170,18 +174,22 @@ impl Outlook {
                 || tree.active_memtable().size() + new_bytes > nearly_full
         });
         if self.is_flushing.swap(is_flushing, Ordering::Relaxed) && !is_flushing {
-            self.expect_waits();
+            self.expect_new_files();
         }
     }
 
     /// Notes how long a read took.
     pub(super) fn note_read(&self, took: Duration) {
         if took > WAITED {
-            self.expect_waits();
+            self.expect_waits(AFTERMATH_MAX.min(took * 10));
         }
     }
 
-    fn expect_waits(&self) {
-        self.until_ms.store(self.now_ms() + AFTERMATH.as_millis() as u64, Ordering::Relaxed);
+    pub(super) fn expect_new_files(&self) {
+        self.expect_waits(NEW_FILES);
+    }
+
+    fn expect_waits(&self, time: Duration) {
+        self.until_ms.fetch_max(self.now_ms() + time.as_millis() as u64, Ordering::Relaxed);
     }
 }

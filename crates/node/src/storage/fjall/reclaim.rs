@@ -1,198 +1,215 @@
 //! Returns the space of deleted and overwritten values.
 //!
-//! The engine removes old versions when it merges files, and merges them only as new writes arrive.
-//! After many deletes without many writes, nearly all of the disk space would stay occupied.
+//! A sweep merges all levels, which shows how much of each blob file is stale. Then it copies the
+//! live values out of the stalest files, a part of the store at a time.
 
 use std::{
-    path::PathBuf,
+    collections::BTreeSet,
+    fs,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
-    thread::JoinHandle,
+    thread::{JoinHandle, sleep},
     time::{Duration, Instant},
 };
 
-use fjall::Keyspace;
+use fjall::{AbstractTree, Keyspace};
+use lsm_tree::blob_tree::FragmentationMap;
 
 use crate::storage::{
-    Purpose,
+    Purpose, Space,
     fjall::{
-        engine::{Engine, occupied_bytes, spawn},
-        health::Health,
+        engine::{join, journal_bytes, spawn},
+        layout::LARGE,
         live::LiveBytes,
+        merges::{LAST, Levels},
     },
 };
+
+const MIB: u64 = 1024 * 1024;
 
 /// How often the sizes are compared.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// The least space that is worth a compaction, usually and while the disk is nearly full.
-const DEAD_BYTES_MIN: u64 = 64 * 1024 * 1024;
-const DEAD_BYTES_MIN_IF_FULL: u64 = 4 * 1024 * 1024;
+/// The least space that is worth a sweep, usually and while the disk is nearly full.
+const DEAD_BYTES_MIN: u64 = 64 * MIB;
+const DEAD_BYTES_MIN_IF_FULL: u64 = 4 * MIB;
 
-/// Larger stores are left to the engine. A compaction reads all files, and the engine writes no
-/// others meanwhile: after 128 MiB of new writes, the node would have to wait for its end.
-const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
+/// How much of a blob file must be stale before it is rewritten, likewise.
+const STALE_PERCENT: u64 = 25;
+const STALE_PERCENT_IF_FULL: u64 = 5;
+
+/// A pass copies at most this part of the live data, which bounds its need for space.
+const PASSES: u64 = 6;
+
+/// Where the engine compacts by itself, larger key spaces are left to it. It writes no other files
+/// during a full compaction, so the node would have to wait for its end.
+const FILE_BYTES_MAX: u64 = 16 * 1024 * MIB;
 
 /// How long to wait until memtables are written to files.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A key in the space `meta`, written only to advance the engine's clock.
-const CLOCK_KEY: &[u8] = b"compacted";
-
 pub(super) struct Reclaimer {
-    store: Store,
+    store: Arc<Store>,
     next: Instant,
-    stopping: Arc<AtomicBool>,
     running: Option<JoinHandle<()>>,
 }
 
-/// What a compaction needs, on the monitor's thread and on its own.
-#[derive(Clone)]
-struct Store {
-    engine: Engine,
-    directory: PathBuf,
-    health: Arc<Health>,
+/// What a sweep needs, on the monitor's thread and on its own.
+pub(super) struct Store {
+    levels: Arc<Levels>,
     live: Arc<LiveBytes>,
-    /// What the latest compaction could not remove: mostly the current journal.
-    left_bytes: Arc<AtomicU64>,
+    /// What the latest sweep could not remove, such as the current journal.
+    left_bytes: AtomicU64,
 }
 
 impl Reclaimer {
-    pub(super) fn new(
-        engine: Engine,
-        directory: PathBuf,
-        health: Arc<Health>,
-        live: Arc<LiveBytes>,
-    ) -> Reclaimer {
-        let store = Store { engine, directory, health, live, left_bytes: Arc::default() };
-        let next = Instant::now() + PERIOD;
-        Reclaimer { store, next, stopping: Arc::default(), running: None }
+    pub(super) fn new(store: Arc<Store>) -> Reclaimer {
+        Reclaimer { store, next: Instant::now() + PERIOD, running: None }
     }
 
-    /// Starts a compaction if it would return at least as much space as it has to write. Does
-    /// nothing while one is running.
+    /// Starts a sweep if it is worth its writes. Does nothing while one is running.
     pub(super) fn reclaim_if_useful(&mut self) {
         let is_running = self.running.as_ref().is_some_and(|running| !running.is_finished());
         if Instant::now() < self.next || is_running {
             return;
         }
         self.next = Instant::now() + PERIOD;
-        if !self.store.is_worth_compacting() {
+        if !self.store.is_worth_sweeping() {
             return;
         }
-        let (store, stopping) = (self.store.clone(), self.stopping.clone());
+        let store = self.store.clone();
         // On a thread of its own, because the disk must be observed meanwhile.
         self.running = spawn("dynkv-compact", move || {
-            let stop = || stopping.load(Ordering::Relaxed) || store.health.has_failed();
-            let live_bytes = store.live.get();
-            if let Err(error) = compact(&store.engine, &stop) {
+            if let Err(error) = store.sweep() {
                 tracing::warn!(?error, "the space of deleted values was not returned");
             }
-            // Values that were deleted during the compaction are left to the next one.
-            let left_bytes = occupied_bytes(&store.directory).saturating_sub(live_bytes);
-            store.left_bytes.store(left_bytes, Ordering::Relaxed);
         })
         .ok();
     }
 
-    /// Waits for a compaction in progress.
-    pub(super) fn stop(&mut self) {
-        self.stopping.store(true, Ordering::Relaxed);
-        if let Some(running) = self.running.take() {
-            drop(running.join());
-        }
+    /// Waits for a sweep in progress.
+    pub(super) fn stop(self) {
+        self.running.into_iter().for_each(join);
     }
 }
 
 impl Store {
-    fn is_worth_compacting(&self) -> bool {
-        let worth = match self.health.check_space(Purpose::NewValue) {
-            Ok(()) => DEAD_BYTES_MIN,
-            Err(_) => DEAD_BYTES_MIN_IF_FULL,
+    pub(super) fn new(levels: Arc<Levels>, live: Arc<LiveBytes>) -> Arc<Store> {
+        Arc::new(Store { levels, live, left_bytes: AtomicU64::new(0) })
+    }
+
+    fn is_full(&self) -> bool {
+        self.levels.health.check_space(Purpose::NewValue).is_err()
+    }
+
+    fn dead_bytes(&self) -> u64 {
+        let file_bytes: u64 = self.levels.engine.keyspaces().map(Keyspace::disk_space).sum();
+        (file_bytes + journal_bytes(&self.levels.directory)).saturating_sub(self.live.get())
+    }
+
+    fn is_worth_sweeping(&self) -> bool {
+        let (live, dead) = (self.live.get(), self.dead_bytes());
+        let (tolerated, worth) = match self.is_full() {
+            true => (live / 20, DEAD_BYTES_MIN_IF_FULL.max(live / 100)),
+            false => (live.min(live / 3 + 128 * MIB), DEAD_BYTES_MIN.max(live / 10)),
         };
-        let live_bytes = self.live.get();
-        let dead_bytes = occupied_bytes(&self.directory).saturating_sub(live_bytes);
         // The engine may have deleted a journal since.
-        let left_bytes = self.left_bytes.fetch_min(dead_bytes, Ordering::Relaxed).min(dead_bytes);
-        let file_bytes: u64 = self.engine.keyspaces().map(Keyspace::disk_space).sum();
-        dead_bytes >= left_bytes + worth
-            && dead_bytes >= live_bytes
-            // The new files are complete before the old ones are deleted.
-            && self.health.free_bytes() >= live_bytes
-            && file_bytes <= FILE_BYTES_MAX
-            && self.health.refuses_all().is_none()
+        let left = self.left_bytes.fetch_min(dead, Ordering::Relaxed).min(dead);
+        let Levels { engine, health, .. } = &*self.levels;
+        let tables: u64 = (0..=LAST).map(|level| self.levels.bytes(Space::Records, level)).sum();
+        dead >= left + worth
+            && dead >= if engine.has_blobs() { tolerated } else { live }
+            && self.levels.room() >= live.min(tables)
+            && health.refuses_all().is_none()
+    }
+
+    pub(super) fn sweep(&self) -> fjall::Result<()> {
+        let (levels, engine) = (&self.levels, &self.levels.engine);
+        let replaced = self.live.replaced();
+        // Memtables become files, so that the engine can delete their journals.
+        engine.release_old_versions()?;
+        engine.keyspaces().try_for_each(|keyspace| engine.seal(keyspace))?;
+        self.wait_for_files();
+        for space in Space::ALL.into_iter().take_while(|_| !levels.has_ended()) {
+            let bytes = engine.keyspace(space).disk_space();
+            if engine.has_blobs() && LARGE.contains(&space) {
+                for level in (0..LAST).filter(|level| levels.bytes(space, *level) > 0) {
+                    levels.sink(space, level, BTreeSet::new(), |all| all.min(self.live.get()));
+                }
+            } else if space == Space::Hints && engine.hints.tree.tombstone_count() == 0 {
+                // None was delivered, so all would be written again.
+            } else if bytes <= FILE_BYTES_MAX && bytes.min(self.live.get()) <= levels.room() {
+                engine.keyspace(space).major_compact()?;
+            }
+        }
+        if engine.has_blobs() {
+            self.rewrite_blobs()?;
+        }
+        engine.release_old_versions()?;
+        self.wait_for_files();
+        // Values that were replaced during the sweep are left to the next one.
+        let left = self.dead_bytes().saturating_sub(self.live.replaced() - replaced);
+        self.left_bytes.store(left, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn rewrite_blobs(&self) -> fjall::Result<()> {
+        let levels = &self.levels;
+        let mut stale = self.stale_files();
+        // Only a later merge drops the files that a merge has emptied.
+        while levels.sink(Space::Records, 0, BTreeSet::new(), |all| all) && !stale.is_empty() {
+            levels.engine.release_old_versions()?;
+            let version = levels.engine.records.tree.current_version();
+            stale.retain(move |file| version.blob_files.contains_key(file.number));
+            let room = levels.room().saturating_sub(levels.bytes(Space::Records, LAST));
+            let bytes_max = (self.live.get() / PASSES).max(128 * MIB).min(room / 2);
+            let (mut emptied, mut bytes) = (BTreeSet::new(), 0);
+            while let Some(file) = stale.pop_if(|file| bytes + file.live_bytes <= bytes_max) {
+                emptied.insert(file.number);
+                bytes += file.live_bytes;
+            }
+            if emptied.is_empty()
+                || !levels.sink(Space::Records, LAST - 1, emptied, |all| all + bytes)
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The blob files that are worth rewriting, the stalest last.
+    fn stale_files(&self) -> Vec<StaleFile> {
+        let least = if self.is_full() { STALE_PERCENT_IF_FULL } else { STALE_PERCENT };
+        let version = self.levels.engine.records.tree.current_version();
+        let files = version.blob_files.iter().filter_map(|file| {
+            // The engine tells only the sum of a map.
+            let mut stale = FragmentationMap::default();
+            stale.insert(file.id(), *version.gc_stats().get(&file.id())?);
+            let (stale, bytes) = (stale.stale_bytes(), fs::metadata(file.path()).ok()?.len());
+            let (percent, live_bytes) = (stale * 100 / bytes.max(1), bytes.saturating_sub(stale));
+            (percent >= least).then_some(StaleFile { percent, number: file.id(), live_bytes })
+        });
+        let mut files: Vec<StaleFile> = files.collect();
+        files.sort_by_key(|file| file.percent);
+        files
+    }
+
+    /// Waits until all full memtables are written to files.
+    fn wait_for_files(&self) {
+        let until = Instant::now() + FLUSH_TIMEOUT;
+        while self.levels.engine.keyspaces().any(|keyspace| keyspace.sealed_memtable_count() > 0)
+            && !self.levels.has_ended()
+            && Instant::now() < until
+        {
+            sleep(Duration::from_millis(10));
+        }
     }
 }
 
-/// Writes all memtables to files, so that the engine can delete their journals, and merges the
-/// files of each key space.
-fn compact(engine: &Engine, stop: &dyn Fn() -> bool) -> fjall::Result<()> {
-    release_old_versions(engine)?;
-    for keyspace in engine.keyspaces() {
-        keyspace.rotate_memtable()?;
-    }
-    wait_for_files(engine, stop);
-    for keyspace in engine.keyspaces() {
-        if stop() {
-            return Ok(());
-        }
-        keyspace.major_compact()?;
-    }
-    release_old_versions(engine)?;
-    wait_for_files(engine, stop);
-    Ok(())
-}
-
-/// Lets the engine forget all versions that no scan uses. It does so when a memtable becomes a
-/// file, for everything before the latest write. Only then it deletes merged files.
-fn release_old_versions(engine: &Engine) -> fjall::Result<()> {
-    engine.meta.insert(CLOCK_KEY, [])?;
-    engine.meta.rotate_memtable().map(drop)
-}
-
-/// Waits until all full memtables are written to files.
-fn wait_for_files(engine: &Engine, stop: &dyn Fn() -> bool) {
-    let until = Instant::now() + FLUSH_TIMEOUT;
-    while engine.keyspaces().any(|keyspace| keyspace.sealed_memtable_count() > 0) {
-        if stop() || Instant::now() >= until {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::storage::{FjallOptions, FjallStorage, Space, Storage, write_durably};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn compaction_returns_space_of_deleted_values() {
-        const VALUES: u8 = 40;
-        let dir = tempfile::tempdir().unwrap();
-        let storage = FjallStorage::open(dir.path(), &FjallOptions::default()).unwrap();
-        let engine = storage.with_engine(|engine| Ok(engine.clone())).unwrap();
-        let file_bytes = || engine.keyspaces().map(Keyspace::disk_space).sum::<u64>();
-        let random = || rand::random::<[u8; 32]>();
-        for key in 0..VALUES {
-            let value: Vec<u8> = (0..8192).flat_map(|_| random()).collect();
-            let write = (Space::Records, vec![key].into(), Some(value.into()));
-            write_durably(&storage, vec![write]).await.unwrap();
-        }
-        compact(&engine, &|| false).unwrap();
-        assert!(file_bytes() > 10_000_000);
-        for key in 1..VALUES {
-            let write = (Space::Records, vec![key].into(), None);
-            write_durably(&storage, vec![write]).await.unwrap();
-        }
-        compact(&engine, &|| false).unwrap();
-        assert!(file_bytes() < 1_000_000, "{}", file_bytes());
-        assert_eq!(storage.get(Space::Records, &[0]).unwrap().unwrap().len(), 262_144);
-        assert_eq!(storage.get(Space::Records, &[1]), Ok(None));
-        // Old files are deleted, not only unused.
-        assert!(occupied_bytes(&dir.path().join("keyspaces")) < 1_000_000);
-    }
+struct StaleFile {
+    number: u64,
+    percent: u64,
+    live_bytes: u64,
 }

@@ -14,6 +14,7 @@ use crate::storage::{
         check::{Lock, check_structure},
         engine::{Engine, cannot_open, failed, io_failed},
         journal::{Journals, Loss},
+        memtables::resize,
         open_engine,
         options::FjallOptions,
     },
@@ -40,9 +41,11 @@ impl Remains {
             journals.copy_intact(scratch)
         };
         prepare().map_err(io_failed)?;
+        let options = FjallOptions::default().with_cache(16 * 1024 * 1024);
+        resize(scratch, &options).map_err(|error| cannot_open(error.into()))?;
         // Without a worker, no compaction runs.
         let builder = Database::builder(scratch).worker_threads_unchecked(0);
-        let engine = open_engine(builder, &FjallOptions::default().with_cache(16 * 1024 * 1024))?;
+        let engine = open_engine(builder, &options)?;
         for keyspace in engine.keyspaces() {
             keyspace.tree.flush_active_memtable(0).map_err(|error| cannot_open(error.into()))?;
         }
@@ -92,7 +95,10 @@ impl Remains {
                 match readable(keyspace.tree.get_internal_entry(&key, SeqNo::MAX).map_err(failed))?
                 {
                     Some(Some(current)) if current.key.seqno == entry.key.seqno => {
-                        visit(key.into(), entry.value.into())?;
+                        match self.get(space, &key)? {
+                            Some(value) => visit(key.into(), value)?,
+                            None => is_whole = false,
+                        }
                     }
                     Some(_) => {}
                     None => is_whole = false,
@@ -111,7 +117,7 @@ fn readable<T>(read: Result<T, StorageError>) -> Result<Option<T>, StorageError>
     }
 }
 
-/// Copies a file or a folder, but links to tables, which the engine never changes.
+/// Copies a file or a folder, but links to tables and blob files, which the engine never changes.
 fn mirror(from: &Path, to: &Path) -> io::Result<()> {
     if from.is_dir() {
         fs::create_dir(to)?;
@@ -121,7 +127,7 @@ fn mirror(from: &Path, to: &Path) -> io::Result<()> {
         });
     }
     #[cfg(unix)]
-    if from.parent().is_some_and(|folder| folder.ends_with("tables")) {
+    if from.parent().is_some_and(|folder| folder.ends_with("tables") || folder.ends_with("blobs")) {
         return std::os::unix::fs::symlink(from, to);
     }
     // Not `fs::copy`: the copy of a read-only file must be writable.

@@ -15,11 +15,11 @@ impl FjallStorage {
         self.engine().keyspace(space).rotate_memtable_and_wait().unwrap();
     }
 
-    fn engine(&self) -> Engine {
+    pub(super) fn engine(&self) -> Engine {
         self.with_engine(|engine| Ok(engine.clone())).unwrap()
     }
 
-    async fn put(&self, key: u8, value: &[u8]) -> Result<(), StorageError> {
+    pub(super) async fn put(&self, key: u8, value: &[u8]) -> Result<(), StorageError> {
         let value = Some(Bytes::copy_from_slice(value));
         write_durably(self, vec![(Space::Records, vec![key].into(), value)]).await
     }
@@ -130,10 +130,12 @@ async fn failed_compaction_is_not_repeated() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path()).unwrap();
     for key in [0, 255] {
-        storage.put(key, &noise(10_000)).await.unwrap();
+        // The second table overlaps the first, and stays in level 0.
+        storage.put(0, &noise(400)).await.unwrap();
+        storage.put(key / 2, b"v").await.unwrap();
+        storage.flush(Space::Records);
     }
-    storage.flush(Space::Records);
-    let table = dir.path().join("keyspaces/1/tables/0");
+    let table = dir.path().join("keyspaces/1/tables/1");
     let mut bytes = fs::read(&table).unwrap();
     bytes[100] ^= 1;
     fs::write(table, bytes).unwrap();
@@ -151,7 +153,7 @@ async fn failed_compaction_is_not_repeated() {
     assert!(matches!(open(dir.path()), Err(StorageError::Damaged { .. })));
 }
 
-fn open_with(directory: &Path, memtable_bytes: u64) -> FjallStorage {
+pub(super) fn open_with(directory: &Path, memtable_bytes: u64) -> FjallStorage {
     FjallStorage::open(directory, &FjallOptions { memtable_bytes, ..Default::default() }).unwrap()
 }
 
@@ -204,4 +206,26 @@ fn busy_worker_slows_writes_and_then_refuses_them() {
         assert!(writer.join().unwrap().len() > 90, "the backlog grows in small steps");
     });
     assert_eq!(engine.records.len().unwrap(), 5000);
+}
+
+#[test]
+fn store_can_be_dropped_by_its_own_threads() {
+    for by_writer in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = Arc::new(open(dir.path()).unwrap());
+        let ((go, wait), (done, dropped)) = (sync_channel(1), sync_channel(1));
+        let last = storage.clone();
+        let close = move || {
+            wait.recv().unwrap();
+            drop(last);
+            done.send(()).unwrap();
+        };
+        match by_writer {
+            true => storage.submit(Durability::Disk, Box::new(|_| Box::new(|_| close()))).unwrap(),
+            false => storage.read_elsewhere(ReadFor::Request, Box::new(close)),
+        }
+        drop(storage);
+        go.send(()).unwrap();
+        dropped.recv().unwrap();
+    }
 }

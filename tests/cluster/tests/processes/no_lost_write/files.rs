@@ -71,11 +71,12 @@ pub(super) fn flip_journal(store: &Path, random: &mut StdRng) {
 }
 
 pub(super) fn tables(store: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(store.join("keyspaces/1/tables")).unwrap();
+    let folders = ["keyspaces/1/tables", "keyspaces/1/blobs"].into_iter();
+    let entries = folders.flat_map(|folder| fs::read_dir(store.join(folder)).unwrap());
     entries.map(|entry| entry.unwrap().path()).collect()
 }
 
-/// Damages a data block in each large table of records. Some of these may be out of use.
+/// Damages the data in each large table or blob file. Some of these may be out of use.
 pub(super) fn flip_tables(store: &Path, random: &mut StdRng) {
     for table in tables(store) {
         let length = fs::metadata(&table).unwrap().len() as usize;
