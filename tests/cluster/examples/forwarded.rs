@@ -6,8 +6,13 @@
 //!
 //! Four nodes and the client run in one process. The example prints the CPU time of each request.
 //! Both kinds take turns, so that other load on the machine affects them equally. Linux only.
+//!
+//! With the argument `latency`, it prints the figures for `ops/bench/evaluation.py` instead.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use dynkv_net::Role;
@@ -38,10 +43,14 @@ fn key(at: usize) -> String {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let cluster = Cluster::start(4).await;
+    let is_latency = std::env::args().any(|argument| argument == "latency");
+    let cluster = Cluster::start(if is_latency { 8 } else { 4 }).await;
     let mut peers: BTreeMap<NodeId, Peer> = BTreeMap::new();
     for info in cluster.running().map(|node| node.info().clone()) {
         peers.insert(info.id, cluster.connect(info.id, Role::Writer).await);
+    }
+    if is_latency {
+        return print_latencies(&cluster, &peers).await;
     }
     let homes: Vec<_> = (0..KEYS).map(|at| cluster.homes("b", key(at).as_bytes())).collect();
     for (at, (home, _)) in homes.iter().enumerate() {
@@ -90,4 +99,29 @@ async fn run(
     }
     workers.join_all().await;
     (cpu() - before).as_secs_f64() * 1e6 / KEYS as f64
+}
+
+/// Sends single requests in turn to a home replica and to any node, as a load balancer would.
+/// Prints mean and p99.9 of gets and of puts, in milliseconds.
+async fn print_latencies(cluster: &Cluster, peers: &BTreeMap<NodeId, Peer>) {
+    let all: Vec<&Peer> = peers.values().collect();
+    let value = Bytes::from(vec![7; 1024]);
+    let mut times: [[Vec<f64>; 2]; 2] = Default::default();
+    for at in 0..10_000 {
+        let home = cluster.homes("b", key(at).as_bytes()).0[0];
+        let peer = [&peers[&home], all[at / 2 % all.len()]][at % 2];
+        let ([gets, puts], began) = (&mut times[at % 2], Instant::now());
+        let request = put("b", key(at), at as u128, &value);
+        peer.ask(&request, value.clone()).await.expect("a healthy cluster");
+        puts.push(began.elapsed().as_secs_f64() * 1000.0);
+        let began = Instant::now();
+        peer.ask(&get("b", key(at)), Bytes::new()).await.expect("a healthy cluster");
+        gets.push(began.elapsed().as_secs_f64() * 1000.0);
+    }
+    let figures = |mut times: Vec<f64>| {
+        times.sort_by(f64::total_cmp);
+        [times.iter().sum::<f64>() / times.len() as f64, times[times.len() * 999 / 1000]]
+    };
+    let [client, server] = times.map(|kinds| kinds.map(figures).concat());
+    println!("{}", serde_json::json!({"client chooses": client, "any node forwards": server}));
 }
