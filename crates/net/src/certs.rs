@@ -20,6 +20,7 @@
 //! ```
 
 use std::fmt;
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use data_encoding::BASE64URL_NOPAD;
@@ -32,6 +33,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use thiserror::Error;
 use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
 
 use crate::name::{NameError, PeerName, SCHEME, label};
 use crate::verify::dynkv_uri;
@@ -295,6 +297,26 @@ impl fmt::Debug for CertificateAuthority {
 /// [`CertsError::Read`] or [`CertsError::NotAnAuthority`].
 pub fn cluster_of_ca(cert_pem: &str) -> Result<String, CertsError> {
     authority_of(&parse(&certificate(cert_pem)?)?)
+}
+
+/// The host names and addresses of a certificate, as [`CertificateAuthority::issue_for`] takes
+/// them.
+///
+/// # Errors
+/// [`CertsError::Read`].
+pub fn hosts_of(cert_pem: &str) -> Result<Vec<String>, CertsError> {
+    let der = certificate(cert_pem)?;
+    let parsed = parse(&der)?;
+    let names = parsed.subject_alternative_name().map_err(read_error("certificate"))?;
+    let host = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(name) => Some(name.to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            Some(v4.or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?.to_string())
+        }
+        _ => None,
+    };
+    Ok(names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect())
 }
 
 fn certificate(cert_pem: &str) -> Result<CertificateDer<'static>, CertsError> {

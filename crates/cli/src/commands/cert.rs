@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use dynkv_admin::members::spec::check_address;
 use dynkv_client::ClusterFile;
-use dynkv_client::net::certs::{CertificateAuthority, Validity, cluster_of_ca};
+use dynkv_client::net::certs::{CertificateAuthority, Validity, cluster_of_ca, hosts_of};
 use dynkv_client::net::{PeerName, Role};
 use dynkv_client::ring::NodeId;
 
@@ -127,8 +127,19 @@ struct Token {
 #[derive(Debug, Args)]
 struct Hosts {
     /// A host name or address at which HTTP clients reach this process; may be repeated
+    /// [default: those of the certificate that is overwritten]
     #[arg(long = "host", value_name = "HOST")]
     names: Vec<String>,
+}
+
+impl Hosts {
+    /// The given names, or else those of the `old` certificate, if it can be read.
+    fn or_those_of(self, old: Option<String>) -> Vec<String> {
+        let old = old.filter(|_| self.names.is_empty()).and_then(|pem| hosts_of(&pem).ok());
+        let Some(kept) = old.filter(|names| !names.is_empty()) else { return self.names };
+        output::note(format_args!("the certificate keeps its hosts: {}", kept.join(", ")));
+        kept
+    }
 }
 
 #[derive(Debug, Args)]
@@ -211,16 +222,18 @@ impl Node {
                 .collect::<Result<_, _>>()
                 .map_err(|error| CliError::Usage(format!("{error}")))?,
         };
-        let (mut certificates, mut keys) = (String::new(), String::new());
-        for id in &ids {
-            let name = PeerName::node(ca.cluster(), *id)?;
-            let issued = ca.issue_for(&name, &self.hosts.names, self.issue.validity(2 * 365))?;
-            certificates += &issued.cert_pem;
-            keys += &issued.key_pem;
-        }
         let paths =
             ["pem", "key"].map(|extension| self.out.join(format!("{}.{extension}", self.id)));
         refuse_existing(&paths, self.issue.force)?;
+        let [cert, key] = &paths;
+        let hosts = self.hosts.or_those_of(files::read_text(cert).ok());
+        let (mut certificates, mut keys) = (String::new(), String::new());
+        for id in &ids {
+            let name = PeerName::node(ca.cluster(), *id)?;
+            let issued = ca.issue_for(&name, &hosts, self.issue.validity(2 * 365))?;
+            certificates += &issued.cert_pem;
+            keys += &issued.key_pem;
+        }
         let ca_copy = self.out.join("ca.pem");
         let same_ca = ca_copy.exists() && files::read_text(&ca_copy)? == trusted;
         if !same_ca {
@@ -228,7 +241,6 @@ impl Node {
             refuse_existing(std::slice::from_ref(&ca_copy), self.issue.force)?;
             files::write(&ca_copy, trusted.as_bytes(), Access::Public)?;
         }
-        let [cert, key] = &paths;
         files::write(key, keys.as_bytes(), Access::Private)?;
         files::write(cert, certificates.as_bytes(), Access::Public)?;
         output::line(format_args!("{}\n{}\n{}", cert.display(), key.display(), ca_copy.display()))?;
@@ -253,8 +265,10 @@ impl Client {
         let (ca, trusted) = self.authority.load()?;
         let name =
             PeerName::client(ca.cluster(), &self.name, self.role)?.limited_to(self.bucket)?;
-        let issued = ca.issue_for(&name, &self.hosts.names, self.issue.validity(2 * 365))?;
         refuse_existing(std::slice::from_ref(&self.out), self.issue.force)?;
+        let old = ClusterFile::load(&self.out).ok().map(|file| file.certificate);
+        let hosts = self.hosts.or_those_of(old);
+        let issued = ca.issue_for(&name, &hosts, self.issue.validity(2 * 365))?;
         let file = ClusterFile {
             founding: None,
             cluster: ca.cluster().to_owned(),

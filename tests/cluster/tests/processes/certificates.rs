@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use dynkv_client::ClusterFile;
+use dynkv_net::certs::hosts_of;
 use dynkv_tests::{process::run, wait::eventually};
 use serde_json::Value;
 
@@ -61,4 +63,26 @@ fn new_ca_and_new_certificates_need_no_restart() {
     let mut command = dynkv_tests::process::command(DYN, fleet.dir.path());
     let refused = run(command.args(["get", "b/k", "--cluster"]).arg(first_file));
     refused.fails(6, "not issued by this cluster's CA");
+}
+
+#[test]
+fn renewal_keeps_the_hosts() {
+    let fleet = Fleet::stopped(1);
+    let (ca, certs, file) = (fleet.text("ca"), fleet.text("certs"), fleet.text("gateway.toml"));
+    fleet.run(&["cert", "ca", "--cluster", "fleet", "--dir", &ca]).ok();
+    let node = ["cert", "node", "n1", "--out", &certs];
+    let client =
+        ["cert", "client", "g", "--role", "writer", "--seed", "127.0.0.1:1", "--out", &file];
+    let all = ["db.example", "127.0.0.1", "::1"];
+    for (given, expected) in [(&all[..], &all[..]), (&[], &all), (&["other"], &["other"])] {
+        for command in [&node[..], &client] {
+            let mut args = [command, &["--ca", &ca, "--force"]].concat();
+            args.extend(given.iter().flat_map(|host| ["--host", host]));
+            fleet.run(&args).ok();
+        }
+        let of_node = fs::read_to_string(fleet.path("certs/n1.pem")).unwrap();
+        for pem in [of_node, ClusterFile::load(&file).unwrap().certificate] {
+            assert_eq!(hosts_of(&pem).unwrap(), expected);
+        }
+    }
 }
