@@ -22,7 +22,7 @@ use crate::{
     peers::PeerError,
     placement::{all_placed, losses},
     planted::{self, Bug},
-    storage::{Space, write_durably},
+    storage::{DiskProblem, Space, write_durably},
 };
 
 const PERIOD: Duration = Duration::from_millis(500);
@@ -75,9 +75,13 @@ impl RedundancyWatch {
         } else {
             "partitions are being copied"
         };
+        // A full store lacks no copy by itself, and the remedy is to replace its disk.
+        let disk_problem = core.replica.storage.problem().filter(|problem| {
+            !matches!(problem, DiskProblem::NearlyFull { .. } | DiskProblem::MemoryFull { .. })
+        });
         let obstacles = [
             core.cluster.serving(&view).err().map(|reason| reason.to_string()),
-            core.replica.storage.problem().map(|problem| problem.to_string()),
+            disk_problem.map(|problem| problem.to_string()),
             (!all_placed(core)).then(|| moves.into()),
             hints.filter(|_| !planted::is(Bug::RefilledDespiteHints)),
             is_spreading.then(|| "it sends other replicas what they lack".into()),

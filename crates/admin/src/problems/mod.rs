@@ -110,6 +110,7 @@ pub async fn report(client: &Client) -> Diagnosis {
 fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     let Survey { view, status, health, hints, transfers, redundancy } = survey;
     let mut problems = disks::of_disks(redundancy);
+    let disks_are_missing = problems.iter().any(|problem| problem.severity == Severity::Critical);
     problems.extend(of_nodes(view.digest(), view.features(), status, health));
     if view.membership().is_founded() {
         let w = view.buckets().get(DEFAULT_BUCKET).w.min(view.membership().replicas());
@@ -120,7 +121,8 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     }
     problems.extend(data::of_hints(hints));
     problems.extend(data::of_losses(transfers));
-    problems.extend(data::of_copies(transfers));
+    // Its advice is to wait, which brings no disk back.
+    problems.extend(data::of_copies(transfers).into_iter().filter(|_| !disks_are_missing));
     problems.extend(data::of_transfers(transfers));
     for (node, health) in health.iter().filter_map(NodeAnswer::answered) {
         problems.extend(data::of_counters(node, health));

@@ -83,15 +83,16 @@ fn of_status(status: &StatusReply, health: Option<&HealthReply>) -> Vec<Problem>
         problems.push(Problem::of(Warning, "not_serving", node, &status.reason, help));
     }
     if !status.disk_problem.is_empty() {
-        problems.push(Problem::of(
-            Warning,
-            "disk",
-            node,
-            &status.disk_problem,
-            format!(
+        // Only the memory engine occupies no disk.
+        let help = match status.disk_bytes {
+            0 => format!(
+                "restart {node} with more --memory-bytes, after `dyn node removable {node}`"
+            ),
+            _ => format!(
                 "look at the host with `df -h` and `dmesg`; to replace the node: `dyn cluster plan --join NEW --leave {node}`"
             ),
-        ));
+        };
+        problems.push(Problem::of(Warning, "disk", node, &status.disk_problem, help));
     }
     let warnings = match health {
         Some(health) if !health.warnings.is_empty() => health.warnings.clone(),

@@ -87,7 +87,7 @@ impl SnapshotService {
         let Some((identity, directory)) =
             core.data_dir.lock().as_ref().map(|dir| (dir.identity().clone(), dir.snapshots()))
         else {
-            return Err(refused(FailureCode::Storage, "it has no data directory"));
+            return Err(refused(FailureCode::Storage, "it has no disk: use `dyn export`"));
         };
         // With the id, the files of all nodes can be copied to one folder.
         let path = directory.join(format!("{}.{}.{COMPLETE}", request.name, core.cluster.me.id));

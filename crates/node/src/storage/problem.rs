@@ -51,7 +51,7 @@ pub enum DiskProblem {
     },
     /// A store in memory has reached its limit. Deletes are accepted.
     #[error(
-        "the store in memory is nearly full (its limit is {}): new values are refused. Delete keys, or add nodes",
+        "the store in memory has nine tenths of its {}: new values are refused. Delete keys, or add nodes",
         mebibytes(*bytes_max)
     )]
     MemoryFull {

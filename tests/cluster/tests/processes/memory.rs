@@ -90,3 +90,22 @@ fn memory_engine_is_refilled_after_each_start() {
         assert_eq!(fleet.run(&["get", key, "-r", "1", "--timeout", "30s"]).ok(), key);
     }
 }
+
+#[test]
+fn full_store_does_not_hold_up_a_refill() {
+    let mut fleet = Fleet::start();
+    fleet.in_memory.push("n3");
+    // 47 values take more than nine tenths of 64 MiB in memory, and less than all of it.
+    fs::create_dir(fleet.path("large")).unwrap();
+    for key in 0..47 {
+        fs::write(fleet.path(&format!("large/{key}")), vec![7; 1 << 20]).unwrap();
+    }
+    fleet.run(&["import", &fleet.text("large"), "--bucket", "large"]).ok();
+    fleet.kill(2);
+    fleet.start_node_with(2, "127.0.0.1:0", &["--memory-bytes", "134217728"]);
+    fleet.process(2).wait_for("serving");
+    fleet.write_cluster_file();
+    fleet.run(&["node", "removable", "n1", "--wait"]).ok();
+    let diagnosis = String::from_utf8(fleet.run(&["diag"]).stdout).unwrap();
+    assert!(diagnosis.contains("with more --memory-bytes"), "{diagnosis}");
+}
