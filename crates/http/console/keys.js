@@ -91,6 +91,8 @@ export function render(redraw) {
     return [
         keyForm("#keys/", "Look", view.path, { bucketsToo: true }),
         view.problem && failure(view.problem),
+        !(view.problem || view.keys || view.read || view.buckets) &&
+            h("p", { class: "soft" }, "Asking the nodes…"),
         view.keys && keyList(),
         view.read && [
             summary(redraw),

@@ -1,6 +1,6 @@
 // The nodes: load, disk, hints, repairs and transfers of each, and how they see each other.
 
-import { cluster, colourOf, hintsFor, members, stateOf, transfers } from "./cluster.js";
+import { cluster, colourOf, hintsFor, members, stateOf, strangers, transfers } from "./cluster.js";
 import { h } from "./dom.js";
 import { bytes, count, duration, latency, number } from "./format.js";
 import { graph, spanOf } from "./graph.js";
@@ -30,6 +30,7 @@ export function render() {
 
 function card(member, top) {
     const { node, address, zone, seen } = member;
+    const cuts = strangers(node);
     return h(
         "section",
         { class: "card", "data-key": node, "aria-labelledby": `node-${node}` },
@@ -55,6 +56,7 @@ function card(member, top) {
                 h("dt", {}, "Data"),
                 h("dd", {}, `${count(seen.records, "record")}, ${bytes(seen.disk_bytes)} on disk`),
             ],
+            cuts.length > 0 && [h("dt", {}, "Cut from"), h("dd", { class: "bad" }, cuts.join(", "))],
             hints(node),
             transfer(node),
             repair(node),

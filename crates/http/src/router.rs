@@ -177,7 +177,8 @@ fn request_id(headers: &HeaderMap) -> String {
 /// Finds out who sends the request. Refuses it if that is unknown, unless the path is open to all.
 fn authenticate(request: &mut Request, Access { tokens, origins }: &Access) -> Result<(), Problem> {
     let mut caller = request.extensions().get().cloned().unwrap_or(Caller::Unknown);
-    if caller == Caller::Local {
+    // Without its files, the console could not show why its requests are refused.
+    if caller == Caller::Local && !request.uri().path().starts_with(console::FOLDER) {
         return check_local(request.uri(), request.headers(), origins);
     }
     if is_open(request) {

@@ -92,6 +92,7 @@ async fn requests_have_their_answers() {
         // Only `dyn dev` has it.
         ("GET", "/v1/dev", &[], "", 404, "\"code\":\"no_path\""),
         ("GET", "/v1/kv/b/k", &[("origin", "http://evil.example")], "", 403, "foreign_site"),
+        ("GET", "/console/main.js", &[("origin", "http://proxy.example")], "", 200, "import"),
         // Buckets.
         ("GET", "/v1/buckets/b", &[], "", 200, "\"w\":2"),
         ("PUT", "/v1/buckets/b", &[], "{\"w\":4}", 400, "w = 4 is above n = 3"),

@@ -98,6 +98,7 @@ fn console_shows_a_node_that_stops_is_cut_off_and_returns() {
     let place = console.place_of("Cut off n3");
     browser.click("Cut off n3");
     browser.until_shown("n3: no connection to n1, n2");
+    browser.until_shown("Cut from");
     assert_eq!(console.place_of("Cut off n3"), place);
     console.go("#ring");
     browser.until("cuts on the ring", |_| {
