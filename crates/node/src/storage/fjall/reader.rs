@@ -5,7 +5,7 @@
 //!
 //! - The engine blocks all reads while it registers new files, or removes old files and memtables.
 //!   It does so around each flush and each merge, in any key space. 15 to 400 ms were seen.
-//! - The disk is busy, and the record is not in memory.
+//! - The record is not in memory. Even a fast disk would serve only one read at a time.
 //!
 //! [`Outlook`] foresees both, and other threads read meanwhile.
 
@@ -42,6 +42,12 @@ const THREADS: usize = REQUEST_THREADS + BACKGROUND_THREADS;
 
 /// A read that takes longer has waited.
 const WAITED: Duration = Duration::from_millis(1);
+
+/// A read that takes longer has used the disk. One from memory takes only microseconds.
+const FROM_DISK: Duration = Duration::from_micros(40);
+
+/// If so many of the latest 64 reads have used the disk, the next one is expected to.
+const FROM_DISK_MAX: u32 = 16;
 
 /// How long reads may wait around new files.
 const NEW_FILES: Duration = Duration::from_millis(100);
@@ -114,6 +120,8 @@ pub(super) struct Outlook {
     created: Instant,
     /// Until when reads may wait for other reasons, in milliseconds after `created`.
     until_ms: AtomicU64,
+    /// A bit for each of the latest reads: whether it has used the disk.
+    from_disk: AtomicU64,
     /// When each thread of [`Reader`] began its present read, likewise; or [`IDLE`].
     reading_since_ms: [AtomicU64; THREADS],
 }
@@ -127,6 +135,7 @@ impl Outlook {
             is_flushing: AtomicBool::new(false),
             created: Instant::now(),
             until_ms: AtomicU64::new(0),
+            from_disk: AtomicU64::new(0),
             reading_since_ms: [const { AtomicU64::new(IDLE) }; THREADS],
         }
     }
@@ -148,7 +157,9 @@ impl Outlook {
 
     /// Whether a read may have to wait now.
     pub(super) fn is_bad(&self) -> bool {
-        if self.is_flushing() {
+        if self.is_flushing()
+            || self.from_disk.load(Ordering::Relaxed).count_ones() >= FROM_DISK_MAX
+        {
             return true;
         }
         let now_ms = self.now_ms();
@@ -180,6 +191,9 @@ impl Outlook {
 
     /// Notes how long a read took.
     pub(super) fn note_read(&self, took: Duration) {
+        // A bit that another thread overwrites does no harm.
+        let earlier = self.from_disk.load(Ordering::Relaxed) << 1;
+        self.from_disk.store(earlier | u64::from(took > FROM_DISK), Ordering::Relaxed);
         if took > WAITED {
             self.expect_waits(AFTERMATH_MAX.min(took * 10));
         }
@@ -191,5 +205,21 @@ impl Outlook {
 
     fn expect_waits(&self, time: Duration) {
         self.until_ms.fetch_max(self.now_ms() + time.as_millis() as u64, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_move_while_many_use_the_disk() {
+        let outlook = Outlook::new(FjallOptions::default());
+        for (one_in, moves) in [(16, false), (2, true), (16, false)] {
+            for read in 0..64 {
+                outlook.note_read(if read % one_in == 0 { FROM_DISK * 2 } else { FROM_DISK / 4 });
+            }
+            assert_eq!(outlook.is_bad(), moves, "one in {one_in}");
+        }
     }
 }
