@@ -2,17 +2,22 @@
 """Fills one node with uniform keys, and prints what requests cost. Needs Linux."""
 
 import argparse
+import ctypes
+import mmap
 import os
 import signal
 import subprocess
 import time
+from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from typing import BinaryIO
 
 from nodes import Nodes, cluster
 
 STEPS = ["gets", "mix", "tail", "cold", "idle", "restart", "overwrite", "join"]
 JOIN_S = 7200
+MCL_CURRENT = 1
 
 
 class Measure:
@@ -66,8 +71,21 @@ class Measure:
     def load(self) -> None:
         self.phase("load", "--phases load")
 
+    def files(self) -> Iterator[BinaryIO]:
+        """The tables and blob files of the store."""
+        for path in self.nodes.folder.glob("n1/store/keyspaces/*/*/*"):
+            with suppress(FileNotFoundError), path.open("rb") as file:
+                yield file
+
     def gets(self) -> None:
-        self.phase("gets", f"--phases c --seconds {self.args.seconds}")
+        # Locked, because some hosts evict idle pages within seconds.
+        with ExitStack() as stack:
+            for file in self.files():
+                if os.fstat(file.fileno()).st_size:
+                    stack.enter_context(mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ))
+            if ctypes.CDLL(None).mlockall(MCL_CURRENT) != 0:
+                print("(the files are not locked in memory: see `ulimit -l`)", end=" ")
+            self.phase("gets", f"--phases c --seconds {self.args.seconds}")
 
     def mix(self) -> None:
         rate = self.phase("gets and updates", f"--phases f --seconds {self.args.seconds}")
@@ -80,9 +98,8 @@ class Measure:
         self.phase(f"at the rate {self.args.rate}", f"--phases f {options}")
 
     def cold(self) -> None:
-        for path in self.nodes.folder.glob("n1/store/keyspaces/*/*/*"):
-            with suppress(FileNotFoundError), path.open("rb") as file:
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        for file in self.files():
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         self.phase("gets with a cold page cache", "--phases c --seconds 5")
 
     def idle(self) -> None:
