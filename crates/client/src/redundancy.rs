@@ -80,6 +80,9 @@ impl Client {
         let replies = join_all(members.iter().map(|node| self.redundancy(*node, timeout))).await;
         for (node, reply) in members.iter().zip(replies) {
             let of_node = match reply {
+                Err(Error::Connect { .. }) => {
+                    vec!["its state is unknown, because it cannot be reached".into()]
+                }
                 Err(error) => vec![format!("its state is unknown: {error}")],
                 Ok(reply) if reply.is_refilling => vec![REFILLING.into()],
                 Ok(reply) if reply.obstacles.is_empty() && reply.view != view.digest() => {

@@ -66,7 +66,7 @@ impl Ls {
                     Ok(Exit::Ok)
                 }
                 None => Err(CliError::Unknown(format!(
-                    "{what}: incomplete, with {}: too few replicas answered in some partitions; see `dyn status`, then repeat",
+                    "{what}: incomplete, with {}: too few replicas answered in some partitions; see `dyn diag`, then repeat",
                     text::count(keys, "key")
                 ))),
                 Some(source) if pages == 0 => Err(CliError::Request { what, source }),

@@ -172,7 +172,7 @@ fn conflict(node: NodeId, peer: NodeId, founding: FoundingId, is_empty: bool) ->
             "node {node} has accepted a founding that cannot be completed, because {peer} belongs to founding {founding}. This node has never stored data: stop it, empty its data directory, and start it again"
         ),
         false => format!(
-            "the data of node {node} has another past than that of {peer} and the other members: only some nodes were restored with --whole-cluster. Keep its data directory, and start it on one that matches theirs, or on an empty one"
+            "the data of node {node} has another past than that of {peer} and the other members: only some nodes were restored with --whole-cluster. Keep its data directory, and start it on one that matches theirs (`dyn snapshot restore` with the same snapshot and options), or on an empty one"
         ),
     }
 }

@@ -91,7 +91,8 @@ impl Diff {
         let compared = u64::from(reply.shared) - reply.skipped.len() as u64;
         match (reply.differing.len(), compared) {
             (_, 0) => format!("{what}: not compared"),
-            (0, _) => format!("{what}: equal"),
+            (0, _) if reply.skipped.is_empty() => format!("{what}: equal"),
+            (0, _) => format!("{what}: {compared} compared and equal"),
             (1, 1) => format!("{what}: differs"),
             (differing, _) => {
                 let names: Vec<String> =
@@ -180,6 +181,10 @@ mod tests {
         assert_eq!(
             all.summary(&reply(1, vec![0], vec![])),
             "n1 and n2 share 1 partition: not compared"
+        );
+        assert_eq!(
+            all.summary(&reply(16, vec![0], vec![])),
+            "n1 and n2 share 16 partitions: 15 compared and equal"
         );
         let many = all.summary(&reply(256, vec![], (0..30).collect()));
         assert!(many.contains("30 differ: 0, 1, ") && many.ends_with("19, ..."), "{many}");
