@@ -47,7 +47,7 @@ pub(super) struct Levels {
     pub(super) engine: Engine,
     pub(super) directory: PathBuf,
     pub(super) health: Arc<Health>,
-    outlook: Arc<Outlook>,
+    pub(super) outlook: Arc<Outlook>,
     locks: [[Mutex<()>; LAST + 1]; Space::ALL.len()],
     /// The disk space that running merges may need.
     promised_bytes: AtomicU64,

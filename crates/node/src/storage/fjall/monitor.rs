@@ -24,6 +24,7 @@ use crate::storage::{
         memtables::Memtables,
         merges::{Levels, Merges},
         options::FjallOptions,
+        reader::bytes_from_disk,
         reclaim::{Reclaimer, Store},
     },
 };
@@ -60,10 +61,12 @@ impl Monitor {
         let mut reclaimer = Reclaimer::new(Store::new(levels.clone(), live.clone()));
         let (mut merges, mut in_use) = (Merges::new(levels.clone()), InUse::default());
         let memtables = Memtables::new(options.clone());
+        let outlook = levels.outlook.clone();
         let thread = spawn("dynkv-disk", move || {
             while stopped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
                 memtables.measure(&observer.engine, &observer.health);
                 observer.observe(&directory);
+                outlook.note_disk(bytes_from_disk().unwrap_or_default());
                 in_use.update(&observer.engine);
                 merges.start_due();
                 reclaimer.reclaim_if_useful();

@@ -43,11 +43,9 @@ const THREADS: usize = REQUEST_THREADS + BACKGROUND_THREADS;
 /// A read that takes longer has waited.
 const WAITED: Duration = Duration::from_millis(1);
 
-/// A read that takes longer has used the disk. One from memory takes only microseconds.
-const FROM_DISK: Duration = Duration::from_micros(40);
-
-/// If so many of the latest 64 reads have used the disk, the next one is expected to.
-const FROM_DISK_MAX: u32 = 16;
+/// With so many bytes from the disk for each read, up to a quarter of the reads has waited for it.
+/// Their duration would not tell: a fast disk is as quick as the memory of a slow machine.
+const DISK_BYTES_PER_READ: u64 = 1024;
 
 /// How long reads may wait around new files.
 const NEW_FILES: Duration = Duration::from_millis(100);
@@ -120,8 +118,10 @@ pub(super) struct Outlook {
     created: Instant,
     /// Until when reads may wait for other reasons, in milliseconds after `created`.
     until_ms: AtomicU64,
-    /// A bit for each of the latest reads: whether it has used the disk.
-    from_disk: AtomicU64,
+    /// The reads since the last look at the disk, and the bytes that it had delivered by then.
+    reads: AtomicU64,
+    disk_bytes: AtomicU64,
+    reads_use_disk: AtomicBool,
     /// When each thread of [`Reader`] began its present read, likewise; or [`IDLE`].
     reading_since_ms: [AtomicU64; THREADS],
 }
@@ -135,7 +135,9 @@ impl Outlook {
             is_flushing: AtomicBool::new(false),
             created: Instant::now(),
             until_ms: AtomicU64::new(0),
-            from_disk: AtomicU64::new(0),
+            reads: AtomicU64::new(0),
+            disk_bytes: AtomicU64::new(0),
+            reads_use_disk: AtomicBool::new(false),
             reading_since_ms: [const { AtomicU64::new(IDLE) }; THREADS],
         }
     }
@@ -157,9 +159,7 @@ impl Outlook {
 
     /// Whether a read may have to wait now.
     pub(super) fn is_bad(&self) -> bool {
-        if self.is_flushing()
-            || self.from_disk.load(Ordering::Relaxed).count_ones() >= FROM_DISK_MAX
-        {
+        if self.is_flushing() || self.reads_use_disk.load(Ordering::Relaxed) {
             return true;
         }
         let now_ms = self.now_ms();
@@ -191,12 +191,18 @@ impl Outlook {
 
     /// Notes how long a read took.
     pub(super) fn note_read(&self, took: Duration) {
-        // A bit that another thread overwrites does no harm.
-        let earlier = self.from_disk.load(Ordering::Relaxed) << 1;
-        self.from_disk.store(earlier | u64::from(took > FROM_DISK), Ordering::Relaxed);
+        self.reads.fetch_add(1, Ordering::Relaxed);
         if took > WAITED {
             self.expect_waits(AFTERMATH_MAX.min(took * 10));
         }
+    }
+
+    /// Notes the latest value of [`bytes_from_disk`].
+    pub(super) fn note_disk(&self, bytes: u64) {
+        let new_bytes = bytes.saturating_sub(self.disk_bytes.swap(bytes, Ordering::Relaxed));
+        let reads = self.reads.swap(0, Ordering::Relaxed);
+        let use_disk = reads > 0 && new_bytes >= reads * DISK_BYTES_PER_READ;
+        self.reads_use_disk.store(use_disk, Ordering::Relaxed);
     }
 
     pub(super) fn expect_new_files(&self) {
@@ -208,18 +214,25 @@ impl Outlook {
     }
 }
 
+/// The bytes that this process has read past the page cache. Only Linux tells them.
+pub(super) fn bytes_from_disk() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/self/io").ok()?;
+    text.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn reads_move_while_many_use_the_disk() {
-        let outlook = Outlook::new(FjallOptions::default());
-        for (one_in, moves) in [(16, false), (2, true), (16, false)] {
-            for read in 0..64 {
-                outlook.note_read(if read % one_in == 0 { FROM_DISK * 2 } else { FROM_DISK / 4 });
-            }
-            assert_eq!(outlook.is_bad(), moves, "one in {one_in}");
+        let (outlook, mut bytes) = (Outlook::new(FjallOptions::default()), 0);
+        for (reads, pages, moves) in [(64, 4, false), (64, 32, true), (64, 0, false), (0, 9, false)]
+        {
+            (0..reads).for_each(|_| outlook.note_read(Duration::ZERO));
+            bytes += pages * 4096;
+            outlook.note_disk(bytes);
+            assert_eq!(outlook.is_bad(), moves, "{pages} pages for {reads} reads");
         }
     }
 }
