@@ -37,6 +37,7 @@ def draw(name: str, labels: tuple[str, str], ticks: list[str], series: Series, b
             style = f"C{index // 2}o{'-' if index % 2 else ':'}"
             axes.semilogy(places, values, style, label=label)
             axes.yaxis.set_major_formatter("{x:g}")
+            axes.yaxis.set_minor_formatter(plot.LogFormatter())
     axes.set_xticks(places, ticks)
     axes.set(xlabel=labels[0], ylabel=labels[1])
     figure.legend(loc="outside upper center", ncols=len(series), frameon=False)

@@ -6,6 +6,8 @@
 # The options are those of size.py. Environment:
 #   DYN, OLD   the two binaries; built here if unset
 #   TMPDIR     the folder for the data
+#
+# At this size, the engine of 0.1.1 can stop flushing. Its memory then grows by gigabytes.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 target=${CARGO_TARGET_DIR:-$root/target}
