@@ -80,8 +80,9 @@ impl ClusterView {
         let added = history.merge(more)?;
         let mut nodes = self.nodes.clone();
         for info in infos {
-            // The information with the higher boot counter is newer.
-            if nodes.get(&info.id).is_none_or(|known| known.boot < info.boot) {
+            // The information with the higher boot counter is newer. A new disk may repeat a
+            // counter: then gossip decides among the nodes, and the client follows them.
+            if nodes.get(&info.id).is_none_or(|known| known.boot <= info.boot) {
                 nodes.insert(info.id, info);
             }
         }
@@ -143,5 +144,20 @@ impl fmt::Debug for ClusterView {
             .field("entries", &self.history.len())
             .field("nodes", &self.nodes)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_disk_with_the_same_boot_counter_is_found() {
+        let (mut view, id) = (ClusterView::new(), "n1".parse().unwrap());
+        for (boot, address, expected) in [(2, "a:1", "a:1"), (2, "b:1", "b:1"), (1, "c:1", "b:1")] {
+            let info = NodeInfo { id, address: address.into(), boot, disk: 1, version: "".into() };
+            view = view.with(&History::default(), vec![info]).unwrap().unwrap_or(view);
+            assert_eq!(view.node(&id).unwrap().address, expected);
+        }
     }
 }
