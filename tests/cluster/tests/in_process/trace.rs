@@ -9,6 +9,7 @@ use dynkv_ring::NodeId;
 use dynkv_tests::{
     cluster::{Cluster, id},
     peer::{get, put},
+    wait::eventually,
 };
 
 /// Whether `node` has done something that contains `text`.
@@ -34,10 +35,14 @@ async fn trace_names_the_coordinator_and_what_each_replica_did() {
     }
     assert!(has(&trace, None, "writes to") && has(&trace, None, "has the answer"), "{trace:?}");
 
-    let trace = Trace::default();
-    client.get("b", "k").r(3).trace(&trace).await.expect("a get");
-    let same = trace.steps().iter().filter(|step| step.text.contains("the same state")).count();
-    assert_eq!(same, 2, "{trace:?}");
+    // While its own reads may wait, a coordinator has no digest to send.
+    let trace = eventually("both replicas confirm the digest", async || {
+        let trace = Trace::default();
+        client.get("b", "k").r(3).trace(&trace).await.expect("a get");
+        let same = trace.steps().iter().filter(|step| step.text.contains("the same state")).count();
+        (same == 2).then_some(trace)
+    })
+    .await;
     assert!(!trace.steps().iter().any(|step| step.text.contains("behind")), "{trace:?}");
 
     cluster.stop(n3).await;

@@ -47,6 +47,9 @@ const WAITED: Duration = Duration::from_millis(1);
 /// Their duration would not tell: a fast disk is as quick as the memory of a slow machine.
 const DISK_BYTES_PER_READ: u64 = 1024;
 
+/// Fewer reads hardly wait for each other, and the bytes are likely those of other work.
+const READS_MIN: u64 = 64;
+
 /// How long reads may wait around new files.
 const NEW_FILES: Duration = Duration::from_millis(100);
 
@@ -201,7 +204,7 @@ impl Outlook {
     pub(super) fn note_disk(&self, bytes: u64) {
         let new_bytes = bytes.saturating_sub(self.disk_bytes.swap(bytes, Ordering::Relaxed));
         let reads = self.reads.swap(0, Ordering::Relaxed);
-        let use_disk = reads > 0 && new_bytes >= reads * DISK_BYTES_PER_READ;
+        let use_disk = reads >= READS_MIN && new_bytes >= reads * DISK_BYTES_PER_READ;
         self.reads_use_disk.store(use_disk, Ordering::Relaxed);
     }
 
@@ -227,7 +230,7 @@ mod tests {
     #[test]
     fn reads_move_while_many_use_the_disk() {
         let (outlook, mut bytes) = (Outlook::new(FjallOptions::default()), 0);
-        for (reads, pages, moves) in [(64, 4, false), (64, 32, true), (64, 0, false), (0, 9, false)]
+        for (reads, pages, moves) in [(64, 4, false), (64, 32, true), (64, 0, false), (9, 9, false)]
         {
             (0..reads).for_each(|_| outlook.note_read(Duration::ZERO));
             bytes += pages * 4096;
