@@ -18,6 +18,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     FoundingAcceptReply FoundingPrepare FoundingPrepareReply FoundingTell FoundingTellReply Freeze
     FreezeReply GcDecide GcDecideReply GcDrop GcDropReply GcMarks GcMarksReply GcPrepare
     GcPrepareReply Get GetReply Gossip GossipReply Hints HintsReply InspectKey InspectKeyReply
+    ChangeMap Clock ClockReply FullGetReply GcClock GcClockReply GcDropBefore PutWith
     Health HealthReply Progress ProgressReply
     LimitTransfers LimitTransfersReply List ListBuckets ListBucketsReply ListReply Metrics
     MetricsReply Propose ProposeReply Put PutLookup PutLookupReply PutReply ReconfigAccept
@@ -41,6 +42,7 @@ fuzz_target!(|data: &[u8]| {
     if let Some((first, header)) = data.split_first() {
         DECODERS[usize::from(*first) % DECODERS.len()](header);
     }
+    let _ = MapRead::decode(data);
     let mut body = Bytes::copy_from_slice(data);
     while let Ok(Some(_)) = take_copied(&mut body) {}
 });

@@ -10,7 +10,8 @@
 //! | no answer yet, for too long | also the next node | also the next node | wait |
 //!
 //! A put keeps its id in all attempts. Once the outcome of one attempt is unknown, the put stays
-//! unknown until an attempt succeeds: a later refusal says nothing about the earlier attempt.
+//! unknown until an attempt succeeds: a later refusal says nothing about the earlier attempt. Only
+//! a failed condition does, because the node asks for the earlier attempts before it says so.
 
 use std::fmt;
 use std::time::Duration;
@@ -27,6 +28,8 @@ pub(crate) enum RetryPolicy {
     Read,
     /// Always, with the same put id and marked as a retry, so that it takes effect once.
     Put,
+    /// Like `Put`, but one attempt at a time: a node can then tell whether all have failed.
+    Conditional,
     /// Only if no earlier attempt can have been carried out.
     Once,
 }
@@ -139,13 +142,13 @@ impl Attempts {
         let error = NodeError { node, code: None, message };
         match self.policy {
             RetryPolicy::Read => self.silent = Some(error),
-            RetryPolicy::Put | RetryPolicy::Once => self.note_unknown(error),
+            _ => self.note_unknown(error),
         }
     }
 
     /// Whether another node may be asked before the present one has failed.
     pub(crate) fn may_overtake(&self) -> bool {
-        self.policy != RetryPolicy::Once
+        matches!(self.policy, RetryPolicy::Read | RetryPolicy::Put)
     }
 
     /// The nodes that may have carried out an earlier attempt.
@@ -169,7 +172,7 @@ impl Attempts {
         let share = match self.policy {
             RetryPolicy::Read => 2 << 2u32.saturating_sub(self.count),
             RetryPolicy::Put if self.asks_same_node => 4,
-            RetryPolicy::Put => 2,
+            RetryPolicy::Put | RetryPolicy::Conditional => 2,
             RetryPolicy::Once => 1,
         };
         (left / share).max(ATTEMPT_LIMIT_MIN).min(left)
@@ -197,7 +200,7 @@ impl Attempts {
                         self.silent = Some(error);
                         NextStep::NextNode
                     }
-                    RetryPolicy::Put => {
+                    RetryPolicy::Put | RetryPolicy::Conditional => {
                         self.note_unknown(error);
                         NextStep::NextNode
                     }
@@ -211,6 +214,10 @@ impl Attempts {
                     if is_unknown {
                         self.unknown = Some(error);
                     } else {
+                        // The node has made sure that no earlier attempt was or will be applied.
+                        if code == FailureCode::Condition {
+                            self.unknown = None;
+                        }
                         self.refused = Some((code, error));
                     }
                     return NextStep::GiveUp;
@@ -303,6 +310,9 @@ fn is_final(code: FailureCode) -> bool {
             | FailureCode::SiblingLimit
             | FailureCode::Forbidden
             | FailureCode::Founded
+            | FailureCode::Condition
+            | FailureCode::ChangeTime
+            | FailureCode::MapFull
             // Another node may accept the change, but only because it lacks the newer history.
             | FailureCode::HistoryMoved
     )

@@ -21,6 +21,7 @@ use crate::{
     SetBackgroundShare, Snapshots, Status, StopRepair, StopVerify, Transfers, Trees, Verify,
     VerifyStatus,
 };
+use crate::{ChangeMap, Fetched, Next, Update};
 
 /// How long to wait for a seed that belongs to a founding after one without has answered.
 const FOUNDED_SEED_WAIT: Duration = Duration::from_millis(500);
@@ -177,6 +178,26 @@ impl Client {
     /// Without a context it deletes nothing. See [`Delete`] for the other options.
     pub fn delete(&self, bucket: impl Into<String>, key: impl Into<Bytes>) -> Delete {
         Delete::new(self.inner.clone(), bucket.into(), key.into())
+    }
+
+    /// Reads a key, and writes what `change` makes of it unless the key has changed meanwhile. Then
+    /// it starts over. See [`Update`].
+    pub fn update<F, N>(
+        &self,
+        bucket: impl Into<String>,
+        key: impl Into<Bytes>,
+        change: F,
+    ) -> Update<F>
+    where
+        F: FnMut(&Fetched) -> N,
+        N: Into<Next>,
+    {
+        Update::new(self.inner.clone(), bucket.into(), key.into(), change)
+    }
+
+    /// Changes a map or a set that the store merges. See [`ChangeMap`]; [`Fetched::map`] reads it.
+    pub fn change(&self, bucket: impl Into<String>, key: impl Into<Bytes>) -> ChangeMap {
+        ChangeMap::new(self.inner.clone(), bucket.into(), key.into())
     }
 
     /// Lists the keys of a bucket, page by page. See [`List`].

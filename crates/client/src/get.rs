@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Frame, GetReply, Hops, PutId, display_dot};
+use dynkv_proto::{Digest, Element, Frame, FullGetReply, Hops, PutId, display_dot, tag_of};
 use dynkv_ring::Position;
 use dynkv_vclock::HybridTime;
 
@@ -126,11 +126,20 @@ impl IntoFuture for Get {
 }
 
 fn read(frame: &Frame) -> Result<Answer<Fetched>, AttemptError> {
-    let reply: GetReply = read_reply(frame)?;
-    let mut body = frame.body.clone();
+    fetched(read_reply(frame)?, frame.body.clone())
+}
+
+/// Checks the values in `body`, and joins them with their headers.
+pub(crate) fn fetched(
+    reply: FullGetReply,
+    mut body: Bytes,
+) -> Result<Answer<Fetched>, AttemptError> {
+    let (now_ms, expiries) = reply.expiry.unwrap_or_default();
+    let mut expiries = expiries.into_iter();
     let mut siblings = Vec::with_capacity(reply.versions.len());
     for header in reply.versions {
-        let (dot, version) = header
+        let expires_ms = expiries.next().flatten();
+        let (dot, mut version) = header
             .into_version(&mut body)
             .map_err(|error| AttemptError::Damaged(error.to_string()))?;
         if !version.is_intact() {
@@ -141,7 +150,14 @@ fn read(frame: &Frame) -> Result<Answer<Fetched>, AttemptError> {
         if version.tombstone {
             continue;
         }
+        let element = Element::of(&version);
+        if element.is_some() {
+            version.meta.clear();
+        }
         siblings.push(Sibling {
+            element,
+            expires_ms,
+            ttl: expires_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now_ms))),
             value: version.value,
             dot: display_dot(&dot),
             time: version.time,
@@ -157,7 +173,13 @@ fn read(frame: &Frame) -> Result<Answer<Fetched>, AttemptError> {
         )));
     }
     let context = Context::received(reply.context.0);
-    let fetched = Fetched { siblings, context, replicas: reply.replicas, homes: reply.homes };
+    let fetched = Fetched {
+        siblings,
+        context,
+        replicas: reply.replicas,
+        homes: reply.homes,
+        concurrent_delete: reply.concurrent_delete,
+    };
     Ok(Answer {
         value: fetched,
         view: reply.view,
@@ -180,6 +202,12 @@ pub struct Fetched {
     pub replicas: u8,
     /// The number of home replicas that answered.
     pub homes: u8,
+    /// Whether the key was also deleted, by a delete that a writer of these values had not seen.
+    /// Treat the key as absent if the delete should win, as a logout should.
+    ///
+    /// The next write with this context ends the report, and so does garbage collection after the
+    /// bucket's `grace_ms`. An `lww` bucket keeps only the later of the two, and never reports it.
+    pub concurrent_delete: bool,
 }
 
 impl Fetched {
@@ -191,7 +219,12 @@ impl Fetched {
         }
     }
 
-    /// Whether the key has no value: it was never written, or it was deleted.
+    /// Names these values, for [`Put::if_tag`](crate::Put::if_tag). Zero for an absent key.
+    pub fn tag(&self) -> Digest {
+        tag_of(self.siblings.iter().map(|sibling| sibling.put_id))
+    }
+
+    /// Whether the key has no value: it was never written, was deleted, or has expired.
     pub fn is_absent(&self) -> bool {
         self.siblings.is_empty()
     }
@@ -213,4 +246,10 @@ pub struct Sibling {
     pub meta: BTreeMap<String, String>,
     /// The id of the put that wrote it.
     pub put_id: PutId,
+    /// When it expires, in milliseconds since 1970 by the clocks of the cluster.
+    pub expires_ms: Option<u64>,
+    /// The time that was left until then when it was read.
+    pub ttl: Option<Duration>,
+    /// What it means, if it is part of a map or a set. [`Fetched::map`] gathers these.
+    pub element: Option<Element>,
 }

@@ -34,6 +34,8 @@ pub(crate) struct Inner {
     pub(crate) refresh_cause: Mutex<Option<(Digest, Instant)>>,
     pub(crate) health: Mutex<Health>,
     pub(crate) redirects: Mutex<Redirects>,
+    /// The time of the cluster in milliseconds since 1970, and when a node has told it.
+    pub(crate) clock: Mutex<Option<(u64, Instant)>>,
     random: Mutex<StdRng>,
     /// Aborts the task that refreshes the view periodically.
     pub(crate) refresher: OnceLock<AbortHandle>,
@@ -63,6 +65,7 @@ impl Inner {
             refresh_cause: Mutex::default(),
             health: Mutex::default(),
             redirects: Mutex::default(),
+            clock: Mutex::default(),
             random: Mutex::new(random),
             refresher: OnceLock::new(),
         })

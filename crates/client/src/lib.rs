@@ -5,6 +5,7 @@
 //! - **Connect**: [`ClusterFile`], [`Client`], [`Options`].
 //! - **Read and write**: [`Client::get`], [`Client::put`], [`Client::delete`], [`Client::list`].
 //!   Each returns a builder; await it to send the request.
+//! - **Change without merge code**: [`Client::update`], [`Client::change`], [`Fetched::map`].
 //! - **Pass on what was read**: [`Context`].
 //! - **Handle failures**: [`Error`], and [`Trace`] to see why a request takes long.
 //! - **Operate a cluster**: [`ClusterView`], and the other methods of [`Client`], from
@@ -29,6 +30,8 @@ mod key;
 mod list;
 mod load;
 mod maintenance;
+mod map;
+mod map_change;
 mod open_attempts;
 mod options;
 mod pool;
@@ -39,6 +42,7 @@ mod refresh;
 mod request;
 mod trace;
 mod transfers;
+mod update;
 mod view;
 
 pub use admin::{Apply, CreateCluster, DrainHints, Hints, Metrics, Propose, Status};
@@ -56,10 +60,13 @@ pub use maintenance::{
     Diff, InspectKey, NodeHealth, Repair, RepairStatus, StopRepair, StopVerify, Trees, Verify,
     VerifyStatus,
 };
+pub use map::{Map, MapContext};
+pub use map_change::ChangeMap;
 pub use options::Options;
 pub use put::{Delete, Put, Stored};
 pub use trace::{Trace, TracedStep};
 pub use transfers::{LimitTransfers, NodeProgress, SetBackgroundShare, Transfers};
+pub use update::{Next, Update};
 pub use view::ClusterView;
 
 pub use dynkv_net as net;

@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    ContextError, ContextToken, FailureCode, Frame, Hops, PutId, PutReply, display_dot, value_hash,
+    ContextError, ContextToken, Digest, FailureCode, Feature, Frame, Hops, Lifetime, PutId,
+    PutReply, PutWith, display_dot, value_hash,
 };
 use dynkv_ring::{NodeId, Position};
 use dynkv_vclock::Dot;
@@ -21,7 +22,7 @@ use crate::client::deadline;
 use crate::inner::Inner;
 use crate::key::check_key;
 use crate::request::{Answer, Routing, Target, read_reply};
-use crate::{Context, Error, Trace};
+use crate::{Context, Error, Fetched, Trace};
 
 /// The common part of puts and deletes.
 #[derive(Clone)]
@@ -40,6 +41,8 @@ struct Write {
     timeout: Option<Duration>,
     put_id: Option<PutId>,
     retry: bool,
+    lifetime: Lifetime,
+    if_tag: Option<Digest>,
     trace: Option<Trace>,
 }
 
@@ -60,6 +63,8 @@ impl Write {
             timeout: None,
             put_id: None,
             retry: false,
+            lifetime: Lifetime::OfBucket,
+            if_tag: None,
             trace: None,
         }
     }
@@ -93,10 +98,24 @@ impl Write {
         };
         let deadline = deadline(&inner, self.timeout);
         inner.ensure_founded(deadline).await.map_err(failed)?;
+        let (lifetime, if_tag) = (self.lifetime, self.if_tag);
+        let is_plain = lifetime == Lifetime::OfBucket && if_tag.is_none();
+        if !is_plain {
+            lifetime.check().map_err(|error| Error::refused(FailureCode::Invalid, error))?;
+            inner.ensure_enabled(Feature::Data, deadline).await.map_err(failed)?;
+        }
+        let partition = position.partition(inner.view().ring().partitions());
+        let (preferred, retry) = match if_tag {
+            // Other nodes would forward the write to this one.
+            Some(_) => {
+                (inner.view().ring().homes(partition).first().copied(), RetryPolicy::Conditional)
+            }
+            None => (preferred, RetryPolicy::Put),
+        };
         let routing = Routing {
-            target: Target::Partition(position.partition(inner.view().ring().partitions())),
+            target: Target::Partition(partition),
             preferred,
-            retry: RetryPolicy::Put,
+            retry,
             class: Class::Foreground,
             deadline,
             trace: self.trace.clone(),
@@ -127,7 +146,12 @@ impl Write {
                 attempts.count().saturating_add(if self.retry { FIRST_RESUMED_ATTEMPT } else { 0 });
             // Stays `None` for a resumed write: the nodes that were asked before are not known.
             message.tried = (attempts.is_retry() && !self.retry).then(|| attempts.tried().to_vec());
-            Frame::new(&message, value.clone())
+            match is_plain {
+                true => Frame::new(&message, value.clone()),
+                false => {
+                    Frame::new(&PutWith { put: message.clone(), lifetime, if_tag }, value.clone())
+                }
+            }
         };
         // The nodes name the put id in their logs, too.
         let span = tracing::debug_span!("put", %put_id);
@@ -158,7 +182,7 @@ fn fastest(context: &Context, position: Position) -> Result<Option<NodeId>, Erro
     }
 }
 
-fn read(frame: &Frame) -> Result<Answer<Stored>, AttemptError> {
+pub(crate) fn read(frame: &Frame) -> Result<Answer<Stored>, AttemptError> {
     let reply: PutReply = read_reply(frame)?;
     let stored = Stored {
         context: Context::received(reply.context.0),
@@ -184,6 +208,23 @@ macro_rules! write_settings {
             /// that it covers. Without a context it replaces nothing.
             pub fn context(mut self, context: &Context) -> $type {
                 self.0.context = Some(context.clone());
+                self
+            }
+
+            /// Writes only if the key still has exactly the values of this read, and replaces them.
+            ///
+            /// Otherwise the write fails with
+            /// [`FailureCode::Condition`](dynkv_proto::FailureCode::Condition). Of several racing
+            /// writers one wins, as long as the nodes agree which of them are up. While a node fails
+            /// or the network is cut, several can win.
+            pub fn if_unchanged(self, read: &Fetched) -> $type {
+                self.context(&read.context).if_tag(read.tag())
+            }
+
+            /// Like [`if_unchanged`](Self::if_unchanged), with the [tag](Fetched::tag) of a read or
+            /// of a conditional [write](Stored::tag).
+            pub fn if_tag(mut self, tag: Digest) -> $type {
+                self.0.if_tag = Some(tag);
                 self
             }
 
@@ -292,6 +333,22 @@ impl Put {
         Put(Write::new(inner, bucket, key, value, false))
     }
 
+    /// Writes only if the key has no value. See [`if_unchanged`](Put::if_unchanged).
+    pub fn if_absent(self) -> Put {
+        self.if_tag(Digest::default())
+    }
+
+    /// Lets the value expire after this time, from 1 ms to 100 years. Default: the bucket's `ttl`.
+    pub fn ttl(self, ttl: Duration) -> Put {
+        self.lifetime(Lifetime::ForMs(ttl.as_millis().try_into().unwrap_or(u64::MAX)))
+    }
+
+    /// Like [`ttl`](Put::ttl), also for values that never expire, or at a given time.
+    pub fn lifetime(mut self, lifetime: Lifetime) -> Put {
+        self.0.lifetime = lifetime;
+        self
+    }
+
     /// A MIME type to store with the value. Default: none.
     pub fn content_type(mut self, content_type: impl Into<String>) -> Put {
         self.0.content_type = content_type.into();
@@ -354,4 +411,11 @@ pub struct Stored {
     ///
     /// The second copy can appear as a sibling, even after the value was overwritten.
     pub possible_duplicate: bool,
+}
+
+impl Stored {
+    /// The [tag](Fetched::tag) of the key while the value of this put is its only one.
+    pub fn tag(&self) -> Digest {
+        dynkv_proto::tag_of([self.put_id])
+    }
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dynkv_net::{CallError, Class, Connection};
-use dynkv_proto::{Digest, Failure, FailureCode, Frame, Message, TraceStep, kinds};
+use dynkv_proto::{
+    Digest, Failure, FailureCode, Feature, FeatureDisabled, Frame, Message, TraceStep, kinds,
+};
 use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
@@ -140,6 +142,22 @@ impl Inner {
             self.cluster
         );
         Err(Error::refused(FailureCode::NotServing, message))
+    }
+
+    /// Returns an error unless the cluster has enabled `feature`.
+    pub(crate) async fn ensure_enabled(
+        &self,
+        feature: Feature,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let is_enabled = || self.view().features().is_enabled(feature);
+        if !is_enabled() {
+            self.refresh(None, deadline).await?;
+        }
+        match is_enabled() {
+            true => Ok(()),
+            false => Err(Error::refused(FailureCode::Invalid, FeatureDisabled { feature })),
+        }
     }
 
     /// Returns a connection to `node`. If other nodes can be asked, it must not take long.

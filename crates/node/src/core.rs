@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dynkv_proto::{Recoveries, Warning, WarningKind};
+use dynkv_proto::{Feature, Recoveries, Warning, WarningKind};
 use dynkv_ring::FoundingId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -10,10 +10,11 @@ use tokio::time::Instant;
 use crate::{
     background::{Background, Work},
     cluster::{Cluster, configurations::Configurations},
-    data_dir::DataDir,
+    data_dir::{DataDir, FORMAT},
     env::Env,
     metrics::{Metrics, UnusualKeys},
-    peers::{Peers, expiry_warnings, gossip::GossipState},
+    peers::{Peers, clocks::ClusterTime, expiry_warnings, gossip::GossipState},
+    planted::{self, Bug},
     replica::Replica,
     storage::{ReadFor, StorageError, read_apart},
 };
@@ -75,15 +76,39 @@ impl Core {
         }
     }
 
-    /// Raises the format of the data directory if the history has entries about recoveries. Older
-    /// versions would ignore them.
-    pub(crate) fn note_recoveries(&self) {
-        if self.cluster.view().recoveries != Recoveries::default()
-            && let Some(dir) = &mut *self.data_dir.lock()
-            && let Err(error) = dir.note_recovery(self.cluster.me.disk)
-        {
+    /// Raises the format of the data directory if the history has entries about recoveries, or
+    /// allows data that older versions would misread.
+    pub(crate) fn note_format(&self) {
+        let (view, disk) = (self.cluster.view(), self.cluster.me.disk);
+        let Some(dir) = &mut *self.data_dir.lock() else { return };
+        let mut noted = Ok(());
+        if view.recoveries != Recoveries::default() {
+            noted = dir.note_recovery(disk);
+        }
+        if view.features.is_enabled(Feature::Data) {
+            noted = noted.and_then(|()| dir.raise_format(FORMAT, dir.disk));
+        }
+        if let Err(error) = noted {
             tracing::warn!(%error, "the format was not noted in the data directory");
         }
+    }
+
+    /// The time of the cluster. `None` until this node has heard the clock of another member,
+    /// unless it is the only one.
+    pub(crate) fn now(&self) -> Option<ClusterTime> {
+        let own_ms = self.env.wall_ms();
+        let own = ClusterTime { earliest_ms: own_ms, latest_ms: own_ms };
+        let is_alone = || self.cluster.view().membership.members().nth(1).is_none();
+        match self.peers.clocks.now(own_ms) {
+            _ if planted::is(Bug::TimeOfOwnClock) => Some(own),
+            None if is_alone() || planted::is(Bug::TimeWithoutPeers) => Some(own),
+            heard => heard,
+        }
+    }
+
+    /// A time that has certainly passed; 0 if this node does not know the time yet.
+    pub(crate) fn passed_ms(&self) -> u64 {
+        self.now().map_or(0, |now| now.earliest_ms)
     }
 
     /// By how many milliseconds this node's clock is ahead of those of most other members

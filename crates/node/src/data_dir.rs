@@ -24,8 +24,11 @@ use crate::{
     storage::{FjallStorage, problem::explain},
 };
 
-/// The latest format: that of a store with blob files.
-pub(crate) const FORMAT: u32 = 3;
+/// The latest format: that of a store that may have expiring values and maps.
+pub(crate) const FORMAT: u32 = 4;
+
+/// The format of an older store with blob files.
+pub(crate) const FORMAT_OF_BLOBS: u32 = 3;
 
 /// An older store has format 1, which older versions open, until its history says that a disk has
 /// returned, was given up or was restored.
@@ -310,7 +313,7 @@ impl DataDir {
 
     /// Puts the converted store in the place of the store, and deletes that.
     pub(crate) fn end_conversion(&mut self) -> Result<(), DataDirError> {
-        self.raise_format(FORMAT, self.disk)?;
+        self.raise_format(FORMAT_OF_BLOBS, self.disk)?;
         self.swap(&self.converting(self.boot), &self.converting(0))?;
         self.remove_copies()
     }
@@ -532,7 +535,7 @@ mod tests {
         assert!(matches!(open(dir.path(), "other", "n1"), Err(DataDirError::OtherCluster { .. })));
 
         let file = dir.path().join("node.json");
-        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 3", "\"format\": 9");
+        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 4", "\"format\": 9");
         fs::write(&file, &newer).unwrap();
         fs::remove_file(dir.path().join("lock")).unwrap();
         assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Format { found: 9, .. })));

@@ -158,6 +158,20 @@ bugs! {
     RefilledWithoutSpreading,
     /// Garbage is collected while a missing disk is still a replica.
     GcWithoutMissingDisk,
+    /// A node stamps and hides expiring values by its own clock.
+    TimeOfOwnClock,
+    /// A node that has heard no other clock trusts its own.
+    TimeWithoutPeers,
+    /// A get shows expired values.
+    ExpiredShown,
+    /// Any home replica coordinates a conditional write.
+    ConditionAtAnyReplica,
+    /// A condition is checked against the coordinator's copy alone.
+    ConditionWithoutRead,
+    /// A retry is refused as not done although an earlier attempt may have been applied.
+    ConditionAlwaysCertain,
+    /// The elements of a map get dots of the coordinator.
+    ElementsOfCoordinator,
     // The bugs from here on concern garbage collection: see `Bug::is_of_gc`.
     /// A tombstone is removed after its grace period without asking other nodes.
     TombstoneByTime,
@@ -190,4 +204,10 @@ bugs! {
     CompactionKeepsActor,
     /// A tree is not updated when a record is removed.
     TreeNotTold,
+    /// The cutoff of a round comes from the clock of its issuer.
+    CutoffOfOneClock,
+    /// A change of a map is applied although its id is below the floor.
+    ChangeBelowFloor,
+    /// A round forgets the ids of changes that are younger than its cutoff.
+    YoungChangesForgotten,
 }

@@ -10,7 +10,7 @@ use serde::{
 use thiserror::Error;
 
 use crate::{
-    DecodeError,
+    BUCKET_TTL_KIND, BucketTtl, DecodeError,
     array::array,
     frame::{from_cbor, to_cbor},
 };
@@ -406,6 +406,8 @@ pub struct Buckets {
     set: BTreeMap<String, BucketProperties>,
     /// The properties of all other buckets.
     default: BucketProperties,
+    /// The default lifetimes, in milliseconds.
+    ttls_ms: BTreeMap<String, u64>,
 }
 
 impl Buckets {
@@ -418,9 +420,26 @@ impl Buckets {
                 && let Ok(change) = BucketChange::from_payload(payload)
             {
                 buckets.apply(&change);
+            } else if let Change::Other { kind: BUCKET_TTL_KIND, payload } = entry.change()
+                && let Ok(BucketTtl { bucket, ttl_ms }) = BucketTtl::from_payload(payload)
+            {
+                match ttl_ms {
+                    Some(ttl_ms) => buckets.ttls_ms.insert(bucket, ttl_ms),
+                    None => buckets.ttls_ms.remove(&bucket),
+                };
             }
         }
         buckets
+    }
+
+    /// The lifetime of values whose put names none, in milliseconds. [`BucketTtl`] sets it.
+    pub fn ttl_ms(&self, bucket: &str) -> Option<u64> {
+        self.ttls_ms.get(bucket).copied()
+    }
+
+    /// The buckets with a [default lifetime](Buckets::ttl_ms), sorted by name.
+    pub fn ttls_ms(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.ttls_ms.iter().map(|(name, ttl_ms)| (name.as_str(), *ttl_ms))
     }
 
     fn apply(&mut self, change: &BucketChange) {

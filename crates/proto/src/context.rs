@@ -2,6 +2,7 @@
 
 use dynkv_ring::{NodeId, Position};
 use dynkv_vclock::{CausalContext, HybridTime};
+use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -84,10 +85,7 @@ impl ContextToken {
 
     /// Encodes the token.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![VERSION];
-        out.extend_from_slice(&to_cbor(self));
-        out.extend_from_slice(&xxh3_64(&out).to_be_bytes());
-        out
+        seal(VERSION, self)
     }
 
     /// Decodes a token of any key.
@@ -95,18 +93,7 @@ impl ContextToken {
     /// # Errors
     /// [`ContextError`], except [`ContextError::OtherKey`].
     pub fn decode(bytes: &[u8]) -> Result<ContextToken, ContextError> {
-        if bytes.len() > CONTEXT_BYTES_MAX {
-            return Err(ContextError::TooLong { bytes: bytes.len() });
-        }
-        let (covered, checksum) = bytes.split_last_chunk::<8>().ok_or(ContextError::Damaged)?;
-        if xxh3_64(covered) != u64::from_be_bytes(*checksum) {
-            return Err(ContextError::Damaged);
-        }
-        match covered.split_first() {
-            Some((&VERSION, cbor)) => from_cbor(cbor).map_err(|_| ContextError::Damaged),
-            Some((&version, _)) => Err(ContextError::Version { version }),
-            None => Err(ContextError::Damaged),
-        }
+        unseal(VERSION, bytes)
     }
 
     /// Decodes a token for the key at `position`. Empty bytes are the token of a client that has
@@ -120,6 +107,31 @@ impl ContextToken {
         }
         let token = ContextToken::decode(bytes)?;
         if token.key == bind(position) { Ok(token) } else { Err(ContextError::OtherKey) }
+    }
+}
+
+/// Encodes a token: its format, CBOR and a checksum.
+pub(crate) fn seal<T: Serialize>(format: u8, token: &T) -> Vec<u8> {
+    let mut out = vec![format];
+    out.extend_from_slice(&to_cbor(token));
+    out.extend_from_slice(&xxh3_64(&out).to_be_bytes());
+    out
+}
+
+pub(crate) fn unseal<T: DeserializeOwned>(format: u8, bytes: &[u8]) -> Result<T, ContextError> {
+    if bytes.len() > CONTEXT_BYTES_MAX {
+        return Err(ContextError::TooLong { bytes: bytes.len() });
+    }
+    let (covered, checksum) = bytes.split_last_chunk::<8>().ok_or(ContextError::Damaged)?;
+    if xxh3_64(covered) != u64::from_be_bytes(*checksum) {
+        return Err(ContextError::Damaged);
+    }
+    match covered.split_first() {
+        Some((&first, cbor)) if first == format => {
+            from_cbor(cbor).map_err(|_| ContextError::Damaged)
+        }
+        Some((&version, _)) => Err(ContextError::Version { version }),
+        None => Err(ContextError::Damaged),
     }
 }
 

@@ -62,12 +62,18 @@ pub enum FailureCode {
     HistoryMoved,
     /// The cluster is founded already, or the node belongs to another founding.
     Founded,
+    /// The condition of a write does not hold: the key has changed. Read it again.
+    Condition,
+    /// The id of a change of a map is too old, or from the future. The message names a good time.
+    ChangeTime,
+    /// The map has too many elements, bytes or recent changes. It still accepts removals.
+    MapFull,
     /// A code of a newer version of dynkv.
     Other(u16),
 }
 
 impl FailureCode {
-    const NUMBERS: [(FailureCode, u16); 18] = [
+    const NUMBERS: [(FailureCode, u16); 21] = [
         (FailureCode::Invalid, 1),
         (FailureCode::TooLarge, 2),
         (FailureCode::Context, 3),
@@ -86,6 +92,9 @@ impl FailureCode {
         (FailureCode::Behind, 17),
         (FailureCode::HistoryMoved, 18),
         (FailureCode::Founded, 19),
+        (FailureCode::Condition, 20),
+        (FailureCode::ChangeTime, 21),
+        (FailureCode::MapFull, 22),
     ];
 }
 

@@ -30,16 +30,25 @@ pub const FEATURE_CHANGE_KIND: u16 = Change::FIRST_OTHER_KIND + 1;
 pub enum Feature {
     /// Reconfiguration: changes of members that move partitions to other nodes.
     Moving,
+    /// Expiry, conditions, maps and sets, emptying and watching.
+    Data,
 }
 
 impl Feature {
-    /// All features that this version knows, sorted by number.
+    /// The features of dynkv 0.1.0. The length is part of the type, so it cannot grow.
+    #[deprecated(note = "use `Feature::known`, which has all features")]
     pub const ALL: [Feature; 1] = [Feature::Moving];
+
+    /// All features that this version knows, sorted by number.
+    pub fn known() -> impl Iterator<Item = Feature> + Clone {
+        [Feature::Moving, Feature::Data].into_iter()
+    }
 
     /// The number of the feature on the wire. Numbers are never reused.
     pub const fn number(self) -> u16 {
         match self {
             Feature::Moving => 1,
+            Feature::Data => 2,
         }
     }
 
@@ -47,6 +56,7 @@ impl Feature {
     pub const fn name(self) -> &'static str {
         match self {
             Feature::Moving => "moving",
+            Feature::Data => "data",
         }
     }
 
@@ -54,6 +64,7 @@ impl Feature {
     pub const fn description(self) -> &'static str {
         match self {
             Feature::Moving => "members may join, leave and change in a way that moves data",
+            Feature::Data => "expiry, conditions, maps and sets, emptying and watching",
         }
     }
 
@@ -61,12 +72,13 @@ impl Feature {
     pub const fn since(self) -> &'static str {
         match self {
             Feature::Moving => "0.1.0",
+            Feature::Data => "0.1.2",
         }
     }
 
     /// The feature with this number; `None` if only a later version knows it.
     pub fn from_number(number: u16) -> Option<Feature> {
-        Feature::ALL.into_iter().find(|feature| feature.number() == number)
+        Feature::known().find(|feature| feature.number() == number)
     }
 
     /// The feature that requests of this kind need, if any. They are only sent to nodes that have
@@ -74,6 +86,8 @@ impl Feature {
     pub const fn of_kind(kind: u16) -> Option<Feature> {
         match kind {
             kinds::RECONFIG_PREPARE..=kinds::RECONFIG_READY => Some(Feature::Moving),
+            kinds::PUT_WITH | kinds::CHANGE_MAP | kinds::CLOCK => Some(Feature::Data),
+            kinds::GC_CLOCK | kinds::GC_DROP_BEFORE => Some(Feature::Data),
             _ => None,
         }
     }
@@ -92,7 +106,7 @@ impl fmt::Display for Feature {
 
 /// This version knows no feature of this name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("this version knows no feature '{name}': use one of {}", Feature::ALL.map(Feature::name).join(", "))]
+#[error("this version knows no feature '{name}': use one of {}", Feature::known().map(Feature::name).collect::<Vec<_>>().join(", "))]
 pub struct UnknownFeature {
     /// The unknown name.
     pub name: String,
@@ -101,7 +115,7 @@ pub struct UnknownFeature {
 impl FromStr for Feature {
     type Err = UnknownFeature;
     fn from_str(name: &str) -> Result<Feature, UnknownFeature> {
-        let found = Feature::ALL.into_iter().find(|feature| feature.name() == name);
+        let found = Feature::known().find(|feature| feature.name() == name);
         found.ok_or_else(|| UnknownFeature { name: name.into() })
     }
 }
@@ -114,7 +128,7 @@ pub struct FeatureSet(BTreeSet<u16>);
 impl FeatureSet {
     /// All features that this version knows.
     pub fn known() -> FeatureSet {
-        Feature::ALL.into_iter().collect()
+        Feature::known().collect()
     }
 
     /// Whether the set contains no feature.
@@ -293,12 +307,12 @@ mod tests {
 
     #[test]
     fn numbers_and_names_identify_features() {
-        for feature in Feature::ALL {
+        for feature in Feature::known() {
             assert_eq!(Feature::from_number(feature.number()), Some(feature));
             assert_eq!(feature.name().parse(), Ok(feature));
             assert!(FeatureSet::known().contains(feature));
         }
-        assert_eq!(FeatureSet::known().numbers().count(), Feature::ALL.len());
+        assert_eq!(FeatureSet::known().numbers().count(), Feature::known().count());
         let error = "mooving".parse::<Feature>().unwrap_err();
         assert!(error.to_string().contains("'mooving': use one of moving"), "{error}");
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dynkv_vclock::Dot;
+use dynkv_vclock::{Dot, HybridTime};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// The origin of a version: one run of one node, and one of its keys.
@@ -120,6 +120,21 @@ pub struct Round(
     /// ones.
     pub u64,
 );
+
+impl Round {
+    /// The lowest counter of a garbage collection round with this [floor](Round::floor_ms).
+    pub fn counter_at(floor_ms: u64) -> u64 {
+        // Half of the range is left for later rounds, even if all clocks are absurd.
+        HybridTime::from_parts(floor_ms.min(HybridTime::WALL_MS_MAX / 2), 0).as_u64()
+    }
+
+    /// A member that has promised this round refuses changes of maps with an earlier id.
+    ///
+    /// As part of the counter, the floor is stored, sent and inherited with the marks.
+    pub fn floor_ms(self) -> u64 {
+        HybridTime::from_u64(self.0).wall_ms()
+    }
+}
 
 impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -4,6 +4,7 @@
 //! - The messages are the headers, such as [`Get`] and [`GetReply`]. Their kinds are in [`kinds`].
 //! - [`State`] contains all versions of a key with their causal context, as replicas store it.
 //! - [`ContextToken`] connects a read with the next write.
+//! - [`Element`] and [`MapRead`] make a state a map or a set that replicas merge.
 //! - [`Buckets`] are the properties of all buckets, and [`Features`] the enabled protocol features.
 //!   Both are computed from the membership history.
 //!
@@ -45,7 +46,9 @@ mod bucket;
 mod compat;
 mod context;
 mod copy;
+mod data;
 mod error;
+mod expiry;
 mod failure;
 mod feature;
 mod founding;
@@ -55,6 +58,7 @@ mod health;
 mod hints;
 mod ids;
 mod inspect;
+mod map;
 mod messages;
 mod reconfig;
 mod recovery;
@@ -77,7 +81,14 @@ pub use bucket::{
 pub use compat::*;
 pub use context::{CONTEXT_BYTES_MAX, ContextError, ContextToken};
 pub use copy::{CopyRecords, CopyRecordsReply, put_copied, take_copied};
+pub use data::{
+    ChangeMap, Clock, ClockReply, FullGetReply, GcClock, GcClockReply, GcDropBefore, PutWith,
+    tag_of,
+};
 pub use error::DecodeError;
+pub use expiry::{
+    BUCKET_TTL_KIND, BucketTtl, Lifetime, LifetimeError, RESERVED_META_PREFIX, TTL_MS_MAX,
+};
 pub use failure::{Failure, FailureCode, Outcome};
 pub use feature::{
     FEATURE_CHANGE_KIND, Feature, FeatureChange, FeatureDisabled, FeatureSet, Features,
@@ -99,6 +110,7 @@ pub use inspect::{
     Diff, DiffKey, DiffReply, DiffSide, InspectKey, InspectKeyReply, Relation, StoredState,
     StoredVersion, TreeStatus, Trees, TreesReply,
 };
+pub use map::{ChangeId, ChangeIdError, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, Field, MapRead};
 pub use messages::{
     Announcement, Get, GetReply, Gossip, GossipReply, Hops, List, ListReply, ListedKey, Metrics,
     MetricsReply, NodeInfo, NodeLoad, PeerStatus, Propose, ProposeReply, Put, PutLookup,

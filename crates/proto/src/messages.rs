@@ -45,6 +45,9 @@ pub mod kinds {
     pub const CREATE_SNAPSHOT: u16 = 25;
     pub const SNAPSHOTS: u16 = 26;
     pub const REDUNDANCY: u16 = 27;
+    pub const PUT_WITH: u16 = 30;
+    pub const CHANGE_MAP: u16 = 31;
+    pub const CLOCK: u16 = 32;
     pub const PROGRESS: u16 = 98;
     pub const HEALTH: u16 = 99;
     pub const REPLICA_GET: u16 = 100;
@@ -64,6 +67,8 @@ pub mod kinds {
     pub const GC_DROP: u16 = 122;
     pub const ADMIT: u16 = 123;
     pub const GC_MARKS: u16 = 124;
+    pub const GC_CLOCK: u16 = 125;
+    pub const GC_DROP_BEFORE: u16 = 126;
     pub const RECONFIG_PREPARE: u16 = 130;
     pub const RECONFIG_ACCEPT: u16 = 131;
     pub const RECONFIG_JOIN: u16 = 132;
@@ -100,6 +105,7 @@ pub mod kinds {
     pub const CREATE_SNAPSHOT_REPLY: u16 = REPLY | CREATE_SNAPSHOT;
     pub const SNAPSHOTS_REPLY: u16 = REPLY | SNAPSHOTS;
     pub const REDUNDANCY_REPLY: u16 = REPLY | REDUNDANCY;
+    pub const CLOCK_REPLY: u16 = REPLY | CLOCK;
     pub const REPLICA_GET_REPLY: u16 = REPLY | REPLICA_GET;
     pub const REPLICA_PUT_REPLY: u16 = REPLY | REPLICA_PUT;
     pub const REPLICA_LIST_REPLY: u16 = REPLY | REPLICA_LIST;
@@ -117,6 +123,7 @@ pub mod kinds {
     pub const GC_DROP_REPLY: u16 = REPLY | GC_DROP;
     pub const ADMIT_REPLY: u16 = REPLY | ADMIT;
     pub const GC_MARKS_REPLY: u16 = REPLY | GC_MARKS;
+    pub const GC_CLOCK_REPLY: u16 = REPLY | GC_CLOCK;
     pub const RECONFIG_PREPARE_REPLY: u16 = REPLY | RECONFIG_PREPARE;
     pub const RECONFIG_ACCEPT_REPLY: u16 = REPLY | RECONFIG_ACCEPT;
     pub const RECONFIG_JOIN_REPLY: u16 = REPLY | RECONFIG_JOIN;

@@ -185,13 +185,25 @@ impl State {
     }
 
     /// The versions that clients see: no tombstones, and one version for each put id, because a put
-    /// may have taken effect twice.
+    /// may have taken effect twice. Includes expired values; see [`State::visible_at`].
     pub fn visible(&self) -> impl Iterator<Item = (&Dot<Actor>, &Version)> {
         self.siblings.iter().enumerate().filter_map(move |(i, (dot, version))| {
             let is_duplicate = |(_, earlier): (_, &Version)| earlier.put_id == version.put_id;
-            (!version.tombstone && !self.siblings.iter().take(i).any(is_duplicate))
-                .then_some((dot, version))
+            // The elements of one change share their put id.
+            let is_first =
+                || version.is_element() || !self.siblings.iter().take(i).any(is_duplicate);
+            (!version.tombstone && is_first()).then_some((dot, version))
         })
+    }
+
+    /// The [visible](State::visible) versions that have not expired at `now_ms`.
+    pub fn visible_at(&self, now_ms: u64) -> impl Iterator<Item = (&Dot<Actor>, &Version)> {
+        self.visible().filter(move |(_, version)| !version.is_expired(now_ms))
+    }
+
+    /// Whether any value has an expiry, so that a reader needs the time.
+    pub fn has_expiry(&self) -> bool {
+        self.siblings.values().any(|version| version.expires_ms().is_some())
     }
 
     /// Whether clients see no value: the key was never written, or it was deleted.
@@ -236,6 +248,7 @@ impl State {
     /// tombstone. Returns the number of discarded versions.
     ///
     /// Their dots stay in the context. So merging this state into another one discards them there.
+    /// The elements of a map do not conflict, and all stay.
     fn resolve_conflict(&mut self, conflict: Conflict) -> usize {
         if conflict == Conflict::Siblings || self.siblings.len() < 2 {
             return 0;
@@ -244,10 +257,11 @@ impl State {
         let winner = self
             .siblings
             .iter()
+            .filter(|(_, version)| !version.is_element())
             .map(|(dot, version)| (version.time, *dot))
             .max()
             .map(|(_, dot)| dot);
-        self.siblings.retain(|dot, _| Some(*dot) == winner);
+        self.siblings.retain(|dot, version| Some(*dot) == winner || version.is_element());
         before - self.siblings.len()
     }
 

@@ -11,6 +11,7 @@ use dynkv_ring::NodeId;
 use crate::{
     coordinator::{
         answer::Answer,
+        condition,
         request::{Context, Coordinated, failure, unknown, wait_for_next_members},
     },
     core::Core,
@@ -39,15 +40,21 @@ pub(super) async fn forward<R: Coordinated>(
     *request.timeout_and_hops().1 = Hops(1);
     let mut errors = Vec::new();
     let mut moves = 0;
-    let mut homes = in_order::<R>(&core, &context);
+    let mut homes = in_order(&core, &context, &request);
     let me = core.cluster.me.id;
     while let Some(home) = homes.pop_front() {
         let left = context.time_left();
         *request.timeout_and_hops().0 = left.as_millis() as u32;
         let frame = Frame::new(&request, body.clone());
-        let patience = Patience::WhileAlive;
         context.trace.add(me, || format!("forwards the request to {home}"));
-        match core.peers.call_with(home, Class::Foreground, frame, left, patience).await {
+        let answered = match request.is_conditional() {
+            true => condition::ask_leader(&core, home, frame, left).await,
+            false => {
+                let patience = Patience::WhileAlive;
+                core.peers.call_with(home, Class::Foreground, frame, left, patience).await
+            }
+        };
+        match answered {
             Ok(frame) => return answer.end(RequestOutcome::Forwarded, frame),
             Err(PeerError::Refused(refusal))
                 if refusal.code == FailureCode::NotHome && moves < MOVES_MAX =>
@@ -56,7 +63,7 @@ pub(super) async fn forward<R: Coordinated>(
                 let before = context.members.epoch;
                 wait_for_next_members(&core, &mut context, partition, vec![home]).await;
                 if context.members.epoch != before {
-                    homes = in_order::<R>(&core, &context);
+                    homes = in_order(&core, &context, &request);
                 }
                 errors.push(format!("{home}: {refusal}"));
             }
@@ -87,7 +94,10 @@ pub(super) async fn forward<R: Coordinated>(
 ///
 /// If this node can coordinate the request itself, unreachable replicas are left out. Waiting for
 /// them could take all the time that the request has.
-fn in_order<R: Coordinated>(core: &Core, context: &Context) -> VecDeque<NodeId> {
+fn in_order<R: Coordinated>(core: &Core, context: &Context, request: &R) -> VecDeque<NodeId> {
+    if request.is_conditional() {
+        return condition::ahead_of_me(core, context).collect();
+    }
     let mut homes: Vec<NodeId> = (context.members.homes.iter().copied())
         .filter(|home| {
             *home != core.cluster.me.id && (!R::FALLS_BACK || core.peers.is_reachable(*home))

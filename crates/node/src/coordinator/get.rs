@@ -6,14 +6,19 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use dynkv_proto::{BucketProperties, ContextToken, Get, GetReply, VersionHeader};
+use dynkv_proto::{
+    Actor, BucketProperties, ContextToken, FullGetReply, Get, Version, VersionHeader,
+};
+use dynkv_vclock::Dot;
 
 use crate::{
     coordinator::{
         answer::Answer,
         quorum::Need,
         read::{Missed, Read},
-        request::{Context, checked_key, effective_properties, wait_for_next_members},
+        request::{
+            Context, checked_key, cluster_time, effective_properties, wait_for_next_members,
+        },
     },
     core::Core,
     planted::{self, Bug},
@@ -54,7 +59,7 @@ pub(super) async fn get(core: Arc<Core>, mut context: Context, request: Get, ans
 }
 
 /// A read needs `r` replicas, `pr` of them home replicas.
-fn read_quorum(properties: &BucketProperties) -> Need {
+pub(super) fn read_quorum(properties: &BucketProperties) -> Need {
     let less = u8::from(planted::is(Bug::ReadOneFewer));
     Need {
         replicas: properties.r.saturating_sub(less),
@@ -65,7 +70,11 @@ fn read_quorum(properties: &BucketProperties) -> Need {
 
 fn answer_with(core: &Core, context: &Context, key: &Key, read: &Read<'_>, answer: Answer) {
     let state = &read.merged.state;
-    let visible: Vec<_> = state.visible().collect();
+    let now_ms = match state.has_expiry().then(|| cluster_time(core, &context.view)).transpose() {
+        Ok(now) => now.filter(|_| !planted::is(Bug::ExpiredShown)).map_or(0, |now| now.earliest_ms),
+        Err(failure) => return answer.failed(&failure),
+    };
+    let visible: Vec<_> = state.visible_at(now_ms).collect();
     let body = match &visible[..] {
         [(_, only)] => only.value.clone(),
         several => {
@@ -81,9 +90,23 @@ fn answer_with(core: &Core, context: &Context, key: &Key, read: &Read<'_>, answe
     let token =
         ContextToken::new(key.position, state.context().clone(), state.latest_time(), read.fastest);
     let got = read.quorum.got();
-    let reply = GetReply {
+    let expiries = visible.iter().map(|(_, version)| version.expires_ms());
+    // An older client would take the expiry for metadata, and could not put it back.
+    let header = |(dot, version): &(&Dot<Actor>, &Version)| match version.expires_ms() {
+        None => VersionHeader::new(dot, version),
+        Some(_) => {
+            let mut version = (*version).clone();
+            version.set_expires_ms(None);
+            VersionHeader::new(dot, &version)
+        }
+    };
+    let has_tombstone = state.siblings().values().any(|version| version.tombstone);
+    let reply = FullGetReply {
+        concurrent_delete: has_tombstone
+            && visible.iter().any(|(_, version)| !version.is_element()),
+        expiry: (now_ms > 0).then(|| (now_ms, expiries.collect())),
         context: token.encode().into(),
-        versions: visible.iter().map(|(dot, version)| VersionHeader::new(dot, version)).collect(),
+        versions: visible.iter().map(header).collect(),
         replicas: got.replicas,
         homes: got.homes,
         view: context.view.digest,

@@ -53,6 +53,7 @@ async fn page(core: &Core, context: &Context, request: &List) -> Result<ListRepl
         &request.prefix,
         request.after.as_ref().map(|after| &after[..]),
         limit as usize,
+        core.passed_ms(),
     );
     homes.retain(|home| *home != core.cluster.me.id);
     core.peers.sort_by_latency(&mut homes);
@@ -144,7 +145,8 @@ async fn is_live(
         None => {
             let whole =
                 Key::new(bucket.to_owned(), key.0.clone(), context.view.membership.partitions());
-            !read_merged(core, context, &whole, need).await?.is_absent()
+            let state = read_merged(core, context, &whole, need).await?;
+            state.visible_at(core.passed_ms()).next().is_some()
         }
     };
     Ok(live.then_some(key))
@@ -174,11 +176,12 @@ fn merge(pages: Vec<Page>) -> Merged {
         }
     }
     let verdict = |held: &[(Digest, bool)]| {
-        let (first, live) = held[0];
+        let (first, _) = held[0];
         let agree = held.len() == replicas && held.iter().all(|(digest, _)| *digest == first);
         // Merging only removes versions: a key that is live on no replica is not live.
         let dead = held.iter().all(|(_, live)| !live);
-        if agree { Some(live) } else { dead.then_some(false) }
+        // Equal states differ only if one replica knows that the values have expired.
+        if agree { Some(held.iter().all(|(_, live)| *live)) } else { dead.then_some(false) }
     };
     Merged { keys: keys.into_iter().map(|(key, held)| (key, verdict(&held))).collect(), next: cut }
 }

@@ -6,9 +6,11 @@
 
 mod absence;
 mod answer;
+mod condition;
 mod forward;
 mod get;
 mod list;
+mod map;
 mod merged_read;
 mod put;
 mod put_check;
@@ -34,7 +36,10 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_net::Responder;
-use dynkv_proto::{Failure, FailureCode, Frame, Get, Hops, List, Put, check_bucket_name};
+use dynkv_proto::{
+    ChangeMap, ClockReply, Failure, FailureCode, Frame, Get, Hops, Lifetime, List, Put, PutWith,
+    check_bucket_name,
+};
 use dynkv_ring::{PartitionId, Position};
 use tokio::sync::Semaphore;
 use tracing::{Instrument, Span, debug_span};
@@ -78,6 +83,11 @@ impl Coordinator {
         if let Ok(all) = self.requests.acquire_many(REQUESTS_MAX as u32).await {
             all.forget();
         }
+    }
+
+    /// A time that the id of a change in `partition` may have.
+    pub(crate) fn clock(&self, partition: u32) -> ClockReply {
+        ClockReply { now_ms: map::time_for_ids(&self.core, partition) }
     }
 
     /// Checks a client's request, then coordinates or forwards it in a new task.
@@ -129,7 +139,8 @@ impl Coordinator {
         let core = core.clone();
         let is_home = context.members.homes.contains(&core.cluster.me.id);
         let span = request.span();
-        if is_home {
+        let yields = !forwarded && request.is_conditional() && !condition::leads(&core, &context);
+        if is_home && !yields {
             if let Some(key) = request.key() {
                 core.unusual_keys.note_request(request.bucket(), key);
             }
@@ -213,7 +224,68 @@ impl Coordinated for Put {
         self.trace
     }
     async fn run(self, core: Arc<Core>, context: Context, body: Bytes, answer: Answer) {
+        let request = PutWith { put: self, lifetime: Lifetime::OfBucket, if_tag: None };
+        put::put(core, context, request, body, answer).await;
+    }
+}
+
+impl Coordinated for PutWith {
+    const IS_READ: bool = false;
+    const FALLS_BACK: bool = true;
+
+    fn operation(&self) -> Operation {
+        self.put.operation()
+    }
+    fn span(&self) -> Span {
+        self.put.span()
+    }
+    fn bucket(&self) -> &str {
+        &self.put.bucket
+    }
+    fn key(&self) -> Option<&[u8]> {
+        self.put.key()
+    }
+    fn partition(&self, view: &View) -> Option<PartitionId> {
+        self.put.partition(view)
+    }
+    fn timeout_and_hops(&mut self) -> (&mut u32, &mut Hops) {
+        self.put.timeout_and_hops()
+    }
+    fn is_traced(&self) -> bool {
+        self.put.trace
+    }
+    fn is_conditional(&self) -> bool {
+        self.if_tag.is_some()
+    }
+    async fn run(self, core: Arc<Core>, context: Context, body: Bytes, answer: Answer) {
         put::put(core, context, self, body, answer).await;
+    }
+}
+
+impl Coordinated for ChangeMap {
+    const IS_READ: bool = false;
+    const FALLS_BACK: bool = true;
+
+    fn operation(&self) -> Operation {
+        Operation::Put
+    }
+    fn span(&self) -> Span {
+        debug_span!("change", put_id = %self.id)
+    }
+    fn bucket(&self) -> &str {
+        &self.bucket
+    }
+    fn key(&self) -> Option<&[u8]> {
+        Some(&self.key)
+    }
+    fn partition(&self, view: &View) -> Option<PartitionId> {
+        Some(partition_of(view, &self.bucket, &self.key))
+    }
+    fn timeout_and_hops(&mut self) -> (&mut u32, &mut Hops) {
+        (&mut self.timeout_ms, &mut self.hops)
+    }
+    async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
+        map::change(core, context, self, answer).await;
     }
 }
 

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynkv_proto::{BucketProperties, ContextToken, Failure, FailureCode, Put, PutReply};
-use tokio::sync::oneshot;
+use dynkv_proto::{BucketProperties, ContextToken, Failure, FailureCode, PutReply, PutWith};
+use tokio::sync::{SemaphorePermit, oneshot};
 
 use crate::{
     coordinator::{
         answer::Answer,
-        put_check::check,
+        condition,
+        put_check::{check, expiry},
         quorum::Need,
         replicate::{LocalVersion, OwnCopy, replicate},
         request::{Context, failure, unknown},
@@ -19,7 +20,7 @@ use crate::{
     planted::{self, Bug},
     record::{Key, Place},
     remote::StampedState,
-    replica::{VersionToWrite, WriteError, WrittenVersion, put_ids::Attempt},
+    replica::{ToWrite, VersionToWrite, WriteError, WrittenVersion, put_ids::Attempt},
     storage::{Durability, StorageError},
 };
 
@@ -27,26 +28,30 @@ use crate::{
 /// them have it.
 pub(super) async fn put(
     core: Arc<Core>,
-    context: Context,
-    request: Put,
+    mut context: Context,
+    request: PutWith,
     value: Bytes,
     answer: Answer,
 ) {
     let me = core.cluster.me.id;
     context.note_coordination(me);
-    let (key, token, properties) = match check(&core, &context, &request, &value) {
+    let checked = check(&core, &context, &request, &value)
+        .and_then(|checked| Ok((checked, expiry(&core, &context, &request)?)));
+    let ((key, token, properties), expires_ms) = match checked {
         Ok(checked) => checked,
         Err(failure) => return answer.failed(&failure),
     };
+    let PutWith { put: request, if_tag, .. } = request;
     let write_queue = context.write_queue.clone();
     let Some(permit) = write_queue.enter(value.len(), context.deadline).await else {
-        core.metrics.requests_refused_overload.inc();
-        let message = format!(
-            "node {} has too many puts to finish this one in time: try again after a pause",
-            core.cluster.me.id
-        );
-        return answer.failed(&failure(&context.view, FailureCode::Overloaded, message));
+        return answer.failed(&overloaded(&core, &context));
     };
+    // Boxed, so that the task of a plain put stays small.
+    if if_tag.is_some()
+        && let Err(failure) = Box::pin(condition::catch_up(&core, &mut context, &key)).await
+    {
+        return answer.failed(&failure);
+    }
     let place = Place::of(&context.members.homes, &core.cluster.me.id);
     let attempt = Attempt { number: request.attempt, is_first: !request.retry };
     let applied_before = match may_have_earlier_attempts(attempt) {
@@ -72,11 +77,55 @@ pub(super) async fn put(
         value,
         conflict: properties.conflict,
         siblings_max: properties.siblings_max,
+        expires_ms,
+        if_tag,
+        now_ms: core.passed_ms(),
     };
+    let write = Write {
+        key,
+        place,
+        new: ToWrite::Version(new),
+        durability: local_durability(&properties),
+        quorum: quorum_of_attempt(attempt, properties),
+        applied_before,
+    };
+    write_and_replicate(&core, context, write, answer, permit).await;
+}
+
+/// A write that has passed all checks.
+pub(super) struct Write {
+    pub(super) key: Key,
+    pub(super) place: Place,
+    pub(super) new: ToWrite,
+    pub(super) durability: Durability,
+    pub(super) quorum: BucketProperties,
+    /// Whether an earlier attempt may have been applied without a trace on this node.
+    pub(super) applied_before: bool,
+}
+
+/// The refusal of a write that has waited too long for its turn.
+pub(super) fn overloaded(core: &Core, context: &Context) -> Failure {
+    core.metrics.requests_refused_overload.inc();
+    let message = format!(
+        "node {} has too many puts to finish this one in time: try again after a pause",
+        core.cluster.me.id
+    );
+    failure(&context.view, FailureCode::Overloaded, message)
+}
+
+pub(super) async fn write_and_replicate(
+    core: &Core,
+    context: Context,
+    Write { key, place, new, durability, quorum, applied_before }: Write,
+    answer: Answer,
+    permit: SemaphorePermit<'_>,
+) {
+    let me = core.cluster.me.id;
     context.trace.add(me, || "hands the new version to its disk".into());
-    let durability = local_durability(&properties);
     let (version, written) =
-        match write_locally(&core, &context, &key, place.clone(), new, durability).await {
+        match write_locally(core, &context, &key, place.clone(), new, durability, applied_before)
+            .await
+        {
             Ok(written) => written,
             Err(failure) => return answer.failed(&failure),
         };
@@ -114,8 +163,7 @@ pub(super) async fn put(
         place,
         own: OwnCopy::Pending { slot, epoch: stamp.0, outcome: written },
     };
-    let properties = quorum_of_attempt(attempt, properties);
-    replicate(&core, context, &key, local, &properties, answer, reply, permit).await;
+    replicate(core, context, &key, local, &quorum, answer, reply, permit).await;
 }
 
 /// A retry has to find out what became of earlier attempts.
@@ -124,7 +172,7 @@ fn may_have_earlier_attempts(attempt: Attempt) -> bool {
 }
 
 /// The coordinator writes to disk if at least one acknowledgement must be durable.
-fn local_durability(properties: &BucketProperties) -> Durability {
+pub(super) fn local_durability(properties: &BucketProperties) -> Durability {
     let durable = properties.dw > 0 && !planted::is(Bug::OwnAckFromMemory);
     if durable { Durability::Disk } else { Durability::Memory }
 }
@@ -150,8 +198,9 @@ async fn write_locally(
     context: &Context,
     key: &Key,
     place: Place,
-    request: VersionToWrite,
+    request: ToWrite,
     durability: Durability,
+    applied_before: bool,
 ) -> Result<(WrittenVersion, oneshot::Receiver<Result<(), StorageError>>), Failure> {
     let refused = |error: WriteError| refusal(core, context, &error);
     let pending = core
@@ -160,6 +209,13 @@ async fn write_locally(
         .map_err(|error| refused(error.into()))?;
     match tokio::time::timeout_at(context.deadline, pending.version).await {
         Ok(Ok(Ok(version))) => Ok((version, pending.written)),
+        // A client takes this refusal as the outcome of all its attempts.
+        Ok(Ok(Err(WriteError::Condition { was_applied })))
+            if (was_applied || applied_before) && !planted::is(Bug::ConditionAlwaysCertain) =>
+        {
+            let message = "the key has changed, perhaps through an earlier attempt of this write";
+            Err(unknown(&context.view, FailureCode::Condition, message.into()))
+        }
         Ok(Ok(Err(error))) => Err(refused(error)),
         Ok(Err(_)) => Err(refused(StorageError::Closed.into())),
         Err(_) => {

@@ -1,11 +1,16 @@
 //! The checks of a put before anything is written.
 
 use bytes::Bytes;
-use dynkv_proto::{BucketProperties, ContextToken, Failure, FailureCode, Put, value_hash};
+use dynkv_proto::{
+    BucketProperties, ContextToken, Failure, FailureCode, Lifetime, PutWith, RESERVED_META_PREFIX,
+    value_hash,
+};
 use dynkv_ring::NodeId;
 
 use crate::{
-    coordinator::request::{Context, checked_key, effective_properties, failure, fallbacks},
+    coordinator::request::{
+        Context, checked_key, cluster_time, effective_properties, failure, fallbacks,
+    },
     core::Core,
     placement::{
         is_up,
@@ -22,18 +27,12 @@ const META_BYTES_MAX: usize = 4096;
 pub(super) fn check(
     core: &Core,
     context: &Context,
-    request: &Put,
+    PutWith { put: request, if_tag, .. }: &PutWith,
     value: &Bytes,
 ) -> Result<(Key, ContextToken, BucketProperties), Failure> {
     let view = &context.view;
-    let key = checked_key(view, &request.bucket, &request.key)?;
-    let homes = &context.members.homes;
-    let mut properties = effective_properties(context, homes.len(), |properties| {
-        properties.w = request.w.unwrap_or(properties.w);
-        // A lower w lowers dw and pw with it, unless the request sets them.
-        properties.dw = request.dw.unwrap_or(properties.dw.min(properties.w));
-        properties.pw = request.pw.unwrap_or(properties.pw.min(properties.w));
-    })?;
+    let key = writable_key(context, &request.bucket, &request.key)?;
+    let properties = &context.properties;
     let too_large = |what: &str, bytes: usize, limit: usize, hint: &str| {
         let message = format!(
             "the {what} has {bytes} bytes, the limit of bucket '{}' is {limit}: {hint}",
@@ -41,15 +40,6 @@ pub(super) fn check(
         );
         Err(failure(view, FailureCode::TooLarge, message))
     };
-    let key_max = properties.key_bytes_max as usize;
-    if request.key.len() > key_max {
-        return too_large(
-            "key",
-            request.key.len(),
-            key_max,
-            "use a shorter key, or raise key_bytes_max with `dyn bucket set`",
-        );
-    }
     let value_max = properties.value_bytes_max as usize;
     if value.len() > value_max {
         return too_large(
@@ -64,6 +54,10 @@ pub(super) fn check(
     if meta > META_BYTES_MAX {
         return too_large("metadata", meta, META_BYTES_MAX, "shorten it, or put it into the value");
     }
+    if request.meta.keys().any(|name| name.starts_with(RESERVED_META_PREFIX)) {
+        let message = "names of metadata that begin with a zero byte are reserved: rename it";
+        return Err(failure(view, FailureCode::Invalid, message.into()));
+    }
     if request.tombstone && !value.is_empty() {
         return Err(failure(view, FailureCode::Invalid, "a delete carries no value".into()));
     }
@@ -74,7 +68,7 @@ pub(super) fn check(
             "the value does not match its hash, it was damaged in transit: put it again".into(),
         ));
     }
-    if properties.require_context && request.context.is_empty() {
+    if properties.require_context && request.context.is_empty() && if_tag.is_none() {
         let message = format!(
             "bucket '{}' requires a context, so that no client writes without having read: get the key, and put with its context",
             request.bucket
@@ -83,6 +77,55 @@ pub(super) fn check(
     }
     let token = ContextToken::decode_for(&request.context, key.position)
         .map_err(|error| failure(view, FailureCode::Context, error.to_string()))?;
+    let properties = write_quorum(core, context, &key, (request.w, request.dw, request.pw))?;
+    Ok((key, token, properties))
+}
+
+/// When the value of a put expires, in milliseconds since 1970.
+pub(super) fn expiry(
+    core: &Core,
+    context: &Context,
+    request: &PutWith,
+) -> Result<Option<u64>, Failure> {
+    let view = &context.view;
+    let invalid = |message: String| failure(view, FailureCode::Invalid, message);
+    request.lifetime.check().map_err(|error| invalid(error.to_string()))?;
+    let ttl_ms = match request.lifetime {
+        _ if request.put.tombstone => None,
+        Lifetime::OfBucket => view.buckets.ttl_ms(&request.put.bucket),
+        Lifetime::ForMs(ttl_ms) => Some(ttl_ms),
+        Lifetime::UntilMs(expires_ms) => return Ok(Some(expires_ms)),
+        _ => None,
+    };
+    ttl_ms.map(|ttl_ms| Ok(cluster_time(core, view)?.latest_ms.saturating_add(ttl_ms))).transpose()
+}
+
+/// Checks the key of a write.
+pub(super) fn writable_key(context: &Context, bucket: &str, key: &Bytes) -> Result<Key, Failure> {
+    let (bytes, limit) = (key.len(), context.properties.key_bytes_max as usize);
+    if bytes > limit {
+        let message = format!(
+            "the key has {bytes} bytes, the limit of bucket '{bucket}' is {limit}: use a shorter key, or raise key_bytes_max with `dyn bucket set`"
+        );
+        return Err(failure(&context.view, FailureCode::TooLarge, message));
+    }
+    checked_key(&context.view, bucket, key)
+}
+
+/// The properties with the quorums of a write, if enough nodes can be reached for them.
+pub(super) fn write_quorum(
+    core: &Core,
+    context: &Context,
+    key: &Key,
+    (w, dw, pw): (Option<u8>, Option<u8>, Option<u8>),
+) -> Result<BucketProperties, Failure> {
+    let (view, homes) = (&context.view, &context.members.homes);
+    let mut properties = effective_properties(context, homes.len(), |properties| {
+        properties.w = w.unwrap_or(properties.w);
+        // A lower w lowers dw and pw with it, unless the request sets them.
+        properties.dw = dw.unwrap_or(properties.dw.min(properties.w));
+        properties.pw = pw.unwrap_or(properties.pw.min(properties.w));
+    })?;
     if losses::waits(view, &context.members) && !planted::is(Bug::NewDisksAloneAcknowledge) {
         // The new disks go when the former ones return, so they must not have the only copies.
         let mut left = losses::with_fate(view, &context.members, Fate::Present);
@@ -92,8 +135,8 @@ pub(super) fn check(
         }
         properties.pw = properties.pw.max(1);
     }
-    check_reachable(core, context, &key, homes, &properties)?;
-    Ok((key, token, properties))
+    check_reachable(core, context, key, homes, &properties)?;
+    Ok(properties)
 }
 
 /// Refuses a put that too few reachable nodes could acknowledge: its outcome would be unknown.

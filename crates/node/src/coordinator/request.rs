@@ -14,6 +14,7 @@ use crate::{
     coordinator::{answer::Answer, quorum::Quorum, trace::Trace, write_queue::WriteQueue},
     core::Core,
     metrics::Operation,
+    peers::clocks::ClusterTime,
     placement::exchange,
     record::Key,
 };
@@ -39,6 +40,11 @@ pub(crate) trait Coordinated: Request {
 
     /// Whether the client wants to see the steps of the request.
     fn is_traced(&self) -> bool {
+        false
+    }
+
+    /// Whether only the first reachable home replica may coordinate the request.
+    fn is_conditional(&self) -> bool {
         false
     }
 
@@ -144,6 +150,17 @@ pub(super) fn failure(view: &View, code: FailureCode, message: String) -> Failur
 /// An unknown outcome, with the digest of the view.
 pub(super) fn unknown(view: &View, code: FailureCode, message: String) -> Failure {
     Failure { view: view.digest, ..Failure::unknown(code, message) }
+}
+
+/// The time of the cluster, for a request that depends on it.
+pub(super) fn cluster_time(core: &Core, view: &View) -> Result<ClusterTime, Failure> {
+    core.now().ok_or_else(|| {
+        let message = format!(
+            "node {} has not heard the clock of another member yet, so it cannot tell when values expire: try again, or see `dyn status`",
+            core.cluster.me.id
+        );
+        failure(view, FailureCode::Stale, message)
+    })
 }
 
 /// Checks the key of a request.

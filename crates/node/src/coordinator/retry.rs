@@ -14,7 +14,7 @@ use crate::{
     core::Core,
     peers::{Patience, PeerError},
     record::{Incoming, Key, Place},
-    replica::{Replica, WriteError, hints::HintError, put_ids::Attempt},
+    replica::{MapError, Replica, WriteError, hints::HintError, put_ids::Attempt},
     storage::{Durability, StorageError},
 };
 
@@ -126,8 +126,23 @@ async fn adopt(
     let refuse = |message: String| failure(&context.view, FailureCode::Storage, message);
     let incoming =
         Incoming::verify(state, reply.stamp.1).map_err(|error| refuse(error.to_string()))?;
+    merge_here(core, context, key, place, incoming)
+        .await
+        .map_err(|error| refuse(error.to_string()))?;
+    core.replica.remember(vec![(put_id, Dot { actor: reply.actor, counter: reply.counter })]);
+    Ok(())
+}
+
+/// Merges a state into the copy to which this node is about to write.
+pub(super) async fn merge_here(
+    core: &Core,
+    context: &Context,
+    key: &Key,
+    place: &Place,
+    incoming: Incoming,
+) -> Result<(), HintError> {
     let conflict = context.properties.conflict;
-    let merged = match place {
+    match place {
         Place::Home => {
             let merged = core.replica.merge(key, incoming, conflict, Durability::Memory).await;
             merged.map(drop).map_err(HintError::from)
@@ -136,10 +151,7 @@ async fn adopt(
             let target = homes.first().copied().unwrap_or(core.cluster.me.id);
             core.replica.merge_hint(key, target, incoming, conflict).await
         }
-    };
-    merged.map_err(|error| refuse(error.to_string()))?;
-    core.replica.remember(vec![(put_id, Dot { actor: reply.actor, counter: reply.counter })]);
-    Ok(())
+    }
 }
 
 /// The failure of a put that was certainly not done.
@@ -149,7 +161,12 @@ pub(super) fn refusal(core: &Core, context: &Context, error: &WriteError) -> Fai
             FailureCode::SiblingLimit
         }
         WriteError::ContextLimit { .. } => FailureCode::TooLarge,
-        WriteError::IdReused => FailureCode::Invalid,
+        WriteError::IdReused | WriteError::IsMap | WriteError::Map(MapError::IsValue) => {
+            FailureCode::Invalid
+        }
+        WriteError::Condition { .. } => FailureCode::Condition,
+        WriteError::Map(MapError::BelowFloor { .. }) => FailureCode::ChangeTime,
+        WriteError::Map(_) => FailureCode::MapFull,
         WriteError::Superseded => FailureCode::NoAnswer,
         WriteError::NotHeld { .. } => FailureCode::NotHome,
         WriteError::Counter

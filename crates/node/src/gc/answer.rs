@@ -51,6 +51,8 @@ pub(super) struct Candidate {
 /// The changes of a transaction. Call [`committed`](Changes::committed) after the commit.
 #[derive(Default)]
 pub(super) struct Changes {
+    /// The cutoff of the round.
+    cutoff_ms: u64,
     pub(super) trees: Vec<TreeChange>,
     hints: Vec<HintChange>,
     tombstones: u64,
@@ -156,7 +158,11 @@ pub(crate) async fn decide(core: &Arc<Core>, request: GcDecide) -> Result<GcDeci
 }
 
 /// Answers phase 3: removes the garbage. Without keys, it ends an abandoned round.
-pub(crate) async fn drop_garbage(core: &Core, request: GcDrop) -> Result<GcDropReply, Refusal> {
+pub(crate) async fn drop_garbage(
+    core: &Core,
+    request: GcDrop,
+    cutoff_ms: u64,
+) -> Result<GcDropReply, Refusal> {
     let keys = candidates(core, request.partition, request.keys)?;
     let (partition, round) = (request.partition, request.round);
     if keys.is_empty() {
@@ -166,7 +172,7 @@ pub(crate) async fn drop_garbage(core: &Core, request: GcDrop) -> Result<GcDropR
     let (sender, answered) = oneshot::channel();
     let replica = core.replica.clone();
     let apply: Apply = Box::new(move |tx| {
-        let dropped = replica.drop_within(tx, partition, round, &keys);
+        let dropped = replica.drop_within(tx, partition, round, cutoff_ms, &keys);
         Box::new(move |outcome: Result<(), StorageError>| {
             let answer = dropped.and_then(|changes| {
                 outcome?;
@@ -244,13 +250,16 @@ impl Replica {
         tx: &mut Transaction<'_>,
         partition: u32,
         round: Round,
+        cutoff_ms: u64,
         keys: &[Candidate],
     ) -> Result<Changes, Refusal> {
         if must_be_decided() && !self.marks.may_drop(partition, round) {
             return Err(Refusal::Promised(self.marks.durable(partition)));
         }
         let targets = self.hints.targets().ok_or(Refusal::Hints)?;
-        let mut changes = Changes::default();
+        // The ids of later changes are still accepted, so they must not be forgotten.
+        let mut changes =
+            Changes { cutoff_ms: cutoff_ms.min(round.floor_ms()), ..Changes::default() };
         for candidate in keys {
             let record = self.drop_record(tx, candidate, &mut changes);
             let hints =
@@ -281,7 +290,8 @@ impl Replica {
         if !is_unchanged(held, *digest) {
             return Ok(());
         }
-        let change = match record_without_garbage(&record)? {
+        let change = match record_without_garbage(&record, changes.cutoff_ms)? {
+            Some((left, _)) if left.state == record.state => return Ok(()),
             Some((left, state)) => {
                 changes.compacted += 1;
                 self.trees.put_record(tx, at, Some(held), &left, garbage_in(&state))?
@@ -306,9 +316,9 @@ impl Replica {
     ) -> Result<(), StorageError> {
         let Candidate { at, digest } = candidate;
         let indexed = self.trees.summary(tx, at)?;
-        if indexed
-            .is_some_and(|indexed| indexed.digest == *digest && indexed.garbage.leaves_nothing)
-        {
+        if indexed.is_some_and(|indexed| {
+            indexed.digest == *digest && indexed.garbage.leaves_nothing_at(changes.cutoff_ms)
+        }) {
             changes.tombstones += 1;
             changes.trees.push(self.trees.remove_record(tx, at, *digest));
         }
@@ -327,7 +337,7 @@ impl Replica {
         if !is_unchanged(hint.record.digest()?, *digest) {
             return Ok(());
         }
-        let delta = match record_without_garbage(&hint.record)? {
+        let delta = match record_without_garbage(&hint.record, changes.cutoff_ms)? {
             Some((left, _)) => {
                 changes.compacted += 1;
                 self.hints.shorten(tx, &at.record, target, &hint, left)

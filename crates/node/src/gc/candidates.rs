@@ -11,10 +11,11 @@ use crate::{
     core::Core,
     env::CLOCK_ERROR_MS_MAX,
     gc::answer::KEYS_MAX,
+    planted::{self, Bug},
     record::parse_record_key,
     replica::{
         Replica,
-        garbage::Garbage,
+        garbage::{CUTOFF_MARGIN_MS, Garbage},
         trees::index::{self, Indexed},
     },
     storage::StorageError,
@@ -55,7 +56,7 @@ impl Walk {
         let (first, last) = (TreePosition(self.next), TreePosition(self.last));
         let read = move |replica: &Arc<Replica>| index::page(&*replica.storage, first, last, PAGE);
         let (page, complete) = core.read_apart(Work::GarbageCollection, read).await??;
-        let now_ms = core.env.wall_ms();
+        let (now_ms, cutoff_ms) = (core.env.wall_ms(), expected_cutoff_ms(core));
         // All members look up the keys of a round in one transaction.
         let keys_max = core.background.piece(KEYS_MAX);
         let (mut keys, mut bytes) = (Vec::new(), 0);
@@ -67,17 +68,25 @@ impl Walk {
             }
             self.next = place.0.saturating_add(1);
             // Most records have no garbage, and their keys need not be parsed.
-            if summary.garbage.since_ms == 0 {
+            let is_cut_off = (1..=cutoff_ms).contains(&summary.garbage.first_cutoff_ms);
+            if summary.garbage.since_ms == 0 && !is_cut_off {
                 continue;
             }
             let Some((bucket, key)) = parse_record_key(&record) else { continue };
-            if is_due(view, &bucket, summary.garbage, now_ms) {
+            if is_cut_off || is_due(view, &bucket, summary.garbage, now_ms) {
                 bytes += bucket.len() + key.len();
                 keys.push(GcKey { bucket, key: key.into(), digest: summary.digest });
             }
         }
         Ok((keys, more && self.next <= self.last))
     }
+}
+
+/// The cutoff that a round would have if no clock is behind. It only chooses the keys.
+pub(super) fn expected_cutoff_ms(core: &Core) -> u64 {
+    let now_ms =
+        if planted::is(Bug::CutoffOfOneClock) { core.env.wall_ms() } else { core.passed_ms() };
+    now_ms.saturating_sub(CUTOFF_MARGIN_MS)
 }
 
 /// Whether there is garbage that is older than the grace period of the bucket.

@@ -6,8 +6,8 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    FailureCode, Frame, GcDecide, GcDrop, GcKey, GcMarks, GcPrepare, GcPrepareReply, Message,
-    Request, Round,
+    FailureCode, Feature, Frame, GcClock, GcDecide, GcDrop, GcDropBefore, GcKey, GcMarks,
+    GcPrepare, GcPrepareReply, Message, Request, Round,
 };
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
@@ -19,15 +19,18 @@ use crate::{
     core::Core,
     gc::{
         answer::{self, Refusal},
-        candidates::{Walk, is_due},
+        candidates::{Walk, expected_cutoff_ms, is_due},
         service::GarbageCollector,
     },
     metrics::{Abandoned, AbandonedLabel},
     peers::PeerError,
     placement::losses::disk_that_may_return,
     planted::{self, Bug},
-    record::Key,
-    replica::trees::index::RecordSummary,
+    record::{Key, parse_record_key},
+    replica::{
+        garbage::{CUTOFF_MARGIN_MS, Garbage},
+        trees::index::RecordSummary,
+    },
     storage::StorageError,
 };
 
@@ -40,6 +43,10 @@ const PERIOD_MAX: Duration = Duration::from_secs(600);
 /// the minimum.
 const PAGE_PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAGE_PAUSE_FACTOR: u32 = 20;
+
+/// The pause before the rounds for crowded maps. It lets the change that asked for them reach all
+/// replicas, and limits their rate.
+const CROWDED_PAUSE: Duration = Duration::from_millis(500);
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -55,6 +62,23 @@ impl GarbageCollector {
             // A shorter grace period takes effect at once.
             while timeout_at(next, changes.changed()).await.is_ok() {
                 next = next.min(begun + period_of(&core.cluster.view()));
+            }
+        }
+    }
+
+    /// Collects the old changes of maps that cannot wait for the next pass, until the node stops.
+    pub(crate) async fn run_for_crowded_maps(self: Arc<Self>) {
+        let core = &self.core;
+        loop {
+            core.replica.crowded.wake.notified().await;
+            sleep(CROWDED_PAUSE).await;
+            for record in core.replica.crowded.take() {
+                let view = core.cluster.view();
+                let Some((bucket, key)) = parse_record_key(&record) else { continue };
+                let key = Key::new(bucket, key, view.membership.partitions());
+                if let Err(error) = self.collect_key(&view, &key, |_| true).await {
+                    tracing::debug!(%error, "the old changes of a map were not collected");
+                }
             }
         }
     }
@@ -96,14 +120,27 @@ impl GarbageCollector {
         key: &Key,
     ) -> Result<(), StorageError> {
         let core = &self.core;
+        let is_time = |garbage: Garbage| match garbage.leaves_nothing {
+            true => is_due(view, &key.bucket, garbage, core.env.wall_ms()),
+            false => garbage.leaves_nothing_at(expected_cutoff_ms(core)),
+        };
+        self.collect_key(view, key, is_time).await
+    }
+
+    /// Runs a round for one record of this node.
+    async fn collect_key(
+        &self,
+        view: &Arc<View>,
+        key: &Key,
+        is_time: impl Fn(Garbage) -> bool,
+    ) -> Result<(), StorageError> {
+        let core = &self.core;
         let Some(RecordSummary { digest, garbage }) =
             core.replica.trees.committed_summary(&key.at())?
         else {
             return Ok(());
         };
-        let is_time =
-            garbage.leaves_nothing && is_due(view, &key.bucket, garbage, core.env.wall_ms());
-        if is_time && core.cluster.serving(view).is_ok() && missing(core, view).is_none() {
+        if is_time(garbage) && core.cluster.serving(view).is_ok() && missing(core, view).is_none() {
             let asked = GcKey { bucket: key.bucket.clone(), key: key.key.clone().into(), digest };
             collect(core, view, key.partition.0, vec![asked]).await;
         }
@@ -114,7 +151,9 @@ impl GarbageCollector {
 fn period_of(view: &View) -> Duration {
     let graces = view.buckets.iter().map(|(_, properties)| properties.grace_ms);
     let grace_ms = graces.chain([view.buckets.get("").grace_ms]).min().unwrap_or(u64::MAX);
-    Duration::from_millis(grace_ms / 16).clamp(PERIOD_MIN, PERIOD_MAX)
+    // Expired values wait for a pass at most as long as they have lived, or as the margin.
+    let ttls_ms = view.buckets.ttls_ms().map(|(_, ttl_ms)| ttl_ms.max(CUTOFF_MARGIN_MS));
+    Duration::from_millis(ttls_ms.fold(grace_ms / 16, u64::min)).clamp(PERIOD_MIN, PERIOD_MAX)
 }
 
 /// Collects the garbage of one partition. Returns the reason if nothing can be collected.
@@ -172,6 +211,7 @@ async fn collect(core: &Arc<Core>, view: &Arc<View>, partition: u32, keys: Vec<G
         view,
         partition,
         round: Round(counter, core.env.random()),
+        cutoff_ms: 0,
         members,
         behind: None,
     };
@@ -204,6 +244,8 @@ struct Attempt<'a> {
     view: &'a Arc<View>,
     partition: u32,
     round: Round,
+    /// A time that has passed on the clocks of all members; 0 if they were not asked.
+    cutoff_ms: u64,
     members: Vec<NodeId>,
     /// A later round that another member has promised.
     behind: Option<Round>,
@@ -211,16 +253,11 @@ struct Attempt<'a> {
 
 impl Attempt<'_> {
     async fn run(&mut self, keys: Vec<GcKey>) -> Result<(), Abandoned> {
-        let (partition, round, view) = (self.partition, self.round, self.view.digest);
         if !must_agree() {
             return self.drop_everywhere(keys).await;
         }
-        // Compare the marks of all members before any of them agrees. This reveals old disks, also
-        // that of this node.
-        let mut decided = self.core.replica.marks.announced(partition).decided;
-        for answer in self.ask_all(&GcMarks { partition }).await {
-            decided = decided.max(self.taken(answer)?.marks.decided);
-        }
+        let decided = self.ask_for_marks().await?;
+        let (partition, round, view) = (self.partition, self.round, self.view.digest);
         let prepare = GcPrepare { partition, round, view, decided, keys: keys.clone() };
         // Ask all members at once. Until the last member has promised, the others refuse its
         // states.
@@ -246,12 +283,43 @@ impl Attempt<'_> {
         self.drop_everywhere(keys).await
     }
 
+    /// Returns the last decided round, and sets the cutoff.
+    ///
+    /// The marks of all members are compared before any of them agrees. This reveals old disks,
+    /// also that of this node.
+    async fn ask_for_marks(&mut self) -> Result<Round, Abandoned> {
+        let partition = self.partition;
+        let mut decided = self.core.replica.marks.announced(partition).decided;
+        if !self.view.features.is_enabled(Feature::Data) {
+            for answer in self.ask_all(&GcMarks { partition }).await {
+                decided = decided.max(self.taken(answer)?.marks.decided);
+            }
+            return Ok(decided);
+        }
+        let mut slowest_ms = self.core.env.wall_ms();
+        for answer in self.ask_all(&GcClock { partition }).await {
+            let answer = self.taken(answer)?;
+            decided = decided.max(answer.marks.decided);
+            if !planted::is(Bug::CutoffOfOneClock) {
+                slowest_ms = slowest_ms.min(answer.wall_ms);
+            }
+        }
+        self.cutoff_ms = slowest_ms.saturating_sub(CUTOFF_MARGIN_MS);
+        self.round.0 = self.round.0.max(Round::counter_at(self.cutoff_ms));
+        Ok(decided)
+    }
+
     /// Has all members remove the garbage. A member that misses this keeps it and gives it back to
     /// the others, and a later round collects it again.
     async fn drop_everywhere(&self, keys: Vec<GcKey>) -> Result<(), Abandoned> {
         let drop = GcDrop { partition: self.partition, round: self.round, keys };
-        let own = answer::drop_garbage(self.core, drop.clone());
-        let (own, others) = tokio::join!(own, self.ask_all(&drop));
+        let own = answer::drop_garbage(self.core, drop.clone(), self.cutoff_ms);
+        let (own, others) = tokio::join!(own, async {
+            match self.cutoff_ms {
+                0 => self.ask_all(&drop).await,
+                cutoff_ms => self.ask_all(&GcDropBefore { drop, cutoff_ms }).await,
+            }
+        });
         if let Err(error) = own {
             tracing::debug!(%error, "garbage was not removed");
         }

@@ -260,7 +260,7 @@ proptest! {
     fn collected_state_reads_the_same(history in history()) {
         let before = state(&history);
         let visible = |state: &State| state.visible().map(|(dot, _)| *dot).collect::<Vec<_>>();
-        match without_garbage(before.clone()) {
+        match without_garbage(before.clone(), 0) {
             None => prop_assert!(before.is_absent()),
             Some(after) => {
                 prop_assert_eq!(visible(&before), visible(&after));
@@ -281,7 +281,7 @@ proptest! {
     fn local_actor_stays_only_with_its_context(history in history(), actor in 1u64..4) {
         let state = state(&history);
         let record = Record { local_actor: Some(Actor(actor, 0)), state: state.encode() };
-        if let Some((left, state)) = record_without_garbage(&record).expect("whole") {
+        if let Some((left, state)) = record_without_garbage(&record, 0).expect("whole") {
             let kept = state.context().actors().any(|kept| *kept == Actor(actor, 0));
             prop_assert_eq!(left.local_actor.is_some(), kept);
         }
@@ -290,9 +290,9 @@ proptest! {
     #[test]
     fn garbage_is_found_exactly_where_it_exists(history in history()) {
         let before = state(&history);
-        let Garbage { since_ms, leaves_nothing } = garbage_in(&before);
-        prop_assert_eq!(since_ms == 0, without_garbage(before.clone()) == Some(before.clone()));
-        prop_assert_eq!(leaves_nothing, without_garbage(before.clone()).is_none());
+        let Garbage { since_ms, leaves_nothing, .. } = garbage_in(&before);
+        prop_assert_eq!(since_ms == 0, without_garbage(before.clone(), 0) == Some(before.clone()));
+        prop_assert_eq!(leaves_nothing, without_garbage(before.clone(), 0).is_none());
         prop_assert!(since_ms == 0 || since_ms == before.latest_time().wall_ms().max(1));
     }
 }

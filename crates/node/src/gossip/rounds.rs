@@ -221,12 +221,17 @@ async fn converse(
     while !core.gossip.is_silent() {
         let frame = Frame::new(&GossipRequest { wall_ms: core.env.wall_ms() }, message);
         core.metrics.gossip_sent(frame.wire_len());
+        let asked = tokio::time::Instant::now();
         let answer = match over {
             Some(connection) => connection.call(Class::Background, frame, CALL_TIMEOUT).await?,
             None => core.peers.call(other, Class::Background, frame, CALL_TIMEOUT).await?,
         };
         let GossipReply { wall_ms } = answer.message()?;
         core.peers.clocks.observe(other, wall_ms, core.env.wall_ms());
+        // Only answers are samples: a request may have waited for any time.
+        let view = core.cluster.view();
+        let is_member = |node: &NodeId| view.membership.member(node).is_some();
+        core.peers.clocks.sample(other, wall_ms, asked, is_member);
         if answer.body.is_empty() {
             break;
         }

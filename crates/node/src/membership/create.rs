@@ -196,7 +196,7 @@ impl MembershipChanges {
         let is_known = |feature: &Feature| {
             participants.values().all(|participant| participant.features.contains(*feature))
         };
-        let features = Feature::ALL.into_iter().filter(is_known).map(Feature::to_change);
+        let features = Feature::known().filter(is_known).map(Feature::to_change);
         let changes = std::iter::once(Change::Create(founding)).chain(features).chain(disks);
         let mut history = History::new();
         for (time, change) in (0..).zip(changes) {

@@ -1,8 +1,9 @@
 //! Adds changes to the membership history.
 
 use dynkv_proto::{
-    BUCKET_CHANGE_KIND, Blob, BucketChange, Digest, FEATURE_CHANGE_KIND, Failure, FailureCode,
-    Propose, ProposeReply, RECOVERY_CHANGE_KIND, RecoveryChange,
+    BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, Blob, BucketChange, BucketTtl, Digest,
+    FEATURE_CHANGE_KIND, Failure, FailureCode, Feature, FeatureDisabled, Lifetime, Propose,
+    ProposeReply, RECOVERY_CHANGE_KIND, RecoveryChange, check_bucket_name,
 };
 use dynkv_ring::{Change, Entry, Plan};
 use dynkv_vclock::HybridTime;
@@ -150,12 +151,24 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
             let n = view.membership.replicas();
             view.buckets.preview(&change, n).map(drop).map_err(|error| invalid(error.to_string()))
         }
+        [Change::Other { kind: BUCKET_TTL_KIND, payload }] => {
+            check_ttl(view, payload).map_err(|error| invalid(error.to_string()))
+        }
         [change @ Change::Other { kind: FEATURE_CHANGE_KIND, .. }] => {
             features::check_enabling(core, view, change)
         }
         [change @ Change::Other { kind: RECOVERY_CHANGE_KIND, .. }] => check_loss(view, change),
         changes => check_members(core, view, changes),
     }
+}
+
+fn check_ttl(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
+    if !view.features.is_enabled(Feature::Data) {
+        return Err(FeatureDisabled { feature: Feature::Data }.into());
+    }
+    let BucketTtl { bucket, ttl_ms } = BucketTtl::from_payload(payload)?;
+    check_bucket_name(&bucket)?;
+    Ok(ttl_ms.map_or(Lifetime::Unlimited, Lifetime::ForMs).check()?)
 }
 
 /// Only a missing disk can be given up. Otherwise a later loss would be accepted in advance.
@@ -182,7 +195,10 @@ fn check_members(core: &Core, view: &View, changes: &[Change]) -> Result<(), Fai
                 return Err(invalid("only the node itself can record this change".into()));
             }
             Change::Create(_)
-            | Change::Other { kind: BUCKET_CHANGE_KIND | FEATURE_CHANGE_KIND, .. } => {
+            | Change::Other {
+                kind: BUCKET_CHANGE_KIND | BUCKET_TTL_KIND | FEATURE_CHANGE_KIND,
+                ..
+            } => {
                 return Err(invalid(
                     "propose changes of buckets and features one by one; only `dyn cluster create` founds a cluster".into(),
                 ));

@@ -66,6 +66,9 @@ metrics! {
     puts_refused_siblings: Counter = Counter::default(), "Puts refused at a bucket's sibling limit";
     timestamps_ahead: Counter = Counter::default(), "Puts that replaced a version with a timestamp far ahead of this node's clock";
     puts_refused_context_entries: Counter = Counter::default(), "Puts refused at the limit of context entries";
+    puts_refused_condition: Counter = Counter::default(), "Conditional writes refused because the key had changed";
+    map_changes: Counter = Counter::default(), "Changes of maps and sets applied by this node as coordinator";
+    map_changes_refused_full: Counter = Counter::default(), "Changes of maps and sets refused at a limit of their key";
     puts_repeated: Counter = Counter::default(), "Retries of puts that had been applied already";
     puts_possible_duplicate: Counter = Counter::default(), "Retries answered as possible duplicates";
     siblings_read: Histogram = Histogram::new([0.0, 1.0, 2.0, 3.0, 5.0, 10.0, 30.0, 100.0]), "Visible versions per key read";

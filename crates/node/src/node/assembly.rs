@@ -40,7 +40,7 @@ use crate::{
 /// speak in the name of a node that is started after it.
 pub(super) struct Tasks {
     core: Arc<Core>,
-    handles: [JoinHandle<()>; 19],
+    handles: [JoinHandle<()>; 20],
 }
 
 impl Drop for Tasks {
@@ -177,6 +177,7 @@ fn spawn(
         spawn_measured(core, Work::AntiEntropy, server.anti_entropy.clone().run_repairs()),
         tasks::spawn(server.admission.clone().run()),
         spawn_measured(core, Work::GarbageCollection, server.gc.clone().run()),
+        spawn_measured(core, Work::GarbageCollection, server.gc.clone().run_for_crowded_maps()),
         tasks::spawn(server.reconfig.clone().run()),
         spawn_measured(core, Work::TreeUpkeep, server.reconfig.clone().run_hand_over()),
         spawn_measured(core, Work::Joining, server.reconfig.clone().run_copies()),

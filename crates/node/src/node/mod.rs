@@ -16,7 +16,7 @@ use crate::{
     anti_entropy::{CompareError, KeyDifference},
     cluster::{self, LoadError, NotServing, disk},
     core::Core,
-    data_dir::{DataDir, FORMAT},
+    data_dir::{DataDir, FORMAT_OF_BLOBS},
     env::Env,
     membership::JoinError,
     memory::{MEMORY_BYTES_MIN, MemoryPlan, available_memory_bytes},
@@ -96,7 +96,7 @@ fn open_store(
     let storage = opened.map_err(|error| StartError::Store { path: data_dir.store(), error })?;
     data_dir.remove_copies()?;
     if storage.has_blobs() {
-        data_dir.raise_format(FORMAT, data_dir.disk)?;
+        data_dir.raise_format(FORMAT_OF_BLOBS, data_dir.disk)?;
     }
     Ok(storage)
 }

@@ -32,6 +32,8 @@ impl Incoming {
     }
 
     pub(crate) fn puts(&self) -> impl Iterator<Item = (PutId, Dot<Actor>)> {
-        self.state.siblings().iter().map(|(dot, version)| (version.put_id, *dot))
+        // A change of a map is recognized by its dot.
+        let puts = self.state.siblings().iter().filter(|(_, version)| !version.is_element());
+        puts.map(|(dot, version)| (version.put_id, *dot))
     }
 }

@@ -1,13 +1,18 @@
-//! Finds and removes the garbage of a state: tombstones and old context entries. Without I/O.
+//! Finds and removes the garbage of a state: tombstones, expired values and old context entries.
 
-use dynkv_proto::{Actor, State, Version};
+use dynkv_proto::{Actor, ChangeId, State, Version};
 use dynkv_vclock::Siblings;
 
 use crate::{
     planted::{self, Bug},
     record::Record,
+    replica::put_ids::RETRY_WINDOW,
     storage::StorageError,
 };
+
+/// The cutoff of a round is this much before the slowest clock of the members. It is the time for
+/// which a change of a map can be retried.
+pub(crate) const CUTOFF_MARGIN_MS: u64 = RETRY_WINDOW.as_millis() as u64;
 
 /// The garbage of a state. The digest index stores it for each record, so that no record must be
 /// read to find it.
@@ -19,39 +24,75 @@ pub(crate) struct Garbage {
     /// Whether the state consists of garbage only. Such a record can be removed without reading
     /// it.
     pub(crate) leaves_nothing: bool,
+    /// The first cutoff that removes an expired value or the id of a change; 0 if none does.
+    pub(crate) first_cutoff_ms: u64,
+    /// If there is a first cutoff, the one that leaves nothing; 0 if none does.
+    pub(crate) last_cutoff_ms: u64,
+}
+
+impl Garbage {
+    /// Whether a round with this cutoff removes the whole record.
+    pub(crate) fn leaves_nothing_at(self, cutoff_ms: u64) -> bool {
+        self.leaves_nothing || (1..=cutoff_ms).contains(&self.last_cutoff_ms)
+    }
 }
 
 /// Finds the garbage in `state`.
 pub(crate) fn garbage_in(state: &State) -> Garbage {
-    Garbage { since_ms: since_ms(state), leaves_nothing: state.is_absent() }
-}
-
-fn since_ms(state: &State) -> u64 {
-    let tombstone = state.siblings().values().any(|version| version.tombstone);
-    let is_live = |actor: &Actor| state.siblings().iter().any(|(dot, _)| dot.actor == *actor);
-    if state.siblings().is_empty() || tombstone || !state.context().actors().all(is_live) {
+    let siblings = state.siblings();
+    let (mut has_untimed, mut is_kept) = (state.context().is_empty(), false);
+    let mut cutoffs: Option<(u64, u64)> = None;
+    let mut goes_at = |ms: u64| {
+        let (first, last) = cutoffs.unwrap_or((ms, ms));
+        cutoffs = Some((first.min(ms), last.max(ms)));
+    };
+    for version in siblings.values() {
+        match version.expires_ms() {
+            _ if version.tombstone => has_untimed = true,
+            Some(expires_ms) => goes_at(expires_ms),
+            None => is_kept = true,
+        }
+    }
+    // Both are sorted by actor.
+    let mut live = siblings.iter().map(|(dot, _)| dot.actor).peekable();
+    for actor in state.context().actors() {
+        while live.next_if(|live| live < actor).is_some() {}
+        match ChangeId::of(actor) {
+            _ if live.peek() == Some(actor) => {}
+            Some(id) => goes_at(id.time_ms() + 1),
+            None => has_untimed = true,
+        }
+    }
+    let (first_cutoff_ms, last_cutoff_ms) = cutoffs.unwrap_or_default();
+    Garbage {
         // At least 1, because 0 means that there is no garbage.
-        state.latest_time().wall_ms().max(1)
-    } else {
-        0
+        since_ms: if has_untimed { state.latest_time().wall_ms().max(1) } else { 0 },
+        leaves_nothing: !is_kept && cutoffs.is_none(),
+        first_cutoff_ms,
+        last_cutoff_ms: if is_kept { 0 } else { last_cutoff_ms },
     }
 }
 
-/// The state without garbage: its live values and the context entries of their actors. `None` if
-/// nothing is left.
-pub(crate) fn without_garbage(state: State) -> Option<State> {
+/// The state without garbage: the values that are live at the cutoff, the context entries of their
+/// actors, and the ids of changes from the cutoff on, which may still be retried. `None` if nothing
+/// is left.
+pub(crate) fn without_garbage(state: State, cutoff_ms: u64) -> Option<State> {
     let mut siblings: Siblings<Actor, Version> = state.into();
-    siblings.retain(|_, version| !version.tombstone);
-    siblings.compact();
-    (!siblings.is_empty()).then(|| State::from(siblings))
+    siblings.retain(|_, version| !version.tombstone && !version.is_expired(cutoff_ms));
+    siblings.compact_with(|actor| {
+        ChangeId::of(actor).is_some_and(|id| id.time_ms() >= cutoff_ms)
+            && !planted::is(Bug::YoungChangesForgotten)
+    });
+    (!siblings.context().is_empty()).then(|| State::from(siblings))
 }
 
 /// The record without garbage, and its decoded state. The local actor stays only if its context
 /// entry does: otherwise its counter would start again from 1 and use dots twice.
 pub(crate) fn record_without_garbage(
     record: &Record,
+    cutoff_ms: u64,
 ) -> Result<Option<(Record, State)>, StorageError> {
-    let Some(state) = without_garbage(record.decode_state()?) else { return Ok(None) };
+    let Some(state) = without_garbage(record.decode_state()?, cutoff_ms) else { return Ok(None) };
     let left = |actor: &Actor| {
         state.context().actors().any(|left| left == actor) || planted::is(Bug::CompactionKeepsActor)
     };

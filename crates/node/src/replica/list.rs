@@ -27,7 +27,7 @@ pub(crate) struct Page {
 
 impl Replica {
     /// A page of at most `limit` keys of `bucket` that begin with `prefix` and come after `after`.
-    /// It has fewer keys if their values are large.
+    /// It has fewer keys if their values are large. Values that expire until `now_ms` are not live.
     pub(crate) fn list(
         &self,
         partition: PartitionId,
@@ -35,6 +35,7 @@ impl Replica {
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
+        now_ms: u64,
     ) -> Result<Page, StorageError> {
         let head = bucket_prefix(partition, bucket);
         let whole = |tail: &[u8]| [&head[..], tail].concat();
@@ -50,7 +51,7 @@ impl Replica {
                 return ControlFlow::Break(());
             }
             bytes += value.len();
-            match list_entry(&stored.slice(head.len()..), value) {
+            match list_entry(&stored.slice(head.len()..), value, now_ms) {
                 Ok(entry) => page.keys.push(entry),
                 Err(error) => {
                     self.damaged.note(&stored);
@@ -71,7 +72,11 @@ impl Replica {
     ///
     /// The keys of a bucket are neighbours within a partition. So one live key is enough, and the
     /// next seek skips the others.
-    pub(crate) fn buckets(&self, after: Option<Bytes>) -> Result<ListBucketsReply, StorageError> {
+    pub(crate) fn buckets(
+        &self,
+        after: Option<Bytes>,
+        now_ms: u64,
+    ) -> Result<ListBucketsReply, StorageError> {
         let (mut buckets, mut bytes) = (BTreeSet::new(), 0);
         let mut from = after.unwrap_or_default();
         for _ in 0..BUCKET_SEEKS {
@@ -91,7 +96,7 @@ impl Replica {
             };
             bytes += value.len();
             // A damaged record is that of a key, which the other replicas may have.
-            let is_live = || list_entry(&key, value).map_or(true, |entry| entry.live);
+            let is_live = || list_entry(&key, value, now_ms).map_or(true, |entry| entry.live);
             from = if buckets.contains(&bucket) || is_live() {
                 let after_bucket = next_prefix(&stored[..stored.len() - key.len()]);
                 buckets.insert(bucket);
@@ -114,9 +119,9 @@ fn next_prefix(prefix: &[u8]) -> Bytes {
     next.into()
 }
 
-fn list_entry(key: &Bytes, value: Bytes) -> Result<ListedKey, StorageError> {
+fn list_entry(key: &Bytes, value: Bytes, now_ms: u64) -> Result<ListedKey, StorageError> {
     let record = Record::decode(value)?;
-    let live = !record.decode_state()?.is_absent();
+    let live = record.decode_state()?.visible_at(now_ms).next().is_some();
     // Copied, so that the page does not keep whole blocks of the store in memory.
     Ok(ListedKey { key: Bytes::copy_from_slice(key).into(), digest: record.digest()?, live })
 }
@@ -160,7 +165,7 @@ mod tests {
     fn buckets(replica: &Replica) -> (Vec<String>, usize) {
         let (mut names, mut pages, mut after) = (BTreeSet::new(), 0, None);
         loop {
-            let page = replica.buckets(after).expect("a store in memory");
+            let page = replica.buckets(after, 0).expect("a store in memory");
             names.extend(page.buckets);
             pages += 1;
             match page.next {
@@ -192,7 +197,7 @@ mod tests {
             store(&replica, "b", format!("k{number}"), Some(PAGE_BYTES / 2));
         }
         let partitions = PartitionCount::MIN.ids();
-        let pages = partitions.map(|partition| replica.list(partition, "b", b"", None, 1000));
+        let pages = partitions.map(|partition| replica.list(partition, "b", b"", None, 1000, 0));
         let pages: Vec<Page> = pages.map(|page| page.expect("a store in memory")).collect();
         assert!(pages.iter().all(|page| page.keys.len() <= 2));
         assert!(pages.iter().any(|page| page.more));

@@ -10,6 +10,7 @@ mod damaged;
 pub(crate) mod garbage;
 pub(crate) mod hints;
 mod list;
+mod map;
 pub(crate) mod marks;
 mod merge;
 pub(crate) mod put_ids;
@@ -23,6 +24,7 @@ mod writer_context;
 
 pub(crate) use self::{
     list::Page,
+    map::{ChangeToWrite, MapError},
     store::Replica,
-    write::{VersionToWrite, WriteError, WrittenVersion},
+    write::{ToWrite, VersionToWrite, WriteError, WrittenVersion},
 };

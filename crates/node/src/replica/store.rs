@@ -15,8 +15,8 @@ use crate::{
     planted::{self, Bug},
     record::{Key, Place, Record},
     replica::{
-        actor::Actors, damaged::Damaged, hints::Hints, marks::MarksBook, put_ids::PutIds,
-        trees::Trees,
+        actor::Actors, damaged::Damaged, hints::Hints, map::Crowded, marks::MarksBook,
+        put_ids::PutIds, trees::Trees,
     },
     storage::{ReadFor, Space, Storage, StorageError, read_apart},
 };
@@ -29,6 +29,7 @@ pub(crate) struct Replica {
     pub(crate) marks: Arc<MarksBook>,
     pub(crate) configurations: Arc<Configurations>,
     pub(crate) damaged: Damaged,
+    pub(crate) crowded: Crowded,
     pub(crate) env: Arc<Env>,
     pub(super) actors: Actors,
     pub(super) clock: Mutex<HybridClock>,
@@ -53,6 +54,7 @@ impl Replica {
             marks,
             configurations,
             damaged: Damaged::new(metrics.clone()),
+            crowded: Crowded::default(),
             actors: Actors::new(env.clone()),
             clock: Mutex::new(HybridClock::new()),
             put_ids: Mutex::new(PutIds::new(Instant::now())),

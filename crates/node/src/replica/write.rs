@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use dynkv_proto::{Actor, Conflict, ContextToken, PutId, Stamp, State, Version};
-use dynkv_vclock::{CausalContext, Dot, HybridTime};
+use dynkv_proto::{Actor, Conflict, ContextToken, Digest, PutId, Stamp, State, Version, tag_of};
+use dynkv_vclock::{CausalContext, Dot, HybridTime, Siblings};
 use thiserror::Error;
 use tokio::{sync::oneshot, time::Instant};
 
@@ -15,6 +15,7 @@ use crate::{
     replica::{
         garbage::{Garbage, garbage_in},
         hints::HintError,
+        map::{ChangeToWrite, MapError},
         put_ids::{Attempt, Superseded},
         store::{Replica, damaged_value},
         write_copy::StoredChange,
@@ -49,6 +50,17 @@ pub(crate) struct VersionToWrite {
     pub(crate) hash: u64,
     pub(crate) conflict: Conflict,
     pub(crate) siblings_max: u32,
+    pub(crate) expires_ms: Option<u64>,
+    /// The tag that the visible values must have.
+    pub(crate) if_tag: Option<Digest>,
+    /// A time that has certainly passed.
+    pub(crate) now_ms: u64,
+}
+
+/// What a client writes.
+pub(crate) enum ToWrite {
+    Version(VersionToWrite),
+    Change(ChangeToWrite),
 }
 
 /// A version that was written by this attempt or an earlier one.
@@ -87,6 +99,15 @@ pub(crate) enum WriteError {
         "the put id belongs to a write with another value, and this one was not stored: give each write its own id"
     )]
     IdReused,
+    #[error("the key has changed since it was read, or exists already: get it again")]
+    Condition {
+        /// Whether an earlier attempt was applied, of which nothing is left.
+        was_applied: bool,
+    },
+    #[error("the key holds a map or a set: change its fields, or delete it before a put")]
+    IsMap,
+    #[error(transparent)]
+    Map(#[from] MapError),
     #[error("the actor's counter is used up: try again")]
     Counter,
     #[error("this node does not hold partition {partition} any more")]
@@ -126,10 +147,14 @@ impl Replica {
         self: &Arc<Self>,
         key: &Key,
         place: Place,
-        request: VersionToWrite,
+        request: ToWrite,
         durability: Durability,
     ) -> Result<PendingWrite, StorageError> {
-        if !request.tombstone {
+        let (put_id, takes_space) = match &request {
+            ToWrite::Version(version) => (Some(version.put_id), !version.tombstone),
+            ToWrite::Change(change) => (None, !change.elements.is_empty()),
+        };
+        if takes_space {
             self.storage.check_space(Purpose::NewValue)?;
         }
         let (version_sender, version) = oneshot::channel();
@@ -140,7 +165,6 @@ impl Replica {
                 // The coordinator has given up: do not write what no client waits for.
                 return Box::new(|_| {}) as Done;
             }
-            let put_id = request.put_id;
             let outcome = replica.write_within(tx, &at, &place, request);
             let (version, kept) = match outcome {
                 Ok(outcome) => outcome,
@@ -165,7 +189,9 @@ impl Replica {
                         if let Some(kept) = kept {
                             kept.committed();
                         }
-                        replica.remember(vec![(put_id, dot)]);
+                        if let Some(put_id) = put_id {
+                            replica.remember(vec![(put_id, dot)]);
+                        }
                     }
                     Err(_) => replica.renew_actor(),
                 }
@@ -181,7 +207,7 @@ impl Replica {
         tx: &mut Transaction<'_>,
         at: &RecordAt,
         place: &Place,
-        request: VersionToWrite,
+        request: ToWrite,
     ) -> Result<(WrittenVersion, Option<StoredChange>), WriteError> {
         let partition = partition_of(&at.record);
         if *place == Place::Home && !self.configurations.holds(partition) {
@@ -190,8 +216,14 @@ impl Replica {
         // Taken before the record is read: see `marks`.
         let stamp =
             Stamp(self.configurations.serving_writes(partition), self.marks.durable(partition));
-        let found = self.find(tx, &at.record, place, request.conflict)?;
-        let (version, record) = self.add_version(found.record.clone(), request, stamp)?;
+        let (ToWrite::Version(VersionToWrite { conflict, .. })
+        | ToWrite::Change(ChangeToWrite { conflict, .. })) = request;
+        let found = self.find(tx, &at.record, place, conflict)?;
+        let before = found.record.clone();
+        let (version, record) = match request {
+            ToWrite::Version(version) => self.add_version(before, version, stamp)?,
+            ToWrite::Change(change) => self.add_change(at, before, change, stamp)?,
+        };
         // An earlier attempt may have left its version in the hint for another home replica. The
         // version is copied into the first one's hint, because this node acknowledges for that
         // replica.
@@ -221,7 +253,7 @@ impl Replica {
             Some(record) => record.decode_state()?,
             None => State::default(),
         };
-        let VersionToWrite { context: token, put_id, conflict, .. } = request;
+        let VersionToWrite { context: mut token, put_id, conflict, now_ms, .. } = request;
         // The siblings that stay are sent to the other replicas, so they must be whole.
         if state
             .siblings()
@@ -263,16 +295,33 @@ impl Replica {
         // The put was applied, and nothing of it is left, probably because it was replaced and
         // collected. It is written again, and the writer is told of the possible duplicate.
         let twins = self.put_ids().dot(put_id).is_some();
+        if let Some(tag) = request.if_tag {
+            if tag != tag_of(state.visible_at(now_ms).map(|(_, version)| version.put_id)) {
+                self.metrics.puts_refused_condition.inc();
+                return Err(WriteError::Condition { was_applied: twins });
+            }
+            // The writer has seen all values, so it replaces tombstones and duplicates as well.
+            token.context.merge(state.context());
+        }
+        if !request.tombstone && state.siblings().values().any(Version::is_element) {
+            return Err(WriteError::IsMap);
+        }
         if twins {
             self.put_ids().write_again(put_id, request.attempt)?;
         }
         if request.attempt.is_first {
             self.put_ids().begin(put_id, request.attempt, Instant::now())?;
         }
-        self.check_limits(&state, &token.context, conflict, request.siblings_max)?;
         let time = self.time_after(latest_known(token.time, &state));
+        // Expired values do not count towards the limits. Their dots stay in the context.
+        if state.has_expiry() {
+            let mut siblings: Siblings<Actor, Version> = state.into();
+            siblings.retain(|_, version| !version.is_expired(now_ms));
+            state = siblings.into();
+        }
+        self.check_limits(&state, &token.context, conflict, request.siblings_max)?;
         let actor = self.actors.choose(local_actor, state.context(), &token.context);
-        let version = Version {
+        let mut version = Version {
             time,
             put_id,
             tombstone: request.tombstone,
@@ -281,6 +330,7 @@ impl Replica {
             value: request.value,
             hash: request.hash,
         };
+        version.set_expires_ms(request.expires_ms);
         let (written, discarded) =
             state.put(actor, &token.context, version, conflict).map_err(|_| WriteError::Counter)?;
         let encoded = state.encode();

@@ -11,11 +11,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynkv_net::{Handler, PeerName, Responder, Right};
 use dynkv_proto::{
-    DrainHints, Failure, FailureCode, Frame, GcDecide, GcDrop, GcMarks, GcMarksReply, GcPrepare,
-    Get, Gossip as GossipRequest, Health, InspectKey, LimitTransfers, List, Message, Metrics,
-    MetricsReply, Progress, Propose, Put, Redundancy, Repair, RepairStatus, SetBackgroundShare,
-    SetBackgroundShareReply, Snapshots, Status, StopRepair, StopVerify,
-    Transfers as TransfersRequest, TreeCompare, TreeRoots, Verify, VerifyStatus, View, kinds,
+    ChangeMap, Clock, DrainHints, Failure, FailureCode, Frame, GcClock, GcClockReply, GcDecide,
+    GcDrop, GcDropBefore, GcMarks, GcMarksReply, GcPrepare, Get, Gossip as GossipRequest, Health,
+    InspectKey, LimitTransfers, List, Message, Metrics, MetricsReply, Progress, Propose, Put,
+    PutWith, Redundancy, Repair, RepairStatus, SetBackgroundShare, SetBackgroundShareReply,
+    Snapshots, Status, StopRepair, StopVerify, Transfers as TransfersRequest, TreeCompare,
+    TreeRoots, Verify, VerifyStatus, View, kinds,
 };
 use tokio::time::Instant;
 use tracing::Span;
@@ -83,6 +84,11 @@ impl Handler for Server {
         match frame.kind {
             kinds::GET => self.coordinate::<Get>(peer, frame, responder),
             kinds::PUT => self.coordinate::<Put>(peer, frame, responder),
+            kinds::PUT_WITH => self.coordinate::<PutWith>(peer, frame, responder),
+            kinds::CHANGE_MAP => self.coordinate::<ChangeMap>(peer, frame, responder),
+            kinds::CLOCK => inline(frame, responder, |Clock { partition }| {
+                Ok(bare(self.coordinator.clock(partition)))
+            }),
             kinds::LIST => self.coordinate::<List>(peer, frame, responder),
 
             kinds::REPLICA_GET => replica::replica_get(core, frame, responder),
@@ -244,7 +250,17 @@ impl Handler for Server {
                 });
             }
             kinds::GC_DROP => self.collect(frame, responder, |core, request: GcDrop| async move {
-                gc::answer::drop_garbage(&core, request).await
+                gc::answer::drop_garbage(&core, request, 0).await
+            }),
+            kinds::GC_DROP_BEFORE => {
+                self.collect(frame, responder, |core, request: GcDropBefore| async move {
+                    gc::answer::drop_garbage(&core, request.drop, request.cutoff_ms).await
+                });
+            }
+            kinds::GC_CLOCK => inline(frame, responder, |request: GcClock| {
+                let marks = core.replica.marks.announced(request.partition);
+                core.cluster.serving(&core.cluster.view())?;
+                Ok(bare(GcClockReply { marks, wall_ms: core.env.wall_ms() }))
             }),
             kinds::GC_MARKS => inline(frame, responder, |request: GcMarks| {
                 let marks = core.replica.marks.announced(request.partition);

@@ -238,6 +238,7 @@ pub(super) fn replica_list(
             &request.prefix,
             request.after.as_ref().map(|after| &after[..]),
             limit,
+            core.passed_ms(),
         )
         .map_err(|error| storage_failure(core, &error))?;
     Ok((ReplicaListReply { keys: page.keys, more: page.more }, Bytes::new()))
@@ -249,7 +250,10 @@ pub(super) fn list_buckets(
 ) -> Result<(ListBucketsReply, Bytes), Failure> {
     core.cluster.serving(&core.cluster.view())?;
     let after = request.after.map(|after| after.0);
-    let page = core.replica.buckets(after).map_err(|error| storage_failure(core, &error))?;
+    let page = core
+        .replica
+        .buckets(after, core.passed_ms())
+        .map_err(|error| storage_failure(core, &error))?;
     Ok((page, Bytes::new()))
 }
 

@@ -59,7 +59,7 @@ async fn client_with_the_admin_role_founds_a_cluster() {
     found(&admin).await.unwrap();
     cluster.wait_until_ready().await;
     admin.refresh().await.unwrap();
-    assert!(Feature::ALL.iter().all(|feature| admin.view().features().is_enabled(*feature)));
+    assert!(Feature::known().all(|feature| admin.view().features().is_enabled(feature)));
     admin.put("b", "k", "v").w(3).await.unwrap();
     // This client was connected before the founding.
     writer.refresh().await.unwrap();

@@ -30,7 +30,7 @@ async fn agreed(cluster: &Cluster, changes: usize) -> Digest {
                 return None;
             }
         }
-        (view.history().len() == 1 + Feature::ALL.len() + cluster.running().count() + changes)
+        (view.history().len() == 1 + Feature::known().count() + cluster.running().count() + changes)
             .then(|| view.digest())
     })
     .await

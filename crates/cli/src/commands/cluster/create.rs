@@ -123,7 +123,7 @@ impl Create {
                 )));
             }
             let view = refreshed.map_err(CliError::of("cluster create"))?;
-            for feature in Feature::ALL {
+            for feature in Feature::known() {
                 if !view.features().is_enabled(feature) {
                     output::note(format_args!(
                         "the feature {feature} is off, because some members do not know it: see `dyn cluster features`"

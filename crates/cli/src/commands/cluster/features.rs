@@ -61,7 +61,7 @@ struct Line {
 impl Line {
     fn all(on: &Features, nodes: &[NodeFeatures]) -> Vec<Line> {
         let mut numbers = numbers(on, nodes);
-        numbers.extend(Feature::ALL.map(Feature::number));
+        numbers.extend(Feature::known().map(Feature::number));
         let line = |number| {
             let with =
                 |knows: Option<bool>| nodes.iter().filter(move |node| node.knows(number) == knows);

@@ -131,9 +131,17 @@ fn write_version(
         value,
         conflict: Conflict::Siblings,
         siblings_max: 100,
+        expires_ms: None,
+        if_tag: None,
+        now_ms: 0,
     };
     let mut pending = replica
-        .write_version(key, Place::Home, request, Durability::Memory)
+        .write_version(
+            key,
+            Place::Home,
+            crate::replica::ToWrite::Version(request),
+            Durability::Memory,
+        )
         .expect("the store takes writes");
     matches!(pending.version.try_recv(), Ok(Ok(_)))
 }

@@ -13,7 +13,8 @@
 //! entries, and whether it consists of garbage only. So garbage collection finds its candidates
 //! without reading records. Its first byte is 255 for a record of garbage only and 0 otherwise, so
 //! that a single flipped bit cannot turn one into the other. Replicas with equal states have equal
-//! entries, but this field is not compared.
+//! entries, but this field is not compared. A record with expiring values or ids of changes has two
+//! more numbers of 8 bytes: the first cutoff that removes something, and the one that removes all.
 //!
 //! The first 16 bytes of the key are the position in the tree. They are not the whole MD5, because
 //! any client that may write could then find two keys with the same position within seconds. If it
@@ -55,6 +56,7 @@ pub(crate) fn index_key(place: TreePosition, record: &[u8]) -> Bytes {
 }
 
 const VALUE_BYTES: usize = 24;
+const VALUE_WITH_CUTOFFS_BYTES: usize = 40;
 
 /// The first byte of the last field for a record of garbage only. The other seven bytes are enough
 /// for two million years.
@@ -73,23 +75,28 @@ pub(crate) struct RecordSummary {
 /// Encodes an index entry.
 pub(crate) fn index_value(summary: RecordSummary) -> Bytes {
     let mut out = BytesMut::with_capacity(VALUE_BYTES);
-    let Garbage { since_ms, leaves_nothing } = summary.garbage;
+    let Garbage { since_ms, leaves_nothing, first_cutoff_ms, last_cutoff_ms } = summary.garbage;
     out.put_u128(summary.digest.0);
     out.put_u8(if leaves_nothing { LEAVES_NOTHING } else { 0 });
     out.put_uint(since_ms.min(SINCE_MS_MAX), SINCE_BYTES);
+    if first_cutoff_ms > 0 {
+        out.put_u64(first_cutoff_ms);
+        out.put_u64(last_cutoff_ms);
+    }
     out.freeze()
 }
 
 /// Decodes an index entry.
 pub(crate) fn parse_value(mut value: &[u8]) -> Result<RecordSummary, StorageError> {
-    if value.len() != VALUE_BYTES {
+    if ![VALUE_BYTES, VALUE_WITH_CUTOFFS_BYTES].contains(&value.len()) {
         return Err(damaged());
     }
     let (digest, leaves_nothing) = (Digest(value.get_u128()), value.get_u8() == LEAVES_NOTHING);
-    Ok(RecordSummary {
-        digest,
-        garbage: Garbage { since_ms: value.get_uint(SINCE_BYTES), leaves_nothing },
-    })
+    let since_ms = value.get_uint(SINCE_BYTES);
+    let (first_cutoff_ms, last_cutoff_ms) =
+        if value.is_empty() { (0, 0) } else { (value.get_u64(), value.get_u64()) };
+    let garbage = Garbage { since_ms, leaves_nothing, first_cutoff_ms, last_cutoff_ms };
+    Ok(RecordSummary { digest, garbage })
 }
 
 fn damaged() -> StorageError {

@@ -1,0 +1,300 @@
+//! Changing a map or a set.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::future::{Future, IntoFuture};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynkv_net::Class;
+use dynkv_proto::{
+    ChangeId, Clock, ClockReply, Digest, Element, FailureCode, Feature, Frame, Hops, Outcome,
+};
+use dynkv_ring::{PartitionId, Position};
+use tokio::time::Instant;
+
+use crate::attempts::{Attempts, RetryPolicy};
+use crate::client::deadline;
+use crate::inner::Inner;
+use crate::key::check_key;
+use crate::request::{Answer, Routing, Target, read_reply};
+use crate::{Error, Get, MapContext, Stored, put};
+
+/// How long the client counts on from the time that a node has told it.
+const CLOCK_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// A change of a map or a set, created by [`Client::change`](crate::Client::change). Await it to
+/// send it.
+///
+/// Its edits take effect together, and once, however often the client has to retry. Concurrent
+/// changes need no merge code: increments add up, and an assignment or a removal replaces only what
+/// its writer has read. Without a [context](ChangeMap::context), the client reads the map first.
+///
+/// ```no_run
+/// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
+/// client.change("carts", "alice").increment("milk", 2).remove("eggs").await?;
+/// for (item, field) in client.get("carts", "alice").await?.map()?.fields {
+///     println!("{item}: {:?}", field.quantity());
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+#[must_use = "a change does nothing until it is awaited"]
+pub struct ChangeMap {
+    inner: Arc<Inner>,
+    bucket: String,
+    key: Bytes,
+    elements: Vec<Element>,
+    replaced: BTreeSet<String>,
+    clears: bool,
+    context: Option<MapContext>,
+    id: Option<ChangeId>,
+    retry: bool,
+    w: Option<u8>,
+    dw: Option<u8>,
+    pw: Option<u8>,
+    timeout: Option<Duration>,
+}
+
+impl ChangeMap {
+    pub(crate) fn new(inner: Arc<Inner>, bucket: String, key: Bytes) -> ChangeMap {
+        ChangeMap {
+            inner,
+            bucket,
+            key,
+            elements: Vec::new(),
+            replaced: BTreeSet::new(),
+            clears: false,
+            context: None,
+            id: None,
+            retry: false,
+            w: None,
+            dw: None,
+            pw: None,
+            timeout: None,
+        }
+    }
+
+    /// Adds a member to a set. It survives a removal that has not seen it.
+    pub fn insert(self, member: impl Into<String>) -> ChangeMap {
+        self.assign(member, Bytes::new())
+    }
+
+    /// Replaces the values and increments of a field. A decimal number sets its quantity.
+    pub fn assign(self, field: impl Into<String>, value: impl Into<Bytes>) -> ChangeMap {
+        let field = field.into();
+        let element = Element { field: field.clone(), value: Some(value.into().into()), amount: 0 };
+        self.remove(field).element(element)
+    }
+
+    /// Adds to the quantity of a field. Each increment takes room until the field is assigned or
+    /// removed, so this is no counter of events.
+    pub fn increment(self, field: impl Into<String>, amount: i64) -> ChangeMap {
+        self.element(Element { field: field.into(), value: None, amount })
+    }
+
+    /// Adds an element and replaces nothing, for example to copy a map with its concurrent values.
+    pub fn element(mut self, element: Element) -> ChangeMap {
+        self.elements.push(element);
+        self
+    }
+
+    /// Removes a field, or a member of a set.
+    pub fn remove(mut self, field: impl Into<String>) -> ChangeMap {
+        let field = field.into();
+        self.elements.retain(|element| element.field != field);
+        self.replaced.insert(field);
+        self
+    }
+
+    /// Removes all fields.
+    pub fn clear(mut self) -> ChangeMap {
+        self.elements.clear();
+        self.clears = true;
+        self
+    }
+
+    /// What assignments and removals replace: the context of an earlier read of this map.
+    pub fn context(mut self, context: &MapContext) -> ChangeMap {
+        self.context = Some(context.clone());
+        self
+    }
+
+    /// The id of this change. Default: one with the time of the cluster.
+    pub fn id(mut self, id: ChangeId) -> ChangeMap {
+        self.id = Some(id);
+        self
+    }
+
+    /// Retries a change whose outcome is [unknown](crate::Error::Unknown), within a minute of its
+    /// id. Edits and context must be the same; see [`prepare`](ChangeMap::prepare).
+    pub fn retry_of(mut self, id: ChangeId) -> ChangeMap {
+        self.retry = true;
+        self.id(id)
+    }
+
+    /// The number of nodes that must acknowledge the change. Default: the bucket's `w`.
+    pub fn w(mut self, w: u8) -> ChangeMap {
+        self.w = Some(w);
+        self
+    }
+
+    /// The number of nodes that must have the change on disk. Default: the bucket's `dw`.
+    pub fn dw(mut self, dw: u8) -> ChangeMap {
+        self.dw = Some(dw);
+        self
+    }
+
+    /// The number of home replicas that must acknowledge the change. Default: the bucket's `pw`.
+    pub fn pw(mut self, pw: u8) -> ChangeMap {
+        self.pw = Some(pw);
+        self
+    }
+
+    /// The time limit, including the read and retries. Default:
+    /// [`Options::timeout`](crate::Options::timeout).
+    pub fn timeout(mut self, timeout: Duration) -> ChangeMap {
+        self.timeout = Some(timeout);
+        self
+    }
+
+    /// Reads the context and draws the id, as far as they are missing, and changes nothing yet.
+    /// Await a clone of the result, and keep it for [`retry_of`](ChangeMap::retry_of).
+    ///
+    /// # Errors
+    /// [`Error`], never with an unknown outcome.
+    pub async fn prepare(mut self) -> Result<(ChangeMap, ChangeId), Error> {
+        let id = self.complete(deadline(&self.inner, self.timeout)).await?;
+        Ok((self, id))
+    }
+
+    async fn complete(&mut self, deadline: Instant) -> Result<ChangeId, Error> {
+        check_key(&self.bucket, &self.key)?;
+        self.inner.ensure_founded(deadline).await?;
+        self.inner.ensure_enabled(Feature::Data, deadline).await?;
+        if self.context.is_none() && (self.clears || !self.replaced.is_empty()) {
+            if self.retry {
+                // A new read could contain what was added after the first attempt.
+                let message = "a change that assigns or removes can be repeated only with the context that it had: read the map, and send its context with the id";
+                return Err(Error::refused(FailureCode::Context, message));
+            }
+            let get = Get::new(self.inner.clone(), self.bucket.clone(), self.key.clone());
+            let left = deadline.saturating_duration_since(Instant::now());
+            self.context = Some(get.timeout(left).await?.map()?.context);
+        }
+        let id = match self.id {
+            Some(id) => id,
+            None => self.inner.new_change_id(self.partition(), deadline).await?,
+        };
+        Ok(*self.id.insert(id))
+    }
+
+    fn partition(&self) -> PartitionId {
+        Position::of(&self.bucket, &self.key).partition(self.inner.view().ring().partitions())
+    }
+
+    async fn run(mut self) -> Result<Stored, Error> {
+        let (deadline, owns_id) = (deadline(&self.inner, self.timeout), self.id.is_none());
+        let id = self.complete(deadline).await?;
+        match self.send(id, deadline).await {
+            Err(error) if error.code() == Some(FailureCode::ChangeTime) => {
+                *self.inner.clock.lock() = None;
+                // A second id is safe only if the first one has certainly had no effect.
+                if !owns_id || error.outcome() == Outcome::Unknown {
+                    return Err(error);
+                }
+                let id = self.inner.new_change_id(self.partition(), deadline).await?;
+                self.send(id, deadline).await
+            }
+            sent => sent,
+        }
+    }
+
+    async fn send(&self, id: ChangeId, deadline: Instant) -> Result<Stored, Error> {
+        let is_replaced = |field: &str| self.clears || self.replaced.contains(field);
+        let covered = self.context.as_ref().map(|seen| seen.0.covering(is_replaced));
+        let routing = Routing {
+            target: Target::Partition(self.partition()),
+            preferred: covered.as_ref().and_then(|token| token.fastest),
+            retry: RetryPolicy::Put,
+            class: Class::Foreground,
+            deadline,
+            trace: None,
+        };
+        let mut message = dynkv_proto::ChangeMap {
+            bucket: self.bucket.clone(),
+            key: self.key.clone().into(),
+            id,
+            covered: covered.map(|token| token.encode()).unwrap_or_default().into(),
+            elements: self.elements.clone(),
+            w: self.w,
+            dw: self.dw,
+            pw: self.pw,
+            timeout_ms: 0,
+            hops: Hops::default(),
+        };
+        let request = |timeout_ms, _: &Attempts| {
+            message.timeout_ms = timeout_ms;
+            Frame::new(&message, Bytes::new())
+        };
+        match self.inner.call(routing, request, put::read).await {
+            Ok(stored) => Ok(Stored { put_id: id.into(), ..stored }),
+            Err(error) if self.retry => Err(error.after_unknown().with_put_id(id.into())),
+            Err(error) => Err(error.with_put_id(id.into())),
+        }
+    }
+}
+
+impl Inner {
+    /// A new id with the time of the cluster. The clock of this host may be wrong.
+    async fn new_change_id(
+        &self,
+        partition: PartitionId,
+        deadline: Instant,
+    ) -> Result<ChangeId, Error> {
+        let known = self.clock.lock().filter(|(_, at)| at.elapsed() < CLOCK_AGE_MAX);
+        let (told_ms, at) = match known {
+            Some(known) => known,
+            None => {
+                let routing = Routing {
+                    target: Target::Any,
+                    preferred: None,
+                    retry: RetryPolicy::Read,
+                    class: Class::Foreground,
+                    deadline,
+                    trace: None,
+                };
+                let frame = Frame::new(&Clock { partition: partition.0 }, Bytes::new());
+                let read = |frame: &Frame| {
+                    Ok(Answer::new(read_reply::<ClockReply>(frame)?.now_ms, Digest::default()))
+                };
+                let told_ms = self.call(routing, |_, _: &Attempts| frame.clone(), read).await?;
+                *self.clock.lock().insert((told_ms, Instant::now()))
+            }
+        };
+        let now_ms = told_ms.saturating_add(at.elapsed().as_millis() as u64);
+        Ok(ChangeId::new(now_ms, self.new_put_id().0))
+    }
+}
+
+impl fmt::Debug for ChangeMap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ChangeMap")
+            .field("bucket", &self.bucket)
+            .field("key", &self.key)
+            .field("id", &self.id)
+            .finish_non_exhaustive()
+    }
+}
+
+impl IntoFuture for ChangeMap {
+    type Output = Result<Stored, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Result<Stored, Error>> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.run())
+    }
+}

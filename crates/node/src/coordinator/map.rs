@@ -1,0 +1,93 @@
+//! Coordinates a change of a map. Every attempt writes the same version, so none asks for others.
+
+use std::sync::Arc;
+
+use dynkv_proto::{
+    BucketProperties, ChangeMap, ContextToken, ELEMENTS_MAX, FIELD_BYTES_MAX, Failure, FailureCode,
+};
+
+use crate::{
+    coordinator::{
+        answer::Answer,
+        put::{Write, local_durability, overloaded, write_and_replicate},
+        put_check::{writable_key, write_quorum},
+        request::{Context, failure},
+    },
+    core::Core,
+    env::CLOCK_ERROR_MS_MAX,
+    record::{Key, Place},
+    replica::{ChangeToWrite, ToWrite},
+};
+
+pub(super) async fn change(core: Arc<Core>, context: Context, request: ChangeMap, answer: Answer) {
+    let (key, covered, quorum) = match check(&core, &context, &request) {
+        Ok(checked) => checked,
+        Err(failure) => return answer.failed(&failure),
+    };
+    let values = request.elements.iter().filter_map(|element| element.value.as_ref());
+    let bytes = request.covered.len() + values.map(|value| value.len()).sum::<usize>();
+    let write_queue = context.write_queue.clone();
+    let Some(permit) = write_queue.enter(bytes, context.deadline).await else {
+        return answer.failed(&overloaded(&core, &context));
+    };
+    let new = ToWrite::Change(ChangeToWrite {
+        id: request.id,
+        covered: covered.context,
+        elements: request.elements,
+        conflict: quorum.conflict,
+        bytes_max: quorum.value_bytes_max as usize,
+        now_ms: core.passed_ms(),
+    });
+    let place = Place::of(&context.members.homes, &core.cluster.me.id);
+    let durability = local_durability(&quorum);
+    let write = Write { key, place, new, durability, quorum, applied_before: false };
+    write_and_replicate(&core, context, write, answer, permit).await;
+}
+
+/// A time that the id of a change may have. A wrong one causes refusals, and no wrong map.
+pub(super) fn time_for_ids(core: &Core, partition: u32) -> u64 {
+    let now_ms = core.now().map_or_else(|| core.env.wall_ms(), |now| now.earliest_ms);
+    now_ms.max(core.replica.marks.promised(partition).floor_ms() + CLOCK_ERROR_MS_MAX / 2)
+}
+
+fn check(
+    core: &Core,
+    context: &Context,
+    request: &ChangeMap,
+) -> Result<(Key, ContextToken, BucketProperties), Failure> {
+    let refuse = |code, message: String| Err(failure(&context.view, code, message));
+    let key = writable_key(context, &request.bucket, &request.key)?;
+    if context.view.buckets.ttl_ms(&request.bucket).is_some() && !request.elements.is_empty() {
+        let message = format!(
+            "bucket '{}' has a ttl, and maps and sets cannot expire: keep them in another bucket",
+            request.bucket
+        );
+        return refuse(FailureCode::Invalid, message);
+    }
+    if request.elements.len() > ELEMENTS_MAX {
+        let count = request.elements.len();
+        let message = format!("the change adds {count} elements, but a map holds {ELEMENTS_MAX}");
+        return refuse(FailureCode::TooLarge, message);
+    }
+    let mut lengths = request.elements.iter().map(|element| element.field.len());
+    if let Some(bytes) = lengths.find(|bytes| !(1..=FIELD_BYTES_MAX).contains(bytes)) {
+        let message = format!(
+            "a field or member has a name of {bytes} bytes: give it 1 to {FIELD_BYTES_MAX} bytes"
+        );
+        return refuse(FailureCode::Invalid, message);
+    }
+    // No round could forget such an id before its time.
+    let good_ms = time_for_ids(core, key.partition.0);
+    let latest_ms = core.now().map_or(good_ms, |now| now.latest_ms.max(good_ms));
+    if request.id.time_ms() > latest_ms.saturating_add(CLOCK_ERROR_MS_MAX) {
+        let message = format!(
+            "the id of the change has the time {} ms since 1970, but the cluster has {good_ms}: correct the clock that made the id",
+            request.id.time_ms()
+        );
+        return refuse(FailureCode::ChangeTime, message);
+    }
+    let covered = ContextToken::decode_for(&request.covered, key.position)
+        .map_err(|error| failure(&context.view, FailureCode::Context, error.to_string()))?;
+    let quorum = write_quorum(core, context, &key, (request.w, request.dw, request.pw))?;
+    Ok((key, covered, quorum))
+}

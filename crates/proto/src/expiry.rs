@@ -1,0 +1,113 @@
+//! The lifetimes of values. `docs/protocols/expiry.md` has the rules.
+
+use dynkv_ring::Change;
+use dynkv_vclock::HybridTime;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::{
+    DecodeError, Version,
+    array::array,
+    frame::{from_cbor, to_cbor},
+};
+
+/// The kind of the history entries that set the default lifetime of a bucket.
+pub const BUCKET_TTL_KIND: u16 = Change::FIRST_OTHER_KIND + 4;
+
+/// The longest lifetime, in milliseconds: 100 years.
+pub const TTL_MS_MAX: u64 = 36_525 * 24 * 60 * 60 * 1000;
+
+/// Names of metadata that begin with this character belong to the store.
+pub const RESERVED_META_PREFIX: char = '\0';
+
+/// A new field of a version would change the digests of all states, and metadata does not.
+const EXPIRES: &str = "\0expires";
+
+/// How long a value lives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Lifetime {
+    /// As long as the bucket's `ttl` says; for ever if it has none.
+    #[default]
+    #[serde(rename = "b")]
+    OfBucket,
+    /// For ever, whatever the bucket's `ttl`.
+    #[serde(rename = "n")]
+    Unlimited,
+    /// This many milliseconds from the write.
+    #[serde(rename = "f")]
+    ForMs(u64),
+    /// Until this time of the cluster, in milliseconds since 1970. It may have passed.
+    #[serde(rename = "u")]
+    UntilMs(u64),
+}
+
+/// A lifetime is zero or too long. Nothing was changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error(
+    "a value can live from 1 ms to 100 years, and expire between 1970 and the year 10000: choose another lifetime, or none"
+)]
+#[non_exhaustive]
+pub struct LifetimeError;
+
+impl Lifetime {
+    /// Checks the limits.
+    ///
+    /// # Errors
+    /// [`LifetimeError`].
+    pub fn check(self) -> Result<(), LifetimeError> {
+        /// The start of the year 10000, after which dates have no common text.
+        const END_MS: u64 = 253_402_300_800_000;
+        const { assert!(END_MS < HybridTime::WALL_MS_MAX) };
+        match self {
+            Lifetime::ForMs(ms) if !(1..=TTL_MS_MAX).contains(&ms) => Err(LifetimeError),
+            Lifetime::UntilMs(ms) if !(1..END_MS).contains(&ms) => Err(LifetimeError),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Version {
+    /// When the value expires, in milliseconds since 1970.
+    pub fn expires_ms(&self) -> Option<u64> {
+        self.meta.get(EXPIRES)?.parse().ok()
+    }
+
+    /// Whether the value has expired at `now_ms`.
+    pub fn is_expired(&self, now_ms: u64) -> bool {
+        self.expires_ms().is_some_and(|expires_ms| expires_ms <= now_ms)
+    }
+
+    /// Sets or removes the expiry. A version that has a dot must not be changed.
+    pub fn set_expires_ms(&mut self, expires_ms: Option<u64>) {
+        match expires_ms {
+            Some(expires_ms) => self.meta.insert(EXPIRES.into(), expires_ms.to_string()),
+            None => self.meta.remove(EXPIRES),
+        };
+    }
+}
+
+array! {
+    /// A history entry that sets the lifetime of later puts into a bucket.
+    pub BucketTtl {
+        /// The bucket.
+        bucket: String,
+        /// The lifetime in milliseconds; `None` for values that do not expire.
+        ttl_ms: Option<u64>,
+    }
+}
+
+impl BucketTtl {
+    /// The change of the membership history that sets this lifetime.
+    pub fn to_change(&self) -> Change {
+        Change::Other { kind: BUCKET_TTL_KIND, payload: to_cbor(self) }
+    }
+
+    /// Decodes the payload of a history entry of kind [`BUCKET_TTL_KIND`].
+    ///
+    /// # Errors
+    /// [`DecodeError::Header`].
+    pub fn from_payload(payload: &[u8]) -> Result<BucketTtl, DecodeError> {
+        from_cbor(payload)
+    }
+}

@@ -1,0 +1,267 @@
+//! Maps and sets that replicas merge. `docs/protocols/maps.md` has the rules.
+//!
+//! An element of a map is a sibling whose dot the client has named. So two coordinators of one
+//! change write the same version, and the ordinary merge of states is the merge of maps.
+
+use std::{collections::BTreeMap, fmt, str::FromStr};
+
+use bytes::Bytes;
+use dynkv_vclock::{CausalContext, Dot, HybridTime, Siblings};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::{
+    Actor, Blob, ContextError, ContextToken, PutId, State, Version,
+    array::array,
+    context::{seal, unseal},
+    value_hash,
+};
+
+/// The maximum number of elements of a map. Each assigned value and each increment is one.
+pub const ELEMENTS_MAX: usize = 1000;
+
+/// The maximum length of a field's name, in bytes of UTF-8.
+pub const FIELD_BYTES_MAX: usize = 256;
+
+/// The names under which a version's metadata has the field, for a value and for an increment.
+const VALUE_OF: &str = "\0field";
+const INCREMENT_OF: &str = "\0increment";
+
+/// The first byte of an encoded [`MapRead`]. Context tokens count their formats from 1.
+const READ_FORMAT: u8 = 0x81;
+
+/// Limit for the dots that [`MapRead::covering`] lists one by one.
+const LISTED_MAX: usize = 20 * ELEMENTS_MAX;
+
+/// The id of a change of a map, the same in all its attempts: a UUID of version 7 (RFC 9562).
+///
+/// It begins with its time. Nodes refuse old ids, and so may forget them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "PutId", into = "PutId")]
+pub struct ChangeId(u128);
+
+/// The bits of a UUID with its version and variant, and their values in version 7.
+const UUID_MASK: u128 = 0xf << 76 | 0b11 << 62;
+const UUID_V7: u128 = 7 << 76 | 0b10 << 62;
+
+/// A text or a put id is no [`ChangeId`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("the id of a change must be a UUID of version 7, which begins with the present time")]
+#[non_exhaustive]
+pub struct ChangeIdError;
+
+impl ChangeId {
+    /// Creates an id from the time in milliseconds since 1970, and random bits.
+    pub fn new(time_ms: u64, random: u128) -> ChangeId {
+        let time = u128::from(time_ms.min(HybridTime::WALL_MS_MAX)) << 80;
+        ChangeId(time | (random >> 48 & !UUID_MASK) | UUID_V7)
+    }
+
+    /// The id whose elements have this actor. `None` for the actor of a node: its birth number
+    /// never reaches the variant bits.
+    pub fn of(actor: &Actor) -> Option<ChangeId> {
+        PutId(u128::from(actor.0) << 64 | u128::from(actor.1)).try_into().ok()
+    }
+
+    /// The time in the id, in milliseconds since 1970.
+    pub fn time_ms(self) -> u64 {
+        (self.0 >> 80) as u64
+    }
+
+    /// The dot that every state with this change contains, until the change is forgotten.
+    pub fn first_dot(self) -> Dot<Actor> {
+        Dot::new(Actor((self.0 >> 64) as u64, self.0 as u64), 1)
+    }
+}
+
+impl TryFrom<PutId> for ChangeId {
+    type Error = ChangeIdError;
+    fn try_from(PutId(bits): PutId) -> Result<ChangeId, ChangeIdError> {
+        (bits & UUID_MASK == UUID_V7).then_some(ChangeId(bits)).ok_or(ChangeIdError)
+    }
+}
+
+impl From<ChangeId> for PutId {
+    fn from(id: ChangeId) -> PutId {
+        PutId(id.0)
+    }
+}
+
+/// 32 hexadecimal digits.
+impl fmt::Display for ChangeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        PutId(self.0).fmt(f)
+    }
+}
+
+/// 32 hexadecimal digits, with or without the hyphens of a UUID.
+impl FromStr for ChangeId {
+    type Err = ChangeIdError;
+    fn from_str(text: &str) -> Result<ChangeId, ChangeIdError> {
+        let digits = text.replace('-', "");
+        if digits.len() != 32 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+            return Err(ChangeIdError);
+        }
+        PutId(u128::from_str_radix(&digits, 16).map_err(|_| ChangeIdError)?).try_into()
+    }
+}
+
+array! {
+    /// A value or an increment of a field.
+    pub Element {
+        /// The name of the field.
+        field: String,
+        /// The value; `None` for an increment. The members of a set have empty values.
+        value: Option<Blob>,
+        /// The increment; 0 beside a value.
+        amount: i64,
+    }
+}
+
+impl Element {
+    /// The element that a version holds; `None` for an ordinary value.
+    pub fn of(version: &Version) -> Option<Element> {
+        if let Some(field) = version.meta.get(VALUE_OF) {
+            let value = Some(version.value.clone().into());
+            return Some(Element { field: field.clone(), value, amount: 0 });
+        }
+        let field = version.meta.get(INCREMENT_OF)?.clone();
+        Some(Element { field, value: None, amount: integer(&version.value)? })
+    }
+
+    /// Every byte follows from the request, so that all coordinators write the same version.
+    fn to_version(&self, id: ChangeId) -> Version {
+        let (name, value) = match &self.value {
+            Some(value) => (VALUE_OF, value.0.clone()),
+            None => (INCREMENT_OF, self.amount.to_string().into()),
+        };
+        Version {
+            time: HybridTime::from_parts(id.time_ms(), 0),
+            put_id: id.into(),
+            tombstone: false,
+            content_type: String::new(),
+            meta: BTreeMap::from([(name.to_owned(), self.field.clone())]),
+            hash: value_hash(&value),
+            value,
+        }
+    }
+}
+
+impl Version {
+    /// Whether it is an element of a map.
+    pub fn is_element(&self) -> bool {
+        self.meta.contains_key(VALUE_OF) || self.meta.contains_key(INCREMENT_OF)
+    }
+}
+
+impl State {
+    /// A change as a state: merging it removes the `covered` elements and adds the new ones.
+    pub fn of_change(id: ChangeId, covered: CausalContext<Actor>, elements: &[Element]) -> State {
+        let (first, mut context) = (id.first_dot(), covered);
+        // Also a removal leaves a dot, by which replicas acknowledge it.
+        context.insert(first);
+        let version = |(counter, element): (u64, &Element)| {
+            (Dot { counter, ..first }, element.to_version(id))
+        };
+        Siblings::from_parts(context, (1..).zip(elements).map(version)).into()
+    }
+}
+
+/// A field of a map, as a reader sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Field {
+    /// The assigned values, the latest last. There are several after concurrent assignments, and
+    /// none if the field was only incremented.
+    pub values: Vec<Bytes>,
+    /// The sum of the increments that no assignment or removal has seen, if there are any.
+    pub increments: Option<i128>,
+}
+
+impl Field {
+    /// The latest of the assigned values. All readers of a state choose the same one.
+    pub fn value(&self) -> Option<&Bytes> {
+        self.values.last()
+    }
+
+    /// The [value](Field::value) as a decimal number, or 0 without a value, plus the increments.
+    /// `None` if the value is no such number, or the sum does not fit.
+    pub fn quantity(&self) -> Option<i64> {
+        let base = self.value().map_or(Some(0), |value| integer(value))?;
+        (i128::from(base) + self.increments.unwrap_or(0)).try_into().ok()
+    }
+
+    /// The fields of these elements, which must be sorted by dot.
+    pub fn collect<'a>(elements: impl IntoIterator<Item = &'a Element>) -> BTreeMap<String, Field> {
+        let mut fields = BTreeMap::<String, Field>::new();
+        for element in elements {
+            let field = fields.entry(element.field.clone()).or_default();
+            match &element.value {
+                Some(value) => field.values.push(value.0.clone()),
+                None => *field.increments.get_or_insert(0) += i128::from(element.amount),
+            }
+        }
+        fields
+    }
+}
+
+fn integer(text: &[u8]) -> Option<i64> {
+    str::from_utf8(text).ok()?.parse().ok()
+}
+
+array! {
+    /// What a reader of a map has seen. An assignment or a removal replaces only that.
+    pub MapRead {
+        /// The context of the read.
+        token: ContextToken,
+        /// The dot of each element, with its field.
+        live: Vec<(Actor, u64, String)>,
+    }
+}
+
+impl MapRead {
+    /// The context that removes the fields for which `is_replaced` holds: all that was read, except
+    /// the live elements of other fields.
+    ///
+    /// It includes dead elements. Otherwise a replica that has missed the replacement of a quantity
+    /// would show the old one after the removal of the new one.
+    pub fn covering(&self, is_replaced: impl Fn(&str) -> bool) -> ContextToken {
+        let (mut staying, mut dots) = (BTreeMap::<Actor, Vec<u64>>::new(), Vec::new());
+        for (actor, counter, field) in &self.live {
+            match is_replaced(field) {
+                true => dots.push(Dot::new(*actor, *counter)),
+                false => staying.entry(*actor).or_default().push(*counter),
+            }
+        }
+        staying.values_mut().for_each(|counters| counters.sort_unstable());
+        let goes = |dot: &Dot<Actor>| {
+            staying.get(&dot.actor).is_none_or(|stay| stay.binary_search(&dot.counter).is_err())
+        };
+        let read = &self.token.context;
+        let (split, whole): (Vec<_>, Vec<_>) = (read.vector().map(|(actor, n)| (*actor, n)))
+            .partition(|(actor, _)| staying.contains_key(actor));
+        let listed = split.into_iter().flat_map(|(actor, last)| {
+            (1..=last.min(ELEMENTS_MAX as u64)).map(move |counter| Dot::new(actor, counter))
+        });
+        let isolated = read.isolated().map(|dot| Dot::new(*dot.actor, dot.counter));
+        dots.extend(isolated.chain(listed).filter(goes).take(LISTED_MAX));
+        ContextToken { context: CausalContext::from_parts(whole, dots), ..self.token.clone() }
+    }
+
+    /// Encodes it, with a checksum.
+    pub fn encode(&self) -> Vec<u8> {
+        seal(READ_FORMAT, self)
+    }
+
+    /// Decodes the result of [`MapRead::encode`].
+    ///
+    /// # Errors
+    /// [`ContextError::Damaged`], also for the context of an ordinary get, or
+    /// [`ContextError::TooLong`].
+    pub fn decode(bytes: &[u8]) -> Result<MapRead, ContextError> {
+        unseal(READ_FORMAT, bytes).map_err(|error| match error {
+            ContextError::Version { .. } => ContextError::Damaged,
+            error => error,
+        })
+    }
+}
