@@ -24,5 +24,7 @@ mod issue;
 mod service;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod timed_tests;
 
 pub(crate) use self::service::GarbageCollector;

@@ -66,6 +66,10 @@ samples! {
     Blob => String::sample(source).into();
     NodeId => id(&String::sample(source));
     FoundingId => Self::new(source.number());
+    i64 => source.number::<u8>().into();
+    ChangeId => Self::new(source.number(), 0);
+    Lifetime => Self::ForMs(source.number());
+    (u64, Vec<Option<u64>>) => (source.number(), Sample::sample(source));
     HybridTime => Self::from_u64(source.number());
     BTreeMap<String, String> => [(String::sample(source), String::sample(source))].into();
 }
@@ -120,7 +124,8 @@ macro_rules! enums {
 enums! {
     Conflict { Siblings Lww }
     FailureCode { Invalid TooLarge Context SiblingLimit Forbidden NotServing NotHome Stale Quorum
-        Timeout Overloaded Storage UnknownKind NoAnswer HintsFull Behind HistoryMoved Founded }
+        Timeout Overloaded Storage UnknownKind NoAnswer HintsFull Behind HistoryMoved Founded
+        Condition ChangeTime MapFull }
     Outcome { NotDone Unknown }
     PutOutcome { Applied AppliedPerhapsTwice NotApplied Unknown }
     Relation { MissingHere MissingThere OlderHere OlderThere Concurrent DamagedHere DamagedThere }
@@ -132,6 +137,8 @@ enums! {
 structs! {
     parts with part:
     Accepted { ballot members }
+    BucketTtl { bucket ttl_ms }
+    Element { field value amount }
     Announcement { address disk version load features }
     BucketChange { bucket r w dw pr pw conflict key_bytes_max value_bytes_max siblings_max grace_ms
         require_context }
@@ -262,6 +269,14 @@ structs! {
     Transfers { reserved }
     TransfersReply { node limit_bytes to_receive to_give_up transfers misplaced background_share
         lost }
+    ChangeMap { bucket key id covered elements w dw pw timeout_ms hops }
+    Clock { partition }
+    ClockReply { now_ms }
+    FullGetReply { context versions replicas homes view coordinator trace concurrent_delete expiry }
+    GcClock { partition }
+    GcClockReply { marks wall_ms }
+    GcDropBefore { drop cutoff_ms }
+    PutWith { put lifetime if_tag }
     TreeCompare { exact }
     TreeCompareReply { reserved }
     TreeRoots { view exact }
@@ -286,6 +301,13 @@ fn messages_keep_their_numbers_and_bytes() {
     part(&mut pins, "equal marks", Marks { promise: round, agreed: round, decided: round });
     part(&mut pins, "no marks", Marks::default());
     part(&mut pins, "absent fields", BucketChange::new("carts"));
+    part(&mut pins, "lifetimes", [Lifetime::OfBucket, Lifetime::Unlimited, Lifetime::UntilMs(1)]);
+    let element = |value| Element { field: "f".into(), value, amount: -1 };
+    let elements = [element(Some("v".into())), element(None)];
+    let change = State::of_change(ChangeId::new(1, 0), CausalContext::new(), &elements);
+    pins.bytes("state of a map", &change.encode());
+    pins.text("tag", tag_of([PutId(1), PutId(2)]));
+    pins.text("BUCKET_TTL_KIND", BUCKET_TTL_KIND);
     pins.text("BUCKET_CHANGE_KIND", BUCKET_CHANGE_KIND);
     pins.text("FEATURE_CHANGE_KIND", FEATURE_CHANGE_KIND);
     pins.text("Holder::FIRST_DISK", Holder::FIRST_DISK);
