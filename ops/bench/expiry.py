@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes new keys with a lifetime at a fixed rate, and prints the disk use of one node.
+"""Writes new keys with a lifetime without a pause, and prints the disk use of one node.
 
 ops/bench/expiry.py target/release/dyn
 """
@@ -16,7 +16,7 @@ PERIOD_S = 30
 
 def metric(nodes: Nodes, name: str) -> int:
     """A counter of the node n1."""
-    lines = nodes.run("metrics --node n1").splitlines()
+    lines = nodes.run("metrics n1").splitlines()
     return next(int(line.split()[-1]) for line in lines if line.startswith(f"dynkv_{name}_total"))
 
 
@@ -37,14 +37,14 @@ def main() -> None:
     parser.add_argument("dyn", type=Path)
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--keys", type=int, default=2_000_000)
-    parser.add_argument("--rate", type=int, default=2500)
+    parser.add_argument("--in-flight", type=int, default=4)
     parser.add_argument("--value-bytes", type=int, default=1024)
     parser.add_argument("--ttl", default="30s")
     args = parser.parse_args()
     options = "--data-dir {node} --memory-bytes 536870912"
     with cluster(args.dyn, args.nodes, options) as nodes, ThreadPoolExecutor(1) as pool:
         nodes.run(f"bucket set sessions ttl={args.ttl}")
-        words = f"--keys {args.keys} --rate {args.rate} --value-bytes {args.value_bytes}"
+        words = f"--keys {args.keys} --in-flight {args.in_flight} --value-bytes {args.value_bytes}"
         load = pool.submit(nodes.bench, f"--bucket sessions --phases load {words}")
         begun = time.monotonic()
         print("seconds  keys removed  MB on disk")
