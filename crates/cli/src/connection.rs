@@ -35,9 +35,13 @@ pub(crate) struct Connection {
 impl Connection {
     /// Reads the cluster file and checks its certificate.
     pub(crate) fn file(&self) -> Result<ClusterFile, CliError> {
+        load(&self.path())
+    }
+
+    /// The path of the cluster file.
+    pub(crate) fn path(&self) -> PathBuf {
         let named = self.cluster.as_ref().filter(|path| !path.as_os_str().is_empty());
-        let path = named.cloned().unwrap_or_else(ClusterFile::default_path);
-        load(&path)
+        named.cloned().unwrap_or_else(ClusterFile::default_path)
     }
 
     /// Connects to the cluster of the cluster file.

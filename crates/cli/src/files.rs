@@ -56,6 +56,14 @@ pub(crate) fn refuse_existing(paths: &[PathBuf], force: bool) -> Result<(), CliE
     }
 }
 
+/// Reads a text file, or standard input for `-`.
+pub(crate) fn read_input(path: &Path) -> Result<String, CliError> {
+    match path == Path::new("-") {
+        true => io::read_to_string(io::stdin()).map_err(CliError::file("read", "standard input")),
+        false => read_text(path),
+    }
+}
+
 /// Reads a text file.
 pub(crate) fn read_text(path: &Path) -> Result<String, CliError> {
     fs::read_to_string(path).map_err(CliError::file("read", path))

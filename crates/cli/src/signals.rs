@@ -1,9 +1,13 @@
-//! Signals that stop a command, or let a node read its files again.
+//! Signals that stop a command, and the events that let a node read its files again.
 
+use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
 
 use crate::error::CliError;
 
@@ -93,11 +97,17 @@ async fn becomes_true(value: Option<watch::Receiver<bool>>) {
     std::future::pending::<()>().await;
 }
 
-/// SIGHUP, with which operators ask a process to read its files again. A closed terminal sends it,
-/// too.
+/// How often watched files are read.
+const FILE_PERIOD: Duration = Duration::from_secs(1);
+
+/// The reasons for a process to read its files again: one of them has changed, or SIGHUP has
+/// arrived. A closed terminal sends that, too.
 pub(crate) struct Reload {
     #[cfg(unix)]
     hangup: tokio::signal::unix::Signal,
+    paths: Vec<PathBuf>,
+    /// The hash of their contents when they were last reported.
+    seen: u64,
 }
 
 impl Reload {
@@ -106,16 +116,53 @@ impl Reload {
         Ok(Reload {
             #[cfg(unix)]
             hangup: listen(tokio::signal::unix::SignalKind::hangup())?,
+            paths: Vec::new(),
+            seen: hash(&[]),
         })
     }
 
-    /// Waits for the next signal. Dropping the future loses no signal.
+    /// Watches these files from now on. Call it before they are read again, so that no change is
+    /// missed.
+    pub(crate) fn watch(&mut self, paths: Vec<PathBuf>) {
+        self.seen = hash(&paths);
+        self.paths = paths;
+    }
+
+    /// Waits for the next reason. Dropping the future loses none.
     pub(crate) async fn recv(&mut self) {
         #[cfg(unix)]
-        let _ = self.hangup.recv().await;
+        let signal = self.hangup.recv();
         #[cfg(not(unix))]
-        std::future::pending::<()>().await;
+        let signal = std::future::pending::<()>();
+        tokio::select! {
+            _ = signal => {}
+            now = changed(&self.paths, self.seen) => self.seen = now,
+        }
     }
+}
+
+/// Waits until the files differ from `seen` and have been the same for a period, because a
+/// certificate and its key arrive one after the other. Returns their hash.
+async fn changed(paths: &[PathBuf], seen: u64) -> u64 {
+    let mut latest = seen;
+    loop {
+        sleep(FILE_PERIOD).await;
+        let paths = paths.to_vec();
+        let now = spawn_blocking(move || hash(&paths)).await.unwrap_or(latest);
+        if std::mem::replace(&mut latest, now) == now && now != seen {
+            return now;
+        }
+    }
+}
+
+/// Contents and not times: Kubernetes swaps a link, and `cp -p` keeps the time.
+fn hash(paths: &[PathBuf]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    // Reading a pipe would block, or take its bytes away.
+    for path in paths.iter().filter(|path| path.is_file()) {
+        fs::read(path).ok().hash(&mut hasher);
+    }
+    hasher.finish()
 }
 
 #[cfg(unix)]

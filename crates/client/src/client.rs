@@ -117,14 +117,14 @@ impl Client {
         if let Some(founding) = founding {
             pool.set_founding(founding);
         }
-        let inner = Inner::new(pool, cluster, seeds, options);
+        let inner = Inner::new(pool, cluster, seeds.clone(), options);
         // All seeds at once, so that a dead one delays nothing.
         let mut asked = JoinSet::new();
-        for (index, seed) in inner.seeds.iter().cloned().enumerate() {
+        for (index, seed) in seeds.iter().cloned().enumerate() {
             let inner = inner.clone();
             asked.spawn(async move { (index, inner.ask_seed(&seed, limit).await) });
         }
-        let mut reasons = vec![String::from("it was not asked"); inner.seeds.len()];
+        let mut reasons = vec![String::from("it was not asked"); seeds.len()];
         let mut is_connected = false;
         // A seed without a founding does not know the cluster, but another one may.
         let mut deadline = Instant::now() + 2 * limit;
@@ -146,7 +146,7 @@ impl Client {
             inner.start_refreshing();
             return Ok(Client { inner });
         }
-        let seeds = inner.seeds.iter().zip(reasons);
+        let seeds = seeds.iter().zip(reasons);
         let seeds =
             seeds.map(|(seed, reason)| SeedFailure { seed: seed.clone(), reason }).collect();
         Err(ConnectError::Unreachable { cluster: inner.cluster.clone(), seeds })
@@ -431,7 +431,7 @@ impl fmt::Debug for Client {
         let Inner { cluster, seeds, .. } = &*self.inner;
         f.debug_struct("Client")
             .field("cluster", cluster)
-            .field("seeds", seeds)
+            .field("seeds", &*seeds.read())
             .finish_non_exhaustive()
     }
 }

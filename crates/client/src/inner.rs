@@ -22,7 +22,7 @@ pub(crate) struct Inner {
     pub(crate) pool: Arc<Pool>,
     pub(crate) options: Options,
     pub(crate) cluster: String,
-    pub(crate) seeds: Vec<String>,
+    pub(crate) seeds: RwLock<Vec<String>>,
     view: RwLock<Arc<ClusterView>>,
     /// Held while a new view is computed from the old one.
     updating: Mutex<()>,
@@ -57,7 +57,7 @@ impl Inner {
             pool,
             options,
             cluster,
-            seeds,
+            seeds: RwLock::new(seeds),
             view: RwLock::new(Arc::new(ClusterView::new())),
             updating: Mutex::default(),
             refreshing: tokio::sync::Mutex::default(),
@@ -90,6 +90,7 @@ impl Inner {
         if let Some(founding) = view.membership().founding() {
             self.pool.set_founding(founding.id);
         }
+        self.pool.endpoint().revocations().learn(view.history());
         *self.view.write() = Arc::new(view);
         Ok(true)
     }

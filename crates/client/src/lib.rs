@@ -22,6 +22,7 @@ mod client;
 mod cluster_file;
 mod compat;
 mod context;
+mod credentials;
 mod error;
 mod get;
 mod health;

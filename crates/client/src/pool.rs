@@ -127,6 +127,19 @@ impl Pool {
         self.links().keys().copied().collect()
     }
 
+    /// The open connection to `node`.
+    pub(crate) fn connected(&self, node: NodeId) -> Option<Connection> {
+        match self.links().get(&node) {
+            Some(Link::Up(connection)) if !connection.is_closed() => Some(connection.clone()),
+            _ => None,
+        }
+    }
+
+    /// Lets the next requests connect anew. Each connection closes after its last request.
+    pub(crate) fn retire_connections(&self) {
+        self.links().retain(|_, link| matches!(link, Link::Connecting { .. }));
+    }
+
     pub(crate) fn reach(&self, node: NodeId) -> Reach {
         match self.links().get(&node) {
             Some(Link::Up(connection)) if !connection.is_closed() => Reach::Up,

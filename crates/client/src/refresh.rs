@@ -102,7 +102,8 @@ impl Inner {
             }
         }
         // All known nodes may have moved. The seeds may be names that lead to their new addresses.
-        for seed in &self.seeds {
+        let seeds = self.seeds.read().clone();
+        for seed in &seeds {
             let limit = view_timeout(&attempts, deadline);
             attempts.begin();
             if self.ask_seed(seed, limit).await.is_ok() {

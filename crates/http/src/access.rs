@@ -2,14 +2,13 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use axum::http::StatusCode;
 use axum::http::header::{AUTHORIZATION, HOST, HeaderMap, ORIGIN, WWW_AUTHENTICATE};
 use axum::http::uri::{Authority, Uri};
 use dynkv_client::net::https::TokenVerifier;
-use dynkv_client::net::{PeerName, Right};
-use parking_lot::Mutex;
+use dynkv_client::net::{CertificateError, Credential, Right};
+use parking_lot::{Mutex, RwLock};
 
 use crate::headers;
 use crate::problem::Problem;
@@ -23,7 +22,7 @@ pub(crate) enum Caller {
     /// A program on this machine, at a listener for development. It may do everything.
     Local,
     /// The holder of a certificate or a token of the cluster.
-    Peer(Arc<PeerName>),
+    Peer(Arc<Credential>),
     /// A client without credentials.
     Unknown,
 }
@@ -34,12 +33,18 @@ impl Caller {
         match self {
             Caller::Local => Ok(()),
             Caller::Unknown => Err(unauthenticated("the request has no credentials")),
-            Caller::Peer(name) => name.check(right).map_err(|forbidden| {
+            Caller::Peer(credential) => credential.name().check(right).map_err(|forbidden| {
                 let advice = "Use credentials with a role that allows it.";
                 Problem::new(StatusCode::FORBIDDEN, "forbidden", forbidden.to_string(), advice)
             }),
         }
     }
+}
+
+/// The answer to the holder of a credential that has expired or is revoked.
+pub(crate) fn refused(credential: &Credential, reason: &CertificateError) -> Problem {
+    let kind = if credential.is_token() { "token" } else { "certificate" };
+    unauthenticated(format!("the {kind} is refused: {reason}"))
 }
 
 fn unauthenticated(detail: impl Into<String>) -> Problem {
@@ -53,7 +58,7 @@ fn unauthenticated(detail: impl Into<String>) -> Problem {
 #[derive(Default)]
 pub(crate) struct Access {
     /// Without them, only certificates count.
-    pub(crate) tokens: Option<Tokens>,
+    pub(crate) tokens: Option<Arc<RwLock<Tokens>>>,
     /// The proxies in front of a listener for development.
     pub(crate) origins: Vec<String>,
 }
@@ -61,8 +66,8 @@ pub(crate) struct Access {
 /// Verifies the tokens of requests.
 pub(crate) struct Tokens {
     verifier: TokenVerifier,
-    /// Valid tokens with their names, and when they expire.
-    known: Mutex<HashMap<String, (Arc<PeerName>, SystemTime)>>,
+    /// Tokens that the CA has signed. They may have expired or been revoked since.
+    known: Mutex<HashMap<String, Arc<Credential>>>,
 }
 
 impl Tokens {
@@ -78,21 +83,19 @@ impl Tokens {
             _ => return Err(unauthenticated("the header Authorization has no bearer token")),
         };
         let known = || self.known.lock();
-        if let Some((name, not_after)) = known().get(token)
-            && *not_after > SystemTime::now()
-        {
-            return Ok(Some(Caller::Peer(name.clone())));
+        if let Some(credential) = known().get(token) {
+            return Ok(Some(Caller::Peer(credential.clone())));
         }
-        let verified = self.verifier.verify(token);
-        let (name, not_after) =
+        let verified = self.verifier.credential(token);
+        let credential =
             verified.map_err(|error| unauthenticated(format!("the token is refused: {error}")))?;
-        let name = Arc::new(name);
+        let credential = Arc::new(credential);
         let mut known = known();
         if known.len() >= TOKENS_MAX {
             known.clear();
         }
-        known.insert(token.to_owned(), (name.clone(), not_after));
-        Ok(Some(Caller::Peer(name)))
+        known.insert(token.to_owned(), credential.clone());
+        Ok(Some(Caller::Peer(credential)))
     }
 }
 
@@ -139,7 +142,7 @@ fn name_of(host: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use dynkv_client::net::certs::{CertificateAuthority, Validity};
-    use dynkv_client::net::{Identity, Role};
+    use dynkv_client::net::{Identity, PeerName, Role};
 
     use super::*;
 
@@ -191,7 +194,8 @@ mod tests {
         };
         let token = ca.token(&name, Validity::days(1)).unwrap();
         for _ in 0..2 {
-            let peer = Some(Caller::Peer(Arc::new(name.clone())));
+            let peer =
+                Some(Caller::Peer(Arc::new(Credential::read_all(&token).unwrap().remove(0))));
             assert_eq!(caller(&format!("bearer {token}")), Ok(peer));
         }
         assert_eq!(tokens.known.lock().len(), 1);

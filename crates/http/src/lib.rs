@@ -12,6 +12,7 @@ mod headers;
 mod http2;
 pub mod json;
 mod kv;
+mod lapse;
 mod limits;
 mod listener;
 mod metrics;
@@ -24,5 +25,5 @@ mod viewers;
 
 pub use admin::reports::report;
 pub use gateway::{Gateway, MakeReport, Options, Report, ReportError};
-pub use listener::Listener;
+pub use listener::{Certificates, Listener};
 pub use playground::Playground;

@@ -15,6 +15,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use parking_lot::RwLock;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -25,11 +26,11 @@ use tokio_rustls::rustls::ServerConfig;
 
 use crate::access::{Access, Caller, Tokens};
 use crate::gateway::Gateway;
-use crate::http2;
 use crate::limits::{CONNECTIONS_MAX, HEAD_BYTES_MAX, HEAD_TIME};
 use crate::problem::Problem;
 use crate::router::router;
 use crate::socket::Socket;
+use crate::{http2, lapse};
 
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -46,7 +47,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A TCP socket that accepts HTTP connections.
 pub struct Listener {
     tcp: TcpListener,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Certificates>,
     access: Access,
 }
 
@@ -56,6 +57,32 @@ impl std::fmt::Debug for Listener {
             .field("tcp", &self.tcp)
             .field("has_tls", &self.tls.is_some())
             .finish()
+    }
+}
+
+/// What an HTTPS listener presents and accepts. Clones share it.
+#[derive(Clone)]
+pub struct Certificates {
+    tls: Arc<RwLock<Arc<ServerConfig>>>,
+    tokens: Arc<RwLock<Tokens>>,
+}
+
+impl Certificates {
+    /// Uses `tls` for all further connections and `tokens` for all further requests. The listener
+    /// goes on accepting, and open connections stay.
+    pub fn replace(&self, tls: Arc<ServerConfig>, tokens: TokenVerifier) {
+        *self.tls.write() = tls;
+        *self.tokens.write() = Tokens::new(tokens);
+    }
+
+    fn acceptor(&self) -> TlsAcceptor {
+        self.tls.read().clone().into()
+    }
+}
+
+impl std::fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Certificates").finish_non_exhaustive()
     }
 }
 
@@ -74,8 +101,19 @@ impl Listener {
         tokens: TokenVerifier,
     ) -> io::Result<Listener> {
         let tcp = TcpListener::bind(address).await?;
-        let access = Access { tokens: Some(Tokens::new(tokens)), origins: Vec::new() };
-        Ok(Listener { tcp, tls: Some(tls.into()), access })
+        let tokens = Arc::new(RwLock::new(Tokens::new(tokens)));
+        let access = Access { tokens: Some(tokens.clone()), origins: Vec::new() };
+        Ok(Listener {
+            tcp,
+            tls: Some(Certificates { tls: Arc::new(RwLock::new(tls)), tokens }),
+            access,
+        })
+    }
+
+    /// A handle with which the certificates can be replaced while the listener serves. `None` for a
+    /// [local](Listener::bind_local) listener.
+    pub fn certificates(&self) -> Option<Certificates> {
+        self.tls.clone()
     }
 
     /// Listens for plain HTTP from programs on this machine, for development. They need no
@@ -117,9 +155,12 @@ impl Listener {
         let (stopping, stopped) = watch::channel(());
         let mut connections = JoinSet::new();
         let mut stop = pin!(stop);
+        // Boxed, so that it can be dropped: it may hold the client's turn to refresh.
+        let mut follow = Box::pin(lapse::follow_revocations(gateway.client()));
         loop {
             tokio::select! {
                 () = &mut stop => break,
+                () = &mut follow, if self.tls.is_some() => {}
                 Some(ended) = connections.join_next(), if !connections.is_empty() => {
                     gateway.connection_ended(ended);
                 }
@@ -131,7 +172,7 @@ impl Listener {
                                 gateway.clone(),
                                 router.clone(),
                                 tcp,
-                                self.tls.clone(),
+                                self.tls.as_ref().map(Certificates::acceptor),
                                 stopped.clone(),
                             ));
                         }
@@ -143,7 +184,7 @@ impl Listener {
                 }
             }
         }
-        drop((self.tcp, stopping));
+        drop((self.tcp, stopping, follow));
         gateway.0.events.end();
         let drained = async {
             while let Some(ended) = connections.join_next().await {
@@ -199,9 +240,20 @@ async fn serve_connection(
         Ok(Ok(stream)) => {
             let connection = stream.get_ref().1;
             let is_http2 = connection.alpn_protocol() == Some(b"h2");
-            let name = https::client_name(connection);
-            let caller = name.map_or(Caller::Unknown, |name| Caller::Peer(Arc::new(name)));
-            serve_requests(gateway, router, stream, is_http2, caller, stopped).await;
+            let certificate = https::client_credential(connection).map(Arc::new);
+            let caller = certificate.clone().map_or(Caller::Unknown, Caller::Peer);
+            let ended = async {
+                match &certificate {
+                    Some(certificate) => {
+                        lapse::connection_end(gateway.client().revocations(), certificate).await;
+                    }
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = serve_requests(gateway.clone(), router, stream, is_http2, caller, stopped) => {}
+                () = ended => tracing::debug!("the certificate of an HTTP connection has ended"),
+            }
         }
         failed => {
             gateway.0.metrics.handshakes_failed.inc();

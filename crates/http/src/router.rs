@@ -13,11 +13,11 @@ use axum::http::{HeaderMap, Method, Response, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse;
 use axum::routing::{any, get};
-use dynkv_client::net::Right;
+use dynkv_client::net::{AUDIT_TARGET, Credential, RevocationList, Right};
 use serde_json::json;
 use tracing::{Instrument, debug_span};
 
-use crate::access::{Access, Caller, check_local};
+use crate::access::{Access, Caller, check_local, refused};
 use crate::address::{Address, parse_bucket, parse_path};
 use crate::gateway::{Inner, Report};
 use crate::headers::check_understood;
@@ -25,7 +25,7 @@ use crate::json::json_response;
 use crate::kv::{buckets, lines, list, read, write};
 use crate::metrics::Operation;
 use crate::problem::Problem;
-use crate::{admin, console, grpc, probes};
+use crate::{admin, console, grpc, lapse, probes};
 
 type Answer = Result<Response<Body>, Problem>;
 
@@ -144,18 +144,35 @@ async fn guard(
     let is_grpc = grpc::is_request(request.headers());
     let path = request.uri().path();
     let span = debug_span!("request", request_id = request_id(request.headers()), path);
-    let mut checked = authenticate(&mut request, &access);
+    let revocations = gateway.client.revocations();
+    let mut checked = authenticate(&mut request, &access, revocations);
     if !is_grpc && !request.method().is_safe() {
-        checked = checked.and_then(|()| check_understood(request.headers()));
+        checked = checked.and_then(|by| check_understood(request.headers()).map(|()| by));
     }
-    let mut response = match checked {
-        Ok(()) if is_grpc => {
-            next.run(grpc::limited(request, &gateway.budget)).instrument(span.clone()).await
+    let mut audit = match &checked {
+        Ok(Some(by)) if is_administrative(&request, operation, by) => {
+            let change = format!("{} {}", request.method(), request.uri());
+            Some(Audit { by: by.clone(), change, status: None })
         }
-        Ok(()) => next.run(request).instrument(span.clone()).await,
+        _ => None,
+    };
+    let run = |request| {
+        let request = if is_grpc { grpc::limited(request, &gateway.budget) } else { request };
+        next.run(request).instrument(span.clone())
+    };
+    let answered = match checked {
+        Ok(Some(by)) => lapse::while_in_force(revocations.clone(), by, is_grpc, run(request)).await,
+        Ok(None) => Ok(run(request).await),
+        Err(problem) => Err(problem),
+    };
+    let mut response = match answered {
+        Ok(response) => response,
         Err(problem) if is_grpc => grpc::refusal(problem),
         Err(problem) => problem.into_response(),
     };
+    if let Some(audit) = &mut audit {
+        audit.status = Some(response.status().as_u16());
+    }
     if !is_grpc {
         // Without it, a cache may guess how long a value, or its absence, stays current.
         response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
@@ -175,23 +192,61 @@ fn request_id(headers: &HeaderMap) -> String {
 }
 
 /// Finds out who sends the request. Refuses it if that is unknown, unless the path is open to all.
-fn authenticate(request: &mut Request, Access { tokens, origins }: &Access) -> Result<(), Problem> {
+/// Returns the credential, if the request needs one.
+fn authenticate(
+    request: &mut Request,
+    Access { tokens, origins }: &Access,
+    revocations: &RevocationList,
+) -> Result<Option<Arc<Credential>>, Problem> {
     let mut caller = request.extensions().get().cloned().unwrap_or(Caller::Unknown);
     // Without its files, the console could not show why its requests are refused.
     if caller == Caller::Local && !request.uri().path().starts_with(console::FOLDER) {
-        return check_local(request.uri(), request.headers(), origins);
+        return check_local(request.uri(), request.headers(), origins).map(|()| None);
     }
     if is_open(request) {
-        return Ok(());
+        return Ok(None);
     }
+    let in_force = |caller: &Caller| match caller {
+        Caller::Peer(credential) => match revocations.check(credential) {
+            Ok(()) => Ok(Some(credential.clone())),
+            Err(reason) => Err(refused(credential, &reason)),
+        },
+        _ => Ok(None),
+    };
+    let mut credential = in_force(&caller)?;
     // The token counts more than the certificate, which may be that of a proxy.
     if let Some(holder) =
-        tokens.as_ref().map(|tokens| tokens.caller(request.headers())).transpose()?.flatten()
+        tokens.as_ref().map(|tokens| tokens.read().caller(request.headers())).transpose()?.flatten()
     {
+        credential = in_force(&holder)?;
         request.extensions_mut().insert(holder.clone());
         caller = holder;
     }
-    caller.check(Right::Connect)
+    caller.check(Right::Connect).map(|()| credential)
+}
+
+/// Whether a request may change more than keys. Nodes see only the gateway's certificate, so the
+/// gateway logs the credential of its caller.
+fn is_administrative(request: &Request, operation: Operation, by: &Credential) -> bool {
+    !request.method().is_safe()
+        && !matches!(operation, Operation::Put | Operation::Delete | Operation::Batch)
+        && request.uri().path().starts_with("/v1/")
+        && request.uri().path() != "/v1/cluster/plan"
+        && by.name().check(Right::Administer).is_ok()
+}
+
+/// Logs an administrative request when it ends, also if its client has disconnected before.
+struct Audit {
+    by: Arc<Credential>,
+    change: String,
+    status: Option<u16>,
+}
+
+impl Drop for Audit {
+    fn drop(&mut self) {
+        let Audit { by, change, status } = &*self;
+        tracing::info!(target: AUDIT_TARGET, %by, change, status, "administrative request");
+    }
 }
 
 /// Whether a request needs no credentials.

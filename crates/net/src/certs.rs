@@ -42,7 +42,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How long before its creation a certificate becomes valid. So machines whose clocks are behind
 /// accept it at once.
-const BACKDATED: Duration = Duration::from_secs(60 * 60);
+pub(crate) const BACKDATED: Duration = Duration::from_secs(60 * 60);
 
 /// The period in which a certificate is valid, in whole seconds. Default: two years (730 days) from
 /// now.

@@ -106,6 +106,9 @@ pub enum Refusal {
     /// It has expired or is not valid yet, by the node's clock.
     #[error("it has expired or is not valid yet: issue a new one, and check the clocks")]
     NotInForce,
+    /// An operator has withdrawn it.
+    #[error("it was revoked: issue a new one")]
+    Revoked,
     /// It was not issued for the connecting side.
     #[error("it was not issued for this use: issue one with the cluster's CA")]
     Purpose,
@@ -221,6 +224,12 @@ impl ConnectError {
             Quic::VersionMismatch => ConnectError::Protocol { addr, reason },
             Quic::ApplicationClosed(close) if close.error_code == close_code::PROTOCOL => {
                 ConnectError::Protocol { addr, reason }
+            }
+            Quic::ApplicationClosed(close) if close.error_code == close_code::EXPIRED => {
+                ConnectError::Refused { addr, refusal: Refusal::NotInForce }
+            }
+            Quic::ApplicationClosed(close) if close.error_code == close_code::REVOKED => {
+                ConnectError::Refused { addr, refusal: Refusal::Revoked }
             }
             Quic::ConnectionClosed(close) => {
                 let alert = alert(u64::from(close.error_code));

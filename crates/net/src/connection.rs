@@ -15,8 +15,10 @@ use tokio::time::sleep;
 
 use crate::call_error::CallError;
 use crate::calls::{BeginError, CallProgress, Calls, Reply};
+use crate::credential::{Credential, GRACE, RevocationList};
 use crate::name::PeerName;
 use crate::options::Options;
+use crate::verify::CertificateError;
 use crate::wire::{Batch, Class, FrameReader, Lane, StreamError, close_code, too_large};
 
 /// A connection to a node, over which you send requests.
@@ -29,7 +31,7 @@ pub struct Connection(Arc<Inner>);
 struct Inner {
     quinn: quinn::Connection,
     remote: SocketAddr,
-    peer: Arc<PeerName>,
+    peer: Arc<Credential>,
     founding: Option<FoundingId>,
     /// In the order of [`Lane::ALL`].
     streams: [Arc<CallStream>; Lane::ALL.len()],
@@ -65,11 +67,41 @@ async fn close_when_silent(connection: Weak<Inner>, idle_timeout: Duration) {
     }
 }
 
+/// Closes a connection when the node's certificate ends. Calls in progress may still be answered.
+async fn close_when_ended(
+    quinn: quinn::Connection,
+    streams: [Arc<CallStream>; Lane::ALL.len()],
+    peer: Arc<Credential>,
+    revocations: Arc<RevocationList>,
+) {
+    let problem = tokio::select! {
+        biased;
+        _ = quinn.closed() => return,
+        problem = revocations.ended(&peer) => problem,
+    };
+    let reason = format!("the node's certificate is not accepted any more: {problem}");
+    for stream in streams {
+        stream.calls().close(&reason, || stream.not_sent(&reason));
+    }
+    let _ = tokio::time::timeout(GRACE, quinn.closed()).await;
+    close_for(&quinn, &problem);
+}
+
+/// Closes a connection because the peer's certificate has expired or is revoked.
+pub(crate) fn close_for(quinn: &quinn::Connection, problem: &CertificateError) {
+    let (code, reason) = match problem {
+        CertificateError::Revoked => (close_code::REVOKED, "this side's certificate was revoked"),
+        _ => (close_code::EXPIRED, "this side's certificate has expired"),
+    };
+    quinn.close(code, reason.as_bytes());
+}
+
 impl Connection {
     /// Starts the tasks of an established connection. The peer has accepted all streams.
     pub(crate) fn start(
         quinn: quinn::Connection,
-        peer: PeerName,
+        peer: Credential,
+        revocations: Arc<RevocationList>,
         founding: Option<FoundingId>,
         options: &Options,
         streams: [(SendStream, FrameReader); Lane::ALL.len()],
@@ -87,6 +119,7 @@ impl Connection {
         let streams = streams.map(start);
         let frame_bytes_max = options.frame_bytes_max;
         let peer = Arc::new(peer);
+        tokio::spawn(close_when_ended(quinn.clone(), streams.clone(), peer.clone(), revocations));
         let inner = Arc::new(Inner { quinn, remote, peer, founding, streams, frame_bytes_max });
         tokio::spawn(close_when_silent(Arc::downgrade(&inner), options.idle_timeout()));
         Connection(inner)
@@ -127,6 +160,11 @@ impl Connection {
 
     /// The name of the node, from its certificate.
     pub fn peer(&self) -> &Arc<PeerName> {
+        self.0.peer.name()
+    }
+
+    /// The certificate of the node.
+    pub fn credential(&self) -> &Arc<Credential> {
         &self.0.peer
     }
 
@@ -177,7 +215,7 @@ impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Inner { remote, peer, .. } = &*self.0;
         f.debug_struct("Connection")
-            .field("peer", peer)
+            .field("peer", peer.name())
             .field("remote", remote)
             .finish_non_exhaustive()
     }

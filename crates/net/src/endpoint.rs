@@ -19,14 +19,15 @@ use tokio::time::{sleep, timeout};
 use crate::budget::ByteBudget;
 use crate::closed_socket::ClosedSocket;
 use crate::connect::{AttemptError, ConnectError};
-use crate::connection::{Connection, canonical};
+use crate::connection::{Connection, canonical, close_for};
+use crate::credential::{Credential, RevocationList};
 use crate::gate::Gate;
 use crate::identity::{Identity, IdentityError};
 use crate::name::PeerName;
 use crate::options::Options;
 use crate::serve::{Handler, Service, serve_connection};
 use crate::tls;
-use crate::verify::{CertificateError, Expect, read_name};
+use crate::verify::{CertificateError, Expect};
 use crate::versions::{self, TWO_LANES};
 use crate::wire::{FrameReader, Lane, close_code};
 
@@ -103,6 +104,7 @@ struct Inner {
     budget: Arc<ByteBudget>,
     /// The founding that new connections are told.
     founding: Foundings,
+    revocations: Arc<RevocationList>,
 }
 
 impl Endpoint {
@@ -207,6 +209,7 @@ impl Endpoint {
             gate,
             budget,
             founding: Foundings::default(),
+            revocations: Arc::default(),
         })))
     }
 
@@ -240,6 +243,25 @@ impl Endpoint {
         }
         *current = identity;
         Ok(())
+    }
+
+    /// Like [`set_identity`](Endpoint::set_identity), but an endpoint that does not serve may take
+    /// any other name of its cluster.
+    ///
+    /// # Errors
+    /// Like [`set_identity`](Endpoint::set_identity).
+    pub fn set_client_identity(&self, identity: Identity) -> Result<(), IdentityError> {
+        if self.0.server.is_some() || identity.name().cluster() != self.identity().name().cluster()
+        {
+            return self.set_identity(identity);
+        }
+        *self.0.identity.lock() = identity;
+        Ok(())
+    }
+
+    /// The revoked certificates. The endpoint has no connections with their holders.
+    pub fn revocations(&self) -> &Arc<RevocationList> {
+        &self.0.revocations
     }
 
     /// Tells all peers that connect from now on to which founding this node's cluster belongs; see
@@ -276,7 +298,7 @@ impl Endpoint {
         addr: SocketAddr,
         expect: Expect,
     ) -> Result<Connection, ConnectError> {
-        let Inner { quinn, options, .. } = &*self.0;
+        let Inner { quinn, options, revocations, .. } = &*self.0;
         let verdict = Arc::new(OnceLock::new());
         let crypto = tls::client_config(&self.identity(), expect, verdict.clone())
             .map_err(|error| ConnectError::Tls { reason: error.to_string() })?;
@@ -285,7 +307,8 @@ impl Endpoint {
         let attempt = async {
             // "dynkv" is a placeholder: the host name is neither sent nor checked.
             let connection = quinn.connect_with(config, addr, "dynkv")?.await?;
-            let (peer, _) = peer_name(&connection).map_err(AttemptError::Certificate)?;
+            let peer = peer_credential(&connection).map_err(AttemptError::Certificate)?;
+            revocations.check(&peer).map_err(AttemptError::Certificate)?;
             let mut streams = [
                 open_stream(&connection, Lane::Small, options).await?,
                 open_stream(&connection, Lane::Background, options).await?,
@@ -310,7 +333,7 @@ impl Endpoint {
                 // The cluster may have been founded between the two answers.
                 founding = founding.or(head.founding);
             }
-            Ok(Connection::start(connection, peer, founding, options, streams))
+            Ok(Connection::start(connection, peer, revocations.clone(), founding, options, streams))
         };
         match timeout(options.connect_timeout(), attempt).await {
             Ok(Ok(connection)) => Ok(connection),
@@ -350,10 +373,7 @@ impl Endpoint {
                         let _ = incoming.retry();
                         continue;
                     }
-                    let (options, gate) = (self.0.options.clone(), self.0.gate.clone());
-                    let (budget, founding) = (self.0.budget.clone(), self.0.founding.clone());
-                    let accepted = accept(incoming, handler.clone(), options, gate, budget, founding);
-                    connections.spawn(accepted);
+                    connections.spawn(accept(incoming, handler.clone(), self.clone()));
                 }
             }
         }
@@ -505,13 +525,13 @@ fn to_async(
     TokioRuntime.wrap_udp_socket(socket).map_err(|source| BindError::from_io(addr, source))
 }
 
-fn peer_name(
-    connection: &quinn::Connection,
-) -> Result<(PeerName, std::time::SystemTime), CertificateError> {
+fn peer_credential(connection: &quinn::Connection) -> Result<Credential, CertificateError> {
     let chain = connection
         .peer_identity()
         .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-    read_name(chain.as_deref().and_then(|chain| chain.first()).ok_or(CertificateError::NoName)?)
+    Credential::read(
+        chain.as_deref().and_then(|chain| chain.first()).ok_or(CertificateError::NoName)?,
+    )
 }
 
 async fn open_stream(
@@ -532,14 +552,8 @@ struct Foundings {
     for_nodes: Arc<OnceLock<FoundingId>>,
 }
 
-async fn accept(
-    incoming: Incoming,
-    handler: Arc<dyn Handler>,
-    options: Arc<Options>,
-    gate: Arc<Gate>,
-    budget: Arc<ByteBudget>,
-    founding: Foundings,
-) {
+async fn accept(incoming: Incoming, handler: Arc<dyn Handler>, endpoint: Endpoint) {
+    let Inner { options, gate, budget, founding, revocations, .. } = &*endpoint.0;
     let remote = canonical(incoming.remote_address());
     let accepted = timeout(options.connect_timeout(), async { incoming.accept()?.await }).await;
     let connection = match accepted {
@@ -554,14 +568,27 @@ async fn accept(
     if let Some(theirs) = versions::foreign_protocol(&connection) {
         return versions::refuse(&connection, &theirs);
     }
-    match peer_name(&connection) {
-        Ok((peer, _)) => {
-            let is_node = peer.node_id().is_some();
-            let founding = if is_node { founding.for_nodes } else { founding.for_clients };
-            let service = Service { peer: Arc::new(peer), handler, options, budget, founding };
-            serve_connection(connection, service, gate).await;
-        }
+    let credential = match peer_credential(&connection) {
+        Ok(credential) => Arc::new(credential),
         // Not reached, because the handshake has already checked the name.
-        Err(error) => connection.close(close_code::INTERNAL, error.to_string().as_bytes()),
+        Err(error) => return connection.close(close_code::INTERNAL, error.to_string().as_bytes()),
+    };
+    if let Err(error) = revocations.check(&credential) {
+        tracing::warn!(%remote, %credential, %error, "connection refused");
+        return close_for(&connection, &error);
     }
+    let peer = credential.name().clone();
+    let founding = if peer.is_node() { &founding.for_nodes } else { &founding.for_clients };
+    let service = Service {
+        // A node's gateway connects with the certificate of that node.
+        waits: !peer.is_node() || *peer == *endpoint.identity().name(),
+        peer,
+        credential,
+        revocations: revocations.clone(),
+        handler,
+        options: options.clone(),
+        budget: budget.clone(),
+        founding: founding.clone(),
+    };
+    serve_connection(connection, service, gate.clone()).await;
 }

@@ -18,10 +18,10 @@ use rustls::version::TLS13;
 
 pub use rustls::ServerConfig;
 
-use crate::certs::name_of_token;
+use crate::credential::Credential;
 use crate::identity::{Identity, IdentityError, certificates};
 use crate::name::PeerName;
-use crate::verify::{CertificateError, PeerVerifier, certificate_error, read_name, read_uri};
+use crate::verify::{CertificateError, PeerVerifier, certificate_error};
 
 /// The longest token. Those for sixteen buckets with long names have half of it.
 const TOKEN_BYTES_MAX: usize = 8 * 1024;
@@ -100,6 +100,16 @@ impl TokenVerifier {
     /// # Errors
     /// [`CertificateError`] if it is expired, damaged, of another cluster, or no token.
     pub fn verify(&self, token: &str) -> Result<(PeerName, SystemTime), CertificateError> {
+        let token = self.credential(token)?;
+        Ok((PeerName::clone(token.name()), token.not_after()))
+    }
+
+    /// Like [`verify`](TokenVerifier::verify), but returns all that a
+    /// [`RevocationList`](crate::RevocationList) needs.
+    ///
+    /// # Errors
+    /// Like [`verify`](TokenVerifier::verify).
+    pub fn credential(&self, token: &str) -> Result<Credential, CertificateError> {
         let unreadable = |reason: &str| CertificateError::Unreadable { reason: reason.to_owned() };
         if token.len() > TOKEN_BYTES_MAX {
             return Err(unreadable("it is too long for a token"));
@@ -110,21 +120,28 @@ impl TokenVerifier {
         let certificate = CertificateDer::from(der);
         let chain = self.chain.verify_client_cert(&certificate, &[], UnixTime::now());
         chain.map_err(|error| certificate_error(&error))?;
-        let (uri, not_after) = read_uri(&certificate)?;
-        let name = name_of_token(&uri).ok_or(CertificateError::NotAToken)?;
+        let token = Credential::read(&certificate)?;
+        if !token.is_token() {
+            return Err(CertificateError::NotAToken);
+        }
+        let name = token.name();
         if name.cluster() != self.cluster {
             let (expected, found) = (self.cluster.clone(), name.cluster().to_owned());
             return Err(CertificateError::OtherCluster { expected, found });
         }
-        Ok((name, not_after))
+        Ok(token)
     }
 }
 
 /// The name in the certificate that a client has presented. `None` if it has presented none.
 pub fn client_name(connection: &ServerConnection) -> Option<PeerName> {
-    let certificate = connection.peer_certificates()?.first()?;
+    client_credential(connection).map(|certificate| PeerName::clone(certificate.name()))
+}
+
+/// The certificate that a client has presented. `None` if it has presented none.
+pub fn client_credential(connection: &ServerConnection) -> Option<Credential> {
     // The handshake has verified the certificate and its name.
-    read_name(certificate).ok().map(|(name, _)| name)
+    Credential::read(connection.peer_certificates()?.first()?).ok()
 }
 
 #[cfg(test)]

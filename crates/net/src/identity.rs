@@ -14,6 +14,7 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use thiserror::Error;
 
+use crate::credential::Credential;
 use crate::name::PeerName;
 use crate::verify::{CertificateError, certificate_error, expiry, read_name};
 
@@ -36,8 +37,7 @@ use crate::verify::{CertificateError, certificate_error, expiry, read_name};
 pub struct Identity(Arc<Inner>);
 
 struct Inner {
-    name: PeerName,
-    not_after: SystemTime,
+    credential: Credential,
     ca_not_after: SystemTime,
     key: Arc<CertifiedKey>,
     roots: Arc<RootCertStore>,
@@ -101,7 +101,8 @@ impl Identity {
         let authorities = certificates("CA certificate", ca_pem)?;
         let roots = trust(&authorities)?;
         let secret = hmac::Key::new(hmac::HMAC_SHA256, key.secret_der());
-        let (name, not_after) = check(&chain, &roots, &provider)?;
+        let credential = check(&chain, &roots, &provider)?;
+        let name = &**credential.name();
         let mut ca_not_after = SystemTime::UNIX_EPOCH;
         for authority in &authorities {
             // While the CA is being replaced, only one of the two has issued the certificate.
@@ -115,25 +116,22 @@ impl Identity {
             other => IdentityError::Read { what: "private key", reason: other.to_string() },
         })?;
         let key = Arc::new(key);
-        Ok(Identity(Arc::new(Inner {
-            name,
-            not_after,
-            ca_not_after,
-            key,
-            roots,
-            provider,
-            secret,
-        })))
+        Ok(Identity(Arc::new(Inner { credential, ca_not_after, key, roots, provider, secret })))
     }
 
     /// The name in the certificate.
     pub fn name(&self) -> &PeerName {
-        &self.0.name
+        self.0.credential.name()
     }
 
-    /// When the certificate expires. After that, new connections from and to its holder fail.
+    /// The public facts of the certificate.
+    pub fn credential(&self) -> &Credential {
+        &self.0.credential
+    }
+
+    /// When the certificate expires. After that, connections from and to its holder end.
     pub fn not_after(&self) -> SystemTime {
-        self.0.not_after
+        self.0.credential.not_after()
     }
 
     /// When the certificate of the CA that issued the certificate expires. Peers do not check this:
@@ -162,10 +160,9 @@ impl Identity {
 
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Inner { name, not_after, .. } = &*self.0;
         f.debug_struct("Identity")
-            .field("name", name)
-            .field("not_after", not_after)
+            .field("name", self.name())
+            .field("not_after", &self.not_after())
             .finish_non_exhaustive()
     }
 }
@@ -261,7 +258,7 @@ fn check(
     chain: &[CertificateDer<'static>],
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
-) -> Result<(PeerName, SystemTime), CertificateError> {
+) -> Result<Credential, CertificateError> {
     let unreadable = |reason: String| CertificateError::Unreadable { reason };
     let (leaf, intermediates) =
         chain.split_first().ok_or_else(|| unreadable("it is empty".to_owned()))?;
@@ -271,7 +268,7 @@ fn check(
         .map_err(|error| unreadable(error.to_string()))?
         .verify_client_cert(leaf, intermediates, now)
         .map_err(|error| certificate_error(&error))?;
-    let (name, not_after) = read_name(leaf)?;
+    let (name, _) = read_name(leaf)?;
     if name.is_node() {
         let algorithms = provider.signature_verification_algorithms.all;
         ParsedCertificate::try_from(leaf)
@@ -286,7 +283,7 @@ fn check(
             })
             .map_err(|error| certificate_error(&error))?;
     }
-    Ok((name, not_after))
+    Credential::read(leaf)
 }
 
 #[cfg(test)]

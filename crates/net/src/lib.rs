@@ -53,8 +53,8 @@
 //! [`PeerName`] to the handler, which decides what its role allows.
 //!
 //! Sessions are not resumed, and there is no 0-RTT data. Resumption skips the certificate, so an
-//! expired one would still be accepted, and 0-RTT data can be replayed. An open connection may
-//! outlive its certificate.
+//! expired one would still be accepted, and 0-RTT data can be replayed. A connection ends when the
+//! peer's certificate expires, or appears in the endpoint's [`RevocationList`].
 //!
 //! # After an error
 //!
@@ -79,9 +79,7 @@
 //!
 //! # What this crate does not do
 //!
-//! It does not interpret requests, retry them, choose between nodes, or pool connections. It cannot
-//! revoke certificates; replace the CA instead ([`Identity::from_pem`] accepts the old and the new
-//! one together).
+//! It does not interpret requests, retry them, choose between nodes, or pool connections.
 
 mod budget;
 mod call_error;
@@ -90,6 +88,7 @@ pub mod certs;
 mod closed_socket;
 mod connect;
 mod connection;
+mod credential;
 mod endpoint;
 mod failure;
 mod gate;
@@ -109,6 +108,7 @@ mod wire;
 pub use call_error::CallError;
 pub use connect::{ConnectError, Refusal};
 pub use connection::Connection;
+pub use credential::{Credential, RevocationList};
 pub use endpoint::{BindError, Endpoint, RequestBytes};
 pub use identity::{Identity, IdentityError};
 pub use name::{LABEL_BYTES_MAX, NAME_BUCKETS_MAX, NameError, PeerName, Role};
@@ -118,6 +118,9 @@ pub use serve::{Handler, Responder};
 pub use silence::SilenceWatch;
 pub use verify::{CertificateError, Expect};
 pub use wire::Class;
+
+/// The target of the log lines that say which credential has made an administrative change.
+pub const AUDIT_TARGET: &str = "dynkv_audit";
 
 /// The traits of quinn that a simulated network implements for [`Endpoint::with_socket`], and a
 /// faulty one for [`Endpoint::bind_wrapped`].

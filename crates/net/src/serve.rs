@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -13,6 +14,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::budget::{ByteBudget, Reservation};
+use crate::connection::close_for;
+use crate::credential::{Credential, GRACE, RevocationList};
 use crate::failure;
 use crate::gate::Gate;
 use crate::name::PeerName;
@@ -45,6 +48,8 @@ impl<F: Fn(&Arc<PeerName>, Frame, Responder) + Send + Sync + 'static> Handler fo
     }
 }
 
+type Observer = Box<dyn FnOnce(&Credential, &Frame) + Send + Sync>;
+
 /// Sends the answer to one request. If it is dropped without an answer, the caller gets a failure.
 pub struct Responder {
     /// `None` once the answer is sent.
@@ -54,6 +59,7 @@ pub struct Responder {
     /// The request's room in the byte budget, until it is answered.
     _reservation: Reservation,
     _turn: Option<OwnedSemaphorePermit>,
+    observer: Option<Observer>,
 }
 
 impl Responder {
@@ -62,9 +68,24 @@ impl Responder {
     /// If it is longer than [`frame_bytes_max`](Options::frame_bytes_max), the caller gets a
     /// failure instead. If the caller has disconnected, the answer is dropped.
     pub fn send(mut self, frame: Frame) {
-        if let Some(stream) = self.stream.take() {
-            stream.answer(self.id, frame, true);
+        self.answer(frame);
+    }
+
+    /// Calls `observer` with the caller's certificate and the answer, even if the caller has
+    /// disconnected by then.
+    pub fn on_answer(
+        &mut self,
+        observer: impl FnOnce(&Credential, &Frame) + Send + Sync + 'static,
+    ) {
+        self.observer = Some(Box::new(observer));
+    }
+
+    fn answer(&mut self, frame: Frame) {
+        let Some(stream) = self.stream.take() else { return };
+        if let Some(observer) = self.observer.take() {
+            observer(&stream.service.credential, &frame);
         }
+        stream.answer(self.id, frame, true);
     }
 
     /// The class of the request.
@@ -80,8 +101,8 @@ impl Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        if let Some(stream) = self.stream.take() {
-            stream.answer(self.id, failure::unanswered(), true);
+        if self.stream.is_some() {
+            self.answer(failure::unanswered());
         }
     }
 }
@@ -99,6 +120,11 @@ impl fmt::Debug for Responder {
 #[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) peer: Arc<PeerName>,
+    pub(crate) credential: Arc<Credential>,
+    pub(crate) revocations: Arc<RevocationList>,
+    /// Whether the peer's requests wait while the revocations are stale. Those of other nodes do
+    /// not, because two nodes that start together would wait for each other.
+    pub(crate) waits: bool,
     pub(crate) handler: Arc<dyn Handler>,
     pub(crate) options: Arc<Options>,
     pub(crate) budget: Arc<ByteBudget>,
@@ -106,19 +132,26 @@ pub(crate) struct Service {
     pub(crate) founding: Arc<OnceLock<FoundingId>>,
 }
 
-/// Serves one accepted connection until it ends or `gate` closes.
+/// Serves one accepted connection until it ends, `gate` closes, or the peer's certificate ends.
 ///
-/// When the gate closes, it accepts no further requests but still sends the answers to earlier
+/// In the last two cases it accepts no further requests but still sends the answers to earlier
 /// ones.
 pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service, gate: Arc<Gate>) {
     let mut tasks = JoinSet::new();
     let mut streams = Vec::new();
     let mut third = None;
+    let mut ended = pin!(service.revocations.ended(&service.credential));
+    let mut problem = None;
     let drain = loop {
         tokio::select! {
             // In a fixed order, so that simulations are deterministic.
             biased;
             () = gate.closed() => break true,
+            reason = &mut ended => {
+                tracing::warn!(credential = %service.credential, %reason, "connection closed");
+                problem = Some(reason);
+                break true;
+            }
             Some(done) = tasks.join_next() => {
                 if done.is_err_and(|error| error.is_panic()) {
                     tracing::error!(peer = %service.peer, "a request handler panicked: the connection is closed");
@@ -165,8 +198,12 @@ pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service,
             () = async { while tasks.join_next().await.is_some() {} } => {}
             // The drain timeout is over, or the peer has disconnected.
             _ = quinn.closed() => {}
+            () = tokio::time::sleep(GRACE), if problem.is_some() => {}
         }
-        quinn.close(close_code::DONE, b"the node is shutting down");
+        match &problem {
+            Some(problem) => close_for(&quinn, problem),
+            None => quinn.close(close_code::DONE, b"the node is shutting down"),
+        }
     }
     // Dropping `tasks` ends the writers, so later answers are dropped.
     for (_, stream) in &streams {
@@ -326,6 +363,13 @@ impl RequestStream {
         };
         // Fails if the writer has ended with the connection. Then the next read fails, too.
         let _ = accepted.send(lane);
+        let Service { revocations, credential, waits, .. } = &self.service;
+        if *waits {
+            revocations.current().await;
+            if revocations.check(credential).is_err() {
+                return StreamError::Ended;
+            }
+        }
         // Room for the next frame, reserved as soon as its length is known.
         let mut reserved = None;
         loop {
@@ -363,7 +407,8 @@ impl RequestStream {
                 match self.admit() {
                     Admission::Handle => {
                         let (stream, class) = (Some(self.clone()), lane.class());
-                        let responder = Responder { stream, id, class, _reservation, _turn };
+                        let responder =
+                            Responder { stream, id, class, _reservation, _turn, observer: None };
                         self.service.handler.handle(&self.service.peer, frame, responder);
                     }
                     Admission::Overloaded => {

@@ -42,6 +42,9 @@ pub enum CertificateError {
         /// When it expired.
         not_after: SystemTime,
     },
+    /// An operator has withdrawn it.
+    #[error("it was revoked: issue a new one")]
+    Revoked,
     /// It is not valid yet.
     #[error("it is not valid before {}: check the clocks of both machines", date(.not_before))]
     NotYetValid {
@@ -154,9 +157,7 @@ pub(crate) fn read_name(
 }
 
 /// The `dynkv://` URI of a certificate and its time of expiry.
-pub(crate) fn read_uri(
-    certificate: &CertificateDer<'_>,
-) -> Result<(String, SystemTime), CertificateError> {
+fn read_uri(certificate: &CertificateDer<'_>) -> Result<(String, SystemTime), CertificateError> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
         .map_err(|e| CertificateError::Unreadable { reason: e.to_string() })?;
     Ok((dynkv_uri(&parsed)?, not_after(&parsed)))
@@ -169,7 +170,7 @@ pub(crate) fn expiry(certificate: &CertificateDer<'_>) -> Result<SystemTime, Cer
     Ok(not_after(&parsed))
 }
 
-fn not_after(certificate: &X509Certificate<'_>) -> SystemTime {
+pub(crate) fn not_after(certificate: &X509Certificate<'_>) -> SystemTime {
     let seconds = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
     SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
 }
@@ -329,6 +330,7 @@ fn tls_error(error: &CertificateError) -> rustls::Error {
     rustls::Error::InvalidCertificate(match error {
         CertificateError::Foreign => Tls::UnknownIssuer,
         CertificateError::Expired { .. } => Tls::Expired,
+        CertificateError::Revoked => Tls::Revoked,
         CertificateError::NotYetValid { .. } => Tls::NotValidYet,
         CertificateError::Purpose => Tls::InvalidPurpose,
         CertificateError::Unreadable { .. } => Tls::BadEncoding,

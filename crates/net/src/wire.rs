@@ -108,6 +108,10 @@ pub(crate) mod close_code {
     pub(crate) const PROTOCOL: VarInt = VarInt::from_u32(1);
     /// The closing side has a bug.
     pub(crate) const INTERNAL: VarInt = VarInt::from_u32(2);
+    /// The peer's certificate has expired.
+    pub(crate) const EXPIRED: VarInt = VarInt::from_u32(3);
+    /// The peer's certificate is revoked.
+    pub(crate) const REVOKED: VarInt = VarInt::from_u32(4);
 }
 
 /// If `frame` exceeds a limit, returns its length and the limit.

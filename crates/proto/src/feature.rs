@@ -32,6 +32,8 @@ pub enum Feature {
     Moving,
     /// Expiry, conditions, maps and sets, emptying and watching.
     Data,
+    /// Certificates and tokens can be withdrawn.
+    Revocation,
 }
 
 impl Feature {
@@ -41,7 +43,7 @@ impl Feature {
 
     /// All features that this version knows, sorted by number.
     pub fn known() -> impl Iterator<Item = Feature> + Clone {
-        [Feature::Moving, Feature::Data].into_iter()
+        [Feature::Moving, Feature::Data, Feature::Revocation].into_iter()
     }
 
     /// The number of the feature on the wire. Numbers are never reused.
@@ -49,6 +51,7 @@ impl Feature {
         match self {
             Feature::Moving => 1,
             Feature::Data => 2,
+            Feature::Revocation => 3,
         }
     }
 
@@ -57,6 +60,7 @@ impl Feature {
         match self {
             Feature::Moving => "moving",
             Feature::Data => "data",
+            Feature::Revocation => "revocation",
         }
     }
 
@@ -65,6 +69,7 @@ impl Feature {
         match self {
             Feature::Moving => "members may join, leave and change in a way that moves data",
             Feature::Data => "expiry, conditions, maps and sets, emptying and watching",
+            Feature::Revocation => "certificates and tokens may be revoked",
         }
     }
 
@@ -73,6 +78,7 @@ impl Feature {
         match self {
             Feature::Moving => "0.1.0",
             Feature::Data => "0.1.2",
+            Feature::Revocation => "0.1.2",
         }
     }
 

@@ -62,6 +62,7 @@ mod map;
 mod messages;
 mod reconfig;
 mod recovery;
+mod revocation;
 mod runs;
 mod state;
 mod trace;
@@ -123,6 +124,7 @@ pub use reconfig::{
     ReconfigReady, ReconfigReadyReply, Vote,
 };
 pub use recovery::{RECOVERY_CHANGE_KIND, Recoveries, RecoveryChange, Redundancy, RedundancyReply};
+pub use revocation::{REVOCATION_CHANGE_KIND, Revocation, Revocations};
 pub use runs::{
     KeyName, Repair, RepairReply, RepairRun, RepairStatus, RepairStatusReply, RunState, StopRepair,
     StopRepairReply, StopVerify, StopVerifyReply, Verify, VerifyPhase, VerifyReply, VerifyRun,

@@ -2,6 +2,7 @@
 
 use dynkv_client::proto::{
     BUCKET_CHANGE_KIND, BucketChange, FEATURE_CHANGE_KIND, FeatureChange, RecoveryChange,
+    Revocation,
 };
 use dynkv_client::ring::{Change, Member};
 use serde::Serializer;
@@ -42,7 +43,7 @@ pub fn text(change: &Change) -> String {
                 format!("bucket {}: {}", change.bucket, set.collect::<Vec<_>>().join(" "))
             }
             (None, Some(change)) => format!("the feature {} is enabled", change.name),
-            (None, None) => recovery(change).unwrap_or_else(|| {
+            (None, None) => recovery(change).or_else(|| revocation(change)).unwrap_or_else(|| {
                 format!(
                     "a change of kind {kind} ({}), which only newer versions know",
                     text::bytes(payload.len() as u64)
@@ -85,6 +86,10 @@ fn recovery(change: &Change) -> Option<String> {
         RecoveryChange::Restored(number) => format!("restored, as generation {number}"),
         _ => return None,
     })
+}
+
+fn revocation(change: &Change) -> Option<String> {
+    Revocation::from_change(change).map(|revocation| format!("revoked: {revocation}"))
 }
 
 /// The enabled feature, if `change` enables one.

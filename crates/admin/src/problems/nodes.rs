@@ -167,9 +167,7 @@ pub(super) fn of_writes(rows: &[NodeStatus], w: usize) -> Option<Problem> {
 }
 
 fn renewal(node: NodeId) -> String {
-    format!(
-        "`dyn cert node {node} --ca ca --out {node} --force`, copy the folder to the host, and send the node SIGHUP"
-    )
+    format!("`dyn cert node {node} --ca ca --out {node} --force`, and copy the folder to the host")
 }
 
 /// Peers to which a node has no good connection.

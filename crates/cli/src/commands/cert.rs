@@ -10,6 +10,8 @@ use dynkv_client::net::{PeerName, Role};
 use dynkv_client::ring::NodeId;
 
 use crate::authority::{ca_paths, load_ca, save_ca};
+use crate::commands::revoke::Revoke;
+use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access, refuse_existing};
@@ -18,7 +20,7 @@ use crate::output;
 /// A hundred years. Certificates cannot express much more.
 const DAYS_MAX: i64 = 36_500;
 
-/// Create the certificates of a cluster
+/// Create and revoke the certificates of a cluster
 ///
 /// Each node and each client needs a certificate from the cluster's own authority (CA). It holds
 /// the name of the node or client, and what it may do.
@@ -34,6 +36,7 @@ enum CertCommand {
     Node(Node),
     Client(Client),
     Token(Token),
+    Revoke(Revoke),
 }
 
 /// Create a cluster's certificate authority: DIR/ca.pem and DIR/ca.key
@@ -103,8 +106,8 @@ struct Client {
 
 /// Print a token for an HTTP client: it proves the client's name and role
 ///
-/// The client sends it in the header `Authorization: Bearer TOKEN`. It cannot be withdrawn before
-/// it expires, and is accepted from anywhere: keep it secret.
+/// The client sends it in the header `Authorization: Bearer TOKEN`. It is accepted from anywhere
+/// until it expires or `dyn cert revoke` withdraws it: keep it secret.
 #[derive(Debug, Args)]
 struct Token {
     /// The client's name: 1 to 32 of a-z, 0-9, '.', '_' and '-'
@@ -196,6 +199,7 @@ impl Cert {
             CertCommand::Node(node) => node.run(),
             CertCommand::Client(client) => client.run(),
             CertCommand::Token(token) => token.run(),
+            CertCommand::Revoke(revoke) => return block_on(revoke.run()),
         }?;
         Ok(Exit::Ok)
     }

@@ -18,7 +18,7 @@ use crate::signals::{Reload, Stop};
 ///
 /// A gateway keeps no data, so any number of them can run. Clients need a certificate of the
 /// cluster, and may do what its role allows. The gateway itself can do no more than the role in its
-/// cluster file. SIGHUP makes it read its files again, for example after a certificate was renewed.
+/// cluster file. It reads its files again when they change, and on SIGHUP.
 #[derive(Debug, Args)]
 pub(crate) struct Gateway {
     /// The address to listen on (TCP, with TLS); port 0 takes any free one
@@ -42,10 +42,10 @@ impl Gateway {
         let cluster = file.cluster.clone();
         block_on(async {
             let (mut stop, mut reload) = (Stop::listen()?, Reload::listen()?);
-            let start = |address, file| {
-                Http::start(Listen::Https(address, files.clone()), Upstream::File(file), vec![])
-            };
-            let mut http = start(http, file).await?;
+            let paths = || files.paths().chain([connection.path()]).collect();
+            reload.watch(paths());
+            let listen = Listen::Https(http, files.clone());
+            let mut http = Http::start(listen, Upstream::File(file), vec![]).await?;
             let address = http.address;
             // A closed stdout does not stop the gateway.
             let _ = match json {
@@ -66,15 +66,10 @@ impl Gateway {
                         "the HTTP gateway has stopped unexpectedly: see the log above".into(),
                     )),
                 }
-                let read = connection
-                    .file()
-                    .and_then(|file| files.read(&Upstream::File(file.clone())).map(|_| file));
-                match read {
-                    Ok(file) => {
-                        http.stop().await;
-                        http = start(address, file).await?;
-                        tracing::info!("the files were read again");
-                    }
+                reload.watch(paths());
+                match connection.file().and_then(|file| http.reload(&files, &Upstream::File(file)))
+                {
+                    Ok(()) => tracing::info!("the files were read again"),
                     Err(error) => tracing::error!("the old certificates stay in use: {error}"),
                 }
             }

@@ -21,6 +21,7 @@ pub(crate) mod node;
 pub(crate) mod put;
 mod removable;
 pub(crate) mod repair;
+mod revoke;
 pub(crate) mod ring;
 pub(crate) mod snapshot;
 pub(crate) mod status;

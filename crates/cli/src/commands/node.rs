@@ -68,10 +68,11 @@ struct Config {}
 
 /// Run a node until SIGTERM or Ctrl-C, which cause a graceful stop
 ///
-/// Options take precedence over the file of --config. On SIGHUP the node reads its certificates and
-/// the setting `log` again, without interrupting requests. Logs go to stderr. A node that is not a
-/// member of its cluster says how it can join, and waits. After it has left the cluster it ends
-/// with exit code 0. If it was removed, or its id had left before the start, the exit code is 3.
+/// Options take precedence over the file of --config. When their files change, and on SIGHUP, the
+/// node reads its certificates and the setting `log` again, without interrupting requests. Logs go
+/// to stderr. A node that is not a member of its cluster says how it can join, and waits. After it
+/// has left the cluster it ends with exit code 0. If it was removed, or its id had left before the
+/// start, the exit code is 3.
 ///
 /// A certificate file for several nodes (`dyn cert node ID --nodes N`) starts all of them, each on
 /// a thread of its own. They have consecutive ports and folders of their own below that of the

@@ -304,6 +304,9 @@ impl Restore {
             output::note(format_args!(
                 "the cluster continues as generation {generation}, and refuses disks of any other. If an earlier restore had this number, restore all nodes with a greater --generation"
             ));
+            output::note(
+                "credentials that were revoked after the snapshot work again: revoke them",
+            );
         }
         Ok(Exit::Ok)
     }

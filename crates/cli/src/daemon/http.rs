@@ -10,7 +10,7 @@ use clap::Args;
 use dynkv_client::net::{Endpoint, Identity, https};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterFile, Options};
-use dynkv_http::{Gateway, Listener, MakeReport, Playground};
+use dynkv_http::{Certificates, Gateway, Listener, MakeReport, Playground};
 use tokio::runtime;
 use tokio::sync::oneshot;
 
@@ -52,8 +52,12 @@ impl HttpsFiles {
         }
     }
 
+    pub(crate) fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        self.http_certificate.iter().chain(&self.http_key).cloned()
+    }
+
     /// Reads the certificate, and what checks the tokens of clients.
-    pub(crate) fn read(
+    fn read(
         &self,
         upstream: &Upstream,
     ) -> Result<(Arc<https::ServerConfig>, https::TokenVerifier), CliError> {
@@ -168,6 +172,8 @@ fn not_bound(address: SocketAddr, option: &str) -> impl FnOnce(io::Error) -> Cli
 /// A running gateway. It has its own thread, so that its work does not delay that of a node.
 pub(crate) struct Http {
     pub(crate) address: SocketAddr,
+    client: Client,
+    certificates: Option<Certificates>,
     stop: oneshot::Sender<()>,
     stopped: oneshot::Receiver<()>,
 }
@@ -199,7 +205,7 @@ impl Http {
                 Err(error) => drop(ready.send(Err(error))),
                 Ok((listener, address, client)) => {
                     // If the command has ended meanwhile, `stopping` ends the gateway at once.
-                    let _ = ready.send(Ok(address));
+                    let _ = ready.send(Ok((address, client.clone(), listener.certificates())));
                     let playground = match listen {
                         Listen::Dev(playground, _) => Some(playground),
                         Listen::Https(..) => None,
@@ -216,11 +222,32 @@ impl Http {
         };
         thread::Builder::new().spawn(move || runtime.block_on(run)).map_err(failed)?;
         match started.await {
-            Ok(started) => Ok(Http { address: started?, stop, stopped }),
+            Ok(started) => {
+                let (address, client, certificates) = started?;
+                Ok(Http { address, client, certificates, stop, stopped })
+            }
             Err(_) => Err(CliError::Refused(
                 "the HTTP gateway has stopped unexpectedly: see the log above".into(),
             )),
         }
+    }
+
+    /// Takes over renewed certificates without closing the port or a connection. If `files` cannot
+    /// be used, HTTPS stays as it is.
+    pub(crate) fn reload(&self, files: &HttpsFiles, upstream: &Upstream) -> Result<(), CliError> {
+        // First: the old certificate may be about to be revoked, whatever is wrong with `files`.
+        match upstream {
+            Upstream::File(file) => self.client.renew(file).map_err(CliError::ClusterFile)?,
+            Upstream::Node { identity, .. } => {
+                let replaced = self.client.set_identity(identity.clone());
+                replaced.map_err(|error| CliError::Refused(error.to_string()))?;
+            }
+        }
+        let (tls, tokens) = files.read(upstream)?;
+        if let Some(certificates) = &self.certificates {
+            certificates.replace(tls, tokens);
+        }
+        Ok(())
     }
 
     /// Answers the requests in progress, and stops.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use dynkv_client::net::AUDIT_TARGET;
 use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -87,7 +88,8 @@ fn message(event: &Event<'_>) -> String {
     message.0
 }
 
-/// Leaves out messages that repeat, except in the levels `debug` and `trace`.
+/// Leaves out messages that repeat, except administrative changes and the levels `debug` and
+/// `trace`.
 pub(crate) struct LimitRepeats(pub(crate) Arc<Repeats>);
 
 impl<S> Filter<S> for LimitRepeats {
@@ -96,7 +98,9 @@ impl<S> Filter<S> for LimitRepeats {
     }
 
     fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
-        *event.metadata().level() > Level::INFO || self.0.admit(message(event), Instant::now())
+        *event.metadata().level() > Level::INFO
+            || event.metadata().target() == AUDIT_TARGET
+            || self.0.admit(message(event), Instant::now())
     }
 }
 

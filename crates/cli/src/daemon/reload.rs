@@ -1,4 +1,4 @@
-//! Reloads the certificates and the log filter of a running node on SIGHUP.
+//! Reloads the certificates and the log filter of a running node.
 
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
@@ -8,6 +8,7 @@ use dynkv_client::net::Identity;
 use dynkv_node::Node;
 
 use crate::daemon::config::NodeFile;
+use crate::daemon::http::HttpsFiles;
 use crate::daemon::logging;
 use crate::error::CliError;
 use crate::{files, text};
@@ -59,6 +60,20 @@ impl NodeFiles {
         };
         logging::set_filter(logging::parse(source, filter)?);
         Ok((file, identities))
+    }
+
+    /// The files that a reload reads. `https` are those of the node's gateway.
+    pub(crate) fn paths(&self, https: Option<&HttpsFiles>) -> Vec<PathBuf> {
+        let file = self.config.as_deref().and_then(|path| NodeFile::load(path).ok());
+        let NodeFile { ca, certificate, key, .. } = file.unwrap_or_default();
+        let named = [
+            (&self.config, None),
+            (&self.ca, ca),
+            (&self.certificate, certificate),
+            (&self.key, key),
+        ];
+        let own = named.into_iter().filter_map(|(option, setting)| option.clone().or(setting));
+        own.chain(https.into_iter().flat_map(HttpsFiles::paths)).collect()
     }
 
     /// Reads the files again for the running `node`. Logs the outcome. Returns the new certificates

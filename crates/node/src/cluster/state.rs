@@ -6,6 +6,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
+use dynkv_net::RevocationList;
 use dynkv_proto::{FeatureSet, NodeInfo};
 use dynkv_ring::{Departure, Entry, History};
 use parking_lot::{Mutex, RwLock};
@@ -97,6 +98,8 @@ pub(crate) struct Cluster {
     pub(super) changed: ChangeNotifier,
     pub(crate) configurations: Arc<Configurations>,
     refused: OnceLock<NotServing>,
+    /// Follows the revocations in the history.
+    revocations: OnceLock<Arc<RevocationList>>,
     /// Set once an unknown feature is enabled.
     pub(crate) outdated: tokio::sync::SetOnce<()>,
     /// Whether this node's disk is admitted, so that it may store records.
@@ -141,6 +144,7 @@ impl Cluster {
             addresses,
             changed,
             refused: OnceLock::new(),
+            revocations: OnceLock::new(),
             outdated: tokio::sync::SetOnce::new(),
             admitted,
             merging: tokio::sync::Mutex::new(()),
@@ -150,6 +154,11 @@ impl Cluster {
         };
         cluster.check_features();
         Ok(cluster)
+    }
+
+    /// Adds the revocations of the history to `list`, now and whenever the history grows.
+    pub(crate) fn enforce(&self, list: Arc<RevocationList>) {
+        self.revocations.get_or_init(|| list).learn(&self.view().history);
     }
 
     /// The current view.
@@ -254,6 +263,9 @@ impl Cluster {
         tracing::info!(view = %view.digest, entries = view.history.len(), "the membership history has grown");
         // First, so that each partition of a founded cluster has a configuration.
         self.configurations.follow(&view);
+        if let Some(list) = self.revocations.get() {
+            list.learn(&view.history);
+        }
         *self.view.write() = Arc::new(view);
         self.check_features();
         self.changed.notify();

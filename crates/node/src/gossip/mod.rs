@@ -1,8 +1,9 @@
 //! Gossip with other nodes: rounds, seeds, and connections that stay open.
 
+mod revocations;
 mod rounds;
 mod seeds;
 mod service;
 mod upkeep;
 
-pub(crate) use self::{rounds::others, service::Gossip};
+pub(crate) use self::{revocations::catch_up, rounds::others, service::Gossip};

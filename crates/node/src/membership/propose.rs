@@ -3,7 +3,8 @@
 use dynkv_proto::{
     BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, Blob, BucketChange, BucketTtl, Digest,
     FEATURE_CHANGE_KIND, Failure, FailureCode, Feature, FeatureDisabled, Lifetime, Propose,
-    ProposeReply, RECOVERY_CHANGE_KIND, RecoveryChange, check_bucket_name,
+    ProposeReply, RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange, Revocation,
+    check_bucket_name,
 };
 use dynkv_ring::{Change, Entry, Plan};
 use dynkv_vclock::HybridTime;
@@ -158,6 +159,9 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
             features::check_enabling(core, view, change)
         }
         [change @ Change::Other { kind: RECOVERY_CHANGE_KIND, .. }] => check_loss(view, change),
+        [change @ Change::Other { kind: REVOCATION_CHANGE_KIND, .. }] => {
+            check_revocation(core, view, change)
+        }
         changes => check_members(core, view, changes),
     }
 }
@@ -169,6 +173,27 @@ fn check_ttl(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Erro
     let BucketTtl { bucket, ttl_ms } = BucketTtl::from_payload(payload)?;
     check_bucket_name(&bucket)?;
     Ok(ttl_ms.map_or(Lifetime::Unlimited, Lifetime::ForMs).check()?)
+}
+
+/// A revocation must not reach far into the future. Otherwise not even the CA could issue a working
+/// certificate for that name.
+fn check_revocation(core: &Core, view: &View, change: &Change) -> Result<(), Failure> {
+    const AHEAD_S_MAX: u64 = 5 * 60;
+    if !view.features.is_enabled(Feature::Revocation) {
+        return Err(invalid(FeatureDisabled { feature: Feature::Revocation }.to_string()));
+    }
+    match Revocation::from_change(change) {
+        Some(Revocation::Client { until_s, .. } | Revocation::Node { until_s, .. })
+            if until_s > core.env.wall_ms() / 1000 + AHEAD_S_MAX =>
+        {
+            Err(invalid(format!(
+                "the revocation is dated more than {AHEAD_S_MAX} s after the clock of node {}: correct the clocks, or revoke by file or serial number",
+                core.cluster.me.id
+            )))
+        }
+        Some(_) => Ok(()),
+        None => Err(invalid("this version cannot read the revocation: upgrade the node".into())),
+    }
 }
 
 /// Only a missing disk can be given up. Otherwise a later loss would be accepted in advance.
@@ -196,11 +221,12 @@ fn check_members(core: &Core, view: &View, changes: &[Change]) -> Result<(), Fai
             }
             Change::Create(_)
             | Change::Other {
-                kind: BUCKET_CHANGE_KIND | BUCKET_TTL_KIND | FEATURE_CHANGE_KIND,
+                kind:
+                    BUCKET_CHANGE_KIND | BUCKET_TTL_KIND | FEATURE_CHANGE_KIND | REVOCATION_CHANGE_KIND,
                 ..
             } => {
                 return Err(invalid(
-                    "propose changes of buckets and features one by one; only `dyn cluster create` founds a cluster".into(),
+                    "propose changes of buckets and features one by one, and revocations too; only `dyn cluster create` founds a cluster".into(),
                 ));
             }
             Change::Other { .. } => {

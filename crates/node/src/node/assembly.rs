@@ -18,7 +18,7 @@ use crate::{
     data_dir::DataDir,
     env::Env,
     gc::GarbageCollector,
-    gossip::Gossip,
+    gossip::{Gossip, catch_up},
     heal::Healer,
     hints::HintDelivery,
     membership::MembershipChanges,
@@ -165,6 +165,8 @@ fn spawn(
         async move { core.background.measure(Work::HintDelivery, hints.run()).await }
     };
     let handles = [
+        // Before the node serves.
+        tasks::spawn(catch_up(core.clone())),
         tasks::spawn(serve),
         tasks::spawn(server.gossip.clone().run_rounds()),
         tasks::spawn(server.gossip.clone().ask_seeds(seeds)),

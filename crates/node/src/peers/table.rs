@@ -99,6 +99,11 @@ impl Peers {
         self.endpoint.identity()
     }
 
+    /// The revoked certificates, with whose holders this node has no connections.
+    pub(crate) fn revocations(&self) -> &Arc<dynkv_net::RevocationList> {
+        self.endpoint.revocations()
+    }
+
     /// Tells all nodes and clients that connect from now on to which founding this node belongs.
     pub(crate) fn set_founding(&self, founding: FoundingId) {
         let for_nodes = self.cluster.view().recoveries.founding_among_nodes(founding);

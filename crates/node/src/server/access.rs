@@ -8,7 +8,12 @@ use crate::{cluster::NotServing, core::Core};
 /// Checks that the peer may send requests of this kind. If that depends on the bucket, see
 /// [`check_right`].
 pub(super) fn check_allowed(peer: &PeerName, kind: u16) -> Result<(), Failure> {
-    let right = match kind {
+    check_right(peer, needed(kind))
+}
+
+/// The right that requests of this kind need.
+pub(super) fn needed(kind: u16) -> Right<'static> {
+    match kind {
         // The bucket is known after decoding.
         kinds::GET | kinds::PUT | kinds::LIST | kinds::INSPECT_KEY => Right::Connect,
         kinds::PUT_WITH | kinds::CHANGE_MAP => Right::Connect,
@@ -27,8 +32,7 @@ pub(super) fn check_allowed(peer: &PeerName, kind: u16) -> Result<(), Failure> {
         // Other requests of clients. Unknown kinds are refused later, with a better message.
         _ if kind < kinds::REPLICA_GET => Right::Inspect,
         _ => Right::Replicate,
-    };
-    check_right(peer, right)
+    }
 }
 
 pub(super) fn check_right(peer: &PeerName, right: Right<'_>) -> Result<(), Failure> {

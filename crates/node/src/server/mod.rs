@@ -2,6 +2,7 @@
 
 mod access;
 mod answer;
+mod audit;
 mod inspect_key;
 mod replica;
 mod status;
@@ -23,7 +24,7 @@ use tracing::Span;
 
 pub(crate) use self::status::metrics;
 use self::{
-    access::{check_allowed, check_right, check_serving},
+    access::{check_allowed, check_right, check_serving, needed},
     answer::{bare, decode, inline, send, spawned},
 };
 use crate::{
@@ -67,13 +68,16 @@ pub(crate) struct Server {
 }
 
 impl Handler for Server {
-    fn handle(&self, peer: &Arc<PeerName>, frame: Frame, responder: Responder) {
+    fn handle(&self, peer: &Arc<PeerName>, frame: Frame, mut responder: Responder) {
         let _entered = self.span.enter();
         let core = &self.core;
         let may =
             check_allowed(peer, frame.kind).and_then(|()| check_serving(core, peer, frame.kind));
         if let Err(failure) = may.and_then(|()| features::check_kind(core, frame.kind)) {
             return responder.send(Frame::new(&failure, Bytes::new()));
+        }
+        if needed(frame.kind) == Right::Administer {
+            audit::log(&frame, &mut responder);
         }
         // The name of a node has passed this check, and has an id.
         let sender = || {

@@ -27,6 +27,10 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 /// Starts an HTTPS listener with the certificate of n1, as `dyn node start --http` does.
 async fn start(cluster: &Cluster) -> SocketAddr {
+    start_with(cluster, Options::default()).await
+}
+
+pub(crate) async fn start_with(cluster: &Cluster, options: Options) -> SocketAddr {
     let (ca, name) = (cluster.ca(), PeerName::node(CLUSTER, id("n1")).unwrap());
     let issued = ca.issue_for(&name, &["localhost".to_owned()], Validity::default()).unwrap();
     let identity = Identity::from_pem(ca.cert_pem(), &issued.cert_pem, &issued.key_pem).unwrap();
@@ -34,14 +38,14 @@ async fn start(cluster: &Cluster) -> SocketAddr {
     let tokens = TokenVerifier::new(&identity).unwrap();
     let listener = Listener::bind(loopback(), tls, tokens).await.unwrap();
     let address = listener.local_addr().unwrap();
-    let gateway = Gateway::new(cluster.client(Role::Admin).await, Options::default());
+    let gateway = Gateway::new(cluster.client(Role::Admin).await, options);
     tokio::spawn(listener.serve(gateway, std::future::pending()));
     address
 }
 
 /// What a client shows.
 #[derive(Clone)]
-enum Shown {
+pub(crate) enum Shown {
     Nothing,
     Certificate(Issued),
     Token(String),
@@ -49,7 +53,7 @@ enum Shown {
 
 impl Shown {
     /// The header of a request with a token.
-    fn authorization(&self) -> Option<String> {
+    pub(crate) fn authorization(&self) -> Option<String> {
         match self {
             Shown::Token(token) => Some(format!("Bearer {token}")),
             _ => None,
@@ -58,7 +62,7 @@ impl Shown {
 }
 
 /// Connects over TLS. Returns `None` if the connection is refused.
-async fn connect(
+pub(crate) async fn connect(
     cluster: &Cluster,
     at: SocketAddr,
     shown: &Shown,
@@ -89,7 +93,7 @@ async fn connect(
 }
 
 /// Sends a request over HTTP/1. Returns `None` if the connection is refused.
-async fn send(
+pub(crate) async fn send(
     cluster: &Cluster,
     at: SocketAddr,
     shown: &Shown,

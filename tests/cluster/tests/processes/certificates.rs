@@ -1,10 +1,13 @@
-//! The renewal of certificates while a cluster serves, as `docs/deploy.md` describes it.
+//! Renewals and revocations while a cluster serves, as `docs/credentials.md` describes them.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use dynkv_client::ClusterFile;
 use dynkv_net::certs::hosts_of;
-use dynkv_tests::{process::run, wait::eventually};
+use dynkv_tests::{
+    process::{Process, command, run},
+    wait::eventually,
+};
 use serde_json::Value;
 
 use crate::{DYN, fleet::Fleet, survival::runtime};
@@ -47,7 +50,10 @@ fn new_ca_and_new_certificates_need_no_restart() {
         renew(&fleet, "ops", days, ca, also_trust);
         for node in 0..3 {
             renew(&fleet, &format!("n{}", node + 1), days, ca, also_trust);
-            fleet.process(node).signal("HUP");
+            // One node has to notice the files by itself.
+            if (node, days) != (0, 800) {
+                fleet.process(node).signal("HUP");
+            }
             runtime().block_on(eventually("the new certificate is in use", async || {
                 let left = node_status(&fleet, node)["certificate_expires"]["days"].as_u64();
                 (left == Some(u64::from(days) - 1)).then_some(())
@@ -85,4 +91,83 @@ fn renewal_keeps_the_hosts() {
             assert_eq!(hosts_of(&pem).unwrap(), expected);
         }
     }
+}
+
+#[test]
+fn revocations_lock_no_admin_out_and_are_logged() {
+    let mut fleet = Fleet::start();
+    let revoke = |args: &[&str]| fleet.run(&[&["cert", "revoke"], args].concat());
+    revoke(&["n1"]).fails(2, "--node n1");
+    revoke(&["--node", "n1"]).fails(3, "node n1 runs with");
+    revoke(&["--file", &fleet.text("ca/ca.pem")]).fails(2, "has no credential");
+    revoke(&["--file", &fleet.text("admin.toml")]).fails(3, "this command uses");
+    assert!(revoke(&["ops", "--force"]).ok().contains("client ops"));
+    fleet.run(&["status"]).fails(6, "revoked");
+    fleet.write_cluster_file();
+    // More often than other messages may repeat in a log.
+    for r in ["r=1", "r=2", "r=3", "r=1", "r=2", "r=3", "r=1", "r=2", "r=3", "r=1"] {
+        fleet.run(&["bucket", "set", "b", r]).ok();
+    }
+    assert!(fleet.run(&["cluster", "history"]).ok().contains("revoked: all credentials of client"));
+    let admin = ClusterFile::load(fleet.cluster_file()).unwrap().identity().unwrap();
+    let by = admin.credential().to_string();
+    let mut log = String::new();
+    for node in 0..3 {
+        fleet.process(node).terminate();
+        log += &fleet.process(node).wait_for_exit().1;
+    }
+    let changes = log.lines().filter(|line| line.contains(&by) && line.contains("BucketChange"));
+    assert_eq!(changes.filter(|line| line.contains("outcome=\"done\"")).count(), 10, "{log}");
+    assert!(log.contains("revoke all credentials of client ops"), "{log}");
+}
+
+#[test]
+fn gateway_follows_its_files_without_a_signal() {
+    if Command::new("curl").arg("--version").output().is_err() {
+        return dynkv_tests::skip("curl is not installed");
+    }
+    let fleet = Fleet::start();
+    let (ca, file) = (fleet.text("ca"), fleet.text("gateway.toml"));
+    let issue = |name, host| {
+        let issue = ["cert", "client", name, "--role", "admin", "--force", "--host", host];
+        let files = ["--ca", &ca, "--out", &file, "--seed", fleet.address(0)];
+        fleet.run(&[&issue[..], &files].concat()).ok();
+    };
+    issue("old", "127.0.0.1");
+    let start = ["gateway", "--json", "--http", "127.0.0.1:0", "--cluster", &file];
+    let mut gateway = Process::start(command(DYN, fleet.dir.path()).args(start));
+    let listening: Value = serde_json::from_str(&gateway.wait_for("listening")).unwrap();
+    let address = listening["http"].as_str().unwrap();
+    let token = fleet.run(&["cert", "token", "boss", "--role", "admin", "--ca", &ca]).ok();
+    let put = |host: &str| {
+        let mut curl = command("curl", fleet.dir.path());
+        curl.args([
+            "-sSf",
+            "--noproxy",
+            "*",
+            "-XPUT",
+            "-d{\"r\":1}",
+            "--oauth2-bearer",
+            token.trim(),
+        ]);
+        curl.args(["--cacert", &fleet.text("ca/ca.pem"), "--connect-to", &format!("::{address}")]);
+        run(curl.arg(format!("https://{host}/v1/buckets/b"))).code
+    };
+    fs::write(&file, "half a file").unwrap();
+    gateway.signal("HUP");
+    assert_eq!(put("127.0.0.1"), Some(0));
+    issue("new", "renewed.test");
+    runtime().block_on(eventually("the new certificate is in use", async || {
+        let code = put("renewed.test");
+        // 60: the certificate is not for this host. A refused connection would be 7.
+        assert!(matches!(code, Some(0 | 60)), "{code:?}");
+        (code == Some(0)).then_some(())
+    }));
+    fleet.run(&["cert", "revoke", "old"]).ok();
+    assert_eq!(put("renewed.test"), Some(0));
+    gateway.terminate();
+    let log = gateway.wait_for_exit().1;
+    assert!(log.contains("the old certificates stay in use"), "{log}");
+    assert!(log.contains("by=token ") && log.contains("PUT /v1/buckets/b"), "{log}");
+    assert!(!log.contains(token.trim()));
 }

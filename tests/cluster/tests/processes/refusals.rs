@@ -158,24 +158,31 @@ fn member_changes_are_planned_and_applied() {
         .iter()
         .map(|e| e["entry"]["change"].as_str().unwrap())
         .collect();
-    assert_eq!(kinds.len(), 8, "{all}");
+    let total = 7 + dynkv_proto::Feature::known().count();
+    assert_eq!(kinds.len(), total, "{all}");
     kinds.retain(|kind| *kind != "disk");
+    kinds.dedup();
     assert_eq!(kinds, ["create", "feature", "bucket", "place", "bucket"]);
     assert!(
         all["entries"].as_array().unwrap().iter().all(|entry| entry["effect"] == true),
         "{all}"
     );
-    let page = fleet.run(&["cluster", "history", "--after", "6", "--limit", "1"]).ok();
+    let after = (total - 2).to_string();
+    let page = fleet.run(&["cluster", "history", "--after", &after, "--limit", "1"]).ok();
     let lines: Vec<&str> = page.lines().collect();
     assert!(
         lines[1].contains("n1 is in zone default, host rack 7") && lines[1].ends_with("yes"),
         "{page}"
     );
-    assert!(lines[2].starts_with("8 entries") && lines[2].ends_with("--after 7"), "{page}");
+    assert!(lines[2].starts_with(&format!("{total} entries")), "{page}");
+    assert!(lines[2].ends_with(&format!("--after {}", total - 1)), "{page}");
 
     // A new cluster has the features that its nodes know.
     let features = fleet.run(&["cluster", "features"]).ok();
-    assert!(features.lines().nth(1).unwrap().starts_with("moving   on "), "{features}");
+    assert!(
+        features.lines().nth(1).unwrap().split_whitespace().take(2).eq(["moving", "on"]),
+        "{features}"
+    );
     assert!(fleet.run(&["cluster", "enable", "moving"]).ok().contains("was enabled before"));
     fleet.run(&["cluster", "enable", "mooving"]).fails(2, "use one of moving");
 

@@ -195,7 +195,7 @@ mod tests {
         let on = on([later.to_change()]);
         let nodes = [node("n1", Some(FeatureSet::known()))];
         let table = table(&Line::all(&on, &nodes));
-        let line = table.lines().nth(2).unwrap();
+        let line = table.lines().last().unwrap();
         assert!(line.starts_with("flying") && line.contains("upgrade it"), "{table}");
         assert_eq!(
             missing(&on, &nodes, &nodes[0]).as_deref(),

@@ -94,6 +94,7 @@ impl Host {
             // Before anything else: a signal must not end the process while the store opens.
             let mut stop = Stop::listen()?.or_after(stopping.subscribe());
             let mut reload = Reload::listen()?;
+            reload.watch(self.files.paths(node.http.as_ref().map(|(_, files)| files)));
             loop {
                 // A disk that turned out to be an old copy is set aside by the next start.
                 match run_once(self, &mut node, &mut stop, &mut reload).await? {

@@ -74,7 +74,7 @@ pub(super) async fn run_once(
     let events = Events::new(host.json, &node);
     events
         .tell("listening", &format!("node {id} of cluster {cluster} listens on {}", events.listen));
-    let mut gateway = match start_http(host, &node, config, http).await {
+    let gateway = match start_http(host, &node, config, http).await {
         Ok(gateway) => gateway,
         Err(error) => {
             node.shutdown().await;
@@ -88,7 +88,7 @@ pub(super) async fn run_once(
         signal = stop.recv() => RunEnd::Signal(signal),
         departed = node.gone() => RunEnd::Departed(departed),
         end = node.store_ended() => RunEnd::Store(end),
-        never = follow_reloads(host, &node, config, http, &mut gateway, reload) => match never {},
+        never = follow_reloads(host, &node, config, http, gateway.as_ref(), reload) => match never {},
         end = serve(&node, join, &events) => match end {
             // The process stays and tells clients the reason. A service manager would restart it
             // again and again, and no restart helps.
@@ -154,28 +154,28 @@ pub(super) async fn run_once(
     }
 }
 
-/// Reads the files of the node again on each SIGHUP. A later start of the node uses the new
-/// certificates, too.
+/// Reads the files of the node again when they change, and on each SIGHUP. A later start of the
+/// node uses the new certificates, too.
 async fn follow_reloads(
     host: &Host,
     node: &RunningNode,
     config: &mut NodeConfig,
     http: Option<&Https>,
-    gateway: &mut Option<Http>,
+    gateway: Option<&Http>,
     reload: &mut Reload,
 ) -> Infallible {
     loop {
         reload.recv().await;
+        let https = http.map(|(_, files)| files);
+        reload.watch(host.files.paths(https));
         if let Some(identity) = host.files.reload(node) {
             config.identity = identity;
         }
-        // The gateway is quickly started again. Its certificate may have a file of its own.
-        if let Some(running) = gateway.take() {
-            running.stop().await;
-            *gateway = start_http(host, node, config, http).await.unwrap_or_else(|error| {
-                tracing::error!("node {} answers no HTTP requests any more: {error}", node.id());
-                None
-            });
+        let upstream = Upstream::Node { identity: config.identity.clone(), seeds: Vec::new() };
+        if let Some((gateway, files)) = gateway.zip(https)
+            && let Err(error) = gateway.reload(files, &upstream)
+        {
+            tracing::error!("node {} keeps its HTTPS certificate: {error}", node.id());
         }
     }
 }

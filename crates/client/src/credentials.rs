@@ -1,0 +1,54 @@
+//! The client's own certificate, and the credentials that its cluster has revoked.
+
+use std::sync::Arc;
+
+use dynkv_net::{Credential, Identity, IdentityError, RevocationList};
+use dynkv_ring::NodeId;
+
+use crate::{Client, ClusterFile, ClusterFileError};
+
+impl Client {
+    /// Takes over the certificate and the seeds of a renewed cluster file. Requests in progress
+    /// finish on their connections, and later ones use new connections.
+    ///
+    /// # Errors
+    /// [`ClusterFileError`] if the certificate cannot be used, or belongs to another cluster. The
+    /// client is unchanged then.
+    pub fn renew(&self, file: &ClusterFile) -> Result<(), ClusterFileError> {
+        self.set_identity(file.identity()?)?;
+        if !file.seeds.is_empty() {
+            self.inner.seeds.write().clone_from(&file.seeds);
+        }
+        Ok(())
+    }
+
+    /// Like [`renew`](Client::renew), for a client that was made
+    /// [with an endpoint](Client::with_endpoint).
+    ///
+    /// # Errors
+    /// [`IdentityError`] if the certificate belongs to another cluster.
+    pub fn set_identity(&self, identity: Identity) -> Result<(), IdentityError> {
+        let pool = &self.inner.pool;
+        let is_new = self.credential() != *identity.credential();
+        pool.endpoint().set_client_identity(identity)?;
+        if is_new {
+            pool.retire_connections();
+        }
+        Ok(())
+    }
+
+    /// The certificate with which the client connects.
+    pub fn credential(&self) -> Credential {
+        self.inner.pool.endpoint().identity().credential().clone()
+    }
+
+    /// The certificate that `node` has presented. `None` without a connection to it.
+    pub fn credential_of(&self, node: NodeId) -> Option<Arc<Credential>> {
+        self.inner.pool.connected(node).map(|connection| connection.credential().clone())
+    }
+
+    /// The revocations in all [views](Client::view) that the client has had.
+    pub fn revocations(&self) -> &Arc<RevocationList> {
+        self.inner.pool.endpoint().revocations()
+    }
+}

@@ -1,0 +1,151 @@
+//! Revoked and expired credentials: their connections and streams end, and no node accepts them.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use dynkv_http::{Options, grpc::generated::GetRequest};
+use dynkv_net::{
+    Class, ConnectError, Credential, Endpoint, Expect, Identity, PeerName, Refusal, Role,
+    certs::Validity,
+};
+use dynkv_proto::{FailureCode, Feature, FeatureSet, Frame, Revocation, Status};
+use dynkv_tests::{
+    cluster::{CLUSTER, Cluster, client_name, id},
+    grpc::{Http2, frame},
+    wait::{WAIT_MAX, eventually, in_time},
+};
+use http_body_util::BodyExt;
+
+use crate::{
+    http_access::{Shown, connect, send, start_with},
+    support::assert_refused,
+};
+
+fn now_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
+}
+
+/// Long enough for a handshake on a busy machine.
+fn short() -> Validity {
+    let now = SystemTime::now();
+    Validity::between(now - Duration::from_secs(60), now + Duration::from_secs(3))
+}
+
+fn endpoint(identity: Identity) -> Endpoint {
+    Endpoint::client(identity, dynkv_net::Options::default()).unwrap()
+}
+
+#[tokio::test]
+async fn revocation_holds_on_a_node_that_was_down() {
+    let mut cluster = Cluster::start(3).await;
+    let leaked = cluster.identity(&client_name(Role::Writer));
+    let revocation = Revocation::Serial(leaked.credential().serial().into());
+    let (leaked, n1) = (endpoint(leaked), cluster.node(id("n1")).local_addr());
+    let open = leaked.connect(n1, Expect::AnyNode).await.unwrap();
+    cluster.stop(id("n3")).await;
+    let admin = cluster.client(Role::Admin).await;
+    admin.propose(revocation.to_change(), vec![]).to(id("n2")).await.unwrap();
+    let reason = in_time("the connection ends", open.closed()).await;
+    assert!(reason.contains("revoked"), "{reason}");
+    let refused = leaked.connect(n1, Expect::AnyNode).await.unwrap_err();
+    assert!(
+        matches!(refused, ConnectError::Refused { refusal: Refusal::Revoked, .. }),
+        "{refused}"
+    );
+
+    // The client connects while the node still connects to the other members.
+    cluster.restart(id("n3")).await;
+    let n3 = cluster.node(id("n3")).local_addr();
+    let status = || Frame::new(&Status { reserved: 0 }, Bytes::new());
+    if let Ok(early) = leaked.connect(n3, Expect::AnyNode).await {
+        assert!(early.call(Class::Foreground, status(), WAIT_MAX).await.is_err());
+    }
+    // Another certificate with the same name is not concerned.
+    let other = endpoint(cluster.identity(&client_name(Role::Writer)));
+    let other = other.connect(n3, Expect::AnyNode).await.unwrap();
+    other.call(Class::Foreground, status(), WAIT_MAX).await.unwrap();
+}
+
+#[tokio::test]
+async fn revoked_node_returns_with_a_new_certificate() {
+    let cluster = Cluster::start(3).await;
+    let (admin, n3) = (cluster.client(Role::Admin).await, id("n3"));
+    let ahead = Revocation::Node { id: n3, until_s: now_s() + 3600 };
+    assert_refused(admin.propose(ahead.to_change(), vec![]).await, FailureCode::Invalid);
+    admin.status(n3).await.unwrap();
+    let revocation = Revocation::Serial(admin.credential_of(n3).unwrap().serial().into());
+    admin.propose(revocation.to_change(), vec![]).to(id("n1")).await.unwrap();
+    eventually("nodes and clients refuse n3", async || {
+        let is_up = |node| cluster.node(id(node)).is_up(n3);
+        let error = admin.status(n3).timeout(Duration::from_millis(500)).await.err()?;
+        (!is_up("n1") && !is_up("n2") && error.to_string().contains("revoked")).then_some(())
+    })
+    .await;
+    let renewed = cluster.identity(&PeerName::node(CLUSTER, n3).unwrap());
+    cluster.node(n3).set_identity(renewed).unwrap();
+    eventually("n3 stores again", async || admin.put("b", "k", "v").pw(3).w(3).await.ok()).await;
+}
+
+#[tokio::test]
+async fn revocation_needs_its_feature_and_an_admin() {
+    let cluster = Cluster::unfounded_with(3, FeatureSet::from_iter([Feature::Moving])).await;
+    cluster.create_cluster().await;
+    let change = || Revocation::Serial("1".into()).to_change();
+    let (admin, writer) = (cluster.client(Role::Admin).await, cluster.client(Role::Writer).await);
+    let error = assert_refused(admin.propose(change(), vec![]).await, FailureCode::Invalid);
+    assert!(error.to_string().contains("`dyn cluster enable revocation`"), "{error}");
+    assert_refused(writer.propose(change(), vec![]).await, FailureCode::Forbidden);
+}
+
+#[tokio::test]
+async fn streams_end_with_their_credentials() {
+    let cluster = Cluster::start(3).await;
+    let options = Options { report: Some(dynkv_http::report), ..Options::default() };
+    let (at, ca) = (start_with(&cluster, options).await, cluster.ca());
+    let admin = cluster.client(Role::Admin).await;
+    let name = |name| PeerName::client(CLUSTER, name, Role::Reader).unwrap();
+    let expiring = endpoint(cluster.identity_for(&name("brief"), short()));
+    let n1 = cluster.node(id("n1")).local_addr();
+    let over_quic = expiring.connect(n1, Expect::AnyNode).await.unwrap();
+    let lost = ca.token(&name("kept"), Validity::days(1)).unwrap();
+    let cases = [
+        (Shown::Token(ca.token(&name("brief"), short()).unwrap()), "expired"),
+        (Shown::Certificate(ca.issue(&name("brief"), short()).unwrap()), "expired"),
+        (Shown::Token(ca.token(&name("gone"), Validity::days(1)).unwrap()), "revoked"),
+        (Shown::Certificate(ca.issue(&name("gone"), Validity::days(1)).unwrap()), "revoked"),
+        (Shown::Token(lost.clone()), "revoked"),
+    ];
+    let mut streams = Vec::new();
+    for (shown, _) in &cases {
+        let stream = connect(&cluster, at, shown, "h2").await.unwrap();
+        let mut connection = Http2::new(stream, "localhost").await.unwrap();
+        let authorization = shown.authorization();
+        let mut headers: Vec<_> = authorization.iter().map(|it| ("authorization", &**it)).collect();
+        let events = connection.send("GET", "/v1/events", &headers, "").await.unwrap();
+        headers.push(("content-type", "application/grpc"));
+        let request = frame(&GetRequest { key: "k".into(), ..Default::default() });
+        let watch = connection.send("POST", "/dynkv.v1.Store/Watch", &headers, request).await;
+        streams.push((connection, events, watch.unwrap()));
+    }
+    let serial = Credential::read_all(&lost).unwrap()[0].serial().to_owned();
+    let by_name = Revocation::Client { name: "gone".into(), until_s: now_s() };
+    for revocation in [by_name, Revocation::Serial(serial)] {
+        admin.propose(revocation.to_change(), vec![]).await.unwrap();
+    }
+    for ((shown, reason), (_connection, events, watch)) in cases.iter().zip(streams) {
+        assert_eq!(events.status(), 200);
+        assert!(in_time("the events end", events.into_body().collect()).await.is_err());
+        let watched = in_time("the watch ends", watch.into_body().collect()).await.unwrap();
+        let trailers = watched.trailers().unwrap();
+        assert_eq!(trailers["grpc-status"], "16");
+        assert!(trailers["grpc-message"].to_str().unwrap().contains(reason), "{trailers:?}");
+        // An expired certificate fails in the handshake already.
+        match send(&cluster, at, shown, "GET", "/v1/kv/b/k", "").await {
+            Some(answer) => assert!(answer.status == 401 && answer.text().contains(reason)),
+            None => assert!(matches!(shown, Shown::Certificate(_)) && *reason == "expired"),
+        }
+    }
+    assert!(in_time("QUIC ends", over_quic.closed()).await.contains("expired"));
+    let kept = Shown::Token(ca.token(&name("kept"), Validity::days(1)).unwrap());
+    assert_eq!(send(&cluster, at, &kept, "GET", "/v1/kv/b/k", "").await.unwrap().status, 404);
+}
