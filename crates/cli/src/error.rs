@@ -93,7 +93,13 @@ impl CliError {
         path: impl Into<PathBuf>,
     ) -> impl FnOnce(io::Error) -> CliError {
         let path = path.into();
-        move |source| CliError::File { action, path, source }
+        move |source| match source.kind() {
+            // The content is at fault, and the error says what to do.
+            io::ErrorKind::InvalidData => {
+                CliError::Usage(format!("cannot {action} {}: {source}", path.display()))
+            }
+            _ => CliError::File { action, path, source },
+        }
     }
 
     pub(crate) fn exit(&self) -> Exit {

@@ -1,8 +1,10 @@
 //! Files that commands write: complete, private where needed, and not overwritten by mistake.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+
+use dynkv_client::text_file;
 
 use crate::error::CliError;
 
@@ -58,15 +60,17 @@ pub(crate) fn refuse_existing(paths: &[PathBuf], force: bool) -> Result<(), CliE
 
 /// Reads a text file, or standard input for `-`.
 pub(crate) fn read_input(path: &Path) -> Result<String, CliError> {
-    match path == Path::new("-") {
-        true => io::read_to_string(io::stdin()).map_err(CliError::file("read", "standard input")),
-        false => read_text(path),
+    if path != Path::new("-") {
+        return read_text(path);
     }
+    let mut bytes = Vec::new();
+    let read = io::stdin().read_to_end(&mut bytes).and_then(|_| text_file::decode(&bytes));
+    read.map_err(CliError::file("read", "standard input"))
 }
 
 /// Reads a text file.
 pub(crate) fn read_text(path: &Path) -> Result<String, CliError> {
-    fs::read_to_string(path).map_err(CliError::file("read", path))
+    text_file::read(path).map_err(CliError::file("read", path))
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ mod screen;
 mod signals;
 mod text;
 mod trace;
+mod typed;
 mod value;
 mod watch;
 

@@ -84,7 +84,7 @@ impl ClusterFile {
     /// [`ClusterFileError::Invalid`].
     pub fn load(path: impl AsRef<Path>) -> Result<ClusterFile, ClusterFileError> {
         let path = path.as_ref();
-        let text = fs::read_to_string(path).map_err(|source| match source.kind() {
+        let text = crate::text_file::read(path).map_err(|source| match source.kind() {
             io::ErrorKind::NotFound => ClusterFileError::Missing { path: path.to_owned() },
             _ => ClusterFileError::Unreadable { path: path.to_owned(), source },
         })?;
@@ -160,8 +160,8 @@ fn default_path_from(data_home: Option<OsString>, home: Option<PathBuf>) -> Path
 fn parse(text: &str) -> Result<ClusterFile, String> {
     toml::from_str(text).map_err(|error: toml::de::Error| match error.span() {
         Some(span) => {
-            let line = 1 + text[..span.start.min(text.len())].matches('\n').count();
-            format!("line {line}: {}", error.message())
+            let (line, reason) = crate::text_file::explain(text, span.start, error.message());
+            format!("line {line}: {reason}")
         }
         None => error.message().to_owned(),
     })

@@ -41,6 +41,7 @@ mod redirects;
 mod redundancy;
 mod refresh;
 mod request;
+pub mod text_file;
 mod trace;
 mod transfers;
 mod update;

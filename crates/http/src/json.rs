@@ -146,6 +146,34 @@ pub fn buckets(found: &BucketNames, properties: &Buckets) -> Vec<Value> {
     names.iter().map(|name| merged(bucket(name, properties.get(name)), has_keys(name))).collect()
 }
 
+/// `text` without the byte order mark that some editors put in front of UTF-8.
+pub fn without_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
+}
+
+/// Why a file that begins with this line is not JSON lines, and what to do. `None` if it may be.
+pub fn other_format(first_line: &[u8]) -> Option<&'static str> {
+    Some(match without_mark(first_line).trim_ascii() {
+        [0x1f, 0x8b, ..] => "it is compressed with gzip: unpack it",
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => "it is compressed with zstd: unpack it",
+        [0xfd, b'7', b'z', b'X', b'Z', ..] => "it is compressed with xz: unpack it",
+        [b'B', b'Z', b'h', b'1'..=b'9', ..] => "it is compressed with bzip2: unpack it",
+        [b'P', b'K', 3, 4, ..] => "it is a zip archive: unpack it",
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "it is in UTF-32: save it as UTF-8",
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{', 0, ..] | [0, b'{', ..] => {
+            "it is in UTF-16: convert it with `iconv -f UTF-16 -t UTF-8`"
+        }
+        [b'['] | [b'[', b'{' | b' ', ..] => {
+            "it is one JSON array: make lines of it with `jq -c '.[]'`"
+        }
+        [b'{'] => "its objects span several lines: give each one line with `jq -c .`",
+        line if line.windows(3).any(|bytes| bytes == b"}\r{") => {
+            "its lines end with a carriage return alone: convert it with `tr '\\r' '\\n'`"
+        }
+        _ => return None,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -151,7 +151,7 @@ async fn guard(
     }
     let mut audit = match &checked {
         Ok(Some(by)) if is_administrative(&request, operation, by) => {
-            let change = format!("{} {}", request.method(), request.uri());
+            let change = format!("{} {}", request.method(), request.uri().path());
             Some(Audit { by: by.clone(), change, status: None })
         }
         _ => None,

@@ -36,7 +36,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
 use crate::name::{NameError, PeerName, SCHEME, label};
-use crate::verify::dynkv_uri;
+use crate::verify::{dynkv_uri, tidy_pem};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -59,8 +59,16 @@ impl Validity {
     /// # Panics
     /// If the system's clock cannot express the end.
     pub fn days(days: u32) -> Validity {
+        Validity::lasting(DAY * days)
+    }
+
+    /// Like [`days`](Validity::days), for any length of time.
+    ///
+    /// # Panics
+    /// If the system's clock cannot express the end.
+    pub fn lasting(time: Duration) -> Validity {
         let now = SystemTime::now();
-        Validity { not_before: now - BACKDATED, not_after: now + DAY * days }
+        Validity { not_before: now - BACKDATED, not_after: now + time }
     }
 
     /// From `not_before` to `not_after`. Both may be in the past or in the future.
@@ -167,12 +175,12 @@ impl CertificateAuthority {
         let der = certificate(cert_pem)?;
         let parsed = parse(&der)?;
         let cluster = authority_of(&parsed)?;
-        let key = KeyPair::from_pem(key_pem).map_err(read_error("private key"))?;
+        let key = KeyPair::from_pem(&tidy_pem(key_pem)).map_err(read_error("private key"))?;
         if parsed.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
             return Err(CertsError::KeyMismatch { cluster });
         }
         let issuer = Issuer::from_ca_cert_der(&der, key).map_err(read_error("certificate"))?;
-        Ok(CertificateAuthority { cluster, cert_pem: cert_pem.to_owned(), issuer })
+        Ok(CertificateAuthority { cluster, cert_pem: tidy_pem(cert_pem), issuer })
     }
 
     /// The CA's own certificate in PEM. Every node and client needs it to verify its peers.
@@ -320,7 +328,7 @@ pub fn hosts_of(cert_pem: &str) -> Result<Vec<String>, CertsError> {
 }
 
 fn certificate(cert_pem: &str) -> Result<CertificateDer<'static>, CertsError> {
-    CertificateDer::from_pem_slice(cert_pem.as_bytes()).map_err(read_error("certificate"))
+    CertificateDer::from_pem_slice(tidy_pem(cert_pem).as_bytes()).map_err(read_error("certificate"))
 }
 
 fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, CertsError> {

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use crate::certs::{BACKDATED, name_of_token};
 use crate::name::PeerName;
-use crate::verify::{CertificateError, dynkv_uri, not_after};
+use crate::verify::{CertificateError, dynkv_uri, not_after, tidy_pem};
 
 /// How long requests in progress may take after their credential has ended.
 pub(crate) const GRACE: Duration = Duration::from_secs(1);
@@ -45,7 +45,8 @@ impl Credential {
     /// [`CertificateError`] if the text is neither, or if a certificate names no node or client.
     pub fn read_all(text: &str) -> Result<Vec<Credential>, CertificateError> {
         let unreadable = |reason: String| CertificateError::Unreadable { reason };
-        let all = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let all = CertificateDer::pem_slice_iter(tidy_pem(text).as_bytes())
+            .collect::<Result<Vec<_>, _>>();
         let mut all = all.map_err(|error| unreadable(error.to_string()))?;
         if all.is_empty() {
             let token = BASE64URL_NOPAD.decode(text.trim().as_bytes());

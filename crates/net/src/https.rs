@@ -21,7 +21,7 @@ pub use rustls::ServerConfig;
 use crate::credential::Credential;
 use crate::identity::{Identity, IdentityError, certificates};
 use crate::name::PeerName;
-use crate::verify::{CertificateError, PeerVerifier, certificate_error};
+use crate::verify::{CertificateError, PeerVerifier, certificate_error, tidy_pem};
 
 /// The longest token. Those for sixteen buckets with long names have half of it.
 const TOKEN_BYTES_MAX: usize = 8 * 1024;
@@ -43,7 +43,7 @@ pub fn server_config(
         None => identity.key().clone(),
         Some((cert_pem, key_pem)) => {
             let chain = certificates("HTTPS certificate", cert_pem)?;
-            let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes())
+            let key = PrivateKeyDer::from_pem_slice(tidy_pem(key_pem).as_bytes())
                 .map_err(|error| unusable("key of the HTTPS certificate")(error.to_string()))?;
             let key = CertifiedKey::from_der(chain, key, &provider)
                 .map_err(|error| unusable("key of the HTTPS certificate")(error.to_string()))?;

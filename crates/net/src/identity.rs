@@ -16,7 +16,7 @@ use thiserror::Error;
 
 use crate::credential::Credential;
 use crate::name::PeerName;
-use crate::verify::{CertificateError, certificate_error, expiry, read_name};
+use crate::verify::{CertificateError, certificate_error, expiry, read_name, tidy_pem};
 
 /// A certificate with its private key, and the certificate of the cluster's CA.
 ///
@@ -63,7 +63,8 @@ impl Identity {
         key_pem: &str,
     ) -> Result<Identity, IdentityError> {
         let chain = certificates("certificate", cert_pem)?;
-        let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(unreadable_key)?;
+        let key =
+            PrivateKeyDer::from_pem_slice(tidy_pem(key_pem).as_bytes()).map_err(unreadable_key)?;
         Identity::new(ca_pem, chain, key)
     }
 
@@ -78,7 +79,8 @@ impl Identity {
         cert_pem: &str,
         key_pem: &str,
     ) -> Result<Vec<Identity>, IdentityError> {
-        let keys = PrivateKeyDer::pem_slice_iter(key_pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let keys = PrivateKeyDer::pem_slice_iter(tidy_pem(key_pem).as_bytes())
+            .collect::<Result<Vec<_>, _>>();
         let keys = keys.map_err(unreadable_key)?;
         if keys.len() < 2 {
             return Ok(vec![Identity::from_pem(ca_pem, cert_pem, key_pem)?]);
@@ -236,7 +238,8 @@ pub(crate) fn certificates(
     pem: &str,
 ) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
     let read = |reason: String| IdentityError::Read { what, reason };
-    let found = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let found =
+        CertificateDer::pem_slice_iter(tidy_pem(pem).as_bytes()).collect::<Result<Vec<_>, _>>();
     let found = found.map_err(|error| read(error.to_string()))?;
     if found.is_empty() { Err(read("it contains no certificate".to_owned())) } else { Ok(found) }
 }
@@ -316,6 +319,19 @@ mod tests {
         ] {
             assert!(Identity::all_from_pem(ca.cert_pem(), certificates, keys).is_err());
         }
+    }
+
+    #[test]
+    fn pem_survives_editors() {
+        let ca = CertificateAuthority::create("c1").unwrap();
+        let issued = issue(&ca, Validity::default());
+        let saved = |pem: &str| format!("\u{feff}{}", pem.replace('\n', " \r\n\t"));
+        let (cert, key) = (saved(&issued.cert_pem), saved(&issued.key_pem));
+        let joined =
+            saved(CertificateAuthority::create("c1").unwrap().cert_pem()) + &saved(ca.cert_pem());
+        assert_eq!(Identity::all_from_pem(&joined, &cert, &key).unwrap().len(), 1);
+        let again = CertificateAuthority::from_pem(&saved(ca.cert_pem()), &saved(&ca.key_pem()));
+        assert_eq!(again.unwrap().cert_pem(), ca.cert_pem());
     }
 
     #[test]

@@ -20,6 +20,7 @@ use crate::failure;
 use crate::gate::Gate;
 use crate::name::PeerName;
 use crate::options::Options;
+use crate::verify::CertificateError;
 use crate::versions::{self, THIRD_LANE_WAIT, TWO_LANES};
 use crate::wire::{Batch, Class, FrameReader, Lane, NodeHead, StreamError, close_code, too_large};
 
@@ -28,6 +29,9 @@ const LARGE_ANSWER_BYTES: usize = 32 * 1024;
 
 /// If no answer is sent for this long, twice as many requests are let in.
 const DEFER_MAX: Duration = Duration::from_millis(200);
+
+/// The time for QUIC to send the last answers, which closing the connection would discard.
+const FLUSH_TIME: Duration = Duration::from_millis(25);
 
 /// Handles the requests that a node receives.
 ///
@@ -141,7 +145,6 @@ pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service,
     let mut streams = Vec::new();
     let mut third = None;
     let mut ended = pin!(service.revocations.ended(&service.credential));
-    let mut problem = None;
     let drain = loop {
         tokio::select! {
             // In a fixed order, so that simulations are deterministic.
@@ -149,8 +152,8 @@ pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service,
             () = gate.closed() => break true,
             reason = &mut ended => {
                 tracing::warn!(credential = %service.credential, %reason, "connection closed");
-                problem = Some(reason);
-                break true;
+                cut_off(&quinn, &streams, &reason).await;
+                break false;
             }
             Some(done) = tasks.join_next() => {
                 if done.is_err_and(|error| error.is_panic()) {
@@ -198,17 +201,38 @@ pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service,
             () = async { while tasks.join_next().await.is_some() {} } => {}
             // The drain timeout is over, or the peer has disconnected.
             _ = quinn.closed() => {}
-            () = tokio::time::sleep(GRACE), if problem.is_some() => {}
         }
-        match &problem {
-            Some(problem) => close_for(&quinn, problem),
-            None => quinn.close(close_code::DONE, b"the node is shutting down"),
-        }
+        quinn.close(close_code::DONE, b"the node is shutting down");
     }
     // Dropping `tasks` ends the writers, so later answers are dropped.
     for (_, stream) in &streams {
         stream.close();
     }
+}
+
+/// Closes the connection of a peer whose certificate has ended, after the answers in progress.
+///
+/// The streams are not finished: the peer would take that for a shutdown, and miss the reason.
+async fn cut_off(
+    quinn: &quinn::Connection,
+    streams: &[(AbortHandle, Arc<RequestStream>)],
+    reason: &CertificateError,
+) {
+    for (read, _) in streams {
+        read.abort();
+    }
+    let is_busy = |(_, stream): &(_, Arc<RequestStream>)| {
+        let answers = stream.answers();
+        answers.in_flight + answers.queued_bytes > 0
+    };
+    let answered = async {
+        while streams.iter().any(is_busy) {
+            tokio::time::sleep(FLUSH_TIME).await;
+        }
+        tokio::time::sleep(FLUSH_TIME).await;
+    };
+    let _ = tokio::time::timeout(GRACE, answered).await;
+    close_for(quinn, reason);
 }
 
 /// One stream of requests and their answers.

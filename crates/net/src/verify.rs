@@ -107,6 +107,13 @@ fn date(time: &SystemTime) -> String {
         .map_or_else(|_| "an unknown date".to_owned(), |time| time.to_string())
 }
 
+/// A PEM text without what editors and pasting add: byte order marks, also those of joined files,
+/// indentation, and empty lines.
+pub(crate) fn tidy_pem(text: &str) -> String {
+    let lines = text.split(['\n', '\r', '\u{feff}']).map(str::trim);
+    lines.filter(|line| !line.is_empty()).flat_map(|line| [line, "\n"]).collect()
+}
+
 /// Translates a rustls error about a certificate.
 pub(crate) fn certificate_error(error: &rustls::Error) -> CertificateError {
     use rustls::CertificateError as Tls;

@@ -1,6 +1,6 @@
 //! Divides the memory that a node may use between requests and the store.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use crate::storage::FjallOptions;
 
@@ -38,7 +38,14 @@ impl MemoryPlan {
 /// memory.
 pub fn available_memory_bytes() -> u64 {
     let read = |path: &Path| fs::read_to_string(path).ok();
-    find_limit(read).unwrap_or(u64::MAX)
+    find_limit(read).or_else(macos_memory_bytes).unwrap_or(u64::MAX)
+}
+
+/// The memory of a Mac, which has no `/proc`.
+fn macos_memory_bytes() -> Option<u64> {
+    let ask = || Command::new("/usr/sbin/sysctl").args(["-n", "hw.memsize"]).output();
+    let answer = cfg!(target_os = "macos").then(ask)?.ok()?;
+    str::from_utf8(&answer.stdout).ok()?.trim().parse().ok()
 }
 
 /// The lowest limit in `/proc` and in the cgroups of this process and their parents.
@@ -51,17 +58,19 @@ fn find_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limits = cgroups.lines().filter_map(|line| {
         // "0::/path" is version 2, "5:memory:/path" is version 1.
         let mut fields = line.splitn(3, ':').skip(1);
-        let (root, file) = match fields.next()? {
-            "" => ("/sys/fs/cgroup", "memory.max"),
+        let (root, files): (_, &[&str]) = match fields.next()? {
+            // Above `memory.high`, the system slows the process down until it hardly answers.
+            "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
             names if names.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
             }
             _ => return None,
         };
         // In a container, the path may not exist. Its own cgroup is the root then.
         let group = Path::new(root).join(fields.next()?.trim_start_matches('/'));
         let parents = group.ancestors().take_while(|parent| parent.starts_with(root));
-        parents.filter_map(|parent| read(&parent.join(file))?.trim().parse::<u64>().ok()).min()
+        let paths = parents.flat_map(|parent| files.iter().map(|file| parent.join(file)));
+        paths.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).min()
     });
     limits.chain(machine).min()
 }
@@ -78,7 +87,11 @@ mod tests {
             ("/proc/self/cgroup", "7:cpu:/x\n5:hugetlb,memory:/docker/1\n0::/");
         /// The files of a cgroup, and the expected limit.
         type Case = (&'static [(&'static str, &'static str)], Option<u64>);
-        let table: [Case; 7] = [
+        let table: [Case; 8] = [
+            (
+                &[V2, ("/sys/fs/cgroup/memory.max", "9"), ("/sys/fs/cgroup/memory.high", "8")],
+                Some(8),
+            ),
             (&[], None),
             (&[MACHINE], Some(2 << 20)),
             (&[MACHINE, V2], Some(2 << 20)),

@@ -181,7 +181,7 @@ mod tests {
     use crate::bench::workload::Phase;
     use crate::quorum::WriteQuorum;
 
-    const SCHEMA: &str = include_str!("../../../../docs/bench.schema.json");
+    const SCHEMA: &str = include_str!("../../bench.schema.json");
 
     fn settings() -> Settings {
         Settings {

@@ -51,19 +51,20 @@ impl FromStr for ValueBytes {
     type Err = ValueBytesError;
 
     fn from_str(text: &str) -> Result<ValueBytes, ValueBytesError> {
+        let size = |text| crate::typed::parse_size(text).ok()?.try_into().ok();
         let parsed = if let Some(range) = text.strip_prefix("uniform:") {
             range.split_once('-').and_then(|(min, max)| {
-                let (min, max) = (min.parse().ok()?, max.parse().ok()?);
+                let (min, max) = (size(min)?, size(max)?);
                 (min <= max).then_some(ValueBytes::Uniform { min, max })
             })
         } else if let Some(shape) = text.strip_prefix("lognormal:") {
             shape.split_once(':').and_then(|(median, sigma)| {
-                let (median, sigma) = (median.parse().ok()?, sigma.parse::<f64>().ok()?);
+                let (median, sigma) = (size(median)?, sigma.parse::<f64>().ok()?);
                 (median > 0 && (0.0..=10.0).contains(&sigma))
                     .then_some(ValueBytes::LogNormal { median, sigma })
             })
         } else {
-            text.parse().ok().map(ValueBytes::Fixed)
+            size(text).map(ValueBytes::Fixed)
         };
         parsed.ok_or_else(|| ValueBytesError(text.to_owned()))
     }
@@ -180,7 +181,7 @@ mod tests {
         }
         for text in [
             "",
-            "1k",
+            "1 kilo",
             "-1",
             "uniform:2-1",
             "uniform:2",

@@ -1,5 +1,7 @@
 //! `dyn bucket`
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use dynkv_client::BucketNames;
 use dynkv_client::proto::{BucketChange, BucketProperties, check_bucket_name};
@@ -9,6 +11,7 @@ use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::wait_until_known;
+use crate::typed::{parse_size, parse_time};
 use crate::{json, output, text};
 
 /// Show and set the properties of buckets
@@ -35,7 +38,7 @@ enum BucketCommand {
 struct Set {
     /// The bucket
     bucket: String,
-    /// The properties, for example r=2 w=2 conflict=lww
+    /// The properties, for example r=2 conflict=lww value_bytes_max=4MiB grace_ms=12h
     #[arg(required = true, value_name = "PROPERTY=VALUE")]
     properties: Vec<String>,
     /// Print the properties as JSON
@@ -91,9 +94,25 @@ fn parse_change(bucket: &str, properties: &[String]) -> Result<BucketChange, Cli
                 "'{text}' is not a property with its value: write PROPERTY=VALUE, for example r=2"
             ))
         })?;
-        change.set(property, value)?;
+        change.set(property, &without_unit(property, value)?)?;
     }
     Ok(change)
+}
+
+/// Converts a size or time to the unit that the property has in its name.
+fn without_unit(property: &str, value: &str) -> Result<String, CliError> {
+    let converted = match property {
+        _ if value.parse::<u64>().is_ok() => return Ok(value.into()),
+        "key_bytes_max" | "value_bytes_max" => parse_size(value).map(u128::from),
+        "grace_ms" => parse_time(value, Duration::from_millis(1))
+            .filter(|time| time.subsec_nanos() % 1_000_000 == 0)
+            .map(|time| time.as_millis())
+            .ok_or_else(|| "write a time, for example 90s, 12h or 7d, or milliseconds".into()),
+        _ => return Ok(value.into()),
+    };
+    converted.map(|number| number.to_string()).map_err(|advice| {
+        CliError::Usage(format!("{property} cannot be '{}': {advice}", text::printable(value)))
+    })
 }
 
 impl Set {
@@ -205,6 +224,16 @@ fn print(bucket: &str, properties: &BucketProperties, json: bool) -> Result<Exit
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_and_times_may_have_units() {
+        let change = |texts: [&str; 2]| parse_change("b", &texts.map(String::from)).ok();
+        let plain = change(["value_bytes_max=4194304", "grace_ms=5184000000"]).unwrap();
+        assert_eq!(change(["value_bytes_max=4MiB", "grace_ms=60d"]), Some(plain));
+        for wrong in ["grace_ms=1MiB", "grace_ms=5us", "value_bytes_max=1TiB", "siblings_max=1k"] {
+            assert_eq!(change(["r=1", wrong]), None, "{wrong}");
+        }
+    }
     use crate::exit::Exit;
 
     #[test]

@@ -1,6 +1,7 @@
 //! `dyn cert`
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use dynkv_admin::members::spec::check_address;
@@ -16,9 +17,19 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access, refuse_existing};
 use crate::output;
+use crate::typed::{parse_time, place_parser};
 
 /// A hundred years. Certificates cannot express much more.
-const DAYS_MAX: i64 = 36_500;
+const DAYS_MAX: u32 = 36_500;
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Reads how long a credential is valid: days, or a time with its unit.
+fn parse_days(text: &str, least: Duration, days_max: u32) -> Result<Duration, String> {
+    parse_time(text, DAY).filter(|time| (least..=DAY * days_max).contains(time)).ok_or_else(|| {
+        format!("write a number of days up to {days_max}, or a time such as 12h or 90d")
+    })
+}
 
 /// Create and revoke the certificates of a cluster
 ///
@@ -48,7 +59,7 @@ struct Ca {
     #[arg(long, value_name = "NAME")]
     cluster: String,
     /// The folder to write to
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = place_parser())]
     dir: PathBuf,
     #[command(flatten)]
     issue: Issue,
@@ -69,7 +80,7 @@ struct Node {
     #[command(flatten)]
     authority: Authority,
     /// The folder to write to
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = place_parser())]
     out: PathBuf,
     #[command(flatten)]
     hosts: Hosts,
@@ -98,7 +109,7 @@ struct Client {
     #[arg(long, required = true, value_name = "HOST:PORT", value_parser = check_address)]
     seed: Vec<String>,
     /// The cluster file to write
-    #[arg(long, value_name = "FILE.toml")]
+    #[arg(long, value_name = "FILE.toml", value_parser = place_parser())]
     out: PathBuf,
     #[command(flatten)]
     issue: Issue,
@@ -121,9 +132,9 @@ struct Token {
     /// The folder of the authority, as `dyn cert ca` wrote it
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
-    /// Days until it expires
-    #[arg(long, value_name = "DAYS", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=3650))]
-    days: u32,
+    /// Days until it expires, or a time such as 12h
+    #[arg(long, value_name = "DAYS", default_value = "30", value_parser = |text: &str| parse_days(text, Duration::from_secs(1), 3650))]
+    days: Duration,
 }
 
 /// The names of an HTTPS listener that presents the certificate.
@@ -178,9 +189,9 @@ impl Authority {
 
 #[derive(Debug, Args)]
 struct Issue {
-    /// Days until it expires [default: 730, and 3650 for an authority]
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(0..=DAYS_MAX))]
-    days: Option<u32>,
+    /// Days until it expires, or a time such as 12h [default: 730, and 3650 for an authority]
+    #[arg(long, value_name = "DAYS", value_parser = |text: &str| parse_days(text, Duration::ZERO, DAYS_MAX))]
+    days: Option<Duration>,
     /// Overwrite existing files; an overwritten key is lost
     #[arg(long)]
     force: bool,
@@ -188,7 +199,7 @@ struct Issue {
 
 impl Issue {
     fn validity(&self, days_default: u32) -> Validity {
-        Validity::days(self.days.unwrap_or(days_default))
+        Validity::lasting(self.days.unwrap_or(DAY * days_default))
     }
 }
 
@@ -260,7 +271,7 @@ impl Token {
         let ca = load_ca(&self.ca)?;
         let name =
             PeerName::client(ca.cluster(), &self.name, self.role)?.limited_to(self.bucket)?;
-        output::line(ca.token(&name, Validity::days(self.days))?)
+        output::line(ca.token(&name, Validity::lasting(self.days))?)
     }
 }
 

@@ -45,7 +45,7 @@ const IN_FLIGHT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// when they were exported. Limits that an exported key exceeds are raised until the import ends.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
-    /// A file of JSON lines, or a folder
+    /// A file of JSON lines, which may be compressed with gzip; - for standard input; or a folder
     path: PathBuf,
     /// The bucket for all entries, whatever bucket they name; not for an export of several
     /// buckets [default: the bucket of each entry, or `default`]
@@ -72,19 +72,21 @@ impl Import {
         if let Some(bucket) = &self.bucket {
             check_bucket_name(bucket)?;
         }
-        let read = || CliError::file("read", &self.path);
+        let name =
+            if self.path.as_os_str() == "-" { "standard input".into() } else { self.path.clone() };
+        let read = || CliError::file("read", &name);
         let source = Source::of(&self.path).map_err(read())?;
         if self.verify && !source.can_be_read_again() {
             return Err(CliError::Usage(format!(
                 "--verify reads the source twice, and {} can be read only once: save it to a file, or leave out --verify",
-                self.path.display()
+                name.display()
             )));
         }
         let mut opened = source.open().map_err(read())?;
         if opened.is_empty().map_err(read())? {
             return Err(CliError::Usage(format!(
                 "{} is empty: check the command that has written it",
-                self.path.display()
+                name.display()
             )));
         }
         let is_export = opened.header().is_some();

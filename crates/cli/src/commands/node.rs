@@ -18,6 +18,7 @@ use crate::daemon::reload::{NodeFiles, missing};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output;
+use crate::typed::{parse_size, place_parser};
 
 /// Run one node of a cluster
 #[derive(Debug, Args)]
@@ -82,7 +83,7 @@ struct Start {
     #[command(flatten)]
     files: NodeFiles,
     /// The folder for the node's data
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = place_parser())]
     data_dir: Option<PathBuf>,
     /// Where the node keeps its data [default: disk]
     #[arg(long)]
@@ -117,15 +118,15 @@ struct Start {
     #[arg(long, value_name = "WEIGHT", requires = "join")]
     weight: Option<u32>,
     /// The most bytes of hints that the node keeps for others [default: 4 GiB]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     hint_bytes_max: Option<u64>,
-    /// The memory that the node may use, in bytes; at least 128 MiB [default: the limit of its
+    /// The memory that the node may use, at least 128MiB [default: the limit of its
     /// cgroup, or else the machine's memory]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     memory_bytes: Option<u64>,
-    /// Memory for cached blocks of the store, in bytes [default: an eighth of the memory, at most
-    /// 1 GiB]
-    #[arg(long, value_name = "BYTES")]
+    /// Memory for cached blocks of the store, such as 64MiB [default: an eighth of the memory, at
+    /// most 1 GiB]
+    #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     cache_bytes: Option<u64>,
     /// The share of background work, such as transfers and repairs, in the node's time while
     /// clients are active [default: 5 percent]

@@ -87,7 +87,7 @@ struct Restore {
     /// The snapshot
     file: PathBuf,
     /// The new data directory
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = crate::typed::place_parser())]
     data_dir: PathBuf,
     /// All nodes of the cluster are restored from snapshots of the same name, and none of them runs
     #[arg(long)]

@@ -1,6 +1,5 @@
 //! The configuration file of a node.
 
-use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -26,6 +25,7 @@ pub(crate) enum Engine {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NodeFile {
+    #[serde(default, deserialize_with = "crate::typed::place")]
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) engine: Option<Engine>,
     #[serde(default, deserialize_with = "deserialize_listen")]
@@ -43,8 +43,11 @@ pub(crate) struct NodeFile {
     pub(crate) zone: Option<String>,
     pub(crate) host: Option<String>,
     pub(crate) weight: Option<u32>,
+    #[serde(default, deserialize_with = "crate::typed::size")]
     pub(crate) hint_bytes_max: Option<u64>,
+    #[serde(default, deserialize_with = "crate::typed::size")]
     pub(crate) memory_bytes: Option<u64>,
+    #[serde(default, deserialize_with = "crate::typed::size")]
     pub(crate) cache_bytes: Option<u64>,
     pub(crate) background_share: Option<u8>,
     pub(crate) log: Option<String>,
@@ -62,7 +65,7 @@ pub(crate) enum ConfigError {
 impl NodeFile {
     /// Reads the file at `path`. Relative paths in it start at its folder.
     pub(crate) fn load(path: &Path) -> Result<NodeFile, ConfigError> {
-        let text = fs::read_to_string(path)
+        let text = dynkv_client::text_file::read(path)
             .map_err(|source| ConfigError::Read { path: path.into(), source })?;
         let mut file = NodeFile::parse(&text).map_err(|(line, reason)| ConfigError::Invalid {
             path: path.into(),
@@ -86,8 +89,8 @@ impl NodeFile {
 
     fn parse(text: &str) -> Result<NodeFile, (usize, String)> {
         toml::from_str(text).map_err(|error: toml::de::Error| {
-            let begin = error.span().map_or(0, |span| span.start.min(text.len()));
-            (1 + text[..begin].matches('\n').count(), error.message().to_owned())
+            let begin = error.span().map_or(0, |span| span.start);
+            dynkv_client::text_file::explain(text, begin, error.message())
         })
     }
 }
@@ -108,6 +111,8 @@ fn deserialize_listen<'de, D: Deserializer<'de>>(
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -169,9 +174,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("node.toml");
         assert!(matches!(NodeFile::load(&path), Err(ConfigError::Read { .. })));
-        for (text, wrong_line) in
-            [("\nport = 1", 2), ("listen = \"localhost:7401\"", 1), ("\n\nseeds = 3", 3), ("x", 1)]
-        {
+        for (text, wrong_line) in [
+            ("\nport = 1", 2),
+            ("listen = \"localhost:7401\"", 1),
+            ("\n\nseeds = 3", 3),
+            ("x", 1),
+            ("data_dir = \"\"", 1),
+            ("\ndata_dir = \"~/data\"", 2),
+            ("\nmemory_bytes = \"much\"", 2),
+        ] {
             fs::write(&path, text).unwrap();
             match NodeFile::load(&path) {
                 Err(ConfigError::Invalid { line, .. }) => assert_eq!(line, wrong_line, "{text:?}"),

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 
 use clap::{Args, ValueEnum};
-use tracing_subscriber::filter::{FilterExt, Targets};
+use tracing_subscriber::filter::{FilterExt, LevelFilter, ParseError, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::{Format, JsonFields};
 use tracing_subscriber::layer::SubscriberExt;
@@ -118,11 +118,34 @@ pub(crate) fn variable() -> Option<String> {
 
 /// Reads a filter. `source` names it in errors.
 pub(crate) fn parse(source: &str, filter: &str) -> Result<Targets, CliError> {
-    filter.parse().map_err(|error| {
+    let invalid = |reason: String| {
         CliError::Usage(format!(
-            "{source} is not a valid filter ({error}): use error, warn, info, debug or trace, or for example dynkv_node=debug"
+            "{source} is not a valid filter ({reason}): use error, warn, info, debug or trace, or for example dynkv_node=debug"
         ))
-    })
+    };
+    let level = |text: &str| {
+        let text = text.trim();
+        if text.eq_ignore_ascii_case("warning") { "warn" } else { text }.parse::<LevelFilter>()
+    };
+    let mut parts = Vec::new();
+    for part in filter.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+        let (target, text) = part.rsplit_once('=').unwrap_or(("", part));
+        parts.push(match (target.trim(), level(text)) {
+            ("", Ok(level)) => level.to_string(),
+            (target, Ok(level)) => format!("{target}={level}"),
+            // The library takes any other word for a module, and then logs nothing else.
+            ("", Err(_)) if is_module(part) => part.to_owned(),
+            _ => return Err(invalid(format!("{text:?} is no level"))),
+        });
+    }
+    parts.join(",").parse().map_err(|error: ParseError| invalid(error.to_string()))
+}
+
+/// Whether a word names a module that logs.
+fn is_module(word: &str) -> bool {
+    let is_path = word.chars().all(|c| c.is_ascii_alphanumeric() || "_:".contains(c));
+    let crates = ["dynkv", "quinn", "h2", "hyper", "tonic", "axum", "tower", "opentelemetry"];
+    is_path && crates.iter().any(|name| word.starts_with(name))
 }
 
 /// Changes the filter of the running log.
@@ -154,6 +177,21 @@ mod tests {
         };
         thread::Builder::new().name(thread.into()).spawn(run).unwrap().join().unwrap();
         io::read_to_string(reader).unwrap()
+    }
+
+    #[test]
+    fn unknown_levels_are_refused() {
+        for (typed, meant) in [
+            ("warning", "warn"),
+            ("WARNING, dynkv_node = Debug,", "warn,dynkv_node=debug"),
+            ("off,quinn=warning", "off,quinn=warn"),
+            ("dynkv_node::gc", "dynkv_node::gc=trace"),
+        ] {
+            assert_eq!(parse("log", typed).unwrap(), meant.parse().unwrap(), "{typed}");
+        }
+        for typed in ["verbose", "info,inof", "dynkv_node=loud", "dynkv_node:debug x"] {
+            assert!(parse("log", typed).unwrap_err().to_string().contains("no level"), "{typed}");
+        }
     }
 
     #[test]

@@ -167,9 +167,9 @@ impl Target {
 
 /// For the fuzzer: the number of valid entries in a file. Short input reaches the limits.
 #[doc(hidden)]
-pub fn count_import_entries(mut file: &[u8]) -> std::io::Result<usize> {
+pub fn count_import_entries(file: &[u8]) -> std::io::Result<usize> {
     let default = Limits { key: 16, value: 32 };
     let target = Target { bucket: None, limits: BTreeMap::new(), default };
-    let is_export = ndjson::read_header(&mut file)?.is_some();
-    Ok(ndjson::Lines::new(file, target, is_export).filter(|item| item.entry.is_ok()).count())
+    let (header, rest) = ndjson::read_header(file)?;
+    Ok(ndjson::Lines::new(rest, target, header.is_some()).filter(|item| item.entry.is_ok()).count())
 }

@@ -1,7 +1,7 @@
 //! Entries as lines of JSON.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, Chain, Cursor, Read};
 
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
 use dynkv_client::proto::parse_dot;
@@ -9,21 +9,15 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
-use dynkv_http::json::bytes_of;
+use dynkv_http::json::{bytes_of, other_format, without_mark};
 
 use super::{Entry, Item, ItemError, Target, Version};
-
-/// Some editors put this in front of a file in UTF-8.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The version of the format that `dyn export` writes.
 pub(crate) const EXPORT_FORMAT: u32 = 1;
 
 /// The beginning of the first line of an export.
 const HEADER_START: &[u8] = b"{\"dynkv_export\"";
-
-/// The beginning of its last line.
-const END_START: &[u8] = b"{\"complete\"";
 
 /// The longest first line of an export. It has some 200 bytes for each bucket.
 const HEADER_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -39,6 +33,20 @@ pub(crate) struct Header {
     /// The properties of buckets, as `dyn bucket show --json` prints them.
     #[serde(default)]
     pub(crate) buckets: Vec<Map<String, Value>>,
+}
+
+/// The members by which the first and the last line of an export are known, in any order.
+#[derive(Default, Deserialize)]
+struct Marks {
+    dynkv_export: Option<IgnoredAny>,
+    complete: Option<IgnoredAny>,
+}
+
+impl Marks {
+    fn of(line: &[u8]) -> Marks {
+        let is_object = line.trim_ascii_start().starts_with(b"{");
+        serde_json::from_slice(line).ok().filter(|_| is_object).unwrap_or_default()
+    }
 }
 
 /// The last line of an export.
@@ -148,27 +156,41 @@ enum Export {
     Ended,
 }
 
-/// Reads the first line of an export. `None` if the file is something else.
+/// A reader with the bytes in front that were read ahead.
+pub(crate) type Rest<R> = Chain<Cursor<Vec<u8>>, R>;
+
+/// Reads the first line of an export, or `None` if the file is something else. Returns the other
+/// lines, too.
 ///
 /// # Errors
 /// If the file cannot be read, or if its format is unknown.
-pub(crate) fn read_header(reader: &mut impl BufRead) -> io::Result<Option<Header>> {
-    let start = reader.fill_buf()?;
-    let start = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start);
-    if !start.starts_with(HEADER_START) {
-        return Ok(None);
+pub(crate) fn read_header<R: BufRead>(mut reader: R) -> io::Result<(Option<Header>, Rest<R>)> {
+    let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
+    let (mut ahead, mut blank) = (Vec::new(), 0);
+    let mut start = reader.by_ref().take(HEADER_BYTES_MAX);
+    while start.read_until(b'\n', &mut ahead)? > 0
+        && without_mark(&ahead[blank..]).trim_ascii().is_empty()
+    {
+        blank = ahead.len();
     }
-    let mut line = Vec::new();
-    reader.take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
-    let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line);
-    let header: Header = serde_json::from_slice(line)?;
+    let line = without_mark(&ahead[blank..]);
+    if let Some(reason) = other_format(line) {
+        return Err(invalid(reason.into()));
+    }
+    if !line.starts_with(HEADER_START) && Marks::of(line).dynkv_export.is_none() {
+        return Ok((None, Cursor::new(ahead).chain(reader)));
+    }
+    let header: Header = serde_json::from_slice(line)
+        .map_err(|error| invalid(format!("its first line is damaged ({error}): export again")))?;
     if header.dynkv_export != EXPORT_FORMAT {
-        return Err(io::Error::other(format!(
+        return Err(invalid(format!(
             "it has format {}, and this version knows format {EXPORT_FORMAT}: use a newer version",
             header.dynkv_export
         )));
     }
-    Ok(Some(header))
+    // The blank lines still count in line numbers.
+    ahead.truncate(blank);
+    Ok((Some(header), Cursor::new(ahead).chain(reader)))
 }
 
 /// The lines of a file, one item each. Keeps one line in memory, and none that is too long for any
@@ -212,13 +234,15 @@ impl<R: BufRead> Lines<R> {
         if self.export == Export::No {
             return Some(parse_line(line, &self.target));
         }
-        if line.starts_with(HEADER_START) {
+        let entry = self.check_one_bucket(line).and_then(|()| parse_line(line, &self.target));
+        let marks = if entry.is_ok() { Marks::default() } else { Marks::of(line) };
+        if marks.dynkv_export.is_some() {
             return Some(Err(syntax(
                 "another export begins here: import one file after the other",
             )));
         }
-        if !line.starts_with(END_START) {
-            return Some(self.check_one_bucket(line).and_then(|()| parse_line(line, &self.target)));
+        if marks.complete.is_none() {
+            return Some(entry);
         }
         self.export = Export::Ended;
         match serde_json::from_slice(line) {
@@ -255,9 +279,8 @@ impl<R: BufRead> Lines<R> {
             self.read_bytes += skip_line(&mut self.reader)?;
             return Ok(Some(Err(ItemError::Line { limit })));
         }
-        if self.number == 1 && line.starts_with(BYTE_ORDER_MARK) {
-            line.drain(..BYTE_ORDER_MARK.len());
-        }
+        // In any line, because files may have been joined.
+        line.drain(..line.len() - without_mark(&line).len());
         Ok(Some(Ok(line)))
     }
 }
@@ -399,9 +422,8 @@ mod tests {
     }
 
     fn read_export(text: &str) -> Vec<Item> {
-        let mut reader = text.as_bytes();
-        let header = read_header(&mut reader).unwrap().expect("a header");
-        assert_eq!(header.buckets.len(), 1);
+        let (header, reader) = read_header(text.as_bytes()).unwrap();
+        assert_eq!(header.expect("a header").buckets.len(), 1);
         Lines::new(reader, Target { bucket: None, ..target() }, true).collect()
     }
 
@@ -428,7 +450,7 @@ mod tests {
         }
         let items = read_export(&format!("{header}\n{end}\n{header}\n"));
         assert!(matches!(items[0].entry, Err(ItemError::Syntax { .. })), "{items:?}");
-        assert!(read_header(&mut &br#"{"dynkv_export":2}"#[..]).is_err());
+        assert!(read_header(&br#"{"dynkv_export":2}"#[..]).is_err());
     }
 
     #[test]

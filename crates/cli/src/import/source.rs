@@ -1,9 +1,12 @@
-//! The source of an import: a file of JSON lines, or a folder of files.
+//! The source of an import: JSON lines in a file or on standard input, or a folder of files.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use flate2::read::MultiGzDecoder;
 use walkdir::{DirEntry, WalkDir};
 
 use super::ndjson::{Header, Lines, read_header};
@@ -11,7 +14,12 @@ use super::{Entry, Item, ItemError, Target, Version};
 
 /// A source that is about to be read.
 pub(crate) enum Opened {
-    Ndjson { reader: BufReader<File>, header: Option<Header> },
+    Ndjson {
+        reader: Box<dyn BufRead + Send>,
+        header: Option<Header>,
+        /// The bytes read of a compressed file.
+        packed_bytes: Option<Arc<AtomicU64>>,
+    },
     Tree(PathBuf),
 }
 
@@ -20,6 +28,8 @@ pub(crate) enum Opened {
 pub(crate) enum Source {
     /// A file with one entry per line.
     Ndjson(PathBuf),
+    /// The same on standard input.
+    Stdin,
     /// A folder. Each file below it is an entry, and its relative path the key.
     Tree(PathBuf),
 }
@@ -27,7 +37,9 @@ pub(crate) enum Source {
 impl Source {
     pub(crate) fn of(path: &Path) -> io::Result<Source> {
         let path_buf = path.to_owned();
-        Ok(if fs::metadata(path)?.is_dir() {
+        Ok(if path == Path::new("-") {
+            Source::Stdin
+        } else if fs::metadata(path)?.is_dir() {
             Source::Tree(path_buf)
         } else {
             Source::Ndjson(path_buf)
@@ -38,6 +50,7 @@ impl Source {
     pub(crate) fn can_be_read_again(&self) -> bool {
         match self {
             Source::Ndjson(path) => fs::metadata(path).is_ok_and(|metadata| metadata.is_file()),
+            Source::Stdin => false,
             Source::Tree(_) => true,
         }
     }
@@ -46,6 +59,7 @@ impl Source {
     pub(crate) fn total_bytes(&self) -> u64 {
         match self {
             Source::Ndjson(path) => fs::metadata(path).map_or(0, |metadata| metadata.len()),
+            Source::Stdin => 0,
             Source::Tree(root) => walk(root)
                 .filter_map(Result::ok)
                 .filter(|found| found.file_type().is_file())
@@ -57,18 +71,40 @@ impl Source {
 
     /// Opens the source at its beginning.
     pub(crate) fn open(&self) -> io::Result<Opened> {
-        Ok(match self {
-            Source::Ndjson(path) => {
-                let mut reader = BufReader::with_capacity(256 * 1024, File::open(path)?);
-                let header = read_header(&mut reader)?;
-                Opened::Ndjson { reader, header }
-            }
-            Source::Tree(root) => Opened::Tree(root.clone()),
-        })
+        match self {
+            Source::Ndjson(path) => Opened::lines(File::open(path)?),
+            Source::Stdin => Opened::lines(io::stdin()),
+            Source::Tree(root) => Ok(Opened::Tree(root.clone())),
+        }
+    }
+}
+
+/// Counts the bytes that are read.
+struct Counted<R>(R, Arc<AtomicU64>);
+
+impl<R: Read> Read for Counted<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.0.read(buffer)?;
+        self.1.fetch_add(read as u64, Ordering::Relaxed);
+        Ok(read)
     }
 }
 
 impl Opened {
+    /// Begins to read lines, which may be compressed with gzip.
+    fn lines(mut file: impl Read + Send + 'static) -> io::Result<Opened> {
+        let mut magic = Vec::new();
+        file.by_ref().take(2).read_to_end(&mut magic)?;
+        let packed_bytes = (magic == [0x1f, 0x8b]).then(Arc::<AtomicU64>::default);
+        let file = Cursor::new(magic).chain(file);
+        let text: Box<dyn Read + Send> = match &packed_bytes {
+            Some(count) => Box::new(MultiGzDecoder::new(Counted(file, count.clone()))),
+            None => Box::new(file),
+        };
+        let (header, rest) = read_header(BufReader::with_capacity(256 * 1024, text))?;
+        Ok(Opened::Ndjson { reader: Box::new(rest), header, packed_bytes })
+    }
+
     /// The buckets of an export with their properties. `None` if the source is no export.
     pub(crate) fn header(&self) -> Option<&Header> {
         match self {
@@ -80,7 +116,7 @@ impl Opened {
     /// Whether the source is a file without a single byte.
     pub(crate) fn is_empty(&mut self) -> io::Result<bool> {
         match self {
-            Opened::Ndjson { reader, header: None } => Ok(reader.fill_buf()?.is_empty()),
+            Opened::Ndjson { reader, header: None, .. } => Ok(reader.fill_buf()?.is_empty()),
             _ => Ok(false),
         }
     }
@@ -88,8 +124,13 @@ impl Opened {
     /// The items, in the same order each time.
     pub(crate) fn items(self, target: Target) -> Box<dyn Iterator<Item = Item> + Send> {
         match self {
-            Opened::Ndjson { reader, header } => {
-                Box::new(Lines::new(reader, target, header.is_some()))
+            Opened::Ndjson { reader, header, packed_bytes } => {
+                Box::new(Lines::new(reader, target, header.is_some()).map(move |mut item| {
+                    if let Some(count) = &packed_bytes {
+                        item.read_bytes = count.load(Ordering::Relaxed);
+                    }
+                    item
+                }))
             }
             Opened::Tree(root) => {
                 let mut read_bytes = 0;
@@ -209,6 +250,46 @@ mod tests {
         assert!(source.can_be_read_again());
         assert_eq!(source.total_bytes(), 11);
         assert_eq!(items.last().unwrap().read_bytes, 11);
+    }
+
+    #[test]
+    fn ordinary_files_read_like_clean_ones() {
+        let read = |bytes: Vec<u8>| {
+            let opened = Opened::lines(Cursor::new(bytes)).map_err(|error| error.to_string())?;
+            let is_export = opened.header().is_some();
+            let entries = opened.items(target()).map(|item| item.entry);
+            let entries: Result<Vec<Entry>, _> = entries.collect();
+            Ok::<_, String>((is_export, entries.map_err(|error| error.to_string())?))
+        };
+        let gzip = |text: &str| {
+            let mut packed = Vec::new();
+            let mut encoder = flate2::read::GzEncoder::new(text.as_bytes(), Default::default());
+            encoder.read_to_end(&mut packed).map(|_| packed).unwrap()
+        };
+        let entry = r#"{"key":"k","value":"v"}"#;
+        let clean = format!("{{\"dynkv_export\":1}}\n{entry}\n{{\"complete\":true}}\n");
+        let expected = read(clean.clone().into()).unwrap();
+        assert_eq!((expected.0, expected.1.len()), (true, 1));
+        let (first, last) =
+            (r#"{ "buckets": [], "dynkv_export": 1}"#, r#"{"a":1,"complete":true}"#);
+        for bytes in [
+            format!("\u{feff}\r\n{first}\r\n{entry}\r\n{last}").into(),
+            gzip(&clean),
+            [gzip(&clean[..9]), gzip(&clean[9..])].concat(),
+        ] {
+            assert_eq!(read(bytes).unwrap(), expected);
+        }
+        let mut cut = gzip(entry);
+        cut.pop();
+        assert!(read(cut).is_err());
+        for (bytes, cause) in [
+            (entry.encode_utf16().flat_map(u16::to_le_bytes).collect(), "UTF-16"),
+            (format!("{entry}\r{entry}").into(), "carriage return"),
+            (format!("[{entry}]").into(), "array"),
+            (format!("{first}\n{entry}").into(), "last line is missing"),
+        ] {
+            assert!(read(bytes).unwrap_err().contains(cause), "{cause}");
+        }
     }
 
     #[test]

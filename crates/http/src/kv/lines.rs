@@ -72,7 +72,7 @@ enum Op {
 
 /// Reads one operation.
 fn parse(line: &[u8]) -> Result<Operation, Problem> {
-    let line: Line = serde_json::from_slice(line)
+    let line: Line = serde_json::from_slice(json::without_mark(line))
         .map_err(|error| Problem::invalid(format!("the line is no operation: {error}")))?;
     let bucket = line.bucket.unwrap_or_else(|| DEFAULT_BUCKET.to_owned());
     check_bucket_name(&bucket).map_err(|error| Problem::invalid(error.to_string()))?;
@@ -136,6 +136,10 @@ fn line(ended: Ended) -> Bytes {
     }
 }
 
+fn is_blank(line: &[u8]) -> bool {
+    json::without_mark(line).trim_ascii().is_empty()
+}
+
 /// The lines of a request's body.
 struct Lines {
     body: BodyDataStream,
@@ -164,7 +168,7 @@ impl Lines {
             if let Some(at) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') {
                 let line = self.buffer.split_to(self.searched + at + 1).freeze();
                 self.searched = 0;
-                if std::mem::take(&mut self.skips) || line.trim_ascii().is_empty() {
+                if std::mem::take(&mut self.skips) || is_blank(&line) {
                     continue;
                 }
                 return Some(Ok(line));
@@ -185,7 +189,7 @@ impl Lines {
             if self.is_ended {
                 let line = std::mem::take(&mut self.buffer).freeze();
                 self.searched = 0;
-                return (!line.trim_ascii().is_empty()).then_some(Ok(line));
+                return (!is_blank(&line)).then_some(Ok(line));
             }
             match timeout(BODY_TIME, self.body.next()).await {
                 Ok(Some(Ok(chunk))) => self.buffer.extend_from_slice(&chunk),
@@ -217,9 +221,14 @@ pub(crate) fn batch(
             "a batch takes no context or condition as a header: give each operation its \"context\"",
         ));
     }
-    let operations = stream::unfold(Lines::new(body), |mut lines| async {
+    let operations = stream::unfold(Some((Lines::new(body), true)), |state| async {
+        let (mut lines, is_first) = state?;
         let line = lines.next().await?;
-        Some((line.and_then(|line| parse(&line)), lines))
+        let first = line.as_ref().ok().filter(|_| is_first);
+        Some(match first.and_then(|line| json::other_format(line)) {
+            Some(why) => (Err(Problem::invalid(format!("the batch is not read: {why}"))), None),
+            None => (line.and_then(|line| parse(&line)), Some((lines, false))),
+        })
     });
     let results = batch::run(gateway, caller, operations.boxed(), None);
     let results = results.map(|ended| Ok::<_, Infallible>(line(ended)));

@@ -220,7 +220,10 @@ async fn founding_enables_the_known_features() {
         assert_refused(admin.propose(later.to_change(), Vec::new()).await, FailureCode::Invalid);
     assert!(error.to_string().contains("does not know the feature flying"), "{error}");
     admin.refresh().await.unwrap();
-    assert_eq!(admin.view().features().iter().map(|on| on.number).collect::<Vec<_>>(), [1]);
+    assert_eq!(
+        admin.view().features().iter().map(|on| on.number).collect::<Vec<_>>(),
+        Feature::ALL.map(Feature::number)
+    );
 }
 
 #[tokio::test]

@@ -42,7 +42,7 @@ pub(crate) struct Dev {
     nodes: Option<u8>,
     /// The folder for certificates and data [default: $XDG_DATA_HOME/dynkv/dev; for subcommands
     /// that of $DYN_CLUSTER]
-    #[arg(long, value_name = "DIR", global = true)]
+    #[arg(long, value_name = "DIR", global = true, value_parser = crate::typed::place_parser())]
     dir: Option<PathBuf>,
     /// The first port; the other nodes take the next ones [default: those of the last run, or free
     /// ones]

@@ -1,0 +1,79 @@
+//! Sizes, times and paths as people type them, in options and in files.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use clap::builder::{PathBufValueParser, TypedValueParser};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+
+/// Reads `256MiB`, `1.5 GB` or plain bytes.
+pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
+    match text.trim().parse() {
+        // The library saturates.
+        Ok(ByteSize(bytes)) if bytes < u64::MAX || text.parse() == Ok(bytes) => Ok(bytes),
+        _ => Err("write a size, for example 256MiB, 1.5GB or 4096".into()),
+    }
+}
+
+/// Reads `90s`, `1h 30m` or `7d`. A whole number without a unit counts in `plain`.
+pub(crate) fn parse_time(text: &str, plain: Duration) -> Option<Duration> {
+    match text.trim().parse() {
+        Ok(number) => plain.checked_mul(number),
+        // To the library these are months, and to people minutes or millions.
+        Err(_) if text.contains('M') => None,
+        Err(_) => humantime::parse_duration(text.trim()).ok(),
+    }
+}
+
+/// Reads a size in a file: a number, or text with a unit.
+pub(crate) fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    let text = match toml::Value::deserialize(deserializer)? {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    };
+    parse_size(&text).map(Some).map_err(D::Error::custom)
+}
+
+/// Refuses a path at which files would be created where no user expects them.
+fn check_place(path: PathBuf) -> Result<PathBuf, &'static str> {
+    match path.to_string_lossy() {
+        text if text.trim().is_empty() => Err("the path is empty: name a folder, or write \".\""),
+        text if text.starts_with('~') => Err(
+            "only a shell knows ~ as the home folder: write the full path, or ./~ for a folder with this name",
+        ),
+        _ => Ok(()),
+    }
+    .map(|()| path)
+}
+
+/// The parser of an option that names where files are created.
+pub(crate) fn place_parser() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(check_place)
+}
+
+/// Reads such a path in a file.
+pub(crate) fn place<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<PathBuf>, D::Error> {
+    check_place(PathBuf::deserialize(deserializer)?).map(Some).map_err(D::Error::custom)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_and_times_have_units_or_none() {
+        for (text, bytes) in [("0", 0), ("4096", 4096), ("256Mi", 256 << 20), (" 1.5 kB", 1500)] {
+            assert_eq!(parse_size(text), Ok(bytes), "{text}");
+        }
+        for text in ["", "MiB", "-1", "1.5", "1,5GB", "99999999EiB", "1h"] {
+            assert!(parse_size(text).is_err(), "{text}");
+        }
+        let seconds = |text| parse_time(text, Duration::from_secs(60)).map(|time| time.as_secs());
+        assert_eq!(["2", "90s", "1h 30m", "1.5h"].map(seconds), [120, 90, 5400, 5400].map(Some));
+        assert_eq!(["", "5M", "-1", "1.5", "1MiB"].map(seconds), [None; 5]);
+    }
+}

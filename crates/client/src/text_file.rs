@@ -1,0 +1,81 @@
+//! Reads text files as editors and shells save them.
+
+use std::path::Path;
+use std::{fs, io};
+
+/// Reads a file in UTF-8, or in UTF-16 with a byte order mark, as Windows PowerShell writes it.
+///
+/// # Errors
+/// Those of the system, and [`io::ErrorKind::InvalidData`] with the line that is not such text.
+pub fn read(path: &Path) -> io::Result<String> {
+    decode(&fs::read(path)?)
+}
+
+/// Like [`read`], for the bytes of a file.
+///
+/// # Errors
+/// [`io::ErrorKind::InvalidData`].
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    let invalid = |what: String| {
+        io::Error::new(io::ErrorKind::InvalidData, format!("{what}; save it as UTF-8 text"))
+    };
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, odd) = rest.as_chunks();
+        let text = String::from_utf16(&pairs.iter().map(|pair| unit(*pair)).collect::<Vec<_>>());
+        text.ok().filter(|_| odd.is_empty()).ok_or_else(|| invalid("it is damaged UTF-16".into()))
+    };
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        _ => str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
+            let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+            invalid(format!("line {line} is not UTF-8"))
+        })?,
+    };
+    if text.contains('\0') {
+        return Err(invalid("it is binary, UTF-32, or UTF-16 without a byte order mark".into()));
+    }
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// The number of the line with a syntax error at byte `at`, and the parser's `message`. Adds what
+/// the line has that looks right and is not, as in text pasted from a document.
+pub fn explain(text: &str, at: usize, message: &str) -> (usize, String) {
+    let before = text.bytes().take(at).filter(|byte| *byte == b'\n').count();
+    let line = text.lines().nth(before).unwrap_or_default();
+    let cause = line.chars().find_map(|letter| match letter {
+        '\u{a0}' | '\u{200b}' | '\u{202f}' => Some("; the line has a no-break or invisible space"),
+        '\u{2018}'..='\u{201e}' => Some("; the line has typographic quotes"),
+        _ => None,
+    });
+    (before + 1, format!("{message}{}", cause.unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pasted_characters_are_named() {
+        let text = "a = 1\nb\u{a0}= 2";
+        assert_eq!(explain(text, 0, "wrong"), (1, "wrong".into()));
+        assert!(matches!(explain(text, 7, ""), (2, cause) if cause.contains("no-break")));
+    }
+
+    #[test]
+    fn encodings_are_read_or_named() {
+        for bytes in [
+            &b"a\xc3\xa9"[..],
+            b"\xef\xbb\xbfa\xc3\xa9",
+            b"\xff\xfea\0\xe9\0",
+            b"\xfe\xff\0a\0\xe9",
+        ] {
+            assert_eq!(decode(bytes).unwrap(), "aé");
+        }
+        for (bytes, cause) in
+            [(&b"a\n\xe9"[..], "line 2"), (b"\xff\xfea", "damaged"), (b"a\0", "UTF-16")]
+        {
+            assert!(decode(bytes).unwrap_err().to_string().contains(cause), "{cause}");
+        }
+    }
+}
