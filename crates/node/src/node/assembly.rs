@@ -40,7 +40,7 @@ use crate::{
 /// speak in the name of a node that is started after it.
 pub(super) struct Tasks {
     core: Arc<Core>,
-    handles: [JoinHandle<()>; 20],
+    handles: [JoinHandle<()>; 21],
 }
 
 impl Drop for Tasks {

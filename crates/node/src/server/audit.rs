@@ -4,9 +4,9 @@ use std::fmt::Debug;
 
 use dynkv_net::{AUDIT_TARGET, Responder};
 use dynkv_proto::{
-    BUCKET_CHANGE_KIND, BucketChange, Create, CreateSnapshot, DrainHints, FEATURE_CHANGE_KIND,
-    Failure, FeatureChange, Frame, LimitTransfers, Message, Outcome, Propose, RecoveryChange,
-    Repair, Revocation, SetBackgroundShare, Verify, kinds,
+    BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, BucketChange, BucketTtl, Create, CreateSnapshot,
+    DrainHints, FEATURE_CHANGE_KIND, Failure, FeatureChange, Frame, LimitTransfers, Message,
+    Outcome, Propose, RecoveryChange, Repair, Revocation, SetBackgroundShare, Verify, kinds,
 };
 use dynkv_ring::{Change, Entry};
 
@@ -59,6 +59,9 @@ fn of_change(change: &Change) -> String {
     let decoded = match change {
         Change::Other { kind: BUCKET_CHANGE_KIND, payload } => {
             BucketChange::from_payload(payload).ok().map(|bucket| format!("{bucket:?}"))
+        }
+        Change::Other { kind: BUCKET_TTL_KIND, payload } => {
+            BucketTtl::from_payload(payload).ok().map(|ttl| format!("{ttl:?}"))
         }
         Change::Other { kind: FEATURE_CHANGE_KIND, payload } => {
             FeatureChange::from_payload(payload).ok().map(|it| format!("enable {}", it.name))

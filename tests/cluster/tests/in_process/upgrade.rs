@@ -222,7 +222,7 @@ async fn founding_enables_the_known_features() {
     admin.refresh().await.unwrap();
     assert_eq!(
         admin.view().features().iter().map(|on| on.number).collect::<Vec<_>>(),
-        Feature::ALL.map(Feature::number)
+        Feature::known().map(Feature::number).collect::<Vec<_>>()
     );
 }
 

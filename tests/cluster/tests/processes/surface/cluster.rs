@@ -77,6 +77,12 @@ fn maintain(shell: &mut Shell) {
     shell.json("verify");
     shell.json("cluster features");
     shell.json("cluster enable | moving");
+    // Older releases lack the command.
+    if std::env::var_os("DYN_PINS_BINARY").is_none() {
+        for what in ["gone", "--node n9", "--serial 1"] {
+            shell.json(&format!("cert revoke | {what}"));
+        }
+    }
     let metrics = shell.json("metrics");
     for node in NODES {
         shell.facts.metrics("dynkv_", metrics[node].as_str().unwrap());
