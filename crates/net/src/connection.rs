@@ -316,7 +316,8 @@ impl CallStream {
         self.calls().close_and_fail(&reason, || self.not_sent(&reason), || self.lost(&reason));
         // So that the writer sees that the calls are closed, and ends.
         self.wake.notify_one();
-        if open.fetch_sub(1, Ordering::AcqRel) == 1 {
+        // Closing again would replace the reason that the peer has given.
+        if open.fetch_sub(1, Ordering::AcqRel) == 1 && quinn.close_reason().is_none() {
             quinn.close(close_code::DONE, b"all streams ended");
         }
     }
