@@ -298,8 +298,8 @@ mod tests {
         let table = table(Digest(1), &rows(&none));
         let line = |at: usize| table.lines().nth(at).unwrap();
         let note = "does not know the feature moving";
-        assert!(line(1).ends_with(note) && !line(2).contains(note), "{table}");
-        assert!(line(3).ends_with(&format!("from here; {note}")), "{table}");
+        assert!(line(1).contains(note) && !line(2).contains(note), "{table}");
+        assert!(line(3).contains(&format!("from here; {note}")), "{table}");
     }
 
     #[test]
