@@ -174,7 +174,7 @@ impl DataDir {
         {
             return Err(error);
         }
-        create_dir_durably(path).map_err(|error| io(path, error))?;
+        create(path)?;
         let lock_path = path.join("lock");
         let lock = File::options()
             .create(true)
@@ -221,7 +221,7 @@ impl DataDir {
         write_atomically(path, &identity_path, &identity)
             .map_err(|error| io(&identity_path, error))?;
         // The engine does not sync the name of its folder.
-        create_dir_durably(&path.join("store")).map_err(|error| io(path, error))?;
+        create_private(&path.join("store")).map_err(|error| io(path, error))?;
         Ok(DataDir {
             path: path.into(),
             disk: identity.disk,
@@ -243,7 +243,7 @@ impl DataDir {
         write_atomically(&self.path, &identity_path, &self.identity)
             .map_err(|error| io(&identity_path, error))?;
         fs::rename(self.store(), &aside).map_err(|error| io(&aside, error))?;
-        create_dir_durably(&self.store()).map_err(|error| io(&self.path, error))?;
+        create_private(&self.store()).map_err(|error| io(&self.path, error))?;
         self.disk = new_disk;
         Ok(aside)
     }
@@ -252,7 +252,7 @@ impl DataDir {
     pub(crate) fn begin_rebuild(&self) -> Result<PathBuf, DataDirError> {
         self.end_rebuild()?;
         let work = self.path.join(REBUILDING);
-        fs::create_dir(&work).map_err(|error| io(&work, error))?;
+        create_private(&work).map_err(|error| io(&work, error))?;
         Ok(work)
     }
 
@@ -281,6 +281,7 @@ impl DataDir {
     }
 
     fn swap(&self, new: &Path, old: &Path) -> Result<(), DataDirError> {
+        restrict(new);
         rename(&self.path, new, &self.path.join(REBUILT))?;
         rename(&self.path, &self.store(), old)?;
         rename(&self.path, &self.path.join(REBUILT), &self.store())
@@ -402,7 +403,7 @@ pub(crate) fn restore<E: From<DataDirError>>(
     identity: &Identity,
     fill: impl FnOnce(&Path) -> Result<(), E>,
 ) -> Result<(), E> {
-    create_dir_durably(path).map_err(|error| io(path, error))?;
+    create(path)?;
     let (identity_path, store) = (path.join("node.json"), path.join("store"));
     if identity_path.exists() || store.exists() {
         return Err(DataDirError::NotEmpty { path: path.into() }.into());
@@ -419,6 +420,7 @@ pub(crate) fn restore<E: From<DataDirError>>(
         drop(clear());
         return Err(error);
     }
+    restrict(&partial);
     fs::rename(&partial, &store).map_err(|error| io(&store, error))?;
     // The identity is written last: without it, no node starts on the store.
     write_atomically(path, &identity_path, identity).map_err(|error| io(&identity_path, error))?;
@@ -435,6 +437,41 @@ pub fn create_dir_durably(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|folder| !folder.exists()).count();
     fs::create_dir_all(&path)?;
     path.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+/// Creates a data directory. A folder with other files keeps its mode, because it may be a home
+/// directory or `/tmp`. The folders with data in it are private in any case.
+fn create(path: &Path) -> Result<(), DataDirError> {
+    create_dir_durably(path).map_err(|error| io(path, error))?;
+    let mut entries = fs::read_dir(path).map_err(|error| io(path, error))?.flatten();
+    if entries.all(|entry| entry.file_name() == "lost+found") {
+        restrict(path);
+    }
+    Ok(())
+}
+
+/// Creates a folder unless it exists, and closes it to all but its owner.
+pub(crate) fn create_private(path: &Path) -> io::Result<()> {
+    create_dir_durably(path).map(|()| restrict(path))
+}
+
+/// Closes a file or folder to all but its owner. A failure is only logged: some volumes belong to
+/// another user, or have no modes.
+pub(crate) fn restrict(path: &Path) {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::PermissionsExt;
+        let closed = fs::metadata(path).and_then(|found| match found.permissions().mode() {
+            mode if mode & 0o077 == 0 => Ok(()),
+            mode => fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o077)),
+        });
+        if let Err(error) = closed {
+            let path = path.display();
+            tracing::warn!("other users may read {path} ({error}): give it to this user");
+        }
+    }
+    #[cfg(not(unix))]
+    let _ = path;
 }
 
 /// Renames a folder to a name in `dir`, durably.

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::connection::{Connection, block_on};
 use crate::daemon::config::parse_listen;
+use crate::daemon::environment::with_variable;
 use crate::daemon::http::{Http, HttpsFiles, Listen, Upstream};
 use crate::daemon::logging::LogOptions;
 use crate::error::CliError;
@@ -20,6 +21,7 @@ use crate::signals::{Reload, Stop};
 /// cluster, and may do what its role allows. The gateway itself can do no more than the role in its
 /// cluster file. It reads its files again when they change, and on SIGHUP.
 #[derive(Debug, Args)]
+#[command(mut_args = with_variable)]
 pub(crate) struct Gateway {
     /// The address to listen on (TCP, with TLS); port 0 takes any free one
     #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]

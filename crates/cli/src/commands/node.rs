@@ -11,6 +11,7 @@ use dynkv_node::{NodeConfig, available_memory_bytes, convert_store};
 use crate::commands::removable::Removable;
 use crate::connection::block_on;
 use crate::daemon::config::{Engine, TEMPLATE, parse_listen};
+use crate::daemon::environment::with_variable;
 use crate::daemon::hosting::{Host, HostedNode};
 use crate::daemon::http::HttpsFiles;
 use crate::daemon::logging::LogOptions;
@@ -78,7 +79,10 @@ struct Config {}
 /// A certificate file for several nodes (`dyn cert node ID --nodes N`) starts all of them, each on
 /// a thread of its own. They have consecutive ports and folders of their own below that of the
 /// data, and divide the limits on memory and hints.
+///
+/// Each option has a variable, which counts between the option and the file.
 #[derive(Debug, Args)]
+#[command(mut_args = with_variable)]
 struct Start {
     #[command(flatten)]
     files: NodeFiles,
@@ -94,8 +98,8 @@ struct Start {
     /// The address at which others reach this node [default: that of --listen]
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     advertise: Option<String>,
-    /// The address of another node; may be repeated
-    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
+    /// The address of another node; may be repeated, or a list with commas
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address, value_delimiter = ',')]
     seed: Vec<String>,
     /// Answer HTTP requests at this address, too (TCP, with TLS)
     #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
@@ -209,7 +213,7 @@ impl Start {
                 divide(&mut config, index as u16, count as u64)?;
             }
             let join = match id {
-                Some(id) if self.join => {
+                Some(id) if self.join || file.join => {
                     let address = config.advertise.clone().unwrap_or(config.listen.to_string());
                     // The nodes of a process are on one host, and this name is the same for all.
                     let shared = if count > 1 { split_address(&address).0 } else { "" };

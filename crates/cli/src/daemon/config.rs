@@ -40,6 +40,8 @@ pub(crate) struct NodeFile {
     pub(crate) http: Option<SocketAddr>,
     pub(crate) http_certificate: Option<PathBuf>,
     pub(crate) http_key: Option<PathBuf>,
+    #[serde(default)]
+    pub(crate) join: bool,
     pub(crate) zone: Option<String>,
     pub(crate) host: Option<String>,
     pub(crate) weight: Option<u32>,
@@ -137,6 +139,7 @@ mod tests {
             http,
             http_certificate,
             http_key,
+            join,
             zone,
             host,
             weight,
@@ -151,7 +154,7 @@ mod tests {
             ca.is_some() && certificate.is_some() && key.is_some() && cache_bytes == Some(64 << 20)
         );
         assert!(http.is_some() && http_certificate.is_some() && http_key.is_some());
-        assert!(zone.is_some() && host.is_some() && weight == Some(1));
+        assert!(!join && zone.is_some() && host.is_some() && weight == Some(1));
         assert_eq!(hint_bytes_max, Some(dynkv_node::HINT_BYTES_MAX));
         assert_eq!(engine, Some(Engine::Disk));
         assert_eq!(memory_bytes, Some(1 << 30));

@@ -1,13 +1,17 @@
 //! Adds changes to the membership history.
 
+use std::time::Duration;
+
+use dynkv_net::Expect;
 use dynkv_proto::{
     BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, Blob, BucketChange, BucketTtl, Digest,
-    FEATURE_CHANGE_KIND, Failure, FailureCode, Feature, FeatureDisabled, Lifetime, Propose,
-    ProposeReply, RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange, Revocation,
-    check_bucket_name,
+    FEATURE_CHANGE_KIND, Failure, FailureCode, Feature, FeatureDisabled, Lifetime, NodeInfo,
+    Propose, ProposeReply, RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange,
+    Revocation, check_bucket_name,
 };
 use dynkv_ring::{Change, Entry, Plan};
 use dynkv_vclock::HybridTime;
+use tokio::time::timeout;
 
 use crate::{
     cluster::{HistoryError, NotServing, View},
@@ -18,6 +22,9 @@ use crate::{
     },
     placement::losses::{Fate, fate},
 };
+
+/// Shorter than the time for which a joining node waits for the answer.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl MembershipChanges {
     /// Adds proposed changes to the history, all or none.
@@ -40,6 +47,12 @@ impl MembershipChanges {
         let changes = std::iter::once(&entry).chain(&more).map(change);
         let changes = changes.collect::<Result<Vec<Change>, Failure>>()?;
         let core = &self.core;
+        if let ([Change::Join(member)], [node]) = (&changes[..], &nodes[..])
+            && member.id == node.id
+            && Entry::from_bytes(&entry).is_ok_and(|entry| entry.issuer() == node.id)
+        {
+            check_address(core, node).await?;
+        }
         let added = self.commit(&changes, |view| {
             check_expected(view, expect)?;
             check(core, view, &changes)?;
@@ -126,6 +139,20 @@ fn next_time(latest: Option<u64>, wall_ms: u64) -> u64 {
     // Half of the range is left for later entries, even if a clock is absurd.
     let clock = HybridTime::from_parts(wall_ms.min(HybridTime::WALL_MS_MAX / 2), 0).as_u64();
     latest.map_or(clock, |latest| latest.saturating_add(1).max(clock))
+}
+
+/// Connects to a node that asks to join. Its own request proves nothing about its address, and a
+/// member that cannot be reached would stall its transfers.
+async fn check_address(
+    core: &Core,
+    NodeInfo { id, address, .. }: &NodeInfo,
+) -> Result<(), Failure> {
+    let dialled = timeout(DIAL_TIMEOUT, core.peers.dial(address, Expect::Node(*id))).await;
+    dialled.unwrap_or_else(|_| Err("no connection in time".into())).map(drop).map_err(|error| {
+        invalid(format!(
+            "{id} cannot be reached at its address {address} ({error}): correct `advertise`, or open this UDP port"
+        ))
+    })
 }
 
 fn check_expected(view: &View, expect: Option<Digest>) -> Result<(), Failure> {

@@ -19,7 +19,7 @@ use tokio::{sync::oneshot, task::spawn_blocking, time::Instant};
 use crate::{
     background::Work,
     core::Core,
-    data_dir::DataDir,
+    data_dir::{self, DataDir},
     snapshots::file::{Header, Reader, SPACES, Writer},
     storage::{Frozen, Purpose, StorageError, View, problem::explain},
     tasks,
@@ -155,8 +155,10 @@ impl SnapshotService {
         path: &Path,
     ) -> io::Result<()> {
         let partial = path.with_extension(PARTIAL);
-        fs::create_dir_all(directory)?;
+        data_dir::create_private(directory)?;
         let writer = Writer::create(&partial, &header)?;
+        // Copies of the file inherit its mode.
+        data_dir::restrict(&partial);
         let mut copy = Copy { view, writer, space: 0, from: Bytes::new() };
         let (core, work) = (&self.core, Work::Snapshot);
         let copied = loop {

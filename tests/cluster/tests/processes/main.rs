@@ -5,6 +5,7 @@ mod backup;
 mod bench;
 mod certificates;
 mod console;
+mod deployment;
 mod dev;
 mod disks;
 mod documents;

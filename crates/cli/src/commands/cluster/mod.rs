@@ -7,6 +7,7 @@ mod create;
 mod enable;
 mod features;
 mod history;
+mod init;
 mod plan;
 mod report;
 
@@ -25,6 +26,7 @@ pub(crate) struct Cluster {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
+    Init(init::Init),
     Create(create::Create),
     Plan(plan::PlanCommand),
     Apply(apply::Apply),
@@ -37,6 +39,7 @@ enum ClusterCommand {
 impl Cluster {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         match self.command {
+            ClusterCommand::Init(init) => init.run(),
             ClusterCommand::Create(create) => create.run(),
             ClusterCommand::Plan(plan) => block_on(plan.run()),
             ClusterCommand::Apply(apply) => block_on(apply.run()),

@@ -7,6 +7,7 @@ use dynkv_client::ring::NodeId;
 use dynkv_node::Node;
 use serde_json::json;
 
+use super::systemd;
 use crate::output;
 
 /// Reports events of the node on stdout, where programs that start nodes read them.
@@ -43,6 +44,7 @@ impl Events {
 
     pub(super) fn tell(&self, event: &str, text: &str) {
         let Events { json, node, listen, address, .. } = self;
+        systemd::tell(*node, event, text);
         // A closed stdout does not stop the node.
         let _ = if *json {
             let (node, listen) = (node.to_string(), listen.to_string());

@@ -2,6 +2,7 @@
 
 mod events;
 mod run;
+mod systemd;
 
 use std::net::SocketAddr;
 use std::panic::resume_unwind;
@@ -47,6 +48,7 @@ impl Host {
     /// If one fails, all stop in order, so that a service manager starts them again. A node that
     /// leaves the cluster ends alone.
     pub(crate) fn run(&self, mut nodes: Vec<HostedNode>) -> Result<Exit, CliError> {
+        systemd::expect(&self.nodes);
         let stopping = &watch::Sender::new(false);
         if nodes.len() == 1
             && let Some(node) = nodes.pop()

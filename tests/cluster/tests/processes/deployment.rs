@@ -1,0 +1,133 @@
+//! What packages and containers rely on. `ops/package` has the checks of whole deployments.
+
+use std::fs;
+use std::net::UdpSocket;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use dynkv_client::net::certs::hosts_of;
+use dynkv_tests::process::{CommandOutput, Process, command, run};
+
+use crate::DYN;
+use crate::fleet::Fleet;
+
+fn init(folder: &Path, words: &str) -> CommandOutput {
+    run(command(DYN, folder).current_dir(folder).args(["cluster", "init"]).args(words.split(' ')))
+}
+
+fn mode(path: &Path) -> u32 {
+    fs::metadata(path).unwrap().permissions().mode() & 0o777
+}
+
+#[test]
+fn init_writes_hosts_once_and_adds_later_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let read = |path: &str| fs::read_to_string(dir.path().join("shop").join(path)).unwrap();
+    let first = "shop DB1.test,zone=a 10.0.0.2,weight=2 six=::1 --alias all.test";
+    let steps = init(dir.path(), first).ok();
+    for member in ["db1=db1.test:7400,zone=a", "n2=10.0.0.2:7400,weight=2", "'six=[::1]:7400'"] {
+        assert!(steps.contains(&format!("--member {member}")), "{steps}");
+    }
+    assert_eq!(hosts_of(&read("db1/db1.pem")).unwrap(), ["db1.test", "all.test"]);
+    assert!(read("six/node.toml").contains("\nlisten = \"[::]:7400\"\n"));
+    for secret in ["ca/ca.key", "db1/db1.key", "ops.toml"] {
+        assert_eq!(mode(&dir.path().join("shop").join(secret)), 0o600, "{secret}");
+    }
+
+    let files = || ["ca/ca.key", "db1/db1.key", "db1/node.toml", "ops.toml"].map(read);
+    let before = files();
+    assert_eq!(init(dir.path(), first).ok(), steps);
+    init(dir.path(), "shop db4.test 10.0.0.9").fails(3, "unused id");
+    init(dir.path(), "other db4.test --out shop").fails(3, "belongs to cluster shop");
+    assert!(!dir.path().join("shop/db4").exists());
+    assert!(!init(dir.path(), "shop db4.test,zone=b").ok().contains("cluster create"));
+    let added = read("db4/node.toml");
+    for line in ["\njoin = true\n", "\nzone = \"b\"\n", "\nseeds = [\"db1.test:7400\", "] {
+        assert!(added.contains(line), "{added}");
+    }
+    fs::rename(dir.path().join("shop/ca"), dir.path().join("safe")).unwrap();
+    init(dir.path(), "shop db5.test").fails(2, "no certificate authority");
+    fs::rename(dir.path().join("safe"), dir.path().join("shop/ca")).unwrap();
+    assert_eq!(files(), before);
+}
+
+#[test]
+fn init_refuses_wrong_hosts_and_writes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    for (hosts, reason) in [
+        ("db1.test:7400", "--port"),
+        ("0.0.0.0", "no name"),
+        ("a.test,b.test", "not an option"),
+        ("db.one.test db.two.test", "ID=HOST"),
+        ("a=db.test b=db.test", "named twice"),
+        ("ca.test", "ID=HOST"),
+        ("..=db.test", "'.."),
+    ] {
+        init(dir.path(), &format!("shop {hosts}")).fails(2, reason);
+    }
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn node_reads_variables_and_notifies_systemd() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    init(dir.path(), "shop 127.0.0.1").ok();
+    let systemd = std::os::unix::net::UnixDatagram::bind(path("notify")).unwrap();
+    let seed = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let seed = seed.local_addr().unwrap();
+    let mut start = command(DYN, dir.path());
+    start.args(["node", "start", "--listen", "127.0.0.1:0", "--advertise", &seed.to_string()]);
+    start.env("DYN_CONFIG", path("shop/n1/node.toml")).env("NOTIFY_SOCKET", path("notify"));
+    start.env("DYN_DATA_DIR", path("data")).env("DYN_SEEDS", format!("{seed},{seed}"));
+    start.env("DYN_HTTP", "127.0.0.1:0").env("DYN_JSON", "1").env("DYN_WEIGHT", "");
+    // The option takes precedence.
+    start.env("DYN_LISTEN", "wrong");
+    let mut node = Process::start(&mut start);
+    node.wait_for("\"http\":\"127.0.0.1:");
+    node.wait_for("\"waiting\"");
+    assert!(path("data/node.json").exists());
+
+    systemd.set_nonblocking(true).unwrap();
+    let mut buffer = [0; 4096];
+    for expected in ["STATUS=node n1 of cluster shop listens", "READY=1\nSTATUS="] {
+        let length = systemd.recv(&mut buffer).unwrap();
+        let message = String::from_utf8_lossy(&buffer[..length]);
+        assert!(message.starts_with(expected), "{message}");
+    }
+}
+
+#[test]
+fn data_and_snapshots_are_private() {
+    let mut fleet = Fleet::start();
+    fleet.run(&["snapshot", "create", "s"]).ok();
+    let snapshot = fleet.text("data-n1/snapshots/s.n1.snapshot");
+    assert_eq!(mode(snapshot.as_ref()), 0o600);
+    fleet.run(&["snapshot", "restore", &snapshot, "--data-dir", &fleet.text("restored")]).ok();
+    for folder in ["data-n1", "data-n1/store", "data-n1/snapshots", "restored", "restored/store"] {
+        assert_eq!(mode(&fleet.path(folder)), 0o700, "{folder}");
+    }
+    // As earlier releases have left it.
+    fleet.kill(0);
+    fs::set_permissions(fleet.path("data-n1/store"), PermissionsExt::from_mode(0o755)).unwrap();
+    fleet.start_node(0);
+    assert_eq!(mode(&fleet.path("data-n1/store")), 0o700);
+}
+
+#[test]
+fn node_with_a_wrong_address_does_not_join() {
+    let mut fleet = Fleet::start();
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let silent = silent.local_addr().unwrap().to_string();
+    let node = fleet.add_node(&["--join", "--advertise", &silent]);
+    let (status, errors) = fleet.process(node).wait_for_exit();
+    assert_eq!(status.code(), Some(3), "{errors}");
+    assert!(errors.contains(&format!("n4 cannot be reached at its address {silent}")), "{errors}");
+    assert!(!fleet.run(&["cluster", "history"]).ok().contains("n4"));
+
+    // The refusal has not used up its id.
+    fleet.nodes[node] = None;
+    fleet.start_node_with(node, "127.0.0.1:0", &["--join"]);
+    fleet.process(node).wait_for("serving");
+}
