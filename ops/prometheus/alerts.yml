@@ -12,6 +12,21 @@ groups:
             Either all nodes are down, or Prometheus cannot reach them. Look at `dyn status`, and at
             the targets in Prometheus.
 
+      # The alert above needs all clusters to be gone. This one remembers a cluster for a day, and
+      # after that for as long as Prometheus has targets for it.
+      - alert: DynkvClusterGone
+        expr: >-
+          (group by (job) (last_over_time(dynkv_serving[1d]))
+          or group by (job) (ALERTS{alertname="DynkvClusterGone"}) and on (job) up)
+          unless on (job) dynkv_serving
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: Prometheus gets no metrics of {{ $labels.job }} any more
+          description: >-
+            Either all of its nodes are down, or Prometheus cannot read them, for example because
+            its token has expired. Look at `dyn status`, and at the targets in Prometheus.
+
       - alert: DynkvMemberDown
         expr: max by (job) (dynkv_members) > sum by (job) (dynkv_serving)
         for: 1m

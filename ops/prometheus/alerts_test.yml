@@ -66,3 +66,24 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="DynkvNoMetrics"}', value: 1 }
+
+  - name: two of three clusters vanish, and one of them keeps its targets
+    interval: 4m
+    input_series:
+      - { series: 'dynkv_serving{job="well", node="n1"}', values: 1x400 }
+      - { series: 'dynkv_serving{job="down", node="n1"}', values: 1 1 stale _x380 1x20 }
+      - { series: 'up{job="down", instance="n1"}', values: 1 1 0x380 1x20 }
+      - { series: 'dynkv_serving{job="deleted", node="n1"}', values: 1 1 stale }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="DynkvClusterGone", job="deleted"}', value: 1 }
+          - { labels: '{alertname="DynkvClusterGone", job="down"}', value: 1 }
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 25h
+        exp_samples:
+          - { labels: '{alertname="DynkvClusterGone", job="down"}', value: 1 }
+      - expr: ALERTS
+        eval_time: 26h
+        exp_samples: []
