@@ -1,0 +1,106 @@
+{{- $seeds := list }}
+{{- range include "dynkv.founders" . | fromYamlArray }}
+{{- $seeds = append $seeds (print .pod (include "dynkv.suffix" $)) }}
+{{- end }}
+{{- /* One StatefulSet for each zone: only so the founding job knows the zone of a pod. */}}
+{{- range .Values.zones | default (list (dict "name" "" "nodes" .Values.nodes)) }}
+{{- $name := list $.Release.Name .name | compact | join "-" }}
+{{- if gt (len $name) 52 }}
+{{- fail (printf "%s has more than 52 characters: choose a shorter release name" $name) }}
+{{- end }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "dynkv.nodeLabels" $ | nindent 4 }}
+spec:
+  serviceName: {{ $.Release.Name }}-nodes
+  replicas: {{ .nodes }}
+  # No node is ready before the founding, and a refill needs all members.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  updateStrategy:
+    {{- /* Several StatefulSets would roll at the same time, whatever the budget says. */}}
+    type: {{ if .name }}OnDelete{{ else }}RollingUpdate{{ end }}
+  selector:
+    matchLabels: {{- include "dynkv.nodeLabels" $ | nindent 6 }}
+      dynkv/set: {{ $name }}
+  template:
+    metadata:
+      labels: {{- include "dynkv.nodeLabels" $ | nindent 8 }}
+        dynkv/set: {{ $name }}
+      annotations: {{ toJson $.Values.podAnnotations }}
+    spec:
+      {{- include "dynkv.pod" $ | nindent 6 }}
+      {{- $selector := deepCopy $.Values.nodeSelector }}
+      {{- if .name }}{{ $_ := set $selector "topology.kubernetes.io/zone" .name }}{{ end }}
+      nodeSelector: {{ toJson $selector }}
+      {{- if $.Values.separateMachines }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "dynkv.nodeLabels" $ | nindent 18 }}
+      {{- end }}
+      terminationGracePeriodSeconds: 90
+      containers:
+        - name: node
+          {{- include "dynkv.container" $ | nindent 10 }}
+          args: [node, start]
+          env:
+            - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            {{- $env := dict
+              "DYN_DATA_DIR" "/var/lib/dynkv/data"
+              "DYN_LISTEN" "0.0.0.0:7400"
+              "DYN_HTTP" "0.0.0.0:7480"
+              "DYN_ADVERTISE" (print "$(POD)" (include "dynkv.suffix" $))
+              "DYN_SEEDS" (join "," $seeds)
+              "DYN_CA" "/etc/dynkv/ca.pem"
+              "DYN_CERTIFICATE" "/etc/dynkv/$(POD).pem"
+              "DYN_KEY" "/etc/dynkv/$(POD).key"
+              "DYN_JOIN" "true"
+              "DYN_ZONE" .name
+            }}
+            {{- range $variable, $value := mergeOverwrite $env $.Values.env }}
+            - { name: {{ quote $variable }}, value: {{ quote $value }} }
+            {{- end }}
+          ports:
+            - { name: quic, containerPort: 7400, protocol: UDP }
+            - { name: https, containerPort: 7480, protocol: TCP }
+          # A large store may be rebuilt before the port opens: a day.
+          startupProbe:
+            httpGet: { path: /livez, port: https, scheme: HTTPS }
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 43200
+          livenessProbe:
+            httpGet: { path: /livez, port: https, scheme: HTTPS }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # It fails until a new disk is refilled, so the budget protects the next pod.
+          readinessProbe:
+            httpGet: { path: /readyz, port: https, scheme: HTTPS }
+            periodSeconds: 2
+            timeoutSeconds: 5
+          # The service sends requests for a moment after the pod is deleted.
+          lifecycle: { preStop: { sleep: { seconds: 5 } } }
+          resources: {{ toJson $.Values.resources }}
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/dynkv }
+            - { name: certificates, mountPath: /etc/dynkv, readOnly: true }
+      volumes:
+        - name: certificates
+          secret:
+            secretName: {{ $.Values.nodeSecret | default (print $.Release.Name "-nodes") }}
+            defaultMode: 288 # 0440
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $.Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: { requests: { storage: {{ quote $.Values.storage.size }} } }
+{{- end }}

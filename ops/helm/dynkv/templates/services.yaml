@@ -1,0 +1,24 @@
+# The names of the pods. Nodes need each other before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-nodes
+  labels: {{- include "dynkv.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "dynkv.nodeLabels" . | nindent 4 }}
+  ports:
+    - { name: quic, port: 7400, targetPort: quic, protocol: UDP }
+    - { name: https, port: 7480, targetPort: https, protocol: TCP }
+---
+# For HTTP and gRPC clients: any ready node.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "dynkv.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "dynkv.nodeLabels" . | nindent 4 }}
+  ports:
+    - { name: https, port: 7480, targetPort: https, protocol: TCP }

@@ -1,0 +1,94 @@
+"""Runs the files of a container image as processes, each in namespaces of its own."""
+
+import json
+import os
+import shlex
+import signal
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+from network import WAIT_S, Network, children, run
+
+
+@dataclass
+class Container:
+    """What a Compose file or a pod says about a container."""
+
+    args: list[str]
+    env: dict[str, str]
+    # The source, the path in the container, and whether it is read-only.
+    mounts: list[tuple[Path, str, bool]]
+
+
+class Engine:
+    """Containers on one network. The host `client` is there for commands and probes."""
+
+    def __init__(self, image: Path, folder: Path) -> None:
+        self.folder, self.root, self.hosts = folder, folder / "root", folder / "hosts"
+        self.root.mkdir(parents=True)
+        unpacked = folder / "image"
+        unpacked.mkdir()
+        run("tar", "-xf", image, "-C", unpacked)
+        manifest = json.loads((unpacked / "manifest.json").read_text())[0]
+        self.config = json.loads((unpacked / manifest["Config"]).read_text())["config"]
+        for layer in manifest["Layers"]:
+            run("tar", "--numeric-owner", "-xf", unpacked / layer, "-C", self.root)
+        (self.root / "proc").mkdir(exist_ok=True)
+        for path in self.root / "etc/hosts", self.hosts:
+            path.touch()
+        self.names: dict[str, str] = {}
+        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self.network = Network()
+        self.network.add("client")
+
+    def command(self, host: str, container: Container) -> list[str]:
+        """The container is the first process of its namespace, and its root is read-only."""
+        steps = []
+        mounts = [(self.root, "", True), (self.hosts, "/etc/hosts", True), *container.mounts]
+        for source, path, read_only in mounts:
+            how = "bind,ro" if read_only else "bind"
+            steps.append(["mount", "-o", how, str(source), f"{self.root}{path}"])
+        steps.append(["mount", "-t", "proc", "proc", f"{self.root}/proc"])
+        env = [*self.config["Env"], *(f"{name}={value}" for name, value in container.env.items())]
+        chroot = ["/usr/sbin/chroot", f"--userspec={self.config['User']}", str(self.root)]
+        program = [*self.config["Entrypoint"], *(container.args or self.config["Cmd"])]
+        steps.append(["exec", "env", "-i", *env, *chroot, *program])
+        unshare = ["unshare", "--mount", "--pid", "--fork"]
+        return [*self.network.enter(host), *unshare, "sh", "-ec", ";".join(map(shlex.join, steps))]
+
+    def run(self, container: Container) -> str:
+        """Runs a container to its end, which must be a success."""
+        return run(*self.command("client", container)).strip()
+
+    def start(self, host: str, name: str, container: Container) -> None:
+        """Starts a container at a new address, which `name` then resolves to."""
+        self.network.add(host)
+        self.names[host] = name
+        lines = [f"{self.network.addresses[host]} {name}\n" for host, name in self.names.items()]
+        # In place and with one write, because running containers read this file.
+        with self.hosts.open("r+b", buffering=0) as hosts:
+            hosts.write("".join(lines).ljust(4000).encode())
+        with (self.folder / f"{host}.log").open("a") as log:
+            self.running[host] = subprocess.Popen(
+                self.command(host, container), stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
+
+    def stop(self, host: str, how: signal.Signals = signal.SIGTERM) -> int:
+        """Stops a container, and returns its exit code."""
+        process = self.running.pop(host)
+        if process.poll() is None:
+            for pid in children(process.pid):
+                os.kill(pid, how)
+        code = process.wait(WAIT_S)
+        self.network.remove(host)
+        del self.names[host]
+        return code
+
+    def curl(self, *words: str) -> str:
+        return run(*self.network.enter("client"), "curl", "-fsS", "--noproxy", "*", "-m5", *words)
+
+    def close(self) -> None:
+        for host in list(self.running):
+            self.stop(host, signal.SIGKILL)
+        self.network.close()
