@@ -77,8 +77,8 @@ groups:
           summary: >-
             A certificate of node {{ $labels.node }} expires in {{ $value | humanizeDuration }}
           description: >-
-            `dyn status` says which one. Issue it again with `dyn cert node`, and send SIGHUP to the
-            node: see "Renew certificates" in docs/deploy.md.
+            `dyn status` says which one. Issue it again with `dyn cert node`, and copy it to its
+            host: see "Renew certificates" in docs/deploy.md.
 
       - alert: DynkvClockWrong
         expr: abs(dynkv_clock_error_ms) > 0

@@ -61,6 +61,7 @@ fn init_refuses_wrong_hosts_and_writes_nothing() {
         ("db.one.test db.two.test", "ID=HOST"),
         ("a=db.test b=db.test", "named twice"),
         ("ca.test", "ID=HOST"),
+        ("db.test --data-dir=~/data", "full path"),
         ("..=db.test", "'.."),
     ] {
         init(dir.path(), &format!("shop {hosts}")).fails(2, reason);

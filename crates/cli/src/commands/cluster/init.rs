@@ -18,6 +18,7 @@ use crate::exit::Exit;
 use crate::files::{self, Access};
 use crate::output;
 use crate::text::printable;
+use crate::typed::place_parser;
 
 /// The admin's cluster file. It is written last, so hosts that come after it are added ones.
 const CLUSTER_FILE: &str = "ops.toml";
@@ -39,7 +40,7 @@ pub(super) struct Init {
     #[arg(required = true, value_name = "[ID=]HOST[,zone=Z][,weight=W]")]
     hosts: Vec<String>,
     /// The folder to write to [default: the cluster's name]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = place_parser())]
     out: Option<PathBuf>,
     /// A further name at which HTTPS clients reach the hosts, such as that of a load balancer; may
     /// be repeated
@@ -52,8 +53,8 @@ pub(super) struct Init {
     #[arg(long, value_name = "PORT", default_value_t = 7480, value_parser = clap::value_parser!(u16).range(1..))]
     http_port: u16,
     /// The folder for the data on each host
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/dynkv")]
-    data_dir: String,
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/dynkv", value_parser = place_parser())]
+    data_dir: PathBuf,
 }
 
 /// A file to write.
@@ -161,7 +162,7 @@ impl Init {
         let given = |text: &str| (!text.is_empty()).then(|| text.into());
         let setting = |name: &str| -> Option<Value> {
             match name {
-                "data_dir" => Some(self.data_dir.as_str().into()),
+                "data_dir" => Some(self.data_dir.to_string_lossy().as_ref().into()),
                 "listen" => Some(listen(self.port)),
                 "advertise" => given(address),
                 "seeds" => Some(seeds.to_vec().into()),
