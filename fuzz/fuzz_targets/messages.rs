@@ -19,6 +19,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     FreezeReply GcDecide GcDecideReply GcDrop GcDropReply GcMarks GcMarksReply GcPrepare
     GcPrepareReply Get GetReply Gossip GossipReply Hints HintsReply InspectKey InspectKeyReply
     ChangeMap Clock ClockReply FullGetReply GcClock GcClockReply GcDropBefore PutWith
+    FullInspectKeyReply ListAll
     Health HealthReply Progress ProgressReply
     LimitTransfers LimitTransfersReply List ListBuckets ListBucketsReply ListReply Metrics
     MetricsReply Propose ProposeReply Put PutLookup PutLookupReply PutReply ReconfigAccept

@@ -1,12 +1,14 @@
 //! Where a key is stored, and what each node has of it.
 
-use dynkv_client::proto::{InspectKeyReply, StoredState, StoredVersion};
+use std::collections::BTreeMap;
+
+use dynkv_client::proto::{InspectKeyReply, StoredState, StoredVersion, VersionDetails};
 use dynkv_client::ring::{NodeId, Position};
 use dynkv_client::{Client, ClusterView};
 use serde::Serialize;
 
 use crate::error::AdminError;
-use crate::nodes::{NodeAnswer, answer_time, ask_each, check_founded};
+use crate::nodes::{NodeAnswer, Question, answer_time, ask_each, check_founded};
 use crate::report::reports;
 use crate::ring::address_of;
 
@@ -27,9 +29,25 @@ pub async fn report(
     let mut place = Place::of(&view, bucket, key, partition.0, homes, &nodes);
     if versions {
         let limit = answer_time(client);
-        let ask = |node| client.inspect_key(node, bucket, key.to_vec()).timeout(limit);
+        let ask = |node| -> Question<_> {
+            Box::pin(client.inspect_key(node, bucket, key.to_vec()).timeout(limit).with_details())
+        };
+        let mut details = BTreeMap::new();
+        let mut take = |(reply, told): (InspectKeyReply, Vec<VersionDetails>)| {
+            details.extend(told.into_iter().map(|it| (format!("{}:{}", it.actor, it.counter), it)));
+            reply
+        };
         let rows = ask_each(client, &nodes, ask).await;
-        place.nodes = Some(rows.iter().map(|row| Replica::of(row, homes, &rows)).collect());
+        let rows: Vec<Inspected> = rows.into_iter().map(|row| row.map(&mut take)).collect();
+        let mut replicas: Vec<_> = rows.iter().map(|row| Replica::of(row, homes, &rows)).collect();
+        let states =
+            replicas.iter_mut().flat_map(|it| &mut it.stored.answer).flat_map(|it| &mut it.states);
+        for version in states.flat_map(|state| &mut state.versions) {
+            if let Some(told) = details.get(&version.dot) {
+                (version.expires_ms, version.field) = (told.expires_ms, told.field.clone());
+            }
+        }
+        place.nodes = Some(replicas);
     }
     Ok(place)
 }
@@ -113,6 +131,12 @@ reports! {
         /// The node that has written it. It is known only until its process ends.
         writer: Option<NodeId> =
             replies(all).find(|it| it.incarnation == version.actor.0).map(|it| it.node),
+        /// When it expires, since 1970. A node keeps it until garbage collection removes it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        expires_ms: Option<u64> = None,
+        /// The field of a map of which it is a value or an increment.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        field: Option<String> = None,
     }
 }
 

@@ -41,6 +41,14 @@ pub fn duration(ms: u64) -> String {
     humantime::format_duration(Duration::from_millis(ms - ms % precision_ms)).to_string()
 }
 
+/// The exact lifetime of a bucket's values, as `dyn bucket set` takes it: `90m`, `none`.
+pub fn ttl(ms: Option<u64>) -> String {
+    let Some(ms) = ms else { return "none".into() };
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")];
+    let (size, unit) = units.into_iter().find(|(size, _)| ms % size == 0).unwrap_or((1, "ms"));
+    format!("{}{unit}", ms / size)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -60,5 +68,7 @@ mod tests {
         assert_eq!(utc(u64::MAX), "9999-12-31T23:59:59Z");
         let shown = [0, 999, 59_999, 61_000, 7_265_000, 90_000_000].map(duration);
         assert_eq!(shown, ["0s", "999ms", "59s", "1m 1s", "2h 1m", "1day 1h"]);
+        let shown = [None, Some(1500), Some(5_400_000), Some(31 * 86_400_000)].map(ttl);
+        assert_eq!(shown, ["none", "1500ms", "90m", "31d"]);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{FailureCode, Frame, Hops, ListReply};
+use dynkv_proto::{FailureCode, Feature, Frame, Hops, ListAll, ListReply};
 use dynkv_ring::{PartitionId, Position};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -63,6 +63,7 @@ pub struct List {
     concurrency: usize,
     after: Option<Bytes>,
     timeout: Option<Duration>,
+    asks_all: bool,
     /// The partitions, or rests of partitions, still to be requested. `None` before the first
     /// page.
     waiting: Option<VecDeque<Part>>,
@@ -102,6 +103,7 @@ impl List {
             concurrency: CONCURRENCY_DEFAULT,
             after: None,
             timeout: None,
+            asks_all: false,
             waiting: None,
             requests: JoinSet::new(),
             complete: true,
@@ -135,6 +137,13 @@ impl List {
     /// order each time.
     pub fn after(mut self, key: impl Into<Bytes>) -> List {
         self.after = Some(key.into());
+        self
+    }
+
+    /// Asks all home replicas, so that a complete page also has the puts with a lower `w` than the
+    /// bucket's. It may have keys whose delete a replica has missed. Needs [`Feature::Data`].
+    pub fn all_replicas(mut self) -> List {
+        self.asks_all = true;
         self
     }
 
@@ -182,10 +191,14 @@ impl List {
     }
 
     async fn begin(&mut self) -> Result<(), Error> {
-        let ready = match check_bucket(&self.bucket) {
-            Ok(()) => self.inner.ensure_founded(deadline(&self.inner, self.timeout)).await,
+        let deadline = deadline(&self.inner, self.timeout);
+        let mut ready = match check_bucket(&self.bucket) {
+            Ok(()) => self.inner.ensure_founded(deadline).await,
             refused => refused,
         };
+        if ready.is_ok() && self.asks_all {
+            ready = self.inner.ensure_enabled(Feature::Data, deadline).await;
+        }
         // After an error the list is empty, so that the next call returns `None`.
         self.waiting = Some(VecDeque::new());
         ready?;
@@ -217,8 +230,9 @@ impl List {
                 hops: Hops::default(),
             };
             let runtime = self.inner.pool.runtime().clone();
-            let is_patient = self.is_patient.clone();
-            let page = async move { (part, page(&inner, message, deadline, &is_patient).await) };
+            let (is_patient, asks_all) = (self.is_patient.clone(), self.asks_all);
+            let page =
+                async move { (part, page(&inner, message, asks_all, deadline, &is_patient).await) };
             self.requests.spawn_on(page, &runtime);
         }
     }
@@ -243,6 +257,7 @@ impl List {
 async fn page(
     inner: &Arc<Inner>,
     mut message: dynkv_proto::List,
+    asks_all: bool,
     deadline: Instant,
     is_patient: &AtomicBool,
 ) -> Result<ListReply, Error> {
@@ -258,7 +273,10 @@ async fn page(
         };
         let request = |timeout_ms, _: &Attempts| {
             message.timeout_ms = timeout_ms;
-            Frame::new(&message, Bytes::new())
+            match asks_all {
+                true => Frame::new(&ListAll { list: message.clone() }, Bytes::new()),
+                false => Frame::new(&message, Bytes::new()),
+            }
         };
         let read = |frame: &Frame| {
             let reply: ListReply = read_reply(frame)?;

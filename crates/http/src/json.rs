@@ -141,7 +141,8 @@ pub fn bucket(name: &str, properties: &BucketProperties) -> Value {
 /// The buckets that contain keys or have properties of their own: `dyn bucket list --json`.
 pub fn buckets(found: &BucketNames, properties: &Buckets) -> Vec<Value> {
     let mut names = found.buckets.clone();
-    names.extend(properties.iter().map(|(name, _)| name.to_owned()));
+    let set = properties.iter().map(|(name, _)| name).filter(|name| properties.is_set(name));
+    names.extend(set.chain(properties.ttls_ms().map(|(name, _)| name)).map(str::to_owned));
     let has_keys = |name| json!({"has_keys": found.buckets.contains(name)});
     names.iter().map(|name| merged(bucket(name, properties.get(name)), has_keys(name))).collect()
 }

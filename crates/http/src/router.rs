@@ -22,7 +22,7 @@ use crate::address::{Address, parse_bucket, parse_path};
 use crate::gateway::{Inner, Report};
 use crate::headers::check_understood;
 use crate::json::json_response;
-use crate::kv::{buckets, lines, list, read, write};
+use crate::kv::{buckets, empty, lines, list, read, write};
 use crate::metrics::Operation;
 use crate::problem::Problem;
 use crate::{admin, console, grpc, probes};
@@ -321,6 +321,7 @@ async fn bucket(Path(bucket): Path<String>, Call { gateway, caller, parts, body 
             caller.check(Right::Administer)?;
             buckets::put(&gateway, &bucket, &parts, body).await
         }
-        _ => Err(not_allowed("GET, PUT")),
+        Method::DELETE => empty::empty(&gateway, &caller, bucket, &parts).await,
+        _ => Err(not_allowed("GET, PUT, DELETE")),
     }
 }

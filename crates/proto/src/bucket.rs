@@ -1,6 +1,10 @@
 //! Buckets and their properties, which are entries of the membership history.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+};
 
 use dynkv_ring::{Change, Membership};
 use serde::{
@@ -270,6 +274,26 @@ impl BucketChange {
         }
     }
 
+    /// The change that drops a bucket in a cluster with `n` replicas: it sets the defaults of all
+    /// properties but `conflict`. To older versions it is an ordinary change.
+    pub fn dropping(bucket: impl Into<String>, n: u8) -> BucketChange {
+        let default = BucketProperties::default();
+        BucketChange {
+            bucket: bucket.into(),
+            r: Some(default.r.min(n)),
+            w: Some(default.w.min(n)),
+            dw: Some(default.dw),
+            pr: Some(default.pr),
+            pw: Some(default.pw),
+            conflict: None,
+            key_bytes_max: Some(default.key_bytes_max),
+            value_bytes_max: Some(default.value_bytes_max),
+            siblings_max: Some(default.siblings_max),
+            grace_ms: Some(default.grace_ms),
+            require_context: Some(default.require_context),
+        }
+    }
+
     /// Sets one property from text.
     ///
     /// # Errors
@@ -408,6 +432,8 @@ pub struct Buckets {
     default: BucketProperties,
     /// The default lifetimes, in milliseconds.
     ttls_ms: BTreeMap<String, u64>,
+    /// The buckets of `set` whose latest change has dropped them.
+    dropped: BTreeSet<String>,
 }
 
 impl Buckets {
@@ -420,6 +446,10 @@ impl Buckets {
                 && let Ok(change) = BucketChange::from_payload(payload)
             {
                 buckets.apply(&change);
+                match change == BucketChange::dropping(&*change.bucket, membership.replicas()) {
+                    true => buckets.dropped.insert(change.bucket),
+                    false => buckets.dropped.remove(&change.bucket),
+                };
             } else if let Change::Other { kind: BUCKET_TTL_KIND, payload } = entry.change()
                 && let Ok(BucketTtl { bucket, ttl_ms }) = BucketTtl::from_payload(payload)
             {
@@ -452,7 +482,12 @@ impl Buckets {
         self.set.get(bucket).unwrap_or(&self.default)
     }
 
-    /// The buckets that have been set, sorted by name.
+    /// Whether `bucket` has been set, and not [dropped](BucketChange::dropping) since.
+    pub fn is_set(&self, bucket: &str) -> bool {
+        self.set.contains_key(bucket) && !self.dropped.contains(bucket)
+    }
+
+    /// The buckets that have been set, sorted by name. Includes dropped ones: they keep `conflict`.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &BucketProperties)> {
         self.set.iter().map(|(name, properties)| (name.as_str(), properties))
     }

@@ -222,3 +222,45 @@ message! {
         incarnation: u64 = 0,
     }
 }
+
+message! {
+    /// The same bytes as [`InspectKey`], from a client that reads all fields of the reply.
+    INSPECT_KEY, FullInspectKey => FullInspectKeyReply {
+        /// The bucket.
+        bucket: String,
+        /// The key.
+        key: Blob,
+    }
+}
+
+message! {
+    /// An [`InspectKeyReply`] with a further field, which older clients skip.
+    INSPECT_KEY_REPLY, FullInspectKeyReply {
+        /// See [`InspectKeyReply::node`].
+        node: NodeId,
+        /// See [`InspectKeyReply::home`].
+        home: bool,
+        /// See [`InspectKeyReply::states`].
+        states: Vec<StoredState>,
+        /// See [`InspectKeyReply::damaged`].
+        damaged: Vec<String>,
+        /// See [`InspectKeyReply::incarnation`].
+        incarnation: u64 = 0,
+        /// The versions that expire, or are elements of a map.
+        details: Vec<VersionDetails> = Vec::new(),
+    }
+}
+
+array! {
+    /// The meaning of the reserved metadata of a [`StoredVersion`].
+    pub VersionDetails {
+        /// The actor in its dot.
+        actor: Actor,
+        /// The counter in its dot.
+        counter: u64,
+        /// When it expires, in milliseconds since 1970.
+        expires_ms: Option<u64>,
+        /// The field of which it is a value or an increment.
+        field: Option<String>,
+    }
+}

@@ -58,6 +58,7 @@ mod health;
 mod hints;
 mod ids;
 mod inspect;
+mod list_all;
 mod map;
 mod messages;
 mod reconfig;
@@ -107,9 +108,11 @@ pub use health::{Health, HealthReply, Warning, WarningKind};
 pub use hints::{DrainHints, DrainHintsReply, HintEntry, HintTotals, Hints, HintsReply};
 pub use ids::{Actor, Digest, Marks, PutId, Round, Stamp, TreePosition, display_dot, parse_dot};
 pub use inspect::{
-    Diff, DiffKey, DiffReply, DiffSide, InspectKey, InspectKeyReply, Relation, StoredState,
-    StoredVersion, TreeStatus, Trees, TreesReply,
+    Diff, DiffKey, DiffReply, DiffSide, FullInspectKey, FullInspectKeyReply, InspectKey,
+    InspectKeyReply, Relation, StoredState, StoredVersion, TreeStatus, Trees, TreesReply,
+    VersionDetails,
 };
+pub use list_all::ListAll;
 pub use map::{ChangeId, ChangeIdError, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, Field, MapRead};
 pub use messages::{
     Announcement, Get, GetReply, Gossip, GossipReply, Hops, List, ListReply, ListedKey, Metrics,

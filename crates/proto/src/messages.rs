@@ -48,6 +48,7 @@ pub mod kinds {
     pub const PUT_WITH: u16 = 30;
     pub const CHANGE_MAP: u16 = 31;
     pub const CLOCK: u16 = 32;
+    pub const LIST_ALL: u16 = 33;
     pub const PROGRESS: u16 = 98;
     pub const HEALTH: u16 = 99;
     pub const REPLICA_GET: u16 = 100;

@@ -1,7 +1,8 @@
 //! Changes of the history, as text and as JSON.
 
 use dynkv_client::proto::{
-    BUCKET_CHANGE_KIND, BucketChange, FEATURE_CHANGE_KIND, FeatureChange, RecoveryChange,
+    BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, BucketChange, BucketTtl, FEATURE_CHANGE_KIND,
+    FeatureChange, RecoveryChange,
 };
 use dynkv_client::ring::{Change, Member};
 use serde::Serializer;
@@ -34,12 +35,10 @@ pub fn text(change: &Change) -> String {
             format!("{node} is in {}", domains(&place))
         }
         Change::Disk { node, disk } => format!("{node} stores on disk {disk:016x}"),
-        Change::Other { kind, payload } => match (bucket(change), feature(change)) {
-            (Some(change), _) => {
-                let set = set_properties(&change)
-                    .into_iter()
-                    .map(|(name, value)| format!("{name}={value}"));
-                format!("bucket {}: {}", change.bucket, set.collect::<Vec<_>>().join(" "))
+        Change::Other { kind, payload } => match (properties_in(change), feature(change)) {
+            (Some((bucket, set)), _) => {
+                let set = set.into_iter().map(|(name, value)| format!("{name}={value}"));
+                format!("bucket {bucket}: {}", set.collect::<Vec<_>>().join(" "))
             }
             (None, Some(change)) => format!("the feature {} is enabled", change.name),
             (None, None) => recovery(change).unwrap_or_else(|| {
@@ -71,6 +70,15 @@ pub fn bucket(change: &Change) -> Option<BucketChange> {
         }
         _ => None,
     }
+}
+
+/// The bucket whose properties or lifetime `change` sets, and their new values.
+fn properties_in(change: &Change) -> Option<(String, Vec<(&'static str, String)>)> {
+    if let Change::Other { kind: BUCKET_TTL_KIND, payload } = change {
+        let BucketTtl { bucket, ttl_ms } = BucketTtl::from_payload(payload).ok()?;
+        return Some((bucket, vec![("ttl", text::ttl(ttl_ms))]));
+    }
+    bucket(change).map(|change| (change.bucket.clone(), set_properties(&change)))
 }
 
 fn recovery(change: &Change) -> Option<String> {
@@ -157,12 +165,10 @@ pub fn as_json(change: &Change) -> Value {
         Change::Disk { node, disk } => {
             json!({"change": "disk", "node": node, "disk": format!("{disk:016x}")})
         }
-        Change::Other { kind, payload } => match (bucket(change), feature(change)) {
-            (Some(change), _) => {
-                let set = set_properties(&change)
-                    .into_iter()
-                    .map(|(name, value)| (name.to_owned(), value.into()));
-                json!({"change": "bucket", "bucket": change.bucket, "set": Value::Object(set.collect())})
+        Change::Other { kind, payload } => match (properties_in(change), feature(change)) {
+            (Some((bucket, set)), _) => {
+                let set = set.into_iter().map(|(name, value)| (name.to_owned(), value.into()));
+                json!({"change": "bucket", "bucket": bucket, "set": Value::Object(set.collect())})
             }
             (None, Some(change)) => {
                 json!({"change": "feature", "feature": change.name, "number": change.number, "since": change.since})
@@ -202,6 +208,11 @@ mod tests {
             ),
             (Change::Disk { node, disk: 10 }, "n4 stores on disk 000000000000000a", "disk"),
             (Feature::Moving.to_change(), "the feature moving is enabled", "feature"),
+            (
+                BucketTtl { bucket: "b".into(), ttl_ms: Some(60_000) }.to_change(),
+                "bucket b: ttl=1m",
+                "bucket",
+            ),
             (carts.to_change(), "bucket carts: r=1 conflict=lww grace_ms=60000", "bucket"),
             (
                 Change::Other { kind: 300, payload: vec![0; 5] },

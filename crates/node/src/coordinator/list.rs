@@ -33,19 +33,40 @@ const PAGE_KEYS_MAX: u32 = 1000;
 /// Concurrent reads of keys on which the replicas differ.
 const READS_AT_ONCE: usize = 32;
 
-pub(super) async fn list(core: Arc<Core>, context: Context, request: List, answer: Answer) {
-    match page(&core, &context, &request).await {
+/// The home replicas that a listing needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ask {
+    /// As many as include every write with the bucket's `w`.
+    Enough,
+    /// All of them: a put with `w = 1` may be on any one.
+    All,
+}
+
+pub(super) async fn list(
+    core: Arc<Core>,
+    context: Context,
+    request: List,
+    ask: Ask,
+    answer: Answer,
+) {
+    match page(&core, &context, &request, ask).await {
         Ok(reply) => answer.done(&reply, Bytes::new()),
         Err(failure) => answer.failed(&failure),
     }
 }
 
-async fn page(core: &Core, context: &Context, request: &List) -> Result<ListReply, Failure> {
+async fn page(
+    core: &Core,
+    context: &Context,
+    request: &List,
+    ask: Ask,
+) -> Result<ListReply, Failure> {
     let partition = PartitionId(request.partition);
     let mut homes = context.members.homes.to_vec();
     let properties = effective_properties(context, homes.len(), |_| {})?;
     // An acknowledged write is on at least w home replicas, so any n - w + 1 of them include it.
-    let wanted = usize::from(properties.r).max(homes.len() + 1 - usize::from(properties.w));
+    let enough = usize::from(properties.r).max(homes.len() + 1 - usize::from(properties.w));
+    let wanted = if ask == Ask::All { homes.len() } else { enough };
     let limit = request.limit.clamp(1, PAGE_KEYS_MAX);
     let own = core.replica.list(
         partition,
@@ -98,6 +119,8 @@ async fn page(core: &Core, context: &Context, request: &List) -> Result<ListRepl
     let need = Need { replicas: pages.len().min(wanted) as u8, durable: 0, homes: 0 };
     let Merged { keys, next } = merge(pages);
     let keys = stream::iter(keys)
+        // The client of a `ListAll` reads each key anyway.
+        .map(|(key, live)| (key, live.or((ask == Ask::All).then_some(true))))
         .map(|(key, live)| is_live(core, context, &request.bucket, need, key, live))
         .buffered(READS_AT_ONCE)
         .filter_map(|key| async move { key.transpose() })

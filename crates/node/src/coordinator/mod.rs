@@ -37,8 +37,8 @@ use std::{
 use bytes::Bytes;
 use dynkv_net::Responder;
 use dynkv_proto::{
-    ChangeMap, ClockReply, Failure, FailureCode, Frame, Get, Hops, Lifetime, List, Put, PutWith,
-    check_bucket_name,
+    ChangeMap, ClockReply, Failure, FailureCode, Frame, Get, Hops, Lifetime, List, ListAll, Put,
+    PutWith, check_bucket_name,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::sync::Semaphore;
@@ -310,6 +310,30 @@ impl Coordinated for List {
         (&mut self.timeout_ms, &mut self.hops)
     }
     async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
-        list::list(core, context, self, answer).await;
+        list::list(core, context, self, list::Ask::Enough, answer).await;
+    }
+}
+
+impl Coordinated for ListAll {
+    const IS_READ: bool = true;
+    const FALLS_BACK: bool = false;
+
+    fn operation(&self) -> Operation {
+        Operation::List
+    }
+    fn span(&self) -> Span {
+        self.list.span()
+    }
+    fn bucket(&self) -> &str {
+        &self.list.bucket
+    }
+    fn partition(&self, view: &View) -> Option<PartitionId> {
+        self.list.partition(view)
+    }
+    fn timeout_and_hops(&mut self) -> (&mut u32, &mut Hops) {
+        self.list.timeout_and_hops()
+    }
+    async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
+        list::list(core, context, self.list, list::Ask::All, answer).await;
     }
 }

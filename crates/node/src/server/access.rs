@@ -11,7 +11,7 @@ pub(super) fn check_allowed(peer: &PeerName, kind: u16) -> Result<(), Failure> {
     let right = match kind {
         // The bucket is known after decoding.
         kinds::GET | kinds::PUT | kinds::LIST | kinds::INSPECT_KEY => Right::Connect,
-        kinds::PUT_WITH | kinds::CHANGE_MAP => Right::Connect,
+        kinds::PUT_WITH | kinds::CHANGE_MAP | kinds::LIST_ALL => Right::Connect,
         kinds::VIEW | kinds::STATUS | kinds::CLOCK => Right::Connect,
         kinds::PROPOSE
         | kinds::CREATE

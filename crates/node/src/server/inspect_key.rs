@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use dynkv_proto::{
-    Failure, FailureCode, InspectKey, InspectKeyReply, KEY_BYTES_MAX, State, StoredState,
-    StoredVersion, check_bucket_name,
+    Element, Failure, FailureCode, FullInspectKeyReply, InspectKey, KEY_BYTES_MAX, State,
+    StoredState, StoredVersion, VersionDetails, check_bucket_name,
 };
 use dynkv_ring::NodeId;
 
@@ -18,7 +18,7 @@ use crate::{
 pub(crate) fn inspect_key(
     core: &Core,
     request: InspectKey,
-) -> Result<(InspectKeyReply, Bytes), Failure> {
+) -> Result<(FullInspectKeyReply, Bytes), Failure> {
     let view = core.cluster.view();
     let refused = |code, message: String| Failure::not_done(code, message);
     core.cluster
@@ -34,7 +34,7 @@ pub(crate) fn inspect_key(
     let me = core.cluster.me.id;
     let key = Key::new(request.bucket, request.key.0, view.membership.partitions());
     let home = core.configurations.members(key.partition).homes.contains(&me);
-    let (mut states, mut damaged) = (Vec::new(), Vec::new());
+    let (mut states, mut damaged, mut details) = (Vec::new(), Vec::new(), Vec::new());
     // Also if this node is not a home replica: it may not have deleted the record yet.
     let record = core.replica.read_intact(&key);
     let hints = core.replica.hints.totals().into_keys().map(|target| {
@@ -42,7 +42,8 @@ pub(crate) fn inspect_key(
         (Some(target), hint.map(|hint| hint.map(|hint| hint.record)))
     });
     for (hint_for, record) in std::iter::once((None, record)).chain(hints) {
-        match record.and_then(|record| record.map(|record| shown(hint_for, &record)).transpose()) {
+        let show = |record: Record| shown(hint_for, &record, &mut details);
+        match record.and_then(|record| record.map(show).transpose()) {
             Ok(Some(state)) => states.push(state),
             Ok(None) => {}
             Err(StorageError::Damaged { reason } | StorageError::Newer { reason }) => {
@@ -57,14 +58,31 @@ pub(crate) fn inspect_key(
         }
     }
     let incarnation = core.replica.incarnation();
-    Ok((InspectKeyReply { node: me, home, states, damaged, incarnation }, Bytes::new()))
+    Ok((
+        FullInspectKeyReply { node: me, home, states, damaged, incarnation, details },
+        Bytes::new(),
+    ))
 }
 
-fn shown(hint_for: Option<NodeId>, record: &Record) -> Result<StoredState, StorageError> {
+fn shown(
+    hint_for: Option<NodeId>,
+    record: &Record,
+    details: &mut Vec<VersionDetails>,
+) -> Result<StoredState, StorageError> {
     let state: State = record.decode_state()?;
     if !state.is_intact() {
         return Err(StorageError::Damaged { reason: "a value fails its checksum".into() });
     }
+    details.extend(state.siblings().iter().filter_map(|(dot, version)| {
+        let (expires_ms, field) = (version.expires_ms(), Element::of(version).map(|it| it.field));
+        let (actor, counter) = (dot.actor, dot.counter);
+        (expires_ms.is_some() || field.is_some()).then_some(VersionDetails {
+            actor,
+            counter,
+            expires_ms,
+            field,
+        })
+    }));
     let versions = state.siblings().iter().map(|(dot, version)| StoredVersion {
         actor: dot.actor,
         counter: dot.counter,

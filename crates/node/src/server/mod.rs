@@ -90,6 +90,7 @@ impl Handler for Server {
                 Ok(bare(self.coordinator.clock(partition)))
             }),
             kinds::LIST => self.coordinate::<List>(peer, frame, responder),
+            kinds::LIST_ALL => self.coordinate::<dynkv_proto::ListAll>(peer, frame, responder),
 
             kinds::REPLICA_GET => replica::replica_get(core, frame, responder),
             kinds::REPLICA_PUT => replica::replica_put(core, frame, responder),

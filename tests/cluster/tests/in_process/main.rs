@@ -2,6 +2,7 @@
 
 mod anti_entropy;
 mod data;
+mod emptying;
 mod failures;
 mod founding;
 mod garbage_collection;

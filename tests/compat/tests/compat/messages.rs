@@ -168,6 +168,7 @@ structs! {
     StateQuery { position have marks }
     StoredState { hint_for digest bytes context versions }
     StoredVersion { actor counter time_ms tombstone len }
+    VersionDetails { actor counter expires_ms field }
     TraceStep { at_us node text }
     Transfer { state peer partitions read records bytes rate_bytes idle_ms stalled reason }
     TreeStatus { partition root entries depth }
@@ -222,6 +223,9 @@ structs! {
     ListBuckets { after }
     ListBucketsReply { buckets next }
     ListReply { keys next complete view }
+    ListAll { list }
+    FullInspectKey { bucket key }
+    FullInspectKeyReply { node home states damaged incarnation details }
     Metrics { reserved }
     MetricsReply { text }
     Propose { entry nodes more expect }
