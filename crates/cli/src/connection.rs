@@ -27,7 +27,7 @@ pub(crate) struct Connection {
     )]
     cluster: Option<PathBuf>,
     /// How long each request may take, for example 500ms [default: 5s; 30s for `import`,
-    /// `export` and `merkle diff`; 60s for all of `hints drain`]
+    /// `export`, `bucket empty` and `merkle diff`; 60s for all of `hints drain`]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = "Connection")]
     timeout: Option<Duration>,
 }

@@ -3,33 +3,71 @@
 use std::collections::BTreeMap;
 
 use data_encoding::BASE64;
-use dynkv_client::proto::{State, Version, display_dot};
+use dynkv_client::proto::{Element, RESERVED_META_PREFIX, State, Version, display_dot};
 use dynkv_client::{Fetched, Sibling, Stored};
 use serde_json::{Map, Value, json};
 
 use crate::address::Address;
 use crate::compat::{self, Output};
+use crate::fields;
 
 pub(crate) use dynkv_http::json::{add_key, add_value, bucket, merged, of_key};
 
 /// The output of `get --json`.
 pub(crate) fn fetched(address: &Address, fetched: &Fetched) -> Value {
-    compat::extend(Output::Key, dynkv_http::json::fetched(&address.bucket, &address.key, fetched))
+    let mut all = dynkv_http::json::fetched(&address.bucket, &address.key, fetched);
+    let objects = all["siblings"].as_array_mut().into_iter().flatten();
+    for (object, sibling) in objects.zip(&fetched.siblings) {
+        add_data(object, sibling.expires_ms, sibling.element.as_ref());
+        if let Some(ttl) = sibling.ttl {
+            object["ttl_ms"] = (ttl.as_millis() as u64).into();
+        }
+    }
+    all["tag"] = fetched.tag().to_string().into();
+    if fetched.concurrent_delete {
+        all["concurrent_delete"] = true.into();
+    }
+    if let Some(fields) = fields::of(fetched) {
+        all["fields"] = fields::as_json(&fields);
+    }
+    compat::extend(Output::Key, all)
+}
+
+/// Adds the members of a sibling that need format 2 of exports.
+fn add_data(sibling: &mut Value, expires_ms: Option<u64>, element: Option<&Element>) {
+    if let Some(expires_ms) = expires_ms {
+        sibling["expires_ms"] = expires_ms.into();
+    }
+    if let Some(element) = element {
+        sibling["field"] = element.field.as_str().into();
+        if element.value.is_none() {
+            sibling["amount"] = element.amount.into();
+        }
+    }
 }
 
 /// A line of `dyn export`. `dyn import` also reads the output of `get --json`.
 pub(crate) fn exported(address: &Address, fetched: &Fetched) -> Value {
-    let export = |Sibling { value, time, dot, content_type, meta, .. }: &Sibling| {
-        exported_sibling(value, time.wall_ms(), dot, content_type, meta)
-    };
+    let export =
+        |Sibling { value, time, dot, content_type, meta, expires_ms, element, .. }: &Sibling| {
+            let mut sibling = exported_sibling(value, time.wall_ms(), dot, content_type, meta);
+            add_data(&mut sibling, *expires_ms, element.as_ref());
+            sibling
+        };
     let siblings: Vec<Value> = fetched.siblings.iter().map(export).collect();
     of_key(&address.bucket, &address.key, json!({"siblings": siblings}))
 }
 
-/// The same line, from a stored state.
-pub(crate) fn exported_state(address: &Address, state: &State) -> Value {
-    let siblings = state.visible().map(|(dot, Version { value, time, content_type, meta, .. })| {
-        exported_sibling(value, time.wall_ms(), &display_dot(dot), content_type, meta)
+/// The same line, from a stored state at `now_ms`.
+pub(crate) fn exported_state(address: &Address, state: &State, now_ms: u64) -> Value {
+    let siblings = state.visible_at(now_ms).map(|(dot, version)| {
+        let Version { value, time, content_type, meta, .. } = version;
+        let mut meta = meta.clone();
+        meta.retain(|name, _| !name.starts_with(RESERVED_META_PREFIX));
+        let mut sibling =
+            exported_sibling(value, time.wall_ms(), &display_dot(dot), content_type, &meta);
+        add_data(&mut sibling, version.expires_ms(), Element::of(version).as_ref());
+        sibling
     });
     of_key(&address.bucket, &address.key, json!({"siblings": siblings.collect::<Value>()}))
 }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-pub(crate) use dynkv_admin::text::{bytes, count, duration, join, utc};
+pub(crate) use dynkv_admin::text::{bytes, count, duration, join, ttl, utc};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -2,16 +2,21 @@
 
 use clap::{Args, Subcommand};
 use dynkv_client::BucketNames;
-use dynkv_client::proto::{BucketChange, BucketProperties, check_bucket_name};
+use dynkv_client::proto::{
+    BucketChange, BucketProperties, BucketTtl, Buckets, Feature, FeatureDisabled, Lifetime,
+    check_bucket_name,
+};
 use serde_json::{Map, Value};
 
+use crate::commands::empty::{Deletion, Empty};
 use crate::connection::{Connection, block_on};
+use crate::data_args::parse_ttl;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::wait_until_known;
 use crate::{json, output, text};
 
-/// Show and set the properties of buckets
+/// Show and set the properties of buckets; empty and drop them
 #[derive(Debug, Args)]
 pub(crate) struct Bucket {
     #[command(subcommand)]
@@ -23,6 +28,12 @@ enum BucketCommand {
     Set(Set),
     Show(Show),
     List(List),
+    Empty(Empty),
+    /// Delete all keys of a bucket, and reset its properties
+    ///
+    /// Like `dyn bucket empty`. If that is complete, the bucket gets the default properties and no
+    /// ttl; only `conflict` stays. Needs an admin's certificate.
+    Drop(Deletion),
 }
 
 /// Set properties of a bucket; the others stay as they are
@@ -31,6 +42,9 @@ enum BucketCommand {
 /// first set), key_bytes_max, value_bytes_max, siblings_max, grace_ms (how long a tombstone is
 /// kept at least), and require_context (whether puts without a context are refused). Needs an
 /// admin's certificate.
+///
+/// With ttl=30m, later puts expire after that time unless they name another one; ttl=none ends
+/// this. Stored values keep their expiry.
 #[derive(Debug, Args)]
 struct Set {
     /// The bucket
@@ -77,6 +91,8 @@ impl Bucket {
             BucketCommand::Set(set) => set.run(),
             BucketCommand::Show(show) => show.run(),
             BucketCommand::List(list) => list.run(),
+            BucketCommand::Empty(empty) => empty.run(),
+            BucketCommand::Drop(deletion) => deletion.run(String::new(), true),
         }
     }
 }
@@ -97,7 +113,23 @@ fn parse_change(bucket: &str, properties: &[String]) -> Result<BucketChange, Cli
 }
 
 impl Set {
-    fn run(self) -> Result<Exit, CliError> {
+    /// The new lifetime, which is an entry of its own in the history.
+    fn ttl(&self) -> Result<Option<BucketTtl>, CliError> {
+        let mut change = None;
+        for value in self.properties.iter().filter_map(|text| text.strip_prefix("ttl=")) {
+            let invalid = |advice| CliError::Usage(format!("ttl cannot be '{value}': {advice}"));
+            let ttl_ms = match parse_ttl(value).map_err(invalid)? {
+                Lifetime::ForMs(ttl_ms) => Some(ttl_ms),
+                _ => None,
+            };
+            change = Some(BucketTtl { bucket: self.bucket.clone(), ttl_ms });
+        }
+        Ok(change)
+    }
+
+    fn run(mut self) -> Result<Exit, CliError> {
+        let ttl = self.ttl()?;
+        self.properties.retain(|text| !text.starts_with("ttl="));
         let change = parse_change(&self.bucket, &self.properties)?;
         block_on(async {
             let client = self.connection.client().await?;
@@ -105,10 +137,21 @@ impl Set {
             if view.membership().is_founded() {
                 view.buckets().preview(&change, view.membership().replicas())?;
             }
-            let what = format!("bucket set {}", self.bucket);
-            client.propose(change.to_change(), vec![]).await.map_err(CliError::of(what))?;
+            let has_data = view.features().is_enabled(Feature::Data);
+            if !has_data && ttl.as_ref().is_some_and(|ttl| ttl.ttl_ms.is_some()) {
+                let disabled = FeatureDisabled { feature: Feature::Data };
+                return Err(CliError::Usage(format!("ttl: {disabled}")));
+            }
+            let mut what = format!("bucket set {}", self.bucket);
+            if !self.properties.is_empty() {
+                client.propose(change.to_change(), vec![]).await.map_err(CliError::of(&what))?;
+                what += ": the other properties are set, but ttl";
+            }
+            if let Some(ttl) = ttl.filter(|_| has_data) {
+                client.propose(ttl.to_change(), vec![]).await.map_err(CliError::of(what))?;
+            }
             wait_until_known(&client).await;
-            print(&self.bucket, client.view().buckets().get(&self.bucket), self.json)
+            print(&self.bucket, client.view().buckets(), self.json)
         })
     }
 }
@@ -119,13 +162,14 @@ impl Show {
         block_on(async {
             let client = self.connection.client().await?;
             let view = client.view();
-            if !self.json && !view.buckets().iter().any(|(name, _)| name == self.bucket) {
+            let is_named = view.buckets().iter().any(|(name, _)| name == self.bucket);
+            if !self.json && !is_named && view.buckets().ttl_ms(&self.bucket).is_none() {
                 output::note(format_args!(
                     "the properties of bucket '{}' were never set: these are the defaults",
                     self.bucket
                 ));
             }
-            print(&self.bucket, view.buckets().get(&self.bucket), self.json)
+            print(&self.bucket, view.buckets(), self.json)
         })
     }
 }
@@ -136,7 +180,10 @@ impl List {
             let client = self.connection.client().await?;
             let found =
                 client.list_buckets().await.map_err(CliError::of("bucket list".to_owned()))?;
-            let buckets = dynkv_http::json::buckets(&found, client.view().buckets());
+            let view = client.view();
+            let buckets = dynkv_http::json::buckets(&found, view.buckets());
+            let buckets: Vec<_> =
+                buckets.into_iter().map(|it| with_ttl(it, view.buckets())).collect();
             if self.json {
                 output::json(&buckets.into())?;
             } else if buckets.is_empty() {
@@ -145,13 +192,17 @@ impl List {
                 let mut header = ["bucket"; 13];
                 header[1] = "has keys";
                 header[2..].copy_from_slice(&BucketChange::PROPERTIES);
+                let has_ttls = view.buckets().ttls_ms().next().is_some();
                 let rows = buckets.iter().map(|bucket| {
                     let mut row = header.map(|name| text_of(&bucket[name]));
                     row[1] = if bucket["has_keys"] == true { "yes" } else { "no" }.into();
-                    row
+                    let ttl = has_ttls.then(|| text::ttl(bucket["ttl_ms"].as_u64()));
+                    row.into_iter().chain(ttl).collect()
                 });
                 let numbers = [2, 3, 4, 5, 6, 8, 9, 10, 11];
-                output::line(output::table(header, &numbers, rows.collect()))?;
+                let titles = header.into_iter().chain(has_ttls.then_some("ttl"));
+                let titles = titles.map(str::to_uppercase).collect();
+                output::line(output::table_of(titles, &numbers, rows.collect()))?;
             }
             check_complete(&found)?;
             Ok(Exit::Ok)
@@ -192,12 +243,24 @@ pub(crate) fn change_of(properties: &Map<String, Value>) -> Result<BucketChange,
     Ok(change)
 }
 
-fn print(bucket: &str, properties: &BucketProperties, json: bool) -> Result<Exit, CliError> {
+/// Adds `ttl_ms` to the JSON form of a bucket that has a ttl.
+fn with_ttl(mut bucket: Value, buckets: &Buckets) -> Value {
+    if let Some(ttl_ms) = bucket["bucket"].as_str().and_then(|name| buckets.ttl_ms(name)) {
+        bucket["ttl_ms"] = ttl_ms.into();
+    }
+    bucket
+}
+
+fn print(bucket: &str, buckets: &Buckets, json: bool) -> Result<Exit, CliError> {
+    let properties = buckets.get(bucket);
     if json {
-        output::json(&json::bucket(bucket, properties))?;
+        output::json(&with_ttl(json::bucket(bucket, properties), buckets))?;
     } else {
         let lines = texts(properties).map(|(name, value)| format!("{name}={value}\n"));
         output::data(lines.concat().as_bytes())?;
+        if let ttl_ms @ Some(_) = buckets.ttl_ms(bucket) {
+            output::line(format_args!("ttl={}", text::ttl(ttl_ms)))?;
+        }
     }
     Ok(Exit::Ok)
 }

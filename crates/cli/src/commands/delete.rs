@@ -2,10 +2,12 @@
 
 use clap::Args;
 use dynkv_client::Context;
+use dynkv_client::proto::Digest;
 
 use crate::address::Address;
 use crate::commands::put::{note_duplicate, read_current};
 use crate::connection::{Connection, block_on};
+use crate::data_args::parse_tag;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::quorum::{WriteQuorum, with_quorum};
@@ -23,6 +25,10 @@ pub(crate) struct Delete {
     /// Delete exactly what this context covers; `get --json` and `put --json` print it
     #[arg(long, value_name = "TOKEN")]
     context: Option<String>,
+    /// Delete only if the key still has the values with this tag, which `get --json` prints;
+    /// otherwise the exit code is 3
+    #[arg(long, value_name = "TAG", value_parser = parse_tag)]
+    if_tag: Option<Digest>,
     #[command(flatten)]
     quorum: WriteQuorum,
     /// The key is written in hexadecimal
@@ -48,7 +54,7 @@ impl Delete {
                 Some(context) => (context, None),
                 None => {
                     let current = read_current(&client, &address, trace.as_ref()).await?;
-                    if current.is_absent() {
+                    if current.is_absent() && self.if_tag.is_none() {
                         return Err(CliError::NotFound(format!(
                             "{address} does not exist: nothing was deleted"
                         )));
@@ -57,6 +63,9 @@ impl Delete {
                 }
             };
             let mut delete = client.delete(&address.bucket, address.key.clone()).context(&context);
+            if let Some(tag) = self.if_tag {
+                delete = delete.if_tag(tag);
+            }
             if let Some(trace) = &trace {
                 delete = delete.trace(trace);
             }

@@ -11,6 +11,7 @@ use crate::address::Address;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
+use crate::fields;
 use crate::files::{self, Access};
 use crate::trace::{self, TraceOption};
 use crate::{json, output, text};
@@ -19,7 +20,8 @@ use crate::{json, output, text};
 ///
 /// Prints the bytes of the value and nothing else. A key with siblings (values written at the same
 /// time) prints no value: stderr lists them, and the exit code is 4. If the key does not exist, the
-/// exit code is 1.
+/// exit code is 1. Stderr tells when a value expires, and if it was deleted at the same time as it
+/// was written. A map or a set is printed as by `dyn map get`.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
     /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
@@ -71,7 +73,17 @@ impl Get {
         if self.json {
             output::json(&trace::add(json::fetched(&address, &fetched), trace.as_ref()))?;
         }
-        match (&fetched.siblings[..], &self.output) {
+        if let Some(fields) = fields::of(&fetched) {
+            match &self.output {
+                _ if self.json => {}
+                Some(path) => {
+                    files::write(path, fields::lines(&fields).as_bytes(), Access::Public)?
+                }
+                None => output::data(fields::lines(&fields).as_bytes())?,
+            }
+            return Ok(Exit::Ok);
+        }
+        let ended = match (&fetched.siblings[..], &self.output) {
             ([], _) => {
                 if !self.json {
                     let replicas = text::count(fetched.replicas.into(), "replica");
@@ -96,8 +108,26 @@ impl Get {
                 }
                 Ok(Exit::Siblings)
             }
+        };
+        if !self.json {
+            remarks(&fetched).for_each(|remark| output::note(format_args!("{address} {remark}")));
         }
+        ended
     }
+}
+
+fn remarks(fetched: &Fetched) -> impl Iterator<Item = String> {
+    let expiry = match &fetched.siblings[..] {
+        [only] => time_left(only),
+        _ => None,
+    };
+    let deleted = "was also deleted, by a delete that its writer had not seen: delete it again if the delete should win";
+    expiry.into_iter().chain(fetched.concurrent_delete.then(|| deleted.to_owned()))
+}
+
+fn time_left(sibling: &Sibling) -> Option<String> {
+    let (left, at) = (sibling.ttl?.as_millis() as u64, sibling.expires_ms?);
+    Some(format!("expires in {}, at {}", text::duration(left), text::utc(at)))
 }
 
 /// A line break after the value at a terminal, so that the prompt does not follow the value.
@@ -114,9 +144,14 @@ fn explain_siblings(address: &Address, fetched: &Fetched) -> String {
     for sibling in siblings {
         let Sibling { value, dot, time, .. } = sibling;
         let size = text::bytes(value.len() as u64);
+        let left = time_left(sibling).map(|left| format!("  {left}")).unwrap_or_default();
         // Writing to a string cannot fail.
-        let _ =
-            writeln!(text, "  {}  {}  {size}  {dot}", preview(value), text::utc(time.wall_ms()));
+        let _ = writeln!(
+            text,
+            "  {}  {}  {size}  {dot}{left}",
+            preview(value),
+            text::utc(time.wall_ms())
+        );
     }
     text + "to resolve them: `get --json` prints all values and a context; merge the values, then `put` the result with --context TOKEN"
 }

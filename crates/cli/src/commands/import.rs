@@ -9,18 +9,17 @@ use dynkv_client::{Client, Error};
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use crate::address::Address;
 use crate::commands::bucket::change_of;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::import::ndjson::Header;
 use crate::import::pass::{self, End, Limits, Processed};
-use crate::import::room::Room;
-use crate::import::rule::{Decision, Known, decide, holds};
+use crate::import::room::{Room, set_ttl};
 use crate::import::source::Source;
 use crate::import::tally::{Tally, Written};
-use crate::import::{Entry, Item, ItemError, Target, Version};
+use crate::import::write::{read_back, write};
+use crate::import::{Entry, Item, ItemError, Target};
 use crate::nodes::wait_until_known;
 use crate::signals::Stop;
 use crate::{output, text};
@@ -43,6 +42,7 @@ const IN_FLIGHT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// export stays as it is, and older versions are replaced. An entry without times is a new value,
 /// and replaces what the key holds. Buckets that were never set get the properties that they had
 /// when they were exported. Limits that an exported key exceeds are raised until the import ends.
+/// Exported values expire when they would have, and those that have expired are left out.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
     /// A file of JSON lines, or a folder
@@ -112,8 +112,8 @@ impl Import {
                 source.total_bytes(),
                 "{bar:30} {bytes}/{total_bytes} {msg}, {binary_bytes_per_sec}, {eta} left",
             );
+            let room = Room::new(opened.header().map(|it| it.ttls_ms.clone()).unwrap_or_default());
             let items = opened.items(target.clone());
-            let room = Room::default();
             let mut end = self
                 .write_all(&client, is_export.then_some(&room), items, &bar, &mut tally, &mut stop)
                 .await;
@@ -211,6 +211,7 @@ impl Import {
                 "stored_bytes": tally.stored_bytes,
                 "unchanged": tally.unchanged,
                 "newer": tally.newer,
+                "expired": tally.expired,
                 "refused": tally.refused,
                 "unknown": tally.unknown,
                 "siblings_replaced": tally.siblings_replaced,
@@ -229,6 +230,7 @@ impl Import {
             );
             for (number, what) in [
                 (tally.newer, "changed or deleted since the export"),
+                (tally.expired, "expired"),
                 (tally.siblings_replaced, "siblings replaced"),
                 (tally.refused, "refused"),
                 (tally.unknown, "unknown"),
@@ -263,12 +265,16 @@ impl Import {
 /// Sets the properties of the buckets in an export that have none of their own yet.
 async fn set_properties(client: &Client, header: &Header) -> Result<(), CliError> {
     let view = client.view();
-    let is_set = |name: &str| view.buckets().iter().any(|(set, _)| set == name);
+    let is_set = |name: &str| view.buckets().is_set(name);
     let mut changes = Vec::new();
     for properties in &header.buckets {
         let mut change = change_of(properties)?;
         if !is_set(&change.bucket) {
             let replicas = view.membership().replicas();
+            // A dropped bucket keeps it.
+            if view.buckets().iter().any(|(name, _)| name == change.bucket) {
+                change.conflict = None;
+            }
             lower_quorums(&mut change, replicas);
             view.buckets().preview(&change, replicas).map_err(|error| {
                 CliError::Usage(format!(
@@ -277,6 +283,13 @@ async fn set_properties(client: &Client, header: &Header) -> Result<(), CliError
                 ))
             })?;
             changes.push(change);
+        }
+    }
+    // First, because a repeated import leaves a bucket with properties as it is.
+    for (bucket, ttl_ms) in &header.ttls_ms {
+        if !is_set(bucket) && view.buckets().ttl_ms(bucket).is_none() {
+            let what = format!("import: the ttl of bucket {bucket} must be set first");
+            set_ttl(client, bucket, Some(*ttl_ms)).await.map_err(CliError::of(what))?;
         }
     }
     for change in &changes {
@@ -303,50 +316,4 @@ fn lower_quorums(change: &mut BucketChange, replicas: u8) {
             ));
         }
     }
-}
-
-/// Writes an entry, unless the key holds it already, or was changed since its export.
-async fn write(
-    client: Client,
-    room: Option<&Room>,
-    entry: Entry,
-    timeout: Duration,
-    replace_newer: bool,
-) -> Result<Written, Error> {
-    let Address { bucket, key } = &entry.address;
-    let current = client.get(bucket, key.clone()).timeout(timeout).await?;
-    match decide(&entry, &Known::of(&current), replace_newer) {
-        Decision::Unchanged => return Ok(Written::Unchanged),
-        Decision::Newer => return Ok(Written::Newer),
-        Decision::Write => {}
-    }
-    if let Some(room) = room {
-        room.make(&client, &entry).await?;
-    }
-    let Entry { address: Address { bucket, key }, versions } = entry;
-    let all = versions.len();
-    for (written, version) in versions.into_iter().enumerate() {
-        let Version { value, content_type, meta, .. } = version;
-        // All with the context of the read: they replace what it found, but not each other.
-        let put = client.put(&bucket, key.clone(), value).context(&current.context);
-        let put = meta.into_iter().fold(put, |put, (name, value)| put.meta(name, value));
-        put.content_type(content_type).timeout(timeout).await.map_err(|error| match written {
-            0 => error,
-            _ => Error::Unknown {
-                code: None,
-                node: None,
-                put_id: None,
-                message: format!("{written} of {all} siblings are stored, then: {error}"),
-            },
-        })?;
-    }
-    let siblings = current.siblings.len();
-    Ok(Written::Stored { siblings_replaced: if siblings > 1 { siblings } else { 0 } })
-}
-
-/// Whether the key holds the entry. Siblings that other clients have written since do not matter.
-async fn read_back(client: Client, entry: Entry, timeout: Duration) -> Result<bool, Error> {
-    let Address { bucket, key } = &entry.address;
-    let current = client.get(bucket, key.clone()).timeout(timeout).await?;
-    Ok(holds(&entry, &Known::of(&current)))
 }

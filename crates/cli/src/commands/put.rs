@@ -1,10 +1,12 @@
 //! `dyn put`
 
 use clap::Args;
+use dynkv_client::proto::{Digest, Lifetime};
 use dynkv_client::{Client, Context, Fetched, Trace};
 
 use crate::address::Address;
 use crate::connection::{Connection, block_on};
+use crate::data_args::{parse_tag, parse_ttl};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::quorum::{WriteQuorum, with_quorum};
@@ -17,6 +19,9 @@ use crate::{json, output, text};
 /// Reads the key first and replaces what it holds, siblings included. If another client writes the
 /// key at the same moment, both values are kept, as siblings. With --context the value replaces
 /// exactly what the context covers, with --blind it replaces nothing.
+///
+/// If the condition of --if-absent or --if-tag does not hold, nothing is written, and the exit code
+/// is 3. Of several racing writers one wins, as long as the nodes agree which of them are up.
 #[derive(Debug, Args)]
 pub(crate) struct Put {
     /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
@@ -31,6 +36,16 @@ pub(crate) struct Put {
     /// Add the value to what is there, without reading it first
     #[arg(long)]
     blind: bool,
+    /// Write only if the key has no value
+    #[arg(long, conflicts_with_all = ["blind", "if_tag"])]
+    if_absent: bool,
+    /// Write only if the key still has the values with this tag; `get --json` prints it
+    #[arg(long, value_name = "TAG", value_parser = parse_tag, conflicts_with = "blind")]
+    if_tag: Option<Digest>,
+    /// Let the value expire after this time, for example 30m or 7d; none for never [default: the
+    /// bucket's]
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    ttl: Option<Lifetime>,
     /// A MIME type to store with the value
     #[arg(long, value_name = "TYPE", default_value = "", hide_default_value = true)]
     content_type: String,
@@ -61,8 +76,10 @@ impl Put {
             let client = self.connection.client().await?;
             let limit = client.view().buckets().get(&address.bucket).value_bytes_max;
             let value = source.read(&address.bucket, u64::from(limit))?;
+            let if_tag = self.if_tag.or(self.if_absent.then(Digest::default));
             let (context, replaced) = match given {
-                None if !self.blind => {
+                // A conditional write replaces all values without a context.
+                None if !self.blind && if_tag.is_none() => {
                     let current = read_current(&client, &address, trace.as_ref()).await?;
                     (Some(current.context), Some(current.siblings.len()))
                 }
@@ -71,7 +88,11 @@ impl Put {
 
             let mut put = client
                 .put(&address.bucket, address.key.clone(), value)
-                .content_type(&self.content_type);
+                .content_type(&self.content_type)
+                .lifetime(self.ttl.unwrap_or_default());
+            if let Some(tag) = if_tag {
+                put = put.if_tag(tag);
+            }
             if let Some(context) = &context {
                 put = put.context(context);
             }
@@ -95,7 +116,8 @@ impl Put {
                 note_duplicate(&address);
             }
             if self.json {
-                let stored = json::stored(&address, &stored, replaced);
+                let tag = serde_json::json!({"tag": stored.tag().to_string()});
+                let stored = json::merged(json::stored(&address, &stored, replaced), tag);
                 output::json(&trace::add(stored, trace.as_ref()))?;
             } else {
                 let (nodes, disks) = (text::count(stored.replicas.into(), "node"), stored.durable);

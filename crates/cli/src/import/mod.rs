@@ -6,11 +6,12 @@ pub(crate) mod room;
 pub(crate) mod rule;
 pub(crate) mod source;
 pub(crate) mod tally;
+pub(crate) mod write;
 
 use std::collections::BTreeMap;
 
 use dynkv_client::proto::{
-    Actor, BucketProperties, Buckets, DEFAULT_BUCKET, KEY_BYTES_MAX, VALUE_BYTES_MAX,
+    Actor, BucketProperties, Buckets, DEFAULT_BUCKET, Element, KEY_BYTES_MAX, VALUE_BYTES_MAX,
     check_bucket_name,
 };
 use dynkv_client::vclock::Dot;
@@ -63,6 +64,28 @@ pub(crate) struct Version {
     pub(crate) time_ms: Option<u64>,
     /// The name of the version in the cluster from which it was exported.
     pub(crate) dot: Option<Dot<Actor>>,
+    /// When it expires, in milliseconds since 1970.
+    pub(crate) expires_ms: Option<u64>,
+    /// What it means, if it is part of a map.
+    pub(crate) element: Option<Element>,
+}
+
+impl Version {
+    /// Makes it a value of `field`, if there is one, or its increment by `amount`.
+    fn in_field(self, field: Option<String>, amount: Option<i64>) -> Result<Version, &'static str> {
+        let Some(field) = field else {
+            return if amount.is_some() { Err("an increment needs a field") } else { Ok(self) };
+        };
+        if self.expires_ms.is_some() || !self.content_type.is_empty() || !self.meta.is_empty() {
+            return Err("a field of a map cannot have expiry, a content type or metadata");
+        }
+        if amount.is_some_and(|amount| self.value != amount.to_string().as_bytes()) {
+            return Err("the value of an increment must be its amount");
+        }
+        let value = amount.is_none().then(|| self.value.clone().into());
+        let element = Element { field, value, amount: amount.unwrap_or(0) };
+        Ok(Version { element: Some(element), ..self })
+    }
 }
 
 /// Why an item is not imported.
@@ -94,6 +117,15 @@ pub(crate) enum ItemError {
 }
 
 impl Entry {
+    /// Its versions that are part of a map.
+    pub(crate) fn elements(&self) -> impl Iterator<Item = &Element> {
+        self.versions.iter().filter_map(|version| version.element.as_ref())
+    }
+
+    pub(crate) fn is_map(&self) -> bool {
+        self.elements().next().is_some()
+    }
+
     /// The bytes of all values.
     pub(crate) fn value_bytes(&self) -> u64 {
         self.versions.iter().map(|version| version.value.len() as u64).sum()

@@ -19,6 +19,9 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// The version of the format that `dyn export` writes.
 pub(crate) const EXPORT_FORMAT: u32 = 1;
 
+/// The format of an export that may have expiry or maps.
+pub(crate) const EXPORT_FORMAT_OF_DATA: u32 = 2;
+
 /// The beginning of the first line of an export.
 const HEADER_START: &[u8] = b"{\"dynkv_export\"";
 
@@ -36,6 +39,9 @@ const SIBLING_LINE_BYTES: u64 = 40 * 1024 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct Header {
     dynkv_export: u32,
+    /// The default lifetimes of buckets.
+    #[serde(default)]
+    pub(crate) ttls_ms: BTreeMap<String, u64>,
     /// The properties of buckets, as `dyn bucket show --json` prints them.
     #[serde(default)]
     pub(crate) buckets: Vec<Map<String, Value>>,
@@ -72,6 +78,12 @@ struct Line {
     _home_replicas: Option<IgnoredAny>,
     #[serde(rename = "homes")]
     _homes: Option<IgnoredAny>,
+    #[serde(rename = "tag")]
+    _tag: Option<IgnoredAny>,
+    #[serde(rename = "concurrent_delete")]
+    _concurrent_delete: Option<IgnoredAny>,
+    #[serde(rename = "fields")]
+    _fields: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
@@ -85,6 +97,11 @@ struct SiblingLine {
     meta: BTreeMap<String, String>,
     time_ms: Option<u64>,
     dot: Option<String>,
+    expires_ms: Option<u64>,
+    field: Option<String>,
+    amount: Option<i64>,
+    #[serde(rename = "ttl_ms")]
+    _ttl_ms: Option<IgnoredAny>,
     #[serde(rename = "put_id")]
     _put_id: Option<IgnoredAny>,
 }
@@ -126,8 +143,11 @@ fn parse_line(line: &[u8], target: &Target) -> Result<Entry, ItemError> {
                     parse_dot(&dot).ok_or_else(|| syntax(format!("'{dot}' is not a dot")))
                 });
                 let (content_type, meta) = (sibling.content_type, sibling.meta);
-                let time_ms = sibling.time_ms;
-                Ok(Version { value, content_type, meta, time_ms, dot: dot.transpose()? })
+                let (time_ms, expires_ms, dot) =
+                    (sibling.time_ms, sibling.expires_ms, dot.transpose()?);
+                let version =
+                    Version { value, content_type, meta, time_ms, dot, expires_ms, element: None };
+                version.in_field(sibling.field, sibling.amount).map_err(syntax)
             };
             siblings.into_iter().map(version).collect::<Result<_, ItemError>>()?
         }
@@ -162,9 +182,9 @@ pub(crate) fn read_header(reader: &mut impl BufRead) -> io::Result<Option<Header
     reader.take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
     let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line);
     let header: Header = serde_json::from_slice(line)?;
-    if header.dynkv_export != EXPORT_FORMAT {
+    if !(EXPORT_FORMAT..=EXPORT_FORMAT_OF_DATA).contains(&header.dynkv_export) {
         return Err(io::Error::other(format!(
-            "it has format {}, and this version knows format {EXPORT_FORMAT}: use a newer version",
+            "it has format {}, and this version knows format {EXPORT_FORMAT_OF_DATA}: use a newer version",
             header.dynkv_export
         )));
     }
@@ -361,6 +381,9 @@ mod tests {
             r#"{"key": "k", "value_base64": "?"}"#,
             r#"{"key": "k", "value": "v", "ttl": 3}"#,
             r#"{"key": "k", "siblings": []}"#,
+            r#"{"key": "k", "siblings": [{"value": "1", "amount": 1}]}"#,
+            r#"{"key": "k", "siblings": [{"value": "x", "field": "f", "amount": 1}]}"#,
+            r#"{"key": "k", "siblings": [{"value": "x", "field": "f", "expires_ms": 5}]}"#,
             r#"{"key": "k", "value": "v", "siblings": [{"value": "w"}]}"#,
             r#"{"key": "k", "siblings": [{"value": "w", "dot": "x"}]}"#,
             r#"{"key": "k", "value": "v"} {"#,
@@ -428,7 +451,7 @@ mod tests {
         }
         let items = read_export(&format!("{header}\n{end}\n{header}\n"));
         assert!(matches!(items[0].entry, Err(ItemError::Syntax { .. })), "{items:?}");
-        assert!(read_header(&mut &br#"{"dynkv_export":2}"#[..]).is_err());
+        assert!(read_header(&mut &br#"{"dynkv_export":3}"#[..]).is_err());
     }
 
     #[test]

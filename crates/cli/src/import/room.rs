@@ -1,11 +1,11 @@
 //! Raises the limits of buckets while an export is imported.
 //!
 //! Limits apply to new writes only. So a bucket may hold keys beyond them: they were lowered since,
-//! or replicas have merged their siblings.
+//! or replicas have merged their siblings. Likewise, it may hold maps that are older than its ttl.
 
 use std::collections::BTreeMap;
 
-use dynkv_client::proto::{BucketChange, BucketProperties};
+use dynkv_client::proto::{BucketChange, BucketProperties, BucketTtl, VALUE_BYTES_MAX};
 use dynkv_client::{Client, Error};
 use tokio::sync::Mutex;
 
@@ -16,23 +16,49 @@ use crate::{output, text};
 
 type Limits = BTreeMap<&'static str, u32>;
 
-/// The limits that were raised, by bucket, with their former values.
+/// The changes of buckets that an import has to undo.
 #[derive(Default)]
-pub(crate) struct Room(Mutex<BTreeMap<String, Limits>>);
+pub(crate) struct Room {
+    /// The limits that were raised, by bucket, with their former values.
+    raised: Mutex<BTreeMap<String, Limits>>,
+    /// The ttls in the export. Others were chosen for this cluster, and stay.
+    exported_ttls_ms: BTreeMap<String, u64>,
+    /// The ttls that were removed.
+    removed_ttls_ms: Mutex<BTreeMap<String, u64>>,
+}
 
 impl Room {
+    pub(crate) fn new(exported_ttls_ms: BTreeMap<String, u64>) -> Room {
+        Room { exported_ttls_ms, ..Room::default() }
+    }
+
     /// Raises the limits that `entry` exceeds. It must be within those that any bucket can have.
     pub(crate) async fn make(&self, client: &Client, entry: &Entry) -> Result<(), Error> {
         // Other entries wait until all nodes know the new limits.
-        let mut former = self.0.lock().await;
+        let mut former = self.raised.lock().await;
         let bucket = &entry.address.bucket;
         let BucketProperties { key_bytes_max, value_bytes_max, siblings_max, .. } =
             *client.view().buckets().get(bucket);
-        let value_bytes = entry.versions.iter().map(|version| version.value.len()).max();
+        let lengths = entry.versions.iter().map(|version| version.value.len());
+        let (value_bytes, siblings) = match entry.is_map() {
+            true => (lengths.sum::<usize>().min(VALUE_BYTES_MAX as usize), 0),
+            false => (lengths.max().unwrap_or(0), entry.versions.len()),
+        };
+        if entry.is_map()
+            && let Some(ttl_ms) = client.view().buckets().ttl_ms(bucket)
+            && self.exported_ttls_ms.get(bucket) == Some(&ttl_ms)
+        {
+            output::note(format_args!(
+                "bucket {bucket}: removing ttl={} until the import ends, because it has maps",
+                text::ttl(Some(ttl_ms))
+            ));
+            self.removed_ttls_ms.lock().await.insert(bucket.clone(), ttl_ms);
+            set_ttl(client, bucket, None).await?;
+        }
         for (name, limit, needed) in [
             ("key_bytes_max", key_bytes_max, entry.address.key.len()),
-            ("value_bytes_max", value_bytes_max, value_bytes.unwrap_or(0)),
-            ("siblings_max", siblings_max, entry.versions.len()),
+            ("value_bytes_max", value_bytes_max, value_bytes),
+            ("siblings_max", siblings_max, siblings),
         ] {
             if needed > limit as usize {
                 // Each change stays in the history, so there must be few.
@@ -50,7 +76,13 @@ impl Room {
     /// Gives the buckets their former limits.
     pub(crate) async fn restore(self, client: &Client) -> Result<(), CliError> {
         let mut failed = Vec::new();
-        for (bucket, limits) in self.0.into_inner() {
+        for (bucket, ttl_ms) in self.removed_ttls_ms.into_inner() {
+            if let Err(error) = set_ttl(client, &bucket, Some(ttl_ms)).await {
+                failed
+                    .push(format!("bucket {bucket} had ttl={} ({error})", text::ttl(Some(ttl_ms))));
+            }
+        }
+        for (bucket, limits) in self.raised.into_inner() {
             if let Err(error) = set(client, &bucket, &limits).await {
                 let limits = text::join(limits.iter().map(|(name, was)| format!("{name}={was}")));
                 failed.push(format!("bucket {bucket} had {limits} ({error})"));
@@ -64,6 +96,16 @@ impl Room {
             failed.join("; ")
         )))
     }
+}
+
+pub(crate) async fn set_ttl(
+    client: &Client,
+    bucket: &str,
+    ttl_ms: Option<u64>,
+) -> Result<(), Error> {
+    client.propose(BucketTtl { bucket: bucket.into(), ttl_ms }.to_change(), vec![]).await?;
+    wait_until_known(client).await;
+    Ok(())
 }
 
 async fn set(client: &Client, bucket: &str, limits: &Limits) -> Result<(), Error> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dynkv_client::Fetched;
-use dynkv_client::proto::{Actor, ContextToken};
+use dynkv_client::proto::{Actor, ChangeId, ContextToken, Element};
 use dynkv_client::vclock::{CausalContext, Dot};
 
 use super::{Entry, Version};
@@ -33,6 +33,8 @@ struct Held<'a> {
     value: &'a [u8],
     content_type: &'a str,
     meta: &'a BTreeMap<String, String>,
+    expires_ms: Option<u64>,
+    element: Option<&'a Element>,
 }
 
 impl<'a> Known<'a> {
@@ -41,11 +43,16 @@ impl<'a> Known<'a> {
             value: &sibling.value,
             content_type: &sibling.content_type,
             meta: &sibling.meta,
+            expires_ms: sibling.expires_ms,
+            element: sibling.element.as_ref(),
         });
         let siblings = held.collect();
         match ContextToken::decode(fetched.context.as_bytes()) {
             Ok(ContextToken { context, time, .. }) => {
-                Known { siblings, seen: context, time_ms: time.wall_ms() }
+                // A removal from a map leaves no version, only the id of its change.
+                let changes = context.actors().filter_map(ChangeId::of).map(ChangeId::time_ms);
+                let time_ms = changes.fold(time.wall_ms(), u64::max);
+                Known { siblings, seen: context, time_ms }
             }
             // The node has a newer version, with another format. The siblings tell almost as much.
             Err(_) => {
@@ -53,6 +60,20 @@ impl<'a> Known<'a> {
                 Known { siblings, seen: CausalContext::new(), time_ms: time_ms.unwrap_or(0) }
             }
         }
+    }
+
+    /// The versions of `entry` that the key lacks.
+    fn missing<'e>(&self, entry: &'e Entry) -> Vec<&'e Version> {
+        let mut unused: Vec<&Held<'_>> = self.siblings.iter().collect();
+        let is_missing = |version: &&Version| {
+            let found = unused.iter().position(|held| version.is(held));
+            // Two equal increments count twice.
+            if let Some(at) = found.filter(|_| version.element.is_some()) {
+                unused.remove(at);
+            }
+            found.is_none()
+        };
+        entry.versions.iter().filter(is_missing).collect()
     }
 
     fn has_seen(&self, dot: &Option<Dot<Actor>>) -> bool {
@@ -64,14 +85,17 @@ impl Version {
     fn is(&self, held: &Held<'_>) -> bool {
         // Only an export says everything about a version.
         let is_same = || held.content_type == self.content_type && *held.meta == self.meta;
-        held.value == self.value && (self.time_ms.is_none() || is_same())
+        let is_new = self.time_ms.is_none();
+        held.value == self.value
+            && held.element == self.element.as_ref()
+            && (is_new || is_same())
+            && (is_new && self.expires_ms.is_none() || held.expires_ms == self.expires_ms)
     }
 }
 
 /// Whether an import of `entry` is complete: the key has its versions, or newer ones.
 pub(crate) fn holds(entry: &Entry, known: &Known<'_>) -> bool {
-    let has = |version: &Version| known.siblings.iter().any(|sibling| version.is(sibling));
-    entry.versions.iter().all(has) || decide(entry, known, false) == Decision::Newer
+    known.missing(entry).is_empty() || decide(entry, known, false) == Decision::Newer
 }
 
 /// Decides what to do with `entry`. With `replace_newer`, the key gets the versions of the entry
@@ -79,10 +103,7 @@ pub(crate) fn holds(entry: &Entry, known: &Known<'_>) -> bool {
 pub(crate) fn decide(entry: &Entry, known: &Known<'_>, replace_newer: bool) -> Decision {
     let versions = &entry.versions;
     let exported_at = versions.iter().map(|version| version.time_ms).max().flatten();
-    let missing: Vec<&Version> = versions
-        .iter()
-        .filter(|version| !known.siblings.iter().any(|sibling| version.is(sibling)))
-        .collect();
+    let missing = known.missing(entry);
     let Some(exported_at) = exported_at.filter(|_| !replace_newer) else {
         // A new value replaces all others.
         let is_all = missing.is_empty() && known.siblings.len() == versions.len();
@@ -95,8 +116,9 @@ pub(crate) fn decide(entry: &Entry, known: &Known<'_>, replace_newer: bool) -> D
         return Decision::Newer;
     }
     // An import that was interrupted between two siblings leaves a part of the entry, which has
-    // a later time than the entry.
+    // a later time than the entry. A map is written at once.
     let is_part = !known.siblings.is_empty()
+        && !entry.is_map()
         && known.siblings.iter().all(|sibling| versions.iter().any(|version| version.is(sibling)));
     if !is_part && known.time_ms >= exported_at { Decision::Newer } else { Decision::Write }
 }
@@ -129,6 +151,8 @@ mod tests {
             value: value.as_bytes(),
             content_type: "",
             meta: &meta,
+            expires_ms: None,
+            element: None,
         });
         let seen = seen.split_whitespace().map(dot).collect();
         let known = Known { siblings: siblings.collect(), seen, time_ms };

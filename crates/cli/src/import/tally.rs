@@ -26,6 +26,8 @@ pub(crate) enum Written {
     Unchanged,
     /// The key was changed or deleted after the entry was exported.
     Newer,
+    /// All values of the entry have expired.
+    Expired,
 }
 
 /// Counts of what was done so far.
@@ -35,6 +37,7 @@ pub(crate) struct Tally {
     pub(crate) stored_bytes: u64,
     pub(crate) unchanged: u64,
     pub(crate) newer: u64,
+    pub(crate) expired: u64,
     pub(crate) refused: u64,
     pub(crate) unknown: u64,
     pub(crate) siblings_replaced: u64,
@@ -67,6 +70,7 @@ impl Tally {
                 match written {
                     Written::Unchanged => self.unchanged += 1,
                     Written::Newer => self.newer += 1,
+                    Written::Expired => self.expired += 1,
                     Written::Stored { siblings_replaced } => {
                         self.stored += 1;
                         self.stored_bytes += value_bytes;

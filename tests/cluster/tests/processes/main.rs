@@ -5,6 +5,7 @@ mod backup;
 mod bench;
 mod certificates;
 mod console;
+mod data;
 mod dev;
 mod disks;
 mod documents;

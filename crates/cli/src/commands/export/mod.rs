@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use clap::Args;
-use dynkv_client::proto::{Buckets, check_bucket_name};
+use dynkv_client::proto::{Buckets, Feature, check_bucket_name};
 use dynkv_client::{Client, Error, Fetched};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ use crate::address::Address;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::import::ndjson::EXPORT_FORMAT;
+use crate::import::ndjson::{EXPORT_FORMAT, EXPORT_FORMAT_OF_DATA};
 use crate::json;
 use crate::nodes::{ANSWER_WITHIN, ask_status};
 use crate::signals::Stop;
@@ -34,6 +34,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Lines are written in pieces of about this size.
 const PIECE_BYTES: usize = 256 * 1024;
 
+/// The first line names the format, which depends on the keys. So this many bytes of lines wait for
+/// a key that needs the later format. A longer export gets it in any case.
+const UNDECIDED_BYTES_MAX: usize = 8 * 1024 * 1024;
+
 /// Pieces that wait for stdout. Then the export waits as well.
 const PIECES_MAX: usize = 4;
 
@@ -43,10 +47,10 @@ const FAILURES_IN_A_ROW_MAX: u32 = 50;
 /// Export buckets as JSON lines, for `dyn import`
 ///
 /// Writes all keys of the buckets to stdout, or those of all buckets: one line for each key, with
-/// all siblings, their times, writers and metadata. The first line has the properties of the
-/// buckets. The last line, {"complete": true, ...}, says whether anything is missing; if so, the
-/// exit code is 5. Clients can read and write meanwhile. Each key is exported as it was at some
-/// moment during the export.
+/// all siblings, their times, writers, metadata and expiry, or with all elements of its map. The
+/// first line has the properties of the buckets. The last line, {"complete": true, ...}, says
+/// whether anything is missing; if so, the exit code is 5. Clients can read and write meanwhile.
+/// Each key is exported as it was at some moment during the export.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
     /// The buckets [default: all that contain keys]
@@ -119,12 +123,19 @@ impl Export {
 fn header(origin: Value, buckets: &Buckets, chosen: &[String]) -> Value {
     let is_chosen = |name: &str| chosen.is_empty() || chosen.iter().any(|chosen| chosen == name);
     let wanted = buckets.iter().filter(|(name, _)| is_chosen(name));
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let rest = json!({
-        "time_ms": now.as_millis() as u64,
+    let mut rest = json!({
+        "time_ms": now_ms(),
         "buckets": wanted.map(|(name, set)| json::bucket(name, set)).collect::<Vec<_>>(),
     });
-    json::merged(json::merged(json!({"dynkv_export": EXPORT_FORMAT}), origin), rest)
+    let mut format = EXPORT_FORMAT;
+    for (name, ttl_ms) in buckets.ttls_ms().filter(|(name, _)| is_chosen(name)) {
+        (format, rest["ttls_ms"][name]) = (EXPORT_FORMAT_OF_DATA, ttl_ms.into());
+    }
+    json::merged(json::merged(json!({"dynkv_export": format}), origin), rest)
+}
+
+fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
 /// A progress bar on stderr, unless the lines appear on the same terminal.
@@ -197,7 +208,10 @@ impl Run {
         }
         let origin = json!({"cluster": self.client.cluster()});
         let header = header(origin, self.client.view().buckets(), chosen);
-        self.writer.line(&header).await?;
+        self.writer.header = Some(header);
+        if !self.client.view().features().is_enabled(Feature::Data) {
+            self.writer.write_header(false);
+        }
         Ok(buckets)
     }
 
@@ -262,6 +276,10 @@ impl Run {
             Ok(fetched) => {
                 self.problems.in_a_row = 0;
                 self.keys += 1;
+                if fetched.siblings.iter().any(|it| it.expires_ms.is_some() || it.element.is_some())
+                {
+                    self.writer.write_header(true);
+                }
                 let written = self.writer.line(&json::exported(&address, &fetched)).await?;
                 self.bar.inc(written as u64);
                 self.bar.set_message(text::count(self.keys, "key"));
@@ -313,6 +331,8 @@ impl Run {
 
 /// Writes lines to stdout on a thread of its own: a slow reader must not block the connections.
 struct Writer {
+    /// The first line, while its format is undecided.
+    header: Option<Value>,
     piece: Vec<u8>,
     pieces: Option<mpsc::Sender<Vec<u8>>>,
     thread: Option<JoinHandle<io::Result<()>>>,
@@ -329,7 +349,24 @@ impl Writer {
             }
             out.flush()
         });
-        Writer { piece: Vec::new(), pieces: Some(pieces), thread: Some(thread), bytes: 0 }
+        Writer {
+            header: None,
+            piece: Vec::new(),
+            pieces: Some(pieces),
+            thread: Some(thread),
+            bytes: 0,
+        }
+    }
+
+    /// Puts the first line in front of the others, unless that is done.
+    fn write_header(&mut self, needs_data: bool) {
+        let Some(mut header) = self.header.take() else { return };
+        if needs_data {
+            header["dynkv_export"] = EXPORT_FORMAT_OF_DATA.into();
+        }
+        let line = format!("{header}\n");
+        self.bytes += line.len() as u64;
+        self.piece.splice(..0, line.into_bytes());
     }
 
     /// Returns the length of the line.
@@ -340,7 +377,10 @@ impl Writer {
         self.piece.push(b'\n');
         let written = self.piece.len() - before;
         self.bytes += written as u64;
-        if self.piece.len() >= PIECE_BYTES {
+        if self.piece.len() >= UNDECIDED_BYTES_MAX {
+            self.write_header(true);
+        }
+        if self.header.is_none() && self.piece.len() >= PIECE_BYTES {
             self.send().await?;
         }
         Ok(written)
@@ -357,6 +397,7 @@ impl Writer {
 
     /// Waits until everything is written. Returns the number of bytes.
     async fn finish(&mut self) -> Result<u64, CliError> {
+        self.write_header(false);
         self.send().await?;
         self.pieces = None;
         self.join()?;

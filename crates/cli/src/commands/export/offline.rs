@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::address::Address;
 use crate::error::CliError;
 use crate::exit::Exit;
+use crate::import::ndjson::EXPORT_FORMAT_OF_DATA;
 use crate::{json, text};
 
 #[derive(Debug, thiserror::Error)]
@@ -46,19 +47,26 @@ pub(super) fn run(path: &Path, chosen: &[String]) -> Result<Exit, CliError> {
 fn write(copy: &NodeCopy, path: &Path, chosen: &[String]) -> Result<(u64, String), Failure> {
     let mut out = BufWriter::with_capacity(super::PIECE_BYTES, io::stdout().lock());
     let origin = json!({"copy_of": path.to_string_lossy()});
-    writeln!(
-        out,
-        "{}",
-        super::header(origin, &copy.buckets().cloned().unwrap_or_default(), chosen)
-    )?;
+    let mut header = super::header(origin, &copy.buckets().cloned().unwrap_or_default(), chosen);
+    let is_chosen = |bucket: &String| chosen.is_empty() || chosen.contains(bucket);
+    let now_ms = super::now_ms();
+    // A pass of its own, because the format is in the first line.
+    copy.scan::<Failure>(|bucket, _, state| {
+        let mut live = state.visible_at(now_ms).filter(|_| is_chosen(&bucket));
+        if live.any(|(_, version)| version.expires_ms().is_some() || version.is_element()) {
+            header["dynkv_export"] = EXPORT_FORMAT_OF_DATA.into();
+        }
+        Ok(())
+    })?;
+    writeln!(out, "{header}")?;
     let mut keys = 0;
     let is_intact = copy.scan::<Failure>(|bucket, key, state| {
-        if !state.is_absent() && (chosen.is_empty() || chosen.contains(&bucket)) {
+        if state.visible_at(now_ms).next().is_some() && is_chosen(&bucket) {
             keys += 1;
             writeln!(
                 out,
                 "{}",
-                json::exported_state(&Address { bucket, key: key.into() }, &state)
+                json::exported_state(&Address { bucket, key: key.into() }, &state, now_ms)
             )?;
         }
         Ok(())

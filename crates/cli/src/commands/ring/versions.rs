@@ -129,7 +129,9 @@ impl Versions {
 fn versions_text(versions: &[Version]) -> String {
     text::join(versions.iter().map(|version| {
         let size = if version.tombstone { "deleted".into() } else { text::bytes(version.bytes) };
-        format!("{} {size}", version.dot)
+        let field = version.field.as_ref().map(|field| format!(" of {field:?}"));
+        let expiry = version.expires_ms.map(|ms| format!(" until {}", text::utc(ms)));
+        format!("{} {size}{}{}", version.dot, field.unwrap_or_default(), expiry.unwrap_or_default())
     }))
 }
 

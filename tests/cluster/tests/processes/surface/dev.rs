@@ -31,6 +31,7 @@ fn gateway_keeps_its_fields_and_statuses() {
     let mut dev = Dev { shell, http: ready["http"].as_str().unwrap().parse().unwrap() };
     dev.use_keys();
     dev.run_commands();
+    dev.use_data_commands();
     dev.read_reports();
     dev.follow_events();
     dev.change_members();
@@ -114,6 +115,25 @@ impl Dev {
                     --ca ca.pem --certificate m.pem --key m.key";
         shell.start(node, "\"http\"");
         shell.run("repair start --wait");
+    }
+
+    fn use_data_commands(&mut self) {
+        // The binaries of earlier releases lack them.
+        if self.shell.run("map --help").code != Some(0) {
+            return;
+        }
+        let shell = &mut self.shell;
+        shell.json("map assign | m/k milk 1");
+        shell.json("map increment | m/k milk");
+        shell.json("map get | m/k");
+        shell.json("bucket set m | ttl=1h");
+        shell.json("put --ttl 1h | m/v v --if-absent");
+        shell.json("get | m/v");
+        let export = shell.run("export m").ok();
+        shell.note("export m", &export);
+        shell.json("bucket empty | m --prefix v --confirm m");
+        self.http(200, "DELETE /v1/buckets/m?confirm=m&prefix=x&timeout=30s", "");
+        self.shell.json("bucket drop | m --confirm m");
     }
 
     fn read_reports(&mut self) {

@@ -1,0 +1,204 @@
+//! `dyn map`
+
+use clap::{Args, Subcommand};
+use dynkv_client::proto::ChangeId;
+use dynkv_client::{ChangeMap, MapContext};
+use serde_json::json;
+
+use crate::address::Address;
+use crate::connection::{Connection, block_on};
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::quorum::{WriteQuorum, with_quorum};
+use crate::value::ValueSource;
+use crate::{fields, json, output, text};
+
+/// Read and change maps and sets, which the store merges
+///
+/// A map has fields, each with a value or a quantity. A set is a map whose values are empty.
+/// Concurrent changes make no siblings: increments add up, and an assignment or a removal replaces
+/// only what it has read. A bucket with a ttl cannot hold maps.
+#[derive(Debug, Args)]
+pub(crate) struct Map {
+    #[command(subcommand)]
+    command: MapCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum MapCommand {
+    Get(Get),
+    /// Add members to a set
+    Add {
+        #[command(flatten)]
+        change: Change,
+        /// The members
+        #[arg(required = true, value_name = "MEMBER")]
+        members: Vec<String>,
+    },
+    /// Give a field a value; a whole number sets its quantity
+    Assign {
+        #[command(flatten)]
+        change: Change,
+        /// The field
+        field: String,
+        /// The value: the text itself, @FILE, or - for stdin
+        #[arg(allow_negative_numbers = true)]
+        value: String,
+    },
+    /// Change the quantity of a field
+    Increment {
+        #[command(flatten)]
+        change: Change,
+        /// The field
+        field: String,
+        /// The number to add; it may be negative
+        #[arg(allow_negative_numbers = true, default_value_t = 1)]
+        amount: i64,
+    },
+    /// Remove fields of a map, or members of a set
+    Remove {
+        #[command(flatten)]
+        change: Change,
+        /// The fields or members
+        #[arg(required = true, value_name = "FIELD")]
+        fields: Vec<String>,
+    },
+    /// Remove all fields
+    Clear {
+        #[command(flatten)]
+        change: Change,
+    },
+}
+
+/// Print a line for each field: its name, a tab, and its value or quantity
+///
+/// Members of a set have only a name. Of concurrent values the latest is printed; --json has all.
+/// If there are no fields, the exit code is 1.
+#[derive(Debug, Args)]
+struct Get {
+    #[command(flatten)]
+    target: Target,
+    /// How many replicas must answer [default: the bucket's]
+    #[arg(short, value_name = "N", help_heading = "Quorum")]
+    r: Option<u8>,
+    /// How many of them must be home replicas [default: the bucket's]
+    #[arg(long, value_name = "N", help_heading = "Quorum")]
+    pr: Option<u8>,
+}
+
+#[derive(Debug, Args)]
+struct Target {
+    /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
+    key: String,
+    /// The key is written in hexadecimal
+    #[arg(long)]
+    key_hex: bool,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Args)]
+struct Change {
+    #[command(flatten)]
+    target: Target,
+    /// Replace only what this context covers; `map get --json` prints it [default: read the map]
+    #[arg(long, value_name = "TOKEN")]
+    context: Option<String>,
+    /// Repeat a change whose outcome is unknown, so that it takes effect once. Changes other than
+    /// increments need the same --context
+    #[arg(long, value_name = "ID")]
+    retry_of: Option<ChangeId>,
+    #[command(flatten)]
+    quorum: WriteQuorum,
+}
+
+impl Map {
+    pub(crate) fn run(self) -> Result<Exit, CliError> {
+        match self.command {
+            MapCommand::Get(get) => get.run(),
+            MapCommand::Add { change, members } => {
+                change.run(|map, _| Ok(members.into_iter().fold(map, ChangeMap::insert)))
+            }
+            MapCommand::Assign { change, field, value } => {
+                let source = ValueSource::parse(&value)?.open()?;
+                change
+                    .run(|map, (bucket, limit)| Ok(map.assign(field, source.read(bucket, limit)?)))
+            }
+            MapCommand::Increment { change, field, amount } => {
+                change.run(|map, _| Ok(map.increment(field, amount)))
+            }
+            MapCommand::Remove { change, fields } => {
+                change.run(|map, _| Ok(fields.into_iter().fold(map, ChangeMap::remove)))
+            }
+            MapCommand::Clear { change } => change.run(|map, _| Ok(map.clear())),
+        }
+    }
+}
+
+impl Get {
+    fn run(self) -> Result<Exit, CliError> {
+        let address = Address::parse(&self.target.key, self.target.key_hex)?;
+        let map = block_on(async {
+            let client = self.target.connection.client().await?;
+            let get = client.get(&address.bucket, address.key.clone());
+            let get = self.r.into_iter().fold(get, dynkv_client::Get::r);
+            let get = self.pr.into_iter().fold(get, dynkv_client::Get::pr);
+            get.await
+                .and_then(|read| read.map())
+                .map_err(CliError::of(format!("map get {address}")))
+        })?;
+        if self.target.json {
+            let more =
+                json!({"fields": fields::as_json(&map.fields), "context": map.context.to_string()});
+            output::json(&json::of_key(&address.bucket, &address.key, more))?;
+        } else if map.fields.is_empty() {
+            output::note(format_args!("dyn: {address} has no fields"));
+        } else {
+            output::data(fields::lines(&map.fields).as_bytes())?;
+        }
+        Ok(if map.fields.is_empty() { Exit::NotFound } else { Exit::Ok })
+    }
+}
+
+impl Change {
+    /// `edit` also gets the bucket, and its limit for values.
+    fn run(
+        self,
+        edit: impl FnOnce(ChangeMap, (&str, u64)) -> Result<ChangeMap, CliError>,
+    ) -> Result<Exit, CliError> {
+        let address = Address::parse(&self.target.key, self.target.key_hex)?;
+        let context: Option<MapContext> = self.context.as_deref().map(str::parse).transpose()?;
+        let stored = block_on(async {
+            let client = self.target.connection.client().await?;
+            let limit = client.view().buckets().get(&address.bucket).value_bytes_max;
+            let change = client.change(&address.bucket, address.key.clone());
+            let change = edit(change, (&address.bucket, limit.into()))?;
+            let change = context.iter().fold(change, ChangeMap::context);
+            let change = self.retry_of.into_iter().fold(change, ChangeMap::retry_of);
+            with_quorum!(change, self.quorum).await.map_err(|error| match &error {
+                dynkv_client::Error::Unknown { put_id: Some(id), .. } => CliError::Unknown(format!(
+                    "map {address}: {error}; an increment counts once if you repeat it within a minute with --retry-of {id}"
+                )),
+                _ => CliError::of(format!("map {address}"))(error),
+            })
+        })?;
+        if self.target.json {
+            let more = json!({
+                "id": stored.put_id.to_string(),
+                "replicas": stored.replicas,
+                "home_replicas": stored.homes,
+                "durable": stored.durable,
+            });
+            output::json(&json::of_key(&address.bucket, &address.key, more))?;
+        } else {
+            let (nodes, disks) = (text::count(stored.replicas.into(), "node"), stored.durable);
+            output::confirm(format_args!(
+                "changed {address}: acknowledged by {nodes} ({disks} from disk)"
+            ));
+        }
+        Ok(Exit::Ok)
+    }
+}

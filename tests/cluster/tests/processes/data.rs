@@ -1,0 +1,128 @@
+//! Expiry, conditions, maps and emptying on the command line, and through export and import.
+
+use std::fs;
+
+use dynkv_tests::{process::CommandOutput, wait::eventually};
+use serde_json::{Value, json};
+
+use crate::{fleet::Fleet, survival::runtime};
+
+fn run(fleet: &Fleet, line: &str) -> CommandOutput {
+    fleet.run(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn report(fleet: &Fleet, line: &str) -> Value {
+    let ran = run(fleet, &format!("{line} --json"));
+    serde_json::from_slice(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran:?}"))
+}
+
+#[test]
+fn commands_know_expiry_conditions_and_maps() {
+    let fleet = Fleet::start();
+    let run = |line: &str| run(&fleet, line);
+    run("put s/k v --ttl 101y").fails(2, "100y");
+    run("bucket set s r=1 ttl=0").fails(2, "ttl cannot be '0'");
+    assert!(run("bucket set s ttl=90m").ok().ends_with("\nttl=90m\n"));
+    assert!(run("bucket list").ok().ends_with("90m\n"));
+    assert!(run("cluster history").ok().contains("bucket s: ttl=90m"));
+    run("put s/k v --if-absent").ok();
+    run("put s/k w --if-absent").fails(3, "s/k");
+    assert!(run("get s/k").stderr.contains("s/k expires in 1h "));
+    assert!(run("ring locate s/k --versions").ok().contains(" until 20"));
+    let tag = |value: &Value| value["tag"].as_str().unwrap().to_owned();
+    let first = tag(&report(&fleet, "get s/k"));
+    let second = tag(&report(&fleet, &format!("put s/k w --ttl none --if-tag {first}")));
+    assert_eq!(run("get s/k").stderr, "");
+    run(&format!("delete s/k --if-tag {first}")).fails(3, "s/k");
+    run(&format!("delete s/k --if-tag {second}")).ok();
+    run("put s/k late --blind").ok();
+    assert!(run("get s/k").stderr.contains("was also deleted"));
+    assert_eq!(report(&fleet, "get s/k")["concurrent_delete"], true);
+
+    run("map add c/k gift old").ok();
+    run("map assign c/k milk 3").ok();
+    let context = report(&fleet, "map get c/k")["context"].as_str().unwrap().to_owned();
+    run("map increment c/k milk -1").ok();
+    run(&format!("map remove c/k old --context {context}")).ok();
+    let id = report(&fleet, "map increment c/k eggs 6")["id"].as_str().unwrap().to_owned();
+    run(&format!("map increment c/k eggs 6 --retry-of {id}")).ok();
+    assert_eq!(run("map get c/k").ok(), "eggs\t6\ngift\nmilk\t2\n");
+    assert_eq!(run("get c/k").ok(), "eggs\t6\ngift\nmilk\t2\n");
+    assert!(run("ring locate c/k --versions").ok().contains("of \"milk\""));
+    run("map get s/k").fails(2, "ordinary value");
+    run("map add s/new x").fails(2, "has a ttl");
+    run("map clear c/k").ok();
+    run("map get c/k").fails(1, "no fields");
+
+    run("bucket empty s").fails(2, "--confirm");
+    run("bucket drop s --confirm c").fails(2, "nothing was deleted");
+    assert_eq!(report(&fleet, "bucket empty s --prefix x --confirm s")["deleted"], 0);
+    assert!(run("bucket drop s --confirm s").stderr.starts_with("complete: deleted 1 key "));
+    assert_eq!(report(&fleet, "bucket list"), json!([]));
+}
+
+#[test]
+fn export_preserves_expiry_and_maps() {
+    let (mut from, to) = (Fleet::start(), Fleet::start());
+    for line in [
+        "put plain/k v",
+        "put s/never v",
+        "map assign s/cart note a",
+        "map increment s/cart milk 2",
+        "map increment s/cart milk 2",
+        "bucket set s ttl=1d siblings_max=2",
+        "put s/later v --meta by=me",
+        "put s/gone v --ttl 1ms",
+    ] {
+        run(&from, &format!("{line}{}", if line.starts_with('b') { "" } else { " -w 3 --dw 3" }))
+            .ok();
+    }
+    let context = report(&from, "map get s/cart")["context"].as_str().unwrap().to_owned();
+    for value in ["b", "c"] {
+        run(&from, &format!("map assign s/cart note {value} -w 3 --dw 3 --context {context}")).ok();
+    }
+    runtime().block_on(eventually("it expires", async || {
+        (run(&from, "get s/gone").code == Some(1)).then_some(())
+    }));
+    let state = |fleet: &Fleet| {
+        let expiry =
+            |key| report(fleet, &format!("get s/{key}"))["siblings"][0]["expires_ms"].clone();
+        let (fields, bucket) = (report(fleet, "map get s/cart"), report(fleet, "bucket show s"));
+        json!([expiry("never"), expiry("later"), fields["fields"], bucket])
+    };
+    let expected = state(&from);
+    assert!(expected[0].is_null() && expected[1].is_u64() && expected[3]["ttl_ms"] == 86_400_000);
+    assert!(expected[2]["milk"]["quantity"] == 4 && expected[2]["note"]["values"][1].is_string());
+    assert!(run(&from, "export plain").ok().starts_with(r#"{"dynkv_export":1,"#));
+    let online = run(&from, "export").ok();
+    from.kill(0);
+    let offline = from.run(&["export", "--from", &from.text("data-n1")]).stdout;
+    let offline = String::from_utf8(offline).unwrap();
+    let keys = |export: &str| {
+        assert!(export.starts_with(r#"{"dynkv_export":2,"#), "{export}");
+        assert!(!export.contains("gone") && !export.contains("\\u0000"), "{export}");
+        let mut keys: Vec<_> = export.lines().filter(|line| line.contains("\"key\"")).collect();
+        keys.sort_unstable();
+        keys.join("\n")
+    };
+    assert_eq!(keys(&online), keys(&offline));
+
+    let gone =
+        r#"{"bucket":"s","key":"gone","siblings":[{"value":"v","time_ms":5,"expires_ms":9}]}"#;
+    fs::write(to.path("export"), online.replacen('\n', &format!("\n{gone}\n"), 1)).unwrap();
+    let import = |options: &str| {
+        let done = report(&to, &format!("import {} {options}", to.text("export")));
+        assert!(done["expired"] == 1 && done["refused"] == 0 && done["different"] == 0, "{done}");
+        ["stored", "unchanged", "newer"].map(|name| done[name].as_u64().unwrap())
+    };
+    assert_eq!(import("--verify"), [4, 0, 0]);
+    assert_eq!(import("--replace-newer"), [0, 4, 0]);
+    assert_eq!(state(&to), expected);
+    run(&to, "get s/gone").fails(1, "does not exist");
+    run(&to, "map clear s/cart").ok();
+    assert_eq!(import("--verify"), [0, 3, 1]);
+    run(&to, "put s/cart value").ok();
+    run(&to, "bucket drop plain --confirm plain").ok();
+    assert_eq!(import("--replace-newer"), [2, 2, 0]);
+    assert_eq!(state(&to), expected);
+}
