@@ -28,6 +28,17 @@ def write(cluster: Cluster, name: str, count: int) -> list[str]:
     return [*values, carts, times, gone]
 
 
+def write_data(cluster: Cluster, name: str) -> list[str]:
+    """Writes expiring values and a map. Returns their keys."""
+    cluster.run(f"put sessions/{name} of-bucket -w 3")
+    cluster.run(f"put sessions/{name} never --blind --ttl none -w 3")
+    cluster.run(f"put plain/late-{name} late --ttl 90y --meta by=alice -w 3")
+    cluster.run(f"put plain/expired-{name} expired --ttl 1ms -w 3")
+    for edit in "add {} gift old", "assign {} milk 3", "increment {} milk 2", "remove {} old":
+        cluster.run(f"map {edit.format(f'maps/{name}')} -w 3")
+    return [f"sessions/{name}", f"plain/late-{name}", f"plain/expired-{name}", f"maps/{name}"]
+
+
 def recover(cluster: Cluster) -> None:
     """Restores the cluster, gives up two disks, and lets one of them return."""
 
@@ -68,6 +79,8 @@ def fill(cluster: Cluster, *, backups: bool, recoveries: bool) -> None:
     cluster.run("bucket set plain siblings_max=7 dw=2 grace_ms=3153600000000")
     keys = write(cluster, "first", 120)
     if recoveries:
+        cluster.run("bucket set sessions ttl=36500d")
+        keys += write_data(cluster, "first")
         # More than a memtable, so that there are blob files.
         keys += [f"plain/large{number}" for number in range(5)]
         for key in keys[-5:]:
@@ -86,6 +99,8 @@ def fill(cluster: Cluster, *, backups: bool, recoveries: bool) -> None:
     for key in keys[:10]:
         cluster.run(f"delete {key} -w 3")
     keys += write(cluster, "hinted", 10)
+    if recoveries:
+        keys += write_data(cluster, "hinted")
     save("keys.json", json.dumps([cluster.get(key) for key in keys]))
     save("hints.json", cluster.run("hints list --json", codes=(0, 5)))
     cluster.stop("n1")
@@ -105,7 +120,7 @@ def fill_dev(cluster: Cluster) -> None:
 def main() -> None:
     """Writes the fixture of one release."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("release", choices=[*COMMITS, "format-3"])
+    parser.add_argument("release", choices=[*COMMITS, "format-4"])
     parser.add_argument("--old", type=Path, help="`dyn` of that release, instead of building it")
     args = parser.parse_args()
     is_release = args.release in COMMITS

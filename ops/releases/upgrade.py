@@ -2,11 +2,13 @@
 """Upgrades five nodes of a release to this checkout, under checked reads and writes.
 
 The nodes restart one by one, and one of them goes back once. Those of 0.1.0 restart together.
+Then all features are enabled and used.
 Fails if a request fails, or if a read differs from the last acknowledged write.
 """
 
 import argparse
 import importlib
+import json
 import random
 import shutil
 import ssl
@@ -189,6 +191,43 @@ def check_refusal(cluster: Cluster, dyn: Path, node: str) -> None:
         raise RuntimeError("the refusal does not name the versions")
 
 
+def use_features(cluster: Cluster, new: Path) -> None:
+    """Checks the refusals, enables all features, and uses them."""
+
+    def run(words: str, *codes: int) -> str:
+        return cluster.run(words, new, codes or (0,))
+
+    def expect(what: str, found: object, wanted: object) -> None:
+        if found != wanted:
+            raise RuntimeError(f"{what} is {found!r} instead of {wanted!r}")
+
+    uses = [
+        "bucket set sessions ttl=1h",
+        "put sessions/short v --ttl 1s",
+        "put sessions/once v --if-absent",
+        "map increment carts/alice milk 2",
+        "bucket empty nothing --confirm nothing",
+    ]
+    for words in uses:
+        try:
+            said = run(words)
+        except RuntimeError as error:
+            said = str(error)
+        if "dyn cluster enable data" not in said:
+            raise RuntimeError(f"dyn {words} does not name the feature: {said}")
+    for feature in json.loads(run("cluster features --json"))["features"]:
+        print(run(f"cluster enable {feature['feature']}").strip(), flush=True)
+    for words in uses:
+        run(words)
+    run("put sessions/once w --if-absent", 3)
+    run("map increment carts/alice milk 3")
+    expect("the cart", run("map get carts/alice"), "milk\t5\n")
+    expect("the ttl", "ttl_ms" in cluster.get("sessions/once", new)["siblings"][0], wanted=True)
+    wait("expiry", lambda: not cluster.get("sessions/short", new)["siblings"])
+    expect("the drop", json.loads(run("bucket drop carts --confirm carts --json"))["deleted"], 1)
+    print("expiry, conditions, maps and emptying work", flush=True)
+
+
 def main() -> None:
     """Runs one upgrade."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -206,6 +245,9 @@ def main() -> None:
         cluster.run("bucket set b pr=2 pw=2")
         cluster.settle()
         writers = one_by_one(cluster, args.release, new) if rolls else all_at_once(cluster, new)
+        with load(writers) as step:
+            use_features(cluster, new)
+            step()
         for writer in writers:
             for key in writer.expected:
                 writer.check(key)

@@ -78,8 +78,20 @@ fn compare(fleet: &Fleet, keys: &Value, r: u8) -> usize {
                 client.get(text("bucket"), text("key")).r(r).pr(r).await.ok()
             })
             .await;
-            let now = |s: &Sibling| json!([str::from_utf8(&s.value).ok(), s.content_type, s.meta]);
-            let then = |s: &Value| json!([s["value"], s["content_type"], s["meta"]]);
+            let now = |s: &Sibling| {
+                let (value, element) = (str::from_utf8(&s.value).ok(), s.element.as_ref());
+                let amount = element.filter(|it| it.value.is_none()).map(|it| it.amount);
+                json!([
+                    value,
+                    s.content_type,
+                    s.meta,
+                    s.expires_ms,
+                    element.map(|it| &it.field),
+                    amount
+                ])
+            };
+            let names = ["value", "content_type", "meta", "expires_ms", "field", "amount"];
+            let then = |s: &Value| json!(names.map(|name| &s[name]));
             let mut found: Vec<_> = fetched.siblings.iter().map(now).collect();
             let mut expected: Vec<_> =
                 key["siblings"].as_array().unwrap().iter().map(then).collect();
@@ -96,14 +108,15 @@ fn compare(fleet: &Fleet, keys: &Value, r: u8) -> usize {
 
 #[test]
 fn data_directories_open_whole() {
-    for release in RELEASES.into_iter().chain(["format-2", "format-3"]) {
+    for release in RELEASES.into_iter().chain(["format-2", "format-3", "format-4"]) {
         let (_turn, mut fleet) = unpack(release);
         let keys = file(&fleet, "keys.json");
         let all = keys.as_array().unwrap();
         for name in ["data-n3", "data-n4"] {
             let said = fleet.run(&["node", "convert", "--data-dir", &fleet.text(name)]).ok();
-            assert_eq!(said.contains("already"), release == "format-3", "{said}");
-            assert_eq!(file(&fleet, &format!("{name}/node.json"))["format"], 3);
+            assert_eq!(said.contains("already"), release >= "format-3", "{said}");
+            let format = if release == "format-4" { 4 } else { 3 };
+            assert_eq!(file(&fleet, &format!("{name}/node.json"))["format"], format);
         }
         start(&mut fleet, &[0, 2, 3, 4]);
         // Garbage collection needs all members, so even the tombstones are as they were.
@@ -121,6 +134,15 @@ fn data_directories_open_whole() {
         }
         let founding = |node| file(&fleet, &format!("data-n{node}/node.json"))["founding"].clone();
         assert!(founding(1).is_string() && (2..=5).all(|node| founding(node) == founding(1)));
+
+        if release == "format-4" {
+            assert_eq!(
+                report(&fleet, &["bucket", "show", "sessions"])["ttl_ms"],
+                3_153_600_000_000_u64
+            );
+            fleet.run(&["map", "increment", "maps/hinted", "milk"]).ok();
+            assert_eq!(fleet.run(&["get", "maps/hinted"]).ok(), "gift\nmilk\t6\n");
+        }
 
         let cart = all.iter().find(|key| key["bucket"] == "carts").unwrap();
         let context = cart["context"].as_str().unwrap();
