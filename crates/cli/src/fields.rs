@@ -1,12 +1,9 @@
-//! The fields of a map, as lines and as JSON.
+//! The fields of a map, as lines of text.
 
 use std::collections::BTreeMap;
 
-use data_encoding::BASE64;
 use dynkv_client::Fetched;
 use dynkv_client::proto::Field;
-use dynkv_http::json::merged;
-use serde_json::{Value, json};
 
 use crate::text;
 
@@ -32,20 +29,4 @@ pub(crate) fn lines(fields: &BTreeMap<String, Field>) -> String {
         format!("{}{tab}{shown}\n", text::printable(name))
     };
     fields.iter().map(line).collect()
-}
-
-/// The same form as the HTTP gateway's.
-pub(crate) fn as_json(fields: &BTreeMap<String, Field>) -> Value {
-    let of = |field: &Field| {
-        let texts: Result<Vec<_>, _> = field.values.iter().map(|it| str::from_utf8(it)).collect();
-        let values = match texts {
-            Ok(texts) => json!({"value": texts.last(), "values": texts}),
-            Err(_) => {
-                let all: Vec<_> = field.values.iter().map(|value| BASE64.encode(value)).collect();
-                json!({"value_base64": all.last(), "values_base64": all})
-            }
-        };
-        merged(values, json!({"quantity": field.quantity()}))
-    };
-    Value::Object(fields.iter().map(|(name, field)| (name.clone(), of(field))).collect())
 }

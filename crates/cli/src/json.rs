@@ -9,28 +9,14 @@ use serde_json::{Map, Value, json};
 
 use crate::address::Address;
 use crate::compat::{self, Output};
-use crate::fields;
 
-pub(crate) use dynkv_http::json::{add_key, add_value, bucket, merged, of_key};
+pub(crate) use dynkv_http::json::{
+    add_key, add_value, bucket, bucket_with_ttl, fields, merged, of_key,
+};
 
 /// The output of `get --json`.
 pub(crate) fn fetched(address: &Address, fetched: &Fetched) -> Value {
-    let mut all = dynkv_http::json::fetched(&address.bucket, &address.key, fetched);
-    let objects = all["siblings"].as_array_mut().into_iter().flatten();
-    for (object, sibling) in objects.zip(&fetched.siblings) {
-        add_data(object, sibling.expires_ms, sibling.element.as_ref());
-        if let Some(ttl) = sibling.ttl {
-            object["ttl_ms"] = (ttl.as_millis() as u64).into();
-        }
-    }
-    all["tag"] = fetched.tag().to_string().into();
-    if fetched.concurrent_delete {
-        all["concurrent_delete"] = true.into();
-    }
-    if let Some(fields) = fields::of(fetched) {
-        all["fields"] = fields::as_json(&fields);
-    }
-    compat::extend(Output::Key, all)
+    compat::extend(Output::Key, dynkv_http::json::fetched(&address.bucket, &address.key, fetched))
 }
 
 /// Adds the members of a sibling that need format 2 of exports.

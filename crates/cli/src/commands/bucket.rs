@@ -182,8 +182,6 @@ impl List {
                 client.list_buckets().await.map_err(CliError::of("bucket list".to_owned()))?;
             let view = client.view();
             let buckets = dynkv_http::json::buckets(&found, view.buckets());
-            let buckets: Vec<_> =
-                buckets.into_iter().map(|it| with_ttl(it, view.buckets())).collect();
             if self.json {
                 output::json(&buckets.into())?;
             } else if buckets.is_empty() {
@@ -243,18 +241,10 @@ pub(crate) fn change_of(properties: &Map<String, Value>) -> Result<BucketChange,
     Ok(change)
 }
 
-/// Adds `ttl_ms` to the JSON form of a bucket that has a ttl.
-fn with_ttl(mut bucket: Value, buckets: &Buckets) -> Value {
-    if let Some(ttl_ms) = bucket["bucket"].as_str().and_then(|name| buckets.ttl_ms(name)) {
-        bucket["ttl_ms"] = ttl_ms.into();
-    }
-    bucket
-}
-
 fn print(bucket: &str, buckets: &Buckets, json: bool) -> Result<Exit, CliError> {
     let properties = buckets.get(bucket);
     if json {
-        output::json(&with_ttl(json::bucket(bucket, properties), buckets))?;
+        output::json(&json::bucket_with_ttl(bucket, buckets))?;
     } else {
         let lines = texts(properties).map(|(name, value)| format!("{name}={value}\n"));
         output::data(lines.concat().as_bytes())?;

@@ -152,7 +152,7 @@ impl Get {
         })?;
         if self.target.json {
             let more =
-                json!({"fields": fields::as_json(&map.fields), "context": map.context.to_string()});
+                json!({"fields": json::fields(&map.fields), "context": map.context.to_string()});
             output::json(&json::of_key(&address.bucket, &address.key, more))?;
         } else if map.fields.is_empty() {
             output::note(format_args!("dyn: {address} has no fields"));

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use dynkv_admin::empty::{Emptied, Emptying};
 use dynkv_client::Fetched;
 use dynkv_client::net::Right;
 use futures_util::StreamExt;
@@ -19,12 +20,14 @@ use super::message::{
     BatchReply, BatchRequest, ChangeMapReply, ChangeMapRequest, DeleteRequest, GetReply,
     GetRequest, ListEnd, ListReply, ListRequest, MapReply, PutRequest, WriteReply,
 };
+use super::message::{EmptyBucketEnd, EmptyBucketReply, EmptyBucketRequest};
 use super::timeout;
 use crate::access::Caller;
 use crate::address::Address;
 use crate::gateway::Inner;
 use crate::headers::etag;
 use crate::kv::batch::{self, Ended, Operation};
+use crate::kv::empty::{self, Step};
 use crate::kv::list::{End, Piece, pieces};
 use crate::kv::map::{Change, read_map};
 use crate::kv::read::{CHANGE_INTERVAL, ReadOptions, read};
@@ -115,6 +118,31 @@ impl store_server::Store for Store {
         let _part = self.gateway.budget.reserve(bytes).await?;
         change.options.timeout = timeout.map(|limit| limit.saturating_sub(begun.elapsed()));
         Ok(Response::new(change.run(&self.gateway.client).await?.into()))
+    }
+
+    type EmptyBucketStream = Messages<EmptyBucketReply>;
+
+    async fn empty_bucket(
+        &self,
+        request: Request<EmptyBucketRequest>,
+    ) -> Result<Response<Self::EmptyBucketStream>, Status> {
+        let caller = caller(&request);
+        let EmptyBucketRequest { bucket, confirm, prefix, drop } = request.into_inner();
+        let mut emptying = Emptying::new(bucket);
+        (emptying.prefix, emptying.drops) = (prefix.into(), drop);
+        let steps = empty::steps(&self.gateway, &caller, emptying, confirm.as_bytes()).await?;
+        let message = |step| {
+            let (progress, end) = match step {
+                Step::Running(progress) => (progress, None),
+                Step::Ended(Ok(Emptied { complete, progress, dropped, reason, .. })) => {
+                    let reason = reason.unwrap_or_default();
+                    (progress, Some(EmptyBucketEnd { complete, dropped, reason }))
+                }
+                Step::Ended(Err(error)) => return Err(Status::from(empty::problem(error))),
+            };
+            Ok(EmptyBucketReply { deleted: progress.deleted, failed: progress.failed, end })
+        };
+        Ok(Response::new(Box::pin(steps.map(message))))
     }
 
     type ListStream = Messages<ListReply>;

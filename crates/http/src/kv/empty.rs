@@ -9,11 +9,11 @@ use axum::http::Response;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use dynkv_admin::AdminError;
-use dynkv_admin::empty::{Emptying, Progress};
+use dynkv_admin::empty::{Emptied, Emptying, Progress};
 use dynkv_client::net::Right;
-use futures_util::stream;
+use futures_util::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::access::Caller;
 use crate::address::Query;
@@ -22,8 +22,53 @@ use crate::json::merged;
 use crate::kv::list::NDJSON;
 use crate::problem::Problem;
 
-/// The time between two lines. They also keep proxies from closing the connection.
-const LINE_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two steps. They also keep proxies from closing the connection.
+const STEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A part of the answer.
+pub(crate) enum Step {
+    Running(Progress),
+    Ended(Result<Emptied, AdminError>),
+}
+
+/// Checks a request, and returns its steps. The run ends when they are dropped.
+pub(crate) async fn steps(
+    gateway: &Inner,
+    caller: &Caller,
+    emptying: Emptying,
+    confirm: &[u8],
+) -> Result<impl Stream<Item = Step> + Send + use<>, Problem> {
+    let bucket = &emptying.bucket;
+    // The same rights as `dyn bucket empty` needs. The reasons in the answer name nodes.
+    caller.check(Right::Write(bucket))?;
+    caller.check(if emptying.drops { Right::Administer } else { Right::Inspect })?;
+    if confirm != bucket.as_bytes() {
+        return Err(Problem::invalid(format!(
+            "this deletes the keys of bucket {bucket:?} for good: repeat its name in confirm"
+        )));
+    }
+    emptying.check(&gateway.client).await.map_err(problem)?;
+    let (client, progress) = (gateway.client.clone(), Arc::new(Mutex::new(Progress::default())));
+    let latest = progress.clone();
+    let run =
+        Box::pin(async move { emptying.run(&client, |now| progress.lock().clone_from(now)).await });
+    Ok(stream::unfold(Some((run, latest)), |state| async move {
+        let (mut run, latest) = state?;
+        let ended = tokio::time::timeout(STEP_INTERVAL, &mut run).await;
+        let now = latest.lock().clone();
+        Some(match ended {
+            Ok(ended) => (Step::Ended(ended), None),
+            Err(_) => (Step::Running(now), Some((run, latest))),
+        })
+    }))
+}
+
+pub(crate) fn problem(error: AdminError) -> Problem {
+    match error {
+        AdminError::Request(_, source) => source.into(),
+        other => Problem::invalid(other.to_string()),
+    }
+}
 
 pub(crate) async fn empty(
     gateway: &Inner,
@@ -31,52 +76,25 @@ pub(crate) async fn empty(
     bucket: String,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    caller.check(Right::Write(&bucket))?;
-    // The same rights as `dyn bucket empty` needs. The reasons in the answer name nodes.
-    caller.check(Right::Inspect)?;
-    let emptying = parse(bucket, request)?;
-    if emptying.drops {
-        caller.check(Right::Administer)?;
-    }
-    emptying.check(&gateway.client).await.map_err(|error| match error {
-        AdminError::Request(_, source) => source.into(),
-        other => Problem::invalid(other.to_string()),
-    })?;
-    let (client, progress) = (gateway.client.clone(), Arc::new(Mutex::new(Progress::default())));
-    let latest = progress.clone();
-    // Part of the body, so that the run ends when the caller disconnects.
-    let run = Box::pin(async move {
-        match emptying.run(&client, |now| progress.lock().clone_from(now)).await {
-            Ok(emptied) => json!(emptied),
-            Err(error) => merged(
+    let query = Query::parse(&request.uri, &["confirm", "prefix", "drop", "timeout"])?;
+    let confirm = query.bytes("confirm").unwrap_or_default();
+    let lines = steps(gateway, caller, parse(bucket, &query)?, confirm).await?.map(|step| {
+        let line = match step {
+            Step::Running(progress) => json!(progress),
+            Step::Ended(Ok(emptied)) => json!(emptied),
+            Step::Ended(Err(error)) => merged(
                 json!(Progress::default()),
                 json!({"complete": false, "dropped": false, "reason": error.to_string()}),
             ),
-        }
-    });
-    let lines = stream::unfold(Some((run, latest)), |state| async move {
-        let (mut run, latest) = state?;
-        let (line, rest): (Value, _) = match tokio::time::timeout(LINE_INTERVAL, &mut run).await {
-            Ok(last) => (last, None),
-            Err(_) => {
-                let line = json!(*latest.lock());
-                (line, Some((run, latest)))
-            }
         };
-        Some((Ok::<_, Infallible>(format!("{line}\n")), rest))
+        Ok::<_, Infallible>(format!("{line}\n"))
     });
     let mut response = Response::new(Body::from_stream(lines));
     response.headers_mut().insert(CONTENT_TYPE, NDJSON);
     Ok(response)
 }
 
-fn parse(bucket: String, request: &Parts) -> Result<Emptying, Problem> {
-    let query = Query::parse(&request.uri, &["confirm", "prefix", "drop", "timeout"])?;
-    if query.bytes("confirm") != Some(bucket.as_bytes()) {
-        return Err(Problem::invalid(format!(
-            "this deletes the keys of bucket {bucket:?} for good: repeat its name in the parameter confirm"
-        )));
-    }
+fn parse(bucket: String, query: &Query) -> Result<Emptying, Problem> {
     let mut emptying = Emptying::new(bucket);
     emptying.prefix = match query.bytes("prefix") {
         // Probably a variable without a value.

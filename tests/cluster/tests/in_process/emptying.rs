@@ -39,7 +39,7 @@ async fn put_on_a_single_replica_is_deleted() {
 }
 
 #[tokio::test]
-async fn put_held_only_as_hints_is_deleted() {
+async fn silent_fallback_makes_a_run_incomplete() {
     let mut cluster = Cluster::start(5).await;
     let (homes, fallbacks) = cluster.homes("b", b"k");
     let client = cluster.client(Role::Writer).await;
@@ -62,12 +62,10 @@ async fn put_held_only_as_hints_is_deleted() {
     assert!(!emptied.complete && emptied.progress.deleted == 0, "{emptied:?}");
     assert!(emptied.reason.unwrap().contains(fallbacks[0].as_str()));
 
-    // A node that has just started measures its load before it delivers hints.
     for &fallback in &fallbacks {
         cluster.restart_in_place(fallback).await;
     }
     let client = cluster.client(Role::Writer).await;
-    eprintln!("TEMP pending {}", cluster.hints_for(homes[0]).await);
     let complete = async || Some(empty(&client).await).filter(|emptied| emptied.complete);
     dynkv_tests::wait::eventually("a run is complete", complete).await;
     cluster.wait_until_drained().await;

@@ -2,10 +2,13 @@
 
 use std::fs;
 
-use dynkv_tests::{process::CommandOutput, wait::eventually};
+use dynkv_tests::{
+    process::{CommandOutput, Process, command},
+    wait::eventually,
+};
 use serde_json::{Value, json};
 
-use crate::{fleet::Fleet, survival::runtime};
+use crate::{DYN, dev::Home, fleet::Fleet, survival::runtime};
 
 fn run(fleet: &Fleet, line: &str) -> CommandOutput {
     fleet.run(&line.split(' ').collect::<Vec<_>>())
@@ -70,17 +73,16 @@ fn export_preserves_expiry_and_maps() {
         "map assign s/cart note a",
         "map increment s/cart milk 2",
         "map increment s/cart milk 2",
-        "bucket set s ttl=1d siblings_max=2",
-        "put s/later v --meta by=me",
+        "put s/later v --meta by=me --ttl 2d",
         "put s/gone v --ttl 1ms",
     ] {
-        run(&from, &format!("{line}{}", if line.starts_with('b') { "" } else { " -w 3 --dw 3" }))
-            .ok();
+        run(&from, &format!("{line} -w 3 --dw 3")).ok();
     }
     let context = report(&from, "map get s/cart")["context"].as_str().unwrap().to_owned();
     for value in ["b", "c"] {
         run(&from, &format!("map assign s/cart note {value} -w 3 --dw 3 --context {context}")).ok();
     }
+    run(&from, "bucket set s ttl=1d siblings_max=2").ok();
     runtime().block_on(eventually("it expires", async || {
         (run(&from, "get s/gone").code == Some(1)).then_some(())
     }));
@@ -125,4 +127,37 @@ fn export_preserves_expiry_and_maps() {
     run(&to, "bucket drop plain --confirm plain").ok();
     assert_eq!(import("--replace-newer"), [2, 2, 0]);
     assert_eq!(state(&to), expected);
+}
+
+/// All members answer, and no home replica has the key: the fallback cannot deliver its hints.
+#[test]
+fn emptying_waits_for_a_put_in_hints() {
+    let home = Home::new();
+    let args = ["dev", "--json", "--nodes", "4"];
+    let mut dev = Process::start(command(DYN, home.dir.path()).args(args));
+    dev.wait_for("ready");
+    let place = home.json(&["ring", "locate", "b/k"]);
+    let fallback = place["fallbacks"][0]["node"].as_str().unwrap();
+    let replicas = [0, 1, 2].map(|at| place["home_replicas"][at]["node"].as_str().unwrap());
+    for replica in replicas {
+        home.json(&["dev", "stop", replica, "--graceful"]);
+    }
+    home.run(&["put", "b/k", "v", "--blind", "-w", "1", "--timeout", "30s"]).ok();
+    for replica in replicas {
+        home.json(&["dev", "cut", fallback, replica]);
+    }
+    for replica in replicas {
+        home.json(&["dev", "start", replica]);
+    }
+    let empty = || home.json(&["bucket", "empty", "b", "--confirm", "b"]);
+    let stalled = runtime().block_on(eventually("all members answer", async || {
+        Some(empty()).filter(|run| !run["reason"].to_string().contains("did not answer"))
+    }));
+    assert!(stalled["reason"].to_string().contains("still keeps hints"), "{stalled}");
+    home.json(&["dev", "heal"]);
+    runtime().block_on(eventually("a run is complete", async || {
+        (empty()["complete"] == true).then_some(())
+    }));
+    home.run(&["hints", "drain"]).ok();
+    home.run(&["get", "b/k", "-r", "3"]).fails(1, "does not exist");
 }

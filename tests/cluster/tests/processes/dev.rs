@@ -22,7 +22,7 @@ use crate::DYN;
 
 /// A home directory for `dyn dev`.
 pub(crate) struct Home {
-    dir: TempDir,
+    pub(crate) dir: TempDir,
 }
 
 impl Home {

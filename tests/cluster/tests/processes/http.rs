@@ -49,6 +49,8 @@ for call, request, code in [
 assert 0 < store.Get(dynkv.GetRequest(**session)).siblings[0].ttl_ms < 2_000_000
 store.Delete(dynkv.DeleteRequest(**session, context=read.context))
 assert store.Get(dynkv.GetRequest(**session)).concurrent_delete
+*_, last = store.EmptyBucket(dynkv.EmptyBucketRequest(bucket='sessions', confirm='sessions'))
+assert last.end.complete and last.deleted == 1, last
 ";
     let example = block("python") + data + large_siblings + refusals;
     std::fs::write(home.path().join("example.py"), example).unwrap();

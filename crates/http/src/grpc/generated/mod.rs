@@ -284,6 +284,44 @@ pub struct ChangeMapReply {
     pub durable: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EmptyBucketRequest {
+    #[prost(string, tag = "1")]
+    pub bucket: ::prost::alloc::string::String,
+    /// The name of the bucket again.
+    #[prost(string, tag = "2")]
+    pub confirm: ::prost::alloc::string::String,
+    /// Deletes only keys that begin with these bytes.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Also resets the properties, except `conflict`, if the run is complete. Needs an admin.
+    #[prost(bool, tag = "4")]
+    pub drop: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EmptyBucketReply {
+    /// The keys that were deleted so far.
+    #[prost(uint64, tag = "1")]
+    pub deleted: u64,
+    /// The keys that could not be read or deleted.
+    #[prost(uint64, tag = "2")]
+    pub failed: u64,
+    /// Only in the last message.
+    #[prost(message, optional, tag = "3")]
+    pub end: ::core::option::Option<EmptyBucketEnd>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EmptyBucketEnd {
+    /// Whether every put that was acknowledged before the request is deleted.
+    #[prost(bool, tag = "1")]
+    pub complete: bool,
+    /// Whether the properties were reset.
+    #[prost(bool, tag = "2")]
+    pub dropped: bool,
+    /// Why the run is not complete.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {
     /// Empty: the bucket `default`.
     #[prost(string, tag = "1")]
@@ -450,6 +488,21 @@ pub mod store_server {
             &self,
             request: tonic::Request<super::ChangeMapRequest>,
         ) -> std::result::Result<tonic::Response<super::ChangeMapReply>, tonic::Status>;
+        /// Server streaming response type for the EmptyBucket method.
+        type EmptyBucketStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::EmptyBucketReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Deletes the keys of a bucket, and reports the progress every second until the message with
+        /// `end`. Needs a writer of all buckets.
+        async fn empty_bucket(
+            &self,
+            request: tonic::Request<super::EmptyBucketRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::EmptyBucketStream>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the List method.
         type ListStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ListReply, tonic::Status>,
@@ -776,6 +829,52 @@ pub mod store_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/dynkv.v1.Store/EmptyBucket" => {
+                    #[allow(non_camel_case_types)]
+                    struct EmptyBucketSvc<T: Store>(pub Arc<T>);
+                    impl<
+                        T: Store,
+                    > tonic::server::ServerStreamingService<super::EmptyBucketRequest>
+                    for EmptyBucketSvc<T> {
+                        type Response = super::EmptyBucketReply;
+                        type ResponseStream = T::EmptyBucketStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EmptyBucketRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::empty_bucket(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EmptyBucketSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -119,7 +119,7 @@ impl Dev {
 
     fn use_data_commands(&mut self) {
         // The binaries of earlier releases lack them.
-        if self.shell.run("map --help").code != Some(0) {
+        if std::env::var_os("DYN_PINS_BINARY").is_some() {
             return;
         }
         let shell = &mut self.shell;
