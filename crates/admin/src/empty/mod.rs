@@ -107,8 +107,8 @@ impl Emptying {
         errors.into_iter().find(is_forbidden).map(self.refused()).map_or(Ok(()), Err)
     }
 
-    /// Deletes the keys, and calls `report` after each one. Later puts may stay. Dropping the future
-    /// stops the run; repeating it also deletes the puts since.
+    /// Deletes the keys, and calls `report` after each one. Later puts may stay. Dropping the
+    /// future stops the run; repeating it also deletes the puts since.
     ///
     /// # Errors
     /// [`AdminError`] if the run is refused. Nothing was deleted then.
