@@ -14,8 +14,9 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use thiserror::Error;
 
+use crate::credential::Credential;
 use crate::name::PeerName;
-use crate::verify::{CertificateError, certificate_error, expiry, read_name};
+use crate::verify::{CertificateError, certificate_error, expiry, read_name, tidy_pem};
 
 /// A certificate with its private key, and the certificate of the cluster's CA.
 ///
@@ -36,8 +37,7 @@ use crate::verify::{CertificateError, certificate_error, expiry, read_name};
 pub struct Identity(Arc<Inner>);
 
 struct Inner {
-    name: PeerName,
-    not_after: SystemTime,
+    credential: Credential,
     ca_not_after: SystemTime,
     key: Arc<CertifiedKey>,
     roots: Arc<RootCertStore>,
@@ -63,7 +63,8 @@ impl Identity {
         key_pem: &str,
     ) -> Result<Identity, IdentityError> {
         let chain = certificates("certificate", cert_pem)?;
-        let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(unreadable_key)?;
+        let key =
+            PrivateKeyDer::from_pem_slice(tidy_pem(key_pem).as_bytes()).map_err(unreadable_key)?;
         Identity::new(ca_pem, chain, key)
     }
 
@@ -78,7 +79,8 @@ impl Identity {
         cert_pem: &str,
         key_pem: &str,
     ) -> Result<Vec<Identity>, IdentityError> {
-        let keys = PrivateKeyDer::pem_slice_iter(key_pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let keys = PrivateKeyDer::pem_slice_iter(tidy_pem(key_pem).as_bytes())
+            .collect::<Result<Vec<_>, _>>();
         let keys = keys.map_err(unreadable_key)?;
         if keys.len() < 2 {
             return Ok(vec![Identity::from_pem(ca_pem, cert_pem, key_pem)?]);
@@ -101,7 +103,8 @@ impl Identity {
         let authorities = certificates("CA certificate", ca_pem)?;
         let roots = trust(&authorities)?;
         let secret = hmac::Key::new(hmac::HMAC_SHA256, key.secret_der());
-        let (name, not_after) = check(&chain, &roots, &provider)?;
+        let credential = check(&chain, &roots, &provider)?;
+        let name = &**credential.name();
         let mut ca_not_after = SystemTime::UNIX_EPOCH;
         for authority in &authorities {
             // While the CA is being replaced, only one of the two has issued the certificate.
@@ -115,25 +118,22 @@ impl Identity {
             other => IdentityError::Read { what: "private key", reason: other.to_string() },
         })?;
         let key = Arc::new(key);
-        Ok(Identity(Arc::new(Inner {
-            name,
-            not_after,
-            ca_not_after,
-            key,
-            roots,
-            provider,
-            secret,
-        })))
+        Ok(Identity(Arc::new(Inner { credential, ca_not_after, key, roots, provider, secret })))
     }
 
     /// The name in the certificate.
     pub fn name(&self) -> &PeerName {
-        &self.0.name
+        self.0.credential.name()
     }
 
-    /// When the certificate expires. After that, new connections from and to its holder fail.
+    /// The public facts of the certificate.
+    pub fn credential(&self) -> &Credential {
+        &self.0.credential
+    }
+
+    /// When the certificate expires. After that, connections from and to its holder end.
     pub fn not_after(&self) -> SystemTime {
-        self.0.not_after
+        self.0.credential.not_after()
     }
 
     /// When the certificate of the CA that issued the certificate expires. Peers do not check this:
@@ -162,10 +162,9 @@ impl Identity {
 
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Inner { name, not_after, .. } = &*self.0;
         f.debug_struct("Identity")
-            .field("name", name)
-            .field("not_after", not_after)
+            .field("name", self.name())
+            .field("not_after", &self.not_after())
             .finish_non_exhaustive()
     }
 }
@@ -239,7 +238,8 @@ pub(crate) fn certificates(
     pem: &str,
 ) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
     let read = |reason: String| IdentityError::Read { what, reason };
-    let found = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let found =
+        CertificateDer::pem_slice_iter(tidy_pem(pem).as_bytes()).collect::<Result<Vec<_>, _>>();
     let found = found.map_err(|error| read(error.to_string()))?;
     if found.is_empty() { Err(read("it contains no certificate".to_owned())) } else { Ok(found) }
 }
@@ -261,7 +261,7 @@ fn check(
     chain: &[CertificateDer<'static>],
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
-) -> Result<(PeerName, SystemTime), CertificateError> {
+) -> Result<Credential, CertificateError> {
     let unreadable = |reason: String| CertificateError::Unreadable { reason };
     let (leaf, intermediates) =
         chain.split_first().ok_or_else(|| unreadable("it is empty".to_owned()))?;
@@ -271,7 +271,7 @@ fn check(
         .map_err(|error| unreadable(error.to_string()))?
         .verify_client_cert(leaf, intermediates, now)
         .map_err(|error| certificate_error(&error))?;
-    let (name, not_after) = read_name(leaf)?;
+    let (name, _) = read_name(leaf)?;
     if name.is_node() {
         let algorithms = provider.signature_verification_algorithms.all;
         ParsedCertificate::try_from(leaf)
@@ -286,7 +286,7 @@ fn check(
             })
             .map_err(|error| certificate_error(&error))?;
     }
-    Ok((name, not_after))
+    Credential::read(leaf)
 }
 
 #[cfg(test)]
@@ -319,6 +319,19 @@ mod tests {
         ] {
             assert!(Identity::all_from_pem(ca.cert_pem(), certificates, keys).is_err());
         }
+    }
+
+    #[test]
+    fn pem_survives_editors() {
+        let ca = CertificateAuthority::create("c1").unwrap();
+        let issued = issue(&ca, Validity::default());
+        let saved = |pem: &str| format!("\u{feff}{}", pem.replace('\n', " \r\n\t"));
+        let (cert, key) = (saved(&issued.cert_pem), saved(&issued.key_pem));
+        let joined =
+            saved(CertificateAuthority::create("c1").unwrap().cert_pem()) + &saved(ca.cert_pem());
+        assert_eq!(Identity::all_from_pem(&joined, &cert, &key).unwrap().len(), 1);
+        let again = CertificateAuthority::from_pem(&saved(ca.cert_pem()), &saved(&ca.key_pem()));
+        assert_eq!(again.unwrap().cert_pem(), ca.cert_pem());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use dynkv_client::proto::{
     BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, BucketChange, BucketTtl, FEATURE_CHANGE_KIND,
-    FeatureChange, RecoveryChange,
+    FeatureChange, RecoveryChange, Revocation,
 };
 use dynkv_client::ring::{Change, Member};
 use serde::Serializer;
@@ -41,7 +41,7 @@ pub fn text(change: &Change) -> String {
                 format!("bucket {bucket}: {}", set.collect::<Vec<_>>().join(" "))
             }
             (None, Some(change)) => format!("the feature {} is enabled", change.name),
-            (None, None) => recovery(change).unwrap_or_else(|| {
+            (None, None) => recovery(change).or_else(|| revocation(change)).unwrap_or_else(|| {
                 format!(
                     "a change of kind {kind} ({}), which only newer versions know",
                     text::bytes(payload.len() as u64)
@@ -93,6 +93,10 @@ fn recovery(change: &Change) -> Option<String> {
         RecoveryChange::Restored(number) => format!("restored, as generation {number}"),
         _ => return None,
     })
+}
+
+fn revocation(change: &Change) -> Option<String> {
+    Revocation::from_change(change).map(|revocation| format!("revoked: {revocation}"))
 }
 
 /// The enabled feature, if `change` enables one.

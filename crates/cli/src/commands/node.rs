@@ -18,6 +18,7 @@ use crate::daemon::reload::{NodeFiles, missing};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output;
+use crate::typed::{parse_size, place_parser};
 
 /// Run one node of a cluster
 #[derive(Debug, Args)]
@@ -68,10 +69,11 @@ struct Config {}
 
 /// Run a node until SIGTERM or Ctrl-C, which cause a graceful stop
 ///
-/// Options take precedence over the file of --config. On SIGHUP the node reads its certificates and
-/// the setting `log` again, without interrupting requests. Logs go to stderr. A node that is not a
-/// member of its cluster says how it can join, and waits. After it has left the cluster it ends
-/// with exit code 0. If it was removed, or its id had left before the start, the exit code is 3.
+/// Options take precedence over the file of --config. When their files change, and on SIGHUP, the
+/// node reads its certificates and the setting `log` again, without interrupting requests. Logs go
+/// to stderr. A node that is not a member of its cluster says how it can join, and waits. After it
+/// has left the cluster it ends with exit code 0. If it was removed, or its id had left before the
+/// start, the exit code is 3.
 ///
 /// A certificate file for several nodes (`dyn cert node ID --nodes N`) starts all of them, each on
 /// a thread of its own. They have consecutive ports and folders of their own below that of the
@@ -81,7 +83,7 @@ struct Start {
     #[command(flatten)]
     files: NodeFiles,
     /// The folder for the node's data
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = place_parser())]
     data_dir: Option<PathBuf>,
     /// Where the node keeps its data [default: disk]
     #[arg(long)]
@@ -116,15 +118,15 @@ struct Start {
     #[arg(long, value_name = "WEIGHT", requires = "join")]
     weight: Option<u32>,
     /// The most bytes of hints that the node keeps for others [default: 4 GiB]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     hint_bytes_max: Option<u64>,
-    /// The memory that the node may use, in bytes; at least 128 MiB [default: the limit of its
+    /// The memory that the node may use, at least 128MiB [default: the limit of its
     /// cgroup, or else the machine's memory]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     memory_bytes: Option<u64>,
-    /// Memory for cached blocks of the store, in bytes [default: an eighth of the memory, at most
-    /// 1 GiB]
-    #[arg(long, value_name = "BYTES")]
+    /// Memory for cached blocks of the store, such as 64MiB [default: an eighth of the memory, at
+    /// most 1 GiB]
+    #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     cache_bytes: Option<u64>,
     /// The share of background work, such as transfers and repairs, in the node's time while
     /// clients are active [default: 5 percent]

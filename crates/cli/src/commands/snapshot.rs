@@ -87,7 +87,7 @@ struct Restore {
     /// The snapshot
     file: PathBuf,
     /// The new data directory
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = crate::typed::place_parser())]
     data_dir: PathBuf,
     /// All nodes of the cluster are restored from snapshots of the same name, and none of them runs
     #[arg(long)]
@@ -304,6 +304,9 @@ impl Restore {
             output::note(format_args!(
                 "the cluster continues as generation {generation}, and refuses disks of any other. If an earlier restore had this number, restore all nodes with a greater --generation"
             ));
+            output::note(
+                "credentials that were revoked after the snapshot work again: revoke them",
+            );
         }
         Ok(Exit::Ok)
     }
