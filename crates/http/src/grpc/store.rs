@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use dynkv_admin::empty::{Emptied, Emptying};
 use dynkv_client::Fetched;
 use dynkv_client::net::Right;
 use futures_util::StreamExt;
@@ -13,19 +14,22 @@ use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 
 use super::convert;
-use super::generated::batch_reply::Result as Reply;
-use super::generated::store_server;
-use super::generated::{
-    BatchReply, BatchRequest, DeleteRequest, GetReply, GetRequest, ListEnd, ListReply, ListRequest,
-    PutRequest, WriteReply,
+use super::message::batch_reply::Result as Reply;
+use super::message::store_server;
+use super::message::{
+    BatchReply, BatchRequest, ChangeMapReply, ChangeMapRequest, DeleteRequest, GetReply,
+    GetRequest, ListEnd, ListReply, ListRequest, MapReply, PutRequest, WriteReply,
 };
+use super::message::{EmptyBucketEnd, EmptyBucketReply, EmptyBucketRequest};
 use super::timeout;
 use crate::access::Caller;
 use crate::address::Address;
 use crate::gateway::Inner;
 use crate::headers::etag;
 use crate::kv::batch::{self, Ended, Operation};
+use crate::kv::empty::{self, Step};
 use crate::kv::list::{End, Piece, pieces};
+use crate::kv::map::{Change, read_map};
 use crate::kv::read::{CHANGE_INTERVAL, ReadOptions, read};
 use crate::kv::write::{Write, WriteOptions};
 use crate::limits::Part;
@@ -88,6 +92,57 @@ impl store_server::Store for Store {
         request: Request<DeleteRequest>,
     ) -> Result<Response<WriteReply>, Status> {
         self.write(request).await
+    }
+
+    async fn get_map(&self, request: Request<GetRequest>) -> Result<Response<MapReply>, Status> {
+        let (caller, timeout) = (caller(&request), timeout(request.metadata().as_ref()));
+        let (address, options) = <(Address, ReadOptions)>::try_from(request.into_inner())?;
+        caller.check(Right::Read(&address.bucket))?;
+        let options = ReadOptions { timeout, ..options };
+        let (map, next_id) = read_map(&self.gateway.client, &address, options).await?;
+        let reply = convert::map_reply(map, next_id);
+        let part = self.gateway.budget.reserve(reply.encoded_len()).await?;
+        let mut response = Response::new(reply);
+        response.extensions_mut().insert(Part::from(part));
+        Ok(response)
+    }
+
+    async fn change_map(
+        &self,
+        request: Request<ChangeMapRequest>,
+    ) -> Result<Response<ChangeMapReply>, Status> {
+        let (caller, timeout) = (caller(&request), timeout(request.metadata().as_ref()));
+        let (begun, bytes) = (Instant::now(), request.get_ref().encoded_len());
+        let mut change = Change::try_from(request.into_inner())?;
+        caller.check(Right::Write(&change.address.bucket))?;
+        let _part = self.gateway.budget.reserve(bytes).await?;
+        change.options.timeout = timeout.map(|limit| limit.saturating_sub(begun.elapsed()));
+        Ok(Response::new(change.run(&self.gateway.client).await?.into()))
+    }
+
+    type EmptyBucketStream = Messages<EmptyBucketReply>;
+
+    async fn empty_bucket(
+        &self,
+        request: Request<EmptyBucketRequest>,
+    ) -> Result<Response<Self::EmptyBucketStream>, Status> {
+        let caller = caller(&request);
+        let EmptyBucketRequest { bucket, confirm, prefix, drop } = request.into_inner();
+        let mut emptying = Emptying::new(bucket);
+        (emptying.prefix, emptying.drops) = (prefix.into(), drop);
+        let steps = empty::steps(&self.gateway, &caller, emptying, confirm.as_bytes()).await?;
+        let message = |step| {
+            let (progress, end) = match step {
+                Step::Running(progress) => (progress, None),
+                Step::Ended(Ok(Emptied { complete, progress, dropped, reason, .. })) => {
+                    let reason = reason.unwrap_or_default();
+                    (progress, Some(EmptyBucketEnd { complete, dropped, reason }))
+                }
+                Step::Ended(Err(error)) => return Err(Status::from(empty::problem(error))),
+            };
+            Ok(EmptyBucketReply { deleted: progress.deleted, failed: progress.failed, end })
+        };
+        Ok(Response::new(Box::pin(steps.map(message))))
     }
 
     type ListStream = Messages<ListReply>;
@@ -168,8 +223,8 @@ struct Watched {
     gateway: Arc<Inner>,
     address: Address,
     options: ReadOptions,
-    /// The entity tag of the latest values; `None` before the first ones.
-    known: Option<String>,
+    /// The entity tag of the latest values, and whether they had a concurrent delete.
+    known: Option<(String, bool)>,
     /// The memory of the latest values.
     part: Option<OwnedSemaphorePermit>,
     _waits: OwnedSemaphorePermit,
@@ -185,10 +240,10 @@ impl Watched {
                 sleep(CHANGE_INTERVAL).await;
             }
             let fetched = read(&self.gateway.client, &self.address, self.options).await?;
-            let etag = etag(&fetched.siblings);
-            if self.known.as_ref() != Some(&etag) {
+            let state = (etag(&fetched.siblings), fetched.concurrent_delete);
+            if self.known.as_ref() != Some(&state) {
                 self.part = Some(self.gateway.budget.reserve_values(&fetched).await?);
-                self.known = Some(etag);
+                self.known = Some(state);
                 return Ok(fetched);
             }
         }

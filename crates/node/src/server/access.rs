@@ -16,7 +16,7 @@ pub(super) fn needed(kind: u16) -> Right<'static> {
     match kind {
         // The bucket is known after decoding.
         kinds::GET | kinds::PUT | kinds::LIST | kinds::INSPECT_KEY => Right::Connect,
-        kinds::PUT_WITH | kinds::CHANGE_MAP => Right::Connect,
+        kinds::PUT_WITH | kinds::CHANGE_MAP | kinds::LIST_ALL => Right::Connect,
         kinds::VIEW | kinds::STATUS | kinds::CLOCK => Right::Connect,
         kinds::PROPOSE
         | kinds::CREATE

@@ -3,6 +3,7 @@
 mod anti_entropy;
 mod credentials;
 mod data;
+mod emptying;
 mod failures;
 mod founding;
 mod garbage_collection;

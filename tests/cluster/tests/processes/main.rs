@@ -6,6 +6,7 @@ mod bench;
 mod certificates;
 mod console;
 mod deployment;
+mod data;
 mod dev;
 mod disks;
 mod documents;
