@@ -39,7 +39,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.wfile.write(answer)
         self.close_connection = isinstance(answer, Cut)
 
-    do_GET = do_PUT = answer
+    do_GET = do_PUT = do_DELETE = answer
 
 
 def holds_in_child(check):

@@ -1,41 +1,43 @@
 """Client for dynkv, a key-value store that accepts writes through any failure.
 
-Two programs may write a key at the same time. The store keeps both values, as siblings, and
-`merge` makes one of them:
-
     import dynkv
 
-    def union(carts):
-        merged = {}
-        for cart in carts:
-            for item, count in cart.items():
-                merged[item] = max(count, merged.get(item, 0))
-        return merged
+    cart = dynkv.connect().bucket("carts").map("alice")
+    cart.increment("apples", 2)
+    cart.remove("eggs")
+    print(cart.read().quantities)
 
-    carts = dynkv.connect().bucket("carts", merge=union)
-    with carts.edit("alice", default={}) as cart:
-        cart["apples"] = 2
+The store merges concurrent changes of a map. Of an ordinary key it keeps concurrent values as
+siblings, and the bucket's `merge` makes one of them. `dynkv.aio` is the client for asyncio.
 
 All requests are safe to use from several threads.
 """
 
-from ._bucket import Bucket, Stored, Versions
+from ._bucket import Bucket, Event, Stored, Versions
 from ._codecs import BYTES, JSON, TEXT, Codec
-from ._errors import Error, IncompleteError, RequestError, SiblingsError
+from ._errors import BatchError, ConditionError, Error, IncompleteError, RequestError, SiblingsError
+from ._map import Fields, Map
 from ._store import Store, connect
+from ._watch import Watch
 
 __all__ = [
     "BYTES",
     "JSON",
     "TEXT",
+    "BatchError",
     "Bucket",
     "Codec",
+    "ConditionError",
     "Error",
+    "Event",
+    "Fields",
     "IncompleteError",
+    "Map",
     "RequestError",
     "SiblingsError",
     "Store",
     "Stored",
     "Versions",
+    "Watch",
     "connect",
 ]

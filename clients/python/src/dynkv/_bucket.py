@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
-import base64
 import contextlib
-import json
+import inspect
+import random
+import time
 import uuid
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from http.client import HTTPMessage
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any, Generic, TypeVar
 from urllib.parse import quote
 
+from . import _batch
+from ._batch import Operation
 from ._codecs import Codec
-from ._errors import IncompleteError, SiblingsError
+from ._errors import BatchError, ConditionError, Error, IncompleteError, RequestError, SiblingsError
 from ._http import Answer, Request, Transport, problem
+from ._map import Fields, Map
+from ._watch import Watch, messages
+from ._wire import condition, key_of, ttl_text, value_member, value_of
 
+K = TypeVar("K", bound=str | bytes)
 T = TypeVar("T")
 
 
@@ -28,6 +34,15 @@ class Versions(Generic[T]):
     context: str
     #: Changes with each write.
     etag: str
+    #: For `if_tag`. Empty if the gateway has no conditions.
+    tag: str = field(default="", compare=False)
+    #: The seconds until the latest value expires, and that time in milliseconds since 1970.
+    ttl_s: float | None = field(default=None, compare=False)
+    expires_ms: int | None = field(default=None, compare=False)
+    #: The metadata of the latest value. None after a `read` without `meta=True`.
+    meta: dict[str, str] | None = field(default=None, compare=False)
+    #: The key was also deleted, and the writers of these values had not seen that.
+    concurrent_delete: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True)
@@ -38,6 +53,45 @@ class Stored:
     context: str
     #: An earlier attempt may have been carried out as well, so the value may appear twice.
     possible_duplicate: bool
+    #: For `if_tag`: the tag of the key while this value is its only one.
+    tag: str = field(default="", compare=False)
+
+
+@dataclass(frozen=True)
+class Event(Generic[T]):
+    """What a watch reports.
+
+    kind: "change" has the latest state of a key. After "reset", all keys are reported again, and
+        "synced" follows the last one: keys that were not reported between the two are gone.
+        "progress" only moves the cursor. After "stalled", some changes are delayed.
+    """
+
+    kind: str
+    #: Pass it to `watch`, to continue behind this event.
+    cursor: str | None
+    key: str | bytes
+    _bucket: Bucket[T] = field(repr=False)
+    _described: dict[str, Any] = field(repr=False)
+
+    @property
+    def reason(self) -> str:
+        """Why the watch has stalled."""
+        return str(self._described.get("reason", ""))
+
+    @property
+    def versions(self) -> Versions[T]:
+        """The state of the key, like `Bucket.read`."""
+        return self._bucket._of_json({"siblings": [], "context": ""} | self._described, "")
+
+    @property
+    def value(self) -> T | None:
+        """The value, like `Bucket.get`: None if the key is gone."""
+        return self._bucket._value(self.key, self.versions)
+
+    @property
+    def fields(self) -> Fields[T]:
+        """The fields of a map, like `Map.read`, but with an empty context."""
+        return Fields("", self._described.get("fields", {}), self._bucket._codec)
 
 
 class Bucket(Generic[T]):
@@ -49,31 +103,39 @@ class Bucket(Generic[T]):
         name: str,
         merge: Callable[[Sequence[T]], T] | None,
         codec: Codec[T],
+        delete_wins: bool = False,
     ) -> None:
         self.name = name
         self._transport = transport
         self._merge = merge
         self._codec = codec
-        self._path = f"/v1/kv/{quote(name, safe='')}"
+        self._delete_wins = delete_wins
+        self._quoted = quote(name, safe="")
+        self._path = f"/v1/kv/{self._quoted}"
 
-    def read(self, key: str | bytes, *, r: int | None = None, pr: int | None = None) -> Versions[T]:
+    def read(
+        self, key: str | bytes, *, r: int | None = None, pr: int | None = None, meta: bool = False
+    ) -> Versions[T]:
         """Returns all values of a key, and the context to replace them.
 
         r: how many replicas must answer; pr: how many of them must be home replicas.
+        meta: return the metadata instead of an `etag`.
         """
         request = Request("GET", self._path_of(key), {"r": r, "pr": pr})
+        if meta:
+            # Headers cannot carry all metadata.
+            return self._of_json(self._run(self._operation("get", key, request.parameters)), "")
         answer = self._transport.send(request)
         if answer.status not in (200, 300, 404):
             raise problem(answer, request)
-        return self._versions(answer, request)
+        return replace(self._versions(answer, request), meta=None)
 
     def get(self, key: str | bytes, *, r: int | None = None, pr: int | None = None) -> T | None:
         """Returns the value, merged from siblings if there are any, or None.
 
         Raises SiblingsError if there are siblings and the bucket has no `merge`.
         """
-        versions = self.read(key, r=r, pr=pr)
-        return self._one(key, versions) if versions.values else None
+        return self._value(key, self.read(key, r=r, pr=pr))
 
     def put(
         self,
@@ -86,6 +148,10 @@ class Bucket(Generic[T]):
         w: int | None = None,
         dw: int | None = None,
         pw: int | None = None,
+        ttl_s: float | None = None,
+        meta: Mapping[str, str] | None = None,
+        if_tag: str | None = None,
+        if_absent: bool = False,
     ) -> Stored:
         """Writes a value.
 
@@ -94,47 +160,98 @@ class Bucket(Generic[T]):
         blind: replace nothing, so that the value becomes a sibling of those that are there.
         put_id: repeat a write whose outcome is unknown.
         w, dw, pw: how many nodes must acknowledge, how many from disk, how many home replicas.
+        ttl_s: the value expires after this time; math.inf for never. Default: the bucket's ttl.
+        meta: names and texts to store beside the value.
+        if_tag, if_absent: raise ConditionError unless the key still has the tag of a read, or has
+            no value.
         """
-        headers = {"Content-Type": self._codec.content_type}
-        parameters = {"w": w, "dw": dw, "pw": pw, "blind": "true" if blind else None}
-        body = self._codec.encode(value)
-        return self._write("PUT", key, parameters, headers, body, context, put_id)
+        options = {"w": w, "dw": dw, "pw": pw, "blind": blind or None, "ttl": ttl_text(ttl_s)}
+        options["if_tag"] = condition(if_tag, if_absent)
+        return self._put(key, value, options, dict(meta or {}), context, put_id)
 
     def delete(
-        self, key: str | bytes, *, context: str | None = None, put_id: str | None = None
+        self,
+        key: str | bytes,
+        *,
+        context: str | None = None,
+        put_id: str | None = None,
+        if_tag: str | None = None,
     ) -> bool:
-        """Deletes what was read with `context`, or all values. Returns whether there were any."""
+        """Deletes what was read with `context`, or all values. Returns whether there were any.
+
+        if_tag: raise ConditionError unless the key still has the tag of a read.
+        """
+        options, existed = {"if_tag": condition(if_tag, False)}, True
+        if self._delete_wins and context is None:
+            # With a context the delete is stored even if a cut hides the value, and wins later.
+            versions = self.read(key)
+            context, existed = versions.context, self._exists(versions)
         try:
-            self._write("DELETE", key, {}, {}, None, context, put_id)
+            self._write("DELETE", key, options, {}, None, context, put_id)
         except _Absent:
             return False
-        return True
+        return existed
 
     @contextlib.contextmanager
     def edit(self, key: str | bytes, *, default: T | None = None) -> Iterator[T]:
         """Reads a value to change it in place, and writes it when the block ends.
 
-            with carts.edit("alice", default={}) as cart:
-                cart["apples"] = 2
+            with sessions.edit(token) as session:
+                session["theme"] = "dark"
 
-        Siblings are merged. A value that another program writes meanwhile is kept, too. If the
-        block raises an exception, nothing is written. For values that cannot be changed in place,
-        such as strings, use `update`. Raises KeyError if there is neither a value nor a default.
+        Siblings are merged. A value that another program writes meanwhile is kept, too. Without a
+        default, a key that was deleted meanwhile stays deleted. If the block raises an exception,
+        nothing is written. The value keeps its expiry and metadata. For values that cannot be
+        changed in place, such as strings, use `update`. Raises KeyError if there is neither a value
+        nor a default.
         """
-        versions = self.read(key)
+        versions = self.read(key, meta=True)
         value = self._current(key, versions, default)
         yield value
-        self.put(key, value, context=versions.context)
+        if default is None and versions.tag and not self._exists(self.read(key)):
+            return
+        # No condition: the block cannot run again, and a sibling loses nothing.
+        self._replace(key, value, versions, None, None)
 
     def update(
-        self, key: str | bytes, change: Callable[[T], T], *, default: T | None = None
+        self,
+        key: str | bytes,
+        change: Callable[[T], T],
+        *,
+        default: T | None = None,
+        ttl_s: float | None = None,
     ) -> T:
-        """Replaces the value with `change(value)`, and returns the new one. As `edit`."""
-        versions = self.read(key)
-        value = self._current(key, versions, default)
-        value = change(value)
-        self.put(key, value, context=versions.context)
-        return value
+        """Replaces the value with `change(value)`, and returns the new one.
+
+        If another write comes between, `change` is called again with the new value. Raises
+        ConditionError after at least 100 conflicts and `timeout_s`, and KeyError if there is
+        neither a value nor a default. The value keeps metadata and, without `ttl_s`, its expiry.
+
+        Without the cluster's feature `data`, concurrent updates become siblings.
+        """
+        if inspect.iscoroutinefunction(change):
+            raise TypeError("update cannot await its function: pass an ordinary one")
+        ttl, pause_s = ttl_text(ttl_s), _PAUSE_S
+        deadline = time.monotonic() + self._transport.timeout_s
+        conflicts = 0
+        while True:
+            versions = self.read(key, meta=True)
+            value = change(self._current(key, versions, default))
+            try:
+                self._replace(key, value, versions, versions.tag or None, ttl)
+                return value
+            except ConditionError as error:
+                conflicts += 1
+                is_hopeless = conflicts >= _CONFLICTS_MIN and time.monotonic() >= deadline
+                if error.outcome == "unknown" or is_hopeless:
+                    raise
+            time.sleep(random.uniform(0, pause_s))
+            pause_s = min(2 * pause_s, _PAUSE_MAX_S)
+
+    def map(self, key: str | bytes) -> Map[T]:
+        """The map or set at this key. No request is sent yet."""
+        path = self._path_of(key).replace("/v1/kv/", "/v1/map/", 1)
+        return Map(self._transport, path, self._codec)
 
     def keys(self, prefix: str | bytes = "", *, after: str | bytes = "") -> Iterator[str | bytes]:
         """Yields the keys with a prefix. Those that are not UTF-8 are bytes.
@@ -147,10 +264,8 @@ class Bucket(Generic[T]):
         for line in self._transport.lines(Request("GET", self._path, parameters)):
             if "complete" in line:
                 summary = line
-            elif "key_hex" in line:
-                yield bytes.fromhex(line["key_hex"])
             else:
-                yield line["key"]
+                yield key_of(line)
         if summary is None or not summary["complete"]:
             raise IncompleteError(f"the list of {self.name} is incomplete: keys may be missing")
 
@@ -158,7 +273,7 @@ class Bucket(Generic[T]):
         """Yields the value now and after each change, for ever. Fast changes may be skipped."""
         versions = self.read(key)
         while True:
-            yield self._one(key, versions) if versions.values else None
+            yield self._value(key, versions)
             request = Request("GET", self._path_of(key), {"wait": "30s"}, waits_s=30.0)
             request.headers["If-None-Match"] = versions.etag
             answer = self._transport.send(request)
@@ -168,32 +283,161 @@ class Bucket(Generic[T]):
                 raise problem(answer, request)
             versions = self._versions(answer, request)
 
+    def watch(
+        self, prefix: str | bytes = "", *, cursor: str | None = None, skip_existing: bool = False
+    ) -> Watch[Event[T]]:
+        """Yields events for the keys with a prefix, until it is closed.
+
+        Each key's latest state arrives at least once; states before it may be skipped. Once the
+        watch has begun, it reconnects for ever.
+
+        cursor: continue behind the event that had it. Without one, the watch begins with a reset.
+        skip_existing: without a cursor, begin with "synced" instead.
+        """
+        return Watch(self._events(prefix, cursor=cursor, skip_existing=skip_existing))
+
+    def empty(
+        self,
+        prefix: str | bytes | None = None,
+        *,
+        confirm: str,
+        drop: bool = False,
+        progress: Callable[[int], object] | None = None,
+    ) -> int:
+        """Deletes all keys or those with a prefix, and returns their number. Later puts may stay.
+
+        confirm: the name of the bucket, once more.
+        drop: also reset the properties of the bucket.
+        progress: is called with the number of keys deleted so far.
+        Raises IncompleteError if keys may be left.
+        """
+        if confirm != self.name:
+            raise ValueError(f"nothing was deleted: to empty it, pass confirm={self.name!r}")
+        parameters = {"confirm": confirm, "prefix": prefix, "drop": drop or None}
+        request = Request("DELETE", f"/v1/buckets/{self._quoted}", parameters, is_write=True)
+        line: dict[str, Any] = {}
+        for line in self._transport.lines(request):
+            if progress is not None:
+                progress(line["deleted"])
+        if not line.get("complete"):
+            reason = line.get("reason", "the answer was cut off")
+            raise IncompleteError(f"{self.name} may have keys left ({reason}): empty it again")
+        return int(line["deleted"])
+
     def get_many(self, keys: Iterable[str | bytes]) -> dict[str | bytes, T | None]:
         """Returns the values of several keys, read with few requests."""
-        wanted = list(dict.fromkeys(keys))
-        found: dict[str | bytes, T | None] = {}
-        for at in range(0, len(wanted), _BATCH_MAX):
-            part = wanted[at : at + _BATCH_MAX]
-            for key, versions in zip(part, self._read_many(part), strict=True):
-                found[key] = self._one(key, versions) if versions.values else None
-        return found
+        return {key: self._value(key, versions) for key, versions in self.read_many(keys).items()}
 
-    def _read_many(self, keys: list[str | bytes]) -> Iterator[Versions[T]]:
-        lines = [
-            json.dumps({"op": "get", "bucket": self.name, "key_hex": _bytes(key).hex()})
-            for key in keys
-        ]
-        request = Request("POST", "/v1/batch", body="\n".join(lines).encode())
-        answer = self._transport.send(request)
-        if answer.status != 200:
-            raise problem(answer, request)
-        for line in answer.body.splitlines():
-            result = json.loads(line)
-            if "error" in result:
-                error = result["error"]
-                body = json.dumps(error).encode()
-                raise problem(Answer(error["status"], HTTPMessage(), body), request)
-            yield self._of_json(result, "")
+    def read_many(self, keys: Iterable[str | bytes]) -> dict[str | bytes, Versions[T]]:
+        """Like `read` for several keys, with few requests. The results have no `etag`."""
+        operations = {key: self._operation("get", key, {}) for key in keys}
+        _batch.run(self._transport, operations.values())
+        for operation in operations.values():
+            if operation.error is not None:
+                raise operation.error
+        return {key: self._of_json(one.result, "") for key, one in operations.items()}
+
+    def put_many(
+        self,
+        values: Mapping[K, T],
+        *,
+        ttl_s: float | None = None,
+        meta: Mapping[str, str] | None = None,
+        if_tags: Mapping[K, str] | None = None,
+        if_absent: bool = False,
+    ) -> None:
+        """Like `put` for several keys, with few requests. Raises BatchError: it is no transaction.
+
+        if_tags: the `if_tag` of each key.
+        """
+        shared = {"ttl": ttl_text(ttl_s), "meta": dict(meta or {})}
+
+        def put(key: K) -> Operation:
+            if_tag = condition(None if if_tags is None else if_tags[key], if_absent)
+            members = shared | self._members_of(values[key]) | {"if_tag": if_tag}
+            return self._operation("put", key, members)
+
+        self._write_many({key: put(key) for key in values})
+
+    def delete_many(self, keys: Iterable[str | bytes]) -> None:
+        """Deletes several keys with few requests. Raises BatchError: it is no transaction."""
+        if isinstance(keys, str | bytes):
+            raise TypeError("delete_many takes a list of keys: for one key, use delete")
+        members: dict[str | bytes, dict[str, str]] = {key: {} for key in keys}
+        if self._delete_wins:
+            # See `delete`.
+            read = self.read_many(members)
+            members = {key: {"context": versions.context} for key, versions in read.items()}
+        self._write_many({key: self._operation("delete", key, members[key]) for key in members})
+
+    def _write_many(self, operations: dict[str | bytes, Operation]) -> None:
+        _batch.run(self._transport, operations.values())
+        errors = {key: one.error for key, one in operations.items() if one.error is not None}
+        if errors := {key: error for key, error in errors.items() if error.code != "absent"}:
+            raise BatchError(errors)
+
+    def _operation(
+        self, op: str, key: str | bytes, members: Mapping[str, Any], put_id: str | None = None
+    ) -> Operation:
+        line = {"op": op, "bucket": self.name, "key_hex": _bytes(key).hex(), **members}
+        if op != "get":
+            line["put_id"] = put_id or uuid.uuid4().hex
+        return Operation(line, is_repeated=put_id is not None)
+
+    def _members_of(self, value: T) -> dict[str, Any]:
+        return {"content_type": self._codec.content_type} | value_member(self._codec.encode(value))
+
+    def _events(
+        self, prefix: str | bytes = "", *, cursor: str | None = None, skip_existing: bool = False
+    ) -> Generator[Event[T], None, None]:
+        parameters = {"prefix": prefix or None, "skip_existing": skip_existing or None}
+        for one in messages(self._transport, f"/v1/watch/{self._quoted}", parameters, cursor):
+            key = key_of(one.data) if one.kind == "change" else ""
+            yield Event(one.kind, one.cursor, key, self, one.data)
+
+    def _run(self, operation: Operation) -> dict[str, Any]:
+        _batch.run(self._transport, [operation])
+        if operation.error is not None:
+            raise operation.error
+        return operation.result
+
+    def _replace(
+        self, key: str | bytes, value: T, read: Versions[T], if_tag: str | None, ttl: str | None
+    ) -> None:
+        """Writes a changed value, with the expiry and the metadata of the one that was read."""
+        asked: dict[str, Any] = {"ttl": ttl}
+        options, meta = asked | {"if_tag": if_tag}, {}
+        if read.tag and self._exists(read):
+            meta = read.meta or {}
+            if ttl is None and read.expires_ms is not None:
+                options["expires_ms"] = asked["expires_ms"] = read.expires_ms
+            elif ttl is None:
+                # Otherwise it would get the ttl of the bucket.
+                options["ttl"] = "none"
+        try:
+            self._put(key, value, options, meta, read.context, None)
+        except RequestError as error:
+            if not _lacks_feature(error):
+                raise
+            put_id = error.put_id if error.outcome == "unknown" else None
+            self._put(key, value, asked, meta, read.context, put_id)
+
+    def _put(
+        self,
+        key: str | bytes,
+        value: T,
+        options: dict[str, Any],
+        meta: dict[str, str],
+        context: str | None,
+        put_id: str | None,
+    ) -> Stored:
+        if not meta:
+            headers = {"Content-Type": self._codec.content_type}
+            body = self._codec.encode(value)
+            return self._write("PUT", key, options, headers, body, context, put_id)
+        # Headers cannot carry all metadata.
+        members = options | self._members_of(value) | {"meta": meta, "context": context}
+        return _stored(self._run(self._operation("put", key, members, put_id)))
 
     def _write(
         self,
@@ -220,14 +464,23 @@ class Bucket(Generic[T]):
         if answer.status != 200:
             error = problem(answer, request)
             raise _Absent if error.code == "absent" else error
-        stored = answer.json()
-        return Stored(stored["context"], stored["possible_duplicate"])
+        return _stored(answer.json())
 
     def _versions(self, answer: Answer, request: Request) -> Versions[T]:
         etag = answer.headers.get("ETag") or ""
         if answer.status == 200:
             value = self._codec.decode(answer.body)
-            return Versions([value], answer.headers["Dynkv-Context"], etag)
+            ttl_ms, expires_ms = answer.headers["Dynkv-Ttl-Ms"], answer.headers["Dynkv-Expires-Ms"]
+            return Versions(
+                [value],
+                answer.headers["Dynkv-Context"],
+                etag,
+                answer.headers.get("Dynkv-Tag", ""),
+                None if ttl_ms is None else int(ttl_ms) / 1000,
+                None if expires_ms is None else int(expires_ms),
+                None,
+                answer.headers["Dynkv-Concurrent-Delete"] == "true",
+            )
         described = answer.json()
         if "context" not in described:
             # Not from the store: the path does not exist.
@@ -235,14 +488,27 @@ class Bucket(Generic[T]):
         return self._of_json(described, etag)
 
     def _of_json(self, described: dict[str, Any], etag: str) -> Versions[T]:
-        values = []
-        for sibling in described["siblings"]:
-            if "value" in sibling:
-                data = sibling["value"].encode()
-            else:
-                data = base64.b64decode(sibling["value_base64"])
-            values.append(self._codec.decode(data))
-        return Versions(values, described["context"], etag)
+        if "fields" in described:
+            shown = f"{self.name}/{_shown(key_of(described))}"
+            raise Error(f"{shown} holds a map or a set: use map(key), or the fields of an event")
+        siblings = described["siblings"]
+        latest: dict[str, Any] = max(siblings, key=lambda one: one.get("time_ms", 0), default={})
+        return Versions(
+            [self._codec.decode(value_of(sibling)) for sibling in siblings],
+            described["context"],
+            etag,
+            described.get("tag", ""),
+            latest["ttl_ms"] / 1000 if "ttl_ms" in latest else None,
+            latest.get("expires_ms"),
+            latest.get("meta", {}),
+            described.get("concurrent_delete", False),
+        )
+
+    def _exists(self, versions: Versions[T]) -> bool:
+        return bool(versions.values) and not (self._delete_wins and versions.concurrent_delete)
+
+    def _value(self, key: str | bytes, versions: Versions[T]) -> T | None:
+        return self._one(key, versions) if self._exists(versions) else None
 
     def _one(self, key: str | bytes, versions: Versions[T]) -> T:
         if len(versions.values) == 1:
@@ -252,7 +518,7 @@ class Bucket(Generic[T]):
         return self._merge(versions.values)
 
     def _current(self, key: str | bytes, versions: Versions[T], default: T | None) -> T:
-        if versions.values:
+        if self._exists(versions):
             return self._one(key, versions)
         if default is None:
             raise KeyError(key)
@@ -265,11 +531,25 @@ class Bucket(Generic[T]):
         return f"{self._path}/{quote(_bytes(key), safe='')}"
 
 
-_BATCH_MAX = 1000
+# The longest pause after a conflict. It doubles each time, up to the maximum.
+_PAUSE_S = 0.002
+_PAUSE_MAX_S = 0.05
+# On a slow cluster, a few conflicts can use up `timeout_s`.
+_CONFLICTS_MIN = 100
 
 
 class _Absent(Exception):
     """There is nothing to delete."""
+
+
+def _stored(described: dict[str, Any]) -> Stored:
+    return Stored(described["context"], described["possible_duplicate"], described.get("tag", ""))
+
+
+def _lacks_feature(error: RequestError) -> bool:
+    """Whether the cluster or an older gateway has refused a lifetime or a condition as such."""
+    signs = ("the feature 'data'", "there is no parameter", "unknown field")
+    return error.status == 400 and any(sign in error.detail for sign in signs)
 
 
 def _bytes(key: str | bytes) -> bytes:

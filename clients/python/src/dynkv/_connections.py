@@ -9,6 +9,8 @@ import threading
 import time
 from typing import cast
 
+from ._interrupt import follow
+
 _IDLE_MAX = 32
 # Gateways close connections that are idle for longer.
 _IDLE_MAX_S = 5.0
@@ -40,6 +42,12 @@ class Pool:
         return None
 
     def keep(self, connection: http.client.HTTPConnection) -> None:
+        try:
+            # An interrupt must not reach the next user of the connection.
+            follow(None)
+        except BaseException:
+            connection.close()
+            raise
         with self._lock:
             if connection.sock is not None and len(self._idle) < _IDLE_MAX:
                 self._idle.append((time.monotonic(), connection))

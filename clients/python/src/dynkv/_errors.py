@@ -58,4 +58,23 @@ class SiblingsError(Error):
 
 
 class IncompleteError(Error):
-    """A list of keys ended, but some nodes did not answer: keys may be missing."""
+    """Listing or emptying ended, but some nodes did not answer: keys may have been missed."""
+
+
+class ConditionError(RequestError):
+    """The key did not have the tag that a write demanded, or it had a value despite `if_absent`.
+
+    If the outcome is "unknown", an earlier attempt of the same write may have changed the key.
+    """
+
+
+class BatchError(Error):
+    """Some writes of a batch failed. All others were carried out.
+
+    errors: the RequestError of each key that failed, with its outcome, put_id and context.
+    """
+
+    def __init__(self, errors: dict[str | bytes, RequestError]) -> None:
+        key, first = next(iter(errors.items()))
+        super().__init__(f"{len(errors)} writes failed, see error.errors. For {key!r}: {first}")
+        self.errors = errors

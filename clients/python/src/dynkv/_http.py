@@ -13,12 +13,13 @@ from typing import Any, TypeVar
 from urllib.parse import SplitResult, urlencode, urlsplit
 
 from ._connections import Pool, Response
-from ._errors import RequestError
+from ._errors import ConditionError, RequestError
+from ._interrupt import follow
 
 T = TypeVar("T")
 
 # Another gateway, or the same one a moment later, may answer instead.
-_REPEATED = {502, 503, 504}
+REPEATED = {502, 503, 504}
 _PAUSE_S = 0.05
 _PAUSE_MAX_S = 1.0
 # Gateways refuse a longer time limit.
@@ -51,10 +52,25 @@ class Request:
     is_repeated: bool = False
     #: Time that the gateway may use in addition, because it waits for a change.
     waits_s: float = 0.0
+    #: It changes something. Writes whose ids are in the body have to say so.
+    is_write: bool = False
+
+    def __post_init__(self) -> None:
+        self.is_write |= self.put_id is not None
+
+    def payload(self) -> bytes | None:
+        """The body of the next attempt."""
+        return self.body
+
+    def check(self, answer: Answer) -> None:
+        """Raises RequestError if the answer calls for another attempt."""
+        if answer.status in REPEATED:
+            raise problem(answer, self)
 
     def target(self, prefix: str, timeout_s: float) -> str:
         given = {name: value for name, value in self.parameters.items() if value is not None}
-        if self.path.startswith("/v1/kv/"):
+        given |= {name: "true" for name, value in given.items() if value is True}
+        if self.path.startswith(("/v1/kv/", "/v1/map/")):
             given["timeout"] = f"{min(max(1, int(timeout_s * 900)), _TIMEOUT_MAX_MS)}ms"
         return f"{prefix}{self.path}" + (f"?{urlencode(given)}" if given else "")
 
@@ -73,7 +89,7 @@ class Transport:
     ) -> None:
         self._gateways = [_Gateway(url, tls) for url in urls]
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
-        self._timeout_s = timeout_s
+        self.timeout_s = timeout_s
         # The gateway that answered last.
         self._preferred = 0
 
@@ -82,14 +98,24 @@ class Transport:
 
         def attempt(gateway: _Gateway, timeout_s: float) -> Answer:
             answer = gateway.exchange(request, self._headers, timeout_s)
-            if answer.status in _REPEATED:
-                raise problem(answer, request)
+            request.check(answer)
             return answer
 
         # A silent gateway must leave time for another attempt.
-        return self._repeat(request, attempt, self._timeout_s / 2)
+        return self._repeat(request, attempt, self.timeout_s / 2)
+
+    def json(self, request: Request) -> Any:
+        """Returns the JSON of an answer with status 200. Raises RequestError."""
+        answer = self.send(request)
+        if answer.status != 200:
+            raise problem(answer, request)
+        return answer.json()
 
     def lines(self, request: Request) -> Iterator[Any]:
+        """Like `text_lines`, for lines of JSON."""
+        return (json.loads(line) for line in self.text_lines(request) if line.strip())
+
+    def text_lines(self, request: Request) -> Iterator[str]:
         """Yields the lines of an answer while they arrive. Repeats only until the first one."""
 
         def attempt(gateway: _Gateway, timeout_s: float) -> tuple[_Gateway, Any, Iterator[Any]]:
@@ -97,24 +123,26 @@ class Transport:
             return gateway, next(lines, None), lines
 
         # The first line may take long, and a second attempt at the same gateway just as long.
-        attempt_s = self._timeout_s / min(2, len(self._gateways))
+        attempt_s = self.timeout_s / min(2, len(self._gateways))
         gateway, first, rest = self._repeat(request, attempt, attempt_s)
         if first is not None:
             yield first
         try:
             yield from rest
         except (OSError, http.client.HTTPException) as error:
-            raise _no_answer(gateway, error, request, "not_done") from error
+            outcome = "unknown" if request.is_write else "not_done"
+            raise _no_answer(gateway, error, request, outcome) from error
 
     def _repeat(
         self, request: Request, attempt: Callable[[_Gateway, float], T], attempt_s: float
     ) -> T:
-        deadline = time.monotonic() + self._timeout_s
+        deadline = time.monotonic() + self.timeout_s
         deadline_max = deadline + request.waits_s
         pause_s = _PAUSE_S
         at = self._preferred
         untrusted = set()
         while True:
+            follow(None)
             begun = time.monotonic()
             gateway = self._gateways[at % len(self._gateways)]
             try:
@@ -122,7 +150,7 @@ class Transport:
                 self._preferred = at % len(self._gateways)
                 return result
             except RequestError as error:
-                if error.status not in _REPEATED:
+                if error.status not in REPEATED:
                     raise
                 failure = error
             except NotSent as error:
@@ -131,11 +159,11 @@ class Transport:
                 if _is_untrusted(error):
                     untrusted.add(gateway)
             except (OSError, http.client.HTTPException) as error:
-                outcome = "not_done" if request.put_id is None else "unknown"
+                outcome = "unknown" if request.is_write else "not_done"
                 failure = _no_answer(gateway, error, request, outcome)
-            if request.put_id is not None and failure.outcome == "unknown":
+            if request.is_write and failure.outcome == "unknown":
                 request.is_repeated = True
-                if failure.context is not None:
+                if request.put_id is not None and failure.context is not None:
                     request.headers.setdefault("Dynkv-Context", failure.context)
             # Waiting for a change does not use up the time for the next gateway.
             deadline = min(deadline + time.monotonic() - begun, deadline_max)
@@ -182,7 +210,7 @@ class _Gateway:
 
     def lines(
         self, request: Request, headers: dict[str, str], timeout_s: float
-    ) -> Iterator[Any]:
+    ) -> Iterator[str]:
         pool = self._own_pool()
         connection = self._begin(request, headers, timeout_s)
         try:
@@ -193,11 +221,11 @@ class _Gateway:
                 for line in response:
                     if not line.endswith(b"\n"):
                         raise http.client.IncompleteRead(line)
-                    if line.strip():
-                        yield json.loads(line)
+                    yield line.decode().rstrip("\r\n")
                     if pool.is_inherited():
-                        advice = "Call keys() again in this process."
-                        raise RequestError("the list began before a fork", advice=advice)
+                        advice = "Call keys() or watch() again in this process."
+                        detail = "the answer began before a fork"
+                        raise RequestError(detail, code="forked", advice=advice)
         except BaseException:
             connection.close()
             raise
@@ -219,7 +247,8 @@ class _Gateway:
                 connection.close()
                 raise NotSent(str(error)) from error
             try:
-                connection.request(request.method, target, request.body, all_headers)
+                follow(connection.sock)
+                connection.request(request.method, target, request.payload(), all_headers)
                 return connection
             except BaseException as error:
                 connection.close()
@@ -260,10 +289,9 @@ def problem(answer: Answer, request: Request) -> RequestError:
     except ValueError:
         # A proxy may answer in its own words.
         described = {}
-    is_write = request.put_id is not None
-    default = "unknown" if is_write and answer.status >= 500 else "not_done"
+    default = "unknown" if request.is_write and answer.status >= 500 else "not_done"
     context = answer.headers.get("Dynkv-Context") or described.get("context")
-    return RequestError(
+    return (ConditionError if answer.status == 412 else RequestError)(
         described.get("detail") or f"the gateway answered {answer.status}",
         code=described.get("code", "other"),
         # A refusal says nothing about the attempts before it.
@@ -273,6 +301,12 @@ def problem(answer: Answer, request: Request) -> RequestError:
         put_id=request.put_id,
         context=request.headers.get("Dynkv-Context", context),
     )
+
+
+def problem_of(described: dict[str, Any]) -> RequestError:
+    """The error that a line or an event of a longer answer describes."""
+    answer = Answer(described["status"], http.client.HTTPMessage(), json.dumps(described).encode())
+    return problem(answer, Request("GET", ""))
 
 
 def _is_untrusted(error: Exception) -> bool:

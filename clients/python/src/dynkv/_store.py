@@ -8,7 +8,8 @@ from typing import Any, TypeVar, overload
 
 from ._bucket import Bucket
 from ._codecs import JSON, Codec
-from ._http import Request, Transport, problem
+from ._errors import IncompleteError
+from ._http import Request, Transport
 
 T = TypeVar("T")
 
@@ -21,12 +22,21 @@ class Store:
 
     @overload
     def bucket(
-        self, name: str, merge: Callable[[Sequence[Any]], Any] | None = None
+        self,
+        name: str,
+        merge: Callable[[Sequence[Any]], Any] | None = None,
+        *,
+        delete_wins: bool = False,
     ) -> Bucket[Any]: ...
 
     @overload
     def bucket(
-        self, name: str, merge: Callable[[Sequence[T]], T] | None = None, *, codec: Codec[T]
+        self,
+        name: str,
+        merge: Callable[[Sequence[T]], T] | None = None,
+        *,
+        codec: Codec[T],
+        delete_wins: bool = False,
     ) -> Bucket[T]: ...
 
     def bucket(
@@ -35,21 +45,30 @@ class Store:
         merge: Callable[[Sequence[Any]], Any] | None = None,
         *,
         codec: Codec[Any] = JSON,
+        delete_wins: bool = False,
     ) -> Bucket[Any]:
         """A set of keys whose values have one type: JSON, unless `codec` says otherwise.
 
         `merge` makes one value of several that were written at the same time. The order of its
         arguments must not matter.
+
+        With `delete_wins`, a key counts as absent if it was deleted and written at the same time.
         """
-        return Bucket(self._transport, name, merge, codec)
+        return Bucket(self._transport, name, merge, codec, delete_wins)
+
+    def buckets(self) -> dict[str, dict[str, Any]]:
+        """The buckets that have keys or properties, by name, with their properties.
+
+        Raises IncompleteError if nodes did not answer and buckets may be missing.
+        """
+        found = self._transport.json(Request("GET", "/v1/buckets"))
+        if not found["complete"]:
+            raise IncompleteError("nodes did not answer, so buckets may be missing: try again")
+        return {bucket["bucket"]: bucket for bucket in found["buckets"]}
 
     def status(self) -> Any:
         """The nodes and their state, as `dyn status --json` prints them."""
-        request = Request("GET", "/v1/status")
-        answer = self._transport.send(request)
-        if answer.status != 200:
-            raise problem(answer, request)
-        return answer.json()
+        return self._transport.json(Request("GET", "/v1/status"))
 
     def close(self) -> None:
         """Closes idle connections. A later request opens new ones."""

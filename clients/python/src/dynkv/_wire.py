@@ -1,0 +1,42 @@
+"""Keys, values and lifetimes as the gateway reads and writes them."""
+
+from __future__ import annotations
+
+import base64
+import math
+from collections.abc import Mapping
+from typing import Any
+
+#: The tag of a key without a value.
+ABSENT = "0" * 32
+
+
+def key_of(described: Mapping[str, Any]) -> str | bytes:
+    key: str | bytes = described.get("key") or bytes.fromhex(described["key_hex"])
+    return key
+
+
+def value_of(described: Mapping[str, Any]) -> bytes:
+    if "value_base64" in described:
+        return base64.b64decode(described["value_base64"])
+    return str(described["value"]).encode()
+
+
+def value_member(data: bytes) -> dict[str, str]:
+    return {"value_base64": base64.b64encode(data).decode()}
+
+
+def ttl_text(ttl_s: float | None) -> str | None:
+    if ttl_s is None:
+        return None
+    if not isinstance(ttl_s, int | float) or not ttl_s > 0:
+        raise ValueError(f"ttl_s is {ttl_s!r}: give seconds above 0, or math.inf for no expiry")
+    return "none" if ttl_s == math.inf else f"{max(1, round(ttl_s * 1000))}ms"
+
+
+def condition(if_tag: str | None, if_absent: bool) -> str | None:
+    if if_tag == "":
+        raise ValueError("if_tag is empty: conditions need a gateway whose reads have a tag")
+    if if_absent and if_tag is not None:
+        raise ValueError("give either if_tag or if_absent")
+    return ABSENT if if_absent else if_tag

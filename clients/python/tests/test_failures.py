@@ -1,0 +1,187 @@
+"""Older gateways, broken streams and cancelled tasks, against gateways that answer as told."""
+
+import asyncio
+import json
+import threading
+import unittest
+from unittest import mock
+
+import test_connections
+import test_transport
+from support import PATIENCE_S, dynkv, until
+from test_connections import HEAD, Cut, whole
+from test_transport import STORED
+
+import dynkv.aio  # isort: skip
+
+ONE = {"context": "c1", "siblings": [{"value": "[1]"}]}
+TAGGED = ONE | {"tag": "1" * 32}
+EVENTS = HEAD + b"\r\n"
+
+
+def change(key, cursor):
+    data = json.dumps(ONE | {"key": key})
+    return f"event: change\nid: {cursor}\ndata: {data}\n\n".encode()
+
+
+def refusal(status, detail, outcome="not_done", **more):
+    return status, {"status": status, "code": "x", "outcome": outcome, "detail": detail} | more
+
+
+def has_no_threads():
+    return not any(thread.name.startswith("dynkv") for thread in threading.enumerate())
+
+
+class Writes(unittest.TestCase):
+    gateway = test_transport.Repetition.gateway
+    bucket = test_transport.Repetition.bucket
+
+    def changes(self, bucket):
+        def edit():
+            with bucket.edit("k") as value:
+                value.append(2)
+
+        return edit, lambda: bucket.update("k", lambda value: [*value, 2])
+
+    def assert_plain(self, request):
+        _, path, headers, body = request
+        self.assertRegex(path, r"^/v1/kv/b/k\?timeout=\w+$")
+        self.assertEqual((headers["Dynkv-Context"], body), ("c1", b"[1,2]"))
+
+    def test_old_gateway_gets_one_read_and_a_plain_put(self):
+        gateway = self.gateway()
+        for call in self.changes(self.bucket(gateway.url)):
+            gateway.answers += [(200, ONE), (200, STORED)]
+            call()
+            self.assert_plain(gateway.requests[-1])
+
+    def test_cluster_without_the_feature_gets_a_plain_put(self):
+        gateway = self.gateway()
+        refused = refusal(400, "this needs the feature 'data', which is not enabled")
+        edit, update = self.changes(self.bucket(gateway.url))
+        for call, again in ((edit, [(300, TAGGED)]), (update, [])):
+            gateway.answers += [(200, TAGGED), *again, refused, (200, STORED)]
+            call()
+            self.assert_plain(gateway.requests[-1])
+        gateway.answers += [(200, TAGGED), refused, refused]
+        with self.assertRaisesRegex(dynkv.RequestError, "feature"):
+            self.bucket(gateway.url).update("k", list, ttl_s=1)
+
+    def test_update_keeps_its_id_at_an_older_gateway(self):
+        new = self.gateway((200, TAGGED), None)
+        old = self.gateway(refusal(400, 'there is no parameter "ttl"'), (200, STORED))
+        self.changes(self.bucket(new.url, old.url))[1]()
+        self.assert_plain(old.requests[-1])
+        self.assertEqual(old.requests[-1][2]["Idempotency-Key"], new.requests[1][2]["Dynkv-Put-Id"])
+
+    def test_update_that_may_have_passed_is_not_applied_again(self):
+        gateway = self.gateway((200, TAGGED), None, refusal(412, "changed", "unknown"))
+        with self.assertRaises(dynkv.ConditionError) as caught:
+            self.changes(self.bucket(gateway.url))[1]()
+        self.assertEqual((caught.exception.outcome, len(gateway.requests)), ("unknown", 3))
+
+    def test_update_gives_up_after_its_conflicts_and_its_time(self):
+        gateway = self.gateway(*[(200, TAGGED), refusal(412, "changed")] * 3)
+        few = mock.patch("dynkv._bucket._CONFLICTS_MIN", 3)
+        late = mock.patch("dynkv._bucket.time", **{"monotonic.side_effect": [0, 99]})
+        with few, late, self.assertRaises(dynkv.ConditionError) as caught:
+            self.changes(self.bucket(gateway.url))[1]()
+        self.assertEqual((caught.exception.outcome, gateway.answers), ("not_done", []))
+
+    def test_batch_repeats_only_what_has_failed(self):
+        _, late = refusal(504, "late", "unknown", context="c1")
+        gateway = self.gateway((200, {"error": late}), (200, STORED))
+        self.bucket(gateway.url).put_many({"k": 1})
+        first, second = (json.loads(request[3]) for request in gateway.requests)
+        self.assertEqual((second["idempotency_key"], second["context"]), (first["put_id"], "c1"))
+
+    def test_batch_without_an_answer_is_unknown(self):
+        gateway = self.gateway(None, refusal(401, "expired"))
+        with self.assertRaises(dynkv.BatchError) as caught:
+            self.bucket(gateway.url).put_many({str(number): 1 for number in range(1001)})
+        outcomes = [error.outcome for error in caught.exception.errors.values()]
+        self.assertEqual(outcomes, ["unknown"] * 1000 + ["not_done"])
+
+
+class Streams(unittest.TestCase):
+    gateway = test_connections.Connections.gateway
+    bucket = test_connections.Connections.bucket
+
+    def silent(self):
+        """A gateway that sends one event, and keeps the connection open."""
+        return self.gateway(EVENTS + change("a", "1"))
+
+    def test_watch_reconnects_behind_its_last_whole_event(self):
+        broken = Cut(EVENTS + b":\n\n" + change("a", "1") + change("b", "2")[:-1])
+        busy = whole(b"", b"HTTP/1.1 503 Busy\r\n")
+        problem = json.dumps(refusal(403, "expired")[1]).encode()
+        last = EVENTS + change("b", "2") + b"event: problem\ndata: %s\n\n" % problem
+        watch = self.bucket(self.gateway(broken, Cut(), busy, last)).watch()
+        self.assertEqual([next(watch).key, next(watch).key], ["a", "b"])
+        self.assertRaisesRegex(dynkv.RequestError, "expired", next, watch)
+        cursors = [request.headers["Last-Event-ID"] for request in self.server.connections]
+        self.assertEqual(cursors, [None, "1", "1", "1"])
+
+    def test_watch_that_never_began_is_an_error(self):
+        watch = self.bucket(self.gateway(), timeout_s=0.1).watch()
+        self.assertRaises(dynkv.RequestError, next, watch)
+
+    def test_emptying_without_its_last_line_is_incomplete(self):
+        for lines in (b'{"deleted":1}\n', b'{"deleted":1,"complete":false,"reason":"n2"}\n'):
+            bucket = self.bucket(self.gateway(whole(lines)))
+            self.assertRaises(dynkv.IncompleteError, bucket.empty, confirm="b")
+
+    def test_close_wakes_the_thread_of_a_watch(self):
+        watch, keys = self.bucket(self.silent(), timeout_s=4 * PATIENCE_S).watch(), []
+        reader = threading.Thread(target=lambda: keys.extend(e.key for e in watch), daemon=True)
+        reader.start()
+        until(lambda: keys, "the event")
+        watch.close()
+        until(lambda: not reader.is_alive(), "the end of the thread")
+
+    def test_streams_leave_no_thread_behind(self):
+        async def cancel(stream):
+            first = asyncio.Event()
+
+            async def consume():
+                async for _ in stream:
+                    first.set()
+
+            task = asyncio.create_task(consume())
+            await first.wait()
+            self.assertFalse(has_no_threads())
+            task.cancel()
+
+        async def leave(stream):
+            async for _ in stream:
+                break
+
+        async def check(end, url, begin):
+            async with dynkv.aio.connect(url, timeout_s=4 * PATIENCE_S) as store:
+                await end(begin(store.bucket("b")))
+                await asyncio.to_thread(until, has_no_threads, "the end of the thread")
+
+        for end in (cancel, leave):
+            for answers in (
+                [EVENTS + change("a", "1")],
+                [EVENTS + change("a", "1") * 100],
+                # The gateway fails from then on.
+                [Cut(EVENTS + change("a", "1"))],
+            ):
+                asyncio.run(check(end, self.gateway(*answers), lambda bucket: bucket.watch()))
+            url = self.gateway(whole(b"1"), b"")
+            asyncio.run(check(end, url, lambda bucket: bucket.changes("k")))
+
+    def test_asyncio_has_all_methods(self):
+        def names(thing):
+            return {name for name in dir(thing) if not name.startswith("_")}
+
+        things = [
+            (store, store.bucket("b"), store.bucket("b").map("k"))
+            for store in (dynkv.connect(), dynkv.aio.connect())
+        ]
+        self.assertEqual(*([names(thing) for thing in row] for row in things))
+
+
+if __name__ == "__main__":
+    unittest.main()
