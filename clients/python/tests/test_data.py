@@ -246,6 +246,15 @@ class Data(unittest.TestCase):
         plain.put("late", 1, blind=True)
         self.assertIsNone(strict.get("late"))
 
+    def test_update_does_not_erase_a_delete_that_it_has_not_seen(self):
+        bucket = self.store.bucket("raced", delete_wins=True)
+        first = bucket.put("slow", 1).context
+        bucket.put("slow", 2)
+        # A slow logout has read the first value, and arrives within the update of the second.
+        with self.assertRaises(KeyError):
+            bucket.update("slow", lambda _: bucket.delete("slow", context=first))
+        self.assertIsNone(bucket.get("slow"))
+
     def test_maps_hold_members_values_and_quantities(self):
         bucket = self.store.bucket("maps")
         one = bucket.map("a/b é")
