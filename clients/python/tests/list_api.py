@@ -4,9 +4,11 @@ import dataclasses
 import inspect
 
 import dynkv
+import dynkv.aio
 
 # Programs get these from `connect` and `bucket`, or define their own.
 NOT_CONSTRUCTED = (dynkv.Bucket, dynkv.Store, dynkv.Codec)
+NOT_CONSTRUCTED += (dynkv.Event, dynkv.Fields, dynkv.Map, dynkv.Watch)
 
 
 def show_function(name, function):
@@ -25,7 +27,10 @@ def show_class(name, kind):
             print(f"{name}: is {base.__name__}")
     if dataclasses.is_dataclass(kind):
         for field in dataclasses.fields(kind):
-            print(f"{name}: attribute {field.name}")
+            if not field.name.startswith("_"):
+                print(f"{name}: attribute {field.name}")
+    for member, _ in inspect.getmembers(kind, lambda member: isinstance(member, property)):
+        print(f"{name}: attribute {member}")
     special = ["__enter__", "__exit__"] + ([] if kind in NOT_CONSTRUCTED else ["__init__"])
     for member, function in inspect.getmembers(kind, inspect.isfunction):
         if member in special or not member.startswith("_"):
@@ -42,7 +47,11 @@ def main():
             show_function(name, item)
         else:
             print(f"{name}: content_type {item.content_type}")
+    show_function("aio.connect", dynkv.aio.connect)
+    for name in dynkv.aio.__all__:
+        print(f"dynkv.aio: {name}")
     errors = [dynkv.RequestError(""), dynkv.SiblingsError("", [], "")]
+    errors.append(dynkv.BatchError({"": errors[0]}))
     for instance in [*errors, dynkv.connect().bucket("b")]:
         for attribute in vars(instance):
             if not attribute.startswith("_"):
