@@ -39,7 +39,7 @@ class DynkvSessions(SessionInterface):
     """A session ends a fixed time after it began, or when it is cleared."""
 
     def __init__(self, store: dynkv.Store, lifetime_s: float) -> None:
-        self._sessions = store.bucket("sessions", merge=union, delete_wins=True)
+        self._sessions = store.bucket("shop-sessions", merge=union, delete_wins=True)
         self._lifetime_s = lifetime_s
 
     def open_session(self, app: Flask, request: Request) -> Session:

@@ -107,7 +107,7 @@ class Shop(unittest.TestCase):
         self.require_homes(2)
 
     def require_homes(self, count):
-        for bucket in ("sessions", "shop-carts"):
+        for bucket in ("shop-sessions", "shop-carts"):
             self.dev.send("PUT", f"/v1/buckets/{bucket}", {"pr": count, "pw": count})
 
     def test_carts_and_sessions_outlast_a_crash_and_a_cut(self):

@@ -2,7 +2,7 @@
 
     import dynkv
 
-    cart = dynkv.connect().bucket("carts").map("alice")
+    cart = dynkv.connect().bucket("carts").map("carol")
     cart.increment("apples", 2)
     cart.remove("eggs")
     print(cart.read().quantities)

@@ -289,7 +289,7 @@ class Bucket(Generic[T]):
         """Yields events for the keys with a prefix, until it is closed.
 
         Each key's latest state arrives at least once; states before it may be skipped. Once the
-        watch has begun, it reconnects for ever.
+        watch has begun, it reconnects until it is refused.
 
         cursor: continue behind the event that had it. Without one, the watch begins with a reset.
         skip_existing: without a cursor, begin with "synced" instead.

@@ -1,7 +1,7 @@
 """The client for asyncio, with the methods and parameters of the blocking one.
 
     async with dynkv.aio.connect() as store:
-        await store.bucket("carts").map("alice").increment("milk")
+        await store.bucket("carts").map("carol").increment("milk")
 
 The blocking client does the work in other threads, where `merge`, codecs and the function of
 `update` run as well. A cancelled write may still take effect. Each `async for` has a thread, which
