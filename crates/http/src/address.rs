@@ -75,7 +75,7 @@ impl Query {
         self.0.iter().find(|(other, _)| other == name).map(|(_, value)| &value[..])
     }
 
-    fn text(&self, name: &str) -> Option<String> {
+    pub(crate) fn text(&self, name: &str) -> Option<String> {
         self.bytes(name).map(|value| String::from_utf8_lossy(value).into_owned())
     }
 

@@ -7,7 +7,7 @@ use axum::http::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue, IF_MATCH,
     IF_NONE_MATCH, TRANSFER_ENCODING,
 };
-use dynkv_client::proto::{PutId, value_hash};
+use dynkv_client::proto::{ChangeId, ContextToken, Digest, PutId, value_hash};
 use dynkv_client::{Context, Sibling};
 
 use crate::problem::Problem;
@@ -21,11 +21,27 @@ pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempote
 /// The id of a put that is sent for the first time.
 pub(crate) const PUT_ID: HeaderName = HeaderName::from_static("dynkv-put-id");
 
+/// Names the values of a key, for the parameter `if_tag` of a write.
+pub(crate) const TAG: HeaderName = HeaderName::from_static("dynkv-tag");
+
+/// The milliseconds until a value expires.
+pub(crate) const TTL_MS: HeaderName = HeaderName::from_static("dynkv-ttl-ms");
+
+/// When a value expires, in milliseconds since 1970.
+pub(crate) const EXPIRES_MS: HeaderName = HeaderName::from_static("dynkv-expires-ms");
+
+/// The key was also deleted, by a delete that the writer of its value had not seen.
+pub(crate) const CONCURRENT_DELETE: HeaderName = HeaderName::from_static("dynkv-concurrent-delete");
+
 /// The beginning of the names of headers that carry metadata.
 const META_PREFIX: &str = "dynkv-meta-";
 
 /// A longer context does not fit into a header, and stands in the JSON of the answer only.
 pub(crate) const CONTEXT_HEADER_BYTES_MAX: usize = 8 * 1024;
+
+/// The same limit for the context of a map. That grows with each recent change, so a busy cart would
+/// exceed the 4 KiB that nginx allows for the head of an answer.
+const MAP_CONTEXT_HEADER_BYTES_MAX: usize = 1024;
 
 /// The text of a header. `None` if there is none.
 pub(crate) fn text<'a>(
@@ -62,8 +78,13 @@ pub(crate) fn check_understood(headers: &HeaderMap) -> Result<(), Problem> {
         }
         let is_known = name == CONTEXT || name == PUT_ID || name.as_str().starts_with(META_PREFIX);
         if name.as_str().starts_with("dynkv-") && !is_known {
+            let instead = match name {
+                name if name == TAG => "the parameter if_tag",
+                name if name == TTL_MS || name == EXPIRES_MS => "the parameter ttl or expires_ms",
+                _ => "Dynkv-Context, Dynkv-Put-Id or Dynkv-Meta-NAME",
+            };
             return Err(Problem::invalid(format!(
-                "there is no header {name}: use Dynkv-Context, Dynkv-Put-Id or Dynkv-Meta-NAME"
+                "there is no header {name} for a write: use {instead}"
             )));
         }
     }
@@ -82,7 +103,13 @@ pub(crate) fn parse_context(text: &str) -> Result<Context, Problem> {
 /// The context as a header, unless it is too long for one.
 pub(crate) fn context_value(context: &Context) -> Option<HeaderValue> {
     let text = context.to_string();
-    if text.len() > CONTEXT_HEADER_BYTES_MAX {
+    let is_of_map = || {
+        let token = ContextToken::decode(context.as_bytes());
+        token.is_ok_and(|token| token.context.actors().any(|actor| ChangeId::of(actor).is_some()))
+    };
+    if text.len() > CONTEXT_HEADER_BYTES_MAX
+        || (text.len() > MAP_CONTEXT_HEADER_BYTES_MAX && is_of_map())
+    {
         return None;
     }
     HeaderValue::try_from(text).ok()
@@ -117,6 +144,22 @@ pub(crate) fn parse_id(text: &str) -> Result<PutId, Problem> {
         _ => Err(Problem::invalid(
             "the id of a write has 32 hexadecimal digits: use the one of the answer, or a random UUID",
         )),
+    }
+}
+
+/// Reads the `tag` of a read or a write.
+pub(crate) fn parse_tag(text: &str) -> Result<Digest, Problem> {
+    parse_id(text).map(|id| Digest(id.0)).map_err(|_| {
+        Problem::invalid(
+            "if_tag has 32 hexadecimal digits: use the `tag` of a read, or 32 zeros for an absent \
+             key; an ETag belongs in If-Match",
+        )
+    })
+}
+
+pub(crate) fn add_tag(headers: &mut HeaderMap, tag: Digest) {
+    if let Ok(tag) = HeaderValue::try_from(tag.to_string()) {
+        headers.insert(TAG, tag);
     }
 }
 

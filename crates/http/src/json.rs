@@ -3,11 +3,14 @@
 //! Text is text. Keys that are not UTF-8 are written in hexadecimal, as `key_hex`, and such values
 //! in Base64, as `value_base64`.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::http::Response;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use data_encoding::{BASE64, DecodeError, HEXLOWER};
-use dynkv_client::proto::{BucketProperties, Buckets};
+use dynkv_client::proto::{BucketProperties, Buckets, Field};
 use dynkv_client::{BucketNames, Fetched, Sibling, Stored};
 use serde_json::{Map, Value, json};
 
@@ -73,16 +76,21 @@ pub fn merged(mut first: Value, more: Value) -> Value {
 /// The result of a get: `dyn get --json`.
 pub fn fetched(bucket: &str, key: &[u8], fetched: &Fetched) -> Value {
     let siblings = fetched.siblings.iter().map(sibling);
-    of_key(
-        bucket,
-        key,
-        json!({
-            "context": fetched.context.to_string(),
-            "siblings": siblings.collect::<Vec<_>>(),
-            "replicas": fetched.replicas,
-            "home_replicas": fetched.homes,
-        }),
-    )
+    let mut object = json!({
+        "context": fetched.context.to_string(),
+        "siblings": siblings.collect::<Vec<_>>(),
+        "replicas": fetched.replicas,
+        "home_replicas": fetched.homes,
+        "tag": fetched.tag().to_string(),
+    });
+    if fetched.concurrent_delete {
+        object["concurrent_delete"] = true.into();
+    }
+    let elements = fetched.siblings.iter().map(|sibling| sibling.element.as_ref());
+    if let Some(elements @ [_, ..]) = elements.collect::<Option<Vec<_>>>().as_deref() {
+        object["fields"] = fields(&Field::collect(elements.iter().copied()));
+    }
+    of_key(bucket, key, object)
 }
 
 fn sibling(sibling: &Sibling) -> Value {
@@ -93,7 +101,48 @@ fn sibling(sibling: &Sibling) -> Value {
     object.insert("content_type".into(), sibling.content_type.as_str().into());
     object.insert("meta".into(), json!(sibling.meta));
     object.insert("put_id".into(), sibling.put_id.to_string().into());
+    if let (Some(ttl), Some(expires_ms)) = (sibling.ttl, sibling.expires_ms) {
+        object.insert("ttl_ms".into(), millis(ttl).into());
+        object.insert("expires_ms".into(), expires_ms.into());
+    }
+    if let Some(element) = &sibling.element {
+        object.insert("field".into(), element.field.as_str().into());
+        if element.value.is_none() {
+            object.insert("amount".into(), element.amount.into());
+        }
+    }
     Value::Object(object)
+}
+
+/// A string without its quotes, or any other value as JSON.
+pub(crate) fn plain_text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+pub(crate) fn millis(time: Duration) -> u64 {
+    time.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+/// The fields of a map or a set, by name.
+pub fn fields(fields: &BTreeMap<String, Field>) -> Value {
+    let field = |field: &Field| {
+        let mut object = Map::new();
+        match field.value() {
+            Some(value) => add_value(&mut object, value),
+            None => drop(object.insert("value".into(), Value::Null)),
+        }
+        let values = || field.values.iter();
+        match values().map(|value| str::from_utf8(value)).collect::<Result<Value, _>>() {
+            Ok(texts) => object.insert("values".into(), texts),
+            Err(_) => {
+                let encoded = values().map(|value| BASE64.encode(value));
+                object.insert("values_base64".into(), encoded.collect())
+            }
+        };
+        object.insert("quantity".into(), field.quantity().into());
+        Value::Object(object)
+    };
+    fields.iter().map(|(name, one)| (name.as_str(), field(one))).collect()
 }
 
 /// The result of a put or a delete: `dyn put --json`. `replaced` counts the values that were read
@@ -138,12 +187,18 @@ pub fn bucket(name: &str, properties: &BucketProperties) -> Value {
     })
 }
 
+/// Like [`bucket`], with the default lifetime of values: `ttl_ms`, null if there is none.
+pub fn bucket_with_ttl(name: &str, buckets: &Buckets) -> Value {
+    merged(bucket(name, buckets.get(name)), json!({"ttl_ms": buckets.ttl_ms(name)}))
+}
+
 /// The buckets that contain keys or have properties of their own: `dyn bucket list --json`.
 pub fn buckets(found: &BucketNames, properties: &Buckets) -> Vec<Value> {
     let mut names = found.buckets.clone();
     names.extend(properties.iter().map(|(name, _)| name.to_owned()));
+    names.extend(properties.ttls_ms().map(|(name, _)| name.to_owned()));
     let has_keys = |name| json!({"has_keys": found.buckets.contains(name)});
-    names.iter().map(|name| merged(bucket(name, properties.get(name)), has_keys(name))).collect()
+    names.iter().map(|name| merged(bucket_with_ttl(name, properties), has_keys(name))).collect()
 }
 
 /// `text` without the byte order mark that some editors put in front of UTF-8.

@@ -44,6 +44,25 @@ impl Problem {
         Problem::new(StatusCode::BAD_REQUEST, "invalid", detail, "Correct the request.")
     }
 
+    /// The condition of a request does not hold.
+    pub(crate) fn condition_failed() -> Problem {
+        let (status, code, advice) = of_code(FailureCode::Condition);
+        Problem::new(status, code, "the key has another value than the condition demands", advice)
+    }
+
+    /// A write without a context, in a bucket with `require_context`.
+    pub(crate) fn context_required(bucket: &str, advice: &'static str) -> Problem {
+        let detail = format!("the bucket '{bucket}' requires a context");
+        Problem::new(StatusCode::PRECONDITION_REQUIRED, "context_required", detail, advice)
+    }
+
+    /// This problem in the read that precedes a write.
+    pub(crate) fn before_write(mut self) -> Problem {
+        self.detail =
+            format!("nothing was changed, because reading the key failed: {}", self.detail);
+        self
+    }
+
     /// There is too much to do now.
     pub(crate) fn overloaded(detail: impl Into<String>) -> Problem {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", detail, AFTER_A_PAUSE)
@@ -138,6 +157,13 @@ fn of_code(code: FailureCode) -> (StatusCode, &'static str, &'static str) {
         FailureCode::Behind => (S::SERVICE_UNAVAILABLE, "behind", AFTER_A_PAUSE),
         FailureCode::HistoryMoved => (S::CONFLICT, "history_moved", "Repeat the request."),
         FailureCode::Founded => (S::CONFLICT, "founded", SEE_STATUS),
+        FailureCode::Condition => {
+            (S::PRECONDITION_FAILED, "condition_failed", "Read the key, and decide again.")
+        }
+        FailureCode::ChangeTime => {
+            (S::CONFLICT, "change_time", "Read the map, and use its next_id for a new change.")
+        }
+        FailureCode::MapFull => (S::CONFLICT, "map_full", "Remove fields, or use several keys."),
         _ => (S::BAD_GATEWAY, "other", SEE_STATUS),
     }
 }

@@ -22,7 +22,7 @@ use crate::address::{Address, parse_bucket, parse_path};
 use crate::gateway::{Inner, Report};
 use crate::headers::check_understood;
 use crate::json::json_response;
-use crate::kv::{buckets, lines, list, read, write};
+use crate::kv::{buckets, lines, list, map, read, write_request};
 use crate::metrics::Operation;
 use crate::problem::Problem;
 use crate::{admin, console, grpc, lapse, probes};
@@ -33,6 +33,7 @@ type Answer = Result<Response<Body>, Problem>;
 const PATHS: &[&str] = &[
     "/v1/kv/BUCKET",
     "/v1/kv/BUCKET/KEY",
+    "/v1/map/BUCKET/KEY",
     "/v1/batch",
     "/v1/buckets",
     "/v1/buckets/BUCKET",
@@ -54,6 +55,7 @@ const PATHS: &[&str] = &[
 ];
 
 const KEYS: &str = "/v1/kv/";
+const MAPS: &str = "/v1/map/";
 const LOCATE: &str = "/v1/locate/";
 
 /// The only paths that need no credentials. They tell load balancers about this process, and
@@ -98,6 +100,7 @@ pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
     }
     router
         .route("/v1/kv/{*path}", any(keys))
+        .route("/v1/map/{*path}", any(maps))
         .route("/v1/batch", any(many))
         .route("/v1/buckets", get(all_buckets))
         .route("/v1/buckets/{bucket}", any(bucket))
@@ -267,6 +270,8 @@ fn operation(method: &Method, path: &str) -> Operation {
             Method::DELETE => Operation::Delete,
             _ => Operation::Get,
         },
+        None if path.starts_with(MAPS) && method.is_safe() => Operation::Get,
+        None if path.starts_with(MAPS) => Operation::Put,
         None if path == "/v1/batch" => Operation::Batch,
         None => grpc::operation(path),
     }
@@ -308,13 +313,32 @@ async fn keys(Call { gateway, caller, parts, body }: Call) -> Answer {
         }
         Method::PUT | Method::POST => {
             caller.check(Right::Write(&address.bucket))?;
-            write::put(&gateway, address, &parts, body).await
+            write_request::put(&gateway, address, &parts, body).await
         }
         Method::DELETE => {
             caller.check(Right::Write(&address.bucket))?;
-            write::delete(&gateway, address, &parts).await
+            write_request::delete(&gateway, address, &parts).await
         }
         _ => Err(not_allowed("GET, PUT, POST, DELETE")),
+    }
+}
+
+async fn maps(Call { gateway, caller, parts, body }: Call) -> Answer {
+    let path = parts.uri.path().strip_prefix(MAPS).unwrap_or_default();
+    let (bucket, key) = parse_path(path)?;
+    let key =
+        key.ok_or_else(|| Problem::invalid("the key is missing: write /v1/map/BUCKET/KEY"))?;
+    let address = Address { bucket, key };
+    match parts.method {
+        Method::GET | Method::HEAD => {
+            caller.check(Right::Read(&address.bucket))?;
+            map::get(&gateway, address, &parts).await
+        }
+        Method::POST => {
+            caller.check(Right::Write(&address.bucket))?;
+            map::post(&gateway, address, &parts, body).await
+        }
+        _ => Err(not_allowed("GET, POST")),
     }
 }
 

@@ -70,11 +70,17 @@ impl TryFrom<message::PutRequest> for Write {
         let (w, dw, pw) = (request.w, request.dw, request.pw);
         Ok(Write {
             address: address(bucket, key)?,
-            value: Some(NewValue { bytes: value, content_type, meta }),
+            value: Some(NewValue {
+                bytes: value,
+                content_type,
+                meta,
+                lifetime: Default::default(),
+            }),
             context: context(&request.context)?,
             blind,
             id: write_id(&request.put_id, &request.retry_of)?,
             condition: None,
+            if_tag: None,
             options: write_options(w, dw, pw)?,
         })
     }
@@ -92,6 +98,7 @@ impl TryFrom<message::DeleteRequest> for Write {
             blind: false,
             id: write_id(&request.put_id, &request.retry_of)?,
             condition: None,
+            if_tag: None,
             options: write_options(w, dw, pw)?,
         })
     }
@@ -148,7 +155,7 @@ impl From<Sibling> for message::Sibling {
 }
 
 impl From<Written> for message::WriteReply {
-    fn from(Written { stored, replaced }: Written) -> message::WriteReply {
+    fn from(Written { stored, replaced, .. }: Written) -> message::WriteReply {
         message::WriteReply {
             context: stored.context.to_string(),
             put_id: stored.put_id.to_string(),

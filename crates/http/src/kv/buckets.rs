@@ -6,12 +6,13 @@ use axum::body::Body;
 use axum::http::Response;
 use axum::http::request::Parts;
 use dynkv_admin::nodes::{answer_time, late_after_change};
-use dynkv_client::proto::BucketChange;
+use dynkv_client::proto::{BucketChange, BucketTtl, Outcome};
 use serde_json::{Map, Value, json};
 
 use crate::address::Query;
 use crate::gateway::Inner;
 use crate::json::{self, json_response};
+use crate::kv::lifetime;
 use crate::limits::read_body;
 use crate::problem::Problem;
 
@@ -35,8 +36,7 @@ pub(crate) fn get(
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
     Query::parse(&request.uri, &[])?;
-    let view = gateway.client.view();
-    Ok(json_response(&json::bucket(bucket, view.buckets().get(bucket))))
+    Ok(json_response(&json::bucket_with_ttl(bucket, gateway.client.view().buckets())))
 }
 
 pub(crate) async fn put(
@@ -49,19 +49,37 @@ pub(crate) async fn put(
     let advice = "Give the properties as one JSON object.";
     let (body, _part) =
         read_body(&gateway.budget, &request.headers, body, BODY_BYTES_MAX, advice).await?;
-    let change = parse_change(bucket, &body)?;
+    let (change, ttl) = parse_change(bucket, &body)?;
     let (client, view) = (&gateway.client, gateway.client.view());
     if view.membership().is_founded() {
         let preview = view.buckets().preview(&change, view.membership().replicas());
         preview.map_err(|error| Problem::invalid(error.to_string()))?;
     }
-    client.propose(change.to_change(), vec![]).await?;
+    let has_others = ttl.is_none() || change != BucketChange::new(bucket);
+    let mut is_begun = false;
+    // An unchanged ttl is not proposed, so the output of `GET` can be put without the feature.
+    if let Some(ttl) = ttl
+        && client.refresh().await?.buckets().ttl_ms(bucket) != ttl.ttl_ms
+    {
+        client.propose(ttl.to_change(), vec![]).await?;
+        is_begun = true;
+    }
+    if has_others {
+        client.propose(change.to_change(), vec![]).await.map_err(|error| {
+            let mut problem = Problem::from(error);
+            if is_begun {
+                problem.outcome = Outcome::Unknown;
+                problem.detail = format!("only the ttl is certainly set: {}", problem.detail);
+            }
+            problem
+        })?;
+    }
     late_after_change(client, KNOWN_TIME).await;
     get(gateway, bucket, request)
 }
 
 /// Reads `{"r": 2, "conflict": "lww"}`. The output of `GET` can be put, too.
-fn parse_change(bucket: &str, body: &[u8]) -> Result<BucketChange, Problem> {
+fn parse_change(bucket: &str, body: &[u8]) -> Result<(BucketChange, Option<BucketTtl>), Problem> {
     let properties: Map<String, Value> =
         serde_json::from_slice(json::without_mark(body)).map_err(|error| {
             Problem::invalid(format!(
@@ -69,22 +87,31 @@ fn parse_change(bucket: &str, body: &[u8]) -> Result<BucketChange, Problem> {
             ))
         })?;
     let mut change = BucketChange::new(bucket);
+    let mut ttl = None;
     for (name, value) in &properties {
-        let text = match value {
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
+        let text = json::plain_text(value);
         match name.as_str() {
             "bucket" if text == bucket => {}
             "bucket" => {
                 return Err(Problem::invalid(format!("the body is for the bucket {text:?}")));
+            }
+            "ttl" | "ttl_ms" if ttl.is_some() => {
+                return Err(Problem::invalid("give either ttl or ttl_ms"));
+            }
+            "ttl" | "ttl_ms" => {
+                let ttl_ms = match (name.as_str(), value) {
+                    (_, Value::Null) => None,
+                    ("ttl", _) => lifetime::parse_ttl(&text)?,
+                    _ => lifetime::parse_ttl(&format!("{text}ms"))?,
+                };
+                ttl = Some(BucketTtl { bucket: bucket.to_owned(), ttl_ms });
             }
             name => {
                 change.set(name, &text).map_err(|error| Problem::invalid(error.to_string()))?;
             }
         }
     }
-    Ok(change)
+    Ok((change, ttl))
 }
 
 #[cfg(test)]
@@ -94,13 +121,15 @@ mod tests {
     #[test]
     fn properties_are_numbers_or_text() {
         let parse = |text: &str| parse_change("b", text.as_bytes()).map_err(|error| error.detail);
-        let change = parse(r#"{"bucket":"b","r":1,"w":"2","conflict":"lww"}"#).unwrap();
+        let (change, _) = parse(r#"{"bucket":"b","r":1,"w":"2","conflict":"lww"}"#).unwrap();
         assert_eq!((change.r, change.w, change.dw), (Some(1), Some(2), None));
         for (text, expected) in [
             ("", "JSON object"),
             ("[1]", "JSON object"),
             (r#"{"bucket":"c"}"#, "\"c\""),
             (r#"{"q":1}"#, "no bucket property 'q'"),
+            (r#"{"ttl":"1s","ttl_ms":1000}"#, "either"),
+            (r#"{"ttl_ms":0}"#, "from 1ms"),
             (r#"{"r":null}"#, "'null'"),
             (r#"{"r":-1}"#, "'-1'"),
         ] {

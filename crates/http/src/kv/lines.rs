@@ -14,7 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{Response, StatusCode};
 use bytes::{Bytes, BytesMut};
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
-use dynkv_client::proto::{DEFAULT_BUCKET, VALUE_BYTES_MAX, check_bucket_name};
+use dynkv_client::proto::{DEFAULT_BUCKET, Lifetime, VALUE_BYTES_MAX, check_bucket_name};
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -26,6 +26,7 @@ use crate::gateway::Inner;
 use crate::headers::{self, CONTEXT, Condition, WriteId};
 use crate::json;
 use crate::kv::batch::{self, Ended, Operation};
+use crate::kv::lifetime;
 use crate::kv::list::NDJSON;
 use crate::kv::read::ReadOptions;
 use crate::kv::write::{NewValue, Write, WriteOptions};
@@ -54,6 +55,9 @@ struct Line {
     blind: bool,
     put_id: Option<String>,
     idempotency_key: Option<String>,
+    ttl: Option<Value>,
+    expires_ms: Option<u64>,
+    if_tag: Option<String>,
     r: Option<u8>,
     pr: Option<u8>,
     w: Option<u8>,
@@ -89,7 +93,15 @@ fn parse(line: &[u8]) -> Result<Operation, Problem> {
     let op = line.op.ok_or_else(|| {
         Problem::invalid("the operation has no op: write \"op\": \"get\", \"put\" or \"delete\"")
     })?;
+    let ttl = line.ttl.as_ref().map(json::plain_text);
+    let lifetime = lifetime::parse(ttl.as_deref(), line.expires_ms)?;
+    if op != Op::Put && lifetime != Lifetime::OfBucket {
+        return Err(Problem::invalid("only a put has ttl or expires_ms"));
+    }
     let value = match (op, value) {
+        (Op::Get, None) if line.if_tag.is_some() => {
+            return Err(Problem::invalid("only a put or a delete has if_tag"));
+        }
         (Op::Get, None) => {
             let options = ReadOptions { r: line.r, pr: line.pr, timeout };
             return Ok(Operation::Get(address, options));
@@ -97,7 +109,7 @@ fn parse(line: &[u8]) -> Result<Operation, Problem> {
         (Op::Put, None) => return Err(Problem::invalid("the put has no value")),
         (Op::Delete, None) => None,
         (Op::Put, Some(bytes)) => {
-            Some(NewValue { bytes, content_type: line.content_type, meta: line.meta })
+            Some(NewValue { bytes, content_type: line.content_type, meta: line.meta, lifetime })
         }
         (_, Some(_)) => return Err(Problem::invalid("only a put has a value")),
     };
@@ -116,6 +128,7 @@ fn parse(line: &[u8]) -> Result<Operation, Problem> {
         blind: line.blind,
         id,
         condition: None,
+        if_tag: line.if_tag.as_deref().map(headers::parse_tag).transpose()?,
         options: WriteOptions { w: line.w, dw: line.dw, pw: line.pw, timeout },
     })))
 }
@@ -268,6 +281,10 @@ mod tests {
             (r#"{"op":"put","key":"k","key_hex":"00","value":""}"#, "two keys"),
             (r#"{"op":"put","key":"k","value_base64":"x"}"#, "value_base64"),
             (r#"{"op":"put","key":"k","value":"","context":"x"}"#, "context"),
+            (r#"{"op":"delete","key":"k","ttl":"1s"}"#, "only a put"),
+            (r#"{"op":"put","key":"k","value":"","ttl":0}"#, "1ms"),
+            (r#"{"op":"put","key":"k","value":"","if_tag":"x"}"#, "if_tag"),
+            (r#"{"op":"get","key":"k","if_tag":"x"}"#, "if_tag"),
             (r#"{"op":"get","bucket":"a/b","key":"k"}"#, "a/b"),
         ] {
             let problem = parse(line.as_bytes()).unwrap_err();

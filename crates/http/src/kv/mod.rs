@@ -2,7 +2,10 @@
 
 pub(crate) mod batch;
 pub(crate) mod buckets;
+pub(crate) mod lifetime;
 pub(crate) mod lines;
 pub(crate) mod list;
+pub(crate) mod map;
 pub(crate) mod read;
 pub(crate) mod write;
+pub(crate) mod write_request;

@@ -10,11 +10,15 @@ use axum::http::request::Parts;
 use axum::http::{Response, StatusCode};
 use axum::response::IntoResponse;
 use dynkv_client::{Client, Fetched};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::address::{Address, Query};
 use crate::gateway::Inner;
-use crate::headers::{CONTEXT, Condition, add_meta, context_value, etag};
+use crate::headers::{
+    CONCURRENT_DELETE, CONTEXT, Condition, EXPIRES_MS, TTL_MS, add_meta, add_tag, context_value,
+    etag,
+};
 use crate::json;
 use crate::problem::Problem;
 
@@ -27,6 +31,13 @@ pub(crate) struct ReadOptions {
     pub(crate) r: Option<u8>,
     pub(crate) pr: Option<u8>,
     pub(crate) timeout: Option<Duration>,
+}
+
+impl ReadOptions {
+    pub(crate) fn of(query: &Query) -> Result<ReadOptions, Problem> {
+        let (r, pr) = (query.number("r")?, query.number("pr")?);
+        Ok(ReadOptions { r, pr, timeout: query.duration("timeout")? })
+    }
 }
 
 pub(crate) async fn read(
@@ -54,11 +65,7 @@ pub(crate) async fn get(
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
     let query = Query::parse(&request.uri, &["r", "pr", "timeout", "wait"])?;
-    let options = ReadOptions {
-        r: query.number("r")?,
-        pr: query.number("pr")?,
-        timeout: query.duration("timeout")?,
-    };
+    let options = ReadOptions::of(&query)?;
     let condition = Condition::of(&request.headers)?;
     let fetched = match (query.duration("wait")?, &condition) {
         (None, _) => read(&gateway.client, &address, options).await?,
@@ -110,22 +117,13 @@ fn unmet(condition: &Condition, fetched: &Fetched) -> Response<Body> {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response
         }
-        false => condition_failed().into_response(),
+        false => Problem::condition_failed().into_response(),
     };
     add_version(&mut response, fetched);
     response
 }
 
-pub(crate) fn condition_failed() -> Problem {
-    Problem::new(
-        StatusCode::PRECONDITION_FAILED,
-        "condition_failed",
-        "the key has another value than the condition demands",
-        "Read the key, and decide again.",
-    )
-}
-
-/// Adds the entity tag, and the context if it fits.
+/// Adds the headers that describe the versions of a key. The context is among them if it fits.
 pub(crate) fn add_version(response: &mut Response<Body>, fetched: &Fetched) {
     let headers = response.headers_mut();
     if let Ok(etag) = HeaderValue::try_from(etag(&fetched.siblings)) {
@@ -133,6 +131,16 @@ pub(crate) fn add_version(response: &mut Response<Body>, fetched: &Fetched) {
     }
     if let Some(context) = context_value(&fetched.context) {
         headers.insert(CONTEXT, context);
+    }
+    add_tag(headers, fetched.tag());
+    if fetched.concurrent_delete {
+        headers.insert(CONCURRENT_DELETE, HeaderValue::from_static("true"));
+    }
+    if let [only] = &fetched.siblings[..]
+        && let (Some(ttl), Some(expires_ms)) = (only.ttl, only.expires_ms)
+    {
+        headers.insert(TTL_MS, json::millis(ttl).into());
+        headers.insert(EXPIRES_MS, expires_ms.into());
     }
 }
 
@@ -144,7 +152,8 @@ async fn respond(
     let has_short_context = context_value(&fetched.context).is_some();
     let mut response = match &fetched.siblings[..] {
         [] => absent(address, &fetched).into_response(),
-        [only] if has_short_context => {
+        // The value of an element means nothing without the name of its field.
+        [only] if has_short_context && only.element.is_none() => {
             let mut response = Response::new(gateway.budget.hold(only.value.clone()).await?.into());
             let content_type = match only.content_type.as_str() {
                 "" => "application/octet-stream",
@@ -164,7 +173,12 @@ async fn respond(
             response
         }
         _ => {
-            let text = format!("{}\n", json::fetched(&address.bucket, &address.key, &fetched));
+            let mut object = json::fetched(&address.bucket, &address.key, &fetched);
+            if object.get("fields").is_some() {
+                let advice = "The key holds a map or a set: use /v1/map/BUCKET/KEY.";
+                object = json::merged(json!({"advice": advice}), object);
+            }
+            let text = format!("{object}\n");
             let mut response = Response::new(gateway.budget.hold(text.into()).await?.into());
             *response.status_mut() = StatusCode::MULTIPLE_CHOICES;
             response

@@ -1,27 +1,25 @@
-//! `PUT`, `POST` and `DELETE /v1/kv/BUCKET/KEY`: writes that replace what their context covers.
+//! Puts and deletes, for HTTP, batches and gRPC.
+//!
+//! Nodes know tags, but no entity tags. So the gateway reads the key, evaluates `If-Match` and
+//! `If-None-Match`, and writes on the condition that the key still has the tag of that read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::http::header::{CONTENT_TYPE, ETAG, HeaderValue};
-use axum::http::request::Parts;
-use axum::http::{Response, StatusCode};
+use axum::http::header::ETAG;
 use bytes::Bytes;
-use dynkv_client::proto::{ContextToken, parse_dot};
-use dynkv_client::{Client, Context, Fetched, Stored};
+use dynkv_client::proto::{ContextToken, Digest, FailureCode, Feature, Lifetime, parse_dot};
+use dynkv_client::{Client, Context, Error, Fetched, Sibling, Stored};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::address::{Address, Query};
-use crate::gateway::Inner;
-use crate::headers::{self, CONTEXT, Condition, WriteId, context_value, etag, etag_of_dot};
-use crate::json::json_response;
-use crate::kv::read::{ReadOptions, absent, condition_failed, read};
-use crate::limits::read_body;
+use crate::address::Address;
+use crate::headers::{Condition, TAG, WriteId, etag};
+use crate::kv::read::{ReadOptions, absent, read};
 use crate::problem::Problem;
 
-const FORM: &str = "application/x-www-form-urlencoded";
+/// A tag that no key has. A repetition with it can find its first attempt, but cannot write.
+const NO_TAG: Digest = Digest(u128::MAX);
 
 /// The value of a put.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +27,7 @@ pub(crate) struct NewValue {
     pub(crate) bytes: Bytes,
     pub(crate) content_type: String,
     pub(crate) meta: BTreeMap<String, String>,
+    pub(crate) lifetime: Lifetime,
 }
 
 /// How many nodes must acknowledge a write, and how soon.
@@ -52,6 +51,8 @@ pub(crate) struct Write {
     pub(crate) blind: bool,
     pub(crate) id: Option<WriteId>,
     pub(crate) condition: Option<Condition>,
+    /// The tag that the values of the key must have. The write then replaces all of them.
+    pub(crate) if_tag: Option<Digest>,
     pub(crate) options: WriteOptions,
 }
 
@@ -61,11 +62,13 @@ pub(crate) struct Written {
     pub(crate) stored: Stored,
     /// How many values it has replaced, if the key was read.
     pub(crate) replaced: Option<usize>,
+    /// The tag of the key, unless other values remain beside this write.
+    pub(crate) tag: Digest,
 }
 
-/// Applies options and id to a put or a delete of the client, and sends it.
-macro_rules! send {
-    ($write:expr, $options:expr, $id:expr) => {{
+/// Sets those [`WriteOptions`] of a request of the client that are given.
+macro_rules! with_options {
+    ($write:expr, $options:expr) => {{
         let (mut write, WriteOptions { w, dw, pw, timeout }) = ($write, $options);
         if let Some(w) = w {
             write = write.w(w);
@@ -79,198 +82,189 @@ macro_rules! send {
         if let Some(timeout) = timeout {
             write = write.timeout(timeout);
         }
-        match $id {
-            None => {}
-            Some(WriteId::First(id)) => write = write.put_id(id),
-            Some(WriteId::Repeated(id)) => write = write.retry_of(id),
-        }
-        write.await
+        write
     }};
+}
+pub(crate) use with_options;
+
+/// What a write replaces, and on which condition.
+struct Plan {
+    context: Option<Context>,
+    if_tag: Option<Digest>,
 }
 
 impl Write {
     pub(crate) async fn run(self, client: &Client) -> Result<Written, Problem> {
-        let is_repeated = matches!(self.id, Some(WriteId::Repeated(_)));
         let run = self.run_once(client).await;
         if let Ok(Written { stored, .. }) = &run {
             tracing::debug!(put_id = %stored.put_id, "a write is done");
         }
         // The first attempt may have been carried out, whatever has become of this one.
-        run.map_err(|problem| if is_repeated { problem.after_unknown() } else { problem })
+        run.map_err(|problem| if self.is_repeated() { problem.after_unknown() } else { problem })
     }
 
-    async fn run_once(self, client: &Client) -> Result<Written, Problem> {
-        let Write { address, value, context, blind, id, condition, mut options } = self;
-        if blind && (context.is_some() || value.is_none()) {
+    fn is_repeated(&self) -> bool {
+        matches!(self.id, Some(WriteId::Repeated(_)))
+    }
+
+    fn check(&self, client: &Client) -> Result<(), Problem> {
+        let replaces = self.context.is_some() || self.if_tag.is_some();
+        if self.blind && (replaces || self.value.is_none()) {
             return Err(Problem::invalid(
-                "a blind write replaces nothing: it has no context, and deletes nothing",
+                "a blind write replaces nothing: it has no context or if_tag, and deletes nothing",
             ));
         }
-        let is_required = client.view().buckets().get(&address.bucket).require_context;
-        if is_required && context.is_none() {
-            return Err(Problem::new(
-                StatusCode::PRECONDITION_REQUIRED,
-                "context_required",
-                format!("the bucket '{}' requires a context", address.bucket),
-                "Read the key, and send the Dynkv-Context of the answer.",
-            ));
+        if !replaces && client.view().buckets().get(&self.address.bucket).require_context {
+            let advice = "Read the key, and send the Dynkv-Context of the answer.";
+            return Err(Problem::context_required(&self.address.bucket, advice));
         }
-        let needs_read = condition.is_some() || (context.is_none() && !blind);
-        let current = if needs_read {
-            let (begun, limit) =
-                (Instant::now(), options.timeout.unwrap_or(client.options().timeout));
-            let reading = ReadOptions { timeout: Some(limit), ..ReadOptions::default() };
-            let current = read(client, &address, reading).await.map_err(|mut problem| {
-                let detail = "nothing was changed, because reading the key failed";
-                problem.detail = format!("{detail}: {}", problem.detail);
-                problem
-            })?;
-            options.timeout = Some(limit.saturating_sub(begun.elapsed()));
-            Some(current)
-        } else {
-            None
-        };
-        let mut siblings = current.iter().flat_map(|current| &current.siblings);
-        let is_done = matches!(id, Some(WriteId::Repeated(id))
-            if siblings.any(|sibling| sibling.put_id == id));
-        if let (Some(condition), Some(current)) = (&condition, &current) {
-            let etag = etag(&current.siblings);
-            // After a successful first attempt the condition cannot hold any more.
-            if !is_done && !condition.holds(&etag) {
-                return Err(condition_failed().header(ETAG, &etag).context(&current.context));
+        Ok(())
+    }
+
+    async fn run_once(&self, client: &Client) -> Result<Written, Problem> {
+        self.check(client)?;
+        let names_values = self.context.is_some() || self.if_tag.is_some() || self.blind;
+        if names_values && self.condition.is_none() {
+            let plan = Plan { context: self.context.clone(), if_tag: self.if_tag };
+            let sent = self.send(client, &plan, self.options).await;
+            return self.ended(sent, plan, None);
+        }
+        let deadline = Instant::now() + self.options.timeout.unwrap_or(client.options().timeout);
+        let left = || Some(deadline.saturating_duration_since(Instant::now()));
+        loop {
+            let reading = ReadOptions { timeout: left(), ..ReadOptions::default() };
+            let current =
+                read(client, &self.address, reading).await.map_err(Problem::before_write)?;
+            let plan = self.plan(client, &current)?;
+            let sent = self.send(client, &plan, WriteOptions { timeout: left(), ..self.options });
+            match sent.await {
+                Err(error) if self.is_unmet(&error) && plan.if_tag == Some(NO_TAG) => {
+                    return Err(unmet(&current));
+                }
+                // The key has changed since the read. `If-Match: *` may hold all the same.
+                Err(error) if self.is_unmet(&error) && Instant::now() < deadline => {}
+                sent => return self.ended(sent, plan, (!names_values).then_some(&current)),
             }
         }
-        let (context, found) = match (context, &current) {
-            (Some(context), _) => (Some(context), None),
-            (None, Some(current)) if !blind => {
-                let is_first = !matches!(id, Some(WriteId::Repeated(_)));
-                if value.is_none() && current.is_absent() && is_first {
-                    return Err(absent(&address, current));
-                }
-                // Values beside that of the first attempt stay, also if the coordinator does not
-                // find that attempt and writes again.
-                let keeps_others = is_done && current.siblings.len() > 1;
-                ((!keeps_others).then(|| current.context.clone()), Some(current))
+    }
+
+    /// Decides about a write after the key was read.
+    fn plan(&self, client: &Client, current: &Fetched) -> Result<Plan, Problem> {
+        let nodes_check = client.view().features().is_enabled(Feature::Data);
+        let is_done = matches!(self.id, Some(WriteId::Repeated(id))
+            if current.siblings.iter().any(|sibling| sibling.put_id == id));
+        let holds = self.condition.as_ref().is_none_or(|it| it.holds(&etag(&current.siblings)))
+            && self.if_tag.is_none_or(|tag| tag == current.tag());
+        // After a successful first attempt the condition cannot hold any more. Only the nodes know
+        // of a delete, or of a value that was replaced since.
+        if !holds && self.is_repeated() && nodes_check {
+            return Ok(Plan { context: self.context.clone(), if_tag: Some(NO_TAG) });
+        }
+        if !holds && !is_done {
+            return Err(unmet(current));
+        }
+        let mut context = self.context.clone();
+        if context.is_none() && !self.blind {
+            if self.value.is_none() && current.is_absent() && !self.is_repeated() {
+                return Err(absent(&self.address, current));
             }
-            (None, _) => (None, None),
+            // Values beside that of the first attempt stay, also if the coordinator does not find
+            // that attempt and writes again.
+            let keeps_others = is_done && current.siblings.len() > 1;
+            context = (!keeps_others).then(|| current.context.clone());
+        }
+        // A write with a tag replaces all values. One that is meant to leave some cannot have it.
+        let replaces_all = || {
+            let all = current.siblings.iter();
+            context.as_ref().map_or(0, |context| covered(all, context)) == current.siblings.len()
         };
-        let Address { bucket, key } = address;
-        let stored = match value {
-            Some(NewValue { bytes, content_type, meta }) => {
-                let mut put = client.put(bucket, key, bytes).content_type(content_type);
-                for (name, value) in meta {
-                    put = put.meta(name, value);
+        let is_guarded = self.condition.is_some() && nodes_check && replaces_all();
+        Ok(Plan { context, if_tag: self.if_tag.or_else(|| is_guarded.then(|| current.tag())) })
+    }
+
+    async fn send(
+        &self,
+        client: &Client,
+        plan: &Plan,
+        options: WriteOptions,
+    ) -> Result<Stored, Error> {
+        macro_rules! send {
+            ($write:expr) => {{
+                let mut write = with_options!($write, options);
+                if let Some(context) = &plan.context {
+                    write = write.context(context);
                 }
-                if let Some(context) = &context {
-                    put = put.context(context);
+                if let Some(tag) = plan.if_tag {
+                    write = write.if_tag(tag);
                 }
-                send!(put, options, id)
-            }
-            None => {
-                let mut delete = client.delete(bucket, key);
-                if let Some(context) = &context {
-                    delete = delete.context(context);
+                match self.id {
+                    None => write.await,
+                    Some(WriteId::First(id)) => write.put_id(id).await,
+                    Some(WriteId::Repeated(id)) => write.retry_of(id).await,
                 }
-                send!(delete, options, id)
-            }
+            }};
+        }
+        let Address { bucket, key } = self.address.clone();
+        let Some(NewValue { bytes, content_type, meta, lifetime }) = self.value.clone() else {
+            return send!(client.delete(bucket, key));
         };
-        match stored {
-            Ok(stored) => {
-                let replaced = found.map(|found| replaced(found, &stored));
-                Ok(Written { stored, replaced })
+        let put = client.put(bucket, key, bytes).content_type(content_type).lifetime(lifetime);
+        send!(meta.into_iter().fold(put, |put, (name, value)| put.meta(name, value)))
+    }
+
+    /// Whether the nodes have refused the condition. If an attempt of this very request may have
+    /// changed the key, the caller must not take that for a conflict with another writer.
+    fn is_unmet(&self, error: &Error) -> bool {
+        error.code() == Some(FailureCode::Condition)
+            && (self.is_repeated() || matches!(error, Error::NotDone { .. }))
+    }
+
+    /// `found` is the read whose context the write has used.
+    fn ended(
+        &self,
+        sent: Result<Stored, Error>,
+        plan: Plan,
+        found: Option<&Fetched>,
+    ) -> Result<Written, Problem> {
+        match (sent, plan.context) {
+            (Ok(stored), _) => {
+                let replaced = found.map(|found| {
+                    // A repetition leaves the values alone.
+                    let others = found.siblings.iter().filter(|it| it.put_id != stored.put_id);
+                    covered(others, &stored.context)
+                });
+                let tag = if self.value.is_some() { stored.tag() } else { Digest::default() };
+                Ok(Written { stored, replaced, tag })
             }
-            Err(error) => {
-                // With the context, the same write can be repeated.
-                let problem = Problem::from(error);
-                Err(match context {
-                    Some(context) => {
-                        problem.with(json!({"context": context.to_string()})).context(&context)
-                    }
-                    None => problem,
-                })
-            }
+            (Err(error), _) if self.is_unmet(&error) => Err(Problem::condition_failed()),
+            // With the context, the same write can be repeated.
+            (Err(error), Some(context)) => Err(Problem::from(error)
+                .with(json!({"context": context.to_string()}))
+                .context(&context)),
+            (Err(error), None) => Err(error.into()),
         }
     }
 }
 
-/// How many of the values that were read a write has replaced. A repetition leaves them alone.
-fn replaced(found: &Fetched, stored: &Stored) -> usize {
-    let Ok(token) = ContextToken::decode(stored.context.as_bytes()) else {
-        return found.siblings.len();
-    };
-    let others = found.siblings.iter().filter(|sibling| sibling.put_id != stored.put_id);
-    let dots = others.filter_map(|sibling| parse_dot(&sibling.dot));
+/// A failed condition, with what the key has instead.
+fn unmet(current: &Fetched) -> Problem {
+    Problem::condition_failed()
+        .header(ETAG, &etag(&current.siblings))
+        .header(TAG, &current.tag().to_string())
+        .context(&current.context)
+}
+
+/// How many of these values a context covers.
+fn covered<'a>(siblings: impl Iterator<Item = &'a Sibling>, context: &Context) -> usize {
+    let Ok(token) = ContextToken::decode(context.as_bytes()) else { return 0 };
+    let dots = siblings.filter_map(|sibling| parse_dot(&sibling.dot));
     dots.filter(|dot| token.context.contains(dot)).count()
 }
 
-pub(crate) async fn put(
-    gateway: &Inner,
-    address: Address,
-    request: &Parts,
-    body: Body,
-) -> Result<Response<Body>, Problem> {
-    let mut write = of_request(address, request)?;
-    let content_type = headers::text(&request.headers, &CONTENT_TYPE)?.unwrap_or_default();
-    // curl sends this type with every body, unless told otherwise.
-    let content_type = if content_type == FORM { "" } else { content_type };
-    let (content_type, meta) = (content_type.to_owned(), headers::meta(&request.headers)?);
-    let limit = gateway.client.view().buckets().get(&write.address.bucket).value_bytes_max;
-    let advice = "Store less, or raise the bucket's value_bytes_max.";
-    let (bytes, _part) =
-        read_body(&gateway.budget, &request.headers, body, limit as usize, advice).await?;
-    write.value = Some(NewValue { bytes, content_type, meta });
-    respond(gateway, write).await
-}
-
-pub(crate) async fn delete(
-    gateway: &Inner,
-    address: Address,
-    request: &Parts,
-) -> Result<Response<Body>, Problem> {
-    respond(gateway, of_request(address, request)?).await
-}
-
-/// Everything but the value.
-fn of_request(address: Address, request: &Parts) -> Result<Write, Problem> {
-    let query = Query::parse(&request.uri, &["w", "dw", "pw", "timeout", "blind"])?;
-    let options = WriteOptions {
-        w: query.number("w")?,
-        dw: query.number("dw")?,
-        pw: query.number("pw")?,
-        timeout: query.duration("timeout")?,
-    };
-    Ok(Write {
-        address,
-        value: None,
-        context: headers::context(&request.headers)?,
-        blind: query.is_set("blind"),
-        id: headers::write_id(&request.headers)?,
-        condition: Condition::of(&request.headers)?,
-        options,
-    })
-}
-
-async fn respond(gateway: &Inner, write: Write) -> Result<Response<Body>, Problem> {
-    let (address, is_delete) = (write.address.clone(), write.value.is_none());
-    let written = write.run(&gateway.client).await?;
-    let mut response = json_response(&written.to_json(&address));
-    let headers = response.headers_mut();
-    if let Some(context) = context_value(&written.stored.context) {
-        headers.insert(CONTEXT, context);
-    }
-    // If other values remain beside this one, the key has another entity tag.
-    let etag = match is_delete {
-        true => headers::ABSENT.to_owned(),
-        false => etag_of_dot(&written.stored.dot),
-    };
-    if let Ok(etag) = HeaderValue::try_from(etag) {
-        headers.insert(ETAG, etag);
-    }
-    Ok(response)
-}
-
 impl Written {
-    pub(crate) fn to_json(&self, address: &Address) -> Value {
-        crate::json::stored(&address.bucket, &address.key, &self.stored, self.replaced)
+    pub(crate) fn to_json(&self, Address { bucket, key }: &Address) -> Value {
+        let mut object = crate::json::stored(bucket, key, &self.stored, self.replaced);
+        object["tag"] = self.tag.to_string().into();
+        object
     }
 }
