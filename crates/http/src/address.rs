@@ -43,6 +43,15 @@ pub(crate) fn parse_bucket(text: &str) -> Result<String, Problem> {
     Ok(bucket.into_owned())
 }
 
+/// Reads `500ms`, `1h 30m` or plain seconds.
+pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
+    // humantime panics if the parts add up to exactly 2^64 seconds, which takes more digits.
+    if text.bytes().filter(u8::is_ascii_digit).count() > 18 {
+        return None;
+    }
+    text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text)).ok()
+}
+
 /// The parameters behind the question mark.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Query(Vec<(String, Vec<u8>)>);
@@ -94,9 +103,8 @@ impl Query {
     /// Reads `500ms`, `5s` or plain seconds.
     pub(crate) fn duration(&self, name: &str) -> Result<Option<Duration>, Problem> {
         let Some(text) = self.text(name) else { return Ok(None) };
-        let seconds = text.parse().map(Duration::from_secs);
-        match seconds.or_else(|_| humantime::parse_duration(&text)) {
-            Ok(time) if time >= Duration::from_millis(1) && time <= TIME_MAX => Ok(Some(time)),
+        match parse_duration(&text) {
+            Some(time) if time >= Duration::from_millis(1) && time <= TIME_MAX => Ok(Some(time)),
             _ => Err(Problem::invalid(format!(
                 "{name} is {text:?}: write a time from 1ms to 60s, for example 500ms or 30s"
             ))),
@@ -135,7 +143,7 @@ mod tests {
         let time = |text: &str| query(&format!("t={text}")).unwrap().duration("t").ok().flatten();
         assert_eq!(time("500ms"), Some(Duration::from_millis(500)));
         assert_eq!(time("30"), Some(Duration::from_secs(30)));
-        for text in ["0", "61s", "x", "", "-1"] {
+        for text in ["0", "61s", "x", "", "-1", "18446744073709551615s1000ms"] {
             assert_eq!(time(text), None, "{text}");
         }
     }

@@ -1,9 +1,8 @@
 //! Reads `ttl` and `expires_ms`.
 
-use std::time::Duration;
-
 use dynkv_client::proto::Lifetime;
 
+use crate::address::parse_duration;
 use crate::json::millis;
 use crate::problem::Problem;
 
@@ -26,9 +25,8 @@ pub(crate) fn parse_ttl(text: &str) -> Result<Option<u64>, Problem> {
     if text == "none" {
         return Ok(None);
     }
-    let seconds = text.parse().map(Duration::from_secs);
-    match seconds.or_else(|_| humantime::parse_duration(text)).map(millis) {
-        Ok(ms) if Lifetime::ForMs(ms).check().is_ok() => Ok(Some(ms)),
+    match parse_duration(text).map(millis) {
+        Some(ms) if Lifetime::ForMs(ms).check().is_ok() => Ok(Some(ms)),
         _ => Err(Problem::invalid(format!(
             "ttl is {text:?}: write a time from 1ms to 100 years, for example 30m or 7d, or none"
         ))),
