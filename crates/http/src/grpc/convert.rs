@@ -3,15 +3,18 @@
 use axum::http::StatusCode;
 use axum::http::header::{HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use bytes::Bytes;
-use dynkv_client::proto::{DEFAULT_BUCKET, Outcome, check_bucket_name};
-use dynkv_client::{Context, Fetched, Sibling};
+use dynkv_client::proto::{ChangeId, DEFAULT_BUCKET, Field, Lifetime, Outcome, check_bucket_name};
+use dynkv_client::{Context, Fetched, Map, Sibling, Stored};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use super::generated as message;
+use super::message;
 use crate::address::Address;
-use crate::headers::{IDEMPOTENCY_KEY, WriteId, parse_context, parse_id};
+use crate::headers::{IDEMPOTENCY_KEY, WriteId, parse_context, parse_id, parse_tag};
+use crate::json::millis;
 use crate::kv::batch::Operation;
+use crate::kv::lifetime;
+use crate::kv::map::{self, Change, Edit};
 use crate::kv::read::ReadOptions;
 use crate::kv::write::{NewValue, Write, WriteOptions, Written};
 use crate::problem::Problem;
@@ -66,21 +69,23 @@ impl TryFrom<message::PutRequest> for Write {
     type Error = Problem;
 
     fn try_from(request: message::PutRequest) -> Result<Write, Problem> {
+        use message::put_request::Lifetime as Given;
         let message::PutRequest { bucket, key, value, content_type, meta, blind, .. } = request;
         let (w, dw, pw) = (request.w, request.dw, request.pw);
+        let lifetime = lifetime::checked(match request.lifetime {
+            None | Some(Given::NoExpiry(false)) => Lifetime::OfBucket,
+            Some(Given::NoExpiry(true)) => Lifetime::Unlimited,
+            Some(Given::TtlMs(ms)) => Lifetime::ForMs(ms),
+            Some(Given::ExpiresMs(ms)) => Lifetime::UntilMs(ms),
+        })?;
         Ok(Write {
             address: address(bucket, key)?,
-            value: Some(NewValue {
-                bytes: value,
-                content_type,
-                meta,
-                lifetime: Default::default(),
-            }),
+            value: Some(NewValue { bytes: value, content_type, meta, lifetime }),
             context: context(&request.context)?,
             blind,
             id: write_id(&request.put_id, &request.retry_of)?,
             condition: None,
-            if_tag: None,
+            if_tag: request.if_tag.as_deref().map(parse_tag).transpose()?,
             options: write_options(w, dw, pw)?,
         })
     }
@@ -98,9 +103,63 @@ impl TryFrom<message::DeleteRequest> for Write {
             blind: false,
             id: write_id(&request.put_id, &request.retry_of)?,
             condition: None,
-            if_tag: None,
+            if_tag: request.if_tag.as_deref().map(parse_tag).transpose()?,
             options: write_options(w, dw, pw)?,
         })
+    }
+}
+
+impl TryFrom<message::ChangeMapRequest> for Change {
+    type Error = Problem;
+
+    fn try_from(request: message::ChangeMapRequest) -> Result<Change, Problem> {
+        let message::ChangeMapRequest { bucket, key, edits, id, context, w, dw, pw } = request;
+        Ok(Change {
+            address: address(bucket, key)?,
+            edits: edits.into_iter().map(edit).collect::<Result<_, _>>()?,
+            id: (!id.is_empty()).then(|| map::parse_id(&id)).transpose()?,
+            context: (!context.is_empty()).then(|| map::parse_context(&context)).transpose()?,
+            options: write_options(w, dw, pw)?,
+        })
+    }
+}
+
+fn edit(message::MapEdit { field, op }: message::MapEdit) -> Result<Edit, Problem> {
+    use message::map_edit::Op;
+    match op {
+        Some(Op::Insert(true)) => Ok(Edit::Assign(field, Bytes::new())),
+        Some(Op::Assign(value)) => Ok(Edit::Assign(field, value)),
+        Some(Op::Increment(amount)) => Ok(Edit::Increment(field, amount)),
+        Some(Op::Remove(true)) => Ok(Edit::Remove(field)),
+        Some(Op::Clear(true)) if field.is_empty() => Ok(Edit::Clear),
+        Some(Op::Clear(true)) => Err(Problem::invalid(format!(
+            "clear removes all fields: give it no field, or use remove for {field:?}"
+        ))),
+        _ => Err(Problem::invalid(format!(
+            "the edit of {field:?} does nothing: set insert, assign, increment, remove or clear"
+        ))),
+    }
+}
+
+pub(super) fn map_reply(map: Map, next_id: ChangeId) -> message::MapReply {
+    let field = |(name, field): (String, Field)| {
+        (name, message::MapField { quantity: field.quantity(), values: field.values })
+    };
+    message::MapReply {
+        context: map.context.to_string(),
+        fields: map.fields.into_iter().map(field).collect(),
+        next_id: map::uuid(next_id),
+    }
+}
+
+impl From<Stored> for message::ChangeMapReply {
+    fn from(stored: Stored) -> message::ChangeMapReply {
+        message::ChangeMapReply {
+            id: map::uuid(stored.put_id),
+            replicas: stored.replicas.into(),
+            home_replicas: stored.homes.into(),
+            durable: stored.durable.into(),
+        }
     }
 }
 
@@ -134,6 +193,8 @@ impl From<Fetched> for message::GetReply {
     fn from(fetched: Fetched) -> message::GetReply {
         message::GetReply {
             context: fetched.context.to_string(),
+            tag: fetched.tag().to_string(),
+            concurrent_delete: fetched.concurrent_delete,
             replicas: fetched.replicas.into(),
             home_replicas: fetched.homes.into(),
             siblings: fetched.siblings.into_iter().map(message::Sibling::from).collect(),
@@ -143,7 +204,12 @@ impl From<Fetched> for message::GetReply {
 
 impl From<Sibling> for message::Sibling {
     fn from(sibling: Sibling) -> message::Sibling {
+        let increment = sibling.element.as_ref().filter(|element| element.value.is_none());
         message::Sibling {
+            amount: increment.map(|element| element.amount),
+            field: sibling.element.map(|element| element.field),
+            ttl_ms: sibling.ttl.map(millis),
+            expires_ms: sibling.expires_ms,
             time_ms: sibling.time.wall_ms(),
             put_id: sibling.put_id.to_string(),
             value: sibling.value,
@@ -155,10 +221,11 @@ impl From<Sibling> for message::Sibling {
 }
 
 impl From<Written> for message::WriteReply {
-    fn from(Written { stored, replaced, .. }: Written) -> message::WriteReply {
+    fn from(Written { stored, replaced, tag }: Written) -> message::WriteReply {
         message::WriteReply {
             context: stored.context.to_string(),
             put_id: stored.put_id.to_string(),
+            tag: tag.to_string(),
             dot: stored.dot,
             replaced: replaced.and_then(|count| u32::try_from(count).ok()),
             replicas: stored.replicas.into(),

@@ -13,11 +13,11 @@ use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 
 use super::convert;
-use super::generated::batch_reply::Result as Reply;
-use super::generated::store_server;
-use super::generated::{
-    BatchReply, BatchRequest, DeleteRequest, GetReply, GetRequest, ListEnd, ListReply, ListRequest,
-    PutRequest, WriteReply,
+use super::message::batch_reply::Result as Reply;
+use super::message::store_server;
+use super::message::{
+    BatchReply, BatchRequest, ChangeMapReply, ChangeMapRequest, DeleteRequest, GetReply,
+    GetRequest, ListEnd, ListReply, ListRequest, MapReply, PutRequest, WriteReply,
 };
 use super::timeout;
 use crate::access::Caller;
@@ -26,6 +26,7 @@ use crate::gateway::Inner;
 use crate::headers::etag;
 use crate::kv::batch::{self, Ended, Operation};
 use crate::kv::list::{End, Piece, pieces};
+use crate::kv::map::{Change, read_map};
 use crate::kv::read::{CHANGE_INTERVAL, ReadOptions, read};
 use crate::kv::write::{Write, WriteOptions};
 use crate::limits::Part;
@@ -88,6 +89,32 @@ impl store_server::Store for Store {
         request: Request<DeleteRequest>,
     ) -> Result<Response<WriteReply>, Status> {
         self.write(request).await
+    }
+
+    async fn get_map(&self, request: Request<GetRequest>) -> Result<Response<MapReply>, Status> {
+        let (caller, timeout) = (caller(&request), timeout(request.metadata().as_ref()));
+        let (address, options) = <(Address, ReadOptions)>::try_from(request.into_inner())?;
+        caller.check(Right::Read(&address.bucket))?;
+        let options = ReadOptions { timeout, ..options };
+        let (map, next_id) = read_map(&self.gateway.client, &address, options).await?;
+        let reply = convert::map_reply(map, next_id);
+        let part = self.gateway.budget.reserve(reply.encoded_len()).await?;
+        let mut response = Response::new(reply);
+        response.extensions_mut().insert(Part::from(part));
+        Ok(response)
+    }
+
+    async fn change_map(
+        &self,
+        request: Request<ChangeMapRequest>,
+    ) -> Result<Response<ChangeMapReply>, Status> {
+        let (caller, timeout) = (caller(&request), timeout(request.metadata().as_ref()));
+        let (begun, bytes) = (Instant::now(), request.get_ref().encoded_len());
+        let mut change = Change::try_from(request.into_inner())?;
+        caller.check(Right::Write(&change.address.bucket))?;
+        let _part = self.gateway.budget.reserve(bytes).await?;
+        change.options.timeout = timeout.map(|limit| limit.saturating_sub(begun.elapsed()));
+        Ok(Response::new(change.run(&self.gateway.client).await?.into()))
     }
 
     type ListStream = Messages<ListReply>;
@@ -168,8 +195,8 @@ struct Watched {
     gateway: Arc<Inner>,
     address: Address,
     options: ReadOptions,
-    /// The entity tag of the latest values; `None` before the first ones.
-    known: Option<String>,
+    /// The entity tag of the latest values, and whether they had a concurrent delete.
+    known: Option<(String, bool)>,
     /// The memory of the latest values.
     part: Option<OwnedSemaphorePermit>,
     _waits: OwnedSemaphorePermit,
@@ -185,10 +212,10 @@ impl Watched {
                 sleep(CHANGE_INTERVAL).await;
             }
             let fetched = read(&self.gateway.client, &self.address, self.options).await?;
-            let etag = etag(&fetched.siblings);
-            if self.known.as_ref() != Some(&etag) {
+            let state = (etag(&fetched.siblings), fetched.concurrent_delete);
+            if self.known.as_ref() != Some(&state) {
                 self.part = Some(self.gateway.budget.reserve_values(&fetched).await?);
-                self.known = Some(etag);
+                self.known = Some(state);
                 return Ok(fetched);
             }
         }

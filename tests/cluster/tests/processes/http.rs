@@ -31,9 +31,29 @@ fn documented_stub_works() {
     let large_siblings = "for _ in range(5):
     store.Put(dynkv.PutRequest(key=b'large', value=bytes(1_000_000), blind=True))
 assert len(store.Get(dynkv.GetRequest(key=b'large')).siblings) == 5";
-    std::fs::write(home.path().join("example.py"), block("python") + large_siblings).unwrap();
+    let data = document.split("```python\n").nth(2).unwrap().split("```").next().unwrap();
+    let refusals = "
+stale = dynkv.DeleteRequest(**session, if_tag=read.tag)
+clear_one = dynkv.ChangeMapRequest(**bob, edits=[dynkv.MapEdit(field='milk', clear=True)])
+for call, request, code in [
+    (store.Delete, stale, 'FAILED_PRECONDITION'),
+    (store.Put, dynkv.PutRequest(**session, if_tag=''), 'INVALID_ARGUMENT'),
+    (store.Put, dynkv.PutRequest(**session, ttl_ms=0), 'INVALID_ARGUMENT'),
+    (store.ChangeMap, clear_one, 'INVALID_ARGUMENT'),
+]:
+    try:
+        call(request)
+        assert False, request
+    except grpc.RpcError as error:
+        assert error.code().name == code, error
+assert 0 < store.Get(dynkv.GetRequest(**session)).siblings[0].ttl_ms < 2_000_000
+store.Delete(dynkv.DeleteRequest(**session, context=read.context))
+assert store.Get(dynkv.GetRequest(**session)).concurrent_delete
+";
+    let example = block("python") + data + large_siblings + refusals;
+    std::fs::write(home.path().join("example.py"), example).unwrap();
     let printed = run(command("python3", home.path()).current_dir(&home).arg("example.py")).ok();
-    assert_eq!(printed, "eggs, milk\n");
+    assert_eq!(printed, "eggs, milk\n2\n");
 
     // The Rust code is generated together with this description.
     let describe = generate.replace("--python_out=. --grpc_python_out=.", "-o described");

@@ -28,6 +28,12 @@ pub struct GetReply {
     /// How many of them are home replicas.
     #[prost(uint32, tag = "4")]
     pub home_replicas: u32,
+    /// Names these values, for `if_tag`.
+    #[prost(string, tag = "5")]
+    pub tag: ::prost::alloc::string::String,
+    /// Whether the key was also deleted, by a delete that a writer of these values had not seen.
+    #[prost(bool, tag = "6")]
+    pub concurrent_delete: bool,
 }
 /// One of the values of a key.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -52,6 +58,18 @@ pub struct Sibling {
     /// The id of the put that wrote it.
     #[prost(string, tag = "6")]
     pub put_id: ::prost::alloc::string::String,
+    /// The milliseconds until the value expires, if it does.
+    #[prost(uint64, optional, tag = "7")]
+    pub ttl_ms: ::core::option::Option<u64>,
+    /// When it expires, in milliseconds since 1970.
+    #[prost(uint64, optional, tag = "8")]
+    pub expires_ms: ::core::option::Option<u64>,
+    /// If the key holds a map: the field to which this value belongs. `GetMap` gathers the fields.
+    #[prost(string, optional, tag = "9")]
+    pub field: ::core::option::Option<::prost::alloc::string::String>,
+    /// If it is an increment of that field: the amount.
+    #[prost(int64, optional, tag = "10")]
+    pub amount: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PutRequest {
@@ -94,6 +112,29 @@ pub struct PutRequest {
     /// How many home replicas must acknowledge the write. Default: the bucket's `pw`.
     #[prost(uint32, optional, tag = "12")]
     pub pw: ::core::option::Option<u32>,
+    /// Writes only if the key still has the values of the read or write with this `tag`, and replaces
+    /// them. 32 zeros stand for an absent key. Otherwise the error is FAILED_PRECONDITION.
+    #[prost(string, optional, tag = "13")]
+    pub if_tag: ::core::option::Option<::prost::alloc::string::String>,
+    /// Default: the bucket's `ttl`.
+    #[prost(oneof = "put_request::Lifetime", tags = "14, 15, 16")]
+    pub lifetime: ::core::option::Option<put_request::Lifetime>,
+}
+/// Nested message and enum types in `PutRequest`.
+pub mod put_request {
+    /// Default: the bucket's `ttl`.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Lifetime {
+        /// The value expires after this many milliseconds, at most 100 years.
+        #[prost(uint64, tag = "14")]
+        TtlMs(u64),
+        /// The value expires at this time, in milliseconds since 1970.
+        #[prost(uint64, tag = "15")]
+        ExpiresMs(u64),
+        /// The value does not expire.
+        #[prost(bool, tag = "16")]
+        NoExpiry(bool),
+    }
 }
 /// The fields are those of a put.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -114,6 +155,8 @@ pub struct DeleteRequest {
     pub dw: ::core::option::Option<u32>,
     #[prost(uint32, optional, tag = "12")]
     pub pw: ::core::option::Option<u32>,
+    #[prost(string, optional, tag = "13")]
+    pub if_tag: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The result of a put or a delete.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -141,6 +184,104 @@ pub struct WriteReply {
     /// Whether the value may have been written twice. The second copy can appear as a sibling.
     #[prost(bool, tag = "8")]
     pub possible_duplicate: bool,
+    /// The tag of the key, unless other values remain beside this write.
+    #[prost(string, tag = "9")]
+    pub tag: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MapReply {
+    /// By name. The members of a set are fields with an empty value.
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub fields: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        MapField,
+    >,
+    /// For a change, which then replaces only what this read has seen.
+    #[prost(string, tag = "2")]
+    pub context: ::prost::alloc::string::String,
+    /// A new id for a change, with the time of the cluster. Use it within a minute.
+    #[prost(string, tag = "3")]
+    pub next_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MapField {
+    /// The assigned values, the latest last. There are several after concurrent assignments, and none
+    /// if the field was only incremented.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub values: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The latest value as a decimal number, or 0 without a value, plus the increments. Missing if the
+    /// value is no such number, or the sum does not fit.
+    #[prost(int64, optional, tag = "2")]
+    pub quantity: ::core::option::Option<i64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeMapRequest {
+    /// Empty: the bucket `default`.
+    #[prost(string, tag = "1")]
+    pub bucket: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// They take effect together.
+    #[prost(message, repeated, tag = "3")]
+    pub edits: ::prost::alloc::vec::Vec<MapEdit>,
+    /// A `next_id`, or another UUID of version 7. With it the request may be repeated, and takes
+    /// effect once. Edits other than increments then need the context.
+    #[prost(string, tag = "4")]
+    pub id: ::prost::alloc::string::String,
+    /// The context of a `MapReply`. Empty: the map is read first, if an edit needs that.
+    #[prost(string, tag = "5")]
+    pub context: ::prost::alloc::string::String,
+    /// As for a put.
+    #[prost(uint32, optional, tag = "10")]
+    pub w: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "11")]
+    pub dw: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "12")]
+    pub pw: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MapEdit {
+    /// The name of the field or member. Empty for `clear`.
+    #[prost(string, tag = "1")]
+    pub field: ::prost::alloc::string::String,
+    /// Those of type bool must be true.
+    #[prost(oneof = "map_edit::Op", tags = "2, 3, 4, 5, 6")]
+    pub op: ::core::option::Option<map_edit::Op>,
+}
+/// Nested message and enum types in `MapEdit`.
+pub mod map_edit {
+    /// Those of type bool must be true.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Op {
+        /// Adds the member to a set.
+        #[prost(bool, tag = "2")]
+        Insert(bool),
+        /// Replaces the values and increments of the field.
+        #[prost(bytes, tag = "3")]
+        Assign(::prost::bytes::Bytes),
+        /// Adds to the quantity of the field.
+        #[prost(int64, tag = "4")]
+        Increment(i64),
+        /// Removes the field or member.
+        #[prost(bool, tag = "5")]
+        Remove(bool),
+        /// Removes all fields.
+        #[prost(bool, tag = "6")]
+        Clear(bool),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeMapReply {
+    /// The id of the change.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// As for a put.
+    #[prost(uint32, tag = "5")]
+    pub replicas: u32,
+    #[prost(uint32, tag = "6")]
+    pub home_replicas: u32,
+    #[prost(uint32, tag = "7")]
+    pub durable: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {
@@ -299,6 +440,16 @@ pub mod store_server {
             &self,
             request: tonic::Request<super::DeleteRequest>,
         ) -> std::result::Result<tonic::Response<super::WriteReply>, tonic::Status>;
+        /// Returns the fields of a map, or the members of a set. An absent key is an empty map.
+        async fn get_map(
+            &self,
+            request: tonic::Request<super::GetRequest>,
+        ) -> std::result::Result<tonic::Response<super::MapReply>, tonic::Status>;
+        /// Changes a map or a set. Concurrent changes are merged.
+        async fn change_map(
+            &self,
+            request: tonic::Request<super::ChangeMapRequest>,
+        ) -> std::result::Result<tonic::Response<super::ChangeMapReply>, tonic::Status>;
         /// Server streaming response type for the List method.
         type ListStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ListReply, tonic::Status>,
@@ -528,6 +679,92 @@ pub mod store_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/dynkv.v1.Store/GetMap" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetMapSvc<T: Store>(pub Arc<T>);
+                    impl<T: Store> tonic::server::UnaryService<super::GetRequest>
+                    for GetMapSvc<T> {
+                        type Response = super::MapReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::get_map(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetMapSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/dynkv.v1.Store/ChangeMap" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeMapSvc<T: Store>(pub Arc<T>);
+                    impl<T: Store> tonic::server::UnaryService<super::ChangeMapRequest>
+                    for ChangeMapSvc<T> {
+                        type Response = super::ChangeMapReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeMapRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::change_map(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeMapSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
