@@ -2,6 +2,7 @@
 
 import { operate } from "./api.js";
 import { h } from "./dom.js";
+import { lifetimeOf, timeLeft } from "./expiry.js";
 import { bytes, printable } from "./format.js";
 import { failure } from "./parts.js";
 import { preview, sizeOf } from "./versions.js";
@@ -17,9 +18,9 @@ export function identity({ bucket, key, key_hex }) {
 }
 
 /** The value of a sibling as members of a write. */
-export function draftOf({ value, value_base64, content_type, meta }) {
+export function draftOf({ value, value_base64, content_type, meta, expires_ms }) {
     const bytes = value === undefined ? { value_base64 } : { value };
-    return { ...bytes, content_type, meta };
+    return { ...bytes, content_type, meta, expires_ms };
 }
 
 /** A draft with the type and metadata of all siblings. Where they differ, the latest counts. */
@@ -29,6 +30,7 @@ export function merged(siblings, value) {
         value,
         content_type: byTime.findLast((each) => each.content_type)?.content_type,
         meta: Object.fromEntries(byTime.flatMap(({ meta }) => Object.entries(meta))),
+        expires_ms: byTime.at(-1)?.expires_ms,
     };
 }
 
@@ -76,6 +78,7 @@ export function editor(view, redraw, reopen) {
         redraw("value");
     };
     const texts = siblings.every(({ value }) => value !== undefined);
+    const [, lifetime] = lifetimeOf(view);
     const joined = () => merged(siblings, siblings.map(({ value }) => value).join("\n"));
     return h(
         "section",
@@ -91,6 +94,8 @@ export function editor(view, redraw, reopen) {
                         "li",
                         { "data-key": sibling.dot },
                         h("small", {}, h("strong", {}, `Sibling ${index + 1} `), labels(sibling)),
+                        sibling.expires_ms &&
+                            h("small", {}, `It ${timeLeft(view.read, sibling.expires_ms)}.`),
                         h("pre", { tabindex: 0 }, preview(sibling, SHOWN_MAX)),
                         h(
                             "button",
@@ -115,6 +120,7 @@ export function editor(view, redraw, reopen) {
             { onsubmit: (event) => save(event, view, redraw, reopen) },
             field(view, redraw),
             labels(view.draft) && h("p", { class: "soft" }, `With ${labels(view.draft)}`),
+            lifetime && h("p", { class: "soft" }, lifetime),
             (view.draft.value || siblings.length === 1) && jsonWarning(view.draft),
             h("button", { class: "main" }, view.failed && view.attempt ? "Save again" : "Save"),
             h(
@@ -141,7 +147,7 @@ function field(view, redraw) {
                 ? `binary, ${bytes(sizeOf(base64))}`
                 : `${bytes(value.length)} long`;
         const replace = () => {
-            setDraft(view, { value: "", meta: view.draft.meta });
+            setDraft(view, { value: "", meta: view.draft.meta, expires_ms: view.draft.expires_ms });
             redraw();
         };
         return h(
@@ -174,7 +180,8 @@ function field(view, redraw) {
 async function save(event, view, redraw, reopen) {
     event.preventDefault();
     const { read: before, draft } = view;
-    const operation = { op: "put", ...identity(before), ...draft, context: before.context };
+    const value = { ...draft, ...lifetimeOf(view)[0] };
+    const operation = { op: "put", ...identity(before), ...value, context: before.context };
     const text = JSON.stringify(operation);
     const isRepeated = view.attempt?.text === text;
     if (!isRepeated) view.attempt = { text, id: randomId() };
@@ -185,6 +192,9 @@ async function save(event, view, redraw, reopen) {
         const number = before.siblings.length;
         await reopen();
         view.saved = number > 1 ? `Saved: one value replaces the ${number} siblings.` : "Saved.";
+        if (draft.expires_ms && view.read?.siblings.length === 0) {
+            view.saved = "Saved, but the value has expired.";
+        }
     } catch (problem) {
         // Certainly not done: the next attempt is a new write.
         if (problem.outcome === "not_done") view.attempt = null;

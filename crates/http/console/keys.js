@@ -4,7 +4,9 @@ import { keyForm, labelOf, locate, nameOf, pathOfKey } from "./address.js";
 import { lines, operate, request } from "./api.js";
 import { h } from "./dom.js";
 import { draftOf, editor, identity, merged, setDraft } from "./editor.js";
+import { bucketTtl, timeLeft } from "./expiry.js";
 import { count, printable } from "./format.js";
+import { fieldTable } from "./map.js";
 import { failure } from "./parts.js";
 import { hasChanged, versions } from "./versions.js";
 
@@ -30,6 +32,10 @@ function reset(path) {
         place: null,
         /** The values and their context, as they were read. */
         read: null,
+        /** Whether the key has other values by now. */
+        isStale: false,
+        /** The properties of the bucket. */
+        bucket: null,
         keys: null,
         buckets: null,
         problem: null,
@@ -49,11 +55,12 @@ export async function open(path, redraw) {
         if (!path) view.buckets = await request("GET", "v1/buckets");
         else if (path.includes("/")) await read(path);
         else {
+            const bucket = await request("GET", `v1/buckets/${path}`);
             const keys = await lines("GET", `v1/kv/${path}?limit=${KEYS_MAX}`);
             const end = keys.pop();
             // The gateway lists them by partition.
             keys.sort((one, other) => labelOf(one).localeCompare(labelOf(other), "en", NUMERIC));
-            if (view.path === path) view.keys = { end, list: keys };
+            if (view.path === path) Object.assign(view, { bucket, keys: { end, list: keys } });
         }
     } catch (problem) {
         if (view.path === path) view.problem = problem;
@@ -63,9 +70,10 @@ export async function open(path, redraw) {
 }
 
 async function read(path) {
+    const bucket = await request("GET", `v1/buckets/${path.split("/")[0]}`);
     const found = await operate({ op: "get", ...identity(await request("GET", locate(path))) });
     if (view.path !== path) return;
-    view.read = found;
+    Object.assign(view, { bucket, read: { ...found, at: Date.now() } });
     const [only] = found.siblings;
     setDraft(view, found.siblings.length === 1 ? draftOf(only) : merged(found.siblings, ""));
 }
@@ -79,9 +87,13 @@ async function watch(path, redraw) {
     const place = document.hidden
         ? null
         : await request("GET", `${locate(path)}&versions`).catch(() => null);
+    // Replicas also list the values that have expired, so a read has the last word.
+    const now =
+        hasChanged({ read, place }) &&
+        (await operate({ op: "get", ...identity(read) }).catch(() => ({})));
     if (view.read !== read || !location.hash.startsWith("#keys/")) return;
     if (place) {
-        view.place = place;
+        Object.assign(view, { place, isStale: now && now.tag !== read.tag });
         redraw();
     }
     timer = setTimeout(() => watch(path, redraw), WATCH_MS);
@@ -96,7 +108,9 @@ export function render(redraw) {
         view.keys && keyList(),
         view.read && [
             summary(redraw),
-            editor(view, redraw, () => open(view.path, redraw)),
+            view.read.fields
+                ? fieldTable(view.read.fields)
+                : editor(view, redraw, () => open(view.path, redraw)),
             versions(view),
         ],
         !view.path && view.buckets && bucketList(view.buckets),
@@ -104,8 +118,13 @@ export function render(redraw) {
 }
 
 function bucketList({ buckets, complete }) {
-    const link = ({ bucket }) =>
-        h("li", {}, h("a", { href: `#keys/${encodeURIComponent(bucket)}` }, printable(bucket)));
+    const link = ({ bucket, ttl_ms }) =>
+        h(
+            "li",
+            {},
+            h("a", { href: `#keys/${encodeURIComponent(bucket)}` }, printable(bucket)),
+            ttl_ms && h("small", { class: "soft" }, ` ${bucketTtl({ ttl_ms })}`),
+        );
     return h(
         "section",
         {},
@@ -135,6 +154,7 @@ function keyList() {
         "section",
         { "aria-live": "polite" },
         h("h3", {}, `Bucket ${printable(bucket)}`),
+        view.bucket.ttl_ms && h("p", {}, `By default, ${bucketTtl(view.bucket)}.`),
         h(
             "p",
             { class: "soft" },
@@ -147,7 +167,9 @@ function keyList() {
 }
 
 function summary(redraw) {
-    const number = view.read.siblings.length;
+    const { siblings, fields, concurrent_delete: isDeleted } = view.read;
+    const number = siblings.length;
+    const left = number === 1 && timeLeft(view.read, siblings[0].expires_ms);
     const text =
         ["This key has no value.", "This key has one value."][number] ??
         `This key has ${number} siblings, which clients wrote at the same time. Merge them below.`;
@@ -155,8 +177,17 @@ function summary(redraw) {
         "div",
         { "aria-live": "polite" },
         h("h3", {}, nameOf(view.read)),
-        h("p", {}, text),
-        hasChanged(view) &&
+        !fields && h("p", {}, text),
+        // Screen readers would announce each step of the countdown.
+        left && h("p", { "aria-live": "off" }, `It ${left}.`),
+        isDeleted &&
+            h(
+                "p",
+                { class: "notice" },
+                "The key was also deleted, by a delete that the writer had not seen.",
+                !fields && " Programs may treat it as absent until it is saved again.",
+            ),
+        view.isStale &&
             h(
                 "p",
                 { class: "notice" },

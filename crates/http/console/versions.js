@@ -89,7 +89,8 @@ export function versions({ read, place }) {
 function describe(version, siblings) {
     const sibling = siblings.find(({ dot }) => dot === version.dot);
     const name = siblings.length > 1 ? `Sibling ${siblings.indexOf(sibling) + 1}` : "The value";
-    const value = sibling ? name : "an older or newer value";
+    const field = sibling?.field && `Field ${printable(sibling.field)}`;
+    const value = sibling ? (field ?? name) : "an older, newer or expired value";
     const text = version.tombstone ? "deleted" : value;
     return [
         h("span", { class: "value" }, text),
