@@ -101,6 +101,8 @@ pub struct Gateway(pub(crate) Arc<Inner>);
 pub(crate) struct Inner {
     pub(crate) client: Client,
     pub(crate) options: Options,
+    /// The origins whose pages may call it.
+    pub(crate) cors_origins: Vec<String>,
     pub(crate) budget: Budget,
     /// A permit for each request that may wait for a change.
     pub(crate) waiting: Arc<Semaphore>,
@@ -112,10 +114,17 @@ impl Gateway {
     /// Creates a gateway to the cluster of `client`. Pass it to
     /// [`Listener::serve`](crate::Listener::serve).
     pub fn new(client: Client, options: Options) -> Gateway {
+        Gateway::with_cors(client, options, Vec::new())
+    }
+
+    /// Like [`new`](Gateway::new), and lets the pages of these origins call it from a browser, for
+    /// example `https://shop.example.com`. They need a token, except at a
+    /// [local](crate::Listener::bind_local) listener.
+    pub fn with_cors(client: Client, options: Options, cors_origins: Vec<String>) -> Gateway {
         let (budget, metrics) = (Budget::new(options.body_bytes_max), Metrics::new());
         let waiting = Arc::new(Semaphore::new(WAITING_MAX));
         let events = Events::new();
-        Gateway(Arc::new(Inner { client, options, budget, waiting, metrics, events }))
+        Gateway(Arc::new(Inner { client, options, cors_origins, budget, waiting, metrics, events }))
     }
 
     /// The client that the gateway uses.

@@ -6,6 +6,7 @@ mod access;
 mod address;
 mod admin;
 mod console;
+mod cors;
 mod gateway;
 pub mod grpc;
 mod headers;

@@ -7,7 +7,7 @@ use std::time::Instant;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{FromRequest, Path, Request, State};
-use axum::http::header::{ALLOW, CACHE_CONTROL, HeaderValue};
+use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, Response, StatusCode};
 use axum::middleware::{self, Next};
@@ -25,7 +25,7 @@ use crate::json::json_response;
 use crate::kv::{buckets, lines, list, map, read, write_request};
 use crate::metrics::Operation;
 use crate::problem::Problem;
-use crate::{admin, console, grpc, lapse, probes};
+use crate::{admin, console, cors, grpc, lapse, probes};
 
 type Answer = Result<Response<Body>, Problem>;
 
@@ -47,12 +47,16 @@ const PATHS: &[&str] = &[
     "/v1/locate/BUCKET/KEY",
     "/v1/cluster/plan",
     "/v1/cluster/apply",
+    "/v1/openapi.json",
     "/livez",
     "/readyz",
     "/removable",
     "/metrics",
     "/",
 ];
+
+/// The description of all routes. `.ci/openapi` compares it with their answers.
+const OPENAPI: &str = include_str!("../openapi.json");
 
 const KEYS: &str = "/v1/kv/";
 const MAPS: &str = "/v1/map/";
@@ -96,9 +100,12 @@ pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
         let play = async move |Call { gateway, parts, body, .. }: Call| {
             admin::play(&gateway, &playground, &parts, body).await
         };
-        router = router.route("/v1/dev", get(play.clone()).post(play));
+        router = router.route(
+            "/v1/dev",
+            get(play.clone()).post(play).fallback(async || not_allowed("GET, POST")),
+        );
     }
-    router
+    let router = router
         .route("/v1/kv/{*path}", any(keys))
         .route("/v1/map/{*path}", any(maps))
         .route("/v1/batch", any(many))
@@ -113,6 +120,7 @@ pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
         .route("/v1/events", get(events))
         .route("/v1/locate/{*path}", get(locate))
         .route("/v1/cluster/{change}", any(change))
+        .route("/v1/openapi.json", get(async || ([(CONTENT_TYPE, "application/json")], OPENAPI)))
         .route("/console/{name}", get(console::get))
         .route("/livez", get(async || probes::livez()))
         .route("/readyz", get(async |call: Call| probes::readyz(&call.gateway).await))
@@ -134,7 +142,8 @@ pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
         .method_not_allowed_fallback(async || not_allowed("GET"))
         .fallback(async || no_path())
         .layer(middleware::from_fn_with_state(shared, guard))
-        .with_state(gateway)
+        .with_state(gateway.clone());
+    cors::add(router, &gateway.cors_origins)
 }
 
 /// Checks what all requests have in common, and counts them.
@@ -324,11 +333,13 @@ async fn keys(Call { gateway, caller, parts, body }: Call) -> Answer {
 }
 
 async fn maps(Call { gateway, caller, parts, body }: Call) -> Answer {
+    let no_map_key = || Problem::invalid("the key is missing: write /v1/map/BUCKET/KEY");
     let path = parts.uri.path().strip_prefix(MAPS).unwrap_or_default();
-    let (bucket, key) = parse_path(path)?;
-    let key =
-        key.ok_or_else(|| Problem::invalid("the key is missing: write /v1/map/BUCKET/KEY"))?;
-    let address = Address { bucket, key };
+    let (bucket, key) = match path.split_once('/') {
+        Some((_, "")) => return Err(no_map_key()),
+        _ => parse_path(path)?,
+    };
+    let address = Address { bucket, key: key.ok_or_else(no_map_key)? };
     match parts.method {
         Method::GET | Method::HEAD => {
             caller.check(Right::Read(&address.bucket))?;

@@ -40,6 +40,8 @@ pub(crate) struct NodeFile {
     pub(crate) http: Option<SocketAddr>,
     pub(crate) http_certificate: Option<PathBuf>,
     pub(crate) http_key: Option<PathBuf>,
+    #[serde(default, deserialize_with = "deserialize_origins")]
+    pub(crate) cors_origins: Vec<String>,
     pub(crate) zone: Option<String>,
     pub(crate) host: Option<String>,
     pub(crate) weight: Option<u32>,
@@ -109,6 +111,27 @@ fn deserialize_listen<'de, D: Deserializer<'de>>(
     parse_listen(&text).map(Some).map_err(D::Error::custom)
 }
 
+/// Reads an origin, and writes it as browsers send it.
+pub(crate) fn parse_cors_origin(text: &str) -> Result<String, &'static str> {
+    let origin = text.trim_end_matches('/').to_ascii_lowercase();
+    let is_host = |host: &str| {
+        host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte))
+    };
+    let default_port = match origin.split_once("://") {
+        Some(("http", host)) if is_host(host) => ":80",
+        Some(("https", host)) if is_host(host) => ":443",
+        _ => return Err("write http://HOST[:PORT] or https://HOST[:PORT], without a path or `*`"),
+    };
+    Ok(origin.strip_suffix(default_port).unwrap_or(&origin).to_owned())
+}
+
+fn deserialize_origins<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<String>, D::Error> {
+    let texts = Vec::<String>::deserialize(deserializer)?;
+    texts.iter().map(|text| parse_cors_origin(text).map_err(D::Error::custom)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -137,6 +160,7 @@ mod tests {
             http,
             http_certificate,
             http_key,
+            cors_origins,
             zone,
             host,
             weight,
@@ -151,6 +175,7 @@ mod tests {
             ca.is_some() && certificate.is_some() && key.is_some() && cache_bytes == Some(64 << 20)
         );
         assert!(http.is_some() && http_certificate.is_some() && http_key.is_some());
+        assert_eq!(cors_origins, ["https://shop.example.com"]);
         assert!(zone.is_some() && host.is_some() && weight == Some(1));
         assert_eq!(hint_bytes_max, Some(dynkv_node::HINT_BYTES_MAX));
         assert_eq!(engine, Some(Engine::Disk));
@@ -167,6 +192,15 @@ mod tests {
         let file = NodeFile::load(&path).unwrap();
         assert_eq!(file.data_dir, Some(folder.path().join("data")));
         assert_eq!(file.key, Some("/etc/n1.key".into()));
+    }
+
+    #[test]
+    fn origins_are_written_as_browsers_send_them() {
+        assert_eq!(parse_cors_origin("HTTPS://Shop.test:443/").unwrap(), "https://shop.test");
+        for wrong in ["*", "null", "shop.test", "https://*.test", "https://shop.test/a", "http://"]
+        {
+            assert!(NodeFile::parse(&format!("cors_origins = [{wrong:?}]")).is_err(), "{wrong}");
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use dynkv_http::{Certificates, Gateway, Listener, MakeReport, Playground};
 use tokio::runtime;
 use tokio::sync::oneshot;
 
-use crate::daemon::config::NodeFile;
+use crate::daemon::config::{NodeFile, parse_cors_origin};
 use crate::error::CliError;
 use crate::files;
 
@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT_MS: u32 = 1000;
 /// How many ports `dyn dev` tries before it lets the system choose one.
 const DEV_PORTS: u16 = 100;
 
-/// The certificate that the gateway presents, if it is not the one of the node or client.
+/// The options of a gateway with TLS.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct HttpsFiles {
     /// A certificate for HTTPS, with its chain [default: the certificate with which this process
@@ -38,16 +38,25 @@ pub(crate) struct HttpsFiles {
     /// The private key of that certificate
     #[arg(long, value_name = "FILE", requires = "http_certificate")]
     pub(crate) http_key: Option<PathBuf>,
+    /// Let the pages of this origin, such as https://shop.example.com, call HTTP from a browser
+    /// with a token (CORS); may be repeated
+    #[arg(long, value_name = "ORIGIN", value_parser = parse_cors_origin)]
+    #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
+    cors_origin: Vec<String>,
 }
 
 impl HttpsFiles {
     /// These files, or those of a node's configuration.
-    pub(crate) fn or(self, file: &NodeFile) -> HttpsFiles {
+    pub(crate) fn or(mut self, file: &NodeFile) -> HttpsFiles {
+        if self.cors_origin.is_empty() {
+            self.cors_origin.clone_from(&file.cors_origins);
+        }
         match self.http_certificate {
             Some(_) => self,
             None => HttpsFiles {
                 http_certificate: file.http_certificate.clone(),
                 http_key: file.http_key.clone(),
+                ..self
             },
         }
     }
@@ -88,6 +97,11 @@ pub(crate) struct DevHttp {
     #[arg(long, value_name = "ORIGIN", value_parser = parse_origin)]
     #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
     allow_origin: Vec<String>,
+    /// Let the pages of this origin, such as http://localhost:3000, call HTTP from a browser
+    /// (CORS); may be repeated. They may read and change everything
+    #[arg(long, value_name = "ORIGIN", value_parser = parse_cors_origin)]
+    #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
+    cors_origin: Vec<String>,
 }
 
 fn parse_origin(text: &str) -> Result<String, &'static str> {
@@ -139,7 +153,7 @@ pub(crate) enum Listen {
 impl Listen {
     async fn bind(&self, upstream: &Upstream) -> Result<Listener, CliError> {
         match self {
-            Listen::Dev(_, DevHttp { http_port, allow_origin }) => {
+            Listen::Dev(_, DevHttp { http_port, allow_origin, .. }) => {
                 // Port 0 takes any free one.
                 for port in (DEV_PORT..DEV_PORT + DEV_PORTS).chain([0]) {
                     let address =
@@ -206,14 +220,14 @@ impl Http {
                 Ok((listener, address, client)) => {
                     // If the command has ended meanwhile, `stopping` ends the gateway at once.
                     let _ = ready.send(Ok((address, client.clone(), listener.certificates())));
-                    let playground = match listen {
-                        Listen::Dev(playground, _) => Some(playground),
-                        Listen::Https(..) => None,
+                    let (playground, cors) = match listen {
+                        Listen::Dev(playground, dev) => (Some(playground), dev.cors_origin),
+                        Listen::Https(_, https) => (None, https.cors_origin),
                     };
                     let report = Some(dynkv_http::report as MakeReport);
                     let options =
                         dynkv_http::Options { nodes, report, playground, ..Default::default() };
-                    let gateway = Gateway::new(client.clone(), options);
+                    let gateway = Gateway::with_cors(client.clone(), options, cors);
                     listener.serve(gateway, async { drop(stopping.await) }).await;
                     client.close().await;
                 }

@@ -25,6 +25,9 @@ use rustls::{
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
+/// The origin whose pages may call the gateway.
+const SHOP: &str = "https://shop.example";
+
 /// Starts an HTTPS listener with the certificate of n1, as `dyn node start --http` does.
 async fn start(cluster: &Cluster) -> SocketAddr {
     start_with(cluster, Options::default()).await
@@ -38,7 +41,7 @@ pub(crate) async fn start_with(cluster: &Cluster, options: Options) -> SocketAdd
     let tokens = TokenVerifier::new(&identity).unwrap();
     let listener = Listener::bind(loopback(), tls, tokens).await.unwrap();
     let address = listener.local_addr().unwrap();
-    let gateway = Gateway::new(cluster.client(Role::Admin).await, options);
+    let gateway = Gateway::with_cors(cluster.client(Role::Admin).await, options, vec![SHOP.into()]);
     tokio::spawn(listener.serve(gateway, std::future::pending()));
     address
 }
@@ -130,7 +133,7 @@ async fn call(
 
 /// Every endpoint, with the status for a reader, a writer of all buckets, a writer of bucket `a`
 /// and an admin.
-const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 18] = [
+const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 21] = [
     ("GET", "/v1/kv/a/k", "", [404; 4]),
     ("GET", "/v1/kv/b/k", "", [404, 404, 403, 404]),
     ("PUT", "/v1/kv/a/w", "v", [403, 200, 200, 200]),
@@ -138,6 +141,9 @@ const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 18] = [
     ("DELETE", "/v1/kv/a/k", "", [403, 404, 404, 404]),
     ("GET", "/v1/kv/a?limit=1", "", [200; 4]),
     ("GET", "/v1/kv/b?limit=1", "", [200, 200, 403, 200]),
+    ("GET", "/v1/map/b/m", "", [200, 200, 403, 200]),
+    ("POST", "/v1/map/b/m", r#"{"edits":[{"op":"clear"}]}"#, [403, 200, 403, 200]),
+    ("GET", "/v1/openapi.json", "", [200; 4]),
     ("POST", "/v1/batch", "", [200; 4]),
     ("GET", "/v1/buckets/b", "", [200, 200, 403, 200]),
     ("PUT", "/v1/buckets/b", "{\"r\":1}", [403, 403, 403, 200]),
@@ -175,6 +181,38 @@ fn wrong(ca: &CertificateAuthority) -> [(Shown, bool); 7] {
         (Shown::Certificate(ca.issue(admin, past).unwrap()), true),
         (Shown::Certificate(foreign.issue(admin, Validity::default()).unwrap()), true),
     ]
+}
+
+#[tokio::test]
+async fn allowed_origin_still_needs_a_token() {
+    let cluster = Cluster::start(3).await;
+    let at = start(&cluster).await;
+    let token = cluster.ca().token(&client_name(Role::Writer), Validity::days(1)).unwrap();
+    let bearer = format!("Bearer {token}");
+    let preflight = [
+        ("access-control-request-method", "PUT"),
+        ("access-control-request-headers", "authorization"),
+    ];
+    let with_token = [("authorization", &bearer[..])];
+    let table: [(_, _, &[_], _); 5] = [
+        (SHOP, "OPTIONS", &preflight, 204),
+        (SHOP, "PUT", &[], 401),
+        (SHOP, "PUT", &with_token, 200),
+        ("https://shop.example.org", "OPTIONS", &preflight, 401),
+        ("null", "GET", &with_token, 200),
+    ];
+    for (origin, method, headers, status) in table {
+        let stream = connect(&cluster, at, &Shown::Nothing, "http/1.1").await.unwrap();
+        let headers = [headers, &[("origin", origin)]].concat();
+        let bytes = request_bytes("localhost", method, "/v1/kv/b/k", &headers, b"");
+        let answer = HttpAnswer::parse(&exchange(stream, &bytes).await).unwrap();
+        let names = ["access-control-allow-origin", "access-control-allow-credentials", "vary"];
+        let expected = [if origin == SHOP { SHOP } else { "" }, "", "origin"];
+        assert_eq!((answer.status, names.map(|name| answer.header(name))), (status, expected));
+        if status == 204 {
+            assert_eq!(answer.header("access-control-allow-headers"), "authorization");
+        }
+    }
 }
 
 #[tokio::test]
