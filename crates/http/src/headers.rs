@@ -39,8 +39,8 @@ const META_PREFIX: &str = "dynkv-meta-";
 /// A longer context does not fit into a header, and stands in the JSON of the answer only.
 pub(crate) const CONTEXT_HEADER_BYTES_MAX: usize = 8 * 1024;
 
-/// The same limit for the context of a map. That grows with each recent change, so a busy cart would
-/// exceed the 4 KiB that nginx allows for the head of an answer.
+/// The same limit for the context of a map. That grows with each recent change, so a busy cart
+/// would exceed the 4 KiB that nginx allows for the head of an answer.
 const MAP_CONTEXT_HEADER_BYTES_MAX: usize = 1024;
 
 /// The text of a header. `None` if there is none.

@@ -226,6 +226,73 @@ fn siblings_are_merged_in_the_console() {
 }
 
 #[test]
+fn console_shows_expiry_deletes_and_maps() {
+    let Some(console) = Console::start() else { return };
+    let browser = &console.browser;
+    let send = |method: &str, path: &str, body: &str| {
+        let request = json!({"method": method, "body": body});
+        let answer = browser.run(&format!("return (await fetch('v1/{path}', {request})).json()"));
+        assert!(answer["bucket"].is_string() && answer["error"].is_null(), "{path}: {answer}");
+        answer
+    };
+    let expiry = |key| {
+        let get = json!({"op": "get", "bucket": "s", "key": key}).to_string();
+        let sibling = &send("POST", "batch", &get)["siblings"][0];
+        json!([sibling["value"], sibling["expires_ms"]])
+    };
+    send("PUT", "buckets/s", r#"{"ttl":"1h"}"#);
+    console.go("#keys");
+    browser.until_shown("values expire after 1 h");
+    for (key, ttl, shown) in [("a", "40d", "It expires in"), ("b", "none", "It does not expire")] {
+        send("PUT", &format!("kv/s/{key}?ttl={ttl}"), "old");
+        let before = expiry(key);
+        console.go(&format!("#keys/s/{key}"));
+        browser.until_shown(shown);
+        browser.select("#value");
+        browser.press("new");
+        browser.click("Save");
+        browser.until_shown("Saved.");
+        assert_eq!(expiry(key), json!(["new", before[1]]));
+    }
+
+    let context = &send("PUT", "kv/b/session", "old")["context"];
+    for mut write in [json!({"op": "delete"}), json!({"op": "put", "value": "new"})] {
+        (write["bucket"], write["key"]) = ("b".into(), "session".into());
+        write["context"] = context.clone();
+        send("POST", "batch", &write.to_string());
+    }
+    console.go("#keys/b/session");
+    browser.until_shown("The key was also deleted");
+
+    let edits = json!({"edits": [{"op": "increment", "field": "<img src=x>", "amount": 42}]});
+    send("POST", "map/b/cart", &edits.to_string());
+    console.go("#keys/b/cart");
+    browser.until_shown("A map with 1 field");
+    let cells = "return [...document.querySelector('.map tbody tr').cells].map(it => it.innerText)";
+    assert_eq!(browser.run(cells), json!(["<img src=x>", "–", "42"]));
+    assert_eq!(browser.run("return document.querySelectorAll('textarea, img').length"), 0);
+    assert_eq!(browser.errors(), Vec::<String>::new());
+
+    // The console's own policy forbids other sites, so a plain answer serves as the other page.
+    let page = browser.run("return location.origin");
+    let page = page.as_str().unwrap();
+    let home = tempfile::tempdir().unwrap();
+    let args = ["dev", "--json", "--http-port", "0", "--cors-origin", page];
+    let mut other = Process::start(command(DYN, home.path()).args(args));
+    let ready: Value = serde_json::from_str(&other.wait_for("ready")).unwrap();
+    let script = format!(
+        "const put = {{method: 'PUT', body: 'v', headers: {{'If-None-Match': '*'}}}};
+         return fetch('http://{}/v1/kv/b/k', put)
+             .then(it => it.headers.get('Dynkv-Tag').length, () => 'refused')",
+        ready["http"].as_str().unwrap()
+    );
+    for (host, expected) in [("localhost", json!("refused")), ("127.0.0.1", json!(32))] {
+        browser.open(&format!("{}/livez", page.replace("127.0.0.1", host)));
+        assert_eq!(browser.run(&script), expected, "{host}");
+    }
+}
+
+#[test]
 fn members_are_changed_with_the_keyboard() {
     let Some(console) = Console::start() else { return };
     let browser = &console.browser;

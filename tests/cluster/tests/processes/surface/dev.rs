@@ -30,6 +30,7 @@ fn gateway_keeps_its_fields_and_statuses() {
     shell.until("status", is_settled);
     let mut dev = Dev { shell, http: ready["http"].as_str().unwrap().parse().unwrap() };
     dev.use_keys();
+    dev.use_data();
     dev.run_commands();
     dev.read_reports();
     dev.follow_events();
@@ -92,6 +93,24 @@ impl Dev {
         self.http(200, "GET /v1/kv/b?prefix=&limit=9&timeout=10s", "");
         self.http(200, "GET /v1/kv/b?after=k", "");
         self.http(200, "DELETE /v1/kv/b/k", "");
+    }
+
+    fn use_data(&mut self) {
+        self.http(200, "PUT /v1/buckets/s", r#"{"ttl":"1h","r":3,"w":3}"#);
+        self.http(200, "GET /v1/buckets", "");
+        let old = self.http(200, "PUT /v1/kv/s/k?ttl=30m", "v");
+        let (tag, context) = (old.header("dynkv-tag"), old.header("dynkv-context"));
+        self.http(200, &format!("PUT /v1/kv/s/k?expires_ms=99999999999999&if_tag={tag}"), "v");
+        self.http(200, &format!("DELETE /v1/kv/s/k dynkv-context:{context}"), "");
+        self.http(200, "GET /v1/kv/s/k", "");
+        self.http(200, "PUT /v1/kv/s/k?blind", "w");
+        self.http(300, "GET /v1/kv/s/k", "");
+        let edits = r#"{"edits":[{"op":"assign","field":"f","value":"1"},
+            {"op":"increment","field":"f","amount":1}]}"#;
+        self.http(200, "POST /v1/map/b/m", edits);
+        self.http(200, "GET /v1/map/b/m", "");
+        self.http(300, "GET /v1/kv/b/m", "");
+        self.http(200, "DELETE /v1/kv/b/m", "");
     }
 
     fn run_commands(&mut self) {
