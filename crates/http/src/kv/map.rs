@@ -224,10 +224,11 @@ pub(crate) async fn post(
     let values = gateway.client.view().buckets().get(&address.bucket).value_bytes_max as usize;
     let (limit, advice) = (2 * values + OVERHEAD_BYTES_MAX, "Send fewer edits at a time.");
     let (body, _part) = read_body(&gateway.budget, &request.headers, body, limit, advice).await?;
-    let ChangeJson { edits, id, context } = serde_json::from_slice(&body).map_err(|error| {
-        let example = r#"{"edits":[{"op":"increment","field":"milk","amount":1}]}"#;
-        Problem::invalid(format!("the body is not a change such as {example}: {error}"))
-    })?;
+    let ChangeJson { edits, id, context } = serde_json::from_slice(json::without_mark(&body))
+        .map_err(|error| {
+            let example = r#"{"edits":[{"op":"increment","field":"milk","amount":1}]}"#;
+            Problem::invalid(format!("the body is not a change such as {example}: {error}"))
+        })?;
     let change = Change {
         address: address.clone(),
         edits: edits.into_iter().map(Edit::try_from).collect::<Result<_, _>>()?,
