@@ -20,6 +20,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     GcPrepareReply Get GetReply Gossip GossipReply Hints HintsReply InspectKey InspectKeyReply
     ChangeMap Clock ClockReply FullGetReply GcClock GcClockReply GcDropBefore PutWith
     Health HealthReply Progress ProgressReply
+    WatchPoll WatchPollReply WatchStart WatchStartReply
     LimitTransfers LimitTransfersReply List ListBuckets ListBucketsReply ListReply Metrics
     MetricsReply Propose ProposeReply Put PutLookup PutLookupReply PutReply ReconfigAccept
     ReconfigAcceptReply ReconfigExchange ReconfigExchangeReply ReconfigJoin ReconfigJoinReply
@@ -43,6 +44,7 @@ fuzz_target!(|data: &[u8]| {
         DECODERS[usize::from(*first) % DECODERS.len()](header);
     }
     let _ = MapRead::decode(data);
+    let _ = CursorToken::decode(data);
     let mut body = Bytes::copy_from_slice(data);
     while let Ok(Some(_)) = take_copied(&mut body) {}
 });

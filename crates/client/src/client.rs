@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::inner::Inner;
 use crate::pool::Pool;
+use crate::watch::Watch;
 use crate::{
     Apply, ClusterFile, ClusterView, ConnectError, CreateCluster, CreateSnapshot, Delete, Diff,
     DrainHints, Error, Freeze, Get, Hints, InspectKey, LimitTransfers, List, ListBuckets, Metrics,
@@ -203,6 +204,11 @@ impl Client {
     /// Lists the keys of a bucket, page by page. See [`List`].
     pub fn list(&self, bucket: impl Into<String>) -> List {
         List::new(self.inner.clone(), bucket.into())
+    }
+
+    /// Follows the keys of a bucket and their changes. See [`Watch`].
+    pub fn watch(&self, bucket: impl Into<String>) -> Watch {
+        Watch::new(self.inner.clone(), bucket.into())
     }
 
     /// Returns the client's current view of the cluster. Asks no node.

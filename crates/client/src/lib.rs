@@ -6,6 +6,7 @@
 //! - **Read and write**: [`Client::get`], [`Client::put`], [`Client::delete`], [`Client::list`].
 //!   Each returns a builder; await it to send the request.
 //! - **Change without merge code**: [`Client::update`], [`Client::change`], [`Fetched::map`].
+//! - **Follow changes**: [`Client::watch`].
 //! - **Pass on what was read**: [`Context`].
 //! - **Handle failures**: [`Error`], and [`Trace`] to see why a request takes long.
 //! - **Operate a cluster**: [`ClusterView`], and the other methods of [`Client`], from
@@ -46,6 +47,9 @@ mod trace;
 mod transfers;
 mod update;
 mod view;
+mod watch;
+mod watch_cursor;
+mod watch_source;
 
 pub use admin::{Apply, CreateCluster, DrainHints, Hints, Metrics, Propose, Status};
 pub use backup::{BucketNames, CreateSnapshot, Freeze, ListBuckets, Snapshots};
@@ -70,6 +74,8 @@ pub use trace::{Trace, TracedStep};
 pub use transfers::{LimitTransfers, NodeProgress, SetBackgroundShare, Transfers};
 pub use update::{Next, Update};
 pub use view::ClusterView;
+pub use watch::{Watch, WatchEvent};
+pub use watch_cursor::{Cursor, ParseCursorError};
 
 pub use dynkv_net as net;
 pub use dynkv_proto as proto;

@@ -14,6 +14,7 @@ use crate::limits::Budget;
 use crate::metrics::Metrics;
 use crate::playground::Playground;
 use crate::viewers::Events;
+use crate::watchers::Watchers;
 
 /// The requests that wait for a change of a key at the same time.
 pub(crate) const WAITING_MAX: usize = 1000;
@@ -108,6 +109,7 @@ pub(crate) struct Inner {
     pub(crate) waiting: Arc<Semaphore>,
     pub(crate) metrics: Metrics,
     pub(crate) events: Events,
+    pub(crate) watchers: Watchers,
 }
 
 impl Gateway {
@@ -123,8 +125,17 @@ impl Gateway {
     pub fn with_cors(client: Client, options: Options, cors_origins: Vec<String>) -> Gateway {
         let (budget, metrics) = (Budget::new(options.body_bytes_max), Metrics::new());
         let waiting = Arc::new(Semaphore::new(WAITING_MAX));
-        let events = Events::new();
-        Gateway(Arc::new(Inner { client, options, cors_origins, budget, waiting, metrics, events }))
+        let (events, watchers) = (Events::new(), Watchers::new());
+        Gateway(Arc::new(Inner {
+            client,
+            options,
+            cors_origins,
+            budget,
+            waiting,
+            metrics,
+            events,
+            watchers,
+        }))
     }
 
     /// The client that the gateway uses.

@@ -23,6 +23,7 @@ mod problem;
 mod router;
 mod socket;
 mod viewers;
+mod watchers;
 
 pub use admin::reports::report;
 pub use gateway::{Gateway, MakeReport, Options, Report, ReportError};

@@ -186,6 +186,7 @@ impl Listener {
         }
         drop((self.tcp, stopping, follow));
         gateway.0.events.end();
+        gateway.0.watchers.end();
         let drained = async {
             while let Some(ended) = connections.join_next().await {
                 gateway.connection_ended(ended);

@@ -53,6 +53,7 @@ pub(crate) struct Metrics {
     pub(crate) body_bytes: Gauge,
     pub(crate) waiting: Gauge,
     pub(crate) viewers: Gauge,
+    pub(crate) watches: Gauge,
 }
 
 impl Metrics {
@@ -70,6 +71,7 @@ impl Metrics {
             body_bytes: Gauge::default(),
             waiting: Gauge::default(),
             viewers: Gauge::default(),
+            watches: Gauge::default(),
         };
         let mut registry = metrics.registry.lock();
         let Metrics {
@@ -99,6 +101,7 @@ impl Metrics {
         );
         registry.register("waiting", "Requests that wait for a change of a key", waiting.clone());
         registry.register("viewers", "Streams of /v1/events", viewers.clone());
+        registry.register("watches", "Watches of buckets", metrics.watches.clone());
         drop(registry);
         metrics
     }

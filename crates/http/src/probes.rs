@@ -61,8 +61,9 @@ pub(crate) async fn not_ready(gateway: &Inner) -> Vec<String> {
 
 /// `GET /metrics`: the metrics of the gateway and of the nodes in this process.
 pub(crate) async fn metrics(gateway: &Inner) -> Response<Body> {
-    let Inner { client, options, budget, metrics, waiting, events, .. } = gateway;
+    let Inner { client, options, budget, metrics, waiting, events, watchers, .. } = gateway;
     metrics.body_bytes.set(budget.used() as i64);
+    metrics.watches.set(watchers.count() as i64);
     metrics.viewers.set(events.viewers() as i64);
     metrics.waiting.set((WAITING_MAX - waiting.available_permits()) as i64);
     let texts = options.nodes.iter().map(|node| async move {

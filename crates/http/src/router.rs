@@ -22,7 +22,7 @@ use crate::address::{Address, parse_bucket, parse_path};
 use crate::gateway::{Inner, Report};
 use crate::headers::check_understood;
 use crate::json::json_response;
-use crate::kv::{buckets, lines, list, map, read, write_request};
+use crate::kv::{buckets, lines, list, map, read, watch, write_request};
 use crate::metrics::Operation;
 use crate::problem::Problem;
 use crate::{admin, console, cors, grpc, lapse, probes};
@@ -35,6 +35,7 @@ const PATHS: &[&str] = &[
     "/v1/kv/BUCKET/KEY",
     "/v1/map/BUCKET/KEY",
     "/v1/batch",
+    "/v1/watch/BUCKET",
     "/v1/buckets",
     "/v1/buckets/BUCKET",
     "/v1/status",
@@ -118,6 +119,7 @@ pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
         .route("/v1/transfers", report(Report::Transfers))
         .route("/v1/repairs", report(Report::Repairs))
         .route("/v1/events", get(events))
+        .route("/v1/watch/{bucket}", get(changes))
         .route("/v1/locate/{*path}", get(locate))
         .route("/v1/cluster/{change}", any(change))
         .route("/v1/openapi.json", get(async || ([(CONTENT_TYPE, "application/json")], OPENAPI)))
@@ -364,6 +366,12 @@ async fn index(State(gateway): State<Arc<Inner>>, request: HeaderMap) -> Answer 
 async fn events(Call { gateway, caller, parts, .. }: Call) -> Answer {
     caller.check(Right::Inspect)?;
     admin::events::stream(&gateway, &parts)
+}
+
+async fn changes(Call { gateway, caller, parts, .. }: Call) -> Answer {
+    let bucket = parse_bucket(parts.uri.path().strip_prefix("/v1/watch/").unwrap_or_default())?;
+    caller.check(Right::Read(&bucket))?;
+    watch::watch(&gateway, bucket, &parts).await
 }
 
 async fn locate(Call { gateway, caller, parts, .. }: Call) -> Answer {

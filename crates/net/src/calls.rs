@@ -6,11 +6,14 @@
 
 use std::collections::VecDeque;
 
-use dynkv_proto::Frame;
+use dynkv_proto::{Frame, kinds};
 use tokio::sync::oneshot;
 
 use crate::call_error::CallError;
 use crate::wire::Batch;
+
+/// The polls of watches on a stream. They wait for long, so they have a limit of their own.
+const POLLS_MAX: usize = 16 * 1024;
 
 /// Receives the answer or the error of a call.
 pub(crate) type Reply = oneshot::Receiver<Result<Frame, CallError>>;
@@ -27,6 +30,7 @@ enum State {
 #[derive(Debug)]
 struct Slot {
     generation: u32,
+    is_poll: bool,
     state: State,
 }
 
@@ -38,6 +42,8 @@ pub(crate) struct Calls {
     /// The ids of queued calls, in order. May also contain ids of abandoned calls.
     queue: VecDeque<u64>,
     queued_bytes: usize,
+    /// The pending calls that are polls of watches.
+    polls: usize,
     in_flight_max: usize,
     queue_bytes_max: usize,
     /// The reason why new calls are refused, if they are.
@@ -65,7 +71,16 @@ pub(crate) enum CallProgress {
 impl Calls {
     pub(crate) fn new(in_flight_max: usize, queue_bytes_max: usize) -> Calls {
         let (slots, free, queue) = (Vec::new(), Vec::new(), VecDeque::new());
-        Calls { slots, free, queue, queued_bytes: 0, in_flight_max, queue_bytes_max, closed: None }
+        Calls {
+            slots,
+            free,
+            queue,
+            queued_bytes: 0,
+            polls: 0,
+            in_flight_max,
+            queue_bytes_max,
+            closed: None,
+        }
     }
 
     /// Queues a request. Returns its id and the receiver of its answer.
@@ -77,17 +92,21 @@ impl Calls {
         if self.queued_bytes > 0 && self.queued_bytes + bytes > self.queue_bytes_max {
             return Err(BeginError::Busy);
         }
-        let index = match self.free.pop() {
-            Some(index) => index,
-            None if self.slots.len() < self.in_flight_max => {
-                self.slots.push(Slot { generation: 0, state: State::Free });
-                (self.slots.len() - 1) as u32
-            }
-            None => return Err(BeginError::Busy),
+        let is_poll = frame.kind == kinds::WATCH_POLL;
+        let is_full = match is_poll {
+            true => self.polls >= POLLS_MAX,
+            false => self.slots.len() - self.free.len() - self.polls >= self.in_flight_max,
         };
+        if is_full {
+            return Err(BeginError::Busy);
+        }
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(Slot { generation: 0, is_poll, state: State::Free });
+            (self.slots.len() - 1) as u32
+        });
         // Abandoned calls leave their ids in the queue. Remove them before they fill it while the
         // writer is blocked.
-        if self.queue.len() >= 2 * self.in_flight_max {
+        if self.queue.len() >= 2 * (self.in_flight_max + self.polls) {
             let slots = &self.slots;
             self.queue.retain(|id| {
                 matches!(slot_of(slots, *id).map(|slot| &slot.state), Some(State::Queued(..)))
@@ -96,6 +115,8 @@ impl Calls {
         let (sender, reply) = oneshot::channel();
         let slot = &mut self.slots[index as usize];
         slot.state = State::Queued(frame, sender);
+        slot.is_poll = is_poll;
+        self.polls += usize::from(is_poll);
         let id = u64::from(slot.generation) << 32 | u64::from(index);
         self.queue.push_back(id);
         self.queued_bytes += bytes;
@@ -182,6 +203,7 @@ impl Calls {
             State::Sent(sender) => sender,
         };
         slot.generation = slot.generation.wrapping_add(1);
+        self.polls -= usize::from(slot.is_poll);
         self.free.push(id as u32);
         Some(sender)
     }

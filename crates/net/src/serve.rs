@@ -61,7 +61,8 @@ pub struct Responder {
     id: u64,
     class: Class,
     /// The request's room in the byte budget, until it is answered.
-    _reservation: Reservation,
+    /// `None` once it is [parked](Responder::park).
+    reservation: Option<Reservation>,
     _turn: Option<OwnedSemaphorePermit>,
     observer: Option<Observer>,
 }
@@ -89,7 +90,23 @@ impl Responder {
         if let Some(observer) = self.observer.take() {
             observer(&stream.service.credential, &frame);
         }
-        stream.answer(self.id, frame, true);
+        stream.answer(self.id, frame, self.reservation.is_some());
+    }
+
+    /// Frees the request's place among those in flight, and its room in the byte budget, for an
+    /// answer that may take minutes. The handler must limit such requests itself. An endpoint that
+    /// closes does not wait for them.
+    pub fn park(&mut self) {
+        self._turn = None;
+        if let (Some(stream), Some(_)) = (&self.stream, self.reservation.take()) {
+            stream.answers().in_flight -= 1;
+        }
+    }
+
+    /// Whether half of the clients' room in the byte budget is free. An answer that can wait should
+    /// wait for that.
+    pub fn has_room(&self) -> bool {
+        self.stream.as_ref().is_some_and(|stream| stream.service.budget.has_spare(0))
     }
 
     /// The class of the request.
@@ -312,7 +329,7 @@ impl RequestStream {
         self.answer(id, failure::out_of_memory(bytes_max, Outcome::NotDone), false);
     }
 
-    /// Queues an answer. `was_handled`: whether the handler had the request.
+    /// Queues an answer. `was_handled`: whether it counts as in flight.
     fn answer(&self, id: u64, frame: Frame, was_handled: bool) {
         let options = &self.service.options;
         let frame = match too_large(&frame, options.frame_bytes_max) {
@@ -419,7 +436,7 @@ impl RequestStream {
                 Err(error) => return error,
             };
             let bytes = frame.wire_len();
-            let Some(_reservation) = reserved.take().or_else(|| self.reserve(bytes)) else {
+            let Some(reservation) = reserved.take().or_else(|| self.reserve(bytes)) else {
                 self.refuse(id);
                 continue;
             };
@@ -431,8 +448,9 @@ impl RequestStream {
                 match self.admit() {
                     Admission::Handle => {
                         let (stream, class) = (Some(self.clone()), lane.class());
+                        let reservation = Some(reservation);
                         let responder =
-                            Responder { stream, id, class, _reservation, _turn, observer: None };
+                            Responder { stream, id, class, reservation, _turn, observer: None };
                         self.service.handler.handle(&self.service.peer, frame, responder);
                     }
                     Admission::Overloaded => {

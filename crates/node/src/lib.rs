@@ -15,6 +15,7 @@
 //! - `hints` delivers writes to home replicas that were out of reach; `anti_entropy` compares
 //!   replicas by the Merkle trees of `trees` and repairs what differs; `heal` repairs damaged
 //!   records.
+//! - `watch` tells clients which keys of a bucket have changed.
 //! - `gc` removes tombstones and old context entries.
 //! - `snapshots` copies the store while the node serves; `migration` and `conversion` update an old
 //!   one, and `salvage` rebuilds a damaged one.
@@ -29,7 +30,7 @@
 //! compat
 //! node
 //! server conversion migration salvage
-//! coordinator hints trees heal admission reconfig redundancy snapshots
+//! coordinator hints trees heal admission reconfig redundancy snapshots watch
 //! anti_entropy gc membership
 //! transfers gossip
 //! placement remote
@@ -84,6 +85,7 @@ pub mod storage;
 mod tasks;
 mod transfers;
 mod trees;
+mod watch;
 
 pub use anti_entropy::{CompareError, KeyDifference};
 pub use background::BACKGROUND_SHARE_PERCENT;

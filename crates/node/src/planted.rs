@@ -172,6 +172,12 @@ bugs! {
     ConditionAlwaysCertain,
     /// The elements of a map get dots of the coordinator.
     ElementsOfCoordinator,
+    /// The log of a watched bucket has the same id after a restart.
+    WatchLogIdReused,
+    /// A node answers the polls of a watch for partitions that it has given up.
+    WatchOfFormerReplica,
+    /// A node that is cut off from the others does not tell its watches.
+    WatchOfIsolatedNode,
     // The bugs from here on concern garbage collection: see `Bug::is_of_gc`.
     /// A tombstone is removed after its grace period without asking other nodes.
     TombstoneByTime,
@@ -204,6 +210,8 @@ bugs! {
     CompactionKeepsActor,
     /// A tree is not updated when a record is removed.
     TreeNotTold,
+    /// The removal of a record is not logged for watches.
+    RemovalNotLogged,
     /// The cutoff of a round comes from the clock of its issuer.
     CutoffOfOneClock,
     /// A change of a map is applied although its id is below the floor.

@@ -94,6 +94,7 @@ impl Feature {
             kinds::RECONFIG_PREPARE..=kinds::RECONFIG_READY => Some(Feature::Moving),
             kinds::PUT_WITH | kinds::CHANGE_MAP | kinds::CLOCK => Some(Feature::Data),
             kinds::GC_CLOCK | kinds::GC_DROP_BEFORE => Some(Feature::Data),
+            kinds::WATCH_START | kinds::WATCH_POLL => Some(Feature::Data),
             _ => None,
         }
     }

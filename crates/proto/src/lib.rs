@@ -68,6 +68,7 @@ mod state;
 mod trace;
 mod transfers;
 mod trees;
+mod watch;
 
 pub use backup::{
     CreateSnapshot, CreateSnapshotReply, Freeze, FreezeReply, ListBuckets, ListBucketsReply,
@@ -139,6 +140,9 @@ pub use transfers::{
 pub use trees::{
     StateEntry, StateQuery, States, StatesReply, TreeCompare, TreeCompareReply, TreeRoots,
     TreeRootsReply,
+};
+pub use watch::{
+    CursorToken, PartitionSet, WatchPoll, WatchPollReply, WatchStart, WatchStartReply, WatchedKey,
 };
 
 /// The name and version of the protocol in the TLS handshake.

@@ -48,6 +48,8 @@ pub mod kinds {
     pub const PUT_WITH: u16 = 30;
     pub const CHANGE_MAP: u16 = 31;
     pub const CLOCK: u16 = 32;
+    pub const WATCH_START: u16 = 40;
+    pub const WATCH_POLL: u16 = 41;
     pub const PROGRESS: u16 = 98;
     pub const HEALTH: u16 = 99;
     pub const REPLICA_GET: u16 = 100;
@@ -106,6 +108,8 @@ pub mod kinds {
     pub const SNAPSHOTS_REPLY: u16 = REPLY | SNAPSHOTS;
     pub const REDUNDANCY_REPLY: u16 = REPLY | REDUNDANCY;
     pub const CLOCK_REPLY: u16 = REPLY | CLOCK;
+    pub const WATCH_START_REPLY: u16 = REPLY | WATCH_START;
+    pub const WATCH_POLL_REPLY: u16 = REPLY | WATCH_POLL;
     pub const REPLICA_GET_REPLY: u16 = REPLY | REPLICA_GET;
     pub const REPLICA_PUT_REPLY: u16 = REPLY | REPLICA_PUT;
     pub const REPLICA_LIST_REPLY: u16 = REPLY | REPLICA_LIST;

@@ -28,3 +28,4 @@ pub(crate) mod status;
 pub(crate) mod top;
 pub(crate) mod transfers;
 pub(crate) mod verify;
+pub(crate) mod watch;

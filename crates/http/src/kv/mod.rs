@@ -7,5 +7,6 @@ pub(crate) mod lines;
 pub(crate) mod list;
 pub(crate) mod map;
 pub(crate) mod read;
+pub(crate) mod watch;
 pub(crate) mod write;
 pub(crate) mod write_request;

@@ -5,11 +5,7 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
-use dynkv_proto::{
-    Actor, BucketProperties, ContextToken, FullGetReply, Get, Version, VersionHeader,
-};
-use dynkv_vclock::Dot;
+use dynkv_proto::{BucketProperties, Get};
 
 use crate::{
     coordinator::{
@@ -22,7 +18,7 @@ use crate::{
     },
     core::Core,
     planted::{self, Bug},
-    record::Key,
+    record::{Key, shown},
 };
 
 pub(super) async fn get(core: Arc<Core>, mut context: Context, request: Get, answer: Answer) {
@@ -74,44 +70,12 @@ fn answer_with(core: &Core, context: &Context, key: &Key, read: &Read<'_>, answe
         Ok(now) => now.filter(|_| !planted::is(Bug::ExpiredShown)).map_or(0, |now| now.earliest_ms),
         Err(failure) => return answer.failed(&failure),
     };
-    let visible: Vec<_> = state.visible_at(now_ms).collect();
-    let body = match &visible[..] {
-        [(_, only)] => only.value.clone(),
-        several => {
-            let mut body = BytesMut::with_capacity(
-                several.iter().map(|(_, version)| version.value.len()).sum(),
-            );
-            several.iter().for_each(|(_, version)| body.extend_from_slice(&version.value));
-            body.freeze()
-        }
-    };
-    core.metrics.siblings_read.observe(visible.len() as f64);
-    core.unusual_keys.note_siblings(&key.bucket, &key.key, visible.len());
-    let token =
-        ContextToken::new(key.position, state.context().clone(), state.latest_time(), read.fastest);
+    let (mut reply, body) = shown(state, key.position, now_ms, read.fastest, context.view.digest);
+    core.metrics.siblings_read.observe(reply.versions.len() as f64);
+    core.unusual_keys.note_siblings(&key.bucket, &key.key, reply.versions.len());
     let got = read.quorum.got();
-    let expiries = visible.iter().map(|(_, version)| version.expires_ms());
-    // An older client would take the expiry for metadata, and could not put it back.
-    let header = |(dot, version): &(&Dot<Actor>, &Version)| match version.expires_ms() {
-        None => VersionHeader::new(dot, version),
-        Some(_) => {
-            let mut version = (*version).clone();
-            version.set_expires_ms(None);
-            VersionHeader::new(dot, &version)
-        }
-    };
-    let has_tombstone = state.siblings().values().any(|version| version.tombstone);
-    let reply = FullGetReply {
-        concurrent_delete: has_tombstone
-            && visible.iter().any(|(_, version)| !version.is_element()),
-        expiry: (now_ms > 0).then(|| (now_ms, expiries.collect())),
-        context: token.encode().into(),
-        versions: visible.iter().map(header).collect(),
-        replicas: got.replicas,
-        homes: got.homes,
-        view: context.view.digest,
-        coordinator: context.forwarded.then_some(core.cluster.me.id),
-        trace: context.trace.steps(),
-    };
+    (reply.replicas, reply.homes) = (got.replicas, got.homes);
+    reply.coordinator = context.forwarded.then_some(core.cluster.me.id);
+    reply.trace = context.trace.steps();
     answer.done(&reply, body);
 }

@@ -130,6 +130,13 @@ metrics! {
     states_refused_outdated: Counter = Counter::default(), "States refused because they were read before a round of garbage collection";
     disks_set_aside: Counter = Counter::default(), "Times that this node's disk was found to be an old one";
     disks_admitted: Counter = Counter::default(), "Times that this node's disk was admitted as a new one";
+    watch_polls: Gauge = Gauge::default(), "Polls of watches that wait or are being answered";
+    watch_logs: Gauge = Gauge::default(), "Buckets whose changes are logged for watches";
+    watch_log_bytes: Gauge = Gauge::default(), "Bytes of those logs";
+    watch_log_dropped: Counter = Counter::default(), "Oldest entries dropped from full logs of changes";
+    watch_keys_sent: Counter = Counter::default(), "Changed and listed keys sent to watches";
+    watch_gaps: Counter = Counter::default(), "Polls that could not continue, so that their watch lists again";
+    watch_refused: Counter = Counter::default(), "Requests of watches refused at the limit of polls, logs or memory";
     put_ids: Gauge = Gauge::default(), "Put ids remembered for retries";
     history_entries: Gauge = Gauge::default(), "Entries of the membership history";
     store_failed: Gauge = Gauge::default(), "1: the store has failed, and accepts no writes until it is opened again";

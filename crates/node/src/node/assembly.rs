@@ -34,6 +34,7 @@ use crate::{
     tasks,
     transfers::Transfers,
     trees::TreeUpkeep,
+    watch::Watches,
 };
 
 /// The tasks of a node. They end when the node is dropped: otherwise they would go on serving, or
@@ -127,6 +128,7 @@ fn subsystems(core: Arc<Core>, seeds: &[String]) -> Server {
         redundancy: Arc::new(RedundancyWatch::new(core.clone(), anti_entropy.clone())),
         reconfig: Arc::new(reconfig),
         snapshots: Arc::new(SnapshotService::new(core.clone())),
+        watches: Arc::new(Watches::new(core.clone())),
         gossip,
         membership,
         transfers,
@@ -186,6 +188,7 @@ fn spawn(
         tasks::spawn(server.membership.clone().leave_when_empty()),
         tasks::spawn(server.membership.clone().find_founding()),
         tasks::spawn(server.transfers.clone().run()),
+        tasks::spawn(server.watches.clone().run()),
         spawn_measured(core, Work::AntiEntropy, server.redundancy.clone().run()),
     ];
     Tasks { core: core.clone(), handles }

@@ -246,12 +246,13 @@ async fn delete(
         let held = configurations.holds(partition.0);
         if !held {
             changes.extend(named.iter().map(|(at, digest)| trees.remove_record(tx, at, *digest)));
-            unnamed.into_iter().for_each(|record| tx.delete(Space::Records, record));
+            unnamed.iter().for_each(|record| tx.delete(Space::Records, record.clone()));
         }
         Box::new(move |outcome: Result<(), StorageError>| {
             if outcome.is_ok() {
                 changes.into_iter().for_each(TreeChange::committed);
             }
+            unnamed.iter().for_each(|record| trees.changes.note(record, outcome.is_ok()));
             drop(sender.send(outcome.map(|()| held)));
         }) as Done
     });

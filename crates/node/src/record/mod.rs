@@ -3,6 +3,7 @@
 mod format;
 mod incoming;
 mod key;
+mod shown;
 
 #[cfg(test)]
 pub(crate) use self::format::record_key;
@@ -13,4 +14,5 @@ pub(crate) use self::{
     },
     incoming::Incoming,
     key::{Key, Place, RecordAt},
+    shown::shown,
 };

@@ -17,6 +17,7 @@ pub(super) fn needed(kind: u16) -> Right<'static> {
         // The bucket is known after decoding.
         kinds::GET | kinds::PUT | kinds::LIST | kinds::INSPECT_KEY => Right::Connect,
         kinds::PUT_WITH | kinds::CHANGE_MAP => Right::Connect,
+        kinds::WATCH_START | kinds::WATCH_POLL => Right::Connect,
         kinds::VIEW | kinds::STATUS | kinds::CLOCK => Right::Connect,
         kinds::PROPOSE
         | kinds::CREATE

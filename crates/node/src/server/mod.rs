@@ -17,7 +17,7 @@ use dynkv_proto::{
     InspectKey, LimitTransfers, List, Message, Metrics, MetricsReply, Progress, Propose, Put,
     PutWith, Redundancy, Repair, RepairStatus, SetBackgroundShare, SetBackgroundShareReply,
     Snapshots, Status, StopRepair, StopVerify, Transfers as TransfersRequest, TreeCompare,
-    TreeRoots, Verify, VerifyStatus, View, kinds,
+    TreeRoots, Verify, VerifyStatus, View, WatchPoll, WatchStart, kinds,
 };
 use tokio::time::Instant;
 use tracing::Span;
@@ -43,6 +43,7 @@ use crate::{
     snapshots::SnapshotService,
     transfers::Transfers,
     trees::TreeUpkeep,
+    watch::Watches,
 };
 
 /// The subsystems of a node, each of which answers some kinds of requests.
@@ -60,6 +61,7 @@ pub(crate) struct Server {
     pub(crate) reconfig: Arc<Reconfiguration>,
     pub(crate) redundancy: Arc<RedundancyWatch>,
     pub(crate) snapshots: Arc<SnapshotService>,
+    pub(crate) watches: Arc<Watches>,
     /// When the node was started.
     pub(crate) started: Instant,
     /// Names the node in detailed logs. Otherwise it is disabled, because entering it for each
@@ -94,6 +96,18 @@ impl Handler for Server {
                 Ok(bare(self.coordinator.clock(partition)))
             }),
             kinds::LIST => self.coordinate::<List>(peer, frame, responder),
+            kinds::WATCH_START => inline(frame, responder, |request: WatchStart| {
+                check_right(peer, Right::Read(&request.bucket))?;
+                self.watches.start(&request).map(bare)
+            }),
+            kinds::WATCH_POLL => {
+                let may =
+                    |poll: WatchPoll| check_right(peer, Right::Read(&poll.bucket)).map(|()| poll);
+                match decode(&frame).and_then(may) {
+                    Ok(poll) => self.watches.poll(poll, responder),
+                    Err(failure) => send::<Failure>(responder, Err(failure)),
+                }
+            }
 
             kinds::REPLICA_GET => replica::replica_get(core, frame, responder),
             kinds::REPLICA_PUT => replica::replica_put(core, frame, responder),

@@ -19,6 +19,7 @@ use crate::{
     planted::{self, Bug},
     record::{Record, RecordAt},
     replica::{
+        changes::Changes,
         garbage::Garbage,
         trees::{
             book::{Book, PartitionTree, Writing},
@@ -36,6 +37,8 @@ pub(crate) struct Trees {
     pub(crate) storage: Arc<dyn Storage>,
     pub(super) metrics: Arc<Metrics>,
     book: Mutex<Book>,
+    /// The changed keys, for watches. It is here because every change of a record passes here.
+    pub(crate) changes: Changes,
     /// Notified when a tree must be built, or when a verification begins.
     pub(crate) wake: Notify,
 }
@@ -48,6 +51,8 @@ pub(crate) type OfPartition = (u32, Option<Arc<Tree>>);
 pub(crate) struct TreeChange {
     trees: Arc<Trees>,
     place: TreePosition,
+    /// The key of the record. `None` only with a planted bug.
+    record: Option<Bytes>,
     committed: bool,
 }
 
@@ -61,6 +66,9 @@ impl TreeChange {
 impl Drop for TreeChange {
     fn drop(&mut self) {
         self.trees.ended(self.place, self.committed);
+        if let Some(record) = &self.record {
+            self.trees.changes.note(record, self.committed);
+        }
     }
 }
 
@@ -92,7 +100,8 @@ impl Trees {
             ControlFlow::Continue(())
         })?;
         let book = Mutex::new(book);
-        Ok(Trees { storage, metrics, book, wake: Notify::new() })
+        let changes = Changes::new(metrics.clone());
+        Ok(Trees { storage, metrics, book, changes, wake: Notify::new() })
     }
 
     pub(super) fn book(&self) -> MutexGuard<'_, Book> {
@@ -156,7 +165,7 @@ impl Trees {
     ) -> TreeChange {
         let place = place_of(at);
         tx.put(Space::Digests, index_key(place, &at.record), index_value(new));
-        self.changed(tx, place, old, Some(new.digest))
+        self.changed(tx, place, Some(at.record.clone()), old, Some(new.digest))
     }
 
     /// Removes a record with the digest `old` and its index entry. This is the only way to remove a
@@ -171,13 +180,15 @@ impl Trees {
         let place = place_of(at);
         tx.delete(Space::Digests, index_key(place, &at.record));
         let told = if planted::is(Bug::TreeNotTold) { None } else { Some(old) };
-        self.changed(tx, place, told, None)
+        let record = (!planted::is(Bug::RemovalNotLogged)).then(|| at.record.clone());
+        self.changed(tx, place, record, told, None)
     }
 
     fn changed(
         self: &Arc<Self>,
         tx: &mut Transaction<'_>,
         place: TreePosition,
+        record: Option<Bytes>,
         old: Option<Digest>,
         new: Option<Digest>,
     ) -> TreeChange {
@@ -198,7 +209,7 @@ impl Trees {
         writing.latest = new;
         writing.uncommitted += 1;
         writing.broken = false;
-        TreeChange { trees: self.clone(), place, committed: false }
+        TreeChange { trees: self.clone(), place, record, committed: false }
     }
 
     /// The index entry of a record, within a transaction.

@@ -1,0 +1,53 @@
+//! A state as clients see it.
+
+use bytes::{Bytes, BytesMut};
+use dynkv_proto::{Actor, ContextToken, Digest, FullGetReply, State, Version, VersionHeader};
+use dynkv_ring::{NodeId, Position};
+use dynkv_vclock::Dot;
+
+/// The answer of one home replica to a get, and its body. Hides tombstones, and values that have
+/// expired until `now_ms`, which is 0 for a state without expiry.
+pub(crate) fn shown(
+    state: &State,
+    position: Position,
+    now_ms: u64,
+    fastest: Option<NodeId>,
+    view: Digest,
+) -> (FullGetReply, Bytes) {
+    let visible: Vec<_> = state.visible_at(now_ms).collect();
+    let body = match &visible[..] {
+        [(_, only)] => only.value.clone(),
+        several => {
+            let mut body = BytesMut::with_capacity(
+                several.iter().map(|(_, version)| version.value.len()).sum(),
+            );
+            several.iter().for_each(|(_, version)| body.extend_from_slice(&version.value));
+            body.freeze()
+        }
+    };
+    let token = ContextToken::new(position, state.context().clone(), state.latest_time(), fastest);
+    let expiries = visible.iter().map(|(_, version)| version.expires_ms());
+    // An older client would take the expiry for metadata, and could not put it back.
+    let header = |(dot, version): &(&Dot<Actor>, &Version)| match version.expires_ms() {
+        None => VersionHeader::new(dot, version),
+        Some(_) => {
+            let mut version = (*version).clone();
+            version.set_expires_ms(None);
+            VersionHeader::new(dot, &version)
+        }
+    };
+    let has_tombstone = state.siblings().values().any(|version| version.tombstone);
+    let reply = FullGetReply {
+        concurrent_delete: has_tombstone
+            && visible.iter().any(|(_, version)| !version.is_element()),
+        expiry: (now_ms > 0).then(|| (now_ms, expiries.collect())),
+        context: token.encode().into(),
+        versions: visible.iter().map(header).collect(),
+        replicas: 1,
+        homes: 1,
+        view,
+        coordinator: None,
+        trace: Vec::new(),
+    };
+    (reply, body)
+}

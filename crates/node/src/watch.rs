@@ -1,0 +1,362 @@
+//! Answers the clients that watch a bucket, from this node's own records.
+//!
+//! See `docs/protocols/watch.md`.
+
+use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Duration};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use dynkv_net::Responder;
+use dynkv_proto::{
+    Blob, Digest, Failure, FailureCode, Frame, KEY_BYTES_MAX, PartitionSet, State, WatchPoll,
+    WatchPollReply, WatchStart, WatchStartReply, WatchedKey, check_bucket_name,
+};
+use dynkv_ring::{PartitionCount, PartitionId, Position};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, Semaphore},
+    task::yield_now,
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    core::Core,
+    planted::{self, Bug},
+    record::{Key, Record, bucket_prefix, shown},
+    replica::{
+        Replica,
+        changes::{Changes, Found, LOGS_MAX},
+    },
+    storage::{Space, StorageError},
+    tasks,
+};
+
+/// The polls that a node holds at once.
+const POLLS_MAX: usize = 10_000;
+
+/// The longest wait of a poll.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The changed keys in an answer. A listing adds as many records and partitions, counted together.
+const PAGE_KEYS: usize = 64;
+
+/// Either part of an answer ends with the record that exceeds this length.
+const PAGE_BYTES: usize = 64 * 1024;
+
+/// The answers that are read at once. Other requests take turns with them.
+const READS_AT_ONCE: usize = 2;
+
+/// How long an answer waits for its turn, and for room in the byte budget.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
+const ROOM_PAUSE: Duration = Duration::from_millis(10);
+
+/// How often a watched node checks its [`Standing`].
+const CHECK_PERIOD: Duration = Duration::from_millis(500);
+
+/// What decides whether a client should follow this node.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Standing {
+    partitions: PartitionSet,
+    is_isolated: bool,
+}
+
+/// The watches of a node.
+pub(crate) struct Watches {
+    core: Arc<Core>,
+    /// With the number of changes of configurations at which it was made; `None`: not serving.
+    standing: Mutex<(Option<u64>, Arc<Standing>)>,
+    /// Notified when a watch starts.
+    started: Notify,
+    polls: Arc<Semaphore>,
+    reads: Semaphore,
+}
+
+impl Watches {
+    pub(crate) fn new(core: Arc<Core>) -> Watches {
+        let (polls, reads) = (Arc::new(Semaphore::new(POLLS_MAX)), Semaphore::new(READS_AT_ONCE));
+        Watches { core, standing: Mutex::default(), started: Notify::new(), polls, reads }
+    }
+
+    fn changes(&self) -> &Changes {
+        &self.core.replica.trees.changes
+    }
+
+    /// Keeps the standing current and ends unused logs. Sleeps while there are none.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            self.started.notified().await;
+            while self.changes().expire() {
+                self.check_standing();
+                sleep(CHECK_PERIOD).await;
+            }
+        }
+    }
+
+    /// Renews the standing. If it has changed, wakes the polls, so that their clients hear of it.
+    fn check_standing(&self) -> Arc<Standing> {
+        let Core { cluster, configurations, peers, .. } = &*self.core;
+        let view = cluster.view();
+        let members: Vec<_> = view.membership.members().map(|state| state.member.id).collect();
+        let up = members.iter().filter(|id| **id == cluster.me.id || peers.is_up(**id)).count();
+        let version = cluster.serving(&view).is_ok().then(|| configurations.changes());
+        let (known, old) = self.standing.lock().clone();
+        let partitions = match version {
+            None => PartitionSet::default(),
+            _ if version == known => old.partitions.clone(),
+            _ => {
+                let all = view.membership.partitions().ids().map(|partition| partition.0);
+                all.filter(|partition| self.has(*partition)).collect()
+            }
+        };
+        let is_isolated = 2 * up <= members.len() && !planted::is(Bug::WatchOfIsolatedNode);
+        let new = Arc::new(Standing { partitions, is_isolated });
+        *self.standing.lock() = (version, new.clone());
+        if new != old {
+            self.changes().wake_all();
+        }
+        new
+    }
+
+    fn has(&self, partition: u32) -> bool {
+        !self.core.configurations.lacks_data(partition)
+    }
+
+    fn overloaded(&self, reason: &str) -> Failure {
+        self.core.metrics.watch_refused.inc();
+        let message = format!("node {} {reason}: try again later", self.core.cluster.me.id);
+        Failure::not_done(FailureCode::Overloaded, message)
+    }
+
+    pub(crate) fn start(&self, request: &WatchStart) -> Result<WatchStartReply, Failure> {
+        let view = self.core.cluster.view();
+        self.core.cluster.serving(&view)?;
+        check_bucket_name(&request.bucket)
+            .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
+        let log = self.changes().start(&request.bucket, || self.core.env.random());
+        let full = || self.overloaded(&format!("logs the changes of {LOGS_MAX} buckets already"));
+        let (log, position) = log.ok_or_else(full)?;
+        self.started.notify_one();
+        let Standing { partitions, is_isolated } = &*self.check_standing();
+        let (partitions, is_isolated) = (partitions.clone(), *is_isolated);
+        Ok(WatchStartReply { log, position, partitions, is_isolated, view: view.digest })
+    }
+
+    /// Answers a poll in a new task. Meanwhile it does not count as a request of its connection.
+    pub(crate) fn poll(self: &Arc<Self>, poll: WatchPoll, mut responder: Responder) {
+        let refuse = |responder: Responder, failure: Failure| {
+            responder.send(Frame::new(&failure, Bytes::new()));
+        };
+        let from = poll.list_from.as_ref().map_or(0, |(_, key)| key.len());
+        if poll.prefix.len().max(from) > KEY_BYTES_MAX as usize
+            || poll.partitions.as_bytes().len() > PartitionSet::BYTES_MAX
+            || check_bucket_name(&poll.bucket).is_err()
+        {
+            let message = "the bucket, the prefix or the partitions of a watch are invalid";
+            return refuse(responder, Failure::not_done(FailureCode::Invalid, message));
+        }
+        let Ok(place) = self.polls.clone().try_acquire_owned() else {
+            return refuse(responder, self.overloaded(&format!("serves {POLLS_MAX} watches")));
+        };
+        responder.park();
+        let watches = self.clone();
+        tasks::spawn(async move {
+            watches.core.metrics.watch_polls.inc();
+            match watches.answer(Arc::new(poll), &responder).await {
+                Ok((reply, body)) => responder.send(Frame::new(&reply, body)),
+                Err(failure) => refuse(responder, failure),
+            }
+            watches.core.metrics.watch_polls.dec();
+            drop(place);
+        });
+    }
+
+    async fn answer(
+        &self,
+        poll: Arc<WatchPoll>,
+        responder: &Responder,
+    ) -> Result<(WatchPollReply, Bytes), Failure> {
+        let wait = Duration::from_millis(poll.wait_ms.into()).min(WAIT_MAX);
+        let (mut position, mut may_wait) = (poll.position, poll.list_from.is_none());
+        let (changed, position, is_isolated) = loop {
+            let standing = self.standing.lock().1.clone();
+            if !poll.partitions.is_subset(&standing.partitions)
+                && !planted::is(Bug::WatchOfFormerReplica)
+            {
+                return Ok(self.gap());
+            }
+            match self.changes().find(&poll, position, PAGE_KEYS, may_wait) {
+                Found::Gap => return Ok(self.gap()),
+                Found::Keys(keys, next) => break (keys, next, standing.is_isolated),
+                Found::Wait(mut woken) => {
+                    // An isolated node answers soon, so that the client looks for a better one.
+                    let wait = if standing.is_isolated { wait / 10 } else { wait };
+                    let woken = match timeout(wait, &mut woken).await {
+                        Ok(woken) => woken.ok(),
+                        Err(_) => {
+                            self.changes().wake(&poll);
+                            woken.try_recv().ok()
+                        }
+                    };
+                    (position, may_wait) = (woken.unwrap_or(position), false);
+                }
+            }
+        };
+        let (keys, list_from) = (Vec::new(), None);
+        let reply = WatchPollReply { has_gap: false, keys, position, list_from, is_isolated };
+        if changed.is_empty() && poll.list_from.is_none() || responder.is_closed() {
+            return Ok((reply, Bytes::new()));
+        }
+        let begun = Instant::now();
+        let _turn = self.reads.acquire().await;
+        yield_now().await;
+        while !responder.has_room() {
+            if begun.elapsed() > TURN_WAIT_MAX {
+                return Err(self.overloaded("has no memory left for watches"));
+            }
+            sleep(ROOM_PAUSE).await;
+        }
+        self.read(poll, changed, reply).await
+    }
+
+    fn gap(&self) -> (WatchPollReply, Bytes) {
+        self.core.metrics.watch_gaps.inc();
+        let (keys, list_from) = (Vec::new(), None);
+        let is_isolated = false;
+        (WatchPollReply { has_gap: true, keys, position: 0, list_from, is_isolated }, Bytes::new())
+    }
+
+    /// Adds the changed and the listed keys to `reply`.
+    async fn read(
+        &self,
+        poll: Arc<WatchPoll>,
+        changed: Vec<(u64, Bytes)>,
+        reply: WatchPollReply,
+    ) -> Result<(WatchPollReply, Bytes), Failure> {
+        let core = &self.core;
+        let view = core.cluster.view();
+        let mut page = Page {
+            poll,
+            partitions: view.membership.partitions(),
+            view: view.digest,
+            now_ms: core.now().map(|now| now.earliest_ms),
+            reply,
+            body: BytesMut::new(),
+            read: BTreeSet::new(),
+        };
+        let read = core.replica.read_without_delay(move |replica| {
+            page.add_changed(replica, changed)?;
+            page.add_listed(replica)?;
+            Ok(page)
+        });
+        let page = read.await.map_err(|error: PageError| {
+            let code = match error {
+                PageError::NoTime => FailureCode::Stale,
+                PageError::Storage(_) => FailureCode::Storage,
+            };
+            Failure::not_done(code, format!("node {}: {error}", core.cluster.me.id))
+        })?;
+        // After the read: the records of a partition that has moved away look deleted.
+        if !page.read.iter().all(|partition| self.has(*partition))
+            && !planted::is(Bug::WatchOfFormerReplica)
+        {
+            return Ok(self.gap());
+        }
+        core.metrics.watch_keys_sent.inc_by(page.reply.keys.len() as u64);
+        Ok((page.reply, page.body.freeze()))
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum PageError {
+    #[error("it has not heard another member's clock yet, so it cannot tell when values expire")]
+    NoTime,
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+/// An answer that is being read.
+struct Page {
+    poll: Arc<WatchPoll>,
+    partitions: PartitionCount,
+    view: Digest,
+    now_ms: Option<u64>,
+    reply: WatchPollReply,
+    body: BytesMut,
+    /// The partitions that were read.
+    read: BTreeSet<u32>,
+}
+
+impl Page {
+    /// Adds a key. A listing leaves out keys without a value.
+    fn add(&mut self, key: Bytes, state: &State, is_listed: bool) -> Result<(), PageError> {
+        let now_ms = if state.has_expiry() { self.now_ms.ok_or(PageError::NoTime)? } else { 0 };
+        let position = Position::of(&self.poll.bucket, &key);
+        let (state, values) = shown(state, position, now_ms, None, self.view);
+        if !is_listed || !state.versions.is_empty() {
+            self.body.put_slice(&values);
+            let body_bytes = values.len() as u32;
+            self.reply.keys.push(WatchedKey { key: key.into(), state, body_bytes });
+        }
+        Ok(())
+    }
+
+    fn add_changed(
+        &mut self,
+        replica: &Replica,
+        changed: Vec<(u64, Bytes)>,
+    ) -> Result<(), PageError> {
+        let (mut seen, mut bytes) = (BTreeSet::new(), 0);
+        for (position, key) in changed.into_iter().filter(|(_, key)| seen.insert(key.clone())) {
+            if bytes >= PAGE_BYTES {
+                self.reply.position = position;
+                break;
+            }
+            let key = Key::new(self.poll.bucket.clone(), key, self.partitions);
+            self.read.insert(key.partition.0);
+            let record = replica.read(&key)?;
+            bytes += key.key.len() + record.as_ref().map_or(0, |record| record.state.len());
+            let state = record.map(|record| replica.verify(&record, &key.record)).transpose()?;
+            self.add(key.key, &state.unwrap_or_default(), false)?;
+        }
+        Ok(())
+    }
+
+    fn add_listed(&mut self, replica: &Replica) -> Result<(), PageError> {
+        let poll = self.poll.clone();
+        let Some((first, first_key)) = &poll.list_from else { return Ok(()) };
+        let (mut steps, mut bytes) = (0, 0);
+        for partition in poll.partitions.iter().skip_while(|partition| partition < first) {
+            if steps >= PAGE_KEYS {
+                self.reply.list_from = Some((partition, Blob::default()));
+                break;
+            }
+            let head = bucket_prefix(PartitionId(partition), &poll.bucket);
+            let whole = |tail: &[u8]| [&head[..], tail].concat();
+            let from = if partition == *first { whole(first_key) } else { Vec::new() };
+            let mut records = Vec::new();
+            self.read.insert(partition);
+            replica.storage.scan(
+                Space::Records,
+                &whole(&poll.prefix),
+                &from,
+                &mut |at, value| {
+                    if steps >= PAGE_KEYS || bytes >= PAGE_BYTES {
+                        self.reply.list_from = Some((partition, at.slice(head.len()..).into()));
+                        return ControlFlow::Break(());
+                    }
+                    (steps, bytes) = (steps + 1, bytes + at.len() + value.len());
+                    records.push((at, value));
+                    ControlFlow::Continue(())
+                },
+            )?;
+            for (at, value) in records {
+                let record = Record::decode(value).inspect_err(|_| replica.damaged.note(&at))?;
+                self.add(at.slice(head.len()..), &replica.verify(&record, &at)?, true)?;
+            }
+            if self.reply.list_from.is_some() {
+                break;
+            }
+            steps += 1;
+        }
+        Ok(())
+    }
+}
