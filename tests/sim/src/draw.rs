@@ -15,6 +15,9 @@ use crate::{
     },
 };
 
+/// From this seed on, some plans have watchers.
+const WATCHING_SEEDS: u64 = 6_000_000;
+
 /// From this seed on, every third plan changes the members. Lower seeds keep the plans with which
 /// they have once found bugs.
 const MOVING_SEEDS: u64 = 1_000_000;
@@ -49,6 +52,7 @@ impl Plan {
                 .map(|number| SessionPlan::draw(number, &mut random))
                 .collect(),
             ballast: 0,
+            watchers: seed >= WATCHING_SEEDS && seed % 7 < 2,
             warm_up_ms: if random.random_bool(0.5) { WARM_UP_MS_MIN } else { 70_000 },
             duration_ms,
             faults: Vec::new(),

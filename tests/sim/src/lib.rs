@@ -25,6 +25,7 @@
 //! - [`gc_rounds`]: messages of garbage collection that a member must refuse
 //! - [`founding`]: clusters are founded at the same time, too late, or by mistake
 //! - [`operators`]: missing volumes, partial restores, and disks that are replaced in turn
+//! - [`watcher`]: clients that keep a copy of a bucket by watching it
 //! - [`planted`]: bugs that the checker must catch
 //! - [`report`], [`log`], [`node_log`]: what happened
 //! - [`scale`]: cost of membership in clusters of growing sizes
@@ -58,5 +59,6 @@ pub mod report;
 pub mod run;
 pub mod scale;
 pub mod shrink;
+pub mod watcher;
 pub mod workload;
 pub mod world;

@@ -39,6 +39,9 @@ pub struct Plan {
     /// are copied in several pieces.
     #[serde(default)]
     pub ballast: usize,
+    /// Whether clients watch the buckets.
+    #[serde(default)]
+    pub watchers: bool,
     /// Time between the founding and the first request. A node younger than the retry window
     /// cannot tell whether it has applied a put.
     pub warm_up_ms: u64,
@@ -353,6 +356,7 @@ impl Plan {
             keys: Vec::new(),
             sessions: Vec::new(),
             ballast: 0,
+            watchers: false,
             warm_up_ms: WARM_UP_MS_MIN,
             duration_ms,
             faults: Vec::new(),
@@ -658,6 +662,9 @@ impl fmt::Display for Plan {
         )?;
         if self.ballast > 0 {
             writeln!(f, "  {} large records exist before the work", self.ballast)?;
+        }
+        if self.watchers {
+            writeln!(f, "  clients watch the buckets")?;
         }
         if self.old > 0 {
             writeln!(f, "  {} start with the old release", self.old)?;

@@ -17,6 +17,7 @@ use crate::{
     plans::{self, garbage, membership, moving},
     report::Report,
     run::run_plan,
+    watcher,
     workload::Action,
 };
 
@@ -189,6 +190,10 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
             Some(operators::disks_are_replaced_in_turn)
         }
         Bug::FoundingsMixed => Some(founding::two_foundings_meet),
+        Bug::WatchLogIdReused => Some(watcher::nodes_restart_while_away),
+        Bug::WatchOfFormerReplica => Some(watcher::partitions_move_away),
+        Bug::WatchOfIsolatedNode => Some(watcher::followed_node_is_cut_off),
+        Bug::RemovalNotLogged => Some(watcher::expired_keys_are_collected),
         _ => None,
     }
 }

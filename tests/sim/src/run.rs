@@ -25,6 +25,7 @@ use crate::{
     plan::{Plan, Release, SessionPlan, Work},
     replicas,
     report::{Coverage, Report},
+    watcher::Watchers,
     workload::Session,
     world::{World, simulate},
 };
@@ -128,6 +129,12 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
         worker.copies = Some(copies.clone());
         sessions.push((session, worker));
     }
+    let watching: Vec<_> = sessions
+        .iter()
+        .filter(|_| plan.watchers)
+        .map(|(_, worker)| worker.client.clone())
+        .collect();
+    let watchers = Watchers::start(&world, plan, &watching);
     let begin = Instant::now();
     let until = begin + plan.duration();
     let sessions: Vec<_> = sessions
@@ -149,6 +156,11 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
     let keys = plan.all_keys();
     let mut healed = heal::heal_and_read(&mut world, plan, &keys, random.next_u64()).await;
     if healed.is_ok()
+        && let Err(violation) = watchers.check(&world, plan.nodes).await
+    {
+        healed = Err(violation);
+    }
+    if healed.is_ok()
         && let Err(violation) = ballast::check(&mut world, plan.ballast).await
     {
         healed = Err(violation);
@@ -157,6 +169,7 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
     let history = history.lock().clone();
     let history = History { longest_wait, ..history };
     let mut coverage = nemesis.coverage;
+    watchers.count(&mut coverage);
     count_outcomes(&mut coverage, &history);
     for (name, count) in world.counters() {
         coverage.insert(format!("nodes: {name}"), count);

@@ -133,7 +133,7 @@ async fn call(
 
 /// Every endpoint, with the status for a reader, a writer of all buckets, a writer of bucket `a`
 /// and an admin.
-const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 21] = [
+const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 22] = [
     ("GET", "/v1/kv/a/k", "", [404; 4]),
     ("GET", "/v1/kv/b/k", "", [404, 404, 403, 404]),
     ("PUT", "/v1/kv/a/w", "v", [403, 200, 200, 200]),
@@ -145,6 +145,8 @@ const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 21] = [
     ("POST", "/v1/map/b/m", r#"{"edits":[{"op":"clear"}]}"#, [403, 200, 403, 200]),
     ("GET", "/v1/openapi.json", "", [200; 4]),
     ("POST", "/v1/batch", "", [200; 4]),
+    // The cursor is wrong, because a watch would not end.
+    ("GET", "/v1/watch/b?cursor=x", "", [400, 400, 403, 400]),
     ("GET", "/v1/buckets/b", "", [200, 200, 403, 200]),
     ("PUT", "/v1/buckets/b", "{\"r\":1}", [403, 403, 403, 200]),
     // The gateway of this test makes no reports.

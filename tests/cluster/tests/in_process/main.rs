@@ -27,3 +27,4 @@ mod support;
 mod time_limits;
 mod trace;
 mod upgrade;
+mod watch;

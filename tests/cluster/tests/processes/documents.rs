@@ -86,7 +86,7 @@ fn constant(word: &str) -> &str {
 /// If an answer is different.
 pub(crate) fn check_examples(document: &str, home: &Path, prepare: &str) {
     let examples = examples(document);
-    assert!(examples.len() > 10, "the examples were not found");
+    assert!(examples.len() > 3, "the examples were not found");
     // One shell for all, because later commands use variables of earlier ones.
     let mut script = format!("{prepare}\n");
     for Example { command, .. } in &examples {

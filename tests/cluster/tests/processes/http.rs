@@ -75,4 +75,9 @@ fn documented_answers_are_real() {
 
     let document = include_str!("../../../../docs/http.md").replace("localhost:7480", http);
     check_examples(&document, home.path(), "curl() { command curl -sS \"$@\"; }");
+
+    let document = include_str!("../../../../docs/watch.md").replace("localhost:7480", http);
+    // A watch does not end, and curl notices only at the next event that its reader has left.
+    let prepare = format!("dyn() {{ {DYN:?} \"$@\"; }}; curl() {{ command curl -s -m 3 \"$@\"; }}");
+    check_examples(&document, home.path(), &prepare);
 }

@@ -70,6 +70,8 @@ samples! {
     ChangeId => Self::new(source.number(), 0);
     Lifetime => Self::ForMs(source.number());
     (u64, Vec<Option<u64>>) => (source.number(), Sample::sample(source));
+    (u32, Blob) => (source.number(), Sample::sample(source));
+    PartitionSet => Self::from_iter([source.number(), 9]);
     HybridTime => Self::from_u64(source.number());
     BTreeMap<String, String> => [(String::sample(source), String::sample(source))].into();
 }
@@ -139,6 +141,7 @@ structs! {
     Accepted { ballot members }
     BucketTtl { bucket ttl_ms }
     Element { field value amount }
+    WatchedKey { key state body_bytes }
     Announcement { address disk version load features }
     BucketChange { bucket r w dw pr pw conflict key_bytes_max value_bytes_max siblings_max grace_ms
         require_context }
@@ -289,6 +292,10 @@ structs! {
     VerifyStatusReply { node run }
     View { view }
     ViewReply { view history nodes }
+    WatchPoll { bucket prefix partitions log position list_from wait_ms }
+    WatchPollReply { has_gap keys position list_from is_isolated }
+    WatchStart { bucket }
+    WatchStartReply { log position partitions is_isolated view }
 }
 
 #[test]
@@ -307,6 +314,12 @@ fn messages_keep_their_numbers_and_bytes() {
     let change = State::of_change(ChangeId::new(1, 0), CausalContext::new(), &elements);
     pins.bytes("state of a map", &change.encode());
     pins.text("tag", tag_of([PutId(1), PutId(2)]));
+    let cursor = CursorToken {
+        scope: 1,
+        assignment: CursorToken::hash([&b"a"[..]]),
+        logs: vec![(id("n1"), 3, 4)],
+    };
+    pins.bytes("cursor of a watch", &cursor.encode());
     pins.text("BUCKET_TTL_KIND", BUCKET_TTL_KIND);
     pins.text("BUCKET_CHANGE_KIND", BUCKET_CHANGE_KIND);
     pins.text("FEATURE_CHANGE_KIND", FEATURE_CHANGE_KIND);

@@ -18,6 +18,7 @@ mod repair;
 mod replay;
 mod seeds;
 mod upgrade;
+mod watch;
 
 use dynkv_sim::{
     batch::{cores, run_all},

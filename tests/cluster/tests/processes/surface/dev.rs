@@ -120,6 +120,7 @@ impl Dev {
         for line in ["put --trace | t v", "get --trace | t", "delete --trace | t"] {
             shell.json(line);
         }
+        shell.json("watch | --count 1");
         shell.json("snapshot create | s");
         shell.json("snapshot list");
         shell.json("transfers pace | 50");

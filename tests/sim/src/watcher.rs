@@ -1,0 +1,341 @@
+//! Clients that keep a copy of a bucket by watching it. In the end it must equal the replicas.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use dynkv_client::{Client, Cursor, Watch, WatchEvent};
+use dynkv_proto::{PutId, Version};
+use dynkv_ring::Position;
+use parking_lot::Mutex;
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep, timeout_at},
+};
+
+use crate::{
+    buckets::Bucket,
+    checker::Violation,
+    founding::Scenario,
+    log::Log,
+    plan::Plan,
+    replicas,
+    report::Coverage,
+    world::{World, simulate},
+};
+
+/// Time limit for a copy to become equal. A watcher may be away for a third of it.
+const EQUAL_WITHIN: Duration = Duration::from_secs(30);
+
+/// What a consumer keeps, also while it does not run.
+#[derive(Default)]
+struct Copy {
+    values: BTreeMap<Bytes, BTreeSet<PutId>>,
+    unlisted: BTreeSet<Bytes>,
+    is_listing: bool,
+    /// The saved cursor, which may be behind the values.
+    cursor: Option<Cursor>,
+    resets: u64,
+    resumptions: u64,
+}
+
+impl Copy {
+    fn apply(&mut self, event: WatchEvent) {
+        match event {
+            WatchEvent::Reset => {
+                self.unlisted = self.values.keys().cloned().collect();
+                (self.is_listing, self.resets) = (true, self.resets + 1);
+            }
+            WatchEvent::Change { key, fetched } => {
+                self.unlisted.remove(&key);
+                self.values.insert(key, fetched.siblings.iter().map(|one| one.put_id).collect());
+            }
+            WatchEvent::Synced => {
+                self.values.retain(|key, _| !self.unlisted.contains(key));
+                self.is_listing = false;
+            }
+            _ => {}
+        }
+    }
+}
+
+/// How a consumer behaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Manner {
+    /// It handles each event at once.
+    Steady,
+    /// It is slow at times, saves only some cursors, and often stops and resumes.
+    Fitful,
+}
+
+/// A consumer of a watch.
+struct Watcher {
+    client: Client,
+    bucket: &'static str,
+    prefix: &'static str,
+    log: Log,
+    copy: Arc<Mutex<Copy>>,
+    task: Option<JoinHandle<()>>,
+}
+
+impl Watcher {
+    fn new(world: &World, client: &Client, bucket: &'static str, prefix: &'static str) -> Watcher {
+        let (client, log) = (client.clone(), world.log.clone());
+        Watcher { client, bucket, prefix, log, copy: Arc::default(), task: None }
+    }
+
+    /// Starts from the saved cursor, if there is one.
+    fn start(&mut self, manner: Manner, seed: u64) {
+        let Watcher { bucket, prefix, .. } = *self;
+        let (client, copy, log) = (self.client.clone(), self.copy.clone(), self.log.clone());
+        let name = format!("the {manner:?} watcher of {bucket}/{prefix}");
+        let mut random = StdRng::seed_from_u64(seed);
+        self.task = Some(tokio::spawn(async move {
+            loop {
+                let mut watch = client.watch(bucket).prefix(prefix);
+                if let Some(cursor) = copy.lock().cursor.clone() {
+                    watch = watch.cursor(cursor);
+                }
+                consume(watch, &copy, manner, &mut random, |what| {
+                    log.note(format!("{name}: {what}"))
+                })
+                .await;
+                sleep(Duration::from_millis(random.random_range(100..8_000))).await;
+            }
+        }));
+    }
+
+    fn stop(&mut self) {
+        self.task.take().inspect(|task| task.abort());
+    }
+
+    /// Describes a difference between the copy and the first home replica of a key.
+    fn difference(&self, world: &World, records: &replicas::Records) -> Option<String> {
+        let (copy, membership) = (self.copy.lock(), world.membership());
+        if copy.is_listing || copy.resets == 0 {
+            return Some("it has not finished its listing".into());
+        }
+        let stored = records.keys().filter(|(bucket, _)| bucket == self.bucket);
+        let stored = stored.map(|(_, key)| key.clone()).filter(|key| key.starts_with(self.prefix));
+        let copied = copy.values.keys().map(|key| String::from_utf8_lossy(key).into_owned());
+        stored.chain(copied).find_map(|key| {
+            let ring = membership.ring();
+            let partition = Position::of(self.bucket, key.as_bytes()).partition(ring.partitions());
+            let replicas = records.get(&(self.bucket.into(), key.clone()));
+            let mut replicas = replicas.into_iter().flatten();
+            let home = replicas.find(|replica| ring.homes(partition).contains(&replica.node));
+            let versions = home.into_iter().flat_map(|home| home.state.visible());
+            let versions: Vec<&Version> = versions.map(|(_, version)| version).collect();
+            let seen = copy.values.get(key.as_bytes()).cloned().unwrap_or_default();
+            // An expired value is in the copy until it is collected, unless a listing has hidden it.
+            let is_known =
+                |one: &&Version| one.expires_ms().is_some() || seen.contains(&one.put_id);
+            let is_stored = |id: &PutId| versions.iter().any(|version| version.put_id == *id);
+            let is_equal = key.starts_with(self.prefix)
+                && versions.iter().all(is_known)
+                && seen.iter().all(is_stored);
+            let home = home.map_or("no record".into(), ToString::to_string);
+            (!is_equal).then(|| format!("it has the puts {seen:?} of {key}, and there is {home}"))
+        })
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// Handles events until the watch fails, or the consumer feels like stopping.
+async fn consume(
+    mut watch: Watch,
+    copy: &Mutex<Copy>,
+    manner: Manner,
+    random: &mut StdRng,
+    note: impl Fn(String),
+) {
+    let is_fitful = manner == Manner::Fitful;
+    let lasts_ms = if is_fitful { random.random_range(1_000..10_000) } else { u32::MAX };
+    let until = Instant::now() + Duration::from_millis(lasts_ms.into());
+    let mut is_first = true;
+    while let Ok(Ok(event)) = timeout_at(until, watch.next()).await {
+        if !matches!(event, WatchEvent::Change { .. } | WatchEvent::Progress) {
+            note(format!("{event:?} {watch:?}"));
+        }
+        {
+            let mut copy = copy.lock();
+            copy.resumptions += u64::from(is_first && event == WatchEvent::Progress);
+            if !is_fitful || !matches!(event, WatchEvent::Change { .. }) || random.random() {
+                copy.cursor = watch.position().cloned();
+            }
+            copy.apply(event);
+        }
+        is_first = false;
+        if is_fitful && random.random_bool(0.02) {
+            sleep(Duration::from_millis(random.random_range(0..1_000))).await;
+        }
+    }
+}
+
+/// All watchers of a run.
+#[derive(Default)]
+pub(crate) struct Watchers(Vec<Watcher>);
+
+impl Watchers {
+    /// Starts two watchers for each bucket, if the plan has watchers. They use the clients of the
+    /// sessions, whose links may be cut.
+    pub(crate) fn start(world: &World, plan: &Plan, clients: &[Client]) -> Watchers {
+        let buckets = plan.buckets().into_iter().filter(|_| plan.watchers).map(Bucket::name);
+        let kinds = buckets.flat_map(|bucket| [(bucket, Manner::Steady), (bucket, Manner::Fitful)]);
+        let start = |(((bucket, manner), client), number): ((_, &Client), u64)| {
+            let prefix = if number % 3 == 2 { "k" } else { "" };
+            let mut watcher = Watcher::new(world, client, bucket, prefix);
+            watcher.start(manner, plan.seed ^ number << 40);
+            watcher
+        };
+        Watchers(kinds.zip(clients.iter().cycle()).zip(0..).map(start).collect())
+    }
+
+    /// Waits until each copy equals the replicas, which must not change any more.
+    pub(crate) async fn check(&self, world: &World, nodes: usize) -> Result<(), Violation> {
+        let begun = Instant::now();
+        while !self.0.is_empty() {
+            let records = replicas::all(world, nodes);
+            let difference = |watcher: &Watcher| {
+                let what = watcher.difference(world, &records)?;
+                Some(format!("a watcher of {}/{}: {what}", watcher.bucket, watcher.prefix))
+            };
+            let Some(what) = self.0.iter().find_map(difference) else { break };
+            if begun.elapsed() >= EQUAL_WITHIN {
+                let promise = "a watch delivers the latest state of each key";
+                return Err(Violation { promise, key: None, what });
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn count(&self, coverage: &mut Coverage) {
+        for copy in self.0.iter().map(|watcher| watcher.copy.lock()) {
+            *coverage.entry("watches reset".into()).or_default() += copy.resets.saturating_sub(1);
+            *coverage.entry("watches resumed".into()).or_default() += copy.resumptions;
+        }
+    }
+}
+
+/// The scenarios of watches by name.
+pub const SCENARIOS: [(&str, Scenario); 4] = [
+    ("nodes restart while the watcher is away", nodes_restart_while_away),
+    ("partitions move away from the followed node", partitions_move_away),
+    ("the followed node is cut off", followed_node_is_cut_off),
+    ("expired keys are collected", expired_keys_are_collected),
+];
+
+const BUCKET: &str = "plain";
+
+/// A cluster of three members, with a watcher that has listed its 16 keys.
+async fn watched(seed: u64, spares: u8) -> Result<(World, Client, Watchers), Violation> {
+    let mut world = World::new(seed, 3 + spares);
+    world.create_cluster(8, 3, spares.into()).await;
+    let client = world.client(Duration::from_secs(10)).await;
+    let change = Bucket::Plain.change(false, Some(0)).to_change();
+    client.propose(change, Vec::new()).await.expect("no faults yet");
+    sleep(Duration::from_secs(3)).await;
+    for number in 0..16 {
+        client.put(BUCKET, format!("k{number}"), "v").w(3).await.expect("no faults yet");
+    }
+    let mut watcher = Watcher::new(&world, &client, BUCKET, "");
+    watcher.start(Manner::Steady, seed);
+    let watchers = Watchers(vec![watcher]);
+    watchers.check(&world, 3).await?;
+    Ok((world, client, watchers))
+}
+
+/// A key changes and all logs are lost, while a watcher has only its cursor.
+///
+/// # Errors
+/// The watcher misses the change.
+pub fn nodes_restart_while_away(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (mut world, client, mut watchers) = watched(seed, 0).await?;
+        watchers.0[0].stop();
+        client.put(BUCKET, "new", "v").w(3).await.expect("no faults yet");
+        for index in 0..3 {
+            world.kill(index);
+            world.start(index);
+        }
+        sleep(Duration::from_secs(5)).await;
+        watchers.0[0].start(Manner::Steady, seed);
+        watchers.check(&world, 3).await
+    })
+}
+
+/// Nodes join, and the old ones delete the partitions that they hand over.
+///
+/// # Errors
+/// The watcher takes these keys for deleted.
+pub fn partitions_move_away(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (world, _client, watchers) = watched(seed, 2).await?;
+        for index in 3..5 {
+            let node = world.node(index).expect("all nodes run");
+            node.join(world.member(index)).await.expect("no faults");
+        }
+        sleep(Duration::from_secs(40)).await;
+        watchers.check(&world, 5).await
+    })
+}
+
+/// Each node in turn reaches only the watcher, while the others accept a put.
+///
+/// # Errors
+/// The put does not arrive during the cut.
+pub fn followed_node_is_cut_off(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (mut world, _client, watchers) = watched(seed, 0).await?;
+        let writer = world.client(Duration::from_secs(10)).await;
+        let nodes: Vec<_> = world.hosts.iter().map(|host| host.address.ip()).collect();
+        for node in &nodes {
+            for other in nodes.iter().chain([&world.latest_client_ip()]) {
+                world.network.cut(*node, *other);
+                world.network.cut(*other, *node);
+            }
+            sleep(Duration::from_secs(5)).await;
+            let key = Bytes::from(node.to_string());
+            writer.put(BUCKET, key.clone(), "v").await.expect("two nodes are up");
+            sleep(Duration::from_secs(5)).await;
+            if !watchers.0[0].copy.lock().values.contains_key(&key) {
+                let promise = "a watch follows the nodes that reach a majority";
+                return Err(Violation { promise, key: None, what: format!("it stays at {node}") });
+            }
+            world.network.clear();
+            sleep(Duration::from_secs(10)).await;
+        }
+        watchers.check(&world, 3).await
+    })
+}
+
+/// A value expires without a write, and garbage collection removes it.
+///
+/// # Errors
+/// The watcher keeps the value.
+pub fn expired_keys_are_collected(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (world, client, watchers) = watched(seed, 0).await?;
+        client.put(BUCKET, "short", "v").ttl(Duration::from_secs(5)).w(3).await.expect("no faults");
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(watchers.0[0].copy.lock().values[&b"short"[..]].len(), 1);
+        (0..3).for_each(|index| world.set_skew(index, 3_600_000));
+        let is_stored = || replicas::all(&world, 3).contains_key(&(BUCKET.into(), "short".into()));
+        let begun = Instant::now();
+        while is_stored() {
+            assert!(begun.elapsed() < Duration::from_secs(300), "the key is not collected");
+            sleep(Duration::from_secs(1)).await;
+        }
+        watchers.check(&world, 3).await
+    })
+}
