@@ -3,6 +3,7 @@
 mod convert;
 mod health;
 mod store;
+mod watch;
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -17,9 +17,11 @@ use super::message::batch_reply::Result as Reply;
 use super::message::store_server;
 use super::message::{
     BatchReply, BatchRequest, ChangeMapReply, ChangeMapRequest, DeleteRequest, GetReply,
-    GetRequest, ListEnd, ListReply, ListRequest, MapReply, PutRequest, WriteReply,
+    GetRequest, ListEnd, ListReply, ListRequest, MapReply, PutRequest, WatchBucketRequest,
+    WatchEvent, WriteReply,
 };
 use super::timeout;
+use super::watch::watch_bucket;
 use crate::access::Caller;
 use crate::address::Address;
 use crate::gateway::Inner;
@@ -165,6 +167,16 @@ impl store_server::Store for Store {
             Some((Ok(BatchReply { result: Some(message) }), (results, part)))
         });
         Ok(Response::new(Box::pin(messages)))
+    }
+
+    type WatchBucketStream = Messages<WatchEvent>;
+
+    async fn watch_bucket(
+        &self,
+        request: Request<WatchBucketRequest>,
+    ) -> Result<Response<Self::WatchBucketStream>, Status> {
+        let events = watch_bucket(&self.gateway, caller(&request), request.into_inner()).await?;
+        Ok(Response::new(Box::pin(events)))
     }
 
     type WatchStream = Messages<GetReply>;

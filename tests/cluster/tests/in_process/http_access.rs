@@ -257,12 +257,13 @@ async fn every_endpoint_checks_credentials() {
 
 /// The methods of gRPC with the status for each of [`names`]. All take the fields of a get: a put
 /// without a value writes an empty one, and a list takes the key for a prefix.
-const METHODS: [(&str, [u16; 4]); 5] = [
+const METHODS: [(&str, [u16; 4]); 6] = [
     ("Get", [0, 0, 7, 0]),
     ("Put", [7, 0, 7, 0]),
     ("Delete", [7, 0, 7, 0]),
     ("List", [0, 0, 7, 0]),
     ("Watch", [0, 0, 7, 0]),
+    ("WatchBucket", [0, 0, 7, 0]),
 ];
 
 #[tokio::test]

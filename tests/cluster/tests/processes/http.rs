@@ -50,10 +50,12 @@ assert 0 < store.Get(dynkv.GetRequest(**session)).siblings[0].ttl_ms < 2_000_000
 store.Delete(dynkv.DeleteRequest(**session, context=read.context))
 assert store.Get(dynkv.GetRequest(**session)).concurrent_delete
 ";
-    let example = block("python") + data + large_siblings + refusals;
+    let watch = include_str!("../../../../docs/watch.md").split("```python\n").nth(1).unwrap();
+    let watch = watch.split("```").next().unwrap();
+    let example = block("python") + data + watch + large_siblings + refusals;
     std::fs::write(home.path().join("example.py"), example).unwrap();
     let printed = run(command("python3", home.path()).current_dir(&home).arg("example.py")).ok();
-    assert_eq!(printed, "eggs, milk\n2\n");
+    assert_eq!(printed, "eggs, milk\n2\nb'front' [b'open']\n");
 
     // The Rust code is generated together with this description.
     let describe = generate.replace("--python_out=. --grpc_python_out=.", "-o described");

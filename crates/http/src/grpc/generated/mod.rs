@@ -381,6 +381,92 @@ pub struct Error {
     #[prost(string, tag = "6")]
     pub context: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchBucketRequest {
+    /// Empty: the bucket `default`.
+    #[prost(string, tag = "1")]
+    pub bucket: ::prost::alloc::string::String,
+    /// Only keys that begin with these bytes.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Continues an earlier watch of the same bucket and prefix. Empty: begins with all keys.
+    #[prost(string, tag = "3")]
+    pub cursor: ::prost::alloc::string::String,
+    /// Without a cursor, begins with the next change instead.
+    #[prost(bool, tag = "4")]
+    pub skip_existing: bool,
+}
+/// An event of a watch. The document docs/watch.md explains them.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchEvent {
+    #[prost(enumeration = "watch_event::Kind", tag = "1")]
+    pub kind: i32,
+    /// Of a change: the key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// Of a change: the values of the key. None if it is gone.
+    #[prost(message, optional, tag = "3")]
+    pub state: ::core::option::Option<GetReply>,
+    /// Continues after this event. Empty: the latest one still holds.
+    #[prost(string, tag = "4")]
+    pub cursor: ::prost::alloc::string::String,
+    /// Of a stall: the reason, for people.
+    #[prost(string, tag = "5")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `WatchEvent`.
+pub mod watch_event {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// No news, but the cursor may have moved.
+        Progress = 0,
+        /// The present state of a key.
+        Change = 1,
+        /// Changes may have been missed, so all keys that have a value follow.
+        Reset = 2,
+        /// The listing is complete. A key that has not come since the latest reset is gone.
+        Synced = 3,
+        /// Some changes cannot arrive at the moment. The watch keeps trying.
+        Stalled = 4,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Progress => "PROGRESS",
+                Self::Change => "CHANGE",
+                Self::Reset => "RESET",
+                Self::Synced => "SYNCED",
+                Self::Stalled => "STALLED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "PROGRESS" => Some(Self::Progress),
+                "CHANGE" => Some(Self::Change),
+                "RESET" => Some(Self::Reset),
+                "SYNCED" => Some(Self::Synced),
+                "STALLED" => Some(Self::Stalled),
+                _ => None,
+            }
+        }
+    }
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Outcome {
@@ -484,6 +570,21 @@ pub mod store_server {
             &self,
             request: tonic::Request<super::GetRequest>,
         ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+        /// Server streaming response type for the WatchBucket method.
+        type WatchBucketStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WatchEvent, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Returns the keys of a bucket and then their changes, until the client cancels. If the stream
+        /// ends, the gateway stops: call again with the latest cursor.
+        async fn watch_bucket(
+            &self,
+            request: tonic::Request<super::WatchBucketRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::WatchBucketStream>,
+            tonic::Status,
+        >;
     }
     /// Reads and writes keys.
     ///
@@ -903,6 +1004,52 @@ pub mod store_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = WatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/dynkv.v1.Store/WatchBucket" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchBucketSvc<T: Store>(pub Arc<T>);
+                    impl<
+                        T: Store,
+                    > tonic::server::ServerStreamingService<super::WatchBucketRequest>
+                    for WatchBucketSvc<T> {
+                        type Response = super::WatchEvent;
+                        type ResponseStream = T::WatchBucketStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchBucketRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::watch_bucket(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchBucketSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
