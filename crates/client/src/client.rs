@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -428,6 +429,7 @@ impl Client {
     /// Call it before the program ends. Otherwise the nodes keep the connections until they time
     /// out.
     pub async fn close(&self) {
+        self.inner.is_closed.store(true, Ordering::Relaxed);
         self.inner.pool.endpoint().close().await;
     }
 }

@@ -1,6 +1,6 @@
 //! The state that all clones of a client share.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
 use dynkv_proto::{Digest, PutId};
@@ -36,6 +36,8 @@ pub(crate) struct Inner {
     pub(crate) redirects: Mutex<Redirects>,
     /// The time of the cluster in milliseconds since 1970, and when a node has told it.
     pub(crate) clock: Mutex<Option<(u64, Instant)>>,
+    /// Whether `Client::close` was called. Ends watches, which would otherwise keep trying.
+    pub(crate) is_closed: AtomicBool,
     random: Mutex<StdRng>,
     /// Aborts the task that refreshes the view periodically.
     pub(crate) refresher: OnceLock<AbortHandle>,
@@ -66,6 +68,7 @@ impl Inner {
             health: Mutex::default(),
             redirects: Mutex::default(),
             clock: Mutex::default(),
+            is_closed: AtomicBool::new(false),
             random: Mutex::new(random),
             refresher: OnceLock::new(),
         })

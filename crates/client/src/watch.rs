@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -157,13 +158,17 @@ impl Watch {
     /// Waits for the next event. You can drop the future without losing one.
     ///
     /// # Errors
-    /// [`Error`] if the watch cannot start, and later only if the client may no longer read the
-    /// bucket. The next call tries again.
+    /// [`Error`] if the watch cannot start, and later only if the client is closed or may no
+    /// longer read the bucket. The next call tries again.
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
         loop {
             if let Some((event, cursor)) = self.events.pop_front() {
                 self.cursor = cursor.or(self.cursor.take());
                 return Ok(event);
+            }
+            if self.inner.is_closed.load(Ordering::Relaxed) {
+                let message = "the client is closed: continue from the cursor with another one";
+                return Err(Error::Connect { message: message.into() });
             }
             if self.sources.is_empty() && self.search.is_none() {
                 self.check()?;

@@ -129,12 +129,8 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
         worker.copies = Some(copies.clone());
         sessions.push((session, worker));
     }
-    let watching: Vec<_> = sessions
-        .iter()
-        .filter(|_| plan.watchers)
-        .map(|(_, worker)| worker.client.clone())
-        .collect();
-    let watchers = Watchers::start(&world, plan, &watching);
+    let watching = sessions.iter().map(|(_, worker)| worker.client.clone()).collect();
+    let watchers = Watchers::start(&mut world, plan, watching).await;
     let begin = Instant::now();
     let until = begin + plan.duration();
     let sessions: Vec<_> = sessions

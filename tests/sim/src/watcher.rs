@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use dynkv_client::{Client, Cursor, Watch, WatchEvent};
+use dynkv_client::{Client, Cursor, Error, Watch, WatchEvent};
 use dynkv_proto::{PutId, Version};
 use dynkv_ring::Position;
 use parking_lot::Mutex;
@@ -74,7 +74,8 @@ enum Manner {
 
 /// A consumer of a watch.
 struct Watcher {
-    client: Client,
+    /// It turns to the other client after each error.
+    clients: [Client; 2],
     bucket: &'static str,
     prefix: &'static str,
     log: Log,
@@ -83,34 +84,41 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn new(world: &World, client: &Client, bucket: &'static str, prefix: &'static str) -> Watcher {
-        let (client, log) = (client.clone(), world.log.clone());
-        Watcher { client, bucket, prefix, log, copy: Arc::default(), task: None }
+    fn new(
+        world: &World,
+        clients: [&Client; 2],
+        bucket: &'static str,
+        prefix: &'static str,
+    ) -> Watcher {
+        let (clients, log) = (clients.map(Client::clone), world.log.clone());
+        Watcher { clients, bucket, prefix, log, copy: Arc::default(), task: None }
     }
 
     /// Starts from the saved cursor, if there is one.
     fn start(&mut self, manner: Manner, seed: u64) {
         let Watcher { bucket, prefix, .. } = *self;
-        let (client, copy, log) = (self.client.clone(), self.copy.clone(), self.log.clone());
+        let (mut clients, copy, log) = (self.clients.clone(), self.copy.clone(), self.log.clone());
         let name = format!("the {manner:?} watcher of {bucket}/{prefix}");
         let mut random = StdRng::seed_from_u64(seed);
         self.task = Some(tokio::spawn(async move {
             loop {
-                let mut watch = client.watch(bucket).prefix(prefix);
+                let mut watch = clients[0].watch(bucket).prefix(prefix);
                 if let Some(cursor) = copy.lock().cursor.clone() {
                     watch = watch.cursor(cursor);
                 }
-                consume(watch, &copy, manner, &mut random, |what| {
-                    log.note(format!("{name}: {what}"))
-                })
-                .await;
+                let note = |what| log.note(format!("{name}: {what}"));
+                if consume(watch, &copy, manner, &mut random, note).await.is_err() {
+                    clients.reverse();
+                }
                 sleep(Duration::from_millis(random.random_range(100..8_000))).await;
             }
         }));
     }
 
     fn stop(&mut self) {
-        self.task.take().inspect(|task| task.abort());
+        if let Some(task) = self.task.take() {
+            task.abort();
+        }
     }
 
     /// Describes a difference between the copy and the first home replica of a key.
@@ -131,7 +139,7 @@ impl Watcher {
             let versions = home.into_iter().flat_map(|home| home.state.visible());
             let versions: Vec<&Version> = versions.map(|(_, version)| version).collect();
             let seen = copy.values.get(key.as_bytes()).cloned().unwrap_or_default();
-            // An expired value is in the copy until it is collected, unless a listing has hidden it.
+            // An expired value is in the copy until it is collected, unless a read has hidden it.
             let is_known =
                 |one: &&Version| one.expires_ms().is_some() || seen.contains(&one.put_id);
             let is_stored = |id: &PutId| versions.iter().any(|version| version.put_id == *id);
@@ -157,12 +165,13 @@ async fn consume(
     manner: Manner,
     random: &mut StdRng,
     note: impl Fn(String),
-) {
+) -> Result<(), Error> {
     let is_fitful = manner == Manner::Fitful;
     let lasts_ms = if is_fitful { random.random_range(1_000..10_000) } else { u32::MAX };
     let until = Instant::now() + Duration::from_millis(lasts_ms.into());
     let mut is_first = true;
-    while let Ok(Ok(event)) = timeout_at(until, watch.next()).await {
+    while let Ok(event) = timeout_at(until, watch.next()).await {
+        let event = event?;
         if !matches!(event, WatchEvent::Change { .. } | WatchEvent::Progress) {
             note(format!("{event:?} {watch:?}"));
         }
@@ -179,22 +188,26 @@ async fn consume(
             sleep(Duration::from_millis(random.random_range(0..1_000))).await;
         }
     }
+    Ok(())
 }
 
 /// All watchers of a run.
-#[derive(Default)]
 pub(crate) struct Watchers(Vec<Watcher>);
 
 impl Watchers {
     /// Starts two watchers for each bucket, if the plan has watchers. They use the clients of the
-    /// sessions, whose links may be cut.
-    pub(crate) fn start(world: &World, plan: &Plan, clients: &[Client]) -> Watchers {
-        let buckets = plan.buckets().into_iter().filter(|_| plan.watchers).map(Bucket::name);
+    /// sessions, whose links may be cut, and a spare one when these are closed.
+    pub(crate) async fn start(world: &mut World, plan: &Plan, clients: Vec<Client>) -> Watchers {
+        if !plan.watchers {
+            return Watchers(Vec::new());
+        }
+        let spare = world.client(Duration::from_secs(5)).await;
+        let buckets = plan.buckets().into_iter().map(Bucket::name);
         let kinds = buckets.flat_map(|bucket| [(bucket, Manner::Steady), (bucket, Manner::Fitful)]);
         let start = |(((bucket, manner), client), number): ((_, &Client), u64)| {
             let prefix = if number % 3 == 2 { "k" } else { "" };
-            let mut watcher = Watcher::new(world, client, bucket, prefix);
-            watcher.start(manner, plan.seed ^ number << 40);
+            let mut watcher = Watcher::new(world, [client, &spare], bucket, prefix);
+            watcher.start(manner, plan.seed ^ (number << 40));
             watcher
         };
         Watchers(kinds.zip(clients.iter().cycle()).zip(0..).map(start).collect())
@@ -248,7 +261,7 @@ async fn watched(seed: u64, spares: u8) -> Result<(World, Client, Watchers), Vio
     for number in 0..16 {
         client.put(BUCKET, format!("k{number}"), "v").w(3).await.expect("no faults yet");
     }
-    let mut watcher = Watcher::new(&world, &client, BUCKET, "");
+    let mut watcher = Watcher::new(&world, [&client; 2], BUCKET, "");
     watcher.start(Manner::Steady, seed);
     let watchers = Watchers(vec![watcher]);
     watchers.check(&world, 3).await?;

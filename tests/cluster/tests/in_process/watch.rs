@@ -137,6 +137,8 @@ async fn idle_watches_hinder_no_request_or_stop() {
     assert!(matches!(next(&mut watch).await, WatchEvent::Stalled { .. }));
     cluster.restart_in_place(id("n1")).await;
     assert_eq!(listing(&mut watch).await.len(), 1);
+    client.close().await;
+    in_time("the watch ends", async { while watch.next().await.is_ok() {} }).await;
 }
 
 #[tokio::test]

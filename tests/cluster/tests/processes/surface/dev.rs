@@ -34,6 +34,7 @@ fn gateway_keeps_its_fields_and_statuses() {
     dev.run_commands();
     dev.read_reports();
     dev.follow_events();
+    dev.watch_bucket();
     dev.change_members();
     dev.miss_a_node();
     let metrics = dev.http(200, "GET /metrics", "").text();
@@ -163,6 +164,25 @@ impl Dev {
             }
             if name != "load" || each(&data["nodes"]).count() > 0 {
                 awaited.remove(name);
+            }
+        }
+    }
+
+    fn watch_bucket(&mut self) {
+        let mut stream = TcpStream::connect(self.http).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+        let target = "/v1/watch/default?prefix=m&cursor=&skip_existing=false";
+        write!(stream, "GET {target} HTTP/1.0\r\nhost: {}\r\n\r\n", self.http).unwrap();
+        let mut topic = String::new();
+        for line in BufReader::new(stream).lines().map(Result::unwrap) {
+            match line.split_once(": ") {
+                Some(("event", name)) => topic = format!("GET /v1/watch {name}"),
+                Some(("id", _)) => self.shell.facts.add(&topic, "id"),
+                Some(("data", _)) if topic.ends_with("synced") => return,
+                Some(("data", data)) => {
+                    self.shell.facts.json(&topic, "", &serde_json::from_str(data).unwrap());
+                }
+                _ => {}
             }
         }
     }
