@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::inner::Inner;
 use crate::pool::Pool;
+use crate::watch::Watch;
 use crate::{
     Apply, ClusterFile, ClusterView, ConnectError, CreateCluster, CreateSnapshot, Delete, Diff,
     DrainHints, Error, Freeze, Get, Hints, InspectKey, LimitTransfers, List, ListBuckets, Metrics,
@@ -203,6 +205,11 @@ impl Client {
     /// Lists the keys of a bucket, page by page. See [`List`].
     pub fn list(&self, bucket: impl Into<String>) -> List {
         List::new(self.inner.clone(), bucket.into())
+    }
+
+    /// Follows the keys of a bucket and their changes. See [`Watch`].
+    pub fn watch(&self, bucket: impl Into<String>) -> Watch {
+        Watch::new(self.inner.clone(), bucket.into())
     }
 
     /// Returns the client's current view of the cluster. Asks no node.
@@ -422,6 +429,7 @@ impl Client {
     /// Call it before the program ends. Otherwise the nodes keep the connections until they time
     /// out.
     pub async fn close(&self) {
+        self.inner.is_closed.store(true, Ordering::Relaxed);
         self.inner.pool.endpoint().close().await;
     }
 }

@@ -52,10 +52,12 @@ assert store.Get(dynkv.GetRequest(**session)).concurrent_delete
 *_, last = store.EmptyBucket(dynkv.EmptyBucketRequest(bucket='sessions', confirm='sessions'))
 assert last.end.complete and last.deleted == 1, last
 ";
-    let example = block("python") + data + large_siblings + refusals;
+    let watch = include_str!("../../../../docs/watch.md").split("```python\n").nth(1).unwrap();
+    let watch = watch.split("```").next().unwrap();
+    let example = block("python") + data + watch + large_siblings + refusals;
     std::fs::write(home.path().join("example.py"), example).unwrap();
     let printed = run(command("python3", home.path()).current_dir(&home).arg("example.py")).ok();
-    assert_eq!(printed, "eggs, milk\n2\n");
+    assert_eq!(printed, "eggs, milk\n2\nb'front' [b'open']\n");
 
     // The Rust code is generated together with this description.
     let describe = generate.replace("--python_out=. --grpc_python_out=.", "-o described");
@@ -77,4 +79,9 @@ fn documented_answers_are_real() {
 
     let document = include_str!("../../../../docs/http.md").replace("localhost:7480", http);
     check_examples(&document, home.path(), "curl() { command curl -sS \"$@\"; }");
+
+    let document = include_str!("../../../../docs/watch.md").replace("localhost:7480", http);
+    // A watch does not end, and curl notices only at the next event that its reader has left.
+    let prepare = format!("dyn() {{ {DYN:?} \"$@\"; }}; curl() {{ command curl -s -m 3 \"$@\"; }}");
+    check_examples(&document, home.path(), &prepare);
 }

@@ -35,6 +35,7 @@ fn gateway_keeps_its_fields_and_statuses() {
     dev.use_data_commands();
     dev.read_reports();
     dev.follow_events();
+    dev.watch_bucket();
     dev.change_members();
     dev.miss_a_node();
     let metrics = dev.http(200, "GET /metrics", "").text();
@@ -121,6 +122,7 @@ impl Dev {
         for line in ["put --trace | t v", "get --trace | t", "delete --trace | t"] {
             shell.json(line);
         }
+        shell.json("watch | --count 1");
         shell.json("snapshot create | s");
         shell.json("snapshot list");
         shell.json("transfers pace | 50");
@@ -182,6 +184,25 @@ impl Dev {
             }
             if name != "load" || each(&data["nodes"]).count() > 0 {
                 awaited.remove(name);
+            }
+        }
+    }
+
+    fn watch_bucket(&mut self) {
+        let mut stream = TcpStream::connect(self.http).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+        let target = "/v1/watch/default?prefix=m&cursor=&skip_existing=false";
+        write!(stream, "GET {target} HTTP/1.0\r\nhost: {}\r\n\r\n", self.http).unwrap();
+        let mut topic = String::new();
+        for line in BufReader::new(stream).lines().map(Result::unwrap) {
+            match line.split_once(": ") {
+                Some(("event", name)) => topic = format!("GET /v1/watch {name}"),
+                Some(("id", _)) => self.shell.facts.add(&topic, "id"),
+                Some(("data", _)) if topic.ends_with("synced") => return,
+                Some(("data", data)) => {
+                    self.shell.facts.json(&topic, "", &serde_json::from_str(data).unwrap());
+                }
+                _ => {}
             }
         }
     }
