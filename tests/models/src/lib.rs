@@ -4,10 +4,12 @@
 //! enough. `README.md` says what is modelled and what is not.
 //!
 //! - [`engine`]: what a model is, and how it is explored.
+//! - [`conditions`]: which of several conditional writers win.
 //! - [`disks`]: only an operator gives up the last copy of a write.
 //! - [`founding`]: how a cluster is created at most once.
 //! - [`reconfig`]: which replicas serve a partition while nodes join, leave, fail and are replaced.
 
+pub mod conditions;
 pub mod disks;
 pub mod engine;
 pub mod founding;
