@@ -24,7 +24,12 @@ pub enum Bucket {
     Wide,
     /// w = dw = pw = 1 and r = pr = 3: fresh reads, and puts at any home replica.
     Each,
+    /// Like `Strict`, and values expire after [`TTL_MS`] unless their put says otherwise.
+    Timed,
 }
+
+/// The lifetime of values in [`Bucket::Timed`].
+pub const TTL_MS: u64 = 4_000;
 
 /// Limit of siblings in [`Bucket::One`]. A put that would exceed it is refused.
 pub const SIBLINGS_MAX: u32 = 3;
@@ -56,6 +61,7 @@ impl Bucket {
             Bucket::Fast => "fast",
             Bucket::Wide => "wide",
             Bucket::Each => "each",
+            Bucket::Timed => "timed",
         }
     }
 
@@ -65,7 +71,7 @@ impl Bucket {
         let dw = if two_disks { "2" } else { "1" };
         let properties: &[(&str, &str)] = match self {
             Bucket::Plain => &[("dw", dw)],
-            Bucket::Strict => &[("dw", "2"), ("pr", "2"), ("pw", "2")],
+            Bucket::Strict | Bucket::Timed => &[("dw", "2"), ("pr", "2"), ("pw", "2")],
             Bucket::Lww => &[("dw", dw), ("conflict", "lww")],
             Bucket::All => &[("w", "3"), ("dw", "3"), ("pw", "3"), ("r", "1"), ("pr", "1")],
             Bucket::One => &[("w", "1"), ("dw", "1"), ("r", "1"), ("siblings_max", "3")],
@@ -84,7 +90,7 @@ impl Bucket {
     /// Number of home replicas for which an acknowledged write is stored, directly or as a hint.
     pub fn copies(self) -> usize {
         match self {
-            Bucket::Plain | Bucket::Strict | Bucket::Lww | Bucket::Fast => 2,
+            Bucket::Plain | Bucket::Strict | Bucket::Lww | Bucket::Fast | Bucket::Timed => 2,
             Bucket::All | Bucket::Wide => 3,
             Bucket::One | Bucket::Each => 1,
         }
@@ -94,7 +100,7 @@ impl Bucket {
     pub fn disks(self, two_disks: bool) -> u32 {
         match self {
             Bucket::Plain | Bucket::Lww | Bucket::Wide => 1 + u32::from(two_disks),
-            Bucket::Strict => 2,
+            Bucket::Strict | Bucket::Timed => 2,
             Bucket::All => 3,
             Bucket::One | Bucket::Each => 1,
             Bucket::Fast => 0,
@@ -104,12 +110,12 @@ impl Bucket {
     /// Whether each read quorum shares a home replica with each write quorum. In other buckets
     /// hints count, so a read may miss a write until its hints are delivered.
     pub fn quorums_meet(self) -> bool {
-        matches!(self, Bucket::Strict | Bucket::All | Bucket::Each)
+        matches!(self, Bucket::Strict | Bucket::All | Bucket::Each | Bucket::Timed)
     }
 
     /// Whether write quorums are on disk, so that fresh reads survive power losses.
     pub fn is_durable(self) -> bool {
-        matches!(self, Bucket::Strict | Bucket::All | Bucket::Each)
+        matches!(self, Bucket::Strict | Bucket::All | Bucket::Each | Bucket::Timed)
     }
 }
 
@@ -125,7 +131,7 @@ mod tests {
 
     #[test]
     fn properties_match_the_checker() {
-        for bucket in Bucket::ALL.into_iter().chain([Bucket::Each]) {
+        for bucket in Bucket::ALL.into_iter().chain([Bucket::Each, Bucket::Timed]) {
             for two_disks in [false, true] {
                 let change = bucket.change(two_disks, None);
                 let (r, w) = (change.r.unwrap_or(2), change.w.unwrap_or(2));

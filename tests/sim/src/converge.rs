@@ -27,7 +27,7 @@ pub(crate) async fn converge_without_reads(
 ) -> Result<(), Violation> {
     become_equal(world, plan.nodes).await?;
     if plan.grace_ms.is_some() {
-        garbage::wait_until_collected(world, plan.nodes).await?;
+        garbage::wait_until_collected(world, plan).await?;
         become_equal(world, plan.nodes).await?;
     }
     // Comparisons that are still running began before the replicas were equal.

@@ -6,6 +6,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     buckets::Bucket,
+    data,
     disk::{DiskErrors, Operation},
     history::Key,
     network::{Latency, Weather},
@@ -18,6 +19,9 @@ use crate::{
 /// From this seed on, every third plan changes the members. Lower seeds keep the plans with which
 /// they have once found bugs.
 const MOVING_SEEDS: u64 = 1_000_000;
+
+/// From this seed on, some plans also use expiry, maps and conditions.
+const DATA_SEEDS: u64 = 6_000_000;
 
 impl Plan {
     /// Draws the plan of `seed` with random kinds of faults.
@@ -56,6 +60,10 @@ impl Plan {
         plan.draw_faults(&mut random, kinds);
         if seed >= MOVING_SEEDS && seed.is_multiple_of(3) {
             plan.draw_changes();
+        }
+        // Only with a short grace period does a run wait for the collection of garbage.
+        if seed >= DATA_SEEDS && seed % 5 == 2 && plan.grace_ms.is_some() {
+            data::draw(&mut plan);
         }
         plan
     }

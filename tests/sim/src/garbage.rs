@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use dynkv_proto::{Actor, ChangeId};
 use tokio::time::Instant;
 
 use crate::{
     checker::Violation,
+    data,
+    plan::Plan,
     replicas::{self, Replica},
     world::World,
 };
@@ -15,11 +18,21 @@ use crate::{
 /// others.
 const WITHIN: Duration = Duration::from_secs(120);
 
-/// Waits until no record has a tombstone or a context entry without a live version.
-pub(crate) async fn wait_until_collected(world: &mut World, nodes: usize) -> Result<(), Violation> {
+/// The limit with expiring values and maps. A short lifetime may have begun late by a wrong clock
+/// and a pause, and the cutoff is a minute behind the slowest clock.
+const DATA_WITHIN: Duration = Duration::from_secs(300);
+
+/// Expiries and ids that are further ahead have a long lifetime, or a clock that was a year ahead.
+const SOON_MS: u64 = 600_000;
+
+/// Waits until no record has a tombstone, a short-lived value, or a context entry without a live
+/// version.
+pub(crate) async fn wait_until_collected(world: &mut World, plan: &Plan) -> Result<(), Violation> {
     let begun = Instant::now();
-    while let Some(what) = left(world, nodes) {
-        if begun.elapsed() >= WITHIN {
+    let within = if data::keys(plan).is_empty() { WITHIN } else { DATA_WITHIN };
+    let soon_ms = world.true_clock().ms_at(begun) + SOON_MS;
+    while let Some(what) = left(world, plan.nodes, soon_ms) {
+        if begun.elapsed() >= within {
             let promise =
                 "tombstones and old context entries are dropped while all members are in reach";
             return Err(Violation { promise, key: None, what });
@@ -33,12 +46,13 @@ pub(crate) async fn wait_until_collected(world: &mut World, nodes: usize) -> Res
 }
 
 /// Describes a record that still has garbage.
-fn left(world: &World, nodes: usize) -> Option<String> {
+fn left(world: &World, nodes: usize, soon_ms: u64) -> Option<String> {
+    let may_go = |actor: &&Actor| ChangeId::of(actor).is_none_or(|id| id.time_ms() < soon_ms);
     replicas::all(world, nodes).into_iter().find_map(|((bucket, key), replicas)| {
         let has_garbage = |replica: &Replica| {
             let siblings = replica.state.siblings();
-            let mut actors = replica.state.context().actors();
-            siblings.values().any(|version| version.tombstone)
+            let mut actors = replica.state.context().actors().filter(may_go);
+            siblings.values().any(|version| version.tombstone || version.is_expired(soon_ms))
                 || actors.any(|actor| siblings.iter().all(|(dot, _)| dot.actor != *actor))
         };
         replicas.iter().any(has_garbage).then(|| {

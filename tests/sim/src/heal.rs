@@ -71,7 +71,7 @@ pub(crate) async fn heal_and_read(
     for round in 0..2 {
         if round == 1 && plan.grace_ms.is_some() && !world.anti_entropy {
             equal_by_reads(world, plan, &mut session, keys).await?;
-            garbage::wait_until_collected(world, nodes).await?;
+            garbage::wait_until_collected(world, plan).await?;
         }
         let before = count_repairs(world);
         for key in keys {

@@ -22,6 +22,7 @@
 //! Checks and reports:
 //!
 //! - [`checker`]: the promises; [`replicas`], [`copies`]: what the nodes hold
+//! - [`data`]: expiry, maps and conditions; [`cart`]: the size of a map over a long life
 //! - [`gc_rounds`]: messages of garbage collection that a member must refuse
 //! - [`founding`]: clusters are founded at the same time, too late, or by mistake
 //! - [`operators`]: missing volumes, partial restores, and disks that are replaced in turn
@@ -32,10 +33,12 @@
 mod ballast;
 pub mod batch;
 pub mod buckets;
+pub mod cart;
 pub mod checker;
 mod converge;
 pub mod copies;
 pub mod cost;
+pub mod data;
 pub mod disk;
 mod draw;
 mod faults;

@@ -21,6 +21,11 @@ impl Time {
     pub fn now() -> Time {
         Time(BEGIN.get().map(|begin| begin.elapsed()).unwrap_or_default())
     }
+
+    /// In whole milliseconds.
+    pub fn as_ms(self) -> u64 {
+        self.0.as_millis() as u64
+    }
 }
 
 impl fmt::Display for Time {

@@ -10,6 +10,7 @@ use clap::{Parser, Subcommand};
 use dynkv_node::planted::{Bug, IS_POSSIBLE, plant};
 use dynkv_sim::{
     batch::{Batch, cores, run_all},
+    cart::Cart,
     cost::Cost,
     node_log, operators,
     plan::Plan,
@@ -62,6 +63,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    Cart(Cart),
     Cost(Cost),
     Scale(Scale),
     /// Run the scenarios with mistakes of operators.
@@ -88,6 +90,11 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Some(command) = arguments.command {
         match command {
+            Command::Cart(cart) => {
+                let life = cart.run();
+                println!("{life}");
+                return if life.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+            }
             Command::Cost(cost) => cost.run(),
             Command::Scale(scale) => scale.run(),
             Command::Operators { start, seeds, only, log } => {

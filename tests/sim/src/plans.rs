@@ -1,5 +1,6 @@
 //! Written plans that several tests use: scenarios, and hunts for planted bugs.
 
+pub mod data;
 pub mod garbage;
 pub mod membership;
 pub mod moving;

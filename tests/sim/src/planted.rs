@@ -14,7 +14,7 @@ use crate::{
     history::Key,
     operators,
     plan::{FaultKind, Plan},
-    plans::{self, garbage, membership, moving},
+    plans::{self, data, garbage, membership, moving},
     report::Report,
     run::run_plan,
     workload::Action,
@@ -30,6 +30,16 @@ const START: u64 = 1;
 /// Number of seeds within which `bug` must be caught: a few times as many as needed.
 fn seeds_max(bug: Bug) -> u64 {
     match bug {
+        Bug::TimeOfOwnClock
+        | Bug::TimeWithoutPeers
+        | Bug::ExpiredShown
+        | Bug::ConditionAtAnyReplica
+        | Bug::ConditionWithoutRead
+        | Bug::ConditionAlwaysCertain
+        | Bug::ElementsOfCoordinator
+        | Bug::CutoffOfOneClock
+        | Bug::ChangeBelowFloor
+        | Bug::YoungChangesForgotten => 5,
         Bug::ContextOfCoordinator
         | Bug::GcAnyView
         | Bug::FoundingWithoutSilent
@@ -106,6 +116,16 @@ fn kinds(bug: Bug) -> &'static [FaultKind] {
 pub fn plan(bug: Bug, seed: u64) -> Plan {
     match bug {
         Bug::TimeIgnoresContext => plans::second_coordinator_lacks_writes(seed),
+        Bug::TimeOfOwnClock | Bug::CutoffOfOneClock | Bug::ExpiredShown => {
+            data::one_clock_jumps_by_a_year(seed)
+        }
+        Bug::TimeWithoutPeers => data::wrong_clock_restarts_alone(seed),
+        Bug::ConditionAtAnyReplica => data::writers_race_through_all_nodes(seed),
+        Bug::ConditionWithoutRead => data::two_nodes_lead(seed),
+        Bug::ConditionAlwaysCertain => data::winner_is_forgotten_before_its_retry(seed),
+        Bug::ElementsOfCoordinator | Bug::ChangeBelowFloor | Bug::YoungChangesForgotten => {
+            data::removed_changes_are_repeated(seed)
+        }
         Bug::HintSharesActor => plans::fallback_writes_twice(2 * seed + 1),
         Bug::OwnAckFromMemory => plans::all_nodes_lose_power(seed),
         Bug::GcUnchecked => garbage::keys_change_during_rounds(seed),

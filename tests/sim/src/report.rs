@@ -86,7 +86,7 @@ pub fn add(sum: &mut Coverage, coverage: &Coverage) {
 }
 
 /// Events that a batch of some hundred runs must contain.
-pub const REQUIRED_COVERAGE: [&str; 46] = [
+pub const REQUIRED_COVERAGE: [&str; 48] = [
     // Faults.
     "kills",
     "power losses",
@@ -135,6 +135,8 @@ pub const REQUIRED_COVERAGE: [&str; 46] = [
     "nodes: states_refused_outdated",
     "nodes: disks_set_aside",
     "nodes: disks_admitted",
+    "nodes: map_changes",
+    "nodes: puts_refused_condition",
     "repairs after the faults",
 ];
 

@@ -9,6 +9,7 @@ use std::{
 };
 
 use dynkv_client::Client;
+use dynkv_proto::BucketTtl;
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
@@ -16,8 +17,10 @@ use tokio::time::Instant;
 
 use crate::{
     ballast,
+    buckets::{Bucket, TTL_MS},
     checker::{Circumstances, Violation, check},
     copies::Copies,
+    data,
     faults::Nemesis,
     heal::{self, FinalReads},
     history::{GetRecord, History, PutOutcome},
@@ -111,6 +114,7 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
 
     let history = Arc::new(Mutex::new(History::default()));
     let copies = Copies::new(&world, plan.nodes, admin.view().ring().clone());
+    let journal = data::Journal::default();
     let mut clients = BTreeMap::new();
     let mut sessions = Vec::new();
     for session in &plan.sessions {
@@ -126,6 +130,7 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
             session.seed,
         );
         worker.copies = Some(copies.clone());
+        worker.data = Some(data::Worker::beside(&worker, &journal, session.seed));
         sessions.push((session, worker));
     }
     let begin = Instant::now();
@@ -153,6 +158,11 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
     {
         healed = Err(violation);
     }
+    if healed.is_ok()
+        && let Err(violation) = data::finish(&mut world, plan, &journal).await
+    {
+        healed = Err(violation);
+    }
     watch.abort();
     let history = history.lock().clone();
     let history = History { longest_wait, ..history };
@@ -162,6 +172,7 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
         coverage.insert(format!("nodes: {name}"), count);
     }
     count_members(&mut coverage, &world);
+    journal.lock().count(&mut coverage);
     let circumstances = Circumstances {
         power_lost: plan.loses_power(),
         disks_lost: if plan.loses_disk() { plan.lost_at_once } else { 0 },
@@ -170,7 +181,7 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
         collects_garbage: plan.may_collect_garbage(),
     };
     let mut final_values = BTreeMap::new();
-    let verdict = healed.and_then(|FinalReads { gets, held, repairs }| {
+    let verdict = healed.and_then(|FinalReads { mut gets, held, repairs }| {
         coverage.insert("repairs after the faults".into(), repairs);
         let values =
             |get: &GetRecord| get.versions.iter().map(|version| version.value.clone()).collect();
@@ -189,6 +200,9 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
         {
             every_home_gets_every_write(&coverage)?;
         }
+        data::check(&journal.lock(), plan, circumstances, world.true_clock())?;
+        let data_keys = data::keys(plan);
+        gets.retain(|get| !data_keys.contains(&get.key));
         check(&history, &gets, &held, circumstances)
     });
     let key = verdict.as_ref().err().and_then(|violation| violation.key.as_ref());
@@ -274,6 +288,10 @@ async fn set_buckets(admin: &Client, plan: &Plan) {
     for bucket in plan.buckets() {
         let change = bucket.change(plan.two_disks, plan.grace_ms).to_change();
         admin.propose(change, Vec::new()).await.expect("no faults yet");
+        if bucket == Bucket::Timed {
+            let ttl = BucketTtl { bucket: bucket.name().into(), ttl_ms: Some(TTL_MS) };
+            admin.propose(ttl.to_change(), Vec::new()).await.expect("no faults yet");
+        }
     }
 }
 

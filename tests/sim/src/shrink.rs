@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use crate::{
+    data,
     plan::{Plan, Work},
     report::Report,
     run::run_plan,
@@ -104,5 +105,5 @@ impl Search {
 }
 
 fn is_runnable(plan: &Plan) -> bool {
-    !plan.sessions.is_empty() && !plan.keys.is_empty()
+    !plan.sessions.is_empty() && !(plan.keys.is_empty() && data::keys(plan).is_empty())
 }

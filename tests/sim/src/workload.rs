@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::{
     copies::Copies,
+    data,
     history::{
         GetRecord, Key, PutOutcome, PutRecord, SeenVersion, SharedHistory, decode, lock, parse_dot,
     },
@@ -38,6 +39,8 @@ pub enum Action {
     PutForeignContext,
     /// Get.
     Get,
+    /// A request with an expiry or a condition, or for a map. Its key takes no other actions.
+    Data(data::Action),
 }
 
 /// A step of a session.
@@ -74,6 +77,8 @@ pub struct Session {
     pub random: StdRng,
     /// Counts the copies of acknowledged puts.
     pub copies: Option<Copies>,
+    /// Takes the actions of [`Action::Data`].
+    pub data: Option<data::Worker>,
     kept: Vec<(Key, Context)>,
     /// The context returned by the last put of each key.
     own: BTreeMap<Key, Context>,
@@ -99,6 +104,7 @@ impl Session {
             log,
             random,
             copies: None,
+            data: None,
             kept: Vec::new(),
             own: BTreeMap::new(),
             written: 0,
@@ -128,6 +134,9 @@ impl Session {
     /// Takes `steps`, then waits until `until`.
     pub async fn follow(mut self, steps: Vec<Step>, until: Instant) {
         for step in steps {
+            if matches!(step.action, Action::Data(_)) && Instant::now() >= until {
+                break;
+            }
             tokio::time::sleep(Duration::from_millis(step.wait_ms)).await;
             self.act(&step.key, step.action).await;
         }
@@ -137,6 +146,9 @@ impl Session {
 
     async fn act(&mut self, key: &Key, action: Action) {
         match action {
+            Action::Data(action) => {
+                self.data.as_mut().expect("a run gives each session one").act(key, action).await;
+            }
             Action::Get => drop(self.get(key, None).await),
             Action::BlindPut => drop(self.put(key, None, false).await),
             Action::PutAfterPut => {

@@ -36,6 +36,17 @@ const CLUSTER: &str = "sim";
 /// Time when the simulation begins, in milliseconds since 1970.
 const EPOCH_MS: u64 = 1_700_000_000_000;
 
+/// The right time of a simulation.
+#[derive(Clone, Copy, Debug)]
+pub struct TrueClock(Instant);
+
+impl TrueClock {
+    /// The time of `instant`, in milliseconds since 1970.
+    pub fn ms_at(self, instant: Instant) -> u64 {
+        EPOCH_MS + (instant - self.0).as_millis() as u64
+    }
+}
+
 /// A machine for one node.
 pub struct Host {
     /// Id of the node.
@@ -139,7 +150,7 @@ impl World {
             (false, Some(seeds)) => seeds.clone(),
             (false, None) => self.hosts.iter().map(|host| host.address.to_string()).collect(),
         };
-        let (start, anti_entropy) = (self.start, self.anti_entropy);
+        let (clock, anti_entropy) = (self.true_clock(), self.anti_entropy);
         let host = &mut self.hosts[index];
         let gate = Gate::default();
         let (mut storage, mut label) = host.disk.mount(gate.clone());
@@ -156,7 +167,7 @@ impl World {
             .expect("a simulated socket binds");
         let skew_ms = host.skew_ms.clone();
         let wall_ms = move || {
-            let now = EPOCH_MS + start.elapsed().as_millis() as u64;
+            let now = clock.ms_at(Instant::now());
             now.saturating_add_signed(skew_ms.load(Ordering::Relaxed))
         };
         let random = Mutex::new(StdRng::seed_from_u64(seed ^ 1));
@@ -366,6 +377,11 @@ impl World {
         }
         let now = if paused { "is paused" } else { "resumes" };
         self.log.note(format!("{} {now}", self.hosts[index].id));
+    }
+
+    /// The clock from which those of the hosts may differ.
+    pub fn true_clock(&self) -> TrueClock {
+        TrueClock(self.start)
     }
 
     /// Sets the error of a host's clock.

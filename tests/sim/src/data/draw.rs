@@ -1,0 +1,76 @@
+//! Adds random requests and a very wrong clock to a plan.
+
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+use crate::{
+    buckets::Bucket,
+    data::{Action, HOUR_MS, YEAR_MS},
+    history::Key,
+    plan::{Fault, Place, Plan, PlannedFault, SessionPlan, Work},
+    workload::{self, Step},
+};
+
+/// Adds three clients, and often lets one clock jump by a year. Uses its own random numbers, so
+/// that the rest of the plan does not depend on it.
+pub fn draw(plan: &mut Plan) {
+    let mut random = StdRng::seed_from_u64(plan.seed ^ 0xda7a);
+    let first = plan.sessions.len();
+    for number in first..first + 3 {
+        let work = Work::Steps(random_steps(random.random(), plan.duration_ms, 400));
+        plan.sessions.push(SessionPlan { work, ..SessionPlan::draw(number, &mut random) });
+        for planned in &mut plan.faults {
+            match &mut planned.fault {
+                Fault::Island(_, sessions) if random.random_bool(0.5) => sessions.push(number),
+                Fault::Cut(Place::Session(cut), _) | Fault::Cut(_, Place::Session(cut))
+                    if random.random_bool(0.2) =>
+                {
+                    *cut = number;
+                }
+                _ => {}
+            }
+        }
+    }
+    let node = random.random_range(0..plan.nodes);
+    for _ in 0..random.random_range(0..3) {
+        // It ends in time: a clock that stays a year behind stops the collection of expired values.
+        let at_ms = random.random_range(0..plan.duration_ms - 1);
+        let lasts_ms = random.random_range(1..plan.duration_ms - at_ms);
+        let fault = Fault::Clock(node, if random.random_bool(0.5) { YEAR_MS } else { -YEAR_MS });
+        plan.faults.push(PlannedFault { at_ms, lasts_ms, fault });
+    }
+}
+
+/// Random steps of all kinds for `duration_ms`, with pauses of up to `pause_ms_max`.
+pub fn random_steps(seed: u64, duration_ms: u64, pause_ms_max: u64) -> Vec<Step> {
+    let mut random = StdRng::seed_from_u64(seed);
+    let (mut steps, mut at_ms) = (Vec::new(), 0);
+    while at_ms < duration_ms {
+        let ttl_ms = if random.random_bool(0.3) { HOUR_MS } else { random.random_range(1..8_000) };
+        let mut bucket = [Bucket::Strict, Bucket::Plain, Bucket::Lww][random.random_range(0..3)];
+        let (name, action) = match (random.random_range(0..10), random.random_range(0..20)) {
+            (0..4, 0..9) => ("map", Action::Edit),
+            (0..4, 9..11) => ("map", Action::Increment),
+            (0..4, 11..15) => ("map", Action::Repeat),
+            (0..4, 15) => ("map", Action::Delete),
+            (0..4, 16..18) => ("map", Action::Look),
+            (0..4, _) => ("map", Action::Get),
+            (4..7, 0..5) => ("expiring", Action::Put(Some(ttl_ms))),
+            (4..7, 5..7) => ("expiring", Action::Put(None)),
+            (4..7, 7..9) => ("expiring", Action::BlindPut(ttl_ms)),
+            (4..7, 9..12) => ("expiring", Action::Claim(ttl_ms)),
+            (4..7, 12) => ("expiring", Action::Delete),
+            (4..7, 13) => ("expiring", Action::Look),
+            (4..7, _) => ("expiring", Action::Get),
+            (7..9, 0..15) => ("swapped", Action::Swap),
+            (7..9, _) => ("swapped", Action::Look),
+            _ => ("counter", Action::Count),
+        };
+        if (name, bucket) == ("expiring", Bucket::Strict) {
+            bucket = Bucket::Timed;
+        }
+        let wait_ms = random.random_range(1..pause_ms_max);
+        steps.push(Step::new(wait_ms, workload::Action::Data(action), &Key::shared(bucket, name)));
+        at_ms += wait_ms;
+    }
+    steps
+}

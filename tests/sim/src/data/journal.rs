@@ -1,0 +1,189 @@
+//! The requests with an expiry, a condition or a map, and their answers.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use dynkv_client::{Error, Fetched, MapContext, Stored};
+use dynkv_proto::{ChangeId, Element, FailureCode, Outcome};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::{history::Key, report::Coverage};
+
+/// The requests of all sessions.
+pub type Journal = Arc<Mutex<Requests>>;
+
+/// Requests by key.
+#[derive(Debug, Default)]
+pub struct Requests {
+    pub(super) of_key: BTreeMap<Key, OfKey>,
+    /// The last number used for a value or an increment. Each has its own.
+    pub(super) serial: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct OfKey {
+    pub(super) writes: Vec<Write>,
+    pub(super) reads: Vec<Read>,
+    /// The outcomes of updates, if the key is a counter.
+    pub(super) counts: Vec<Answer>,
+}
+
+/// What a client knows of its write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    Done { at: Instant, possible_duplicate: bool },
+    NotDone(Option<FailureCode>),
+    Unknown,
+}
+
+impl Answer {
+    pub(super) fn of(result: Result<&Stored, &Error>) -> Answer {
+        match result {
+            Ok(stored) => {
+                Answer::Done { at: Instant::now(), possible_duplicate: stored.possible_duplicate }
+            }
+            Err(error) if error.outcome() == Outcome::NotDone => Answer::NotDone(error.code()),
+            Err(_) => Answer::Unknown,
+        }
+    }
+
+    pub(super) fn done_at(self) -> Option<Instant> {
+        match self {
+            Answer::Done { at, .. } => Some(at),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_refusal(self) -> bool {
+        matches!(self, Answer::NotDone(_))
+    }
+}
+
+/// A put, a delete or a change of a map, with all its repetitions.
+#[derive(Clone, Debug)]
+pub(super) struct Write {
+    /// The names of the new value or elements; see [`Seen::name`].
+    pub(super) adds: Vec<String>,
+    /// What its client has read and wants gone. For a conditional write, also what it expects.
+    pub(super) replaces: Vec<Seen>,
+    pub(super) ttl_ms: Option<u64>,
+    pub(super) is_conditional: bool,
+    pub(super) change: Option<Change>,
+    pub(super) began_at: Instant,
+    pub(super) has_ended: bool,
+    pub(super) answer: Answer,
+}
+
+impl Write {
+    /// A plain write that begins now.
+    pub(super) fn new(adds: Vec<String>, replaces: Vec<Seen>) -> Write {
+        Write {
+            adds,
+            replaces,
+            ttl_ms: None,
+            is_conditional: false,
+            change: None,
+            began_at: Instant::now(),
+            has_ended: false,
+            answer: Answer::Unknown,
+        }
+    }
+}
+
+/// All that is needed to send a change of a map again.
+#[derive(Clone, Debug)]
+pub(super) struct Change {
+    pub(super) id: ChangeId,
+    pub(super) edits: Vec<Edit>,
+    pub(super) context: Option<MapContext>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Edit {
+    Insert(String),
+    Assign(String, i64),
+    Increment(String, i64),
+    Remove(String),
+    Clear,
+}
+
+impl Edit {
+    pub(super) fn replaces(&self, seen: &Seen) -> bool {
+        match self {
+            Edit::Insert(field) | Edit::Assign(field, _) | Edit::Remove(field) => {
+                seen.field.as_ref() == Some(field)
+            }
+            Edit::Increment(..) => false,
+            Edit::Clear => true,
+        }
+    }
+}
+
+/// A value or an element in the answer to a get.
+#[derive(Clone, Debug)]
+pub(super) struct Seen {
+    /// Unique in a run. It does not depend on the dot, so that a second copy is recognized.
+    pub(super) name: String,
+    pub(super) field: Option<String>,
+    pub(super) dot: String,
+    pub(super) expires_ms: Option<u64>,
+}
+
+impl Seen {
+    pub(super) fn all(fetched: &Fetched) -> Vec<Seen> {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let all = fetched.siblings.iter().map(|sibling| Seen {
+            name: match &sibling.element {
+                None => text(&sibling.value),
+                Some(Element { field, value: None, amount }) => format!("{field}+{amount}"),
+                Some(Element { field, .. }) if sibling.value.is_empty() => {
+                    format!("{field}@{}", sibling.put_id)
+                }
+                Some(Element { field, .. }) => format!("{field}={}", text(&sibling.value)),
+            },
+            field: sibling.element.as_ref().map(|element| element.field.clone()),
+            dot: sibling.dot.clone(),
+            expires_ms: sibling.expires_ms,
+        });
+        all.collect()
+    }
+}
+
+/// A successful get.
+#[derive(Clone, Debug)]
+pub(super) struct Read {
+    pub(super) seen: Vec<Seen>,
+    pub(super) began_at: Instant,
+    pub(super) ended_at: Instant,
+    /// Whether it asked all replicas after the faults.
+    pub(super) is_last: bool,
+}
+
+impl Requests {
+    pub(super) fn of(&mut self, key: &Key) -> &mut OfKey {
+        self.of_key.entry(key.clone()).or_default()
+    }
+
+    /// Counts the outcomes.
+    pub(crate) fn count(&self, coverage: &mut Coverage) {
+        let mut count = |what: &str, answer: Answer| {
+            let outcome = match answer {
+                Answer::Done { .. } => "done",
+                Answer::NotDone(_) => "refused",
+                Answer::Unknown => "unknown",
+            };
+            *coverage.entry(format!("{what} {outcome}")).or_default() += 1;
+        };
+        for requests in self.of_key.values() {
+            requests.counts.iter().for_each(|answer| count("updates", *answer));
+            for write in &requests.writes {
+                match write {
+                    Write { change: Some(_), .. } => count("changes of maps", write.answer),
+                    Write { is_conditional: true, .. } => count("conditional puts", write.answer),
+                    Write { ttl_ms: Some(_), .. } => count("expiring puts", write.answer),
+                    _ => {}
+                }
+            }
+        }
+    }
+}

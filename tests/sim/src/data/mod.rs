@@ -1,0 +1,95 @@
+//! Expiry, maps and conditions: requests on keys of their own, and a checker for them.
+//!
+//! Values and the elements of maps are alike here: a write adds some, and replaces those that its
+//! client has read.
+
+mod check;
+mod draw;
+mod journal;
+mod worker;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::check::check;
+pub use self::{
+    draw::{draw, random_steps},
+    journal::Journal,
+    worker::Worker,
+};
+use crate::{
+    checker::Violation,
+    history::Key,
+    plan::{Plan, Work},
+    workload,
+    world::World,
+};
+
+/// A year in milliseconds.
+pub const YEAR_MS: i64 = 365 * 24 * 60 * 60 * 1000;
+
+/// A lifetime that outlasts every run.
+pub const HOUR_MS: u64 = 60 * 60 * 1000;
+
+/// An action of a client. A key holds a map, or a counter, or other values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    /// Get, and keep the answer. The session's next write of the key uses it in place of a new get.
+    Look,
+    /// Get.
+    Get,
+    /// Put with the context of a get, and with this lifetime in milliseconds or that of the bucket.
+    Put(Option<u64>),
+    /// Put without a context, with this lifetime.
+    BlindPut(u64),
+    /// Put with this lifetime if the key is absent.
+    Claim(u64),
+    /// Get, wait for the next half second so that sessions race, and put if the key is unchanged.
+    Swap,
+    /// Add one to a counter with `update`.
+    Count,
+    /// Delete a value or a whole map with the context of a get.
+    Delete,
+    /// Change a map with up to three random edits.
+    Edit,
+    /// Increment a field of a map.
+    Increment,
+    /// Send an earlier change of the map again, perhaps that of another session.
+    Repeat,
+}
+
+/// The keys on which a plan takes these actions.
+pub(crate) fn keys(plan: &Plan) -> BTreeSet<Key> {
+    let steps = plan.sessions.iter().flat_map(|session| match &session.work {
+        Work::Steps(steps) => &steps[..],
+        Work::Random => &[],
+    });
+    let own = steps.filter(|step| matches!(step.action, workload::Action::Data(_)));
+    own.map(|step| step.key.clone()).collect()
+}
+
+/// After the faults and the collection of garbage: repeats changes of maps, which the nodes have
+/// forgotten by now, and reads every key from all replicas.
+pub(crate) async fn finish(
+    world: &mut World,
+    plan: &Plan,
+    journal: &Journal,
+) -> Result<(), Violation> {
+    let keys = keys(plan);
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let client = world.client(Duration::from_secs(10)).await;
+    let mut worker = Worker::new(99, client, world.log.clone(), plan.seed, journal);
+    for key in keys {
+        for _ in 0..8 {
+            worker.act(&key, Action::Repeat).await;
+        }
+        if !worker.read_last(&key).await {
+            let (promise, what) = ("after the faults every key can be read", "a get failed".into());
+            return Err(Violation { promise, key: Some(key), what });
+        }
+    }
+    Ok(())
+}

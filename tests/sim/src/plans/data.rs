@@ -1,0 +1,135 @@
+//! Plans with expiry, maps and conditions.
+
+use crate::{
+    buckets::Bucket,
+    data::{Action, HOUR_MS, YEAR_MS, random_steps},
+    history::Key,
+    plan::{Fault, MemberChange, Place, Plan},
+    plans::{cut, each_after},
+    workload::{Action::Data, Step},
+};
+
+/// Enough keys for each node to lead some, and to issue the rounds of some.
+fn keys(bucket: Bucket) -> Vec<Key> {
+    (0..12).map(|number| Key::shared(bucket, &format!("k{number}"))).collect()
+}
+
+/// Takes each action on all keys, after its pause.
+fn in_turn(keys: &[Key], actions: &[(u64, Action)]) -> Vec<Step> {
+    let each = |&(wait_ms, action): &(u64, Action)| each_after(wait_ms, 10, keys, Data(action));
+    actions.iter().flat_map(each).collect()
+}
+
+/// Lets a session reach only one of the nodes.
+fn tie(plan: Plan, session: usize, node: usize) -> Plan {
+    let others = (0..plan.nodes).filter(|other| *other != node);
+    let links: Vec<_> = others.map(|other| (Place::Session(session), Place::Node(other))).collect();
+    let lasts_ms = plan.duration_ms;
+    cut(plan, 0, lasts_ms, &links)
+}
+
+/// Short-lived values replace lasting ones, and others live for an hour. Meanwhile one clock is a
+/// year ahead, then a year behind. A second client asks only that node.
+pub fn one_clock_jumps_by_a_year(seed: u64) -> Plan {
+    let node = seed as usize % 3;
+    let keys = keys(Bucket::Timed);
+    let (short, long) = keys.split_at(4);
+    let lasting = Action::Put(Some(HOUR_MS));
+    let plan = Plan::quiet(seed, 3, 24_000)
+        .grace(0)
+        .session(in_turn(short, &[(0, lasting), (0, Action::Put(None)), (9_000, Action::Get)]))
+        .session(in_turn(
+            long,
+            &[(0, lasting), (4_000, Action::Get), (0, Action::Claim(1)), (6_000, lasting)],
+        ))
+        .fault(3_000, 7_000, Fault::Clock(node, YEAR_MS))
+        .fault(10_001, 12_000, Fault::Clock(node, -YEAR_MS));
+    tie(plan, 1, node)
+}
+
+/// A node whose clock is a year behind restarts while it reaches no other, and gets expiring puts
+/// that it could acknowledge alone.
+pub fn wrong_clock_restarts_alone(seed: u64) -> Plan {
+    let node = seed as usize % 3;
+    Plan::quiet(seed, 3, 20_000)
+        .session(in_turn(&keys(Bucket::One)[..3], &[(8_000, Action::BlindPut(HOUR_MS))]))
+        .fault(0, 19_000, Fault::Clock(node, -YEAR_MS))
+        .fault(0, 19_000, Fault::Island(vec![node], vec![0]))
+        .fault(500, 500, Fault::Kill(node))
+}
+
+/// Three clients race with conditional puts and updates. Each reaches another node only.
+pub fn writers_race_through_all_nodes(seed: u64) -> Plan {
+    let mut steps = Vec::new();
+    for bucket in [Bucket::Plain, Bucket::Lww] {
+        let [swapped, counter] = ["swapped", "counter"].map(|name| Key::shared(bucket, name));
+        steps.extend(vec![Step::new(1, Data(Action::Swap), &swapped); 10]);
+        steps.extend(vec![Step::new(0, Data(Action::Count), &counter); 10]);
+    }
+    // By then the connections to the other nodes have timed out.
+    steps[0].wait_ms = 8_000;
+    let plan = Plan::quiet(seed, 3, 40_000);
+    (0..3).fold(plan, |plan, number| tie(plan.session(steps.clone()), number, number))
+}
+
+/// Two nodes cannot reach each other, so both lead some keys. A client reads at one of them, and
+/// writes long after another client has replaced that at the other one.
+pub fn two_nodes_lead(seed: u64) -> Plan {
+    let [one, other] = [0, 1].map(|offset| (seed as usize + offset) % 3);
+    let keys = keys(Bucket::Strict);
+    let plan = Plan::quiet(2 * seed + 1, 3, 40_000)
+        .session(in_turn(&keys, &[(8_000, Action::Look), (16_000, Action::Swap)]))
+        .session(in_turn(&keys, &[(12_000, Action::Swap)]));
+    let link = (Place::Node(one), Place::Node(other));
+    cut(tie(tie(plan, 0, one), 1, other), 0, 40_000, &[link])
+}
+
+/// A conditional put wins, and its answer is lost. Another one replaces it, and all nodes restart.
+/// The retry then finds a changed key, and no trace of the first attempt.
+pub fn winner_is_forgotten_before_its_retry(seed: u64) -> Plan {
+    let key = [Key::shared(Bucket::Strict, "k0")];
+    let plan = Plan::quiet(seed, 3, 12_000)
+        .session(in_turn(&key, &[(0, Action::Swap), (0, Action::Look), (1_000, Action::Swap)]))
+        .session(in_turn(&key, &[(2_300, Action::Put(None))]))
+        .fault(2_500, 100, Fault::Blackout);
+    (0..3).fold(plan, |plan, node| {
+        plan.fault(1_000, 1_550, Fault::Cut(Place::Node(node), Place::Session(0)))
+    })
+}
+
+/// Increments are repeated while they are live, after a round has removed the tombstone of their
+/// map, and at the end, when their ids are forgotten.
+pub fn removed_changes_are_repeated(seed: u64) -> Plan {
+    let actions = [
+        (0, Action::Increment),
+        (0, Action::Repeat),
+        (0, Action::Delete),
+        (4_000, Action::Repeat),
+        (0, Action::Get),
+    ];
+    Plan::quiet(seed, 3, 6_000).grace(0).session(in_turn(&keys(Bucket::Strict)[..3], &actions))
+}
+
+/// Clients work for longer than the cutoff is behind. When rounds have begun to remove expired
+/// values and ids, a node gets an empty disk or an old one, or is replaced. One client asks only
+/// the node with the other disk, and repeats old changes there.
+pub fn disk_changes_after_a_cutoff(seed: u64) -> Plan {
+    const DURATION_MS: u64 = 110_000;
+    let (node, fault) = match seed % 4 {
+        0 => (0, Fault::Wipe(0)),
+        1 => (1, Fault::Restore(1, 70_000)),
+        2 => (2, Fault::Snapshot(2, 70_000)),
+        _ => (3, Fault::Change(MemberChange::Replace(0, 3))),
+    };
+    let map = Key::shared(Bucket::Strict, "map");
+    let mut repeats = vec![Step::new(200, Data(Action::Repeat), &map); 100];
+    repeats[0].wait_ms = 80_000;
+    let plan = Plan::quiet(2 * seed, 3, DURATION_MS)
+        .spares(usize::from(node == 3))
+        .grace(1_000)
+        .session(repeats)
+        .session(random_steps(seed, DURATION_MS, 1_000))
+        .session(random_steps(!seed, 15_000, 100))
+        .fault(80_000, 500, fault);
+    tie(plan, 0, node)
+}

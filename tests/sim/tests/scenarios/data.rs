@@ -1,0 +1,90 @@
+//! Expiry, maps and conditions.
+
+use dynkv_sim::{
+    batch::{cores, run_all},
+    cart::Cart,
+    data,
+    plan::Plan,
+    plans::data::{
+        disk_changes_after_a_cutoff, one_clock_jumps_by_a_year, removed_changes_are_repeated,
+        two_nodes_lead, winner_is_forgotten_before_its_retry, writers_race_through_all_nodes,
+        wrong_clock_restarts_alone,
+    },
+    report::Coverage,
+};
+
+use crate::{assert_none, assert_some};
+
+fn check(seeds: usize, plan: impl Fn(u64) -> Plan + Sync) -> Coverage {
+    let batch = run_all(seeds, cores(), |seed| plan(seed as u64));
+    if let Some(report) = &batch.failed {
+        panic!("{}", report.failure());
+    }
+    batch.coverage
+}
+
+#[test]
+fn clock_that_is_a_year_off_destroys_nothing() {
+    let coverage = check(2, one_clock_jumps_by_a_year);
+    assert_eq!(coverage["expiring puts done"], 2 * 24);
+    assert_none(&coverage, "conditional puts done");
+    assert_some(&coverage, "nodes: tombstones_dropped");
+}
+
+#[test]
+fn node_that_has_heard_no_clock_refuses_lifetimes() {
+    assert_some(&check(1, wrong_clock_restarts_alone), "expiring puts refused");
+}
+
+#[test]
+fn one_racing_writer_wins_and_no_update_is_lost() {
+    let coverage = check(2, writers_race_through_all_nodes);
+    assert_eq!(coverage["updates done"], 2 * 60);
+    assert_some(&coverage, "conditional puts done");
+    assert_some(&coverage, "conditional puts refused");
+}
+
+#[test]
+fn second_leader_sees_what_the_first_has_acknowledged() {
+    let coverage = check(1, two_nodes_lead);
+    assert_eq!((coverage["conditional puts done"], coverage["conditional puts refused"]), (12, 12));
+}
+
+#[test]
+fn retry_that_cannot_tell_stays_unknown() {
+    assert_some(&check(1, winner_is_forgotten_before_its_retry), "conditional puts unknown");
+}
+
+#[test]
+fn repeated_change_counts_once_also_after_its_removal() {
+    let coverage = check(2, removed_changes_are_repeated);
+    assert_eq!(coverage["nodes: map_changes"], 2 * 3);
+    assert_some(&coverage, "nodes: puts_repeated");
+}
+
+#[test]
+fn new_and_old_disks_bring_nothing_back() {
+    let coverage = check(4, disk_changes_after_a_cutoff);
+    assert_some(&coverage, "nodes: disks_set_aside");
+    assert_some(&coverage, "nodes: disks_admitted");
+}
+
+#[test]
+fn random_requests_keep_every_promise() {
+    let coverage = check(6, |seed| {
+        // The first plan has no faults but a wrong clock, so that one racing writer must win.
+        let plan = if seed == 0 { Plan::draw_with(seed, &[]) } else { Plan::draw(seed) };
+        let mut plan = plan.grace(200);
+        data::draw(&mut plan);
+        plan
+    });
+    for what in ["changes of maps", "conditional puts", "expiring puts", "updates"] {
+        assert_some(&coverage, &format!("{what} done"));
+    }
+}
+
+#[test]
+fn cart_forgets_its_old_changes() {
+    let life = Cart { changes: 500, rate: 2, seed: 1 }.run();
+    assert!(life.is_good() && life.rounds.1 > 0, "{life}");
+}
