@@ -170,6 +170,8 @@ bugs! {
     ConditionWithoutRead,
     /// A retry is refused as not done although an earlier attempt may have been applied.
     ConditionAlwaysCertain,
+    /// A node that has refused the retry of a conditional write still accepts an earlier attempt.
+    ConditionOfLateAttempt,
     /// The elements of a map get dots of the coordinator.
     ElementsOfCoordinator,
     // The bugs from here on concern garbage collection: see `Bug::is_of_gc`.

@@ -41,7 +41,8 @@ const IDS_MAX: usize = 100_000;
 pub(crate) struct PutIds {
     /// Not a hash map: each put would have to wait while a large one grows and copies its entries.
     known: BTreeMap<PutId, Known>,
-    /// For each put that was applied, the latest attempt that relies on this node's answer.
+    /// For each put that was applied or has failed its condition, the latest attempt that relies on
+    /// this node's answer.
     told: BTreeMap<PutId, u32>,
     order: VecDeque<(Instant, PutId)>,
     complete_since: Instant,
@@ -141,12 +142,21 @@ impl PutIds {
         Ok(seen)
     }
 
-    /// Checks whether this node may write the put `id` again. It was applied here, but its version
-    /// was removed since.
+    /// Notes that a retry, which has [begun](PutIds::begin) here, has failed its condition. Its
+    /// client may learn that the put is not done, and the condition may hold again later.
+    pub(crate) fn refuse_earlier(&mut self, id: PutId, attempt: Attempt) {
+        if !attempt.is_first && self.known.contains_key(&id) {
+            let told = self.told.entry(id).or_default();
+            *told = attempt.number.max(*told);
+        }
+    }
+
+    /// Checks whether this node may write the put `id` although a later attempt may have ended: it
+    /// has a condition, or it was applied here and its version was removed since.
     ///
     /// # Errors
-    /// [`Superseded`] if a later attempt got the answer *applied*, and so relies on the first
-    /// version.
+    /// [`Superseded`] if a later attempt has failed its condition, or got the answer *applied* and
+    /// so relies on the first version.
     pub(crate) fn write_again(&self, id: PutId, attempt: Attempt) -> Result<(), Superseded> {
         match self.told.get(&id) {
             Some(told) if attempt.is_first || attempt.number < *told => Err(Superseded),

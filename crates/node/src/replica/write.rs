@@ -298,6 +298,9 @@ impl Replica {
         if let Some(tag) = request.if_tag {
             if tag != tag_of(state.visible_at(now_ms).map(|(_, version)| version.put_id)) {
                 self.metrics.puts_refused_condition.inc();
+                if !planted::is(Bug::ConditionOfLateAttempt) {
+                    self.put_ids().refuse_earlier(put_id, request.attempt);
+                }
                 return Err(WriteError::Condition { was_applied: twins });
             }
             // The writer has seen all values, so it replaces tombstones and duplicates as well.
@@ -306,7 +309,7 @@ impl Replica {
         if !request.tombstone && state.siblings().values().any(Version::is_element) {
             return Err(WriteError::IsMap);
         }
-        if twins {
+        if twins || request.if_tag.is_some() {
             self.put_ids().write_again(put_id, request.attempt)?;
         }
         if request.attempt.is_first {

@@ -9,6 +9,9 @@ use crate::{
     workload::{Action::Data, Step},
 };
 
+/// A younger node cannot tell a retry that it has not applied the put.
+const CERTAIN_AFTER_MS: u64 = 70_000;
+
 /// Enough keys for each node to lead some, and to issue the rounds of some.
 fn keys(bucket: Bucket) -> Vec<Key> {
     (0..12).map(|number| Key::shared(bucket, &format!("k{number}"))).collect()
@@ -95,6 +98,19 @@ pub fn winner_is_forgotten_before_its_retry(seed: u64) -> Plan {
     (0..3).fold(plan, |plan, node| {
         plan.fault(1_000, 1_550, Fault::Cut(Place::Node(node), Place::Session(0)))
     })
+}
+
+/// The first attempt to claim a key is slow. The retry is forwarded to the same leader, and fails.
+/// The key is deleted, and then the first attempt arrives.
+pub fn first_attempt_arrives_last(seed: u64) -> Plan {
+    let (node, key) = (seed as usize % 3, [Key::shared(Bucket::Strict, "k0")]);
+    let claim = Action::Claim(HOUR_MS);
+    let plan = Plan::quiet(seed, 3, 8_000)
+        .session(in_turn(&key, &[(0, claim), (1_000, claim)]))
+        .session(in_turn(&key, &[(4_000, Action::Delete)]))
+        .fault(995, 60, Fault::SlowNode(node, 3_500))
+        .fault(1_055, 3_435, Fault::Cut(Place::Session(0), Place::Node(node)));
+    Plan { warm_up_ms: CERTAIN_AFTER_MS, ..plan }
 }
 
 /// Increments are repeated while they are live, after a round has removed the tombstone of their

@@ -6,9 +6,9 @@ use dynkv_sim::{
     data,
     plan::Plan,
     plans::data::{
-        disk_changes_after_a_cutoff, one_clock_jumps_by_a_year, removed_changes_are_repeated,
-        two_nodes_lead, winner_is_forgotten_before_its_retry, writers_race_through_all_nodes,
-        wrong_clock_restarts_alone,
+        disk_changes_after_a_cutoff, first_attempt_arrives_last, one_clock_jumps_by_a_year,
+        removed_changes_are_repeated, two_nodes_lead, winner_is_forgotten_before_its_retry,
+        writers_race_through_all_nodes, wrong_clock_restarts_alone,
     },
     report::Coverage,
 };
@@ -53,6 +53,11 @@ fn second_leader_sees_what_the_first_has_acknowledged() {
 #[test]
 fn retry_that_cannot_tell_stays_unknown() {
     assert_some(&check(1, winner_is_forgotten_before_its_retry), "conditional puts unknown");
+}
+
+#[test]
+fn first_attempt_is_refused_after_its_retry() {
+    assert_eq!(check(3, first_attempt_arrives_last)["conditional puts refused"], 3);
 }
 
 #[test]
