@@ -172,6 +172,8 @@ bugs! {
     ConditionAlwaysCertain,
     /// A node that has refused the retry of a conditional write still accepts an earlier attempt.
     ConditionOfLateAttempt,
+    /// The retry of a conditional write does not ask nodes that were home replicas before.
+    ConditionForgetsFormerLeader,
     /// The elements of a map get dots of the coordinator.
     ElementsOfCoordinator,
     // The bugs from here on concern garbage collection: see `Bug::is_of_gc`.

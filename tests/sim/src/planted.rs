@@ -36,6 +36,7 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::ConditionAtAnyReplica
         | Bug::ConditionWithoutRead
         | Bug::ConditionAlwaysCertain
+        | Bug::ConditionForgetsFormerLeader
         | Bug::ConditionOfLateAttempt
         | Bug::ElementsOfCoordinator
         | Bug::CutoffOfOneClock
@@ -123,6 +124,7 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
         Bug::TimeWithoutPeers => data::wrong_clock_restarts_alone(seed),
         Bug::ConditionAtAnyReplica => data::writers_race_through_all_nodes(seed),
         Bug::ConditionOfLateAttempt => data::first_attempt_arrives_last(seed),
+        Bug::ConditionForgetsFormerLeader => data::leader_leaves_before_the_retry(seed),
         Bug::ConditionWithoutRead => data::two_nodes_lead(seed),
         Bug::ConditionAlwaysCertain => data::winner_is_forgotten_before_its_retry(seed),
         Bug::ElementsOfCoordinator | Bug::ChangeBelowFloor | Bug::YoungChangesForgotten => {

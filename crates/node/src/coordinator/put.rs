@@ -58,7 +58,10 @@ pub(super) async fn put(
         false => Ok(false),
         true => {
             context.trace.add(me, || "asks the others what became of earlier attempts".into());
-            let (put_id, tried) = (request.put_id, request.tried.as_deref());
+            // A node that the client has tried may have forwarded a conditional write to a leader
+            // that is no home replica any more. So all members are asked.
+            let is_enough = if_tag.is_none() || planted::is(Bug::ConditionForgetsFormerLeader);
+            let (put_id, tried) = (request.put_id, request.tried.as_deref().filter(|_| is_enough));
             find_earlier_attempts(&core, &context, &key, &place, put_id, attempt, tried).await
         }
     };

@@ -113,6 +113,29 @@ pub fn first_attempt_arrives_last(seed: u64) -> Plan {
     Plan { warm_up_ms: CERTAIN_AFTER_MS, ..plan }
 }
 
+/// Conditional puts are forwarded to a slow leader, which is cut off when only it has them. It
+/// leaves, and another client claims the keys at their new replicas. Only then come the retries.
+pub fn leader_leaves_before_the_retry(seed: u64) -> Plan {
+    let [leader, asked] = [0, 1].map(|offset| (seed as usize + offset) % 4);
+    let (keys, claim) = (&keys(Bucket::Strict)[..6], Action::Claim(HOUR_MS));
+    let mut plan = Plan { warm_up_ms: CERTAIN_AFTER_MS, ..Plan::quiet(seed, 4, 50_000) };
+    for (number, key) in keys.chunks(1).enumerate() {
+        plan = plan.session(in_turn(key, &[(10_000, claim)]));
+        plan.sessions[number].timeout_ms = 38_000;
+        for node in 0..4 {
+            let cut_at_ms = if node == asked { 10_900 } else { 0 };
+            let lasts_ms = if node == asked { 19_000 } else { 50_000 };
+            let link = Fault::Cut(Place::Session(number), Place::Node(node));
+            plan = plan.fault(cut_at_ms, lasts_ms, link);
+        }
+    }
+    plan.session(in_turn(keys, &[(26_000, claim)]))
+        .fault(9_900, 1_500, Fault::SlowNode(leader, 400))
+        .fault(11_000, 34_000, Fault::Island(vec![leader], Vec::new()))
+        .fault(11_000, 34_000, Fault::Cut(Place::Operator, Place::Node(leader)))
+        .fault(15_000, 0, Fault::Change(MemberChange::Leave(leader)))
+}
+
 /// Increments are repeated while they are live, after a round has removed the tombstone of their
 /// map, and at the end, when their ids are forgotten.
 pub fn removed_changes_are_repeated(seed: u64) -> Plan {

@@ -6,9 +6,10 @@ use dynkv_sim::{
     data,
     plan::Plan,
     plans::data::{
-        disk_changes_after_a_cutoff, first_attempt_arrives_last, one_clock_jumps_by_a_year,
-        removed_changes_are_repeated, two_nodes_lead, winner_is_forgotten_before_its_retry,
-        writers_race_through_all_nodes, wrong_clock_restarts_alone,
+        disk_changes_after_a_cutoff, first_attempt_arrives_last, leader_leaves_before_the_retry,
+        one_clock_jumps_by_a_year, removed_changes_are_repeated, two_nodes_lead,
+        winner_is_forgotten_before_its_retry, writers_race_through_all_nodes,
+        wrong_clock_restarts_alone,
     },
     report::Coverage,
 };
@@ -58,6 +59,11 @@ fn retry_that_cannot_tell_stays_unknown() {
 #[test]
 fn first_attempt_is_refused_after_its_retry() {
     assert_eq!(check(3, first_attempt_arrives_last)["conditional puts refused"], 3);
+}
+
+#[test]
+fn retry_asks_a_former_leader() {
+    assert_some(&check(2, leader_leaves_before_the_retry), "conditional puts unknown");
 }
 
 #[test]
