@@ -81,7 +81,7 @@ fn known_seed(bug: Bug) -> Option<u64> {
         Bug::DecidedAfterOne => Some(23),
         Bug::HintToOneSuccessor => Some(63),
         Bug::AdoptedBeforeDecided => Some(9),
-        Bug::GcCopyUnmarked => Some(3),
+        Bug::GcCopyUnmarked | Bug::ConditionOfLateAttempt => Some(3),
         Bug::GcRestamps => Some(43),
         Bug::RetryWithoutLookup => Some(23),
         Bug::SealForgotten | Bug::SealTimesOut => Some(59),

@@ -105,11 +105,13 @@ pub fn winner_is_forgotten_before_its_retry(seed: u64) -> Plan {
 pub fn first_attempt_arrives_last(seed: u64) -> Plan {
     let (node, key) = (seed as usize % 3, [Key::shared(Bucket::Strict, "k0")]);
     let claim = Action::Claim(HOUR_MS);
-    let plan = Plan::quiet(seed, 3, 8_000)
+    let mut plan = Plan::quiet(seed, 3, 8_000)
         .session(in_turn(&key, &[(0, claim), (1_000, claim)]))
-        .session(in_turn(&key, &[(4_000, Action::Delete)]))
-        .fault(995, 60, Fault::SlowNode(node, 3_500))
-        .fault(1_055, 3_435, Fault::Cut(Place::Session(0), Place::Node(node)));
+        .session(in_turn(&key, &[(2_000, Action::Delete)]))
+        .fault(995, 60, Fault::SlowNode(node, 1_500))
+        .fault(1_055, 1_435, Fault::Cut(Place::Session(0), Place::Node(node)));
+    // The retry must come before the silent connection is closed.
+    plan.sessions[0].timeout_ms = 1_000;
     Plan { warm_up_ms: CERTAIN_AFTER_MS, ..plan }
 }
 
@@ -130,9 +132,9 @@ pub fn leader_leaves_before_the_retry(seed: u64) -> Plan {
         }
     }
     plan.session(in_turn(keys, &[(26_000, claim)]))
-        .fault(9_900, 1_500, Fault::SlowNode(leader, 400))
-        .fault(11_000, 34_000, Fault::Island(vec![leader], Vec::new()))
-        .fault(11_000, 34_000, Fault::Cut(Place::Operator, Place::Node(leader)))
+        .fault(9_900, 2_000, Fault::SlowNode(leader, 400))
+        .fault(11_450, 34_000, Fault::Island(vec![leader], Vec::new()))
+        .fault(11_450, 34_000, Fault::Cut(Place::Operator, Place::Node(leader)))
         .fault(15_000, 0, Fault::Change(MemberChange::Leave(leader)))
 }
 

@@ -63,7 +63,7 @@ fn first_attempt_is_refused_after_its_retry() {
 
 #[test]
 fn retry_asks_a_former_leader() {
-    assert_some(&check(2, leader_leaves_before_the_retry), "conditional puts unknown");
+    assert_some(&check(1, |_| leader_leaves_before_the_retry(1)), "conditional puts unknown");
 }
 
 #[test]
