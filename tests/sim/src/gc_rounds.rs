@@ -19,7 +19,7 @@ const PROMISE: &str = "a member takes part in rounds of its own history only";
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Higher than the counter of any real round.
-const COUNTER: u64 = 1_000_000;
+const COUNTER: u64 = u64::MAX / 2;
 
 /// Sends a member prepare and decide messages, with its own history and with another one.
 ///
