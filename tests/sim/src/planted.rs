@@ -54,6 +54,7 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::EpochUnchecked
         | Bug::TransferTakenForDone
         | Bug::GcUnchecked
+        | Bug::GcCopyUnmarked
         | Bug::GcBeforeDurable => 20,
         Bug::ActorReusedAfterRestart
         | Bug::DotReusedAfterFailedWrite
@@ -81,7 +82,7 @@ fn known_seed(bug: Bug) -> Option<u64> {
         Bug::DecidedAfterOne => Some(23),
         Bug::HintToOneSuccessor => Some(63),
         Bug::AdoptedBeforeDecided => Some(9),
-        Bug::GcCopyUnmarked | Bug::ConditionOfLateAttempt => Some(3),
+        Bug::ConditionOfLateAttempt => Some(3),
         Bug::GcRestamps => Some(43),
         Bug::RetryWithoutLookup => Some(23),
         Bug::SealForgotten | Bug::SealTimesOut => Some(59),
@@ -168,7 +169,7 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
             moving::replaced_node_reaches_one_replica(seed)
         }
         Bug::LateReadCounts => moving::partition_moves_during_reads(seed),
-        Bug::GcCopyUnmarked => membership::keys_are_deleted_during_a_copy(seed),
+        Bug::GcCopyUnmarked => garbage::rounds_overtake_a_copy(seed),
         Bug::ShrinkWithoutSync => membership::cluster_shrinks_to_one(seed),
         Bug::DroppedWithoutPush | Bug::LeftAtOnce => membership::leaving_node_has_only_copy(seed),
         Bug::DroppedThoughJoining => membership::node_leaves_while_joining(seed),

@@ -1,9 +1,12 @@
 //! Plans with badly timed garbage collection. The grace period is zero, so rounds begin soon.
 
+use std::time::Duration;
+
 use crate::{
     buckets::Bucket,
     history::Key,
-    plan::{Fault, Place, Plan},
+    network::{Latency, Weather},
+    plan::{Fault, MemberChange, Place, Plan},
     plans::{cut, each_after},
     workload::{Action, Step},
 };
@@ -53,4 +56,23 @@ pub fn power_fails_during_rounds(seed: u64) -> Plan {
         .fold(plan.fault(500, 11_000, Fault::SlowDisk(node, 600)), |plan, at_ms| {
             plan.fault(at_ms + 50 * (seed % 10), 300, Fault::PowerLoss(node))
         })
+}
+
+/// A node joins while datagrams are lost, which slows the pieces of its copy far more than the
+/// messages of a round. Meanwhile each key is deleted once, so that a value that returns stays.
+pub fn rounds_overtake_a_copy(seed: u64) -> Plan {
+    let keys = keys(48);
+    let puts = each_after(10, 10, &keys, Action::BlindPut);
+    let deletes = each_after(1_500, 150, &keys, Action::DeleteOnly);
+    let latency =
+        Latency::Uniform { min: Duration::from_micros(100), max: Duration::from_millis(1) };
+    let weather = Weather { latency, lost_percent: 5, duplicated_percent: 0 };
+    Plan::quiet(2 * seed, 3, 14_000)
+        .grace(0)
+        .spares(1)
+        .ballast(400)
+        .session([puts, deletes].concat())
+        .fault(900, 12_000, Fault::SlowNode(3, 30))
+        .fault(900, 12_000, Fault::Storm(weather))
+        .fault(1_000, 0, Fault::Change(MemberChange::Join(3)))
 }
