@@ -170,6 +170,10 @@ bugs! {
     ConditionWithoutRead,
     /// A retry is refused as not done although an earlier attempt may have been applied.
     ConditionAlwaysCertain,
+    /// A node that has refused the retry of a conditional write still accepts an earlier attempt.
+    ConditionOfLateAttempt,
+    /// The retry of a conditional write does not ask nodes that were home replicas before.
+    ConditionForgetsFormerLeader,
     /// The elements of a map get dots of the coordinator.
     ElementsOfCoordinator,
     /// The log of a watched bucket has the same id after a restart.

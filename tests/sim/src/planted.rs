@@ -14,7 +14,7 @@ use crate::{
     history::Key,
     operators,
     plan::{FaultKind, Plan},
-    plans::{self, garbage, membership, moving},
+    plans::{self, data, garbage, membership, moving},
     report::Report,
     run::run_plan,
     watcher,
@@ -31,6 +31,18 @@ const START: u64 = 1;
 /// Number of seeds within which `bug` must be caught: a few times as many as needed.
 fn seeds_max(bug: Bug) -> u64 {
     match bug {
+        Bug::TimeOfOwnClock
+        | Bug::TimeWithoutPeers
+        | Bug::ExpiredShown
+        | Bug::ConditionAtAnyReplica
+        | Bug::ConditionWithoutRead
+        | Bug::ConditionAlwaysCertain
+        | Bug::ConditionForgetsFormerLeader
+        | Bug::ConditionOfLateAttempt
+        | Bug::ElementsOfCoordinator
+        | Bug::CutoffOfOneClock
+        | Bug::ChangeBelowFloor
+        | Bug::YoungChangesForgotten => 5,
         Bug::ContextOfCoordinator
         | Bug::GcAnyView
         | Bug::FoundingWithoutSilent
@@ -43,6 +55,7 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::EpochUnchecked
         | Bug::TransferTakenForDone
         | Bug::GcUnchecked
+        | Bug::GcCopyUnmarked
         | Bug::GcBeforeDurable => 20,
         Bug::ActorReusedAfterRestart
         | Bug::DotReusedAfterFailedWrite
@@ -70,7 +83,7 @@ fn known_seed(bug: Bug) -> Option<u64> {
         Bug::DecidedAfterOne => Some(23),
         Bug::HintToOneSuccessor => Some(63),
         Bug::AdoptedBeforeDecided => Some(9),
-        Bug::GcCopyUnmarked => Some(3),
+        Bug::ConditionOfLateAttempt => Some(3),
         Bug::GcRestamps => Some(43),
         Bug::RetryWithoutLookup => Some(23),
         Bug::SealForgotten | Bug::SealTimesOut => Some(59),
@@ -107,6 +120,18 @@ fn kinds(bug: Bug) -> &'static [FaultKind] {
 pub fn plan(bug: Bug, seed: u64) -> Plan {
     match bug {
         Bug::TimeIgnoresContext => plans::second_coordinator_lacks_writes(seed),
+        Bug::TimeOfOwnClock | Bug::CutoffOfOneClock | Bug::ExpiredShown => {
+            data::one_clock_jumps_by_a_year(seed)
+        }
+        Bug::TimeWithoutPeers => data::wrong_clock_restarts_alone(seed),
+        Bug::ConditionAtAnyReplica => data::writers_race_through_all_nodes(seed),
+        Bug::ConditionOfLateAttempt => data::first_attempt_arrives_last(seed),
+        Bug::ConditionForgetsFormerLeader => data::leader_leaves_before_the_retry(seed),
+        Bug::ConditionWithoutRead => data::two_nodes_lead(seed),
+        Bug::ConditionAlwaysCertain => data::winner_is_forgotten_before_its_retry(seed),
+        Bug::ElementsOfCoordinator | Bug::ChangeBelowFloor | Bug::YoungChangesForgotten => {
+            data::removed_changes_are_repeated(seed)
+        }
         Bug::HintSharesActor => plans::fallback_writes_twice(2 * seed + 1),
         Bug::OwnAckFromMemory => plans::all_nodes_lose_power(seed),
         Bug::GcUnchecked => garbage::keys_change_during_rounds(seed),
@@ -145,7 +170,7 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
             moving::replaced_node_reaches_one_replica(seed)
         }
         Bug::LateReadCounts => moving::partition_moves_during_reads(seed),
-        Bug::GcCopyUnmarked => membership::keys_are_deleted_during_a_copy(seed),
+        Bug::GcCopyUnmarked => garbage::rounds_overtake_a_copy(seed),
         Bug::ShrinkWithoutSync => membership::cluster_shrinks_to_one(seed),
         Bug::DroppedWithoutPush | Bug::LeftAtOnce => membership::leaving_node_has_only_copy(seed),
         Bug::DroppedThoughJoining => membership::node_leaves_while_joining(seed),
