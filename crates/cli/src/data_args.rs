@@ -6,14 +6,10 @@ use dynkv_client::proto::{Digest, Lifetime};
 
 use crate::typed::parse_time;
 
-/// Longer than any sensible time. `humantime` can panic near the end of its range.
-const TTL_CHARS_MAX: usize = 24;
-
 /// Reads `30m`, `7d`, plain seconds, or `none`.
 pub(crate) fn parse_ttl(text: &str) -> Result<Lifetime, String> {
     let time = match text {
         "none" => return Ok(Lifetime::Unlimited),
-        _ if text.len() > TTL_CHARS_MAX => None,
         _ => parse_time(text, Duration::from_secs(1)),
     };
     let lifetime = time.and_then(|time| time.as_millis().try_into().ok()).map(Lifetime::ForMs);

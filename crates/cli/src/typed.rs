@@ -23,6 +23,8 @@ pub(crate) fn parse_time(text: &str, plain: Duration) -> Option<Duration> {
         Ok(number) => plain.checked_mul(number),
         // To the library these are months, and to people minutes or millions.
         Err(_) if text.contains('M') => None,
+        // It panics if the parts add up to exactly 2^64 seconds, which takes more digits.
+        Err(_) if text.bytes().filter(u8::is_ascii_digit).count() > 18 => None,
         Err(_) => humantime::parse_duration(text.trim()).ok(),
     }
 }

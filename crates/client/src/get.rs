@@ -221,7 +221,7 @@ impl Fetched {
 
     /// Names these values, for [`Put::if_tag`](crate::Put::if_tag). Zero for an absent key.
     pub fn tag(&self) -> Digest {
-        tag_of(self.siblings.iter().map(|sibling| sibling.put_id))
+        tag_of(self.siblings.iter().map(|sibling| sibling.put_id), self.concurrent_delete)
     }
 
     /// Whether the key has no value: it was never written, was deleted, or has expired.

@@ -215,8 +215,8 @@ macro_rules! write_settings {
             ///
             /// Otherwise the write fails with
             /// [`FailureCode::Condition`](dynkv_proto::FailureCode::Condition). Of several racing
-            /// writers one wins, as long as the nodes agree which of them are up. While a node fails
-            /// or the network is cut, several can win.
+            /// writers one wins, as long as the nodes agree which of them are up. While a node
+            /// fails or the network is cut, several can win.
             pub fn if_unchanged(self, read: &Fetched) -> $type {
                 self.context(&read.context).if_tag(read.tag())
             }
@@ -416,6 +416,6 @@ pub struct Stored {
 impl Stored {
     /// The [tag](Fetched::tag) of the key while the value of this put is its only one.
     pub fn tag(&self) -> Digest {
-        dynkv_proto::tag_of([self.put_id])
+        dynkv_proto::tag_of([self.put_id], false)
     }
 }

@@ -13,10 +13,11 @@ use crate::{
 
 /// Names the values that a reader sees, from their put ids in any order. Zero for an absent key.
 ///
-/// Dots would not do: a put that took effect twice is shown under either of its dots.
-pub fn tag_of(put_ids: impl IntoIterator<Item = PutId>) -> Digest {
+/// Dots would not do: a put that took effect twice is shown under either of its dots. A
+/// concurrent delete changes the tag, so that no conditional write replaces it unseen.
+pub fn tag_of(put_ids: impl IntoIterator<Item = PutId>, concurrent_delete: bool) -> Digest {
     let hashes = put_ids.into_iter().map(|id| xxh3_128(&id.0.to_be_bytes()));
-    Digest(hashes.fold(0, u128::wrapping_add))
+    Digest(hashes.fold(concurrent_delete.into(), u128::wrapping_add))
 }
 
 message! {

@@ -201,6 +201,12 @@ impl State {
         self.visible().filter(move |(_, version)| !version.is_expired(now_ms))
     }
 
+    /// Whether a value is visible at `now_ms` beside a delete that its writer had not seen.
+    pub fn has_concurrent_delete(&self, now_ms: u64) -> bool {
+        self.siblings.values().any(|version| version.tombstone)
+            && self.visible_at(now_ms).any(|(_, version)| !version.is_element())
+    }
+
     /// Whether any value has an expiry, so that a reader needs the time.
     pub fn has_expiry(&self) -> bool {
         self.siblings.values().any(|version| version.expires_ms().is_some())

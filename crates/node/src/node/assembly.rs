@@ -41,7 +41,7 @@ use crate::{
 /// speak in the name of a node that is started after it.
 pub(super) struct Tasks {
     core: Arc<Core>,
-    handles: [JoinHandle<()>; 21],
+    handles: [JoinHandle<()>; 22],
 }
 
 impl Drop for Tasks {

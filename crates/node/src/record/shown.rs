@@ -36,10 +36,8 @@ pub(crate) fn shown(
             VersionHeader::new(dot, &version)
         }
     };
-    let has_tombstone = state.siblings().values().any(|version| version.tombstone);
     let reply = FullGetReply {
-        concurrent_delete: has_tombstone
-            && visible.iter().any(|(_, version)| !version.is_element()),
+        concurrent_delete: state.has_concurrent_delete(now_ms),
         expiry: (now_ms > 0).then(|| (now_ms, expiries.collect())),
         context: token.encode().into(),
         versions: visible.iter().map(header).collect(),

@@ -296,14 +296,8 @@ impl Replica {
         // collected. It is written again, and the writer is told of the possible duplicate.
         let twins = self.put_ids().dot(put_id).is_some();
         if let Some(tag) = request.if_tag {
-            // A delete beside the values leaves their tag alone. Replacing it would undo a logout.
-            let has_unseen_delete = tag != Digest::default()
-                && !token.context.is_empty()
-                && (state.siblings().iter())
-                    .any(|(dot, version)| version.tombstone && !token.context.contains(dot));
-            if has_unseen_delete
-                || tag != tag_of(state.visible_at(now_ms).map(|(_, version)| version.put_id))
-            {
+            let put_ids = state.visible_at(now_ms).map(|(_, version)| version.put_id);
+            if tag != tag_of(put_ids, state.has_concurrent_delete(now_ms)) {
                 self.metrics.puts_refused_condition.inc();
                 if !planted::is(Bug::ConditionOfLateAttempt) {
                     self.put_ids().refuse_earlier(put_id, request.attempt);

@@ -165,6 +165,14 @@ async fn logout_wins_over_a_concurrent_edit() {
         let both = client.get(bucket, "s").await.unwrap();
         assert_eq!(both.concurrent_delete, bucket == "b");
         client.delete(bucket, "s").if_unchanged(&both).await.unwrap();
+        // The value stays beside a delete that has not seen it. A writer must see that delete.
+        if bucket == "b" {
+            client.put(bucket, "t", "ada").w(3).await.unwrap();
+            let before = client.get(bucket, "t").await.unwrap();
+            client.delete(bucket, "t").w(3).await.unwrap();
+            let edit = client.put(bucket, "t", "edited").if_tag(before.tag());
+            assert_refused(edit.await, FailureCode::Condition);
+        }
         // A new login has seen that the key is absent, so the delete is not concurrent with it.
         client.put(bucket, "s", "bob").if_absent().await.unwrap();
         assert!(!client.get(bucket, "s").await.unwrap().concurrent_delete);

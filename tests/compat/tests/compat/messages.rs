@@ -317,7 +317,7 @@ fn messages_keep_their_numbers_and_bytes() {
     let elements = [element(Some("v".into())), element(None)];
     let change = State::of_change(ChangeId::new(1, 0), CausalContext::new(), &elements);
     pins.bytes("state of a map", &change.encode());
-    pins.text("tag", tag_of([PutId(1), PutId(2)]));
+    pins.text("tag", tag_of([PutId(1), PutId(2)], false));
     let cursor = CursorToken {
         scope: 1,
         assignment: CursorToken::hash([&b"a"[..]]),
