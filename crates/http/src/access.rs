@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use axum::http::header::{AUTHORIZATION, HOST, HeaderMap, ORIGIN, WWW_AUTHENTICATE};
 use axum::http::uri::{Authority, Uri};
+use axum::http::{Method, StatusCode};
 use dynkv_client::net::https::TokenVerifier;
 use dynkv_client::net::{CertificateError, Credential, Right};
 use parking_lot::{Mutex, RwLock};
@@ -131,6 +131,18 @@ pub(crate) fn check_local(
     }
 }
 
+/// Refuses a change that a page of another site has caused. A browser presents its certificate for
+/// every page, unlike a token.
+pub(crate) fn check_own_site(method: &Method, request: &HeaderMap) -> Result<(), Problem> {
+    let site = request.get("sec-fetch-site");
+    if method.is_safe() || site.is_none_or(|site| site == "same-origin" || site == "none") {
+        return Ok(());
+    }
+    let detail = "the request comes from a page of another site, and has only a certificate";
+    let advice = "Send a token, and name the page's origin in `--cors-origin`.";
+    Err(Problem::new(StatusCode::FORBIDDEN, "foreign_site", detail, advice))
+}
+
 /// A host without its port.
 fn name_of(host: &str) -> &str {
     match host.rsplit_once(':') {
@@ -145,6 +157,19 @@ mod tests {
     use dynkv_client::net::{Identity, PeerName, Role};
 
     use super::*;
+
+    #[test]
+    fn certificate_does_not_write_for_other_sites() {
+        let from = |site| HeaderMap::from_iter([("sec-fetch-site".parse().unwrap(), site)]);
+        for (site, may_write) in
+            [("same-origin", true), ("same-site", false), ("cross-site", false)]
+        {
+            let request = from(site.parse().unwrap());
+            assert_eq!(check_own_site(&Method::POST, &request).is_ok(), may_write, "{site}");
+            assert!(check_own_site(&Method::GET, &request).is_ok());
+        }
+        assert!(check_own_site(&Method::POST, &HeaderMap::new()).is_ok());
+    }
 
     #[test]
     fn foreign_pages_are_refused() {

@@ -17,7 +17,7 @@ use dynkv_client::net::{AUDIT_TARGET, Credential, RevocationList, Right};
 use serde_json::json;
 use tracing::{Instrument, debug_span};
 
-use crate::access::{Access, Caller, check_local, refused};
+use crate::access::{Access, Caller, check_local, check_own_site, refused};
 use crate::address::{Address, parse_bucket, parse_path};
 use crate::gateway::{Inner, Report};
 use crate::headers::check_understood;
@@ -235,6 +235,8 @@ fn authenticate(
         credential = in_force(&holder)?;
         request.extensions_mut().insert(holder.clone());
         caller = holder;
+    } else if credential.is_some() {
+        check_own_site(request.method(), request.headers())?;
     }
     caller.check(Right::Connect).map(|()| credential)
 }

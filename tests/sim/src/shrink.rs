@@ -105,5 +105,6 @@ impl Search {
 }
 
 fn is_runnable(plan: &Plan) -> bool {
-    !plan.sessions.is_empty() && !(plan.keys.is_empty() && data::keys(plan).is_empty())
+    let has_keys = !plan.keys.is_empty() || !data::keys(plan).is_empty();
+    has_keys && !plan.sessions.is_empty()
 }

@@ -77,7 +77,7 @@ impl Get {
             match &self.output {
                 _ if self.json => {}
                 Some(path) => {
-                    files::write(path, fields::lines(&fields).as_bytes(), Access::Public)?
+                    files::write(path, fields::lines(&fields).as_bytes(), Access::Public)?;
                 }
                 None => output::data(fields::lines(&fields).as_bytes())?,
             }

@@ -10,7 +10,6 @@ use crate::{
     cluster::View,
     core::Core,
     env::CLOCK_ERROR_MS_MAX,
-    gc::answer::KEYS_MAX,
     planted::{self, Bug},
     record::parse_record_key,
     replica::{
@@ -24,6 +23,9 @@ use crate::{
 /// Index entries read at once.
 const PAGE: usize = 512;
 
+/// A page has a backlog if more than this fraction (one eighth) of it has expired.
+const BACKLOG_FRACTION: usize = 8;
+
 /// Limit for the bytes of key names in a round.
 const BYTES_MAX: usize = 256 * 1024;
 
@@ -32,6 +34,7 @@ pub(super) struct Walk {
     partition: u32,
     next: u128,
     last: u128,
+    is_backlog: bool,
 }
 
 impl Walk {
@@ -39,11 +42,17 @@ impl Walk {
     pub(super) fn new(view: &View, partition: u32) -> Option<Walk> {
         let bits = view.membership.partitions().bits() as u8;
         let span = Span::new(bits, partition)?;
-        Some(Walk { partition, next: span.first(), last: span.last() })
+        Some(Walk { partition, next: span.first(), last: span.last(), is_backlog: false })
     }
 
     pub(super) fn partition(&self) -> u32 {
         self.partition
+    }
+
+    /// Whether much of the last page had expired. Clients then write such values faster than the
+    /// share of background work removes them.
+    pub(super) fn is_backlog(&self) -> bool {
+        self.is_backlog
     }
 
     /// The next keys with garbage that is older than the grace period of their bucket. Returns
@@ -57,12 +66,13 @@ impl Walk {
         let read = move |replica: &Arc<Replica>| index::page(&*replica.storage, first, last, PAGE);
         let (page, complete) = core.read_apart(Work::GarbageCollection, read).await??;
         let (now_ms, cutoff_ms) = (core.env.wall_ms(), expected_cutoff_ms(core));
-        // All members look up the keys of a round in one transaction.
-        let keys_max = core.background.piece(KEYS_MAX);
+        let has_expired =
+            |entry: &&Indexed| (1..=cutoff_ms).contains(&entry.summary.garbage.last_cutoff_ms);
+        self.is_backlog = page.iter().filter(has_expired).count() > page.len() / BACKLOG_FRACTION;
         let (mut keys, mut bytes) = (Vec::new(), 0);
         let mut more = !complete;
         for Indexed { place, summary, record } in page {
-            if keys.len() == keys_max || bytes >= BYTES_MAX {
+            if bytes >= BYTES_MAX {
                 more = true;
                 break;
             }

@@ -14,11 +14,11 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
-    background::Work,
+    background::{Permit, Work},
     cluster::View,
     core::Core,
     gc::{
-        answer::{self, Refusal},
+        answer::{self, KEYS_MAX, Refusal},
         candidates::{Walk, expected_cutoff_ms, is_due},
         service::GarbageCollector,
     },
@@ -160,7 +160,7 @@ fn period_of(view: &View) -> Duration {
 async fn walk(core: &Arc<Core>, view: &Arc<View>, partition: u32) -> Option<String> {
     let mut walk = Walk::new(view, partition)?;
     loop {
-        let _permit = core.background.permit(Work::GarbageCollection).await?;
+        let _permit = permit(core, &walk).await?;
         let began = Instant::now();
         let (keys, more) = match walk.page(core, view).await {
             Ok(page) => page,
@@ -170,16 +170,28 @@ async fn walk(core: &Arc<Core>, view: &Arc<View>, partition: u32) -> Option<Stri
             }
         };
         let took = began.elapsed();
-        if !keys.is_empty() {
+        // All members look up the keys of a round in one transaction.
+        for keys in keys.chunks(core.background.piece(KEYS_MAX)) {
+            let _permit = permit(core, &walk).await?;
             if let Some(reason) = missing(core, view) {
                 return Some(reason);
             }
-            collect(core, view, walk.partition(), keys).await;
+            collect(core, view, walk.partition(), keys.to_vec()).await;
         }
         if !more {
             return None;
         }
-        sleep((took * PAGE_PAUSE_FACTOR).max(PAGE_PAUSE_MIN)).await;
+        if !walk.is_backlog() {
+            sleep((took * PAGE_PAUSE_FACTOR).max(PAGE_PAUSE_MIN)).await;
+        }
+    }
+}
+
+/// A backlog does not wait: expired values must go at the rate at which clients write them.
+async fn permit<'a>(core: &'a Core, walk: &Walk) -> Option<Permit<'a>> {
+    match walk.is_backlog() {
+        true => Some(core.background.permit_now(Work::GarbageCollection)),
+        false => core.background.permit(Work::GarbageCollection).await,
     }
 }
 
