@@ -40,8 +40,7 @@ pub(crate) fn exported(address: &Address, fetched: &Fetched) -> Value {
             add_data(&mut sibling, *expires_ms, element.as_ref());
             sibling
         };
-    let siblings: Vec<Value> = fetched.siblings.iter().map(export).collect();
-    of_key(&address.bucket, &address.key, json!({"siblings": siblings}))
+    exported_key(address, fetched.siblings.iter().map(export).collect(), fetched.concurrent_delete)
 }
 
 /// The same line, from a stored state at `now_ms`.
@@ -55,7 +54,15 @@ pub(crate) fn exported_state(address: &Address, state: &State, now_ms: u64) -> V
         add_data(&mut sibling, version.expires_ms(), Element::of(version).as_ref());
         sibling
     });
-    of_key(&address.bucket, &address.key, json!({"siblings": siblings.collect::<Value>()}))
+    exported_key(address, siblings.collect(), state.has_concurrent_delete(now_ms))
+}
+
+fn exported_key(address: &Address, siblings: Value, concurrent_delete: bool) -> Value {
+    let mut line = of_key(&address.bucket, &address.key, json!({"siblings": siblings}));
+    if concurrent_delete {
+        line["concurrent_delete"] = true.into();
+    }
+    line
 }
 
 fn exported_sibling(

@@ -36,7 +36,7 @@ impl Fetched {
     pub fn map(&self) -> Result<Map, Error> {
         let elements: Option<Vec<_>> =
             self.siblings.iter().map(|sibling| sibling.element.as_ref()).collect();
-        let message = "the key holds an ordinary value, not a map or a set: get it as a value";
+        let message = "the key holds an ordinary value, not a map or a set: get or delete it, or use another key";
         let elements = elements.ok_or_else(|| Error::refused(FailureCode::Invalid, message))?;
         let token = ContextToken::decode(self.context.as_bytes())
             .map_err(|error| Error::refused(FailureCode::Context, error))?;

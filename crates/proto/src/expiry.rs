@@ -45,7 +45,7 @@ pub enum Lifetime {
 /// A lifetime is zero or too long. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "a value can live from 1 ms to 100 years, and expire between 1970 and the year 10000: choose another lifetime, or none"
+    "a value can live from 1 ms to 100 years, and expire from 1973 to 9999, counted in milliseconds since 1970: choose another lifetime, or none"
 )]
 #[non_exhaustive]
 pub struct LifetimeError;
@@ -56,12 +56,14 @@ impl Lifetime {
     /// # Errors
     /// [`LifetimeError`].
     pub fn check(self) -> Result<(), LifetimeError> {
+        /// In 1973. A lower number is a present time in seconds, and would end the value at once.
+        const START_MS: u64 = 100_000_000_000;
         /// The start of the year 10000, after which dates have no common text.
         const END_MS: u64 = 253_402_300_800_000;
         const { assert!(END_MS < HybridTime::WALL_MS_MAX) };
         match self {
             Lifetime::ForMs(ms) if !(1..=TTL_MS_MAX).contains(&ms) => Err(LifetimeError),
-            Lifetime::UntilMs(ms) if !(1..END_MS).contains(&ms) => Err(LifetimeError),
+            Lifetime::UntilMs(ms) if !(START_MS..END_MS).contains(&ms) => Err(LifetimeError),
             _ => Ok(()),
         }
     }

@@ -29,7 +29,11 @@ class _Json:
         return text.encode()
 
     def decode(self, data: bytes) -> Any:
-        return json.loads(data)
+        try:
+            return json.loads(data)
+        except json.JSONDecodeError as error:
+            advice = "the stored value is no JSON; read it with codec=dynkv.TEXT or dynkv.BYTES"
+            raise json.JSONDecodeError(f"{error.msg} ({advice})", error.doc, error.pos) from None
 
 
 class _Text:

@@ -53,6 +53,7 @@ enum MapCommand {
         field: String,
         /// The number to add; it may be negative
         #[arg(allow_negative_numbers = true, default_value_t = 1)]
+        #[arg(value_parser = parse_amount)]
         amount: i64,
     },
     /// Remove fields of a map, or members of a set
@@ -201,4 +202,8 @@ impl Change {
         }
         Ok(Exit::Ok)
     }
+}
+
+fn parse_amount(text: &str) -> Result<i64, &'static str> {
+    text.parse().map_err(|_| "write a whole number of at most 18 digits, such as 2 or -1")
 }

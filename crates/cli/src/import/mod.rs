@@ -52,6 +52,8 @@ pub(crate) struct Entry {
     pub(crate) address: Address,
     /// At least one. Several are siblings.
     pub(crate) versions: Vec<Version>,
+    /// Whether a delete lies beside them, such as a logout that their writers had not seen.
+    pub(crate) concurrent_delete: bool,
 }
 
 /// A value, and what an export says about it.

@@ -77,6 +77,8 @@ struct Line {
     #[serde(default)]
     meta: BTreeMap<String, String>,
     siblings: Option<Vec<SiblingLine>>,
+    #[serde(default)]
+    concurrent_delete: bool,
     // `dyn get --json` prints these as well. They describe the read.
     #[serde(rename = "context")]
     _context: Option<IgnoredAny>,
@@ -88,8 +90,6 @@ struct Line {
     _homes: Option<IgnoredAny>,
     #[serde(rename = "tag")]
     _tag: Option<IgnoredAny>,
-    #[serde(rename = "concurrent_delete")]
-    _concurrent_delete: Option<IgnoredAny>,
     #[serde(rename = "fields")]
     _fields: Option<IgnoredAny>,
 }
@@ -163,7 +163,7 @@ fn parse_line(line: &[u8], target: &Target) -> Result<Entry, ItemError> {
     for version in &versions {
         target.check(&address, version.value.len() as u64)?;
     }
-    Ok(Entry { address, versions })
+    Ok(Entry { address, versions, concurrent_delete: line.concurrent_delete })
 }
 
 /// Whether the lines belong to an export, and whether it is complete.

@@ -142,7 +142,11 @@ mod tests {
 
     fn entry(key: Vec<u8>, value: Vec<u8>) -> Entry {
         let address = Address { bucket: "b".into(), key };
-        Entry { address, versions: vec![Version { value, ..Version::default() }] }
+        Entry {
+            address,
+            versions: vec![Version { value, ..Version::default() }],
+            concurrent_delete: false,
+        }
     }
 
     fn item(key: &str, value: u32) -> Item {

@@ -137,7 +137,11 @@ mod tests {
             Version { value: word[..1].into(), time_ms, dot, ..Version::default() }
         };
         let address = Address { bucket: "b".into(), key: b"k".into() };
-        Entry { address, versions: text.split(' ').map(version).collect() }
+        Entry {
+            address,
+            versions: text.split(' ').map(version).collect(),
+            concurrent_delete: false,
+        }
     }
 
     fn dot(actor: &str) -> Dot<Actor> {

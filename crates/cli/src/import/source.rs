@@ -174,7 +174,11 @@ fn tree_item(
                     let address = target.address(None, key)?;
                     target.check(&address, metadata.len())?;
                     let value = read_limited(found.path(), target.limits(&address.bucket).value)?;
-                    Ok(Entry { address, versions: vec![Version { value, ..Version::default() }] })
+                    Ok(Entry {
+                        address,
+                        versions: vec![Version { value, ..Version::default() }],
+                        concurrent_delete: false,
+                    })
                 })
             } else {
                 let kind = if found.file_type().is_symlink() { "link" } else { "special file" };
@@ -231,7 +235,7 @@ mod tests {
         let shown: Vec<String> = items
             .iter()
             .map(|item| match &item.entry {
-                Ok(Entry { address, versions }) => {
+                Ok(Entry { address, versions, .. }) => {
                     format!("{}={:?}", String::from_utf8_lossy(&address.key), versions[0].value)
                 }
                 Err(error) => error.to_string(),

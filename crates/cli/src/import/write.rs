@@ -66,6 +66,10 @@ async fn store(
         let change = client.change(bucket, key.clone()).clear().context(&current.map()?.context);
         entry.elements().cloned().fold(change, ChangeMap::element).pw(pw).timeout(timeout).await?;
     }
+    // First, so that an interrupted import undoes no logout.
+    if entry.concurrent_delete {
+        client.delete(bucket, key.clone()).context(&current.context).timeout(timeout).await?;
+    }
     let has_expiry = client.view().features().is_enabled(Feature::Data);
     let values = entry.versions.into_iter().filter(|version| version.element.is_none());
     for (written, version) in (elements..).zip(values) {

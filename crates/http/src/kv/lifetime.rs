@@ -42,7 +42,8 @@ mod tests {
         assert_eq!(parse(Some("30m"), None), Ok(Lifetime::ForMs(1_800_000)));
         assert_eq!(parse(Some("2"), None), Ok(Lifetime::ForMs(2000)));
         assert_eq!(parse(Some("none"), None), Ok(Lifetime::Unlimited));
-        assert_eq!(parse(None, Some(7)), Ok(Lifetime::UntilMs(7)));
+        assert_eq!(parse(None, Some(1 << 40)), Ok(Lifetime::UntilMs(1 << 40)));
+        assert!(parse(None, Some(1_800_000_000)).is_err(), "seconds");
         let overflow = "18446744073709551615s 999999999ns 1ns";
         for ttl in ["", "0", "-1", "1us", "101y", "soon", "18446744073709551615", overflow] {
             assert!(parse(Some(ttl), None).is_err(), "{ttl}");

@@ -96,7 +96,7 @@ async fn expired_siblings_do_not_block_a_put() {
         .await;
     }
     for _ in 0..10 {
-        client.put("b", "gone", "old").lifetime(Lifetime::UntilMs(1)).await.unwrap();
+        client.put("b", "gone", "old").lifetime(Lifetime::UntilMs(1 << 40)).await.unwrap();
     }
     client.put("b", "gone", "new").if_absent().await.unwrap();
     assert_eq!(read(&client, "b", "gone").await, ["new"]);

@@ -82,6 +82,11 @@ fn export_preserves_expiry_and_maps() {
     for value in ["b", "c"] {
         run(&from, &format!("map assign s/cart note {value} -w 3 --dw 3 --context {context}")).ok();
     }
+    // A logout that races with an edit.
+    let context = report(&from, "get s/never")["context"].as_str().unwrap().to_owned();
+    for write in ["delete s/never", "put s/never edited"] {
+        run(&from, &format!("{write} -w 3 --dw 3 --context {context}")).ok();
+    }
     run(&from, "bucket set s ttl=1d siblings_max=2").ok();
     runtime().block_on(eventually("it expires", async || {
         (run(&from, "get s/gone").code == Some(1)).then_some(())
@@ -90,6 +95,7 @@ fn export_preserves_expiry_and_maps() {
         let expiry =
             |key| report(fleet, &format!("get s/{key}"))["siblings"][0]["expires_ms"].clone();
         let (fields, bucket) = (report(fleet, "map get s/cart"), report(fleet, "bucket show s"));
+        assert_eq!(report(fleet, "get s/never")["concurrent_delete"], true);
         json!([expiry("never"), expiry("later"), fields["fields"], bucket])
     };
     let expected = state(&from);

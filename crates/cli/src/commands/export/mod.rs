@@ -276,7 +276,11 @@ impl Run {
             Ok(fetched) => {
                 self.problems.in_a_row = 0;
                 self.keys += 1;
-                if fetched.siblings.iter().any(|it| it.expires_ms.is_some() || it.element.is_some())
+                if fetched.concurrent_delete
+                    || fetched
+                        .siblings
+                        .iter()
+                        .any(|it| it.expires_ms.is_some() || it.element.is_some())
                 {
                     self.writer.write_header(true);
                 }

@@ -53,7 +53,9 @@ fn write(copy: &NodeCopy, path: &Path, chosen: &[String]) -> Result<(u64, String
     // A pass of its own, because the format is in the first line.
     copy.scan::<Failure>(|bucket, _, state| {
         let mut live = state.visible_at(now_ms).filter(|_| is_chosen(&bucket));
-        if live.any(|(_, version)| version.expires_ms().is_some() || version.is_element()) {
+        if live.any(|(_, version)| version.expires_ms().is_some() || version.is_element())
+            || is_chosen(&bucket) && state.has_concurrent_delete(now_ms)
+        {
             header["dynkv_export"] = EXPORT_FORMAT_OF_DATA.into();
         }
         Ok(())
