@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynkv_net::{Connection, SilenceWatch};
-use dynkv_proto::Frame;
+use dynkv_proto::{FailureCode, Frame};
 use dynkv_ring::NodeId;
 use tokio::time::{Instant, sleep_until};
 
@@ -102,7 +102,16 @@ where
             }
             pause = (pause * 2).min(PAUSE_MAX);
         }
-        Err(self.attempts.into_error())
+        let error = self.attempts.into_error();
+        let is_silence = matches!(
+            error,
+            Error::Connect { .. } | Error::NotDone { code: FailureCode::Timeout, .. }
+        );
+        // Nodes that are down must not hide why the others refuse this client.
+        Err(match self.inner.pool.lapse().filter(|_| is_silence) {
+            Some((node, problem)) => Error::Connect { message: format!("node {node}: {problem}") },
+            None => error,
+        })
     }
 
     fn time_left(&self) -> Duration {

@@ -26,10 +26,13 @@ impl Client {
     /// [with an endpoint](Client::with_endpoint).
     ///
     /// # Errors
-    /// [`IdentityError`] if the certificate belongs to another cluster.
+    /// [`IdentityError`] if the certificate belongs to another cluster, or is known to be revoked.
     pub fn set_identity(&self, identity: Identity) -> Result<(), IdentityError> {
         let pool = &self.inner.pool;
         let is_new = self.credential() != *identity.credential();
+        if is_new {
+            self.revocations().check(identity.credential())?;
+        }
         pool.endpoint().set_client_identity(identity)?;
         if is_new {
             pool.retire_connections();

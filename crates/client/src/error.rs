@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dynkv_net::BindError;
+use dynkv_net::{BindError, Refusal};
 use dynkv_proto::{FailureCode, Outcome, PutId};
 use dynkv_ring::NodeId;
 use thiserror::Error;
@@ -28,16 +28,26 @@ pub enum ConnectError {
         cluster: String,
     },
     /// No seed answered.
-    #[error(
-        "no node of cluster '{cluster}' answers ({}): check that the nodes run, and the seeds in the cluster file",
-        seeds.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
-    )]
+    #[error("{}", unreachable_text(cluster, seeds))]
     Unreachable {
         /// The name of the cluster.
         cluster: String,
         /// All seeds with their errors, in the order of the cluster file.
         seeds: Vec<SeedFailure>,
     },
+}
+
+fn unreachable_text(cluster: &str, seeds: &[SeedFailure]) -> String {
+    // All nodes refuse a revoked certificate, so it does not matter that some are down.
+    let revoked = Refusal::Revoked.to_string();
+    if let Some(seed) = seeds.iter().find(|seed| seed.reason.contains(&revoked)) {
+        return format!("cluster '{cluster}' refuses this client: {seed}");
+    }
+    format!(
+        "no node of cluster '{cluster}' answers ({}): check that the nodes run, and the seeds in \
+         the cluster file",
+        seeds.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+    )
 }
 
 /// A seed that did not answer.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dynkv_net::{ConnectError, Connection, Endpoint, Expect, PeerName};
+use dynkv_net::{ConnectError, Connection, Endpoint, Expect, PeerName, Refusal};
 use dynkv_ring::{FoundingId, NodeId};
 use futures_util::FutureExt;
 use futures_util::future::Shared;
@@ -138,6 +138,7 @@ impl Pool {
     /// Lets the next requests connect anew. Each connection closes after its last request.
     pub(crate) fn retire_connections(&self) {
         self.links().retain(|_, link| matches!(link, Link::Connecting { .. }));
+        self.refused.lock().clear();
     }
 
     pub(crate) fn reach(&self, node: NodeId) -> Reach {
@@ -151,6 +152,21 @@ impl Pool {
     /// Why the latest attempt to connect to `node` failed, if on a certificate or the protocol.
     pub(crate) fn refusal(&self, node: NodeId) -> Option<ConnectError> {
         self.refused.lock().get(&node).cloned()
+    }
+
+    /// A node that has refused this client's certificate as revoked or expired, as all nodes will.
+    pub(crate) fn lapse(&self) -> Option<(NodeId, ConnectError)> {
+        let own = self.endpoint.identity();
+        let is_final = |error: &ConnectError| match error {
+            ConnectError::Refused { refusal: Refusal::Revoked, .. } => true,
+            // Not if only the clock of that node says so.
+            ConnectError::Refused { refusal: Refusal::NotInForce, .. } => {
+                self.endpoint.revocations().check(own.credential()).is_err()
+            }
+            _ => false,
+        };
+        let refused = self.refused.lock();
+        refused.iter().find(|(_, error)| is_final(error)).map(|(id, error)| (*id, error.clone()))
     }
 
     /// Starts to connect to `node`, unless it is connected, connecting, or has failed just now.

@@ -158,8 +158,8 @@ impl Watch {
     /// Waits for the next event. You can drop the future without losing one.
     ///
     /// # Errors
-    /// [`Error`] if the watch cannot start, and later only if the client is closed or may no
-    /// longer read the bucket. The next call tries again.
+    /// [`Error`] if the watch cannot start, and later only if the client is closed, may no longer
+    /// read the bucket, or has a revoked or expired certificate. The next call tries again.
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
         loop {
             if let Some((event, cursor)) = self.events.pop_front() {
@@ -245,6 +245,9 @@ impl Watch {
                 self.begin_search();
                 if error.code() == Some(FailureCode::Forbidden) {
                     return Err(error);
+                }
+                if let Some((node, problem)) = self.inner.pool.lapse() {
+                    return Err(Error::Certificate { node, problem: Box::new(problem) });
                 }
                 self.stall(error.to_string());
                 return Ok(());

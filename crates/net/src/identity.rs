@@ -142,6 +142,11 @@ impl Identity {
         self.0.ca_not_after
     }
 
+    /// Whether both trust at least one same CA, as in each round of the replacement of a CA.
+    pub fn shares_ca_with(&self, other: &Identity) -> bool {
+        self.0.roots.roots.iter().any(|root| other.0.roots.roots.contains(root))
+    }
+
     pub(crate) fn key(&self) -> &Arc<CertifiedKey> {
         &self.0.key
     }
@@ -210,6 +215,13 @@ pub enum IdentityError {
         /// The name in the certificate.
         name: PeerName,
     },
+    /// It trusts none of the CAs of the identity that it is to replace.
+    #[error(
+        "the CA file has none of the CAs that were trusted so far, so peers would refuse the \
+         certificate: issue it with the cluster's CA, or replace the CA in rounds with \
+         --also-trust; if all other nodes have the new CA already, restart this one"
+    )]
+    OtherCa,
 }
 
 impl From<CertificateError> for IdentityError {

@@ -39,6 +39,8 @@ pub(crate) struct Core {
     pub(crate) unusual_keys: UnusualKeys,
     /// The clock and the random numbers.
     pub(crate) env: Arc<Env>,
+    /// Whether the latest attempt to renew the certificates has failed.
+    pub(crate) renewal_failed: Mutex<bool>,
     /// The last field, because fields are dropped in order, and the store must be closed before the
     /// lock on the directory is released. `None` after an orderly stop.
     pub(crate) data_dir: Mutex<Option<DataDir>>,
@@ -120,7 +122,12 @@ impl Core {
 
     /// Warnings for operators about other foundings, and this node's clock and certificates.
     pub(crate) fn warnings(&self) -> Vec<Warning> {
-        let certificates = expiry_warnings(&self.peers.identity(), self.env.wall_ms());
+        let mut certificates = expiry_warnings(&self.peers.identity(), self.env.wall_ms());
+        if *self.renewal_failed.lock() {
+            let text =
+                "its certificate was not reloaded, and the old one stays in use: see its log";
+            certificates.push(Warning::new(WarningKind::Certificate, text.into()));
+        }
         let clock = self.clock_warning().map(|text| Warning::new(WarningKind::Clock, text));
         let foundings = self.peers.other_foundings().into_iter();
         let foundings = foundings.map(|text| Warning::new(WarningKind::Other, text));

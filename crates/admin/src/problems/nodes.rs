@@ -167,7 +167,11 @@ pub(super) fn of_writes(rows: &[NodeStatus], w: usize) -> Option<Problem> {
 }
 
 fn renewal(node: NodeId) -> String {
-    format!("`dyn cert node {node} --ca ca --out {node} --force`, and copy the folder to the host")
+    format!(
+        "`dyn cert node {node} --ca CA --out DIR --force`, where CA is the folder of the \
+         authority and DIR that of the node's present certificate (otherwise add --host for \
+         HTTPS); then copy DIR to the host"
+    )
 }
 
 /// Peers to which a node has no good connection.

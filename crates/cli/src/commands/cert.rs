@@ -259,6 +259,12 @@ impl Node {
         files::write(key, keys.as_bytes(), Access::Private)?;
         files::write(cert, certificates.as_bytes(), Access::Public)?;
         output::line(format_args!("{}\n{}\n{}", cert.display(), key.display(), ca_copy.display()))?;
+        if hosts.is_empty() {
+            output::note(
+                "the certificate has no host, so HTTPS clients will refuse it: if the node \
+                 answers HTTPS with it, issue it again with --host HOST --force",
+            );
+        }
         output::confirm(
             "next, on the node's host: dyn node config > node.toml, then dyn node start --config node.toml",
         );

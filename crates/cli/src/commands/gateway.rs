@@ -10,6 +10,7 @@ use crate::daemon::config::parse_listen;
 use crate::daemon::environment::with_variable;
 use crate::daemon::http::{Http, HttpsFiles, Listen, Upstream};
 use crate::daemon::logging::LogOptions;
+use crate::daemon::reload::LOG_TARGET;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output;
@@ -71,8 +72,11 @@ impl Gateway {
                 reload.watch(paths());
                 match connection.file().and_then(|file| http.reload(&files, &Upstream::File(file)))
                 {
-                    Ok(()) => tracing::info!("the files were read again"),
-                    Err(error) => tracing::error!("the old certificates stay in use: {error}"),
+                    Ok(()) => tracing::info!(target: LOG_TARGET, "the files were read again"),
+                    Err(error) => {
+                        tracing::error!(target: LOG_TARGET,
+                            "the old certificates stay in use: {error}");
+                    }
                 }
             }
         })

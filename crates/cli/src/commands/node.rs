@@ -99,7 +99,8 @@ struct Start {
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     advertise: Option<String>,
     /// The address of another node; may be repeated, or a list with commas
-    #[arg(long, value_name = "HOST:PORT", value_parser = check_address, value_delimiter = ',')]
+    #[arg(long, value_name = "HOST:PORT",
+        value_parser = |text: &str| check_address(text.trim()), value_delimiter = ',')]
     seed: Vec<String>,
     /// Answer HTTP requests at this address, too (TCP, with TLS)
     #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]

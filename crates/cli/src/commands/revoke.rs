@@ -84,6 +84,12 @@ impl Revoke {
             let next = UNIX_EPOCH + Duration::from_secs(now.as_secs() + 1);
             sleep(next.duration_since(SystemTime::now()).unwrap_or_default()).await;
         }
+        if let Some(id) = self.node.filter(|id| client.view().membership().member(id).is_none()) {
+            output::note(format_args!(
+                "{id} is no member of the cluster: if you meant a member, see `dyn status` for \
+                 its id"
+            ));
+        }
         if self.json {
             output::json(&json!({"cluster": client.cluster(), "revoked": revocations}))?;
         } else {

@@ -15,6 +15,8 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::{Context, Filter};
 use tracing_subscriber::registry::LookupSpan;
 
+use crate::daemon::reload;
+
 /// How often the same message is printed in each period. Its fields may differ.
 const LINES_MAX: u32 = 3;
 const PERIOD: Duration = Duration::from_secs(60);
@@ -88,8 +90,8 @@ fn message(event: &Event<'_>) -> String {
     message.0
 }
 
-/// Leaves out messages that repeat, except administrative changes and the levels `debug` and
-/// `trace`.
+/// Leaves out messages that repeat, except administrative changes, reloads, and the levels `debug`
+/// and `trace`.
 pub(crate) struct LimitRepeats(pub(crate) Arc<Repeats>);
 
 impl<S> Filter<S> for LimitRepeats {
@@ -99,7 +101,7 @@ impl<S> Filter<S> for LimitRepeats {
 
     fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
         *event.metadata().level() > Level::INFO
-            || event.metadata().target() == AUDIT_TARGET
+            || [AUDIT_TARGET, reload::LOG_TARGET].contains(&event.metadata().target())
             || self.0.admit(message(event), Instant::now())
     }
 }

@@ -13,6 +13,9 @@ use crate::daemon::logging;
 use crate::error::CliError;
 use crate::{files, text};
 
+/// The target of log lines about reloads. None of them is left out as a repetition.
+pub(crate) const LOG_TARGET: &str = module_path!();
+
 /// The default log filter of a node.
 const FILTER: &str = "info";
 
@@ -85,9 +88,10 @@ impl NodeFiles {
             let found = identities.iter().find(is_own).or(identities.first());
             let identity =
                 found.cloned().ok_or_else(|| missing("its certificate", "certificate"))?;
-            let replaced = node.set_identity(identity.clone());
+            let replaced = node.renew(identity.clone());
             replaced.map(|()| identity).map_err(|error| CliError::Refused(error.to_string()))
         });
+        node.set_renewal_failed(read.is_err());
         match read {
             Ok(identity) => {
                 let expiry = identity.not_after().duration_since(UNIX_EPOCH).unwrap_or_default();

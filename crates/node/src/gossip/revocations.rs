@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{core::Core, gossip::rounds::others};
 
-/// How long clients wait at most.
+/// How long clients wait for another member at most.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// How often the node looks for a connected member.
@@ -31,6 +31,10 @@ pub(crate) fn catch_up(core: Arc<Core>) -> impl Future<Output = ()> {
     async move {
         if may_lag && let Ok(Some(history)) = timeout(WAIT_MAX, fetch(&core)).await {
             list.learn(&history);
+            // A gateway has its own list, which it fills from the view that this node sends it.
+            if let Err(error) = core.cluster.merge_history(&history).await {
+                tracing::warn!(%error, "the history of another member was not stored");
+            }
         }
         list.set_stale(false);
     }

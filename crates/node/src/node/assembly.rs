@@ -109,6 +109,7 @@ fn load_core(
         metrics,
         unusual_keys: UnusualKeys::default(),
         env,
+        renewal_failed: Mutex::new(false),
         data_dir: Mutex::new(data_dir),
     }))
 }

@@ -240,6 +240,25 @@ impl Node {
         self.endpoint.set_identity(identity)
     }
 
+    /// Like [`set_identity`](Node::set_identity), but refuses what would cut the node off.
+    ///
+    /// # Errors
+    /// [`IdentityError`], also if the certificate is revoked, or if `identity` trusts none of the
+    /// CAs that the node trusts.
+    pub fn renew(&self, identity: Identity) -> Result<(), IdentityError> {
+        self.endpoint.revocations().check(identity.credential())?;
+        if !identity.shares_ca_with(&self.endpoint.identity()) {
+            return Err(IdentityError::OtherCa);
+        }
+        self.set_identity(identity)
+    }
+
+    /// Says whether the latest attempt to renew the certificates has failed. The node's status has
+    /// a warning for as long as that is so.
+    pub fn set_renewal_failed(&self, has_failed: bool) {
+        *self.server.core.renewal_failed.lock() = has_failed;
+    }
+
     /// Founds the cluster. All members must be up.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use dynkv_client::{Client, Error};
 use dynkv_http::{Options, grpc::generated::GetRequest};
 use dynkv_net::{
     Class, ConnectError, Credential, Endpoint, Expect, Identity, PeerName, Refusal, Role,
@@ -148,4 +149,58 @@ async fn streams_end_with_their_credentials() {
     assert!(in_time("QUIC ends", over_quic.closed()).await.contains("expired"));
     let kept = Shown::Token(ca.token(&name("kept"), Validity::days(1)).unwrap());
     assert_eq!(send(&cluster, at, &kept, "GET", "/v1/kv/b/k", "").await.unwrap().status, 404);
+}
+
+#[tokio::test]
+async fn gateway_of_a_node_that_was_down_starts_with_the_revocations() {
+    let mut cluster = Cluster::start(3).await;
+    let (admin, n3) = (cluster.client(Role::Admin).await, id("n3"));
+    for _ in 0..3 {
+        let token = cluster.ca().token(&client_name(Role::Writer), Validity::days(1)).unwrap();
+        let token = Credential::read_all(&token).unwrap().remove(0);
+        cluster.stop(n3).await;
+        let revocation = Revocation::Serial(token.serial().into());
+        for node in ["n1", "n2"] {
+            admin.propose(revocation.to_change(), vec![]).to(id(node)).await.unwrap();
+        }
+        cluster.restart(n3).await;
+        // As the gateway in the node's process connects.
+        let own = endpoint(cluster.identity(&PeerName::node(CLUSTER, n3).unwrap()));
+        let seeds = vec![cluster.node(n3).local_addr().to_string()];
+        let gateway = Client::with_endpoint(own, seeds, dynkv_client::Options::default());
+        assert!(gateway.await.unwrap().revocations().check(&token).is_err());
+    }
+}
+
+#[tokio::test]
+async fn client_names_the_end_of_its_certificate_while_a_node_is_down() {
+    let mut cluster = Cluster::start(3).await;
+    let (admin, file) = (cluster.client(Role::Admin).await, cluster.file(Role::Reader));
+    let revoked = Client::connect(&file).await.unwrap();
+    let brief = endpoint(cluster.identity_for(&client_name(Role::Reader), short()));
+    let brief = Client::with_endpoint(brief, file.seeds.clone(), dynkv_client::Options::default());
+    let mut watches =
+        [(revoked.watch("b"), "revoked"), (brief.await.unwrap().watch("b"), "expired")];
+    for (watch, _) in &mut watches {
+        watch.next().await.unwrap();
+    }
+    cluster.stop(id("n3")).await;
+    let revocation = Revocation::Serial(revoked.credential().serial().into());
+    admin.propose(revocation.to_change(), vec![]).to(id("n1")).await.unwrap();
+    for (watch, reason) in &mut watches {
+        let ended = async {
+            loop {
+                if let Err(error) = watch.next().await {
+                    return error;
+                }
+            }
+        };
+        let error = in_time("the watch ends", ended).await;
+        assert!(matches!(error, Error::Certificate { .. }), "{error}");
+        assert!(error.to_string().contains(*reason), "{error}");
+    }
+    let (get, connect) = tokio::join!(revoked.get("b", "k"), Client::connect(&file));
+    for text in [get.unwrap_err().to_string(), connect.unwrap_err().to_string()] {
+        assert!(text.ends_with("it was revoked: issue a new one"), "{text}");
+    }
 }

@@ -84,13 +84,49 @@ fn renewal_keeps_the_hosts() {
         for command in [&node[..], &client] {
             let mut args = [command, &["--ca", &ca, "--force"]].concat();
             args.extend(given.iter().flat_map(|host| ["--host", host]));
-            fleet.run(&args).ok();
+            let issued = fleet.run(&args);
+            assert!(!issued.stderr.contains("has no host"), "{issued:?}");
+            issued.ok();
         }
         let of_node = fs::read_to_string(fleet.path("certs/n1.pem")).unwrap();
         for pem in [of_node, ClusterFile::load(&file).unwrap().certificate] {
             assert_eq!(hosts_of(&pem).unwrap(), expected);
         }
     }
+    fs::write(fleet.path("certs/n1.pem"), "damaged").unwrap();
+    let issued = fleet.run(&[&node[..], &["--ca", &ca, "--force"]].concat());
+    assert!(issued.stderr.contains("has no host"), "{issued:?}");
+    issued.ok();
+}
+
+#[test]
+fn reload_refuses_what_would_cut_the_node_off() {
+    let mut fleet = Fleet::start();
+    let reload = |fleet: &mut Fleet, warns: bool| {
+        fleet.process(0).signal("HUP");
+        runtime().block_on(eventually("the status tells the outcome", async || {
+            let status = fleet.run(&["status"]).stdout;
+            (String::from_utf8_lossy(&status).contains("not reloaded") == warns).then_some(())
+        }));
+    };
+    fleet.run(&["cert", "ca", "--cluster", "fleet", "--dir", &fleet.text("ca2")]).ok();
+    let (ca, spare) = (fleet.text("ca"), fleet.text("spare"));
+    fleet.run(&["cert", "node", "n1", "--ca", &ca, "--out", &spare]).ok();
+    fleet.run(&["cert", "revoke", "--file", &fleet.text("spare/n1.pem")]).ok();
+    for name in ["n1.pem", "n1.key"] {
+        fs::copy(fleet.path("spare").join(name), fleet.path("certs").join(name)).unwrap();
+    }
+    reload(&mut fleet, true);
+    renew(&fleet, "n1", 800, "ca", None);
+    reload(&mut fleet, false);
+    renew(&fleet, "n1", 900, "ca2", None);
+    reload(&mut fleet, true);
+    assert_eq!(node_status(&fleet, 0)["certificate_expires"]["days"], 799);
+    let unknown = fleet.run(&["cert", "revoke", "--node", "n9"]);
+    assert!(unknown.stderr.contains("n9 is no member"), "{unknown:?}");
+    fleet.process(0).terminate();
+    let log = fleet.process(0).wait_for_exit().1;
+    assert!(log.contains("it was revoked") && log.contains("none of the CAs"), "{log}");
 }
 
 #[test]

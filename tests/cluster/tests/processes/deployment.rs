@@ -66,6 +66,9 @@ fn init_refuses_wrong_hosts_and_writes_nothing() {
     ] {
         init(dir.path(), &format!("shop {hosts}")).fails(2, reason);
     }
+    for hosts in ["db1.test db2.test db3.test", "10.0.0.1 10.0.0.2", "db1 db2 db3"] {
+        init(dir.path(), hosts).fails(2, "the cluster's name first");
+    }
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 

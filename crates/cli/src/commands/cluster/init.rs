@@ -60,6 +60,15 @@ pub(super) struct Init {
 /// A file to write.
 type Planned = (PathBuf, String, Access);
 
+/// Whether a cluster's name has a dot, or differs from all hosts only by its number.
+fn is_like_a_host(name: &str, hosts: &[MemberSpec]) -> bool {
+    fn stem(name: &str) -> Option<&str> {
+        Some(name.trim_end_matches(|c: char| c.is_ascii_digit())).filter(|stem| *stem != name)
+    }
+    name.contains('.')
+        || stem(name).is_some() && hosts.iter().all(|host| stem(name_of(host)) == stem(name))
+}
+
 impl Init {
     pub(super) fn run(self) -> Result<Exit, CliError> {
         let hosts = parse_hosts(&self.hosts, self.port)?;
@@ -72,6 +81,15 @@ impl Init {
         let has_ca = joins
             || ca_paths(&ca_folder)[0].exists()
             || hosts.iter().any(|host| out.join(host.member.id.as_str()).exists());
+        if !has_ca && is_like_a_host(&self.name, &hosts) {
+            return Err(CliError::Usage(format!(
+                "nothing was written, because {} looks like a host: put the cluster's name \
+                 first, as in `dyn cluster init shop HOST...`. If it is the name, run `dyn cert \
+                 ca --cluster NAME --dir {}` first",
+                printable(&self.name),
+                ca_folder.display()
+            )));
+        }
         let ca = match has_ca {
             true => load_ca(&ca_folder)?,
             false => CertificateAuthority::create_with(&self.name, Validity::days(10 * 365))?,
