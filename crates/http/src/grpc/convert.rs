@@ -8,7 +8,7 @@ use dynkv_client::{Context, Fetched, Map, Sibling, Stored};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use super::message;
+use super::{generated, message};
 use crate::address::Address;
 use crate::headers::{IDEMPOTENCY_KEY, WriteId, parse_context, parse_id, parse_tag};
 use crate::json::millis;
@@ -200,6 +200,23 @@ impl From<Fetched> for message::GetReply {
             siblings: fetched.siblings.into_iter().map(message::Sibling::from).collect(),
         }
     }
+}
+
+impl From<Fetched> for generated::GetReply {
+    fn from(fetched: Fetched) -> generated::GetReply {
+        first_version(&message::GetReply::from(fetched))
+    }
+}
+
+impl From<Sibling> for generated::Sibling {
+    fn from(sibling: Sibling) -> generated::Sibling {
+        first_version(&message::Sibling::from(sibling))
+    }
+}
+
+/// A message as version 0.1.1 reads it: without the later fields.
+fn first_version<M: prost::Message + Default>(message: &impl prost::Message) -> M {
+    M::decode(&*message.encode_to_vec()).expect("fields keep their numbers and types")
 }
 
 impl From<Sibling> for message::Sibling {
