@@ -72,6 +72,7 @@ samples! {
     (u64, Vec<Option<u64>>) => (source.number(), Sample::sample(source));
     (u32, Blob) => (source.number(), Sample::sample(source));
     PartitionSet => Self::from_iter([source.number(), 9]);
+    (NodeId, Vec<u32>) => (Sample::sample(source), Sample::sample(source));
     HybridTime => Self::from_u64(source.number());
     BTreeMap<String, String> => [(String::sample(source), String::sample(source))].into();
 }
@@ -134,6 +135,7 @@ enums! {
     RunState { Running Done Stopped Failed }
     TransferState { Receiving Received Serving HandingOver }
     VerifyPhase { Records Index Hints Healing }
+    WarningKind { Certificate Ca Clock HotKey Siblings Other }
 }
 
 structs! {
@@ -155,6 +157,7 @@ structs! {
     HintEntry { sequence bucket key bytes age_ms }
     HintTotals { target hints bytes oldest_ms reachable last_error }
     Holder { node disk }
+    Warning { kind key text }
     KeyName { bucket key }
     ListedKey { key digest live }
     Marks { promise agreed decided }
@@ -218,6 +221,13 @@ structs! {
     GossipReply { wall_ms }
     Hints { target after limit }
     HintsReply { node totals hints more limit_bytes refused_full }
+    Health { reserved }
+    HealthReply { warnings partitions_without_majority records_unhealed puts_refused_siblings
+        requests_refused_memory }
+    Progress { reserved }
+    ProgressReply { finished pace }
+    Redundancy { spread_for }
+    RedundancyReply { view obstacles is_refilling waiting awaited set_aside }
     InspectKey { bucket key }
     InspectKeyReply { node home states damaged incarnation }
     LimitTransfers { limit_bytes }
