@@ -13,6 +13,9 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 COMMITS = {"0.1.0": "f46f597", "0.1.1": "14acea5"}
 NODES = ["n1", "n2", "n3", "n4", "n5"]
 WAIT_S = 120
+# `dyn` of 0.1.1 can end with this code while a seed stops, and must be repeated: docs/upgrading.md.
+UNREACHABLE = 6
+ATTEMPTS_MAX = 5
 # The exit codes of a get that has an answer: a value, none, siblings.
 ANSWERED = (0, 1, 4)
 
@@ -63,15 +66,20 @@ class Cluster:
 
     def run(self, words: str, dyn: Path | None = None, codes: tuple[int, ...] = (0,)) -> str:
         """Runs a command of `dyn`, and returns its output."""
-        done = subprocess.run(
-            [str(dyn or self.dyn), *words.split()],
-            cwd=self.folder,
-            env={**os.environ, "DYN_CLUSTER": "admin.toml"},
-            capture_output=True,
-            text=True,
-            timeout=WAIT_S,
-            check=False,
-        )
+        for _ in range(ATTEMPTS_MAX):
+            done = subprocess.run(
+                [str(dyn or self.dyn), *words.split()],
+                cwd=self.folder,
+                env={**os.environ, "DYN_CLUSTER": "admin.toml"},
+                capture_output=True,
+                text=True,
+                timeout=WAIT_S,
+                check=False,
+            )
+            gave_up = done.returncode == UNREACHABLE and "it was not asked" in done.stderr
+            if not gave_up or (dyn or self.dyn) != self.dyn:
+                break
+            print("repeated: the released dyn gave up before it had asked all seeds", flush=True)
         if done.returncode not in codes:
             raise RuntimeError(f"dyn {words}: exit code {done.returncode}: {done.stderr}")
         return done.stdout

@@ -253,7 +253,7 @@ def main() -> None:
                 writer.check(key)
             print(f"{writer.name}: {writer.writes} writes, all {len(writer.expected)} keys right")
     shutil.rmtree(folder)
-    print("no request has failed, and no write is lost")
+    print("no write is lost, and no request has failed except those shown as repeated")
 
 
 if __name__ == "__main__":
