@@ -71,8 +71,10 @@ fn answer_with(core: &Core, context: &Context, key: &Key, read: &Read<'_>, answe
         Err(failure) => return answer.failed(&failure),
     };
     let (mut reply, body) = shown(state, key.position, now_ms, read.fastest, context.view.digest);
-    core.metrics.siblings_read.observe(reply.versions.len() as f64);
-    core.unusual_keys.note_siblings(&key.bucket, &key.key, reply.versions.len());
+    // The elements of a map are no conflict that a client should merge.
+    let siblings = state.visible_at(now_ms).filter(|(_, version)| !version.is_element()).count();
+    core.metrics.siblings_read.observe(siblings as f64);
+    core.unusual_keys.note_siblings(&key.bucket, &key.key, siblings);
     let got = read.quorum.got();
     (reply.replicas, reply.homes) = (got.replicas, got.homes);
     reply.coordinator = context.forwarded.then_some(core.cluster.me.id);

@@ -71,7 +71,7 @@ metrics! {
     map_changes_refused_full: Counter = Counter::default(), "Changes of maps and sets refused at a limit of their key";
     puts_repeated: Counter = Counter::default(), "Retries of puts that had been applied already";
     puts_possible_duplicate: Counter = Counter::default(), "Retries answered as possible duplicates";
-    siblings_read: Histogram = Histogram::new([0.0, 1.0, 2.0, 3.0, 5.0, 10.0, 30.0, 100.0]), "Visible versions per key read";
+    siblings_read: Histogram = Histogram::new([0.0, 1.0, 2.0, 3.0, 5.0, 10.0, 30.0, 100.0]), "Visible versions per key read, without the elements of maps";
     reads_elsewhere: Counter = Counter::default(), "Reads of requests left to another thread, because they might have to wait for the disk";
     hedged_reads: Counter = Counter::default(), "Reads that asked further replicas because an answer was late or failed";
     read_repairs: Counter = Counter::default(), "States sent to replicas that had returned an older one";

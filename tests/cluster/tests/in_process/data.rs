@@ -7,6 +7,7 @@ use dynkv_client::{Client, Fetched, Next};
 use dynkv_net::Role;
 use dynkv_proto::{
     BucketTtl, ChangeId, ELEMENTS_MAX, FailureCode, Feature, FeatureSet, Lifetime, Outcome,
+    WarningKind,
 };
 use dynkv_tests::{
     cluster::{Cluster, id},
@@ -229,6 +230,11 @@ async fn bad_changes_are_refused_and_full_maps_shrink() {
     let read = client.get("carts", "k").await.unwrap();
     let map = read.map().unwrap();
     assert_eq!(map.fields.len(), ELEMENTS_MAX);
+    let admin = cluster.client(Role::Admin).await;
+    for node in cluster.running() {
+        let warnings = admin.health(node.id()).await.unwrap().warnings;
+        assert!(warnings.iter().all(|it| it.kind != WarningKind::Siblings), "{warnings:?}");
+    }
     let other = client.change("carts", "other").clear().context(&map.context);
     assert_refused(other.await, FailureCode::Context);
     let deleted = client.delete("carts", "k").context(&read.context).w(3).await.unwrap();

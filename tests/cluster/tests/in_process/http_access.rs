@@ -133,7 +133,7 @@ async fn call(
 
 /// Every endpoint, with the status for a reader, a writer of all buckets, a writer of bucket `a`
 /// and an admin.
-const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 22] = [
+const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 24] = [
     ("GET", "/v1/kv/a/k", "", [404; 4]),
     ("GET", "/v1/kv/b/k", "", [404, 404, 403, 404]),
     ("PUT", "/v1/kv/a/w", "v", [403, 200, 200, 200]),
@@ -149,6 +149,9 @@ const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 22] = [
     ("GET", "/v1/watch/b?cursor=x", "", [400, 400, 403, 400]),
     ("GET", "/v1/buckets/b", "", [200, 200, 403, 200]),
     ("PUT", "/v1/buckets/b", "{\"r\":1}", [403, 403, 403, 200]),
+    // The confirmation is wrong, so that the keys stay. It is checked after the rights.
+    ("DELETE", "/v1/buckets/a?confirm=x", "", [403, 400, 403, 400]),
+    ("DELETE", "/v1/buckets/a?confirm=x&drop=true", "", [403, 403, 403, 400]),
     // The gateway of this test makes no reports.
     ("GET", "/v1/buckets", "", [200, 200, 403, 200]),
     ("GET", "/v1/status", "", [501, 501, 403, 501]),
