@@ -430,7 +430,19 @@ impl Client {
     /// out.
     pub async fn close(&self) {
         self.inner.is_closed.store(true, Ordering::Relaxed);
+        if let Some(refresher) = self.inner.refresher.get() {
+            refresher.abort();
+        }
         self.inner.pool.endpoint().close().await;
+    }
+
+    /// Replaces the seeds, unless `seeds` is empty. The client asks them when none of the nodes
+    /// that it knows answers, for example because all have moved. Seeds that are host names
+    /// follow their nodes without this.
+    pub fn set_seeds(&self, seeds: &[String]) {
+        if !seeds.is_empty() {
+            *self.inner.seeds.write() = seeds.to_vec();
+        }
     }
 }
 

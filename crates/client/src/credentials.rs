@@ -16,9 +16,7 @@ impl Client {
     /// client is unchanged then.
     pub fn renew(&self, file: &ClusterFile) -> Result<(), ClusterFileError> {
         self.set_identity(file.identity()?)?;
-        if !file.seeds.is_empty() {
-            self.inner.seeds.write().clone_from(&file.seeds);
-        }
+        self.set_seeds(&file.seeds);
         Ok(())
     }
 

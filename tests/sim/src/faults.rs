@@ -19,6 +19,9 @@ use crate::{
 /// Time for which an operator repeats a change that is refused.
 const REFUSED_FOR: Duration = Duration::from_secs(30);
 
+/// Longer than the faults of any plan. A change that fails for so long ends the run.
+const FAILS_FOR: Duration = Duration::from_secs(1_800);
+
 /// What to do at a certain time. The number is the index of the fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
@@ -325,6 +328,8 @@ impl<'a> Nemesis<'a> {
                 world.start(node);
             }
         }
+        // If all nodes have moved between two refreshes, only seeds lead to them.
+        self.operator.set_seeds(&world.addresses());
     }
 }
 
@@ -342,13 +347,14 @@ fn change_of(world: &World, change: MemberChange) -> Change {
 /// Proposes a change until it is accepted. Gives up if it is still refused as invalid after a
 /// while: at first a node may not know of an earlier change yet. Returns whether it was accepted.
 async fn propose(operator: Client, change: Change) -> bool {
-    let until = Instant::now() + REFUSED_FOR;
+    let begun = Instant::now();
     loop {
         match operator.propose(change.clone(), Vec::new()).await {
             Ok(_) => return true,
-            Err(Error::NotDone { code: FailureCode::Invalid, .. }) if Instant::now() >= until => {
+            Err(Error::NotDone { code: FailureCode::Invalid, .. }) if begun.elapsed() >= REFUSED_FOR => {
                 return false;
             }
+            Err(error) if begun.elapsed() >= FAILS_FOR => panic!("{change:?} still fails: {error}"),
             Err(_) => tokio::time::sleep(Duration::from_millis(500)).await,
         }
     }

@@ -150,6 +150,7 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
     // A restart is a fault, too: it can interrupt the last requests.
     let restart = random.random_bool(0.5) && !plan.faults.is_empty();
     nemesis.heal(&mut world, restart);
+    watchers.update_seeds(&world);
     for session in sessions {
         session.await.expect("a session does not panic");
     }

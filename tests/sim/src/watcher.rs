@@ -213,6 +213,13 @@ impl Watchers {
         Watchers(kinds.zip(clients.iter().cycle()).zip(0..).map(start).collect())
     }
 
+    /// Tells the clients where the nodes are, as host names would. If all nodes have moved between
+    /// two refreshes of a client, it knows no other way to them.
+    pub(crate) fn update_seeds(&self, world: &World) {
+        let clients = self.0.iter().flat_map(|watcher| &watcher.clients);
+        clients.for_each(|client| client.set_seeds(&world.addresses()));
+    }
+
     /// Waits until each copy equals the replicas, which must not change any more.
     pub(crate) async fn check(&self, world: &World, nodes: usize) -> Result<(), Violation> {
         let begun = Instant::now();

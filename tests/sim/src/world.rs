@@ -148,7 +148,7 @@ impl World {
         let seeds = match (self.seedless, &self.hosts[index].seeds) {
             (true, _) => Vec::new(),
             (false, Some(seeds)) => seeds.clone(),
-            (false, None) => self.hosts.iter().map(|host| host.address.to_string()).collect(),
+            (false, None) => self.addresses(),
         };
         let (clock, anti_entropy) = (self.true_clock(), self.anti_entropy);
         let host = &mut self.hosts[index];
@@ -442,8 +442,12 @@ impl World {
 
     /// Connects a client on a host of its own.
     pub async fn client(&mut self, timeout: Duration) -> Client {
-        let seeds = self.hosts.iter().map(|host| host.address.to_string()).collect();
-        self.client_of(seeds, timeout).await
+        self.client_of(self.addresses(), timeout).await
+    }
+
+    /// The present addresses of all hosts, to which their names would lead.
+    pub fn addresses(&self) -> Vec<String> {
+        self.hosts.iter().map(|host| host.address.to_string()).collect()
     }
 
     /// Connects a client with these seeds.
