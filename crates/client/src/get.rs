@@ -205,8 +205,9 @@ pub struct Fetched {
     /// Whether the key was also deleted, by a delete that a writer of these values had not seen.
     /// Treat the key as absent if the delete should win, as a logout should.
     ///
-    /// The next write with this context ends the report, and so does garbage collection after the
-    /// bucket's `grace_ms`. An `lww` bucket keeps only the later of the two, and never reports it.
+    /// The next write with this context ends the report. If a value never expires, so does garbage
+    /// collection after the bucket's `grace_ms`. An `lww` bucket keeps only the later of the two,
+    /// and never reports it.
     pub concurrent_delete: bool,
 }
 

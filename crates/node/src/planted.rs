@@ -222,4 +222,6 @@ bugs! {
     ChangeBelowFloor,
     /// A round forgets the ids of changes that are younger than its cutoff.
     YoungChangesForgotten,
+    /// A delete is collected while a concurrent value with a lifetime lives.
+    ConcurrentDeleteForgotten,
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynkv_proto::{Actor, ChangeId};
+use dynkv_proto::{Actor, ChangeId, Version};
 use tokio::time::Instant;
 
 use crate::{
@@ -51,6 +51,11 @@ fn left(world: &World, nodes: usize, soon_ms: u64) -> Option<String> {
     replicas::all(world, nodes).into_iter().find_map(|((bucket, key), replicas)| {
         let has_garbage = |replica: &Replica| {
             let siblings = replica.state.siblings();
+            // A delete stays until the concurrent values have expired, if they all do.
+            let expires = |version: &Version| version.tombstone || version.expires_ms().is_some();
+            if replica.state.has_concurrent_delete(soon_ms) && siblings.values().all(expires) {
+                return false;
+            }
             let mut actors = replica.state.context().actors().filter(may_go);
             siblings.values().any(|version| version.tombstone || version.is_expired(soon_ms))
                 || actors.any(|actor| siblings.iter().all(|(dot, _)| dot.actor != *actor))

@@ -215,6 +215,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
             Some(operators::disks_are_replaced_in_turn)
         }
         Bug::FoundingsMixed => Some(founding::two_foundings_meet),
+        Bug::ConcurrentDeleteForgotten => Some(crate::data::logout_outlasts_its_edits),
         Bug::WatchLogIdReused => Some(watcher::nodes_restart_while_away),
         Bug::WatchOfFormerReplica => Some(watcher::partitions_move_away),
         Bug::WatchOfIsolatedNode => Some(watcher::followed_node_is_cut_off),

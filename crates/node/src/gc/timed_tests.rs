@@ -166,8 +166,13 @@ proptest! {
             state.merge(removal, Conflict::Siblings);
         }
         let (garbage, left) = (garbage_in(&state), without_garbage(state.clone(), cutoff));
-        let is_candidate = garbage.since_ms > 0 || (1..=cutoff).contains(&garbage.first_cutoff_ms);
-        prop_assert_eq!(is_candidate, left.as_ref() != Some(&state));
+        let is_cut_off = (1..=cutoff).contains(&garbage.first_cutoff_ms);
+        if state.has_concurrent_delete(0) {
+            let lasts = state.visible().any(|(_, version)| version.expires_ms().is_none());
+            prop_assert_eq!((garbage.since_ms > 0, is_cut_off), (lasts, left.is_none()));
+        } else {
+            prop_assert_eq!(garbage.since_ms > 0 || is_cut_off, left.as_ref() != Some(&state));
+        }
         prop_assert_eq!(garbage.leaves_nothing_at(cutoff), left.is_none());
         let left = left.unwrap_or_default();
         prop_assert!(left.visible().eq(state.visible_at(cutoff)));

@@ -19,12 +19,12 @@ pub(crate) const CUTOFF_MARGIN_MS: u64 = RETRY_WINDOW.as_millis() as u64;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Garbage {
     /// When the latest version was written, in milliseconds since 1970 by the writer's clock; 0 if
-    /// there is no garbage. Used only to decide when to try a collection.
+    /// no garbage waits for the grace period. Used only to decide when to try a collection.
     pub(crate) since_ms: u64,
     /// Whether the state consists of garbage only. Such a record can be removed without reading
     /// it.
     pub(crate) leaves_nothing: bool,
-    /// The first cutoff that removes an expired value or the id of a change; 0 if none does.
+    /// The first cutoff at which an expired value or the id of a change is due; 0 if none is.
     pub(crate) first_cutoff_ms: u64,
     /// If there is a first cutoff, the one that leaves nothing; 0 if none does.
     pub(crate) last_cutoff_ms: u64,
@@ -63,13 +63,20 @@ pub(crate) fn garbage_in(state: &State) -> Garbage {
             None => has_untimed = true,
         }
     }
-    let (first_cutoff_ms, last_cutoff_ms) = cutoffs.unwrap_or_default();
+    let (mut first_cutoff_ms, last_cutoff_ms) = cutoffs.unwrap_or_default();
+    let last_cutoff_ms = if is_kept { 0 } else { last_cutoff_ms };
+    // A round removes all tombstones, and readers rely on one that stands beside values. So it
+    // waits until all of them have expired, or for the grace period if one never does.
+    if has_untimed && state.has_concurrent_delete(0) && !planted::is(Bug::ConcurrentDeleteForgotten)
+    {
+        (first_cutoff_ms, has_untimed) = (last_cutoff_ms, is_kept);
+    }
     Garbage {
         // At least 1, because 0 means that there is no garbage.
         since_ms: if has_untimed { state.latest_time().wall_ms().max(1) } else { 0 },
         leaves_nothing: !is_kept && cutoffs.is_none(),
         first_cutoff_ms,
-        last_cutoff_ms: if is_kept { 0 } else { last_cutoff_ms },
+        last_cutoff_ms,
     }
 }
 

@@ -6,6 +6,7 @@
 mod check;
 mod draw;
 mod journal;
+mod logout;
 mod worker;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -16,6 +17,7 @@ pub(crate) use self::check::check;
 pub use self::{
     draw::{draw, random_steps},
     journal::Journal,
+    logout::logout_outlasts_its_edits,
     worker::Worker,
 };
 use crate::{

@@ -99,3 +99,8 @@ fn cart_forgets_its_old_changes() {
     let life = Cart { changes: 500, rate: 2, seed: 1 }.run();
     assert!(life.is_good() && life.rounds.1 > 0, "{life}");
 }
+
+#[test]
+fn logout_outlasts_its_edits() {
+    data::logout_outlasts_its_edits(1).unwrap();
+}
