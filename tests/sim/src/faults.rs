@@ -194,8 +194,9 @@ impl<'a> Nemesis<'a> {
                 world.hosts[*node].features = release.features();
             }
             Fault::EnableFeatures => {
-                let change = Feature::Moving.to_change();
-                self.changes.push((None, tokio::spawn(propose(self.operator.clone(), change))));
+                let [first, second] = [Feature::Moving, Feature::Data]
+                    .map(|feature| propose(self.operator.clone(), feature.to_change()));
+                self.changes.push((None, tokio::spawn(async { first.await && second.await })));
             }
             Fault::Change(change) => {
                 if let Some(victim) = change.victim() {
@@ -351,7 +352,9 @@ async fn propose(operator: Client, change: Change) -> bool {
     loop {
         match operator.propose(change.clone(), Vec::new()).await {
             Ok(_) => return true,
-            Err(Error::NotDone { code: FailureCode::Invalid, .. }) if begun.elapsed() >= REFUSED_FOR => {
+            Err(Error::NotDone { code: FailureCode::Invalid, .. })
+                if begun.elapsed() >= REFUSED_FOR =>
+            {
                 return false;
             }
             Err(error) if begun.elapsed() >= FAILS_FOR => panic!("{change:?} still fails: {error}"),

@@ -2,6 +2,7 @@
 
 use dynkv_sim::{
     buckets::Bucket,
+    data::random_steps,
     history::Key,
     plan::{Fault, MemberChange, Place, Plan, Release},
 };
@@ -110,6 +111,32 @@ fn new_features_rest_until_enabled() {
             assert_none(&report.coverage, ADOPTED);
             assert_none(&report.coverage, "nodes: configuration_attempts");
             assert_none(&report.coverage, REFUSED);
+        },
+    );
+}
+
+/// Programs use expiry, maps, conditions and watches too early. They are refused without a trace
+/// during the upgrade, and served once the features are enabled.
+#[test]
+fn new_requests_wait_for_the_upgrade() {
+    check_some(
+        2,
+        |seed| {
+            let plan = (0..3).fold(busy(seed, 26_000).grace(200), |plan, node| {
+                let mut steps = random_steps(3 * seed + node as u64, 26_000, 300);
+                // An old cluster has no bucket with a lifetime.
+                steps.retain(|step| step.key.bucket != Bucket::Timed);
+                restart(plan.session(steps), 1_000 + 3_500 * node as u64, node, Release::New)
+            });
+            Plan { watchers: true, ..plan.fault(12_000, 0, Fault::EnableFeatures) }
+        },
+        |report| {
+            // A change of a map is refused before it has an id, and so is not counted.
+            assert_some(&report.coverage, "changes of maps done");
+            for what in ["conditional puts", "expiring puts"] {
+                assert_some(&report.coverage, &format!("{what} refused"));
+                assert_some(&report.coverage, &format!("{what} done"));
+            }
         },
     );
 }
