@@ -226,7 +226,7 @@ class Data(unittest.TestCase):
         self.dev.send("PUT", "/v1/buckets/lww", {"conflict": "lww"})
         for bucket in (self.store.bucket("ordinary"), self.store.bucket("lww")):
             bucket.put("s", {})
-            with bucket.edit("s") as session:
+            with self.assertRaises(KeyError), bucket.edit("s") as session:
                 bucket.delete("s")
                 session["seen"] = 2
             self.assertIsNone(bucket.get("s"))
@@ -248,6 +248,15 @@ class Data(unittest.TestCase):
         self.assertFalse(strict.delete("late"))
         plain.put("late", 1, blind=True)
         self.assertIsNone(strict.get("late"))
+
+    def test_winning_delete_needs_no_codec(self):
+        bucket = self.store.bucket("undecoded", delete_wins=True)
+        for name in ("one", "many"):
+            bucket.map(f"{name}-map").add("x")
+            self.store.bucket("undecoded", codec=dynkv.BYTES).put(f"{name}-bytes", b"\xff")
+        self.assertTrue(bucket.delete("one-map") and bucket.delete("one-bytes"))
+        bucket.delete_many(["many-map", "many-bytes"])
+        self.assertEqual(list(bucket.keys()), [])
 
     def test_update_does_not_erase_a_delete_that_it_has_not_seen(self):
         bucket = self.store.bucket("raced", delete_wins=True)

@@ -184,8 +184,10 @@ class Bucket(Generic[T]):
         options, existed = {"if_tag": condition(if_tag, False)}, True
         if self._delete_wins and context is None:
             # With a context the delete is stored even if a cut hides the value, and wins later.
-            versions = self.read(key)
-            context, existed = versions.context, self._exists(versions)
+            # The values are not decoded: they may be a map, or no longer fit the codec.
+            read = self._run(self._operation("get", key, {}))
+            context = read["context"]
+            existed = bool(read["siblings"]) and not read.get("concurrent_delete")
         try:
             self._write("DELETE", key, options, {}, None, context, put_id)
         except _Absent:
@@ -202,14 +204,15 @@ class Bucket(Generic[T]):
         Siblings are merged. A value that another program writes meanwhile is kept, too. Without a
         default, a key that was deleted meanwhile stays deleted. If the block raises an exception,
         nothing is written. The value keeps its expiry and metadata. For values that cannot be
-        changed in place, such as strings, use `update`. Raises KeyError if there is neither a value
-        nor a default.
+        changed in place, such as strings, use `update`. Without a default, it raises KeyError and
+        writes nothing if it finds no value, before or after the block.
         """
         versions = self.read(key, meta=True)
         value = self._current(key, versions, default)
         yield value
         if default is None and versions.tag and not self._exists(self.read(key)):
-            return
+            # Deleted, or hidden by a failure. Either way the caller must know.
+            raise KeyError(key)
         # No condition: the block cannot run again, and a sibling loses nothing.
         self._replace(key, value, versions, None, None)
 
@@ -330,12 +333,7 @@ class Bucket(Generic[T]):
 
     def read_many(self, keys: Iterable[str | bytes]) -> dict[str | bytes, Versions[T]]:
         """Like `read` for several keys, with few requests. The results have no `etag`."""
-        operations = {key: self._operation("get", key, {}) for key in keys}
-        _batch.run(self._transport, operations.values())
-        for operation in operations.values():
-            if operation.error is not None:
-                raise operation.error
-        return {key: self._of_json(one.result, "") for key, one in operations.items()}
+        return {key: self._of_json(read, "") for key, read in self._described(keys).items()}
 
     def put_many(
         self,
@@ -366,9 +364,17 @@ class Bucket(Generic[T]):
         members: dict[str | bytes, dict[str, str]] = {key: {} for key in keys}
         if self._delete_wins:
             # See `delete`.
-            read = self.read_many(members)
-            members = {key: {"context": versions.context} for key, versions in read.items()}
+            read = self._described(members)
+            members = {key: {"context": one["context"]} for key, one in read.items()}
         self._write_many({key: self._operation("delete", key, members[key]) for key in members})
+
+    def _described(self, keys: Iterable[str | bytes]) -> dict[str | bytes, dict[str, Any]]:
+        operations = {key: self._operation("get", key, {}) for key in keys}
+        _batch.run(self._transport, operations.values())
+        for operation in operations.values():
+            if operation.error is not None:
+                raise operation.error
+        return {key: one.result for key, one in operations.items()}
 
     def _write_many(self, operations: dict[str | bytes, Operation]) -> None:
         _batch.run(self._transport, operations.values())

@@ -52,7 +52,9 @@ class Store:
         `merge` makes one value of several that were written at the same time. The order of its
         arguments must not matter.
 
-        With `delete_wins`, a key counts as absent if it was deleted and written at the same time.
+        With `delete_wins`, a key that was deleted and written at the same time is absent for `get`,
+        `edit`, `update` and watches. `keys` still lists it, and `if_absent` fails: create it anew
+        with `update` and a default.
         """
         return Bucket(self._transport, name, merge, codec, delete_wins)
 
