@@ -198,7 +198,10 @@ impl ChangeMap {
 
     async fn run(mut self) -> Result<Stored, Error> {
         let (deadline, owns_id) = (deadline(&self.inner, self.timeout), self.id.is_none());
-        let id = self.complete(deadline).await?;
+        let id = self.complete(deadline).await.map_err(|error| match self.id {
+            Some(id) => self.failed(error, id),
+            None => error,
+        })?;
         match self.send(id, deadline).await {
             Err(error) if error.code() == Some(FailureCode::ChangeTime) => {
                 *self.inner.clock.lock() = None;
@@ -242,9 +245,13 @@ impl ChangeMap {
         };
         match self.inner.call(routing, request, put::read).await {
             Ok(stored) => Ok(Stored { put_id: id.into(), ..stored }),
-            Err(error) if self.retry => Err(error.after_unknown().with_put_id(id.into())),
-            Err(error) => Err(error.with_put_id(id.into())),
+            Err(error) => Err(self.failed(error, id)),
         }
+    }
+
+    /// The outcome of a retry stays unknown: the change that it repeats may have been carried out.
+    fn failed(&self, error: Error, id: ChangeId) -> Error {
+        if self.retry { error.after_unknown() } else { error }.with_put_id(id.into())
     }
 }
 

@@ -224,7 +224,9 @@ async fn bad_changes_are_refused_and_full_maps_shrink() {
     assert_refused(cart().assign("7", vec![0; 2 << 20]).await, FailureCode::MapFull);
     let future = ChangeId::new(u64::MAX, 0);
     assert_refused(cart().remove("7").id(future).await, FailureCode::ChangeTime);
-    assert_refused(cart().remove("7").retry_of(future).await, FailureCode::Context);
+    // The first attempt may have been carried out.
+    let retry = cart().remove("7").retry_of(future).await.unwrap_err();
+    assert_eq!((retry.code(), retry.outcome()), (Some(FailureCode::Context), Outcome::Unknown));
     assert_refused(client.put("carts", "k", "value").await, FailureCode::Invalid);
 
     let read = client.get("carts", "k").await.unwrap();

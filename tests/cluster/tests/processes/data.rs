@@ -49,6 +49,7 @@ fn commands_know_expiry_conditions_and_maps() {
     run(&format!("map remove c/k old --context {context}")).ok();
     let id = report(&fleet, "map increment c/k eggs 6")["id"].as_str().unwrap().to_owned();
     run(&format!("map increment c/k eggs 6 --retry-of {id}")).ok();
+    run(&format!("map remove c/k gift --retry-of {id}")).fails(5, "with the context that it had");
     assert_eq!(run("map get c/k").ok(), "eggs\t6\ngift\nmilk\t2\n");
     assert_eq!(run("get c/k").ok(), "eggs\t6\ngift\nmilk\t2\n");
     assert!(run("ring locate c/k --versions").ok().contains("of \"milk\""));
