@@ -84,11 +84,19 @@ impl Budget {
 
     /// Waits for `bytes`, but not long. What is larger than the whole budget gets all of it.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
-        let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(self.kib_max);
-        match timeout(MEMORY_TIME, self.kib.clone().acquire_many_owned(kib)).await {
+        match timeout(MEMORY_TIME, self.kib.clone().acquire_many_owned(self.kib_of(bytes))).await {
             Ok(Ok(part)) => Ok(part),
-            _ => Err(Problem::overloaded("the gateway has no memory left for this request")),
+            _ => Err(no_memory()),
         }
+    }
+
+    /// Like [`reserve`](Budget::reserve), without waiting.
+    pub(crate) fn reserve_now(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
+        self.kib.clone().try_acquire_many_owned(self.kib_of(bytes)).map_err(|_| no_memory())
+    }
+
+    fn kib_of(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(self.kib_max)
     }
 
     /// Waits for the memory of the values of an answer.
@@ -104,6 +112,10 @@ impl Budget {
         let part = self.reserve(bytes.len()).await?;
         Ok(held(bytes, part))
     }
+}
+
+fn no_memory() -> Problem {
+    Problem::overloaded("the gateway has no memory left for this request")
 }
 
 /// Bytes that keep their part of the budget until the last copy is dropped.

@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use dynkv_client::{Cursor, Watch, WatchEvent};
 use futures_util::{Stream, StreamExt, stream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::limits::CONNECTIONS_MAX;
+use crate::limits::{Budget, CONNECTIONS_MAX};
 use crate::problem::Problem;
+
+/// Larger values do not wait for memory: all watches might hold one meanwhile, uncounted.
+const WAITING_BYTES_MAX: usize = 64 * 1024;
 
 /// The places for watches, and the signal that ends them.
 pub(crate) struct Watchers {
@@ -38,9 +41,13 @@ impl Watchers {
     }
 
     /// The events of `watch`, up to the first error. Fails if the watch cannot start.
+    ///
+    /// The values of an event count against `budget` until the next event is asked for. If there is
+    /// no room for them, the watch ends as overloaded, and can continue from its last cursor.
     pub(crate) async fn events(
         &self,
         mut watch: Watch,
+        budget: &Budget,
     ) -> Result<impl Stream<Item = Watched> + Send + use<>, Problem> {
         let Ok(place) = self.places.clone().try_acquire_owned() else {
             let detail = format!("this gateway serves {} watches already", self.places_max);
@@ -48,19 +55,34 @@ impl Watchers {
         };
         let mut ended = self.ended.subscribe();
         let first = Ok((watch.next().await?, watch.position().cloned()));
-        let rest = stream::unfold(Some((watch, place)), async |state| {
-            let (mut watch, place) = state?;
+        let rest = stream::unfold(Some((watch, budget.clone(), place, None)), async |state| {
+            let (mut watch, budget, place, sent) = state?;
+            drop(sent);
             let before = watch.position().cloned();
-            Some(match watch.next().await {
-                Ok(event) => {
+            Some(match next(&mut watch, &budget).await {
+                Ok((event, part)) => {
                     let cursor = watch.position().filter(|now| Some(*now) != before.as_ref());
-                    (Ok((event, cursor.cloned())), Some((watch, place)))
+                    (Ok((event, cursor.cloned())), Some((watch, budget, place, part)))
                 }
-                Err(error) => (Err(error.into()), None),
+                Err(problem) => (Err(problem), None),
             })
         });
         Ok(stream::iter([first]).chain(rest).take_until(async move { ended.changed().await }))
     }
+}
+
+/// The next event, and the memory of its values.
+async fn next(
+    watch: &mut Watch,
+    budget: &Budget,
+) -> Result<(WatchEvent, Option<OwnedSemaphorePermit>), Problem> {
+    let event = watch.next().await?;
+    let WatchEvent::Change { fetched, .. } = &event else { return Ok((event, None)) };
+    let part = match fetched.siblings.iter().map(|sibling| sibling.value.len()).sum() {
+        bytes @ ..=WAITING_BYTES_MAX => budget.reserve(bytes).await?,
+        bytes => budget.reserve_now(bytes)?,
+    };
+    Ok((event, Some(part)))
 }
 
 /// Lets `watch` continue from the cursor in `text`, unless that is empty.

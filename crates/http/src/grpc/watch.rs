@@ -24,7 +24,7 @@ pub(super) async fn watch_bucket(
     if skip_existing {
         watch = watch.skip_existing();
     }
-    Ok(gateway.watchers.events(watch).await?.map_ok(message).map_err(Status::from))
+    Ok(gateway.watchers.events(watch, &gateway.budget).await?.map_ok(message).map_err(Status::from))
 }
 
 fn message((event, cursor): (WatchEvent, Option<Cursor>)) -> message::WatchEvent {

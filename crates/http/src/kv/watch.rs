@@ -37,7 +37,11 @@ pub(crate) async fn watch(
     let header = request.headers.get("last-event-id").filter(|id| !id.is_empty());
     let cursor = header.map(HeaderValue::as_bytes).or(query.bytes("cursor")).unwrap_or_default();
     let watch = from_cursor(watch, &String::from_utf8_lossy(cursor))?;
-    let events = gateway.watchers.events(watch).await?.map(move |event| text(&bucket, event));
+    let events = gateway
+        .watchers
+        .events(watch, &gateway.budget)
+        .await?
+        .map(move |event| text(&bucket, event));
     let events = stream::unfold(Box::pin(events), async |mut events| {
         let text = timeout(SILENCE_MAX, events.next()).await.unwrap_or(Some(":\n\n".into()))?;
         Some((Ok::<_, Infallible>(text), events))

@@ -9,7 +9,7 @@ use dynkv_net::Role;
 use dynkv_proto::{FailureCode, Feature, FeatureSet, WatchPoll, WatchStart};
 use dynkv_tests::{
     cluster::{Cluster, client_name, id, loopback},
-    http::request,
+    http::{request, start_gateway},
     wait::{eventually, in_time},
 };
 use serde_json::Value;
@@ -223,4 +223,41 @@ async fn gateway_sends_events_until_it_stops() {
     drop(stop);
     assert!(events.next().await.is_empty());
     in_time("the listener stops", serving).await.unwrap();
+}
+
+/// Watches the bucket `one` after a pause. Returns what comes in place of its key, if anything.
+async fn refusal_of_watch(at: SocketAddr) -> Option<BTreeMap<String, String>> {
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    let mut events = Events::open(at, "/v1/watch/one", "").await;
+    assert_eq!(events.next().await["event"], "reset");
+    Some(events.next().await).filter(|event| event["event"] != "change")
+}
+
+#[tokio::test]
+async fn values_for_a_stalled_watch_count_against_the_gateways_memory() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(Role::Writer).await;
+    // Room for one of the values.
+    let options = Options { body_bytes_max: 1_500_000, ..Options::default() };
+    let at = start_gateway(client.clone(), options).await;
+    // More than the buffers of a socket hold.
+    for number in 0..24 {
+        client.put("many", format!("k{number}"), vec![b'v'; 1_000_000]).await.unwrap();
+    }
+    client.put("one", "k", vec![b'v'; 1_000_000]).await.unwrap();
+    // A watch that finds no room ends, so it may take several until one stalls with a value.
+    let mut stalled = Vec::new();
+    let refusal = in_time("the memory is used up", async {
+        loop {
+            stalled.push(Events::open(at, "/v1/watch/many", "").await);
+            if let Some(refusal) = refusal_of_watch(at).await {
+                return refusal;
+            }
+        }
+    });
+    let refusal = refusal.await;
+    assert!(refusal["data"].contains("overloaded") && !refusal.contains_key("id"), "{refusal:?}");
+    drop(stalled);
+    let is_served = async { while refusal_of_watch(at).await.is_some() {} };
+    in_time("the memory is free again", is_served).await;
 }
