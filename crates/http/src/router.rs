@@ -421,7 +421,7 @@ async fn bucket(Path(bucket): Path<String>, Call { gateway, caller, parts, body 
             caller.check(Right::Administer)?;
             buckets::put(&gateway, &bucket, &parts, body).await
         }
-        Method::DELETE => empty::empty(&gateway, &caller, bucket, &parts).await,
+        Method::DELETE => empty::empty(&gateway, &caller, bucket, &parts, body).await,
         _ => Err(not_allowed("GET, PUT, DELETE")),
     }
 }

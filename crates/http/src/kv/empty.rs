@@ -10,7 +10,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use dynkv_admin::AdminError;
 use dynkv_admin::empty::{Emptied, Emptying, Progress};
-use dynkv_client::net::Right;
+use dynkv_client::net::{AUDIT_TARGET, Right};
 use futures_util::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -20,6 +20,7 @@ use crate::address::Query;
 use crate::gateway::Inner;
 use crate::json::merged;
 use crate::kv::list::NDJSON;
+use crate::limits::read_body;
 use crate::problem::Problem;
 
 /// The time between two steps. They also keep proxies from closing the connection.
@@ -48,6 +49,10 @@ pub(crate) async fn steps(
         )));
     }
     emptying.check(&gateway.client).await.map_err(problem)?;
+    if let Caller::Peer(by) = caller {
+        let (prefix, drops) = (String::from_utf8_lossy(&emptying.prefix), emptying.drops);
+        tracing::info!(target: AUDIT_TARGET, %by, ?bucket, ?prefix, drops, "emptying begins");
+    }
     let (client, progress) = (gateway.client.clone(), Arc::new(Mutex::new(Progress::default())));
     let latest = progress.clone();
     let run =
@@ -75,7 +80,12 @@ pub(crate) async fn empty(
     caller: &Caller,
     bucket: String,
     request: &Parts,
+    body: Body,
 ) -> Result<Response<Body>, Problem> {
+    // If a prefix in the body were ignored, all keys would be deleted.
+    if read_body(&gateway.budget, &request.headers, body, 0, "").await.is_err() {
+        return Err(Problem::invalid("this request takes no body: put the prefix into the URL"));
+    }
     let query = Query::parse(&request.uri, &["confirm", "prefix", "drop", "timeout"])?;
     let confirm = query.bytes("confirm").unwrap_or_default();
     let lines = steps(gateway, caller, parse(bucket, &query)?, confirm).await?.map(|step| {

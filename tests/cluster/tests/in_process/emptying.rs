@@ -129,6 +129,8 @@ async fn gateway_empties_after_a_confirmation() {
     for query in ["prefix=x", "confirm=bb"].into_iter().chain(wrong) {
         assert_eq!(delete(query).await.status, 400, "{query}");
     }
+    let in_body = request(gateway, "DELETE", "/v1/buckets/b?confirm=b", &[], "prefix=x").await;
+    assert_eq!(in_body.status, 400);
     let last = delete("confirm=b&prefix=x").await.json_lines().pop().unwrap();
     assert!(last["complete"] == true && last["deleted"] == 2, "{last}");
     assert!(is_absent(&client, "b", "x1").await && !is_absent(&client, "b", "y").await);
