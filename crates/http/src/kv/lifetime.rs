@@ -25,7 +25,8 @@ pub(crate) fn parse_ttl(text: &str) -> Result<Option<u64>, Problem> {
     if text == "none" {
         return Ok(None);
     }
-    match parse_duration(text).map(millis) {
+    // To the library `30M` is months, and to people minutes.
+    match parse_duration(text).filter(|_| !text.contains('M')).map(millis) {
         Some(ms) if Lifetime::ForMs(ms).check().is_ok() => Ok(Some(ms)),
         _ => Err(Problem::invalid(format!(
             "ttl is {text:?}: write a time from 1ms to 100 years, for example 30m or 7d, or none"
@@ -45,7 +46,7 @@ mod tests {
         assert_eq!(parse(None, Some(1 << 40)), Ok(Lifetime::UntilMs(1 << 40)));
         assert!(parse(None, Some(1_800_000_000)).is_err(), "seconds");
         let overflow = "18446744073709551615s 999999999ns 1ns";
-        for ttl in ["", "0", "-1", "1us", "101y", "soon", "18446744073709551615", overflow] {
+        for ttl in ["", "0", "-1", "1us", "30M", "101y", "soon", "18446744073709551615", overflow] {
             assert!(parse(Some(ttl), None).is_err(), "{ttl}");
         }
         assert!(parse(None, Some(u64::MAX)).is_err() && parse(Some("1s"), Some(7)).is_err());
