@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 use dynkv_admin::members::spec::{MemberError, check_address, split_address};
 use dynkv_client::ring::Member;
@@ -109,18 +110,19 @@ struct Start {
     https: HttpsFiles,
     /// Join the cluster if the node is not a member yet; to add several nodes at once, use `dyn
     /// cluster plan --join` instead
-    #[arg(long)]
-    join: bool,
+    #[arg(long, num_args = 0, default_missing_value = "true", hide_possible_values = true,
+        value_parser = BoolishValueParser::new())]
+    join: Option<bool>,
     /// The zone to join in [default: the zone `default`]
-    #[arg(long, value_name = "ZONE", requires = "join")]
+    #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
     /// The host to join on, if it runs several nodes: they fail together [default: a host of its
     /// own]
-    #[arg(long, value_name = "HOST", requires = "join")]
+    #[arg(long, value_name = "HOST")]
     host: Option<String>,
     /// The weight to join with, 1 to 100: the node's share of the data relative to others
     /// [default: 1]
-    #[arg(long, value_name = "WEIGHT", requires = "join")]
+    #[arg(long, value_name = "WEIGHT")]
     weight: Option<u32>,
     /// The most bytes of hints that the node keeps for others [default: 4 GiB]
     #[arg(long, value_name = "BYTES", value_parser = parse_size)]
@@ -187,6 +189,11 @@ impl Start {
             .listen
             .or(file.listen)
             .ok_or_else(|| missing("an address to listen on", "listen"))?;
+        let has_place = self.zone.is_some() || self.host.is_some() || self.weight.is_some();
+        if has_place && self.join.is_none() && !file.join {
+            let text = "--zone, --host and --weight apply only when the node joins: add --join";
+            return Err(CliError::Usage(text.into()));
+        }
         let zone = self.zone.or(file.zone).unwrap_or_default();
         let host = self.host.or(file.host);
         let weight = self.weight.or(file.weight).unwrap_or(1);
@@ -214,7 +221,7 @@ impl Start {
                 divide(&mut config, index as u16, count as u64)?;
             }
             let join = match id {
-                Some(id) if self.join || file.join => {
+                Some(id) if self.join.unwrap_or(file.join) => {
                     let address = config.advertise.clone().unwrap_or(config.listen.to_string());
                     // The nodes of a process are on one host, and this name is the same for all.
                     let shared = if count > 1 { split_address(&address).0 } else { "" };

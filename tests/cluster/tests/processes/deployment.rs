@@ -103,6 +103,30 @@ fn node_reads_variables_and_notifies_systemd() {
 }
 
 #[test]
+fn join_is_merged_like_other_settings() {
+    let dir = tempfile::tempdir().unwrap();
+    init(dir.path(), "shop 127.0.0.1").ok();
+    let seed = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let seed = seed.local_addr().unwrap().to_string();
+    let file = dir.path().join("shop/n1/node.toml");
+    let start = || {
+        let mut start = command(DYN, dir.path());
+        start.args(["node", "start", "--json", "--listen", "127.0.0.1:0", "--seed", &seed]);
+        start.args(["--http", "127.0.0.1:0", "--data-dir"]).arg(dir.path().join("data"));
+        // Only a node that wants to join refuses this weight.
+        start.env("DYN_CONFIG", &file).env("DYN_WEIGHT", "0");
+        start
+    };
+    run(&mut start()).fails(2, "add --join");
+    run(start().arg("--join").env("DYN_JOIN", "false")).fails(2, "weight");
+    fs::write(&file, format!("join = true\n{}", fs::read_to_string(&file).unwrap())).unwrap();
+    let refused = run(&mut start());
+    refused.fails(2, "weight");
+    assert!(!refused.stderr.contains("--join"), "{refused:?}");
+    Process::start(start().env("DYN_JOIN", "false")).wait_for("\"waiting\"");
+}
+
+#[test]
 fn data_and_snapshots_are_private() {
     let mut fleet = Fleet::start();
     fleet.run(&["snapshot", "create", "s"]).ok();
