@@ -49,7 +49,7 @@ impl Room {
             && self.exported_ttls_ms.get(bucket) == Some(&ttl_ms)
         {
             output::note(format_args!(
-                "bucket {bucket}: removing ttl={} until the import ends, because it has maps",
+                "bucket {bucket}: removing ttl={} until the import ends, because it has maps; values that others put meanwhile without a ttl will not expire",
                 text::ttl(Some(ttl_ms))
             ));
             self.removed_ttls_ms.lock().await.insert(bucket.clone(), ttl_ms);
