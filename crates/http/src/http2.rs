@@ -25,6 +25,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::drain::drained;
 use crate::limits::{HEAD_BYTES_MAX, HEAD_TIME, Part, STALL_TIME};
 
 /// The first bytes of a connection.
@@ -175,12 +176,12 @@ pub(crate) async fn serve<S, E>(
     mut stopped: watch::Receiver<()>,
 ) -> hyper::Result<()>
 where
-    S: Service<Request<Incoming>, Response = Response<Body>, Error = E>,
+    S: Service<Request<Body>, Response = Response<Body>, Error = E>,
     S::Future: Send + 'static,
     E: Into<Box<dyn std::error::Error + Send + Sync>> + 'static,
 {
-    let service = service_fn(move |request| {
-        let response = service.call(request);
+    let service = service_fn(move |request: Request<Incoming>| {
+        let response = service.call(request.map(drained));
         async { response.await.map(Pieces::of) }
     });
     let requests = Requests { crashes, begun: Arc::default(), running: Arc::default() };
@@ -242,11 +243,11 @@ mod tests {
         let (client, server) = duplex(1 << 16);
         let (stopping, stopped) = watch::channel(());
         let budget = budget.clone();
-        let service = service_fn(move |request: Request<Incoming>| {
+        let service = service_fn(move |request: Request<Body>| {
             let budget = budget.clone();
             async move {
                 let (head, body) = request.into_parts();
-                drop(read_body(&budget, &head.headers, Body::new(body), 1 << 10, "").await);
+                drop(read_body(&budget, &head.headers, body, 1 << 10, "").await);
                 let part = budget.reserve(ANSWER_BYTES).await.unwrap();
                 let mut response = Response::new(Body::from(vec![7; ANSWER_BYTES]));
                 response.extensions_mut().insert(Part::from(part));
@@ -297,6 +298,30 @@ mod tests {
                 .unwrap();
         tokio::spawn(connection);
         timeout(3 * HEAD_TIME, served).await.unwrap().unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn early_answer_resets_only_a_body_that_does_not_end() {
+        const HEADERS: u8 = 1;
+        const RST_STREAM: u8 = 3;
+        for (last_frame, is_reset) in [(&b"\0\0\x01\0\x01\0\0\0\x01v"[..], false), (b"", true)] {
+            let (mut client, server) = duplex(1 << 16);
+            let (_stopping, stopped) = watch::channel(());
+            let refuse = service_fn(|_| async { Ok::<_, Infallible>(Response::default()) });
+            tokio::spawn(serve(Counter::default(), refuse, server, stopped));
+            // Settings, and the head of a POST.
+            let head = b"\0\0\0\x04\0\0\0\0\0\0\0\x06\x01\x04\0\0\0\x01\x83\x86\x84\x41\x01a";
+            client.write_all(&[PREFACE, head].concat()).await.unwrap();
+            sleep(Duration::from_millis(100)).await;
+            client.write_all(last_frame).await.unwrap();
+            let (mut bytes, mut kinds) = (Vec::new(), Vec::new());
+            timeout(Duration::from_secs(5), client.read_to_end(&mut bytes)).await.unwrap_err();
+            while let [_, high, low, kind, ..] = bytes[..] {
+                kinds.push(kind);
+                bytes.drain(..9 + usize::from(u16::from_be_bytes([high, low])));
+            }
+            assert_eq!((kinds.contains(&HEADERS), kinds.contains(&RST_STREAM)), (true, is_reset));
+        }
     }
 
     /// The beginning of a connection, with frames that fit or do not fit together.

@@ -7,6 +7,7 @@ mod address;
 mod admin;
 mod console;
 mod cors;
+mod drain;
 mod gateway;
 pub mod grpc;
 mod headers;

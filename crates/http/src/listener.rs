@@ -287,14 +287,17 @@ async fn serve_requests(
     caller: Caller,
     stopped: watch::Receiver<()>,
 ) {
-    let service = service_fn(move |mut request: Request<Incoming>| {
+    let answer = move |mut request: Request<Body>| {
         request.extensions_mut().insert(caller.clone());
         router.call(request)
-    });
+    };
     let crashes = gateway.0.metrics.crashes.clone();
     let ended = match is_http2 {
-        true => http2::serve(crashes, service, stream, stopped).await,
-        false => serve_http1(service, stream, stopped).await,
+        true => http2::serve(crashes, service_fn(answer), stream, stopped).await,
+        false => {
+            let service = service_fn(|request: Request<Incoming>| answer(request.map(Body::new)));
+            serve_http1(service, stream, stopped).await
+        }
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "an HTTP connection ended early");
