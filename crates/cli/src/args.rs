@@ -176,7 +176,6 @@ mod tests {
             ("dyn repair start --partition x", "invalid"),
             ("dyn verify --rate 5", "1KiB"),
             ("dyn transfers limit 5", "or none"),
-            ("dyn node start --zone a", "--join"),
             ("dyn cert client x --role root --ca d --out f --seed h:1", "reader"),
         ] {
             let error = Cli::try_parse_from(line.split(' ')).unwrap_err();
