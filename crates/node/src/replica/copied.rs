@@ -75,7 +75,7 @@ impl Replica {
             let mut refused = None;
             for (at, incoming, conflict) in records {
                 let new_puts: Vec<_> = incoming.puts().collect();
-                match replica.merge_within(tx, &at, incoming, conflict) {
+                match replica.merge_within(tx, &at, incoming, conflict, Ok(())) {
                     Ok(change) => {
                         puts.extend(new_puts);
                         changes.extend(change);

@@ -28,14 +28,14 @@ impl Replica {
         durability: Durability,
         done: impl FnOnce(Result<u64, MergeError>) + Send + 'static,
     ) -> Result<(), StorageError> {
-        self.check_space(&incoming, Purpose::NewValue)?;
+        let space = self.check_space(&incoming, Purpose::NewValue);
         let (replica, at, partition) = (self.clone(), key.at(), key.partition.0);
         let apply: Apply = Box::new(move |tx| {
             let new_puts: Vec<_> = incoming.puts().collect();
             // Taken within the transaction: a read after the seal must see all writes that were
             // acknowledged at the old epoch.
             let epoch = replica.configurations.serving_writes(partition);
-            let change = match replica.merge_within(tx, &at, incoming, conflict) {
+            let change = match replica.merge_within(tx, &at, incoming, conflict, space) {
                 Ok(change) => change,
                 Err(error) => {
                     if matches!(error, MergeError::Storage(StorageError::Damaged { .. })) {
@@ -76,12 +76,15 @@ impl Replica {
         written.await.unwrap_or(Err(StorageError::Closed.into()))
     }
 
+    /// A lack of `space` refuses only a state that adds something. Otherwise the hints for values
+    /// that a full store has got by a repair would wait for ever.
     pub(super) fn merge_within(
         &self,
         tx: &mut Transaction<'_>,
         at: &RecordAt,
         incoming: Incoming,
         conflict: Conflict,
+        space: Result<(), StorageError>,
     ) -> Result<Option<TreeChange>, MergeError> {
         self.check_partition_held(&at.record)?;
         self.check_marks(&at.record, &incoming)?;
@@ -91,6 +94,7 @@ impl Replica {
             self.metrics.replica_writes_unchanged.inc();
             return Ok(None);
         };
+        space?;
         let old = state_before.as_ref().map(digest).transpose()?;
         Ok(Some(self.trees.put_record(tx, at, old, &record, garbage)?))
     }

@@ -100,8 +100,9 @@ fn full_store_does_not_hold_up_a_refill() {
     for key in 0..47 {
         fs::write(fleet.path(&format!("large/{key}")), vec![7; 1 << 20]).unwrap();
     }
-    fleet.run(&["import", &fleet.text("large"), "--bucket", "large"]).ok();
+    // So the values also come as hints, the last of them when the store is full.
     fleet.kill(2);
+    fleet.run(&["import", &fleet.text("large"), "--bucket", "large"]).ok();
     fleet.start_node_with(2, "127.0.0.1:0", &["--memory-bytes", "134217728"]);
     fleet.process(2).wait_for("serving");
     fleet.write_cluster_file();
