@@ -8,7 +8,6 @@ mod commands;
 mod compat;
 mod connection;
 mod daemon;
-mod data_args;
 mod dev;
 mod error;
 mod exit;

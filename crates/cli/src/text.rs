@@ -62,7 +62,7 @@ pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
 
 /// Reads `500ms`, `5s`, `2m`, `1d` or plain seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    match crate::typed::parse_time(text, Duration::from_secs(1)) {
+    match dynkv_client::typed::parse_time(text, Duration::from_secs(1)) {
         Some(time) if time >= Duration::from_millis(1) && time <= DAY => Ok(time),
         _ => Err("write a time from 1ms to 1d, for example 500ms, 5s or 2m".into()),
     }

@@ -1,7 +1,6 @@
-//! Sizes, times and paths as people type them, in options and in files.
+//! Sizes and paths as people type them, in options and in files.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::builder::{PathBufValueParser, TypedValueParser};
@@ -14,18 +13,6 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
         // The library saturates.
         Ok(ByteSize(bytes)) if bytes < u64::MAX || text.parse() == Ok(bytes) => Ok(bytes),
         _ => Err("write a size, for example 256MiB, 1.5GB or 4096".into()),
-    }
-}
-
-/// Reads `90s`, `1h 30m` or `7d`. A whole number without a unit counts in `plain`.
-pub(crate) fn parse_time(text: &str, plain: Duration) -> Option<Duration> {
-    match text.trim().parse() {
-        Ok(number) => plain.checked_mul(number),
-        // To the library these are months, and to people minutes or millions.
-        Err(_) if text.contains('M') => None,
-        // It panics if the parts add up to exactly 2^64 seconds, which takes more digits.
-        Err(_) if text.bytes().filter(u8::is_ascii_digit).count() > 18 => None,
-        Err(_) => humantime::parse_duration(text.trim()).ok(),
     }
 }
 
@@ -67,15 +54,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_and_times_have_units_or_none() {
+    fn sizes_have_units_or_none() {
         for (text, bytes) in [("0", 0), ("4096", 4096), ("256Mi", 256 << 20), (" 1.5 kB", 1500)] {
             assert_eq!(parse_size(text), Ok(bytes), "{text}");
         }
         for text in ["", "MiB", "-1", "1.5", "1,5GB", "99999999EiB", "1h"] {
             assert!(parse_size(text).is_err(), "{text}");
         }
-        let seconds = |text| parse_time(text, Duration::from_secs(60)).map(|time| time.as_secs());
-        assert_eq!(["2", "90s", "1h 30m", "1.5h"].map(seconds), [120, 90, 5400, 5400].map(Some));
-        assert_eq!(["", "5M", "-1", "1.5", "1MiB"].map(seconds), [None; 5]);
     }
 }

@@ -8,6 +8,7 @@
 //! - **Change without merge code**: [`Client::update`], [`Client::change`], [`Fetched::map`].
 //! - **Follow changes**: [`Client::watch`].
 //! - **Pass on what was read**: [`Context`].
+//! - **Read what people type**: [`typed`] has times, lifetimes and tags.
 //! - **Handle failures**: [`Error`], and [`Trace`] to see why a request takes long.
 //! - **Operate a cluster**: [`ClusterView`], and the other methods of [`Client`], from
 //!   [`Client::status`] on. The `dyn` command line uses them.
@@ -45,6 +46,7 @@ mod request;
 pub mod text_file;
 mod trace;
 mod transfers;
+pub mod typed;
 mod update;
 mod view;
 mod watch;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::http::Uri;
 use bytes::Bytes;
 use dynkv_client::proto::check_bucket_name;
+use dynkv_client::typed::parse_time;
 use percent_encoding::percent_decode_str;
 
 use crate::problem::Problem;
@@ -43,15 +44,6 @@ pub(crate) fn parse_bucket(text: &str) -> Result<String, Problem> {
     Ok(bucket.into_owned())
 }
 
-/// Reads `500ms`, `1h 30m` or plain seconds.
-pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
-    // humantime panics if the parts add up to exactly 2^64 seconds, which takes more digits.
-    if text.bytes().filter(u8::is_ascii_digit).count() > 18 {
-        return None;
-    }
-    text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text)).ok()
-}
-
 /// The parameters behind the question mark.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Query(Vec<(String, Vec<u8>)>);
@@ -88,9 +80,14 @@ impl Query {
         self.bytes(name).map(|value| String::from_utf8_lossy(value).into_owned())
     }
 
-    /// Whether a parameter is given, and not `false`.
-    pub(crate) fn is_set(&self, name: &str) -> bool {
-        self.bytes(name).is_some_and(|value| value != b"false" && value != b"0")
+    /// Reads a parameter that is true or false, in any case. Its name alone means true.
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
+        let Some(text) = self.text(name) else { return Ok(false) };
+        match text.to_ascii_lowercase().as_str() {
+            "" | "true" | "1" | "yes" | "on" => Ok(true),
+            "false" | "0" | "no" | "off" => Ok(false),
+            _ => Err(Problem::invalid(format!("{name} is {text:?}: write true or false"))),
+        }
     }
 
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Problem> {
@@ -103,7 +100,7 @@ impl Query {
     /// Reads `500ms`, `5s` or plain seconds.
     pub(crate) fn duration(&self, name: &str) -> Result<Option<Duration>, Problem> {
         let Some(text) = self.text(name) else { return Ok(None) };
-        match parse_duration(&text) {
+        match parse_time(&text, Duration::from_secs(1)) {
             Some(time) if time >= Duration::from_millis(1) && time <= TIME_MAX => Ok(Some(time)),
             _ => Err(Problem::invalid(format!(
                 "{name} is {text:?}: write a time from 1ms to 60s, for example 500ms or 30s"
@@ -139,7 +136,10 @@ mod tests {
         assert!(query("r=300").unwrap().number::<u8>("r").is_err());
         assert!(query("R=2").is_err() && query("r=1&r=2").is_err());
         assert_eq!(query("t=a%2Bb+c").unwrap().bytes("t"), Some(&b"a+b c"[..]));
-        assert!(query("t").unwrap().is_set("t") && !query("t=false").unwrap().is_set("t"));
+        let flag = |text| query(text).unwrap().flag("t").ok();
+        assert_eq!(["t", "t=True", "t=1", "t=on"].map(flag), [Some(true); 4]);
+        assert_eq!(["r=1", "t=False", "t=0", "t=no"].map(flag), [Some(false); 4]);
+        assert_eq!(["t=None", "t=null", "t=2"].map(flag), [None; 3]);
         let time = |text: &str| query(&format!("t={text}")).unwrap().duration("t").ok().flatten();
         assert_eq!(time("500ms"), Some(Duration::from_millis(500)));
         assert_eq!(time("30"), Some(Duration::from_secs(30)));

@@ -8,7 +8,7 @@ use axum::http::header::{
     IF_NONE_MATCH, TRANSFER_ENCODING,
 };
 use dynkv_client::proto::{ChangeId, ContextToken, Digest, PutId, value_hash};
-use dynkv_client::{Context, Sibling};
+use dynkv_client::{Context, Sibling, typed};
 
 use crate::problem::Problem;
 
@@ -135,25 +135,19 @@ pub(crate) fn write_id(headers: &HeaderMap) -> Result<Option<WriteId>, Problem> 
     }
 }
 
-/// Reads 32 hexadecimal digits, also with the hyphens of a UUID.
+/// Reads the id of a write, which has the form of a tag.
 pub(crate) fn parse_id(text: &str) -> Result<PutId, Problem> {
-    let digits: String = text.trim_matches('"').chars().filter(|c| *c != '-').collect();
-    let is_id = digits.len() == 32 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    match u128::from_str_radix(&digits, 16) {
-        Ok(id) if is_id => Ok(PutId(id)),
-        _ => Err(Problem::invalid(
+    typed::parse_tag(text).map(|digits| PutId(digits.0)).map_err(|_| {
+        Problem::invalid(
             "the id of a write has 32 hexadecimal digits: use the one of the answer, or a random UUID",
-        )),
-    }
+        )
+    })
 }
 
 /// Reads the `tag` of a read or a write.
 pub(crate) fn parse_tag(text: &str) -> Result<Digest, Problem> {
-    parse_id(text).map(|id| Digest(id.0)).map_err(|_| {
-        Problem::invalid(
-            "if_tag has 32 hexadecimal digits: use the `tag` of a read, or 32 zeros for an absent \
-             key; an ETag belongs in If-Match",
-        )
+    typed::parse_tag(text).map_err(|advice| {
+        Problem::invalid(format!("if_tag is no tag: {advice}; an ETag belongs in If-Match"))
     })
 }
 

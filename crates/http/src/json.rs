@@ -115,7 +115,7 @@ fn sibling(sibling: &Sibling) -> Value {
 }
 
 /// A string without its quotes, or any other value as JSON.
-pub(crate) fn plain_text(value: &Value) -> String {
+pub fn plain_text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

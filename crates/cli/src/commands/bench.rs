@@ -279,7 +279,7 @@ fn parse_number(text: &str, range: std::ops::RangeInclusive<f64>) -> Result<f64,
 
 /// Reads seconds, or a time with its unit.
 fn parse_time(text: &str, least_s: f64) -> Result<Duration, String> {
-    let with_unit = crate::typed::parse_time(text, Duration::from_secs(1));
+    let with_unit = dynkv_client::typed::parse_time(text, Duration::from_secs(1));
     let seconds = with_unit.map_or_else(|| text.to_owned(), |time| time.as_secs_f64().to_string());
     parse_number(&seconds, least_s..=86_400.0).map(Duration::from_secs_f64)
 }

@@ -8,15 +8,15 @@ use dynkv_client::proto::{
     BucketChange, BucketProperties, BucketTtl, Buckets, Feature, FeatureDisabled, Lifetime,
     check_bucket_name,
 };
+use dynkv_client::typed::{parse_time, parse_ttl};
 use serde_json::{Map, Value};
 
 use crate::commands::empty::{Deletion, Empty};
 use crate::connection::{Connection, block_on};
-use crate::data_args::parse_ttl;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::wait_until_known;
-use crate::typed::{parse_size, parse_time};
+use crate::typed::parse_size;
 use crate::{json, output, text};
 
 /// Show and set the properties of buckets; empty and drop them

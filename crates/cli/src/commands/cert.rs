@@ -9,6 +9,7 @@ use dynkv_client::ClusterFile;
 use dynkv_client::net::certs::{CertificateAuthority, Validity, cluster_of_ca, hosts_of};
 use dynkv_client::net::{PeerName, Role};
 use dynkv_client::ring::NodeId;
+use dynkv_client::typed::parse_time;
 
 use crate::authority::{ca_paths, load_ca, save_ca};
 use crate::commands::revoke::Revoke;
@@ -17,7 +18,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access, refuse_existing};
 use crate::output;
-use crate::typed::{parse_time, place_parser};
+use crate::typed::place_parser;
 
 /// A hundred years. Certificates cannot express much more.
 const DAYS_MAX: u32 = 36_500;

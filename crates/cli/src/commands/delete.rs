@@ -3,11 +3,11 @@
 use clap::Args;
 use dynkv_client::Context;
 use dynkv_client::proto::Digest;
+use dynkv_client::typed::parse_tag;
 
 use crate::address::Address;
 use crate::commands::put::{note_duplicate, read_current};
 use crate::connection::{Connection, block_on};
-use crate::data_args::parse_tag;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::quorum::{WriteQuorum, with_quorum};

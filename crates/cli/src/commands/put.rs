@@ -2,11 +2,11 @@
 
 use clap::Args;
 use dynkv_client::proto::{Digest, Lifetime};
+use dynkv_client::typed::{parse_tag, parse_ttl};
 use dynkv_client::{Client, Context, Fetched, Trace};
 
 use crate::address::Address;
 use crate::connection::{Connection, block_on};
-use crate::data_args::{parse_tag, parse_ttl};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::quorum::{WriteQuorum, with_quorum};

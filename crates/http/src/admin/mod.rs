@@ -40,7 +40,7 @@ pub(crate) async fn locate(
         (None, Some(key @ [_, ..])) => Bytes::copy_from_slice(key),
         _ => return Err(Problem::invalid("give one key: write /v1/locate/BUCKET/KEY")),
     };
-    let report = Report::Locate { bucket, key, versions: query.is_set("versions") };
+    let report = Report::Locate { bucket, key, versions: query.flag("versions")? };
     Ok(json_response(&make_report(gateway, report).await?))
 }
 

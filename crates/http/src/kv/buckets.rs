@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::http::Response;
 use axum::http::request::Parts;
 use dynkv_admin::nodes::{answer_time, late_after_change};
-use dynkv_client::proto::{BucketChange, BucketTtl, Outcome};
+use dynkv_client::proto::{BucketChange, BucketTtl, Lifetime, Outcome};
 use serde_json::{Map, Value, json};
 
 use crate::address::Query;
@@ -99,11 +99,12 @@ fn parse_change(bucket: &str, body: &[u8]) -> Result<(BucketChange, Option<Bucke
                 return Err(Problem::invalid("give either ttl or ttl_ms"));
             }
             "ttl" | "ttl_ms" => {
-                let ttl_ms = match (name.as_str(), value) {
-                    (_, Value::Null) => None,
-                    ("ttl", _) => lifetime::parse_ttl(&text)?,
-                    _ => lifetime::parse_ttl(&format!("{text}ms"))?,
+                let lifetime = match (name.as_str(), value) {
+                    (_, Value::Null) => Lifetime::Unlimited,
+                    ("ttl", _) => lifetime::parse(Some(&text), None, None)?,
+                    _ => lifetime::parse(None, Some(&text), None)?,
                 };
+                let ttl_ms = if let Lifetime::ForMs(ms) = lifetime { Some(ms) } else { None };
                 ttl = Some(BucketTtl { bucket: bucket.to_owned(), ttl_ms });
             }
             name => {

@@ -114,9 +114,8 @@ fn parse(bucket: String, query: &Query) -> Result<Emptying, Problem> {
         prefix => prefix.unwrap_or_default().into(),
     };
     emptying.drops = match query.bytes("drop") {
-        None | Some(b"false") => false,
-        Some(b"true") => true,
-        Some(_) => return Err(Problem::invalid("drop is neither true nor false")),
+        Some([]) => return Err(Problem::invalid("drop is empty: write true or false")),
+        _ => query.flag("drop")?,
     };
     emptying.timeout = query.duration("timeout")?.unwrap_or(emptying.timeout);
     Ok(emptying)

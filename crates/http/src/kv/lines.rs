@@ -17,7 +17,7 @@ use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
 use dynkv_client::proto::{DEFAULT_BUCKET, Lifetime, VALUE_BYTES_MAX, check_bucket_name};
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Number, Value, json};
 use tokio::time::timeout;
 
 use crate::access::Caller;
@@ -56,7 +56,7 @@ struct Line {
     put_id: Option<String>,
     idempotency_key: Option<String>,
     ttl: Option<Value>,
-    expires_ms: Option<u64>,
+    expires_ms: Option<Number>,
     if_tag: Option<String>,
     r: Option<u8>,
     pr: Option<u8>,
@@ -94,7 +94,8 @@ fn parse(line: &[u8]) -> Result<Operation, Problem> {
         Problem::invalid("the operation has no op: write \"op\": \"get\", \"put\" or \"delete\"")
     })?;
     let ttl = line.ttl.as_ref().map(json::plain_text);
-    let lifetime = lifetime::parse(ttl.as_deref(), line.expires_ms)?;
+    let expires_ms = line.expires_ms.as_ref().map(Number::to_string);
+    let lifetime = lifetime::parse(ttl.as_deref(), None, expires_ms.as_deref())?;
     if op != Op::Put && lifetime != Lifetime::OfBucket {
         return Err(Problem::invalid("only a put has ttl or expires_ms"));
     }

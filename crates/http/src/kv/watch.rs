@@ -30,7 +30,7 @@ pub(crate) async fn watch(
     let query = Query::parse(&request.uri, &["prefix", "cursor", "skip_existing"])?;
     let prefix = Bytes::copy_from_slice(query.bytes("prefix").unwrap_or_default());
     let mut watch = gateway.client.watch(&bucket).prefix(prefix);
-    if query.is_set("skip_existing") {
+    if query.flag("skip_existing")? {
         watch = watch.skip_existing();
     }
     // A browser reconnects with the same URL, so the header is the later of the two.

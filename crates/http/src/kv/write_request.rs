@@ -25,7 +25,8 @@ pub(crate) async fn put(
     let known = ["w", "dw", "pw", "timeout", "blind", "if_tag", "ttl", "expires_ms"];
     let query = Query::parse(&request.uri, &known)?;
     let mut write = of_request(address, request, &query)?;
-    let lifetime = lifetime::parse(query.text("ttl").as_deref(), query.number("expires_ms")?)?;
+    let (ttl, expires_ms) = (query.text("ttl"), query.text("expires_ms"));
+    let lifetime = lifetime::parse(ttl.as_deref(), None, expires_ms.as_deref())?;
     let content_type = headers::text(&request.headers, &CONTENT_TYPE)?.unwrap_or_default();
     // curl sends this type with every body, unless told otherwise.
     let content_type = if content_type == FORM { "" } else { content_type };
@@ -53,7 +54,7 @@ fn of_request(address: Address, request: &Parts, query: &Query) -> Result<Write,
         address,
         value: None,
         context: headers::context(&request.headers)?,
-        blind: query.is_set("blind"),
+        blind: query.flag("blind")?,
         id: headers::write_id(&request.headers)?,
         condition: Condition::of(&request.headers)?,
         if_tag: query.text("if_tag").as_deref().map(headers::parse_tag).transpose()?,

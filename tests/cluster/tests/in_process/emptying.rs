@@ -125,7 +125,7 @@ async fn gateway_empties_after_a_confirmation() {
     let delete = async |query: &str| {
         request(gateway, "DELETE", &format!("/v1/buckets/b?{query}"), &[], "").await
     };
-    let wrong = ["confirm=b&prefix=", "confirm=b&prefix=x&drop=true", "confirm=b&drop=no"];
+    let wrong = ["confirm=b&prefix=", "confirm=b&prefix=x&drop=true", "confirm=b&drop=maybe"];
     for query in ["prefix=x", "confirm=bb"].into_iter().chain(wrong) {
         assert_eq!(delete(query).await.status, 400, "{query}");
     }
