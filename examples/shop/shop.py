@@ -20,7 +20,6 @@ carts = store.bucket("shop-carts")
 app = Flask(__name__)
 app.session_interface = DynkvSessions(store, float(os.environ.get("SHOP_SESSION_S", "1800")))
 app.config.update(
-    # Below the bucket's grace period of a day, after which the store forgets a logout.
     PERMANENT_SESSION_LIFETIME=timedelta(hours=12),
     SESSION_COOKIE_SAMESITE="Lax",
     MAX_CONTENT_LENGTH=1 << 20,

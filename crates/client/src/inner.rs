@@ -11,6 +11,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::Options;
+use crate::clock::Told;
 use crate::health::Health;
 use crate::pool::Pool;
 use crate::redirects::Redirects;
@@ -34,8 +35,8 @@ pub(crate) struct Inner {
     pub(crate) refresh_cause: Mutex<Option<(Digest, Instant)>>,
     pub(crate) health: Mutex<Health>,
     pub(crate) redirects: Mutex<Redirects>,
-    /// The time of the cluster in milliseconds since 1970, and when a node has told it.
-    pub(crate) clock: Mutex<Option<(u64, Instant)>>,
+    /// What nodes have said about the time.
+    pub(crate) told: Mutex<Told>,
     /// Whether `Client::close` was called. Ends watches, which would otherwise keep trying.
     pub(crate) is_closed: AtomicBool,
     random: Mutex<StdRng>,
@@ -67,7 +68,7 @@ impl Inner {
             refresh_cause: Mutex::default(),
             health: Mutex::default(),
             redirects: Mutex::default(),
-            clock: Mutex::default(),
+            told: Mutex::default(),
             is_closed: AtomicBool::new(false),
             random: Mutex::new(random),
             refresher: OnceLock::new(),

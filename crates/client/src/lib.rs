@@ -21,6 +21,7 @@ mod attempts;
 mod backup;
 mod call;
 mod client;
+mod clock;
 mod cluster_file;
 mod compat;
 mod context;

@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{
-    ChangeId, Clock, ClockReply, Digest, Element, FailureCode, Feature, Frame, Hops, Outcome,
-};
+use dynkv_proto::{ChangeId, Element, FailureCode, Feature, Frame, Hops, Outcome};
 use dynkv_ring::{PartitionId, Position};
 use tokio::time::Instant;
 
@@ -19,11 +17,8 @@ use crate::attempts::{Attempts, RetryPolicy};
 use crate::client::deadline;
 use crate::inner::Inner;
 use crate::key::check_key;
-use crate::request::{Answer, Routing, Target, read_reply};
+use crate::request::{Routing, Target};
 use crate::{Error, Get, MapContext, Stored, put};
-
-/// How long the client counts on from the time that a node has told it.
-const CLOCK_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// A change of a map or a set, created by [`Client::change`](crate::Client::change). Await it to
 /// send it.
@@ -187,9 +182,14 @@ impl ChangeMap {
         }
         let id = match self.id {
             Some(id) => id,
-            None => self.inner.new_change_id(self.partition(), deadline).await?,
+            None => self.new_id(deadline).await?,
         };
         Ok(*self.id.insert(id))
+    }
+
+    async fn new_id(&self, deadline: Instant) -> Result<ChangeId, Error> {
+        let now_ms = self.inner.clock(self.partition(), deadline).await?.now_ms;
+        Ok(ChangeId::new(now_ms, self.inner.new_put_id().0))
     }
 
     fn partition(&self) -> PartitionId {
@@ -204,12 +204,12 @@ impl ChangeMap {
         })?;
         match self.send(id, deadline).await {
             Err(error) if error.code() == Some(FailureCode::ChangeTime) => {
-                *self.inner.clock.lock() = None;
+                self.inner.told.lock().clear();
                 // A second id is safe only if the first one has certainly had no effect.
                 if !owns_id || error.outcome() == Outcome::Unknown {
                     return Err(error);
                 }
-                let id = self.inner.new_change_id(self.partition(), deadline).await?;
+                let id = self.new_id(deadline).await?;
                 self.send(id, deadline).await
             }
             sent => sent,
@@ -219,6 +219,8 @@ impl ChangeMap {
     async fn send(&self, id: ChangeId, deadline: Instant) -> Result<Stored, Error> {
         let is_replaced = |field: &str| self.clears || self.replaced.contains(field);
         let covered = self.context.as_ref().map(|seen| seen.0.covering(is_replaced));
+        let seen = self.context.as_ref().filter(|_| !self.clears);
+        let body = seen.map(|seen| seen.0.replacing(&self.replaced).encode()).unwrap_or_default();
         let routing = Routing {
             target: Target::Partition(self.partition()),
             preferred: covered.as_ref().and_then(|token| token.fastest),
@@ -241,7 +243,7 @@ impl ChangeMap {
         };
         let request = |timeout_ms, _: &Attempts| {
             message.timeout_ms = timeout_ms;
-            Frame::new(&message, Bytes::new())
+            Frame::new(&message, body.clone())
         };
         match self.inner.call(routing, request, put::read).await {
             Ok(stored) => Ok(Stored { put_id: id.into(), ..stored }),
@@ -252,38 +254,6 @@ impl ChangeMap {
     /// The outcome of a retry stays unknown: the change that it repeats may have been carried out.
     fn failed(&self, error: Error, id: ChangeId) -> Error {
         if self.retry { error.after_unknown() } else { error }.with_put_id(id.into())
-    }
-}
-
-impl Inner {
-    /// A new id with the time of the cluster. The clock of this host may be wrong.
-    async fn new_change_id(
-        &self,
-        partition: PartitionId,
-        deadline: Instant,
-    ) -> Result<ChangeId, Error> {
-        let known = self.clock.lock().filter(|(_, at)| at.elapsed() < CLOCK_AGE_MAX);
-        let (told_ms, at) = match known {
-            Some(known) => known,
-            None => {
-                let routing = Routing {
-                    target: Target::Any,
-                    preferred: None,
-                    retry: RetryPolicy::Read,
-                    class: Class::Foreground,
-                    deadline,
-                    trace: None,
-                };
-                let frame = Frame::new(&Clock { partition: partition.0 }, Bytes::new());
-                let read = |frame: &Frame| {
-                    Ok(Answer::new(read_reply::<ClockReply>(frame)?.now_ms, Digest::default()))
-                };
-                let told_ms = self.call(routing, |_, _: &Attempts| frame.clone(), read).await?;
-                *self.clock.lock().insert((told_ms, Instant::now()))
-            }
-        };
-        let now_ms = told_ms.saturating_add(at.elapsed().as_millis() as u64);
-        Ok(ChangeId::new(now_ms, self.new_put_id().0))
     }
 }
 

@@ -155,6 +155,7 @@ function keyList() {
         { "aria-live": "polite" },
         h("h3", {}, `Bucket ${printable(bucket)}`),
         view.bucket.ttl_ms && h("p", {}, `By default, ${bucketTtl(view.bucket)}.`),
+        view.bucket.delete_wins && h("p", {}, "A delete wins over concurrent writes."),
         h(
             "p",
             { class: "soft" },

@@ -187,16 +187,18 @@ pub fn bucket(name: &str, properties: &BucketProperties) -> Value {
     })
 }
 
-/// Like [`bucket`], with the default lifetime of values: `ttl_ms`, null if there is none.
+/// Like [`bucket`], with `delete_wins` and the default lifetime: `ttl_ms`, null if there is none.
 pub fn bucket_with_ttl(name: &str, buckets: &Buckets) -> Value {
-    merged(bucket(name, buckets.get(name)), json!({"ttl_ms": buckets.ttl_ms(name)}))
+    let more = json!({"ttl_ms": buckets.ttl_ms(name), "delete_wins": buckets.delete_wins(name)});
+    merged(bucket(name, buckets.get(name)), more)
 }
 
 /// The buckets that contain keys or have properties of their own: `dyn bucket list --json`.
 pub fn buckets(found: &BucketNames, properties: &Buckets) -> Vec<Value> {
     let mut names = found.buckets.clone();
     let set = properties.iter().map(|(name, _)| name).filter(|name| properties.is_set(name));
-    names.extend(set.chain(properties.ttls_ms().map(|(name, _)| name)).map(str::to_owned));
+    let with_ttl = properties.ttls_ms().map(|(name, _)| name);
+    names.extend(set.chain(with_ttl).chain(properties.with_delete_wins()).map(str::to_owned));
     let has_keys = |name| json!({"has_keys": found.buckets.contains(name)});
     names.iter().map(|name| merged(bucket_with_ttl(name, properties), has_keys(name))).collect()
 }

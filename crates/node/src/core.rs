@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::{
     background::{Background, Work},
     cluster::{Cluster, configurations::Configurations},
-    data_dir::{DataDir, FORMAT},
+    data_dir::{DataDir, FORMAT, FORMAT_OF_DATA},
     env::Env,
     metrics::{Metrics, UnusualKeys},
     peers::{Peers, clocks::ClusterTime, expiry_warnings, gossip::GossipState},
@@ -87,16 +87,18 @@ impl Core {
         if view.recoveries != Recoveries::default() {
             noted = dir.note_recovery(disk);
         }
-        if view.features.is_enabled(Feature::Data) {
-            noted = noted.and_then(|()| dir.raise_format(FORMAT, dir.disk));
+        for (feature, format) in [(Feature::Data, FORMAT_OF_DATA), (Feature::DeleteWins, FORMAT)] {
+            if view.features.is_enabled(feature) {
+                noted = noted.and_then(|()| dir.raise_format(format, dir.disk));
+            }
         }
         if let Err(error) = noted {
             tracing::warn!(%error, "the format was not noted in the data directory");
         }
     }
 
-    /// The time of the cluster. `None` until this node has heard the clock of another member,
-    /// unless it is the only one.
+    /// The time of the cluster. `None` until this node has heard the clock of another machine,
+    /// unless all members run on this one.
     pub(crate) fn now(&self) -> Option<ClusterTime> {
         let own_ms = self.env.wall_ms();
         let own = ClusterTime { earliest_ms: own_ms, latest_ms: own_ms };
@@ -116,8 +118,7 @@ impl Core {
     /// By how many milliseconds this node's clock is ahead of those of most other members
     /// (negative: behind), if that is a problem.
     pub(crate) fn clock_error_ms(&self) -> Option<i64> {
-        let view = self.cluster.view();
-        self.peers.clocks.error_ms(|node| view.membership.member(node).is_some())
+        self.peers.clocks.error_ms(self.env.wall_ms())
     }
 
     /// Warnings for operators about other foundings, and this node's clock and certificates.
@@ -131,7 +132,17 @@ impl Core {
         let clock = self.clock_warning().map(|text| Warning::new(WarningKind::Clock, text));
         let foundings = self.peers.other_foundings().into_iter();
         let foundings = foundings.map(|text| Warning::new(WarningKind::Other, text));
-        foundings.chain(clock).chain(certificates).collect()
+        foundings.chain(clock).chain(self.floor_warning()).chain(certificates).collect()
+    }
+
+    /// A floor in the future shows that all clocks were ahead during garbage collection.
+    fn floor_warning(&self) -> Option<Warning> {
+        let ahead_ms = self.replica.marks.latest_floor_ms().checked_sub(self.now()?.latest_ms)?;
+        let text = format!(
+            "garbage collection has run while all clocks were ahead: for another {} s, some maps forget no changes, and values from that time expire late",
+            ahead_ms.div_ceil(1000)
+        );
+        Some(Warning::new(WarningKind::ClocksWereAhead, text))
     }
 
     /// What an operator should know about this node's clock.

@@ -24,8 +24,11 @@ use crate::{
     storage::{FjallStorage, problem::explain},
 };
 
-/// The latest format: that of a store that may have expiring values and maps.
-pub(crate) const FORMAT: u32 = 4;
+/// The latest format: that of a store that may have buckets in which a delete wins.
+pub(crate) const FORMAT: u32 = 5;
+
+/// The format of a store that may have expiring values and maps.
+pub(crate) const FORMAT_OF_DATA: u32 = 4;
 
 /// The format of an older store with blob files.
 pub(crate) const FORMAT_OF_BLOBS: u32 = 3;

@@ -162,6 +162,12 @@ bugs! {
     TimeOfOwnClock,
     /// A node that has heard no other clock trusts its own.
     TimeWithoutPeers,
+    /// A node that reaches itself through a seed gives its clock a second vote.
+    OwnClockIsSampled,
+    /// Each node of a machine gives its clock a vote.
+    ClockOfEachNode,
+    /// A change of a map covers the dead elements of all fields.
+    ChangeCoversOtherFields,
     /// A get shows expired values.
     ExpiredShown,
     /// Any home replica coordinates a conditional write.
@@ -224,4 +230,8 @@ bugs! {
     YoungChangesForgotten,
     /// A delete is collected while a concurrent value with a lifetime lives.
     ConcurrentDeleteForgotten,
+    /// After a key was collected, its lives are numbered from 0 again.
+    LifeBelowFloor,
+    /// A put is accepted although the delete of what it has read was collected.
+    EditOutlivesCollectedDelete,
 }

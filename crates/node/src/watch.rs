@@ -267,7 +267,7 @@ impl Watches {
 
 #[derive(Debug, thiserror::Error)]
 enum PageError {
-    #[error("it has not heard another member's clock yet, so it cannot tell when values expire")]
+    #[error("it has not heard another machine's clock yet, so it cannot tell when values expire")]
     NoTime,
     #[error(transparent)]
     Storage(#[from] StorageError),

@@ -11,6 +11,9 @@ use serde::de::{
 /// Add new fields at the end, with `= default`. Then messages of older peers, which are shorter,
 /// can still be decoded. Surplus elements from newer peers are skipped.
 ///
+/// Give each new struct `#[non_exhaustive]` and a constructor. Otherwise a further field breaks the
+/// programs that build it, and the struct needs a twin such as `FullGetReply`.
+///
 /// serde's derive would write the names of the fields into every message. Tuple structs do not, but
 /// have no field names in the code, and refuse shorter arrays.
 macro_rules! array {

@@ -14,7 +14,7 @@ use serde::{
 use thiserror::Error;
 
 use crate::{
-    BUCKET_TTL_KIND, BucketTtl, DecodeError,
+    BUCKET_DELETE_WINS_KIND, BUCKET_TTL_KIND, BucketDeleteWins, BucketTtl, DecodeError,
     array::array,
     frame::{from_cbor, to_cbor},
 };
@@ -174,7 +174,7 @@ const VALUE_BYTES_WANTED: &str = "a number of bytes up to 16777216 (16 MiB)";
 #[non_exhaustive]
 pub enum BucketError {
     /// The property does not exist.
-    #[error("there is no bucket property '{property}': use one of {}", BucketChange::PROPERTIES.join(", "))]
+    #[error("there is no bucket property '{property}': use one of {}, ttl, delete_wins", BucketChange::PROPERTIES.join(", "))]
     Property {
         /// The unknown name.
         property: String,
@@ -225,6 +225,14 @@ pub enum BucketError {
         current: Conflict,
         /// The requested value.
         wanted: Conflict,
+    },
+    /// A bucket cannot have both `delete_wins` and `conflict = lww`.
+    #[error(
+        "bucket '{bucket}' cannot have both delete_wins and conflict = lww, in which the later write wins: use a bucket with conflict = siblings"
+    )]
+    DeleteWinsInLww {
+        /// The bucket.
+        bucket: String,
     },
 }
 
@@ -432,6 +440,8 @@ pub struct Buckets {
     default: BucketProperties,
     /// The default lifetimes, in milliseconds.
     ttls_ms: BTreeMap<String, u64>,
+    /// The buckets whose `delete_wins` was ever set, and its present value.
+    delete_wins: BTreeMap<String, bool>,
     /// The buckets of `set` whose latest change has dropped them.
     dropped: BTreeSet<String>,
 }
@@ -457,6 +467,10 @@ impl Buckets {
                     Some(ttl_ms) => buckets.ttls_ms.insert(bucket, ttl_ms),
                     None => buckets.ttls_ms.remove(&bucket),
                 };
+            } else if let Change::Other { kind: BUCKET_DELETE_WINS_KIND, payload } = entry.change()
+                && let Ok(change) = BucketDeleteWins::from_payload(payload)
+            {
+                buckets.delete_wins.insert(change.bucket, change.delete_wins);
             }
         }
         buckets
@@ -470,6 +484,22 @@ impl Buckets {
     /// The buckets with a [default lifetime](Buckets::ttl_ms), sorted by name.
     pub fn ttls_ms(&self) -> impl Iterator<Item = (&str, u64)> {
         self.ttls_ms.iter().map(|(name, ttl_ms)| (name.as_str(), *ttl_ms))
+    }
+
+    /// Whether a delete in `bucket` wins over concurrent writes. [`BucketDeleteWins`] sets it.
+    pub fn delete_wins(&self, bucket: &str) -> bool {
+        // Two nodes may have accepted both properties at the same time.
+        self.delete_wins.get(bucket) == Some(&true) && self.get(bucket).conflict != Conflict::Lww
+    }
+
+    /// The buckets with [`delete_wins`](Buckets::delete_wins), sorted by name.
+    pub fn with_delete_wins(&self) -> impl Iterator<Item = &str> {
+        self.delete_wins.keys().map(String::as_str).filter(|name| self.delete_wins(name))
+    }
+
+    /// Whether keys of `bucket` may have [`Lives`](crate::Lives): its `delete_wins` was ever set.
+    pub fn has_lives(&self, bucket: &str) -> bool {
+        self.delete_wins.contains_key(bucket)
     }
 
     fn apply(&mut self, change: &BucketChange) {
@@ -503,6 +533,9 @@ impl Buckets {
         after.apply(change);
         let properties = after.get(&change.bucket).clone();
         match change.conflict {
+            Some(Conflict::Lww) if self.delete_wins(&change.bucket) => {
+                Err(BucketError::DeleteWinsInLww { bucket: change.bucket.clone() })
+            }
             Some(wanted) if wanted != properties.conflict => Err(BucketError::ConflictFixed {
                 bucket: change.bucket.clone(),
                 current: properties.conflict,

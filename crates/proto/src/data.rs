@@ -59,6 +59,8 @@ message! {
 
 message! {
     /// Changes a map. Every attempt writes the same bytes, at any coordinator.
+    ///
+    /// Body: [`Replaced`](crate::Replaced), or nothing if all of `covered` is replaced.
     CHANGE_MAP, ChangeMap => PutReply {
         /// The bucket.
         bucket: String,
@@ -96,6 +98,26 @@ message! {
     CLOCK_REPLY, ClockReply {
         /// Milliseconds since 1970.
         now_ms: u64,
+    }
+}
+
+message! {
+    /// A [`ClockReply`] with further fields, which older clients skip.
+    #[non_exhaustive]
+    CLOCK_REPLY, FullClockReply {
+        /// A time that the id of a change may have, in milliseconds since 1970.
+        now_ms: u64,
+        /// A time that has certainly passed. `None` if the node does not know the time.
+        passed_ms: Option<u64> = None,
+        /// Whether `now_ms` suits all partitions.
+        is_for_all: bool = false,
+    }
+}
+
+impl FullClockReply {
+    /// The reply of a node that does not know the time.
+    pub fn new(now_ms: u64) -> FullClockReply {
+        FullClockReply { now_ms, passed_ms: None, is_for_all: false }
     }
 }
 

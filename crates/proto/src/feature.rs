@@ -34,6 +34,8 @@ pub enum Feature {
     Data,
     /// Certificates and tokens can be withdrawn.
     Revocation,
+    /// Buckets in which a delete wins over concurrent writes.
+    DeleteWins,
 }
 
 impl Feature {
@@ -43,7 +45,7 @@ impl Feature {
 
     /// All features that this version knows, sorted by number.
     pub fn known() -> impl Iterator<Item = Feature> + Clone {
-        [Feature::Moving, Feature::Data, Feature::Revocation].into_iter()
+        [Feature::Moving, Feature::Data, Feature::Revocation, Feature::DeleteWins].into_iter()
     }
 
     /// The number of the feature on the wire. Numbers are never reused.
@@ -52,6 +54,7 @@ impl Feature {
             Feature::Moving => 1,
             Feature::Data => 2,
             Feature::Revocation => 3,
+            Feature::DeleteWins => 4,
         }
     }
 
@@ -61,6 +64,7 @@ impl Feature {
             Feature::Moving => "moving",
             Feature::Data => "data",
             Feature::Revocation => "revocation",
+            Feature::DeleteWins => "delete_wins",
         }
     }
 
@@ -70,6 +74,7 @@ impl Feature {
             Feature::Moving => "members may join, leave and change in a way that moves data",
             Feature::Data => "expiry, conditions, maps and sets, emptying and watching",
             Feature::Revocation => "certificates and tokens may be revoked",
+            Feature::DeleteWins => "buckets may let a delete win over concurrent writes",
         }
     }
 
@@ -79,6 +84,7 @@ impl Feature {
             Feature::Moving => "0.1.0",
             Feature::Data => "0.1.2",
             Feature::Revocation => "0.1.2",
+            Feature::DeleteWins => "0.1.3",
         }
     }
 

@@ -19,6 +19,8 @@ pub enum WarningKind {
     HotKey,
     /// A key has many siblings.
     Siblings,
+    /// All clocks were ahead, and garbage collection has recorded their time.
+    ClocksWereAhead,
     /// Any other subject, including those of newer versions.
     #[serde(other)]
     Other,

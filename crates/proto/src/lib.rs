@@ -47,6 +47,7 @@ mod compat;
 mod context;
 mod copy;
 mod data;
+mod delete_wins;
 mod error;
 mod expiry;
 mod failure;
@@ -85,9 +86,10 @@ pub use compat::*;
 pub use context::{CONTEXT_BYTES_MAX, ContextError, ContextToken};
 pub use copy::{CopyRecords, CopyRecordsReply, put_copied, take_copied};
 pub use data::{
-    ChangeMap, Clock, ClockReply, FullGetReply, GcClock, GcClockReply, GcDropBefore, PutWith,
-    tag_of,
+    ChangeMap, Clock, ClockReply, FullClockReply, FullGetReply, GcClock, GcClockReply,
+    GcDropBefore, PutWith, tag_of,
 };
+pub use delete_wins::{BUCKET_DELETE_WINS_KIND, BucketDeleteWins, Lives};
 pub use error::DecodeError;
 pub use expiry::{
     BUCKET_TTL_KIND, BucketTtl, Lifetime, LifetimeError, RESERVED_META_PREFIX, TTL_MS_MAX,
@@ -115,7 +117,9 @@ pub use inspect::{
     VersionDetails,
 };
 pub use list_all::ListAll;
-pub use map::{ChangeId, ChangeIdError, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, Field, MapRead};
+pub use map::{
+    ChangeId, ChangeIdError, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, Field, MapRead, Replaced,
+};
 pub use messages::{
     Announcement, Get, GetReply, Gossip, GossipReply, Hops, List, ListReply, ListedKey, Metrics,
     MetricsReply, NodeInfo, NodeLoad, PeerStatus, Propose, ProposeReply, Put, PutLookup,

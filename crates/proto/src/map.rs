@@ -3,7 +3,11 @@
 //! An element of a map is a sibling whose dot the client has named. So two coordinators of one
 //! change write the same version, and the ordinary merge of states is the merge of maps.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+};
 
 use bytes::Bytes;
 use dynkv_vclock::{CausalContext, Dot, HybridTime, Siblings};
@@ -11,9 +15,10 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    Actor, Blob, ContextError, ContextToken, PutId, State, Version,
+    Actor, Blob, ContextError, ContextToken, DecodeError, PutId, State, Version,
     array::array,
     context::{seal, unseal},
+    frame::{from_cbor, to_cbor},
     value_hash,
 };
 
@@ -150,7 +155,11 @@ impl Element {
 impl Version {
     /// Whether it is an element of a map.
     pub fn is_element(&self) -> bool {
-        self.meta.contains_key(VALUE_OF) || self.meta.contains_key(INCREMENT_OF)
+        self.field().is_some()
+    }
+
+    fn field(&self) -> Option<&String> {
+        self.meta.get(VALUE_OF).or_else(|| self.meta.get(INCREMENT_OF))
     }
 }
 
@@ -219,7 +228,53 @@ array! {
     }
 }
 
+array! {
+    /// The fields that a change replaces. With them, a node keeps the change from other fields.
+    #[non_exhaustive]
+    pub Replaced {
+        /// Their names.
+        fields: Vec<String>,
+        /// The dots of their elements that the writer has read.
+        dots: Vec<(Actor, u64)>,
+    }
+}
+
+impl Replaced {
+    /// The part of `covered` that certainly belongs to these fields.
+    ///
+    /// A dead dot does not name its field. Unless `state` has its element, the dot may be the last
+    /// copy of another field, whose successor only the reader has seen.
+    pub fn within(&self, covered: &CausalContext<Actor>, state: &State) -> CausalContext<Actor> {
+        let fields: BTreeSet<&String> = self.fields.iter().collect();
+        let held = state.siblings().iter().filter(|(dot, version)| {
+            covered.contains(dot) && version.field().is_none_or(|field| fields.contains(field))
+        });
+        let read = self.dots.iter().map(|&(actor, counter)| Dot::new(actor, counter));
+        read.filter(|dot| covered.contains(dot)).chain(held.map(|(dot, _)| *dot)).collect()
+    }
+
+    /// Encodes it as the body of a [`ChangeMap`](crate::ChangeMap).
+    pub fn encode(&self) -> Bytes {
+        to_cbor(self).into()
+    }
+
+    /// Decodes the result of [`Replaced::encode`].
+    ///
+    /// # Errors
+    /// [`DecodeError::Header`].
+    pub fn decode(bytes: &[u8]) -> Result<Replaced, DecodeError> {
+        from_cbor(bytes)
+    }
+}
+
 impl MapRead {
+    /// What a change of `fields` replaces. Send it with the context of [`MapRead::covering`].
+    pub fn replacing(&self, fields: &BTreeSet<String>) -> Replaced {
+        let live = self.live.iter().filter(|(.., field)| fields.contains(field));
+        let dots = live.map(|(actor, counter, _)| (*actor, *counter)).collect();
+        Replaced { fields: fields.iter().cloned().collect(), dots }
+    }
+
     /// The context that removes the fields for which `is_replaced` holds: all that was read, except
     /// the live elements of other fields.
     ///

@@ -19,7 +19,7 @@ use dynkv_vclock::{CausalContext, Dot, HybridTime, PutError, Siblings, Written};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::{
-    Actor, Conflict, DecodeError, Digest, PutId,
+    Actor, Conflict, DecodeError, Digest, Lives, PutId,
     array::{Counted, array},
     frame::{HEADER_BYTES_MAX, from_cbor, to_cbor},
 };
@@ -241,13 +241,25 @@ impl State {
         conflict: Conflict,
     ) -> Result<(Written<Actor>, usize), PutError> {
         let written = self.siblings.put(actor, context, version)?;
+        self.drop_ended_lives();
         Ok((written, self.resolve_conflict(conflict)))
     }
 
     /// Merges the state of another replica into this one.
     pub fn merge(&mut self, other: State, conflict: Conflict) -> Merge {
         let changed = self.siblings.merge(other.siblings);
+        self.drop_ended_lives();
         Merge { changed, discarded: self.resolve_conflict(conflict) }
+    }
+
+    /// Removes the values over which a delete has won. Their dots stay in the context.
+    fn drop_ended_lives(&mut self) {
+        let ended = Lives::of(self.context()).ended;
+        if ended > 0 {
+            self.siblings.retain(|_, version| {
+                version.tombstone || version.is_element() || version.life() >= ended
+            });
+        }
     }
 
     /// In `lww` buckets, keeps only the version with the greatest (time, dot), which may be a

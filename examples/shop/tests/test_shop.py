@@ -87,6 +87,7 @@ class Shop(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.dev = Dev(cls, "--nodes", "4")
+        cls.dev.send("PUT", "/v1/buckets/shop-sessions", {"delete_wins": True})
         listener = socket.create_server(("127.0.0.1", 0))
         cls.addClassCleanup(listener.close)
         cls.port = listener.getsockname()[1]

@@ -47,6 +47,8 @@ impl Plan {
             spares: 0,
             old: 0,
             zones: 0,
+            machines: 0,
+            respelled_seeds: false,
             seedless: false,
             two_disks: kinds.iter().any(|kind| kind.loses_disk()),
             lost_at_once: 1,

@@ -21,6 +21,13 @@ pub struct Plan {
     pub old: usize,
     /// Number of zones, assigned to the nodes in turn; 0 for none.
     pub zones: usize,
+    /// Number of machines, assigned to the nodes in turn; 0 if each node has its own. The nodes of
+    /// a machine share its clock.
+    #[serde(default)]
+    pub machines: usize,
+    /// Whether the seeds of nodes are spelled differently from the addresses that nodes announce.
+    #[serde(default)]
+    pub respelled_seeds: bool,
     /// Whether nodes that start after the founding get no seeds, and know only the addresses on
     /// their disks.
     pub seedless: bool,
@@ -349,6 +356,8 @@ impl Plan {
             spares: 0,
             old: 0,
             zones: 0,
+            machines: 0,
+            respelled_seeds: false,
             seedless: false,
             two_disks: false,
             lost_at_once: 1,
@@ -665,6 +674,12 @@ impl fmt::Display for Plan {
         }
         if self.watchers {
             writeln!(f, "  clients watch the buckets")?;
+        }
+        if self.machines > 0 {
+            writeln!(f, "  the nodes share {} machines", self.machines)?;
+        }
+        if self.respelled_seeds {
+            writeln!(f, "  the seeds have another spelling than the nodes' addresses")?;
         }
         if self.old > 0 {
             writeln!(f, "  {} start with the old release", self.old)?;

@@ -33,6 +33,8 @@ fn seeds_max(bug: Bug) -> u64 {
     match bug {
         Bug::TimeOfOwnClock
         | Bug::TimeWithoutPeers
+        | Bug::OwnClockIsSampled
+        | Bug::ClockOfEachNode
         | Bug::ExpiredShown
         | Bug::ConditionAtAnyReplica
         | Bug::ConditionWithoutRead
@@ -124,6 +126,8 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
             data::one_clock_jumps_by_a_year(seed)
         }
         Bug::TimeWithoutPeers => data::wrong_clock_restarts_alone(seed),
+        Bug::OwnClockIsSampled => data::wrong_clock_is_its_own_seed(seed),
+        Bug::ClockOfEachNode => data::wrong_machine_restarts_alone(seed),
         Bug::ConditionAtAnyReplica => data::writers_race_through_all_nodes(seed),
         Bug::ConditionOfLateAttempt => data::first_attempt_arrives_last(seed),
         Bug::ConditionForgetsFormerLeader => data::leader_leaves_before_the_retry(seed),
@@ -216,6 +220,10 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         }
         Bug::FoundingsMixed => Some(founding::two_foundings_meet),
         Bug::ConcurrentDeleteForgotten => Some(crate::data::logout_outlasts_its_edits),
+        Bug::LifeBelowFloor | Bug::EditOutlivesCollectedDelete => {
+            Some(crate::data::delete_wins_for_ever)
+        }
+        Bug::ChangeCoversOtherFields => Some(crate::data::change_touches_only_its_fields),
         Bug::WatchLogIdReused => Some(watcher::nodes_restart_while_away),
         Bug::WatchOfFormerReplica => Some(watcher::partitions_move_away),
         Bug::WatchOfIsolatedNode => Some(watcher::followed_node_is_cut_off),

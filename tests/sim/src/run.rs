@@ -102,6 +102,7 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
         world.log.note(line);
     }
     world.zones = plan.zones;
+    (world.machines, world.respelled_seeds) = (plan.machines, plan.respelled_seeds);
     for host in world.hosts.iter_mut().take(plan.old) {
         host.features = Release::Old.features();
     }

@@ -84,6 +84,10 @@ pub struct World {
     pub anti_entropy: bool,
     /// Number of zones, assigned to the nodes in turn; 0 for none.
     pub zones: usize,
+    /// Number of machines, assigned to the nodes in turn; 0 if each node has its own.
+    pub machines: usize,
+    /// Whether the default seeds are spelled differently from the addresses of the hosts.
+    pub respelled_seeds: bool,
     /// Whether nodes start without seeds.
     pub seedless: bool,
     /// Indexes of the hosts whose nodes never start again.
@@ -129,6 +133,8 @@ impl World {
             log: Log::begin(),
             anti_entropy: true,
             zones: 0,
+            machines: 0,
+            respelled_seeds: false,
             seedless: false,
             retired: BTreeSet::new(),
             set_aside: BTreeSet::new(),
@@ -148,6 +154,10 @@ impl World {
         let seeds = match (self.seedless, &self.hosts[index].seeds) {
             (true, _) => Vec::new(),
             (false, Some(seeds)) => seeds.clone(),
+            // A leading zero stands for a host name: the simulator has no resolver.
+            (false, None) if self.respelled_seeds => {
+                self.addresses().iter().map(|address| address.replace(':', ":0")).collect()
+            }
             (false, None) => self.addresses(),
         };
         let (clock, anti_entropy) = (self.true_clock(), self.anti_entropy);
@@ -226,7 +236,10 @@ impl World {
 
     /// The node of a host as a member.
     pub fn member(&self, index: usize) -> Member {
-        let member = Member::new(self.hosts[index].id);
+        let mut member = Member::new(self.hosts[index].id);
+        if self.machines > 0 {
+            member = member.with_host(format!("m{}", machine_of(index, self.machines)));
+        }
         match self.zones {
             0 => member,
             zones => member.with_zone(format!("z{}", index % zones)),
@@ -384,9 +397,15 @@ impl World {
         TrueClock(self.start)
     }
 
-    /// Sets the error of a host's clock.
+    /// Sets the error of a host's clock, for all nodes of its machine.
     pub fn set_skew(&self, index: usize, skew_ms: i64) {
-        self.hosts[index].skew_ms.store(skew_ms, Ordering::Relaxed);
+        let machine = |index| machine_of(index, self.machines);
+        // A second process shares the clock of the first one.
+        let is_first = |at: usize| self.hosts[..at].iter().all(|it| it.id != self.hosts[at].id);
+        for at in (0..self.hosts.len()).filter(|at| machine(*at) == machine(index) && is_first(*at))
+        {
+            self.hosts[at].skew_ms.store(skew_ms, Ordering::Relaxed);
+        }
         self.log.note(format!("{}'s clock is wrong by {skew_ms} ms", self.hosts[index].id));
     }
 
@@ -469,6 +488,11 @@ impl World {
             dynkv_client::Options { timeout, seed: Some(seed), ..dynkv_client::Options::default() };
         Client::with_endpoint(endpoint, seeds, options).await.expect("a node answers")
     }
+}
+
+/// The machine of a node, if there are so many; 0 stands for one machine for each node.
+pub(crate) fn machine_of(node: usize, machines: usize) -> usize {
+    node.checked_rem(machines).unwrap_or(node)
 }
 
 /// Runs a simulation under paused time, and returns its result.

@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use dynkv_client::proto::{
-    BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, BucketChange, BucketTtl, FailureCode, Feature,
-    FeatureDisabled, check_bucket_name,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins,
+    BucketTtl, FailureCode, Feature, FeatureDisabled, check_bucket_name,
 };
 use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
@@ -243,6 +243,10 @@ impl Emptying {
             let change = BucketTtl { bucket: self.bucket.clone(), ttl_ms: None };
             client.propose(change.to_change(), vec![]).await?;
         }
+        if view.buckets().delete_wins(&self.bucket) {
+            let change = BucketDeleteWins::new(&*self.bucket, false);
+            client.propose(change.to_change(), vec![]).await?;
+        }
         if view.buckets().is_set(&self.bucket) {
             let change = BucketChange::dropping(&*self.bucket, view.membership().replicas());
             client.propose(change.to_change(), vec![]).await?;
@@ -275,7 +279,13 @@ async fn why_moving(client: &Client) -> Option<String> {
 /// The number of entries in the history that are not about buckets. Entries are never removed.
 fn member_entries(view: &ClusterView) -> usize {
     let is_of_bucket = |change: &Change| {
-        matches!(change, Change::Other { kind: BUCKET_CHANGE_KIND | BUCKET_TTL_KIND, .. })
+        matches!(
+            change,
+            Change::Other {
+                kind: BUCKET_CHANGE_KIND | BUCKET_TTL_KIND | BUCKET_DELETE_WINS_KIND,
+                ..
+            }
+        )
     };
     view.history().entries().filter(|entry| !is_of_bucket(entry.change())).count()
 }

@@ -1,8 +1,8 @@
 //! Changes of the history, as text and as JSON.
 
 use dynkv_client::proto::{
-    BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, BucketChange, BucketTtl, FEATURE_CHANGE_KIND,
-    FeatureChange, RecoveryChange, Revocation,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins,
+    BucketTtl, FEATURE_CHANGE_KIND, FeatureChange, RecoveryChange, Revocation,
 };
 use dynkv_client::ring::{Change, Member};
 use serde::Serializer;
@@ -77,6 +77,10 @@ fn properties_in(change: &Change) -> Option<(String, Vec<(&'static str, String)>
     if let Change::Other { kind: BUCKET_TTL_KIND, payload } = change {
         let BucketTtl { bucket, ttl_ms } = BucketTtl::from_payload(payload).ok()?;
         return Some((bucket, vec![("ttl", text::ttl(ttl_ms))]));
+    }
+    if let Change::Other { kind: BUCKET_DELETE_WINS_KIND, payload } = change {
+        let change = BucketDeleteWins::from_payload(payload).ok()?;
+        return Some((change.bucket, vec![("delete_wins", change.delete_wins.to_string())]));
     }
     bucket(change).map(|change| (change.bucket.clone(), set_properties(&change)))
 }

@@ -141,6 +141,10 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
         WarningKind::Clock => {
             ("clock", format!("set the clock of the host of {node}: see `timedatectl` there"))
         }
+        WarningKind::ClocksWereAhead => (
+            "clocks_were_ahead",
+            "check that the clocks are right now, with `timedatectl` on each host. No data is lost, and this ends by itself. If a map refuses changes until then, or the wait is too long, move the data into a new cluster with `dyn export` and `dyn import`".into(),
+        ),
         _ => ("warning", format!("see the log of {node}")),
     };
     let is_advice = matches!(kind, WarningKind::HotKey | WarningKind::Siblings);

@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use dynkv_admin::bucket::BucketSettings;
 use dynkv_client::BucketNames;
-use dynkv_client::proto::{
-    BucketChange, BucketProperties, BucketTtl, Buckets, Feature, FeatureDisabled, Lifetime,
-    check_bucket_name,
-};
+use dynkv_client::proto::{BucketChange, BucketProperties, Buckets, Lifetime, check_bucket_name};
 use dynkv_client::typed::{parse_time, parse_ttl};
 use serde_json::{Map, Value};
 
@@ -48,6 +46,9 @@ enum BucketCommand {
 ///
 /// With ttl=30m, later puts expire after that time unless they name another one; ttl=none ends
 /// this. Stored values keep their expiry.
+///
+/// With delete_wins=true, a put that has read a value before its delete never brings the key back.
+/// Use it for sessions. It does not apply to the changes of maps.
 #[derive(Debug, Args)]
 struct Set {
     /// The bucket
@@ -101,18 +102,26 @@ impl Bucket {
 }
 
 /// Reads `PROPERTY=VALUE` arguments.
-fn parse_change(bucket: &str, properties: &[String]) -> Result<BucketChange, CliError> {
+fn parse_change(bucket: &str, properties: &[String]) -> Result<BucketSettings, CliError> {
     check_bucket_name(bucket)?;
-    let mut change = BucketChange::new(bucket);
+    let mut settings = BucketSettings::new(bucket);
     for text in properties {
         let (property, value) = text.split_once('=').ok_or_else(|| {
             CliError::Usage(format!(
                 "'{text}' is not a property with its value: write PROPERTY=VALUE, for example r=2"
             ))
         })?;
-        change.set(property, &without_unit(property, value)?)?;
+        if property == "ttl" {
+            let invalid = |advice| CliError::Usage(format!("ttl cannot be '{value}': {advice}"));
+            settings.ttl_ms = Some(match parse_ttl(value).map_err(invalid)? {
+                Lifetime::ForMs(ttl_ms) => Some(ttl_ms),
+                _ => None,
+            });
+        } else {
+            settings.set(property, &without_unit(property, value)?)?;
+        }
     }
-    Ok(change)
+    Ok(settings)
 }
 
 /// Converts a size or time to the unit that the property has in its name.
@@ -132,43 +141,13 @@ fn without_unit(property: &str, value: &str) -> Result<String, CliError> {
 }
 
 impl Set {
-    /// The new lifetime, which is an entry of its own in the history.
-    fn ttl(&self) -> Result<Option<BucketTtl>, CliError> {
-        let mut change = None;
-        for value in self.properties.iter().filter_map(|text| text.strip_prefix("ttl=")) {
-            let invalid = |advice| CliError::Usage(format!("ttl cannot be '{value}': {advice}"));
-            let ttl_ms = match parse_ttl(value).map_err(invalid)? {
-                Lifetime::ForMs(ttl_ms) => Some(ttl_ms),
-                _ => None,
-            };
-            change = Some(BucketTtl { bucket: self.bucket.clone(), ttl_ms });
-        }
-        Ok(change)
-    }
-
-    fn run(mut self) -> Result<Exit, CliError> {
-        let ttl = self.ttl()?;
-        self.properties.retain(|text| !text.starts_with("ttl="));
-        let change = parse_change(&self.bucket, &self.properties)?;
+    fn run(self) -> Result<Exit, CliError> {
+        let settings = parse_change(&self.bucket, &self.properties)?;
         block_on(async {
             let client = self.connection.client().await?;
-            let view = client.view();
-            if view.membership().is_founded() {
-                view.buckets().preview(&change, view.membership().replicas())?;
-            }
-            let has_data = view.features().is_enabled(Feature::Data);
-            if !has_data && ttl.as_ref().is_some_and(|ttl| ttl.ttl_ms.is_some()) {
-                let disabled = FeatureDisabled { feature: Feature::Data };
-                return Err(CliError::Usage(format!("ttl: {disabled}")));
-            }
-            let mut what = format!("bucket set {}", self.bucket);
-            if !self.properties.is_empty() {
-                client.propose(change.to_change(), vec![]).await.map_err(CliError::of(&what))?;
-                what += ": the other properties are set, but ttl";
-            }
-            if let Some(ttl) = ttl.filter(|_| has_data) {
-                client.propose(ttl.to_change(), vec![]).await.map_err(CliError::of(what))?;
-            }
+            settings.check(&client.view()).map_err(CliError::Usage)?;
+            let what = format!("bucket set {}", self.bucket);
+            settings.apply(&client).await.map_err(CliError::of(what))?;
             wait_until_known(&client).await;
             print(&self.bucket, client.view().buckets(), self.json)
         })
@@ -181,7 +160,8 @@ impl Show {
         block_on(async {
             let client = self.connection.client().await?;
             let view = client.view();
-            let is_named = view.buckets().iter().any(|(name, _)| name == self.bucket);
+            let is_named = view.buckets().iter().any(|(name, _)| name == self.bucket)
+                || view.buckets().delete_wins(&self.bucket);
             if !self.json && !is_named && view.buckets().ttl_ms(&self.bucket).is_none() {
                 output::note(format_args!(
                     "the properties of bucket '{}' were never set: these are the defaults",
@@ -210,14 +190,17 @@ impl List {
                 header[1] = "has keys";
                 header[2..].copy_from_slice(&BucketChange::PROPERTIES);
                 let has_ttls = view.buckets().ttls_ms().next().is_some();
+                let has_wins = view.buckets().with_delete_wins().next().is_some();
                 let rows = buckets.iter().map(|bucket| {
                     let mut row = header.map(|name| text_of(&bucket[name]));
                     row[1] = if bucket["has_keys"] == true { "yes" } else { "no" }.into();
                     let ttl = has_ttls.then(|| text::ttl(bucket["ttl_ms"].as_u64()));
-                    row.into_iter().chain(ttl).collect()
+                    let wins = has_wins.then(|| plain_text(&bucket["delete_wins"]));
+                    row.into_iter().chain(ttl).chain(wins).collect()
                 });
                 let numbers = [2, 3, 4, 5, 6, 8, 9, 10, 11];
                 let titles = header.into_iter().chain(has_ttls.then_some("ttl"));
+                let titles = titles.chain(has_wins.then_some("delete_wins"));
                 let titles = titles.map(str::to_uppercase).collect();
                 output::line(output::table_of(titles, &numbers, rows.collect()))?;
             }
@@ -270,6 +253,9 @@ fn print(bucket: &str, buckets: &Buckets, json: bool) -> Result<Exit, CliError> 
         if let ttl_ms @ Some(_) = buckets.ttl_ms(bucket) {
             output::line(format_args!("ttl={}", text::ttl(ttl_ms)))?;
         }
+        if buckets.delete_wins(bucket) {
+            output::line("delete_wins=true")?;
+        }
     }
     Ok(Exit::Ok)
 }
@@ -293,7 +279,7 @@ mod tests {
     fn printed_properties_can_be_set() {
         let properties = BucketProperties { r: 1, siblings_max: 7, ..BucketProperties::default() };
         let lines = texts(&properties).map(|(name, value)| format!("{name}={value}"));
-        let change = parse_change("b", &lines).unwrap();
+        let change = parse_change("b", &lines).unwrap().change;
         assert_eq!((change.r, change.siblings_max, change.w), (Some(1), Some(7), Some(2)));
         let names = texts(&properties).map(|(name, _)| name);
         assert_eq!(names, BucketChange::PROPERTIES);
@@ -308,6 +294,7 @@ mod tests {
             ("rw=2", "'rw'"),
             ("r", "PROPERTY=VALUE"),
             ("r=x", "'x'"),
+            ("delete_wins=yes", "true or false"),
             ("conflict=crdt", "siblings or lww"),
         ] {
             let error = parse_change("b", &[text.to_owned()]).unwrap_err();

@@ -1,7 +1,7 @@
 //! `dyn put`
 
 use clap::Args;
-use dynkv_client::proto::{Digest, Lifetime};
+use dynkv_client::proto::{Buckets, Digest, Lifetime};
 use dynkv_client::typed::{parse_tag, parse_ttl};
 use dynkv_client::{Client, Context, Fetched, Trace};
 
@@ -80,6 +80,7 @@ impl Put {
             let (context, replaced) = match given {
                 // A conditional write replaces all values without a context.
                 None if !self.blind && if_tag.is_none() => {
+                    check_may_read_anew(client.view().buckets(), &address.bucket)?;
                     let current = read_current(&client, &address, trace.as_ref()).await?;
                     (Some(current.context), Some(current.siblings.len()))
                 }
@@ -132,6 +133,16 @@ impl Put {
         }
         ended
     }
+}
+
+/// A put that reads the key itself could bring back a deleted session.
+fn check_may_read_anew(buckets: &Buckets, bucket: &str) -> Result<(), CliError> {
+    if buckets.delete_wins(bucket) && buckets.get(bucket).require_context {
+        return Err(CliError::Usage(format!(
+            "bucket '{bucket}' has delete_wins and require_context, so a put must say what it replaces: add --context or --if-tag from `dyn get --json`, or --if-absent for a new key"
+        )));
+    }
+    Ok(())
 }
 
 /// Reads what the key holds, for a write that replaces it.

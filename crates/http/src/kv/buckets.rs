@@ -5,8 +5,9 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Response;
 use axum::http::request::Parts;
+use dynkv_admin::bucket::BucketSettings;
 use dynkv_admin::nodes::{answer_time, late_after_change};
-use dynkv_client::proto::{BucketChange, BucketTtl, Lifetime, Outcome};
+use dynkv_client::proto::Lifetime;
 use serde_json::{Map, Value, json};
 
 use crate::address::Query;
@@ -49,45 +50,22 @@ pub(crate) async fn put(
     let advice = "Give the properties as one JSON object.";
     let (body, _part) =
         read_body(&gateway.budget, &request.headers, body, BODY_BYTES_MAX, advice).await?;
-    let (change, ttl) = parse_change(bucket, &body)?;
-    let (client, view) = (&gateway.client, gateway.client.view());
-    if view.membership().is_founded() {
-        let preview = view.buckets().preview(&change, view.membership().replicas());
-        preview.map_err(|error| Problem::invalid(error.to_string()))?;
-    }
-    let has_others = ttl.is_none() || change != BucketChange::new(bucket);
-    let mut is_begun = false;
-    // An unchanged ttl is not proposed, so the output of `GET` can be put without the feature.
-    if let Some(ttl) = ttl
-        && client.refresh().await?.buckets().ttl_ms(bucket) != ttl.ttl_ms
-    {
-        client.propose(ttl.to_change(), vec![]).await?;
-        is_begun = true;
-    }
-    if has_others {
-        client.propose(change.to_change(), vec![]).await.map_err(|error| {
-            let mut problem = Problem::from(error);
-            if is_begun {
-                problem.outcome = Outcome::Unknown;
-                problem.detail = format!("only the ttl is certainly set: {}", problem.detail);
-            }
-            problem
-        })?;
-    }
+    let (settings, client) = (parse_change(bucket, &body)?, &gateway.client);
+    settings.check(&*client.refresh().await?).map_err(Problem::invalid)?;
+    settings.apply(client).await?;
     late_after_change(client, KNOWN_TIME).await;
     get(gateway, bucket, request)
 }
 
 /// Reads `{"r": 2, "conflict": "lww"}`. The output of `GET` can be put, too.
-fn parse_change(bucket: &str, body: &[u8]) -> Result<(BucketChange, Option<BucketTtl>), Problem> {
+fn parse_change(bucket: &str, body: &[u8]) -> Result<BucketSettings, Problem> {
     let properties: Map<String, Value> =
         serde_json::from_slice(json::without_mark(body)).map_err(|error| {
             Problem::invalid(format!(
                 "the body is not a JSON object of properties, for example {{\"r\": 2}}: {error}"
             ))
         })?;
-    let mut change = BucketChange::new(bucket);
-    let mut ttl = None;
+    let mut settings = BucketSettings::new(bucket);
     for (name, value) in &properties {
         let text = json::plain_text(value);
         match name.as_str() {
@@ -95,7 +73,7 @@ fn parse_change(bucket: &str, body: &[u8]) -> Result<(BucketChange, Option<Bucke
             "bucket" => {
                 return Err(Problem::invalid(format!("the body is for the bucket {text:?}")));
             }
-            "ttl" | "ttl_ms" if ttl.is_some() => {
+            "ttl" | "ttl_ms" if settings.ttl_ms.is_some() => {
                 return Err(Problem::invalid("give either ttl or ttl_ms"));
             }
             "ttl" | "ttl_ms" => {
@@ -105,14 +83,14 @@ fn parse_change(bucket: &str, body: &[u8]) -> Result<(BucketChange, Option<Bucke
                     _ => lifetime::parse(None, Some(&text), None)?,
                 };
                 let ttl_ms = if let Lifetime::ForMs(ms) = lifetime { Some(ms) } else { None };
-                ttl = Some(BucketTtl { bucket: bucket.to_owned(), ttl_ms });
+                settings.ttl_ms = Some(ttl_ms);
             }
             name => {
-                change.set(name, &text).map_err(|error| Problem::invalid(error.to_string()))?;
+                settings.set(name, &text).map_err(|error| Problem::invalid(error.to_string()))?;
             }
         }
     }
-    Ok((change, ttl))
+    Ok(settings)
 }
 
 #[cfg(test)]
@@ -122,7 +100,7 @@ mod tests {
     #[test]
     fn properties_are_numbers_or_text() {
         let parse = |text: &str| parse_change("b", text.as_bytes()).map_err(|error| error.detail);
-        let (change, _) = parse(r#"{"bucket":"b","r":1,"w":"2","conflict":"lww"}"#).unwrap();
+        let change = parse(r#"{"bucket":"b","r":1,"w":"2","conflict":"lww"}"#).unwrap().change;
         assert_eq!((change.r, change.w, change.dw), (Some(1), Some(2), None));
         for (text, expected) in [
             ("", "JSON object"),

@@ -11,16 +11,10 @@ use dynkv_proto::{Failure, FailureCode, Frame};
 use dynkv_ring::NodeId;
 
 use crate::{
-    coordinator::{
-        get::read_quorum,
-        read::{Missed, Read},
-        request::{Context, cluster_time, effective_properties, failure, wait_for_next_members},
-        retry::merge_here,
-    },
+    coordinator::request::Context,
     core::Core,
     peers::PeerError,
     planted::{self, Bug},
-    record::{Incoming, Key, Place},
 };
 
 /// How often a node that waits for the leader looks whether it is still up.
@@ -58,37 +52,4 @@ pub(super) async fn ask_leader(
             }
         }
     }
-}
-
-/// Merges the copies of a read quorum into this node's, so that the condition also sees the writes
-/// of other coordinators.
-pub(super) async fn catch_up(core: &Core, context: &mut Context, key: &Key) -> Result<(), Failure> {
-    if planted::is(Bug::ConditionWithoutRead) {
-        return Ok(());
-    }
-    let need = read_quorum(&effective_properties(context, context.members.homes.len(), |_| {})?);
-    let merged = loop {
-        let mut read = Read::new(core, context, key, need);
-        match read.until_met().await {
-            Ok(()) => break read.merged,
-            Err(Missed::Failed(failure)) => return Err(failure),
-            Err(Missed::Sealed(sealed)) => {
-                drop(read);
-                wait_for_next_members(core, context, key.partition, sealed).await;
-            }
-        }
-    };
-    if merged.state.has_expiry() {
-        cluster_time(core, &context.view)?;
-    }
-    if merged.different().is_empty() {
-        return Ok(());
-    }
-    let again =
-        |reason: String| failure(&context.view, FailureCode::Stale, format!("{reason}: try again"));
-    let marks =
-        merged.marks().ok_or_else(|| again("garbage collection overtook the read".into()))?;
-    let incoming = Incoming { bytes: merged.state.encode(), state: merged.state, marks };
-    let place = Place::of(&context.members.homes, &core.cluster.me.id);
-    merge_here(core, context, key, &place, incoming).await.map_err(|error| again(error.to_string()))
 }

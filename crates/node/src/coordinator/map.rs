@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dynkv_proto::{
     BucketProperties, ChangeMap, ContextToken, ELEMENTS_MAX, FIELD_BYTES_MAX, Failure, FailureCode,
+    FullClockReply, Replaced,
 };
 
 use crate::{
@@ -19,7 +21,19 @@ use crate::{
     replica::{ChangeToWrite, ToWrite},
 };
 
-pub(super) async fn change(core: Arc<Core>, context: Context, request: ChangeMap, answer: Answer) {
+pub(super) async fn change(
+    core: Arc<Core>,
+    context: Context,
+    request: ChangeMap,
+    body: Bytes,
+    answer: Answer,
+) {
+    let replaced = match (!body.is_empty()).then(|| Replaced::decode(&body)).transpose() {
+        Ok(replaced) => replaced,
+        Err(error) => {
+            return answer.failed(&failure(&context.view, FailureCode::Invalid, error.to_string()));
+        }
+    };
     let (key, covered, quorum) = match check(&core, &context, &request) {
         Ok(checked) => checked,
         Err(failure) => return answer.failed(&failure),
@@ -33,6 +47,8 @@ pub(super) async fn change(core: Arc<Core>, context: Context, request: ChangeMap
     let new = ToWrite::Change(ChangeToWrite {
         id: request.id,
         covered: covered.context,
+        replaced,
+        has_read: false,
         elements: request.elements,
         conflict: quorum.conflict,
         bytes_max: quorum.value_bytes_max as usize,
@@ -45,9 +61,18 @@ pub(super) async fn change(core: Arc<Core>, context: Context, request: ChangeMap
 }
 
 /// A time that the id of a change may have. A wrong one causes refusals, and no wrong map.
-pub(super) fn time_for_ids(core: &Core, partition: u32) -> u64 {
-    let now_ms = core.now().map_or_else(|| core.env.wall_ms(), |now| now.earliest_ms);
-    now_ms.max(core.replica.marks.promised(partition).floor_ms() + CLOCK_ERROR_MS_MAX / 2)
+///
+/// A node that does not know the time names one just after the floor, which all nodes accept.
+pub(super) fn clock(core: &Core, partition: u32) -> FullClockReply {
+    let after = |floor_ms: u64| floor_ms + CLOCK_ERROR_MS_MAX / 2;
+    let marks = &core.replica.marks;
+    let mut reply = FullClockReply::new(after(marks.promised(partition).floor_ms()));
+    if let Some(now) = core.now() {
+        reply.now_ms = reply.now_ms.max(now.earliest_ms);
+        reply.passed_ms = Some(now.earliest_ms);
+        reply.is_for_all = after(marks.latest_floor_ms()) <= now.earliest_ms;
+    }
+    reply
 }
 
 fn check(
@@ -77,9 +102,11 @@ fn check(
         return refuse(FailureCode::Invalid, message);
     }
     // No round could forget such an id before its time.
-    let good_ms = time_for_ids(core, key.partition.0);
-    let latest_ms = core.now().map_or(good_ms, |now| now.latest_ms.max(good_ms));
-    if request.id.time_ms() > latest_ms.saturating_add(CLOCK_ERROR_MS_MAX) {
+    let floor_ms = core.replica.marks.promised(key.partition.0).floor_ms();
+    if let Some(good_ms) =
+        core.now().map(|now| now.latest_ms.max(floor_ms + CLOCK_ERROR_MS_MAX / 2))
+        && request.id.time_ms() > good_ms.saturating_add(CLOCK_ERROR_MS_MAX)
+    {
         let message = format!(
             "the id of the change has the time {} ms since 1970, but the cluster has {good_ms}: correct the clock that made the id",
             request.id.time_ms()

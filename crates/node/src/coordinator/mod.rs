@@ -6,6 +6,7 @@
 
 mod absence;
 mod answer;
+mod catch_up;
 mod condition;
 mod forward;
 mod get;
@@ -37,8 +38,8 @@ use std::{
 use bytes::Bytes;
 use dynkv_net::Responder;
 use dynkv_proto::{
-    ChangeMap, ClockReply, Failure, FailureCode, Frame, Get, Hops, Lifetime, List, ListAll, Put,
-    PutWith, check_bucket_name,
+    ChangeMap, Failure, FailureCode, Frame, FullClockReply, Get, Hops, Lifetime, List, ListAll,
+    Put, PutWith, check_bucket_name,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::sync::Semaphore;
@@ -86,8 +87,8 @@ impl Coordinator {
     }
 
     /// A time that the id of a change in `partition` may have.
-    pub(crate) fn clock(&self, partition: u32) -> ClockReply {
-        ClockReply { now_ms: map::time_for_ids(&self.core, partition) }
+    pub(crate) fn clock(&self, partition: u32) -> FullClockReply {
+        map::clock(&self.core, partition)
     }
 
     /// Checks a client's request, then coordinates or forwards it in a new task.
@@ -284,8 +285,8 @@ impl Coordinated for ChangeMap {
     fn timeout_and_hops(&mut self) -> (&mut u32, &mut Hops) {
         (&mut self.timeout_ms, &mut self.hops)
     }
-    async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
-        map::change(core, context, self, answer).await;
+    async fn run(self, core: Arc<Core>, context: Context, body: Bytes, answer: Answer) {
+        map::change(core, context, self, body, answer).await;
     }
 }
 

@@ -1,6 +1,6 @@
 //! Coordinates a put or delete: writes the version here, then [replicates](super::replicate) it.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_proto::{BucketProperties, ContextToken, Failure, FailureCode, PutReply, PutWith};
@@ -9,7 +9,7 @@ use tokio::sync::{SemaphorePermit, oneshot};
 use crate::{
     coordinator::{
         answer::Answer,
-        condition,
+        catch_up::catch_up,
         put_check::{check, expiry},
         quorum::Need,
         replicate::{LocalVersion, OwnCopy, replicate},
@@ -20,9 +20,12 @@ use crate::{
     planted::{self, Bug},
     record::{Key, Place},
     remote::StampedState,
-    replica::{ToWrite, VersionToWrite, WriteError, WrittenVersion, put_ids::Attempt},
+    replica::{DeleteRule, ToWrite, VersionToWrite, WriteError, WrittenVersion, put_ids::Attempt},
     storage::{Durability, StorageError},
 };
+
+/// How long a change of a map waits for replicas that may have what its writer has read.
+const READ_WAIT_MAX: Duration = Duration::from_millis(150);
 
 /// Writes a new version on this node, sends it to the other replicas, and answers when enough of
 /// them have it.
@@ -48,7 +51,8 @@ pub(super) async fn put(
     };
     // Boxed, so that the task of a plain put stays small.
     if if_tag.is_some()
-        && let Err(failure) = Box::pin(condition::catch_up(&core, &mut context, &key)).await
+        && !planted::is(Bug::ConditionWithoutRead)
+        && let Err(failure) = Box::pin(catch_up(&core, &mut context, &key, 1)).await
     {
         return answer.failed(&failure);
     }
@@ -69,6 +73,12 @@ pub(super) async fn put(
         Ok(applied_before) => applied_before,
         Err(failure) => return answer.failed(&failure),
     };
+    let buckets = &context.view.buckets;
+    let delete_rule = DeleteRule {
+        has_lives: buckets.has_lives(&request.bucket),
+        wins: buckets.delete_wins(&request.bucket),
+        is_blind: request.context.is_empty() && if_tag.is_none(),
+    };
     let new = VersionToWrite {
         context: token,
         put_id: request.put_id,
@@ -83,6 +93,8 @@ pub(super) async fn put(
         expires_ms,
         if_tag,
         now_ms: core.passed_ms(),
+        delete_rule,
+        has_read: false,
     };
     let write = Write {
         key,
@@ -118,20 +130,27 @@ pub(super) fn overloaded(core: &Core, context: &Context) -> Failure {
 
 pub(super) async fn write_and_replicate(
     core: &Core,
-    context: Context,
+    mut context: Context,
     Write { key, place, new, durability, quorum, applied_before }: Write,
     answer: Answer,
     permit: SemaphorePermit<'_>,
 ) {
     let me = core.cluster.me.id;
     context.trace.add(me, || "hands the new version to its disk".into());
-    let (version, written) =
-        match write_locally(core, &context, &key, place.clone(), new, durability, applied_before)
-            .await
-        {
-            Ok(written) => written,
-            Err(failure) => return answer.failed(&failure),
-        };
+    let (version, written) = match write_locally(
+        core,
+        &mut context,
+        &key,
+        &place,
+        new,
+        durability,
+        applied_before,
+    )
+    .await
+    {
+        Ok(written) => written,
+        Err(failure) => return answer.failed(&failure),
+    };
     context.trace.add(me, || "has the new version in memory".into());
     let possible_duplicate = may_be_duplicate(applied_before, &version);
     if possible_duplicate {
@@ -198,20 +217,27 @@ fn may_be_duplicate(applied_before: bool, version: &WrittenVersion) -> bool {
 /// The write may not be on disk yet when this returns; the receiver gets its outcome.
 async fn write_locally(
     core: &Core,
-    context: &Context,
+    context: &mut Context,
     key: &Key,
-    place: Place,
-    request: ToWrite,
+    place: &Place,
+    mut request: ToWrite,
     durability: Durability,
     applied_before: bool,
 ) -> Result<(WrittenVersion, oneshot::Receiver<Result<(), StorageError>>), Failure> {
+    let mut second_try = request.after_read();
+    let (version, written) = loop {
+        let pending = core.replica.write_version(key, place.clone(), request, durability);
+        let pending = pending.map_err(|error| refusal(core, context, &error.into()))?;
+        match (tokio::time::timeout_at(context.deadline, pending.version).await, second_try.take())
+        {
+            (Ok(Ok(Err(WriteError::Unread))), Some(second_try)) => request = second_try,
+            (version, _) => break (version, pending.written),
+        }
+        Box::pin(read_for(core, context, key, &request)).await?;
+    };
     let refused = |error: WriteError| refusal(core, context, &error);
-    let pending = core
-        .replica
-        .write_version(key, place, request, durability)
-        .map_err(|error| refused(error.into()))?;
-    match tokio::time::timeout_at(context.deadline, pending.version).await {
-        Ok(Ok(Ok(version))) => Ok((version, pending.written)),
+    match version {
+        Ok(Ok(Ok(version))) => Ok((version, written)),
         // A client takes this refusal as the outcome of all its attempts.
         Ok(Ok(Err(WriteError::Condition { was_applied })))
             if (was_applied || applied_before) && !planted::is(Bug::ConditionAlwaysCertain) =>
@@ -227,6 +253,25 @@ async fn write_locally(
                 core.cluster.me.id
             );
             Err(unknown(&context.view, FailureCode::Timeout, message))
+        }
+    }
+}
+
+/// Fetches what the writer has read and this node lacks.
+async fn read_for(
+    core: &Core,
+    context: &mut Context,
+    key: &Key,
+    request: &ToWrite,
+) -> Result<(), Failure> {
+    let majority = context.view.membership.replicas() / 2 + 1;
+    let read = catch_up(core, context, key, majority);
+    match request {
+        ToWrite::Version(_) => read.await,
+        // A map stays writable without the others. The change then replaces what this node knows.
+        ToWrite::Change(_) => {
+            drop(tokio::time::timeout(READ_WAIT_MAX, read).await);
+            Ok(())
         }
     }
 }

@@ -107,6 +107,11 @@ impl Quorum {
         }
     }
 
+    /// The answers so far.
+    pub(crate) fn answers(&self) -> impl Iterator<Item = &Contact> + Clone {
+        self.answered.iter()
+    }
+
     /// Those that were asked and have not answered yet.
     pub(crate) fn outstanding(&self) -> impl Iterator<Item = &Contact> {
         self.outstanding.iter()

@@ -21,7 +21,7 @@ use crate::{
     coordinator::{
         answer::Answer,
         quorum::{Contact, Need, Quorum, Verdict, is_same_epoch},
-        request::{Context, fallbacks, unknown, wait_for_next_members},
+        request::{Context, fallbacks, share_host, unknown, wait_for_next_members},
         write::NewVersion,
     },
     core::Core,
@@ -339,7 +339,7 @@ impl<'a> Replication<'a> {
     async fn until_decided(&mut self) -> Need {
         let late_at = Instant::now() + self.late_after();
         let mut late = false;
-        while self.quorum.verdict() == Verdict::Waiting {
+        while self.quorum.verdict() == Verdict::Waiting || !late && self.awaits_other_host() {
             tokio::select! {
                 biased;
                 Some(ack) = self.acks.next() => self.take(ack),
@@ -349,12 +349,26 @@ impl<'a> Replication<'a> {
                         break;
                     }
                     late = true;
-                    self.replace_late();
+                    if self.quorum.verdict() == Verdict::Waiting {
+                        self.replace_late();
+                    }
                 }
             }
         }
         self.answered = true;
         self.quorum.got()
+    }
+
+    /// Whether a fallback has acknowledged on the host of another copy, while a node on a further
+    /// host may still answer. That one is worth the usual wait: the first two may share a disk.
+    fn awaits_other_host(&self) -> bool {
+        let answers = self.quorum.answers();
+        let has_copy = |node: NodeId| {
+            let mut others = answers.clone().filter(|other| other.node != node);
+            others.any(|other| share_host(&self.context.view, &node, &other.node))
+        };
+        answers.clone().any(|contact| contact.node != contact.slot && has_copy(contact.node))
+            && self.quorum.outstanding().any(|contact| !has_copy(contact.node))
     }
 
     fn late_after(&self) -> Duration {

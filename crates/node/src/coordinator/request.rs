@@ -156,7 +156,7 @@ pub(super) fn unknown(view: &View, code: FailureCode, message: String) -> Failur
 pub(super) fn cluster_time(core: &Core, view: &View) -> Result<ClusterTime, Failure> {
     core.now().ok_or_else(|| {
         let message = format!(
-            "node {} has not heard the clock of another member yet, so it cannot tell when values expire: try again, or see `dyn status`",
+            "node {} has not heard the clock of another machine yet, so it cannot tell when values expire: try again, or see `dyn status`",
             core.cluster.me.id
         );
         failure(view, FailureCode::Stale, message)
@@ -205,8 +205,21 @@ pub(super) fn effective_properties(
     Ok(properties)
 }
 
-/// The preference list after the home replicas, without this node.
+/// Whether both members are declared to run on one host, and so may fail together.
+pub(super) fn share_host(view: &View, one: &NodeId, other: &NodeId) -> bool {
+    let members = view.membership.member(one).zip(view.membership.member(other));
+    members.is_some_and(|(one, other)| one.member.shares_host_with(&other.member))
+}
+
+/// The preference list after the home replicas, without this node. Nodes on the host of a
+/// reachable home replica come last.
 pub(super) fn fallbacks(core: &Core, context: &Context, key: &Key) -> VecDeque<NodeId> {
     let list = context.view.membership.ring().preference_list(key.partition).into_iter();
-    list.filter(|id| *id != core.cluster.me.id && !context.members.homes.contains(id)).collect()
+    let (me, homes) = (core.cluster.me.id, &context.members.homes);
+    let mut list: Vec<NodeId> = list.filter(|id| *id != me && !homes.contains(id)).collect();
+    let is_up = |home: &NodeId| *home == me || core.peers.is_reachable(*home);
+    list.sort_by_cached_key(|id| {
+        homes.iter().any(|home| share_host(&context.view, id, home) && is_up(home))
+    });
+    list.into()
 }

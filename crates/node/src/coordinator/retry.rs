@@ -164,6 +164,8 @@ pub(super) fn refusal(core: &Core, context: &Context, error: &WriteError) -> Fai
         WriteError::IdReused | WriteError::IsMap | WriteError::Map(MapError::IsValue) => {
             FailureCode::Invalid
         }
+        WriteError::Forgotten => FailureCode::Context,
+        WriteError::Unread => FailureCode::Stale,
         WriteError::Condition { .. } => FailureCode::Condition,
         WriteError::Map(MapError::BelowFloor { .. }) => FailureCode::ChangeTime,
         WriteError::Map(_) => FailureCode::MapFull,

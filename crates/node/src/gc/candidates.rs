@@ -10,6 +10,7 @@ use crate::{
     cluster::View,
     core::Core,
     env::CLOCK_ERROR_MS_MAX,
+    peers::clocks::ClusterTime,
     planted::{self, Bug},
     record::parse_record_key,
     replica::{
@@ -65,7 +66,7 @@ impl Walk {
         let (first, last) = (TreePosition(self.next), TreePosition(self.last));
         let read = move |replica: &Arc<Replica>| index::page(&*replica.storage, first, last, PAGE);
         let (page, complete) = core.read_apart(Work::GarbageCollection, read).await??;
-        let (now_ms, cutoff_ms) = (core.env.wall_ms(), expected_cutoff_ms(core));
+        let (now, cutoff_ms) = (core.now(), expected_cutoff_ms(core));
         let has_expired =
             |entry: &&Indexed| (1..=cutoff_ms).contains(&entry.summary.garbage.last_cutoff_ms);
         self.is_backlog = page.iter().filter(has_expired).count() > page.len() / BACKLOG_FRACTION;
@@ -83,7 +84,7 @@ impl Walk {
                 continue;
             }
             let Some((bucket, key)) = parse_record_key(&record) else { continue };
-            if is_cut_off || is_due(view, &bucket, summary.garbage, now_ms) {
+            if is_cut_off || is_due(view, &bucket, summary.garbage, now) {
                 bytes += bucket.len() + key.len();
                 keys.push(GcKey { bucket, key: key.into(), digest: summary.digest });
             }
@@ -103,8 +104,13 @@ pub(super) fn expected_cutoff_ms(core: &Core) -> u64 {
 ///
 /// Garbage from the far future was written by a node with a wrong clock. Its age is not known, and
 /// it would stay until the clocks get there.
-pub(super) fn is_due(view: &View, bucket: &str, garbage: Garbage, now_ms: u64) -> bool {
-    let Garbage { since_ms, .. } = garbage;
-    let is_old = since_ms.saturating_add(view.buckets.get(bucket).grace_ms) <= now_ms;
-    since_ms > 0 && (is_old || since_ms > now_ms.saturating_add(CLOCK_ERROR_MS_MAX))
+pub(super) fn is_due(
+    view: &View,
+    bucket: &str,
+    garbage: Garbage,
+    now: Option<ClusterTime>,
+) -> bool {
+    let (Garbage { since_ms, .. }, Some(now)) = (garbage, now) else { return false };
+    let is_old = since_ms.saturating_add(view.buckets.get(bucket).grace_ms) <= now.earliest_ms;
+    since_ms > 0 && (is_old || since_ms > now.latest_ms.saturating_add(CLOCK_ERROR_MS_MAX))
 }

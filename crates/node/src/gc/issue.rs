@@ -121,7 +121,7 @@ impl GarbageCollector {
     ) -> Result<(), StorageError> {
         let core = &self.core;
         let is_time = |garbage: Garbage| match garbage.leaves_nothing {
-            true => is_due(view, &key.bucket, garbage, core.env.wall_ms()),
+            true => is_due(view, &key.bucket, garbage, core.now()),
             false => garbage.leaves_nothing_at(expected_cutoff_ms(core)),
         };
         self.collect_key(view, key, is_time).await

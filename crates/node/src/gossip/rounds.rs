@@ -15,7 +15,7 @@ use crate::{
     cluster::{Cluster, NotServing},
     core::Core,
     gossip::service::Gossip,
-    peers::{PeerError, expiry_warnings},
+    peers::{PeerError, clocks::Machines, expiry_warnings},
     tasks,
 };
 
@@ -45,7 +45,6 @@ impl Gossip {
     pub(crate) fn answer(
         &self,
         from: NodeId,
-        request: &GossipRequest,
         message: &[u8],
     ) -> Result<(GossipReply, Bytes), Failure> {
         let core = &self.core;
@@ -57,9 +56,8 @@ impl Gossip {
         let answer = core.gossip.handle(from, message);
         let answer =
             answer.map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
-        let wall_ms = core.env.wall_ms();
-        core.peers.clocks.observe(from, request.wall_ms, wall_ms);
-        let (reply, body) = (GossipReply { wall_ms }, answer.unwrap_or_default());
+        let (reply, body) =
+            (GossipReply { wall_ms: core.env.wall_ms() }, answer.unwrap_or_default());
         core.metrics.gossip_sent(Frame::new(&reply, body.clone()).wire_len());
         Ok((reply, body))
     }
@@ -227,11 +225,8 @@ async fn converse(
             None => core.peers.call(other, Class::Background, frame, CALL_TIMEOUT).await?,
         };
         let GossipReply { wall_ms } = answer.message()?;
-        core.peers.clocks.observe(other, wall_ms, core.env.wall_ms());
         // Only answers are samples: a request may have waited for any time.
-        let view = core.cluster.view();
-        let is_member = |node: &NodeId| view.membership.member(node).is_some();
-        core.peers.clocks.sample(other, wall_ms, asked, is_member);
+        core.peers.clocks.sample(other, wall_ms, asked, &Machines::of(&core.cluster));
         if answer.body.is_empty() {
             break;
         }

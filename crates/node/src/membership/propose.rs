@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use dynkv_net::Expect;
 use dynkv_proto::{
-    BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, Blob, BucketChange, BucketTtl, Digest,
-    FEATURE_CHANGE_KIND, Failure, FailureCode, Feature, FeatureDisabled, Lifetime, NodeInfo,
-    Propose, ProposeReply, RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange,
-    Revocation, check_bucket_name,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_TTL_KIND, Blob, BucketChange,
+    BucketDeleteWins, BucketError, BucketTtl, Conflict, Digest, FEATURE_CHANGE_KIND, Failure,
+    FailureCode, Feature, FeatureDisabled, Lifetime, NodeInfo, Propose, ProposeReply,
+    RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange, Revocation, check_bucket_name,
 };
 use dynkv_ring::{Change, Entry, Plan};
 use dynkv_vclock::HybridTime;
@@ -182,6 +182,9 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
         [Change::Other { kind: BUCKET_TTL_KIND, payload }] => {
             check_ttl(view, payload).map_err(|error| invalid(error.to_string()))
         }
+        [Change::Other { kind: BUCKET_DELETE_WINS_KIND, payload }] => {
+            check_delete_wins(view, payload).map_err(|error| invalid(error.to_string()))
+        }
         [change @ Change::Other { kind: FEATURE_CHANGE_KIND, .. }] => {
             features::check_enabling(core, view, change)
         }
@@ -200,6 +203,20 @@ fn check_ttl(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Erro
     let BucketTtl { bucket, ttl_ms } = BucketTtl::from_payload(payload)?;
     check_bucket_name(&bucket)?;
     Ok(ttl_ms.map_or(Lifetime::Unlimited, Lifetime::ForMs).check()?)
+}
+
+fn check_delete_wins(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
+    // The feature `data` gives garbage collection the floors from which new lives are numbered.
+    let needed = [Feature::DeleteWins, Feature::Data];
+    if let Some(feature) = needed.into_iter().find(|feature| !view.features.is_enabled(*feature)) {
+        return Err(FeatureDisabled { feature }.into());
+    }
+    let BucketDeleteWins { bucket, delete_wins, .. } = BucketDeleteWins::from_payload(payload)?;
+    check_bucket_name(&bucket)?;
+    match view.buckets.get(&bucket).conflict {
+        Conflict::Lww if delete_wins => Err(BucketError::DeleteWinsInLww { bucket }.into()),
+        _ => Ok(()),
+    }
 }
 
 /// A revocation must not reach far into the future. Otherwise not even the CA could issue a working
@@ -249,7 +266,11 @@ fn check_members(core: &Core, view: &View, changes: &[Change]) -> Result<(), Fai
             Change::Create(_)
             | Change::Other {
                 kind:
-                    BUCKET_CHANGE_KIND | BUCKET_TTL_KIND | FEATURE_CHANGE_KIND | REVOCATION_CHANGE_KIND,
+                    BUCKET_CHANGE_KIND
+                    | BUCKET_TTL_KIND
+                    | BUCKET_DELETE_WINS_KIND
+                    | FEATURE_CHANGE_KIND
+                    | REVOCATION_CHANGE_KIND,
                 ..
             } => {
                 return Err(invalid(

@@ -1,18 +1,22 @@
-//! Compares this node's clock with those of the other members, and finds the time of the cluster.
+//! Decides what time it is in the cluster, and when this node does not know.
+//!
+//! Invariant: each machine has one vote, however many nodes it runs and however they are reached.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::env::CLOCK_ERROR_MS_MAX;
+use crate::{
+    cluster::Cluster,
+    env::CLOCK_ERROR_MS_MAX,
+    planted::{self, Bug},
+};
 
-/// The clocks of the other members, as last heard.
+/// The clocks of the other machines, as last heard.
 #[derive(Debug)]
 pub(crate) struct Clocks {
-    /// By how many milliseconds this node's clock is ahead of each; negative if it is behind.
-    ahead_ms: Mutex<BTreeMap<NodeId, i64>>,
     /// Samples refer to this instant, so that a jump of this node's wall clock leaves them valid.
     start: Instant,
     samples: Mutex<Samples>,
@@ -21,10 +25,12 @@ pub(crate) struct Clocks {
 /// Bounds of what the other clocks showed at [`Clocks::start`], in milliseconds since 1970.
 #[derive(Debug, Default)]
 struct Samples {
-    of_node: BTreeMap<NodeId, (u64, u64)>,
+    of_machine: BTreeMap<Machine, (u64, u64)>,
     /// All lower bounds and all upper bounds, sorted.
     earliest: Vec<u64>,
     latest: Vec<u64>,
+    /// Whether all members ran on this machine at the latest sample.
+    is_only_machine: bool,
 }
 
 /// Bounds of the present time, in milliseconds since 1970. They hold if at most one clock is wrong.
@@ -36,32 +42,81 @@ pub(crate) struct ClusterTime {
     pub(crate) latest_ms: u64,
 }
 
+/// What the nodes with one clock have in common.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Machine {
+    /// The member's `host`, or its address without the port.
+    Host(String),
+    /// The node has a machine of its own.
+    Node(NodeId),
+}
+
+/// The machine of each member.
+pub(crate) struct Machines {
+    me: NodeId,
+    of_member: BTreeMap<NodeId, Machine>,
+}
+
+impl Machines {
+    pub(crate) fn of(cluster: &Cluster) -> Machines {
+        let view = cluster.view();
+        let members = view.membership.members().map(|state| {
+            let address = cluster.addresses.get(&state.member.id).map(|info| info.address);
+            (state.member.id, state.member.host.as_str(), address.unwrap_or_default())
+        });
+        Machines::new(cluster.me.id, &members.collect::<Vec<_>>())
+    }
+
+    /// Takes the id, the host and the address of each member.
+    fn new(me: NodeId, members: &[(NodeId, &str, String)]) -> Machines {
+        let named = members.iter().filter(|(_, host, _)| !host.is_empty());
+        let host_at: BTreeMap<&str, &str> =
+            named.filter_map(|(_, host, address)| Some((shared_part(address)?, *host))).collect();
+        let of_member = members.iter().map(|(id, host, address)| {
+            let by_address = || shared_part(address).map(|at| *host_at.get(at).unwrap_or(&at));
+            let host = Some(*host).filter(|host| !host.is_empty()).or_else(by_address);
+            let host = host.filter(|_| !planted::is(Bug::ClockOfEachNode));
+            (*id, host.map_or(Machine::Node(*id), |host| Machine::Host(host.into())))
+        });
+        Machines { me, of_member: of_member.collect() }
+    }
+}
+
+/// An address without its port. `None` for the usual loopback addresses, at which a trial cluster
+/// stands for several machines.
+fn shared_part(address: &str) -> Option<&str> {
+    let (host, _) = address.rsplit_once(':')?;
+    (!matches!(host, "127.0.0.1" | "[::1]" | "localhost")).then_some(host)
+}
+
 impl Default for Clocks {
     fn default() -> Clocks {
-        Clocks { ahead_ms: Mutex::default(), start: Instant::now(), samples: Mutex::default() }
+        Clocks { start: Instant::now(), samples: Mutex::default() }
     }
 }
 
 impl Clocks {
-    /// Notes that the clock of `other` showed `their_ms` between `asked` and now. Forgets the
-    /// clocks of nodes that are no members.
-    pub(crate) fn sample(
-        &self,
-        other: NodeId,
-        their_ms: u64,
-        asked: Instant,
-        is_member: impl Fn(&NodeId) -> bool,
-    ) {
+    /// Notes that the clock of `node` showed `their_ms` between `asked` and now. Keeps only the
+    /// clocks of other machines with members: a seed can lead to this very node.
+    pub(crate) fn sample(&self, node: NodeId, their_ms: u64, asked: Instant, machines: &Machines) {
         let at_start = |at: Instant| their_ms.saturating_sub(self.since_start_ms(at));
+        let own = machines.of_member.get(&machines.me);
+        let is_other =
+            |machine: &&Machine| Some(*machine) != own || planted::is(Bug::OwnClockIsSampled);
+        let others: BTreeSet<&Machine> = machines.of_member.values().filter(is_other).collect();
         let samples = &mut *self.samples.lock();
-        samples.of_node.insert(other, (at_start(Instant::now()), at_start(asked)));
-        samples.of_node.retain(|node, _| is_member(node));
-        (samples.earliest, samples.latest) = samples.of_node.values().copied().unzip();
+        if let Some(machine) = machines.of_member.get(&node) {
+            samples.of_machine.insert(machine.clone(), (at_start(Instant::now()), at_start(asked)));
+        }
+        samples.of_machine.retain(|machine, _| others.contains(machine));
+        (samples.earliest, samples.latest) = samples.of_machine.values().copied().unzip();
         samples.earliest.sort_unstable();
         samples.latest.sort_unstable();
+        samples.is_only_machine = own.is_some() && others.is_empty();
     }
 
-    /// The medians of this node's clock and the others. `None` if no other clock was heard.
+    /// The medians of this machine's clock and the others. `None` if there are others, and none of
+    /// them was heard.
     pub(crate) fn now(&self, own_ms: u64) -> Option<ClusterTime> {
         let passed_ms = self.since_start_ms(Instant::now());
         // The element at `rank` if the own clock were sorted in.
@@ -72,7 +127,7 @@ impl Clocks {
         };
         let samples = self.samples.lock();
         let others = samples.earliest.len();
-        (others > 0).then(|| ClusterTime {
+        (others > 0 || samples.is_only_machine).then(|| ClusterTime {
             earliest_ms: ranked(&samples.earliest, others / 2),
             latest_ms: ranked(&samples.latest, others.div_ceil(2)),
         })
@@ -82,30 +137,19 @@ impl Clocks {
         (at - self.start).as_millis() as u64
     }
 
-    /// Notes the time at `other`, as it was heard just now.
-    pub(crate) fn observe(&self, other: NodeId, their_ms: u64, own_ms: u64) {
-        // Both are below 2^48 unless a clock is absurd, and then the difference is, too.
-        let ahead_ms = own_ms.cast_signed().saturating_sub(their_ms.cast_signed());
-        self.ahead_ms.lock().insert(other, ahead_ms);
-    }
-
-    /// By how many milliseconds this clock is ahead of those of most other `members` (negative:
+    /// By how many milliseconds this clock is ahead of those of most other machines (negative:
     /// behind), if it differs from them by more than [`CLOCK_ERROR_MS_MAX`].
-    pub(crate) fn error_ms(&self, is_member: impl Fn(&NodeId) -> bool) -> Option<i64> {
-        let heard = self.ahead_ms.lock();
-        let heard = heard.iter().filter(|(node, _)| is_member(node));
-        let mut ahead_ms: Vec<i64> = heard.map(|(_, ahead_ms)| *ahead_ms).collect();
-        ahead_ms.sort_unstable();
-        let len = ahead_ms.len();
-        // More than half of the others differ by at least the median closer to 0.
-        let lower = *ahead_ms.get(len.checked_sub(1)? / 2)?;
-        let upper = *ahead_ms.get(len / 2)?;
-        let median = if lower.signum() == upper.signum() {
-            if lower.unsigned_abs() < upper.unsigned_abs() { lower } else { upper }
-        } else {
-            0
-        };
-        (median.unsigned_abs() > CLOCK_ERROR_MS_MAX).then_some(median)
+    pub(crate) fn error_ms(&self, own_ms: u64) -> Option<i64> {
+        let own_ms = own_ms.saturating_sub(self.since_start_ms(Instant::now()));
+        let samples = self.samples.lock();
+        let others = samples.earliest.len();
+        // More than half of the others are at most, and at least, this far.
+        let at_most = *samples.latest.get(others / 2)?;
+        let at_least = samples.earliest[(others - 1) / 2];
+        // Both are below 2^48 unless a clock is absurd, and then the difference is, too.
+        let nearest_ms = own_ms.min(at_most).max(at_least);
+        let error_ms = own_ms.cast_signed().saturating_sub(nearest_ms.cast_signed());
+        (error_ms.unsigned_abs() > CLOCK_ERROR_MS_MAX).then_some(error_ms)
     }
 }
 
@@ -113,16 +157,32 @@ impl Clocks {
 mod tests {
     use super::*;
 
+    const NOW: u64 = 10_000_000_000;
+
+    fn id(number: usize) -> NodeId {
+        format!("n{number}").parse().expect("a good id")
+    }
+
+    /// Members with a host and an address. The first one is this node.
+    fn machines(members: &[(&'static str, &str)]) -> Machines {
+        let members = members.iter().enumerate();
+        let members = members.map(|(number, (host, at))| (id(number), *host, (*at).to_owned()));
+        Machines::new(id(0), &members.collect::<Vec<_>>())
+    }
+
+    /// The clocks of a node that has heard these other machines.
+    fn heard(others_ms: &[u64]) -> Clocks {
+        let (clocks, machines) = (Clocks::default(), machines(&[("", ""); 5]));
+        for (number, their_ms) in others_ms.iter().enumerate() {
+            clocks.sample(id(number + 1), *their_ms, Instant::now(), &machines);
+        }
+        clocks
+    }
+
     #[tokio::test(start_paused = true)]
     async fn one_wrong_clock_is_never_early() {
-        const NOW: u64 = 1_000_000;
         let now = |own_ms: u64, others_ms: &[u64]| {
-            let clocks = Clocks::default();
-            for (number, their_ms) in others_ms.iter().enumerate() {
-                let node = format!("n{number}").parse().expect("a good id");
-                clocks.sample(node, *their_ms, Instant::now(), |_| true);
-            }
-            clocks.now(own_ms).map(|now| (now.earliest_ms, now.latest_ms))
+            heard(others_ms).now(own_ms).map(|now| (now.earliest_ms, now.latest_ms))
         };
         assert_eq!(now(NOW, &[]), None);
         for wrong in [0, u64::MAX] {
@@ -136,26 +196,43 @@ mod tests {
         // A slow answer widens the bounds, and samples age with the monotonic clock.
         let (clocks, asked) = (Clocks::default(), Instant::now());
         tokio::time::advance(std::time::Duration::from_secs(2)).await;
-        for node in ["n1", "n2"] {
-            clocks.sample(node.parse().expect("a good id"), NOW, asked, |_| true);
+        for node in [1, 2] {
+            clocks.sample(id(node), NOW, asked, &machines(&[("", ""); 3]));
         }
         tokio::time::advance(std::time::Duration::from_secs(1)).await;
         let expected = ClusterTime { earliest_ms: NOW + 1000, latest_ms: NOW + 3000 };
         assert_eq!(clocks.now(0), Some(expected));
     }
 
-    #[test]
-    fn clock_is_wrong_if_it_differs_from_most_others() {
-        let check = |others_min: &[i64], expected_min: Option<i64>| {
+    #[tokio::test(start_paused = true)]
+    async fn each_machine_has_one_vote() {
+        // The votes of other machines after all members, this node included, were heard.
+        let votes = |members: &[(&'static str, &str)]| {
             let clocks = Clocks::default();
-            let own_ms: u64 = 10_000_000_000;
-            for (number, minutes) in others_min.iter().enumerate() {
-                let node = format!("n{number}").parse().expect("a good id");
-                clocks.observe(node, own_ms.saturating_add_signed(minutes * 60_000), own_ms);
+            for number in 0..members.len() {
+                clocks.sample(id(number), NOW, Instant::now(), &machines(members));
             }
-            let error = clocks.error_ms(|_| true).map(|error_ms| error_ms / 60_000);
-            assert_eq!(error, expected_min, "{others_min:?}");
-            assert_eq!(clocks.error_ms(|_| false), None);
+            assert!(clocks.now(NOW).is_some());
+            clocks.samples.lock().earliest.len()
+        };
+        assert_eq!(votes(&[("", "a:1"), ("", "a:2"), ("", "b:1"), ("", "b:2")]), 1);
+        assert_eq!(votes(&[("x", "a:1"), ("x", "b:1"), ("", "b:2")]), 0);
+        assert_eq!(votes(&[("x", "a:1"), ("y", "a:2")]), 1);
+        assert_eq!(votes(&[("", "127.0.0.1:1"), ("", "127.0.0.1:2"), ("", "")]), 2);
+        let clocks = Clocks::default();
+        for own in [0, 1] {
+            let machines = machines(&[("", "a:1"), ("", "a:2"), ("", "b:1")]);
+            clocks.sample(id(own), NOW, Instant::now(), &machines);
+        }
+        assert_eq!(clocks.now(NOW), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clock_is_wrong_if_it_differs_from_most_others() {
+        let check = |others_min: &[i64], expected_min: Option<i64>| {
+            let others = others_min.iter().map(|min| NOW.saturating_add_signed(min * 60_000));
+            let error = heard(&others.collect::<Vec<_>>()).error_ms(NOW);
+            assert_eq!(error.map(|error_ms| error_ms / 60_000), expected_min, "{others_min:?}");
         };
         check(&[], None);
         check(&[0, 0], None);

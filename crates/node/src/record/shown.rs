@@ -27,15 +27,17 @@ pub(crate) fn shown(
     };
     let token = ContextToken::new(position, state.context().clone(), state.latest_time(), fastest);
     let expiries = visible.iter().map(|(_, version)| version.expires_ms());
-    // An older client would take the expiry for metadata, and could not put it back.
-    let header = |(dot, version): &(&Dot<Actor>, &Version)| match version.expires_ms() {
-        None => VersionHeader::new(dot, version),
-        Some(_) => {
-            let mut version = (*version).clone();
-            version.set_expires_ms(None);
-            VersionHeader::new(dot, &version)
-        }
-    };
+    // A client would take the expiry and the life for metadata, and could not put them back.
+    let header =
+        |(dot, version): &(&Dot<Actor>, &Version)| match (version.expires_ms(), version.life()) {
+            (None, 0) => VersionHeader::new(dot, version),
+            _ => {
+                let mut version = (*version).clone();
+                version.set_expires_ms(None);
+                version.set_life(0);
+                VersionHeader::new(dot, &version)
+            }
+        };
     let reply = FullGetReply {
         concurrent_delete: state.has_concurrent_delete(now_ms),
         expiry: (now_ms > 0).then(|| (now_ms, expiries.collect())),

@@ -1,6 +1,6 @@
 //! Finds and removes the garbage of a state: tombstones, expired values and old context entries.
 
-use dynkv_proto::{Actor, ChangeId, State, Version};
+use dynkv_proto::{Actor, ChangeId, Lives, State, Version};
 use dynkv_vclock::Siblings;
 
 use crate::{
@@ -58,10 +58,18 @@ pub(crate) fn garbage_in(state: &State) -> Garbage {
     for actor in state.context().actors() {
         while live.next_if(|live| live < actor).is_some() {}
         match ChangeId::of(actor) {
-            _ if live.peek() == Some(actor) => {}
+            _ if live.peek() == Some(actor) || Lives::is_entry(actor) => {}
             Some(id) => goes_at(id.time_ms() + 1),
             None => has_untimed = true,
         }
+    }
+    let lives = Lives::of(state.context());
+    if lives != Lives::default() && !is_kept {
+        // The lives go with the last version. A tombstone keeps them for its grace period.
+        cutoffs = match cutoffs {
+            Some((first, last)) => Some((first, last.max(lives.next()))),
+            None => (!has_untimed).then_some((lives.next(), lives.next())),
+        };
     }
     let (mut first_cutoff_ms, last_cutoff_ms) = cutoffs.unwrap_or_default();
     let last_cutoff_ms = if is_kept { 0 } else { last_cutoff_ms };
@@ -86,9 +94,11 @@ pub(crate) fn garbage_in(state: &State) -> Garbage {
 pub(crate) fn without_garbage(state: State, cutoff_ms: u64) -> Option<State> {
     let mut siblings: Siblings<Actor, Version> = state.into();
     siblings.retain(|_, version| !version.tombstone && !version.is_expired(cutoff_ms));
-    siblings.compact_with(|actor| {
-        ChangeId::of(actor).is_some_and(|id| id.time_ms() >= cutoff_ms)
-            && !planted::is(Bug::YoungChangesForgotten)
+    // The next life of a key without a record begins at the floor, which the cutoff never exceeds.
+    let keeps_lives = !siblings.is_empty() || Lives::of(siblings.context()).next() > cutoff_ms;
+    siblings.compact_with(|actor| match ChangeId::of(actor) {
+        Some(id) => id.time_ms() >= cutoff_ms && !planted::is(Bug::YoungChangesForgotten),
+        None => keeps_lives && Lives::is_entry(actor),
     });
     (!siblings.context().is_empty()).then(|| State::from(siblings))
 }

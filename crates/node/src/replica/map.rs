@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dynkv_proto::{Actor, ChangeId, Conflict, ELEMENTS_MAX, Element, Stamp, State};
+use dynkv_proto::{Actor, ChangeId, Conflict, ELEMENTS_MAX, Element, Replaced, Stamp, State};
 use dynkv_vclock::{CausalContext, HybridTime};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -30,9 +30,14 @@ const CROWDED_MIN: usize = 128;
 const NOTED_MAX: usize = 256;
 
 /// A change of a map to apply.
+#[derive(Clone)]
 pub(crate) struct ChangeToWrite {
     pub(crate) id: ChangeId,
     pub(crate) covered: CausalContext<Actor>,
+    /// The fields that the change replaces; `None` for all that `covered` covers.
+    pub(crate) replaced: Option<Replaced>,
+    /// Whether the copies of other replicas were asked for this change.
+    pub(crate) has_read: bool,
     pub(crate) elements: Vec<Element>,
     pub(crate) conflict: Conflict,
     /// Limit for the values of all fields together.
@@ -95,7 +100,8 @@ impl Replica {
         request: ChangeToWrite,
         stamp: Stamp,
     ) -> Result<(WrittenVersion, Option<(Garbage, Record)>), WriteError> {
-        let ChangeToWrite { mut id, covered, elements, conflict, bytes_max, now_ms } = request;
+        let ChangeToWrite { mut id, mut covered, elements, conflict, bytes_max, now_ms, .. } =
+            request;
         if planted::is(Bug::ElementsOfCoordinator) {
             id = ChangeId::new(id.time_ms(), u128::from(self.env.random()) << 64);
         }
@@ -103,6 +109,15 @@ impl Replica {
             Some(record) => intact(record.decode_state()?)?,
             None => State::default(),
         };
+        if let Some(replaced) = &request.replaced
+            && !planted::is(Bug::ChangeCoversOtherFields)
+        {
+            // Another replica may have an older element of a replaced field.
+            if !request.has_read && !state.context().includes(&covered) {
+                return Err(WriteError::Unread);
+            }
+            covered = replaced.within(&covered, &state);
+        }
         let dot = id.first_dot();
         let change = State::of_change(id, covered, &elements);
         if state.siblings().clash(change.siblings()).is_some() {

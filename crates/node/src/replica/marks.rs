@@ -160,6 +160,11 @@ impl MarksBook {
         self.cells().iter().map(|(partition, cell)| (*partition, cell.written)).collect()
     }
 
+    /// The latest floor of any partition, in milliseconds since 1970.
+    pub(crate) fn latest_floor_ms(&self) -> u64 {
+        self.cells().values().map(|cell| cell.written.promise.floor_ms()).max().unwrap_or(0)
+    }
+
     /// The written promise.
     pub(crate) fn promised(&self, partition: u32) -> Round {
         self.cell(partition).written.promise

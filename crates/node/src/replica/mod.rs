@@ -11,6 +11,7 @@ mod damaged;
 pub(crate) mod garbage;
 pub(crate) mod hints;
 mod list;
+mod lives;
 mod map;
 pub(crate) mod marks;
 mod merge;
@@ -25,6 +26,7 @@ mod writer_context;
 
 pub(crate) use self::{
     list::Page,
+    lives::DeleteRule,
     map::{ChangeToWrite, MapError},
     store::Replica,
     write::{ToWrite, VersionToWrite, WriteError, WrittenVersion},

@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use dynkv_proto::{Actor, Conflict, ContextToken, Digest, PutId, Stamp, State, Version, tag_of};
+use dynkv_proto::{
+    Actor, Conflict, ContextToken, Digest, Lives, PutId, Stamp, State, Version, tag_of,
+};
 use dynkv_vclock::{CausalContext, Dot, HybridTime, Siblings};
 use thiserror::Error;
 use tokio::{sync::oneshot, time::Instant};
@@ -15,6 +17,7 @@ use crate::{
     replica::{
         garbage::{Garbage, garbage_in},
         hints::HintError,
+        lives::{self, DeleteRule},
         map::{ChangeToWrite, MapError},
         put_ids::{Attempt, Superseded},
         store::{Replica, damaged_value},
@@ -55,12 +58,30 @@ pub(crate) struct VersionToWrite {
     pub(crate) if_tag: Option<Digest>,
     /// A time that has certainly passed.
     pub(crate) now_ms: u64,
+    pub(crate) delete_rule: DeleteRule,
+    /// Whether the copies of other replicas were merged for this write.
+    pub(crate) has_read: bool,
 }
 
 /// What a client writes.
 pub(crate) enum ToWrite {
     Version(VersionToWrite),
     Change(ChangeToWrite),
+}
+
+impl ToWrite {
+    /// The same write for a second try, if the first one can end with [`WriteError::Unread`].
+    pub(crate) fn after_read(&self) -> Option<ToWrite> {
+        match self {
+            ToWrite::Version(version) if version.delete_rule.wins => {
+                Some(ToWrite::Version(VersionToWrite { has_read: true, ..version.clone() }))
+            }
+            ToWrite::Change(change) if change.replaced.is_some() => {
+                Some(ToWrite::Change(ChangeToWrite { has_read: true, ..change.clone() }))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// A version that was written by this attempt or an earlier one.
@@ -104,6 +125,12 @@ pub(crate) enum WriteError {
         /// Whether an earlier attempt was applied, of which nothing is left.
         was_applied: bool,
     },
+    #[error("this node lacks what the writer has read: try again")]
+    Unread,
+    #[error(
+        "the key may have been deleted since it was read, because the replicas know nothing of that read: get the key again"
+    )]
+    Forgotten,
     #[error("the key holds a map or a set: change its fields, or delete it before a put")]
     IsMap,
     #[error(transparent)]
@@ -221,7 +248,7 @@ impl Replica {
         let found = self.find(tx, &at.record, place, conflict)?;
         let before = found.record.clone();
         let (version, record) = match request {
-            ToWrite::Version(version) => self.add_version(before, version, stamp)?,
+            ToWrite::Version(version) => self.add_version(partition, before, version, stamp)?,
             ToWrite::Change(change) => self.add_change(at, before, change, stamp)?,
         };
         // An earlier attempt may have left its version in the hint for another home replica. The
@@ -244,8 +271,9 @@ impl Replica {
     /// added it already.
     fn add_version(
         &self,
+        partition: u32,
         before: Option<Record>,
-        request: VersionToWrite,
+        mut request: VersionToWrite,
         stamp: Stamp,
     ) -> Result<(WrittenVersion, Option<(Garbage, Record)>), WriteError> {
         let local_actor = before.as_ref().and_then(|record| record.local_actor);
@@ -253,7 +281,11 @@ impl Replica {
             Some(record) => record.decode_state()?,
             None => State::default(),
         };
-        let VersionToWrite { context: mut token, put_id, conflict, now_ms, .. } = request;
+        let floor_ms = || self.marks.promised(partition).floor_ms();
+        let not_forgotten = lives::check_not_forgotten(&state, &request, floor_ms);
+        let context = std::mem::take(&mut request.context.context);
+        let mut token = ContextToken { context, ..request.context };
+        let VersionToWrite { put_id, conflict, now_ms, .. } = request;
         // The siblings that stay are sent to the other replicas, so they must be whole.
         if state
             .siblings()
@@ -283,6 +315,14 @@ impl Replica {
             drop(ids);
             let mut context = bounded(replaced_in(&state, &token.context));
             context.merge(&own);
+            // The writer goes on in the life of its value, or after the one that it has ended.
+            let mut lives = lives::after_write(&state, &token.context, &request, floor_ms);
+            if let Some(version) = state.siblings().get(&dot).filter(|it| !it.tombstone) {
+                lives.begun = version.life();
+            } else if request.tombstone {
+                lives.ended = lives.ended.max(Lives::of(state.context()).ended);
+            }
+            lives.add_to(&mut context);
             let time = state
                 .siblings()
                 .get(&dot)
@@ -310,6 +350,11 @@ impl Replica {
         if !request.tombstone && state.siblings().values().any(Version::is_element) {
             return Err(WriteError::IsMap);
         }
+        not_forgotten?;
+        let lives = lives::after_write(&state, &token.context, &request, floor_ms);
+        if lives != Lives::default() {
+            lives.add_to(&mut token.context);
+        }
         if twins || request.if_tag.is_some() {
             self.put_ids().write_again(put_id, request.attempt)?;
         }
@@ -335,6 +380,9 @@ impl Replica {
             hash: request.hash,
         };
         version.set_expires_ms(request.expires_ms);
+        if !version.tombstone {
+            version.set_life(lives.begun);
+        }
         let (written, discarded) =
             state.put(actor, &token.context, version, conflict).map_err(|_| WriteError::Counter)?;
         let encoded = state.encode();

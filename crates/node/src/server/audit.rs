@@ -4,9 +4,10 @@ use std::fmt::Debug;
 
 use dynkv_net::{AUDIT_TARGET, Responder};
 use dynkv_proto::{
-    BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, BucketChange, BucketTtl, Create, CreateSnapshot,
-    DrainHints, FEATURE_CHANGE_KIND, Failure, FeatureChange, Frame, LimitTransfers, Message,
-    Outcome, Propose, RecoveryChange, Repair, Revocation, SetBackgroundShare, Verify, kinds,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins,
+    BucketTtl, Create, CreateSnapshot, DrainHints, FEATURE_CHANGE_KIND, Failure, FeatureChange,
+    Frame, LimitTransfers, Message, Outcome, Propose, RecoveryChange, Repair, Revocation,
+    SetBackgroundShare, Verify, kinds,
 };
 use dynkv_ring::{Change, Entry};
 
@@ -62,6 +63,9 @@ fn of_change(change: &Change) -> String {
         }
         Change::Other { kind: BUCKET_TTL_KIND, payload } => {
             BucketTtl::from_payload(payload).ok().map(|ttl| format!("{ttl:?}"))
+        }
+        Change::Other { kind: BUCKET_DELETE_WINS_KIND, payload } => {
+            BucketDeleteWins::from_payload(payload).ok().map(|change| format!("{change:?}"))
         }
         Change::Other { kind: FEATURE_CHANGE_KIND, payload } => {
             FeatureChange::from_payload(payload).ok().map(|it| format!("enable {}", it.name))

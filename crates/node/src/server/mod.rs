@@ -248,8 +248,8 @@ impl Handler for Server {
             }
             kinds::GOSSIP => {
                 let message = frame.body.clone();
-                inline(frame, responder, |request: GossipRequest| {
-                    self.gossip.answer(sender()?, &request, &message)
+                inline(frame, responder, |_: GossipRequest| {
+                    self.gossip.answer(sender()?, &message)
                 });
             }
             kinds::ADMIT => {

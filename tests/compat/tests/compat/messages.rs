@@ -135,7 +135,7 @@ enums! {
     RunState { Running Done Stopped Failed }
     TransferState { Receiving Received Serving HandingOver }
     VerifyPhase { Records Index Hints Healing }
-    WarningKind { Certificate Ca Clock HotKey Siblings Other }
+    WarningKind { Certificate Ca Clock HotKey Siblings Other ClocksWereAhead }
 }
 
 structs! {
@@ -334,6 +334,20 @@ fn messages_keep_their_numbers_and_bytes() {
         logs: vec![(id("n1"), 3, 4)],
     };
     pins.bytes("cursor of a watch", &cursor.encode());
+    let mut clock = FullClockReply::new(1);
+    (clock.passed_ms, clock.is_for_all) = (Some(2), true);
+    message(&mut pins, "FullClockReply", clock);
+    part(&mut pins, "BucketDeleteWins", BucketDeleteWins::new("b", true));
+    let token = ContextToken::blind(dynkv_ring::Position(0));
+    let read = MapRead { token, live: vec![(Actor(1, 2), 3, "f".into())] };
+    pins.bytes("Replaced", &read.replacing(&["f".into()].into()).encode());
+    let (mut lives, mut context) = (Lives::default(), CausalContext::new());
+    (lives.begun, lives.ended) = (2, 1);
+    lives.add_to(&mut context);
+    let (_, mut version) = change.siblings().clone().into_iter().next().unwrap();
+    version.set_life(2);
+    part(&mut pins, "lives", (context, version.meta));
+    pins.text("BUCKET_DELETE_WINS_KIND", BUCKET_DELETE_WINS_KIND);
     pins.text("BUCKET_TTL_KIND", BUCKET_TTL_KIND);
     pins.text("BUCKET_CHANGE_KIND", BUCKET_CHANGE_KIND);
     pins.text("FEATURE_CHANGE_KIND", FEATURE_CHANGE_KIND);

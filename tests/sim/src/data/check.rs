@@ -11,7 +11,7 @@ use crate::{
     data::journal::{Answer, OfKey, Read, Requests, Seen, Write},
     history::Key,
     plan::{Fault, Place, Plan},
-    world::TrueClock,
+    world::{TrueClock, machine_of},
 };
 
 /// Clocks count whole milliseconds.
@@ -39,6 +39,7 @@ impl Slack {
         for planned in &plan.faults {
             match planned.fault {
                 Fault::Clock(node, skew_ms) => {
+                    let node = machine_of(node, plan.machines);
                     let worst = if skew_ms > 0 { &mut ahead[node] } else { &mut behind[node] };
                     *worst = skew_ms.unsigned_abs().max(*worst);
                 }

@@ -10,8 +10,9 @@ use crate::{
     workload::{self, Step},
 };
 
-/// Adds three clients, and often lets one clock jump by a year. Uses its own random numbers, so
-/// that the rest of the plan does not depend on it.
+/// Adds three clients, and often lets one clock jump by a year. Half of the plans have machines
+/// with two nodes, and half have seeds in another spelling. Uses its own random numbers, so that
+/// the rest of the plan does not depend on it.
 pub fn draw(plan: &mut Plan) {
     let mut random = StdRng::seed_from_u64(plan.seed ^ 0xda7a);
     let first = plan.sessions.len();
@@ -37,6 +38,10 @@ pub fn draw(plan: &mut Plan) {
         let lasts_ms = random.random_range(1..plan.duration_ms - at_ms);
         let fault = Fault::Clock(node, if random.random_bool(0.5) { YEAR_MS } else { -YEAR_MS });
         plan.faults.push(PlannedFault { at_ms, lasts_ms, fault });
+    }
+    plan.respelled_seeds = random.random_bool(0.5);
+    if random.random_bool(0.5) {
+        plan.machines = plan.nodes.div_ceil(2).max(3);
     }
 }
 

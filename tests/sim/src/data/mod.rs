@@ -5,8 +5,10 @@
 
 mod check;
 mod draw;
+mod fields;
 mod journal;
 mod logout;
+mod stage;
 mod worker;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -16,8 +18,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::check::check;
 pub use self::{
     draw::{draw, random_steps},
+    fields::{change_touches_only_its_fields, clocks_return_from_the_future},
     journal::Journal,
-    logout::logout_outlasts_its_edits,
+    logout::{delete_wins_for_ever, logout_outlasts_its_edits},
     worker::Worker,
 };
 use crate::{

@@ -61,6 +61,29 @@ pub fn wrong_clock_restarts_alone(seed: u64) -> Plan {
         .fault(500, 500, Fault::Kill(node))
 }
 
+/// One node is down, and another restarts with a clock that is a year behind. It finds itself among
+/// its seeds. A client puts expiring values through it.
+pub fn wrong_clock_is_its_own_seed(seed: u64) -> Plan {
+    let [node, down] = [0, 1].map(|offset| (seed as usize + offset) % 3);
+    let plan = Plan { respelled_seeds: true, ..Plan::quiet(seed, 3, 20_000) }
+        .session(in_turn(&keys(Bucket::Strict)[..3], &[(10_000, Action::BlindPut(HOUR_MS))]))
+        .fault(0, 19_000, Fault::Clock(node, -YEAR_MS))
+        .fault(0, 19_000, Fault::Kill(down))
+        .fault(500, 500, Fault::Kill(node));
+    tie(plan, 0, node)
+}
+
+/// Like [`wrong_clock_restarts_alone`], but the machine runs two nodes, which hear each other.
+pub fn wrong_machine_restarts_alone(seed: u64) -> Plan {
+    let nodes = [0, 3].map(|offset| seed as usize % 3 + offset);
+    Plan { machines: 3, ..Plan::quiet(seed, 6, 30_000) }
+        .session(in_turn(&keys(Bucket::One)[..3], &[(12_000, Action::BlindPut(HOUR_MS))]))
+        .fault(0, 29_000, Fault::Clock(nodes[0], -YEAR_MS))
+        .fault(0, 29_000, Fault::Island(nodes.into(), vec![0]))
+        .fault(500, 500, Fault::Kill(nodes[0]))
+        .fault(500, 500, Fault::Kill(nodes[1]))
+}
+
 /// Three clients race with conditional puts and updates. Each reaches another node only.
 pub fn writers_race_through_all_nodes(seed: u64) -> Plan {
     let mut steps = Vec::new();

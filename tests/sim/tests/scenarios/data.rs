@@ -9,7 +9,7 @@ use dynkv_sim::{
         disk_changes_after_a_cutoff, first_attempt_arrives_last, leader_leaves_before_the_retry,
         one_clock_jumps_by_a_year, removed_changes_are_repeated, two_nodes_lead,
         winner_is_forgotten_before_its_retry, writers_race_through_all_nodes,
-        wrong_clock_restarts_alone,
+        wrong_clock_is_its_own_seed, wrong_clock_restarts_alone, wrong_machine_restarts_alone,
     },
     report::Coverage,
 };
@@ -35,6 +35,33 @@ fn clock_that_is_a_year_off_destroys_nothing() {
 #[test]
 fn node_that_has_heard_no_clock_refuses_lifetimes() {
     assert_some(&check(1, wrong_clock_restarts_alone), "expiring puts refused");
+}
+
+#[test]
+fn node_that_is_its_own_seed_has_one_vote() {
+    assert_eq!(check(2, wrong_clock_is_its_own_seed)["expiring puts done"], 2 * 3);
+}
+
+#[test]
+fn nodes_of_one_machine_do_not_confirm_its_clock() {
+    let coverage = check(1, wrong_machine_restarts_alone);
+    assert_some(&coverage, "expiring puts refused");
+    assert_none(&coverage, "expiring puts done");
+}
+
+#[test]
+fn cluster_recovers_after_all_clocks_were_ahead() {
+    data::clocks_return_from_the_future(1).unwrap();
+}
+
+#[test]
+fn change_touches_only_its_fields() {
+    (0..3).try_for_each(data::change_touches_only_its_fields).unwrap();
+}
+
+#[test]
+fn delete_wins_for_ever() {
+    (0..2).try_for_each(data::delete_wins_for_ever).unwrap();
 }
 
 #[test]

@@ -134,6 +134,8 @@ fn write_version(
         expires_ms: None,
         if_tag: None,
         now_ms: 0,
+        delete_rule: Default::default(),
+        has_read: false,
     };
     let mut pending = replica
         .write_version(

@@ -1,0 +1,96 @@
+//! Sets properties of a bucket, some of which are history entries of their own.
+
+use dynkv_client::proto::{
+    BucketChange, BucketDeleteWins, BucketError, BucketTtl, Conflict, Feature, FeatureDisabled,
+};
+use dynkv_client::{Client, ClusterView, Error};
+
+/// New values for properties of one bucket. Properties that are `None` stay as they are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BucketSettings {
+    /// The bucket, its quorums and its limits.
+    pub change: BucketChange,
+    /// The lifetime of later puts in milliseconds, or `Some(None)` to end it.
+    pub ttl_ms: Option<Option<u64>>,
+    /// Whether later deletes win over concurrent writes.
+    pub delete_wins: Option<bool>,
+}
+
+impl BucketSettings {
+    /// Creates settings that change nothing yet.
+    pub fn new(bucket: impl Into<String>) -> BucketSettings {
+        BucketSettings { change: BucketChange::new(bucket), ttl_ms: None, delete_wins: None }
+    }
+
+    /// Like [`BucketChange::set`], and also for `delete_wins`.
+    ///
+    /// # Errors
+    /// [`BucketError`] if there is no such property, or it cannot have this value.
+    pub fn set(&mut self, property: &str, value: &str) -> Result<(), BucketError> {
+        if property != "delete_wins" {
+            return self.change.set(property, value);
+        }
+        let (property, wanted) = (property.into(), "true or false");
+        let invalid = |_| BucketError::Value { property, value: value.into(), wanted };
+        self.delete_wins = Some(value.parse().map_err(invalid)?);
+        Ok(())
+    }
+
+    /// Checks all settings, so that none is stored if one is wrong.
+    ///
+    /// # Errors
+    /// What is wrong, and what to do.
+    pub fn check(&self, view: &ClusterView) -> Result<(), String> {
+        let (bucket, wins) = (&self.change.bucket, self.delete_wins == Some(true));
+        if !view.membership().is_founded() {
+            return Ok(());
+        }
+        let after = view.buckets().preview(&self.change, view.membership().replicas());
+        if after.map_err(|error| error.to_string())?.conflict == Conflict::Lww && wins {
+            return Err(BucketError::DeleteWinsInLww { bucket: bucket.clone() }.to_string());
+        }
+        let needs = [
+            ("ttl", self.ttl_ms.flatten().is_some(), Feature::Data),
+            ("delete_wins", wins, Feature::DeleteWins),
+            ("delete_wins", wins, Feature::Data),
+        ];
+        let mut needed = needs.into_iter().filter(|(_, is_set, _)| *is_set);
+        match needed.find(|(.., feature)| !view.features().is_enabled(*feature)) {
+            Some((property, _, feature)) => {
+                Err(format!("{property}: {}", FeatureDisabled { feature }))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Proposes the settings. A `ttl` or `delete_wins` that the client's view has already is left
+    /// out, so that the properties of a bucket can be set again in a cluster without the features.
+    ///
+    /// # Errors
+    /// [`Error`]. Its outcome is unknown if some of the properties are set.
+    pub async fn apply(&self, client: &Client) -> Result<(), Error> {
+        let (bucket, view) = (&self.change.bucket, client.view());
+        let has_own_entries = self.ttl_ms.is_some() || self.delete_wins.is_some();
+        let has_others = !has_own_entries || self.change != BucketChange::new(bucket);
+        let ttl_ms = self.ttl_ms.filter(|ttl_ms| *ttl_ms != view.buckets().ttl_ms(bucket));
+        let wins = self.delete_wins.filter(|wins| *wins != view.buckets().delete_wins(bucket));
+        let changes = [
+            has_others.then(|| self.change.to_change()),
+            ttl_ms.map(|ttl_ms| BucketTtl { bucket: bucket.clone(), ttl_ms }.to_change()),
+            wins.map(|wins| BucketDeleteWins::new(bucket, wins).to_change()),
+        ];
+        for (done, change) in changes.into_iter().flatten().enumerate() {
+            client.propose(change, vec![]).await.map_err(|error| match done {
+                0 => error,
+                _ => Error::Unknown {
+                    code: error.code(),
+                    node: None,
+                    put_id: None,
+                    message: format!("only some of the properties are certainly set: {error}"),
+                },
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! The time of the cluster, as nodes tell it. The clock of this host may be wrong.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynkv_net::Class;
+use dynkv_proto::{Clock, Digest, Feature, Frame, FullClockReply};
+use dynkv_ring::PartitionId;
+use tokio::time::Instant;
+
+use crate::attempts::{Attempts, RetryPolicy};
+use crate::client::deadline;
+use crate::inner::Inner;
+use crate::request::{Answer, Routing, Target, read_reply};
+use crate::{Client, Error};
+
+/// How long the client counts on from the time that a node has told it.
+const AGE_MAX: Duration = Duration::from_secs(30);
+
+/// The latest answers with their arrival: for one partition each, or under `None` for all.
+pub(crate) type Told = BTreeMap<Option<PartitionId>, (FullClockReply, Instant)>;
+
+impl Client {
+    /// A time that has certainly passed in the cluster, in milliseconds since 1970. Values that
+    /// expire until then are gone, also if the clock of one machine is wrong.
+    ///
+    /// `None` if the node that answered does not know the time, because it has not reached another
+    /// machine since its start, or if it is older than dynkv 0.1.3.
+    ///
+    /// # Errors
+    /// [`Error`] if no node answers within `timeout`, or the feature `data` is not enabled.
+    pub async fn passed_ms(&self, timeout: Duration) -> Result<Option<u64>, Error> {
+        let (inner, deadline) = (&self.inner, deadline(&self.inner, Some(timeout)));
+        inner.ensure_founded(deadline).await?;
+        inner.ensure_enabled(Feature::Data, deadline).await?;
+        Ok(inner.clock(PartitionId(0), deadline).await?.passed_ms)
+    }
+}
+
+impl Inner {
+    /// What a replica of `partition` would say about the time now.
+    pub(crate) async fn clock(
+        &self,
+        partition: PartitionId,
+        deadline: Instant,
+    ) -> Result<FullClockReply, Error> {
+        let known = [None, Some(partition)].into_iter().find_map(|key| {
+            self.told.lock().get(&key).filter(|(_, at)| at.elapsed() < AGE_MAX).cloned()
+        });
+        if let Some((mut reply, at)) = known {
+            let later = |ms: u64| ms.saturating_add(at.elapsed().as_millis() as u64);
+            (reply.now_ms, reply.passed_ms) = (later(reply.now_ms), reply.passed_ms.map(later));
+            return Ok(reply);
+        }
+        let routing = Routing {
+            target: Target::Partition(partition),
+            preferred: None,
+            retry: RetryPolicy::Read,
+            class: Class::Foreground,
+            deadline,
+            trace: None,
+        };
+        let frame = Frame::new(&Clock { partition: partition.0 }, Bytes::new());
+        let read = |frame: &Frame| {
+            Ok(Answer::new(read_reply::<FullClockReply>(frame)?, Digest::default()))
+        };
+        let reply = self.call(routing, |_, _: &Attempts| frame.clone(), read).await?;
+        // The next node may know the time.
+        if reply.passed_ms.is_some() {
+            let key = (!reply.is_for_all).then_some(partition);
+            self.told.lock().insert(key, (reply.clone(), Instant::now()));
+        }
+        Ok(reply)
+    }
+}

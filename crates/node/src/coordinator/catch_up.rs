@@ -1,0 +1,50 @@
+//! Merges the copies of other replicas into this node's, for writes that depend on them.
+
+use dynkv_proto::{Failure, FailureCode};
+
+use crate::{
+    coordinator::{
+        get::read_quorum,
+        read::{Missed, Read},
+        request::{Context, cluster_time, effective_properties, failure, wait_for_next_members},
+        retry::merge_here,
+    },
+    core::Core,
+    record::{Incoming, Key, Place},
+};
+
+/// Reads the key with the bucket's quorums, but from at least `r_min` replicas, and stores the
+/// result here.
+pub(super) async fn catch_up(
+    core: &Core,
+    context: &mut Context,
+    key: &Key,
+    r_min: u8,
+) -> Result<(), Failure> {
+    let homes = context.members.homes.len();
+    let need = read_quorum(&effective_properties(context, homes, |it| it.r = it.r.max(r_min))?);
+    let merged = loop {
+        let mut read = Read::new(core, context, key, need);
+        match read.until_met().await {
+            Ok(()) => break read.merged,
+            Err(Missed::Failed(failure)) => return Err(failure),
+            Err(Missed::Sealed(sealed)) => {
+                drop(read);
+                wait_for_next_members(core, context, key.partition, sealed).await;
+            }
+        }
+    };
+    if merged.state.has_expiry() {
+        cluster_time(core, &context.view)?;
+    }
+    if merged.different().is_empty() {
+        return Ok(());
+    }
+    let again =
+        |reason: String| failure(&context.view, FailureCode::Stale, format!("{reason}: try again"));
+    let marks =
+        merged.marks().ok_or_else(|| again("garbage collection overtook the read".into()))?;
+    let incoming = Incoming { bytes: merged.state.encode(), state: merged.state, marks };
+    let place = Place::of(&context.members.homes, &core.cluster.me.id);
+    merge_here(core, context, key, &place, incoming).await.map_err(|error| again(error.to_string()))
+}
