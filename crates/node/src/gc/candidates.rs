@@ -66,8 +66,10 @@ impl Walk {
         let read = move |replica: &Arc<Replica>| index::page(&*replica.storage, first, last, PAGE);
         let (page, complete) = core.read_apart(Work::GarbageCollection, read).await??;
         let (now_ms, cutoff_ms) = (core.env.wall_ms(), expected_cutoff_ms(core));
-        let has_expired =
-            |entry: &&Indexed| (1..=cutoff_ms).contains(&entry.summary.garbage.last_cutoff_ms);
+        let has_expired = |entry: &&Indexed| {
+            let garbage = entry.summary.garbage;
+            (1..=cutoff_ms).contains(&garbage.last_cutoff_ms) && !is_deleted_map(garbage)
+        };
         self.is_backlog = page.iter().filter(has_expired).count() > page.len() / BACKLOG_FRACTION;
         let (mut keys, mut bytes) = (Vec::new(), 0);
         let mut more = !complete;
@@ -78,7 +80,8 @@ impl Walk {
             }
             self.next = place.0.saturating_add(1);
             // Most records have no garbage, and their keys need not be parsed.
-            let is_cut_off = (1..=cutoff_ms).contains(&summary.garbage.first_cutoff_ms);
+            let is_cut_off = (1..=cutoff_ms).contains(&summary.garbage.first_cutoff_ms)
+                && !is_deleted_map(summary.garbage);
             if summary.garbage.since_ms == 0 && !is_cut_off {
                 continue;
             }
@@ -90,6 +93,14 @@ impl Walk {
         }
         Ok((keys, more && self.next <= self.last))
     }
+}
+
+/// Whether the latest version is a tombstone, and all else is ids of earlier changes. Such a key
+/// waits for the grace period like any deleted one, because imports rely on the tombstone.
+///
+/// The index does not name the kinds of versions, but a value expires after it was written.
+fn is_deleted_map(garbage: Garbage) -> bool {
+    garbage.since_ms > 0 && (1..=garbage.since_ms + 1).contains(&garbage.last_cutoff_ms)
 }
 
 /// The cutoff that a round would have if no clock is behind. It only chooses the keys.
