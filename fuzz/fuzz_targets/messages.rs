@@ -19,7 +19,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     FreezeReply GcDecide GcDecideReply GcDrop GcDropReply GcMarks GcMarksReply GcPrepare
     GcPrepareReply Get GetReply Gossip GossipReply Hints HintsReply InspectKey InspectKeyReply
     ChangeMap Clock ClockReply FullGetReply GcClock GcClockReply GcDropBefore PutWith
-    FullInspectKeyReply ListAll
+    FullInspectKeyReply ListAll Restore
     Health HealthReply Progress ProgressReply
     WatchPoll WatchPollReply WatchStart WatchStartReply
     LimitTransfers LimitTransfersReply List ListBuckets ListBucketsReply ListReply Metrics

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     ChangeId, Clock, ClockReply, Digest, Element, FailureCode, Feature, Frame, Hops, Outcome,
+    Restore, Version,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::time::Instant;
@@ -20,7 +21,7 @@ use crate::client::deadline;
 use crate::inner::Inner;
 use crate::key::check_key;
 use crate::request::{Answer, Routing, Target, read_reply};
-use crate::{Error, Get, MapContext, Stored, put};
+use crate::{Context, Error, Get, MapContext, Stored, put};
 
 /// How long the client counts on from the time that a node has told it.
 const CLOCK_AGE_MAX: Duration = Duration::from_secs(30);
@@ -51,6 +52,8 @@ pub struct ChangeMap {
     replaced: BTreeSet<String>,
     clears: bool,
     context: Option<MapContext>,
+    /// What a [restore](ChangeMap::restore) replaces, and the values that it adds.
+    restored: Option<(Context, Vec<Version>)>,
     id: Option<ChangeId>,
     retry: bool,
     w: Option<u8>,
@@ -69,6 +72,7 @@ impl ChangeMap {
             replaced: BTreeSet::new(),
             clears: false,
             context: None,
+            restored: None,
             id: None,
             retry: false,
             w: None,
@@ -120,6 +124,17 @@ impl ChangeMap {
     /// What assignments and removals replace: the context of an earlier read of this map.
     pub fn context(mut self, context: &MapContext) -> ChangeMap {
         self.context = Some(context.clone());
+        self
+    }
+
+    /// Writes back an exported key, even one that exceeds the limits of its bucket. The
+    /// [elements](ChangeMap::element) of this change and `values` together replace what `replaced`
+    /// covers. `values` may include a tombstone; their times and put ids are ignored.
+    ///
+    /// It needs an admin. Each node is asked once, and the change fails with
+    /// [`FailureCode::UnknownKind`] if the nodes are older than 0.1.3.
+    pub fn restore(mut self, replaced: &Context, values: Vec<Version>) -> ChangeMap {
+        self.restored = Some((replaced.clone(), values));
         self
     }
 
@@ -222,7 +237,7 @@ impl ChangeMap {
         let routing = Routing {
             target: Target::Partition(self.partition()),
             preferred: covered.as_ref().and_then(|token| token.fastest),
-            retry: RetryPolicy::Put,
+            retry: if self.restored.is_some() { RetryPolicy::Once } else { RetryPolicy::Put },
             class: Class::Foreground,
             deadline,
             trace: None,
@@ -239,9 +254,16 @@ impl ChangeMap {
             timeout_ms: 0,
             hops: Hops::default(),
         };
+        let body = self.restored.as_ref().map(|(replaced, values)| {
+            message.covered = replaced.to_wire().into();
+            Restore::body(id, &std::mem::take(&mut message.elements), values)
+        });
         let request = |timeout_ms, _: &Attempts| {
             message.timeout_ms = timeout_ms;
-            Frame::new(&message, Bytes::new())
+            match &body {
+                None => Frame::new(&message, Bytes::new()),
+                Some(body) => Frame::new(&Restore::new(message.clone()), body.clone()),
+            }
         };
         match self.inner.call(routing, request, put::read).await {
             Ok(stored) => Ok(Stored { put_id: id.into(), ..stored }),

@@ -93,7 +93,7 @@ impl Feature {
         match kind {
             kinds::RECONFIG_PREPARE..=kinds::RECONFIG_READY => Some(Feature::Moving),
             kinds::PUT_WITH | kinds::CHANGE_MAP | kinds::CLOCK => Some(Feature::Data),
-            kinds::LIST_ALL => Some(Feature::Data),
+            kinds::LIST_ALL | kinds::RESTORE => Some(Feature::Data),
             kinds::GC_CLOCK | kinds::GC_DROP_BEFORE => Some(Feature::Data),
             kinds::WATCH_START | kinds::WATCH_POLL => Some(Feature::Data),
             _ => None,

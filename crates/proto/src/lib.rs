@@ -63,6 +63,7 @@ mod map;
 mod messages;
 mod reconfig;
 mod recovery;
+mod restore;
 mod revocation;
 mod runs;
 mod state;
@@ -128,6 +129,7 @@ pub use reconfig::{
     ReconfigReady, ReconfigReadyReply, Vote,
 };
 pub use recovery::{RECOVERY_CHANGE_KIND, Recoveries, RecoveryChange, Redundancy, RedundancyReply};
+pub use restore::Restore;
 pub use revocation::{REVOCATION_CHANGE_KIND, Revocation, Revocations};
 pub use runs::{
     KeyName, Repair, RepairReply, RepairRun, RepairStatus, RepairStatusReply, RunState, StopRepair,

@@ -45,6 +45,7 @@ pub mod kinds {
     pub const CREATE_SNAPSHOT: u16 = 25;
     pub const SNAPSHOTS: u16 = 26;
     pub const REDUNDANCY: u16 = 27;
+    pub const RESTORE: u16 = 28;
     pub const PUT_WITH: u16 = 30;
     pub const CHANGE_MAP: u16 = 31;
     pub const CLOCK: u16 = 32;

@@ -2,21 +2,23 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dynkv_proto::{
-    BucketProperties, ChangeMap, ContextToken, ELEMENTS_MAX, FIELD_BYTES_MAX, Failure, FailureCode,
+    BucketProperties, ChangeId, ChangeMap, ContextToken, ELEMENTS_MAX, Element, FIELD_BYTES_MAX,
+    Failure, FailureCode, RESERVED_META_PREFIX, Restore, State, VALUE_BYTES_MAX,
 };
 
 use crate::{
     coordinator::{
         answer::Answer,
         put::{Write, local_durability, overloaded, write_and_replicate},
-        put_check::{writable_key, write_quorum},
+        put_check::{META_BYTES_MAX, writable_key, write_quorum},
         request::{Context, failure},
     },
     core::Core,
     env::CLOCK_ERROR_MS_MAX,
     record::{Key, Place},
-    replica::{ChangeToWrite, ToWrite},
+    replica::{ChangeToWrite, Edit, ToWrite},
 };
 
 pub(super) async fn change(core: Arc<Core>, context: Context, request: ChangeMap, answer: Answer) {
@@ -26,22 +28,79 @@ pub(super) async fn change(core: Arc<Core>, context: Context, request: ChangeMap
     };
     let values = request.elements.iter().filter_map(|element| element.value.as_ref());
     let bytes = request.covered.len() + values.map(|value| value.len()).sum::<usize>();
-    let write_queue = context.write_queue.clone();
-    let Some(permit) = write_queue.enter(bytes, context.deadline).await else {
-        return answer.failed(&overloaded(&core, &context));
-    };
-    let new = ToWrite::Change(ChangeToWrite {
-        id: request.id,
+    let edit = Edit::Map {
         covered: covered.context,
         elements: request.elements,
-        conflict: quorum.conflict,
         bytes_max: quorum.value_bytes_max as usize,
-        now_ms: core.passed_ms(),
+    };
+    write(&core, context, (key, quorum), (request.id, edit, bytes), answer).await;
+}
+
+/// Coordinates the change that writes back an exported key.
+pub(super) async fn restore(
+    core: Arc<Core>,
+    context: Context,
+    request: Restore,
+    body: Bytes,
+    answer: Answer,
+) {
+    let bytes = body.len();
+    let checked = check(&core, &context, &request.change).and_then(|(key, covered, quorum)| {
+        let state = request.state(covered.context, body).map_err(|error| error.to_string());
+        let state = state.and_then(|state| check_restored(&state).map(|()| state));
+        let invalid = |reason| {
+            let message = format!("no key can hold these versions ({reason}): export it again");
+            failure(&context.view, FailureCode::Invalid, message)
+        };
+        Ok(((key, quorum), Edit::Restore(state.map_err(invalid)?)))
     });
+    match checked {
+        Ok((to, edit)) => write(&core, context, to, (request.change.id, edit, bytes), answer).await,
+        Err(failure) => answer.failed(&failure),
+    }
+}
+
+/// Checks the limits that hold for every version in every bucket.
+fn check_restored(state: &State) -> Result<(), String> {
+    for version in state.siblings().values() {
+        let own = version.meta.iter().filter(|(name, _)| !name.starts_with(RESERVED_META_PREFIX));
+        let meta_bytes: usize = own.map(|(name, text)| name.len() + text.len()).sum();
+        let field_bytes = Element::of(version).map_or(1, |element| element.field.len());
+        for (what, bytes, allowed) in [
+            ("a value", version.value.len(), 0..=VALUE_BYTES_MAX as usize),
+            (
+                "the metadata of a value",
+                meta_bytes + version.content_type.len(),
+                0..=META_BYTES_MAX,
+            ),
+            ("the name of a field", field_bytes, 1..=FIELD_BYTES_MAX),
+        ] {
+            if !allowed.contains(&bytes) {
+                return Err(format!("{what} has {bytes} bytes"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Writes and replicates a change of about `bytes` that has passed all checks.
+async fn write(
+    core: &Core,
+    context: Context,
+    (key, quorum): (Key, BucketProperties),
+    (id, edit, bytes): (ChangeId, Edit, usize),
+    answer: Answer,
+) {
+    let write_queue = context.write_queue.clone();
+    let Some(permit) = write_queue.enter(bytes, context.deadline).await else {
+        return answer.failed(&overloaded(core, &context));
+    };
+    let now_ms = core.passed_ms();
+    let new = ToWrite::Change(ChangeToWrite { id, edit, conflict: quorum.conflict, now_ms });
     let place = Place::of(&context.members.homes, &core.cluster.me.id);
     let durability = local_durability(&quorum);
     let write = Write { key, place, new, durability, quorum, applied_before: false };
-    write_and_replicate(&core, context, write, answer, permit).await;
+    write_and_replicate(core, context, write, answer, permit).await;
 }
 
 /// A time that the id of a change may have. A wrong one causes refusals, and no wrong map.
@@ -56,8 +115,10 @@ fn check(
     request: &ChangeMap,
 ) -> Result<(Key, ContextToken, BucketProperties), Failure> {
     let refuse = |code, message: String| Err(failure(&context.view, code, message));
-    let key = writable_key(context, &request.bucket, &request.key)?;
-    if context.view.buckets.ttl_ms(&request.bucket).is_some() && !request.elements.is_empty() {
+    // The limits of the bucket stop neither a removal nor a restore, which has no elements here.
+    let is_limited = !request.elements.is_empty();
+    let key = writable_key(context, &request.bucket, &request.key, is_limited)?;
+    if context.view.buckets.ttl_ms(&request.bucket).is_some() && is_limited {
         let message = format!(
             "bucket '{}' has a ttl, and maps and sets cannot expire: keep them in another bucket",
             request.bucket

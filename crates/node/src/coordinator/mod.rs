@@ -38,7 +38,7 @@ use bytes::Bytes;
 use dynkv_net::Responder;
 use dynkv_proto::{
     ChangeMap, ClockReply, Failure, FailureCode, Frame, Get, Hops, Lifetime, List, ListAll, Put,
-    PutWith, check_bucket_name,
+    PutWith, Restore, check_bucket_name,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::sync::Semaphore;
@@ -286,6 +286,33 @@ impl Coordinated for ChangeMap {
     }
     async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
         map::change(core, context, self, answer).await;
+    }
+}
+
+impl Coordinated for Restore {
+    const IS_READ: bool = false;
+    const FALLS_BACK: bool = true;
+
+    fn operation(&self) -> Operation {
+        Operation::Put
+    }
+    fn span(&self) -> Span {
+        self.change.span()
+    }
+    fn bucket(&self) -> &str {
+        &self.change.bucket
+    }
+    fn key(&self) -> Option<&[u8]> {
+        self.change.key()
+    }
+    fn partition(&self, view: &View) -> Option<PartitionId> {
+        self.change.partition(view)
+    }
+    fn timeout_and_hops(&mut self) -> (&mut u32, &mut Hops) {
+        self.change.timeout_and_hops()
+    }
+    async fn run(self, core: Arc<Core>, context: Context, body: Bytes, answer: Answer) {
+        map::restore(core, context, self, body, answer).await;
     }
 }
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use dynkv_proto::{
-    BucketProperties, ContextToken, Failure, FailureCode, Lifetime, PutWith, RESERVED_META_PREFIX,
-    value_hash,
+    BucketProperties, ContextToken, Failure, FailureCode, KEY_BYTES_MAX, Lifetime, PutWith,
+    RESERVED_META_PREFIX, value_hash,
 };
 use dynkv_ring::NodeId;
 
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Bytes of metadata per value, including its keys and the content type.
-const META_BYTES_MAX: usize = 4096;
+pub(super) const META_BYTES_MAX: usize = 4096;
 
 /// Checks all that can be checked before anything is written.
 pub(super) fn check(
@@ -31,7 +31,7 @@ pub(super) fn check(
     value: &Bytes,
 ) -> Result<(Key, ContextToken, BucketProperties), Failure> {
     let view = &context.view;
-    let key = writable_key(context, &request.bucket, &request.key)?;
+    let key = writable_key(context, &request.bucket, &request.key, !request.tombstone)?;
     let properties = &context.properties;
     let too_large = |what: &str, bytes: usize, limit: usize, hint: &str| {
         let message = format!(
@@ -100,10 +100,16 @@ pub(super) fn expiry(
     ttl_ms.map(|ttl_ms| Ok(cluster_time(core, view)?.latest_ms.saturating_add(ttl_ms))).transpose()
 }
 
-/// Checks the key of a write.
-pub(super) fn writable_key(context: &Context, bucket: &str, key: &Bytes) -> Result<Key, Failure> {
+/// Checks the key of a write. The limit of the bucket applies only if `is_limited`: it may have
+/// been lowered since a key was written, and that key can still be deleted.
+pub(super) fn writable_key(
+    context: &Context,
+    bucket: &str,
+    key: &Bytes,
+    is_limited: bool,
+) -> Result<Key, Failure> {
     let (bytes, limit) = (key.len(), context.properties.key_bytes_max as usize);
-    if bytes > limit {
+    if bytes > if is_limited { limit } else { KEY_BYTES_MAX as usize } {
         let message = format!(
             "the key has {bytes} bytes, the limit of bucket '{bucket}' is {limit}: use a shorter key, or raise key_bytes_max with `dyn bucket set`"
         );

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dynkv_proto::{Actor, ChangeId, Conflict, ELEMENTS_MAX, Element, Stamp, State};
+use dynkv_proto::{
+    Actor, ChangeId, Conflict, ELEMENTS_MAX, Element, HEADER_BYTES_MAX, Stamp, State,
+};
 use dynkv_vclock::{CausalContext, HybridTime};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -19,8 +21,7 @@ use crate::{
     },
 };
 
-/// Limit for the changes that a key remembers. Half the limit of a put, so that a full map can be
-/// deleted.
+/// Limit for the changes that a key remembers.
 const CHANGES_MAX: usize = 5000;
 
 /// A map with this many changes to forget does not wait for the next pass of garbage collection.
@@ -29,16 +30,35 @@ const CROWDED_MIN: usize = 128;
 /// Limit for the crowded maps noted. Their next change notes the others again.
 const NOTED_MAX: usize = 256;
 
-/// A change of a map to apply.
+/// Limits for a restored state and its header. It must fit into a frame of 64 MiB.
+const RESTORED_BYTES_MAX: usize = 56 * 1024 * 1024;
+const RESTORED_HEADER_BYTES_MAX: usize = HEADER_BYTES_MAX / 8 * 7;
+
+/// A change to apply.
 pub(crate) struct ChangeToWrite {
     pub(crate) id: ChangeId,
-    pub(crate) covered: CausalContext<Actor>,
-    pub(crate) elements: Vec<Element>,
+    pub(crate) edit: Edit,
     pub(crate) conflict: Conflict,
-    /// Limit for the values of all fields together.
-    pub(crate) bytes_max: usize,
     /// A time that has certainly passed.
     pub(crate) now_ms: u64,
+}
+
+/// What a change removes and adds.
+pub(crate) enum Edit {
+    Map {
+        covered: CausalContext<Actor>,
+        elements: Vec<Element>,
+        /// Limit for the values of all fields together.
+        bytes_max: usize,
+    },
+    /// The versions of an exported key. Merges may have taken it beyond the limits of writes.
+    Restore(State),
+}
+
+impl Edit {
+    pub(super) fn takes_space(&self) -> bool {
+        !matches!(self, Edit::Map { elements, .. } if elements.is_empty())
+    }
 }
 
 /// Why this attempt has not changed the map.
@@ -62,6 +82,10 @@ pub(crate) enum MapError {
         "the map remembers {CHANGES_MAX} changes, which is the limit: try again in a minute; changes are forgotten only while all members are up (`dyn status`)"
     )]
     Changes,
+    #[error(
+        "{what} would have {bytes} bytes, the limit is {limit}: leave out some of its siblings"
+    )]
+    Restored { what: &'static str, bytes: usize, limit: usize },
 }
 
 /// Keys of maps with many changes that a round could forget.
@@ -95,7 +119,7 @@ impl Replica {
         request: ChangeToWrite,
         stamp: Stamp,
     ) -> Result<(WrittenVersion, Option<(Garbage, Record)>), WriteError> {
-        let ChangeToWrite { mut id, covered, elements, conflict, bytes_max, now_ms } = request;
+        let ChangeToWrite { mut id, edit, conflict, now_ms } = request;
         if planted::is(Bug::ElementsOfCoordinator) {
             id = ChangeId::new(id.time_ms(), u128::from(self.env.random()) << 64);
         }
@@ -104,18 +128,25 @@ impl Replica {
             None => State::default(),
         };
         let dot = id.first_dot();
-        let change = State::of_change(id, covered, &elements);
+        let (change, bytes_max) = match edit {
+            Edit::Map { covered, elements, bytes_max } => {
+                (State::of_change(id, covered, &elements), Some(bytes_max))
+            }
+            Edit::Restore(state) => (state, None),
+        };
+        let is_restore = bytes_max.is_none();
         if state.siblings().clash(change.siblings()).is_some() {
             return Err(WriteError::IdReused);
         }
         // All dots: the context of an old reader can bring back some of a forgotten change.
-        let is_known = state.context().counter(&dot.actor) >= elements.len().max(1) as u64;
+        let is_known = state.context().counter(&dot.actor) >= change.siblings().len().max(1) as u64;
         // A round may have forgotten this id, and the removal of its elements with it.
         let floor_ms = self.marks.promised(partition_of(&at.record)).floor_ms();
         if !is_known && id.time_ms() < floor_ms && !planted::is(Bug::ChangeBelowFloor) {
             return Err(MapError::BelowFloor { floor_ms }.into());
         }
-        if !is_known && state.visible_at(now_ms).any(|(_, version)| !version.is_element()) {
+        let has_value = || state.visible_at(now_ms).any(|(_, version)| !version.is_element());
+        if !is_known && !is_restore && has_value() {
             return Err(MapError::IsValue.into());
         }
         if forgettable(&state, now_ms) >= CROWDED_MIN {
@@ -123,17 +154,21 @@ impl Replica {
         }
         let size_before = size(&state);
         let changed = state.merge(change, conflict).changed;
-        if !is_known && let Err(full) = check_limits(&state, size_before, bytes_max) {
+        let encoded = state.encode();
+        let fits = match bytes_max {
+            _ if is_known => Ok(()),
+            Some(bytes_max) => check_limits(&state, size_before, bytes_max),
+            None => check_restored(&encoded),
+        };
+        if let Err(full) = fits {
             self.metrics.map_changes_refused_full.inc();
             return Err(full.into());
         }
         let counter =
             if is_known { &self.metrics.puts_repeated } else { &self.metrics.map_changes };
         counter.inc();
-        let record = Record {
-            local_actor: before.and_then(|record| record.local_actor),
-            state: state.encode(),
-        };
+        let record =
+            Record { local_actor: before.and_then(|record| record.local_actor), state: encoded };
         let written = WrittenVersion {
             state: record.state.clone(),
             stamp,
@@ -158,6 +193,21 @@ fn forgettable(state: &State, now_ms: u64) -> usize {
 fn size(state: &State) -> (usize, usize) {
     let elements = state.siblings().values().filter(|version| version.is_element());
     elements.fold((0, 0), |(count, bytes), version| (count + 1, bytes + version.value.len()))
+}
+
+/// Checks that a restored state can still be read and replicated.
+fn check_restored(encoded: &Bytes) -> Result<(), MapError> {
+    // A state begins with the length of its header.
+    let header_bytes = encoded.first_chunk().map_or(0, |len| u32::from_be_bytes(*len) as usize);
+    for (what, bytes, limit) in [
+        ("the key", encoded.len(), RESTORED_BYTES_MAX),
+        ("the names and metadata of the key", header_bytes, RESTORED_HEADER_BYTES_MAX),
+    ] {
+        if bytes > limit {
+            return Err(MapError::Restored { what, bytes, limit });
+        }
+    }
+    Ok(())
 }
 
 /// Merges can exceed the limits, so a map may always shrink.

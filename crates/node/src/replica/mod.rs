@@ -25,7 +25,7 @@ mod writer_context;
 
 pub(crate) use self::{
     list::Page,
-    map::{ChangeToWrite, MapError},
+    map::{ChangeToWrite, Edit, MapError},
     store::Replica,
     write::{ToWrite, VersionToWrite, WriteError, WrittenVersion},
 };

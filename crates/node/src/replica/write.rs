@@ -28,6 +28,10 @@ use crate::{
 /// a message header can hold.
 const CONTEXT_ENTRIES_MAX: usize = 10_000;
 
+/// The same limit for a delete. The sides of a cut can each fill a map with changes, and the merged
+/// map must remain deletable.
+const DELETE_CONTEXT_ENTRIES_MAX: usize = 50_000;
+
 /// Limits for the bytes of all siblings of a key, and of their headers. A put that would leave
 /// several siblings beyond them is refused. Each home replica may reach the limit separately before
 /// they merge, and the result must still fit into a frame (64 MiB) and its header (4 MiB).
@@ -90,9 +94,9 @@ pub(crate) enum WriteError {
     )]
     SiblingBytes { siblings: usize, bytes: usize, limit: usize },
     #[error(
-        "the key's context has {entries} entries, the limit is {CONTEXT_ENTRIES_MAX}: get the key again and put with the context of that get"
+        "the key's context has {entries} entries, the limit is {limit}: get the key again and put with the context of that get"
     )]
-    ContextLimit { entries: usize },
+    ContextLimit { entries: usize, limit: usize },
     #[error("another node carries out a later attempt of this put")]
     Superseded,
     #[error(
@@ -152,7 +156,7 @@ impl Replica {
     ) -> Result<PendingWrite, StorageError> {
         let (put_id, takes_space) = match &request {
             ToWrite::Version(version) => (Some(version.put_id), !version.tombstone),
-            ToWrite::Change(change) => (None, !change.elements.is_empty()),
+            ToWrite::Change(change) => (None, change.edit.takes_space()),
         };
         if takes_space {
             self.storage.check_space(Purpose::NewValue)?;
@@ -323,7 +327,9 @@ impl Replica {
             siblings.retain(|_, version| !version.is_expired(now_ms));
             state = siblings.into();
         }
-        self.check_limits(&state, &token.context, conflict, request.siblings_max)?;
+        let entries_max =
+            if request.tombstone { DELETE_CONTEXT_ENTRIES_MAX } else { CONTEXT_ENTRIES_MAX };
+        self.check_limits(&state, &token.context, conflict, request.siblings_max, entries_max)?;
         let actor = self.actors.choose(local_actor, state.context(), &token.context);
         let mut version = Version {
             time,
@@ -354,6 +360,7 @@ impl Replica {
         context: &CausalContext<Actor>,
         conflict: Conflict,
         siblings_max: u32,
+        entries_max: usize,
     ) -> Result<(), WriteError> {
         let siblings = state.siblings().len();
         let stay = state.siblings().iter().filter(|(dot, _)| !context.contains(dot)).count();
@@ -362,9 +369,9 @@ impl Replica {
             return Err(WriteError::SiblingLimit { siblings, limit: siblings_max });
         }
         let entries = state.context().len().max(context.len());
-        if entries >= CONTEXT_ENTRIES_MAX {
+        if entries >= entries_max {
             self.metrics.puts_refused_context_entries.inc();
-            return Err(WriteError::ContextLimit { entries });
+            return Err(WriteError::ContextLimit { entries, limit: entries_max });
         }
         Ok(())
     }

@@ -29,6 +29,7 @@ pub(super) fn needed(kind: u16) -> Right<'static> {
         | kinds::LIMIT_TRANSFERS
         | kinds::SET_BACKGROUND_SHARE
         | kinds::FREEZE
+        | kinds::RESTORE
         | kinds::CREATE_SNAPSHOT => Right::Administer,
         // Other requests of clients. Unknown kinds are refused later, with a better message.
         _ if kind < kinds::REPLICA_GET => Right::Inspect,

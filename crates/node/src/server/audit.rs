@@ -6,7 +6,8 @@ use dynkv_net::{AUDIT_TARGET, Responder};
 use dynkv_proto::{
     BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, BucketChange, BucketTtl, Create, CreateSnapshot,
     DrainHints, FEATURE_CHANGE_KIND, Failure, FeatureChange, Frame, LimitTransfers, Message,
-    Outcome, Propose, RecoveryChange, Repair, Revocation, SetBackgroundShare, Verify, kinds,
+    Outcome, Propose, RecoveryChange, Repair, Restore, Revocation, SetBackgroundShare, Verify,
+    kinds,
 };
 use dynkv_ring::{Change, Entry};
 
@@ -48,6 +49,11 @@ fn describe(request: &Frame) -> String {
         kinds::LIMIT_TRANSFERS => fields::<LimitTransfers>(request),
         kinds::SET_BACKGROUND_SHARE => fields::<SetBackgroundShare>(request),
         kinds::CREATE_SNAPSHOT => fields::<CreateSnapshot>(request),
+        // Without the key, which may be a secret.
+        kinds::RESTORE => match request.message::<Restore>() {
+            Ok(restore) => format!("Restore a key of bucket {:?}", restore.change.bucket),
+            Err(error) => error.to_string(),
+        },
         kinds::STOP_REPAIR => "StopRepair".into(),
         kinds::STOP_VERIFY => "StopVerify".into(),
         kinds::FREEZE => "Freeze".into(),

@@ -92,6 +92,7 @@ impl Handler for Server {
             kinds::PUT => self.coordinate::<Put>(peer, frame, responder),
             kinds::PUT_WITH => self.coordinate::<PutWith>(peer, frame, responder),
             kinds::CHANGE_MAP => self.coordinate::<ChangeMap>(peer, frame, responder),
+            kinds::RESTORE => self.coordinate::<dynkv_proto::Restore>(peer, frame, responder),
             kinds::CLOCK => inline(frame, responder, |Clock { partition }| {
                 Ok(bare(self.coordinator.clock(partition)))
             }),
