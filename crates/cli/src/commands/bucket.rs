@@ -9,7 +9,7 @@ use dynkv_client::proto::{
     check_bucket_name,
 };
 use dynkv_client::typed::{parse_time, parse_ttl};
-use serde_json::{Map, Value};
+use dynkv_http::json::plain_text;
 
 use crate::commands::empty::{Deletion, Empty};
 use crate::connection::{Connection, block_on};
@@ -211,7 +211,7 @@ impl List {
                 header[2..].copy_from_slice(&BucketChange::PROPERTIES);
                 let has_ttls = view.buckets().ttls_ms().next().is_some();
                 let rows = buckets.iter().map(|bucket| {
-                    let mut row = header.map(|name| text_of(&bucket[name]));
+                    let mut row = header.map(|name| plain_text(&bucket[name]));
                     row[1] = if bucket["has_keys"] == true { "yes" } else { "no" }.into();
                     let ttl = has_ttls.then(|| text::ttl(bucket["ttl_ms"].as_u64()));
                     row.into_iter().chain(ttl).collect()
@@ -241,23 +241,7 @@ pub(crate) fn check_complete(found: &BucketNames) -> Result<(), CliError> {
 /// Every property with its value, in the order of [`BucketChange::PROPERTIES`].
 fn texts(properties: &BucketProperties) -> [(&'static str, String); 11] {
     let json = json::bucket("", properties);
-    BucketChange::PROPERTIES.map(|name| (name, text_of(&json[name])))
-}
-
-/// A value in the JSON form of a bucket, as `bucket set` takes it.
-fn text_of(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
-/// The change that sets the properties in the JSON form of a bucket.
-pub(crate) fn change_of(properties: &Map<String, Value>) -> Result<BucketChange, CliError> {
-    let name = properties.get("bucket").map(text_of).unwrap_or_default();
-    check_bucket_name(&name)?;
-    let mut change = BucketChange::new(name);
-    for (property, value) in properties.iter().filter(|(property, _)| *property != "bucket") {
-        change.set(property, &text_of(value))?;
-    }
-    Ok(change)
+    BucketChange::PROPERTIES.map(|name| (name, plain_text(&json[name])))
 }
 
 fn print(bucket: &str, buckets: &Buckets, json: bool) -> Result<Exit, CliError> {
@@ -277,6 +261,7 @@ fn print(bucket: &str, buckets: &Buckets, json: bool) -> Result<Exit, CliError> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::import::properties::change_of;
 
     #[test]
     fn sizes_and_times_may_have_units() {

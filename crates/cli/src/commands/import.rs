@@ -4,23 +4,22 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use dynkv_client::proto::{BucketChange, check_bucket_name};
-use dynkv_client::{Client, Error};
+use dynkv_client::Error;
+use dynkv_client::proto::check_bucket_name;
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use crate::commands::bucket::change_of;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::import::ndjson::Header;
+use crate::import::origin::origin;
 use crate::import::pass::{self, End, Limits, Processed};
-use crate::import::room::{Room, set_ttl};
+use crate::import::properties;
+use crate::import::room::Room;
 use crate::import::source::Source;
-use crate::import::tally::{Tally, Written};
-use crate::import::write::{read_back, write};
+use crate::import::tally::{Imported, Tally};
+use crate::import::write::Writer;
 use crate::import::{Entry, Item, ItemError, Target};
-use crate::nodes::wait_until_known;
 use crate::signals::Stop;
 use crate::{output, text};
 
@@ -33,16 +32,17 @@ const IN_FLIGHT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Import an export, a file of JSON lines, or a folder of files
 ///
 /// The file is one that `dyn export` has written, or has one entry per line: {"key": ..., "value":
-/// ...}, with "key_hex" or "value_base64" for binary data, and perhaps "bucket". In a folder each
-/// file is an entry, and its relative path is the key. Entries that are stored already are skipped,
-/// so an interrupted import continues when it is repeated. Entries that are refused, for example
-/// because they are too large, are listed, and the import goes on.
+/// ...}, with "key_hex" or "value_base64" for binary data, and perhaps "bucket", and "ttl" or
+/// "expires_ms". In a folder each file is an entry, and its relative path is the key. Entries that
+/// are stored already are skipped, so an interrupted import continues when it is repeated. Entries
+/// that are refused, for example because they are too large, are listed, and the import goes on.
 ///
 /// The entries of an export never replace newer data: a key that was changed or deleted after the
 /// export stays as it is, and older versions are replaced. An entry without times is a new value,
-/// and replaces what the key holds. Buckets that were never set get the properties that they had
-/// when they were exported. Limits that an exported key exceeds are raised until the import ends.
-/// Exported values expire when they would have, and those that have expired are left out.
+/// replaces what the key holds, and gets the lifetime of a new put. Buckets that were never set get
+/// the properties that they had when they were exported. An admin can import exported keys that
+/// exceed the limits of their bucket. Exported values expire when they would have, and those that
+/// have expired are left out.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
     /// A file of JSON lines, which may be compressed with gzip; - for standard input; or a folder
@@ -54,6 +54,9 @@ pub(crate) struct Import {
     /// Also restore keys that were changed or deleted after the export
     #[arg(long)]
     replace_newer: bool,
+    /// Also restore what the exporting cluster itself lacks now, unless it remembers a later change
+    #[arg(long)]
+    restore_missing: bool,
     /// How many entries to write at a time; fewer if they are large
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
@@ -98,10 +101,13 @@ impl Import {
                 }
             }
         }
+        if let Some(bucket) = &self.bucket {
+            opened = opened.into_bucket(bucket).map_err(read())?;
+        }
         block_on(async {
             let client = self.connection.client().await?;
-            if let (Some(header), None) = (opened.header(), &self.bucket) {
-                set_properties(&client, header).await?;
+            if let Some(header) = opened.header() {
+                properties::set(&client, header, self.bucket.is_some()).await?;
             }
             let target = match is_export {
                 true => Target::of_export(self.bucket.clone()),
@@ -115,24 +121,29 @@ impl Import {
                 "{bar:30} {bytes}/{total_bytes} {msg}, {binary_bytes_per_sec}, {eta} left",
             );
             let room = Room::new(opened.header().map(|it| it.ttls_ms.clone()).unwrap_or_default());
+            let exported_by = opened.header().and_then(|header| header.origin.as_ref());
+            let is_origin =
+                exported_by.is_some_and(|it| Some(it) == origin(&client.view()).as_ref());
+            let writer = Writer {
+                client: &client,
+                room: is_export.then_some(&room),
+                timeout: self.connection.timeout().unwrap_or(TIMEOUT),
+                replace_newer: self.replace_newer,
+                missing_is_deleted: is_origin && !self.replace_newer && !self.restore_missing,
+                started,
+            };
             let items = opened.items(target.clone());
-            let mut end = self
-                .write_all(&client, is_export.then_some(&room), items, &bar, &mut tally, &mut stop)
-                .await;
+            let mut end = self.write_all(&writer, items, &bar, &mut tally, &mut stop).await;
             let took = started.elapsed();
             let restored = room.restore(&client).await;
             if self.verify && end == End::Finished {
                 bar.reset();
                 let items = source.open().map_err(read())?.items(target);
-                end = self.verify_all(&client, items, &bar, &mut tally, &mut stop).await;
+                end = self.verify_all(&writer, items, &bar, &mut tally, &mut stop).await;
             }
             bar.finish_and_clear();
             restored.and(self.report(&tally, end, took))
         })
-    }
-
-    fn timeout(&self) -> Duration {
-        self.connection.timeout().unwrap_or(TIMEOUT)
     }
 
     fn limits(&self) -> Limits {
@@ -141,16 +152,14 @@ impl Import {
 
     async fn write_all(
         &self,
-        client: &Client,
-        room: Option<&Room>,
+        writer: &Writer<'_>,
         items: Box<dyn Iterator<Item = Item> + Send>,
         bar: &ProgressBar,
         tally: &mut Tally,
         stop: &mut Stop,
     ) -> End {
-        let write =
-            |entry: Entry| write(client.clone(), room, entry, self.timeout(), self.replace_newer);
-        let report = |processed: Processed<Result<Written, Error>>| {
+        let write = |entry: Entry| writer.write(entry);
+        let report = |processed: Processed<Result<Imported, Error>>| {
             bar.set_position(processed.read_bytes.max(bar.position()));
             let problem = tally.count_write(processed);
             bar.set_message(text::count(tally.stored + tally.unchanged + tally.newer, "key"));
@@ -167,7 +176,7 @@ impl Import {
 
     async fn verify_all(
         &self,
-        client: &Client,
+        writer: &Writer<'_>,
         items: Box<dyn Iterator<Item = Item> + Send>,
         bar: &ProgressBar,
         tally: &mut Tally,
@@ -177,10 +186,7 @@ impl Import {
         let not_written = std::mem::take(&mut tally.not_written);
         let read_back = |entry: Entry| {
             let skip = not_written.contains(&entry.address);
-            let (client, timeout) = (client.clone(), self.timeout());
-            async move {
-                if skip { Ok(None) } else { read_back(client, entry, timeout).await.map(Some) }
-            }
+            async move { if skip { Ok(None) } else { writer.read_back(entry).await.map(Some) } }
         };
         let report = |processed: Processed<Result<Option<bool>, Error>>| {
             bar.set_position(processed.read_bytes.max(bar.position()));
@@ -205,6 +211,12 @@ impl Import {
                 "{place}: {address} holds another value: another client may have written it; otherwise see `dyn status`"
             ));
         }
+        if tally.missing > 0 {
+            output::note(format_args!(
+                "{} not restored: this cluster has exported what it lacks now, so that was deleted or has expired since; if it was lost instead, repeat with --restore-missing",
+                text::count(tally.missing, "key")
+            ));
+        }
         let rate = tally.stored as f64 / took.as_secs_f64().max(0.001);
         if self.json {
             output::json(&json!({
@@ -213,10 +225,13 @@ impl Import {
                 "stored_bytes": tally.stored_bytes,
                 "unchanged": tally.unchanged,
                 "newer": tally.newer,
+                "missing": tally.missing,
                 "expired": tally.expired,
                 "refused": tally.refused,
                 "unknown": tally.unknown,
                 "siblings_replaced": tally.siblings_replaced,
+                "siblings_expired": tally.siblings_expired,
+                "siblings_dropped": tally.siblings_dropped,
                 "verified": self.verify.then_some(tally.verified),
                 "different": tally.different.len(),
                 "took_ms": took.as_millis() as u64,
@@ -234,6 +249,8 @@ impl Import {
                 (tally.newer, "changed or deleted since the export"),
                 (tally.expired, "expired"),
                 (tally.siblings_replaced, "siblings replaced"),
+                (tally.siblings_expired, "siblings expired"),
+                (tally.siblings_dropped, "siblings dropped"),
                 (tally.refused, "refused"),
                 (tally.unknown, "unknown"),
                 (tally.different.len() as u64, "different when read back"),
@@ -260,62 +277,6 @@ impl Import {
                 Ok(if tally.disconnected { Exit::Connect } else { tally.exit() })
             }
             End::Finished => Ok(tally.exit()),
-        }
-    }
-}
-
-/// Sets the properties of the buckets in an export that have none of their own yet.
-async fn set_properties(client: &Client, header: &Header) -> Result<(), CliError> {
-    let view = client.view();
-    let is_set = |name: &str| view.buckets().is_set(name);
-    let mut changes = Vec::new();
-    for properties in &header.buckets {
-        let mut change = change_of(properties)?;
-        if !is_set(&change.bucket) {
-            let replicas = view.membership().replicas();
-            // A dropped bucket keeps it.
-            if view.buckets().iter().any(|(name, _)| name == change.bucket) {
-                change.conflict = None;
-            }
-            lower_quorums(&mut change, replicas);
-            view.buckets().preview(&change, replicas).map_err(|error| {
-                CliError::Usage(format!(
-                    "bucket {} in the export's first line: {error}",
-                    change.bucket
-                ))
-            })?;
-            changes.push(change);
-        }
-    }
-    // First, because a repeated import leaves a bucket with properties as it is.
-    for (bucket, ttl_ms) in &header.ttls_ms {
-        if !is_set(bucket) && view.buckets().ttl_ms(bucket).is_none() {
-            let what = format!("import: the ttl of bucket {bucket} must be set first");
-            set_ttl(client, bucket, Some(*ttl_ms)).await.map_err(CliError::of(what))?;
-        }
-    }
-    for change in &changes {
-        let what = format!(
-            "import: the properties of bucket {} must be set first, for which an admin can run `dyn bucket set`",
-            change.bucket
-        );
-        client.propose(change.to_change(), vec![]).await.map_err(CliError::of(what))?;
-    }
-    if !changes.is_empty() {
-        wait_until_known(client).await;
-    }
-    Ok(())
-}
-
-/// Fits the quorums of an exported bucket to a cluster with fewer replicas.
-fn lower_quorums(change: &mut BucketChange, replicas: u8) {
-    let BucketChange { bucket, r, w, dw, pr, pw, .. } = change;
-    for (name, quorum) in [("r", r), ("w", w), ("dw", dw), ("pr", pr), ("pw", pw)] {
-        if let Some(exported) = quorum.filter(|quorum| *quorum > replicas) {
-            *quorum = Some(replicas);
-            output::note(format_args!(
-                "warning: bucket {bucket}: {name} is lowered from {exported} to {replicas}, the number of replicas here"
-            ));
         }
     }
 }

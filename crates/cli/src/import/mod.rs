@@ -1,7 +1,10 @@
 //! Importing: the entries of a source, and the passes that write and verify them.
 
 pub(crate) mod ndjson;
+pub(crate) mod origin;
 pub(crate) mod pass;
+pub(crate) mod properties;
+pub(crate) mod restore;
 pub(crate) mod room;
 pub(crate) mod rule;
 pub(crate) mod source;
@@ -11,9 +14,10 @@ pub(crate) mod write;
 use std::collections::BTreeMap;
 
 use dynkv_client::proto::{
-    Actor, BucketProperties, Buckets, DEFAULT_BUCKET, Element, KEY_BYTES_MAX, VALUE_BYTES_MAX,
-    check_bucket_name,
+    Actor, BucketProperties, Buckets, DEFAULT_BUCKET, Element, KEY_BYTES_MAX, Lifetime,
+    VALUE_BYTES_MAX, check_bucket_name,
 };
+use dynkv_client::typed::TypedError;
 use dynkv_client::vclock::Dot;
 
 use crate::address::Address;
@@ -66,8 +70,8 @@ pub(crate) struct Version {
     pub(crate) time_ms: Option<u64>,
     /// The name of the version in the cluster from which it was exported.
     pub(crate) dot: Option<Dot<Actor>>,
-    /// When it expires, in milliseconds since 1970.
-    pub(crate) expires_ms: Option<u64>,
+    /// Only a new value can have the lifetime of its bucket.
+    pub(crate) lifetime: Lifetime,
     /// What it means, if it is part of a map.
     pub(crate) element: Option<Element>,
 }
@@ -78,7 +82,8 @@ impl Version {
         let Some(field) = field else {
             return if amount.is_some() { Err("an increment needs a field") } else { Ok(self) };
         };
-        if self.expires_ms.is_some() || !self.content_type.is_empty() || !self.meta.is_empty() {
+        let expires = !matches!(self.lifetime, Lifetime::OfBucket | Lifetime::Unlimited);
+        if expires || !self.content_type.is_empty() || !self.meta.is_empty() {
             return Err("a field of a map cannot have expiry, a content type or metadata");
         }
         if amount.is_some_and(|amount| self.value != amount.to_string().as_bytes()) {
@@ -86,7 +91,7 @@ impl Version {
         }
         let value = amount.is_none().then(|| self.value.clone().into());
         let element = Element { field, value, amount: amount.unwrap_or(0) };
-        Ok(Version { element: Some(element), ..self })
+        Ok(Version { element: Some(element), lifetime: Lifetime::Unlimited, ..self })
     }
 }
 
@@ -113,6 +118,8 @@ pub(crate) enum ItemError {
         "--bucket would merge the exported buckets {first} and {second}: leave it out, or export one bucket"
     )]
     Merged { first: String, second: String },
+    #[error("{0}")]
+    Lifetime(#[from] TypedError),
     /// The end of an export that lacks keys.
     #[error("this export is not complete: {reason}")]
     Incomplete { reason: String },
@@ -124,8 +131,18 @@ impl Entry {
         self.versions.iter().filter_map(|version| version.element.as_ref())
     }
 
+    /// Whether it comes from a cluster, and is no new value.
+    pub(crate) fn is_exported(&self) -> bool {
+        self.versions.iter().all(|version| version.time_ms.is_some())
+    }
+
     pub(crate) fn is_map(&self) -> bool {
         self.elements().next().is_some()
+    }
+
+    /// Whether it has a map and ordinary values, which the two sides of a cut have written.
+    pub(crate) fn is_mixed(&self) -> bool {
+        (1..self.versions.len()).contains(&self.elements().count())
     }
 
     /// The bytes of all values.
@@ -146,7 +163,7 @@ impl Target {
         Target { bucket, limits: limits.collect(), default: Limits::of(buckets.get("")) }
     }
 
-    /// With the highest limits that a bucket can have: see [`room`].
+    /// With the highest limits that a bucket can have: see [`restore`].
     pub(crate) fn of_export(bucket: Option<String>) -> Target {
         let default = Limits { key: KEY_BYTES_MAX.into(), value: VALUE_BYTES_MAX.into() };
         Target { bucket, limits: BTreeMap::new(), default }

@@ -1,15 +1,16 @@
 //! Entries as lines of JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Chain, Cursor, Read};
 
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
-use dynkv_client::proto::parse_dot;
+use dynkv_client::proto::{Lifetime, RESERVED_META_PREFIX, parse_dot};
+use dynkv_client::typed::{parse_lifetime, parse_ms};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 
-use dynkv_http::json::{bytes_of, other_format, without_mark};
+use dynkv_http::json::{bytes_of, other_format, plain_text, without_mark};
 
 use super::{Entry, Item, ItemError, Target, Version};
 
@@ -25,9 +26,9 @@ const HEADER_START: &[u8] = b"{\"dynkv_export\"";
 /// The longest first line of an export. It has some 200 bytes for each bucket.
 const HEADER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// A key has at most this many bytes of siblings. In JSON they have at most about twice as many,
-/// because an export writes values with many control characters in base64.
-const SIBLING_LINE_BYTES: u64 = 40 * 1024 * 1024;
+/// The siblings of a key fit into a frame of 64 MiB. In JSON they have at most about twice as many
+/// bytes, because an export writes values with many control characters in base64.
+const SIBLING_LINE_BYTES: u64 = 160 * 1024 * 1024;
 
 /// The first line of an export.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -39,6 +40,28 @@ pub(crate) struct Header {
     /// The properties of buckets, as `dyn bucket show --json` prints them.
     #[serde(default)]
     pub(crate) buckets: Vec<Map<String, Value>>,
+    /// See [`origin`](super::origin).
+    pub(crate) origin: Option<String>,
+}
+
+impl Header {
+    /// The header for an import of the bucket `from` into `to`. `from` is `None` if the export has
+    /// no entries.
+    pub(crate) fn renamed(mut self, from: Option<&str>, to: &str) -> Header {
+        let names = self.buckets.iter().filter_map(|properties| properties.get("bucket")?.as_str());
+        let names: BTreeSet<&str> = names.chain(self.ttls_ms.keys().map(String::as_str)).collect();
+        let only = names.first().copied().filter(|_| names.len() == 1);
+        let from = from.or(only).unwrap_or_default().to_owned();
+        self.buckets.retain_mut(|properties| {
+            properties.insert("bucket".into(), to.into()).is_some_and(|name| name == from)
+        });
+        let ttl_ms = self.ttls_ms.get(&from).map(|ttl_ms| (to.to_owned(), *ttl_ms));
+        Header {
+            ttls_ms: ttl_ms.into_iter().collect(),
+            origin: self.origin.filter(|_| from == to),
+            ..self
+        }
+    }
 }
 
 /// The members by which the first and the last line of an export are known, in any order.
@@ -76,6 +99,9 @@ struct Line {
     content_type: String,
     #[serde(default)]
     meta: BTreeMap<String, String>,
+    ttl: Option<Value>,
+    ttl_ms: Option<Number>,
+    expires_ms: Option<Number>,
     siblings: Option<Vec<SiblingLine>>,
     #[serde(default)]
     concurrent_delete: bool,
@@ -94,7 +120,8 @@ struct Line {
     _fields: Option<IgnoredAny>,
 }
 
-#[derive(Deserialize)]
+/// A version in a line.
+#[derive(Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SiblingLine {
     value: Option<String>,
@@ -103,13 +130,13 @@ struct SiblingLine {
     content_type: String,
     #[serde(default)]
     meta: BTreeMap<String, String>,
-    time_ms: Option<u64>,
+    time_ms: Option<Number>,
     dot: Option<String>,
-    expires_ms: Option<u64>,
+    ttl: Option<Value>,
+    ttl_ms: Option<Number>,
+    expires_ms: Option<Number>,
     field: Option<String>,
     amount: Option<i64>,
-    #[serde(rename = "ttl_ms")]
-    _ttl_ms: Option<IgnoredAny>,
     #[serde(rename = "put_id")]
     _put_id: Option<IgnoredAny>,
 }
@@ -130,36 +157,58 @@ fn value_of(text: Option<String>, base64: Option<String>) -> Result<Vec<u8>, Ite
     value.map_err(syntax)?.ok_or_else(|| syntax("it has no value"))
 }
 
+impl SiblingLine {
+    fn into_version(self) -> Result<Version, ItemError> {
+        let value = value_of(self.value, self.value_base64)?;
+        let dot = self.dot.map(|dot| parse_dot(&dot).ok_or(format!("'{dot}' is not a dot")));
+        let time_ms = self.time_ms.map(|ms| parse_ms(&ms.to_string()).ok_or("time_ms is no time"));
+        let (dot, time_ms) =
+            (dot.transpose().map_err(syntax)?, time_ms.transpose().map_err(syntax)?);
+        let expires_ms = self.expires_ms.map(|ms| ms.to_string());
+        // `dyn get --json` prints the time that is left beside the expiry.
+        let ttl_ms = self.ttl_ms.filter(|_| expires_ms.is_none()).map(|ms| ms.to_string());
+        let ttl = self.ttl.as_ref().map(plain_text);
+        let lifetime =
+            match parse_lifetime(ttl.as_deref(), ttl_ms.as_deref(), expires_ms.as_deref())? {
+                // An export names every expiry.
+                Lifetime::OfBucket if time_ms.is_some() => Lifetime::Unlimited,
+                lifetime => lifetime,
+            };
+        let (content_type, meta) = (self.content_type, self.meta);
+        if meta.keys().any(|name| name.starts_with(RESERVED_META_PREFIX)) {
+            return Err(syntax("names of metadata that begin with a zero byte are reserved"));
+        }
+        let version = Version { value, content_type, meta, time_ms, dot, lifetime, element: None };
+        version.in_field(self.field, self.amount).map_err(syntax)
+    }
+}
+
 /// Reads an entry: `{"key": ..., "value": ...}`, or a key with siblings.
 fn parse_line(line: &[u8], target: &Target) -> Result<Entry, ItemError> {
     let line: Line = serde_json::from_slice(line).map_err(syntax)?;
     let address = target.address(line.bucket, key_of(line.key, line.key_hex)?)?;
-    let versions = match line.siblings {
-        None => {
-            let value = value_of(line.value, line.value_base64)?;
-            let (content_type, meta) = (line.content_type, line.meta);
-            vec![Version { value, content_type, meta, ..Version::default() }]
-        }
-        Some(_) if line.value.is_some() || line.value_base64.is_some() => {
-            return Err(syntax("it has a value and siblings"));
+    let own = SiblingLine {
+        value: line.value,
+        value_base64: line.value_base64,
+        content_type: line.content_type,
+        meta: line.meta,
+        ttl: line.ttl,
+        ttl_ms: line.ttl_ms,
+        expires_ms: line.expires_ms,
+        ..SiblingLine::default()
+    };
+    let siblings = match line.siblings {
+        None => vec![own],
+        Some(_) if own != SiblingLine::default() => {
+            return Err(syntax(
+                "it has siblings, so values, lifetimes and metadata belong in them",
+            ));
         }
         Some(siblings) if siblings.is_empty() => return Err(syntax("it has no siblings")),
-        Some(siblings) => {
-            let version = |sibling: SiblingLine| {
-                let value = value_of(sibling.value, sibling.value_base64)?;
-                let dot = sibling.dot.map(|dot| {
-                    parse_dot(&dot).ok_or_else(|| syntax(format!("'{dot}' is not a dot")))
-                });
-                let (content_type, meta) = (sibling.content_type, sibling.meta);
-                let (time_ms, expires_ms, dot) =
-                    (sibling.time_ms, sibling.expires_ms, dot.transpose()?);
-                let version =
-                    Version { value, content_type, meta, time_ms, dot, expires_ms, element: None };
-                version.in_field(sibling.field, sibling.amount).map_err(syntax)
-            };
-            siblings.into_iter().map(version).collect::<Result<_, ItemError>>()?
-        }
+        Some(siblings) => siblings,
     };
+    let versions = siblings.into_iter().map(SiblingLine::into_version);
+    let versions: Vec<Version> = versions.collect::<Result<_, _>>()?;
     for version in &versions {
         target.check(&address, version.value.len() as u64)?;
     }
@@ -211,6 +260,21 @@ pub(crate) fn read_header<R: BufRead>(mut reader: R) -> io::Result<(Option<Heade
     // The blank lines still count in line numbers.
     ahead.truncate(blank);
     Ok((Some(header), Cursor::new(ahead).chain(reader)))
+}
+
+/// Reads ahead to the first line that names a bucket. Returns that name, and all lines.
+pub(crate) fn first_bucket<R: BufRead>(mut reader: R) -> io::Result<(Option<String>, Rest<R>)> {
+    #[derive(Deserialize)]
+    struct Named {
+        bucket: String,
+    }
+    let (mut ahead, mut begin, mut bucket) = (Vec::new(), 0, None);
+    let mut start = reader.by_ref().take(SIBLING_LINE_BYTES);
+    while bucket.is_none() && start.read_until(b'\n', &mut ahead)? > 0 {
+        let named = serde_json::from_slice::<Named>(without_mark(&ahead[begin..]));
+        (bucket, begin) = (named.ok().map(|named| named.bucket), ahead.len());
+    }
+    Ok((bucket, Cursor::new(ahead).chain(reader)))
 }
 
 /// The lines of a file, one item each. Keeps one line in memory, and none that is too long for any
@@ -402,11 +466,14 @@ mod tests {
             r#"{"key": "k", "value": 3}"#,
             r#"{"key": "k", "value": "v", "value_base64": ""}"#,
             r#"{"key": "k", "value_base64": "?"}"#,
-            r#"{"key": "k", "value": "v", "ttl": 3}"#,
+            r#"{"key": "k", "value": "v", "colour": 3}"#,
+            r#"{"key": "k", "value": "v", "meta": {"\u0000field": "f"}}"#,
+            r#"{"key": "k", "ttl": 3, "siblings": [{"value": "w"}]}"#,
+            r#"{"key": "k", "meta": {"a": "b"}, "siblings": [{"value": "w"}]}"#,
             r#"{"key": "k", "siblings": []}"#,
             r#"{"key": "k", "siblings": [{"value": "1", "amount": 1}]}"#,
             r#"{"key": "k", "siblings": [{"value": "x", "field": "f", "amount": 1}]}"#,
-            r#"{"key": "k", "siblings": [{"value": "x", "field": "f", "expires_ms": 5}]}"#,
+            r#"{"key": "k", "siblings": [{"value": "x", "field": "f", "ttl_ms": 5}]}"#,
             r#"{"key": "k", "value": "v", "siblings": [{"value": "w"}]}"#,
             r#"{"key": "k", "siblings": [{"value": "w", "dot": "x"}]}"#,
             r#"{"key": "k", "value": "v"} {"#,

@@ -1,9 +1,10 @@
-//! Raises the limits of buckets while an export is imported.
+//! Raises the limits of buckets while an export is imported, for all clients.
 //!
-//! Limits apply to new writes only. So a bucket may hold keys beyond them: they were lowered since,
-//! or replicas have merged their siblings. Likewise, it may hold maps that are older than its ttl.
+//! This is the way for a cluster that cannot [restore](super::restore) a key: its nodes are older
+//! than 0.1.3, or it lacks the feature `data`.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 
 use dynkv_client::proto::{BucketChange, BucketProperties, BucketTtl, VALUE_BYTES_MAX};
 use dynkv_client::{Client, Error};
@@ -42,7 +43,10 @@ impl Room {
         let lengths = entry.versions.iter().map(|version| version.value.len());
         let (value_bytes, siblings) = match entry.is_map() {
             true => (lengths.sum::<usize>().min(VALUE_BYTES_MAX as usize), 0),
-            false => (lengths.max().unwrap_or(0), entry.versions.len()),
+            false => (
+                lengths.max().unwrap_or(0),
+                entry.versions.len() + usize::from(entry.concurrent_delete),
+            ),
         };
         if entry.is_map()
             && let Some(ttl_ms) = client.view().buckets().ttl_ms(bucket)
@@ -74,15 +78,15 @@ impl Room {
     }
 
     /// Gives the buckets their former limits.
-    pub(crate) async fn restore(self, client: &Client) -> Result<(), CliError> {
+    pub(crate) async fn restore(&self, client: &Client) -> Result<(), CliError> {
         let mut failed = Vec::new();
-        for (bucket, ttl_ms) in self.removed_ttls_ms.into_inner() {
+        for (bucket, ttl_ms) in take(&mut *self.removed_ttls_ms.lock().await) {
             if let Err(error) = set_ttl(client, &bucket, Some(ttl_ms)).await {
                 failed
                     .push(format!("bucket {bucket} had ttl={} ({error})", text::ttl(Some(ttl_ms))));
             }
         }
-        for (bucket, limits) in self.raised.into_inner() {
+        for (bucket, limits) in take(&mut *self.raised.lock().await) {
             if let Err(error) = set(client, &bucket, &limits).await {
                 let limits = text::join(limits.iter().map(|(name, was)| format!("{name}={was}")));
                 failed.push(format!("bucket {bucket} had {limits} ({error})"));

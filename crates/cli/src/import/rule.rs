@@ -1,9 +1,10 @@
 //! Decides whether an entry is written. An import never replaces newer data.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use dynkv_client::Fetched;
-use dynkv_client::proto::{Actor, ChangeId, ContextToken, Element};
+use dynkv_client::proto::{Actor, ChangeId, ContextToken, Element, Lifetime};
 use dynkv_client::vclock::{CausalContext, Dot};
 
 use super::{Entry, Version};
@@ -26,6 +27,9 @@ pub(crate) struct Known<'a> {
     seen: CausalContext<Actor>,
     /// The time of the latest version, which may be a deletion.
     time_ms: u64,
+    concurrent_delete: bool,
+    /// The ttl of its bucket.
+    ttl_ms: Option<u64>,
 }
 
 /// A current version of a key.
@@ -38,7 +42,7 @@ struct Held<'a> {
 }
 
 impl<'a> Known<'a> {
-    pub(crate) fn of(fetched: &'a Fetched) -> Known<'a> {
+    pub(crate) fn of(fetched: &'a Fetched, ttl_ms: Option<u64>) -> Known<'a> {
         let held = fetched.siblings.iter().map(|sibling| Held {
             value: &sibling.value,
             content_type: &sibling.content_type,
@@ -47,28 +51,29 @@ impl<'a> Known<'a> {
             element: sibling.element.as_ref(),
         });
         let siblings = held.collect();
-        match ContextToken::decode(fetched.context.as_bytes()) {
+        let (seen, time_ms) = match ContextToken::decode(fetched.context.as_bytes()) {
             Ok(ContextToken { context, time, .. }) => {
                 // A removal from a map leaves no version, only the id of its change.
                 let changes = context.actors().filter_map(ChangeId::of).map(ChangeId::time_ms);
                 let time_ms = changes.fold(time.wall_ms(), u64::max);
-                Known { siblings, seen: context, time_ms }
+                (context, time_ms)
             }
             // The node has a newer version, with another format. The siblings tell almost as much.
             Err(_) => {
                 let time_ms = fetched.siblings.iter().map(|sibling| sibling.time.wall_ms()).max();
-                Known { siblings, seen: CausalContext::new(), time_ms: time_ms.unwrap_or(0) }
+                (CausalContext::new(), time_ms.unwrap_or(0))
             }
-        }
+        };
+        Known { siblings, seen, time_ms, concurrent_delete: fetched.concurrent_delete, ttl_ms }
     }
 
     /// The versions of `entry` that the key lacks.
     fn missing<'e>(&self, entry: &'e Entry) -> Vec<&'e Version> {
         let mut unused: Vec<&Held<'_>> = self.siblings.iter().collect();
         let is_missing = |version: &&Version| {
-            let found = unused.iter().position(|held| version.is(held));
-            // Two equal increments count twice.
-            if let Some(at) = found.filter(|_| version.element.is_some()) {
+            let found = unused.iter().position(|held| version.is(held, self.ttl_ms));
+            // Two equal versions count twice.
+            if let Some(at) = found {
                 unused.remove(at);
             }
             found.is_none()
@@ -82,20 +87,38 @@ impl<'a> Known<'a> {
 }
 
 impl Version {
-    fn is(&self, held: &Held<'_>) -> bool {
-        // Only an export says everything about a version.
-        let is_same = || held.content_type == self.content_type && *held.meta == self.meta;
+    /// Its lifetime in a bucket with this ttl, if that counts from the import.
+    pub(crate) fn ttl_ms(&self, of_bucket: Option<u64>) -> Option<u64> {
+        match self.lifetime {
+            Lifetime::OfBucket => of_bucket,
+            Lifetime::ForMs(ttl_ms) => Some(ttl_ms),
+            _ => None,
+        }
+    }
+
+    fn is(&self, held: &Held<'_>, bucket_ttl_ms: Option<u64>) -> bool {
+        // Only an export says that a version has no content type, or no metadata.
         let is_new = self.time_ms.is_none();
+        let ends_alike = match self.lifetime {
+            Lifetime::UntilMs(expires_ms) => held.expires_ms == Some(expires_ms),
+            _ => held.expires_ms.is_some() == self.ttl_ms(bucket_ttl_ms).is_some(),
+        };
         held.value == self.value
             && held.element == self.element.as_ref()
-            && (is_new || is_same())
-            && (is_new && self.expires_ms.is_none() || held.expires_ms == self.expires_ms)
+            && (held.content_type == self.content_type || is_new && self.content_type.is_empty())
+            && (*held.meta == self.meta || is_new && self.meta.is_empty())
+            && ends_alike
     }
 }
 
-/// Whether an import of `entry` is complete: the key has its versions, or newer ones.
-pub(crate) fn holds(entry: &Entry, known: &Known<'_>) -> bool {
-    known.missing(entry).is_empty() || decide(entry, known, false) == Decision::Newer
+/// Whether an import of `entry` that began `elapsed` ago is complete: the key has its versions,
+/// or newer ones. A version with a shorter ttl may be gone again.
+pub(crate) fn holds(entry: &Entry, known: &Known<'_>, elapsed: Duration) -> bool {
+    let may_be_gone = |version: &Version| {
+        version.ttl_ms(known.ttl_ms).is_some_and(|ms| Duration::from_millis(ms) <= elapsed)
+    };
+    known.missing(entry).into_iter().all(may_be_gone)
+        || decide(entry, known, false) == Decision::Newer
 }
 
 /// Decides what to do with `entry`. With `replace_newer`, the key gets the versions of the entry
@@ -105,9 +128,12 @@ pub(crate) fn decide(entry: &Entry, known: &Known<'_>, replace_newer: bool) -> D
     let exported_at = versions.iter().map(|version| version.time_ms).max().flatten();
     let missing = known.missing(entry);
     let Some(exported_at) = exported_at.filter(|_| !replace_newer) else {
-        // A new value replaces all others.
-        let is_all = missing.is_empty() && known.siblings.len() == versions.len();
-        return if is_all { Decision::Unchanged } else { Decision::Write };
+        // A new value replaces all others, and its ttl counts from now.
+        let is_all = missing.is_empty()
+            && known.siblings.len() == versions.len()
+            && known.concurrent_delete == entry.concurrent_delete;
+        let has_ttl = versions.iter().any(|version| version.ttl_ms(known.ttl_ms).is_some());
+        return if is_all && !has_ttl { Decision::Unchanged } else { Decision::Write };
     };
     if missing.is_empty() {
         return Decision::Unchanged;
@@ -117,9 +143,10 @@ pub(crate) fn decide(entry: &Entry, known: &Known<'_>, replace_newer: bool) -> D
     }
     // An import that was interrupted between two siblings leaves a part of the entry, which has
     // a later time than the entry. A map is written at once.
-    let is_part = !known.siblings.is_empty()
-        && !entry.is_map()
-        && known.siblings.iter().all(|sibling| versions.iter().any(|version| version.is(sibling)));
+    let is_exported =
+        |held: &Held<'_>| versions.iter().any(|version| version.is(held, known.ttl_ms));
+    let is_part =
+        !known.siblings.is_empty() && !entry.is_map() && known.siblings.iter().all(is_exported);
     if !is_part && known.time_ms >= exported_at { Decision::Newer } else { Decision::Write }
 }
 
@@ -159,7 +186,13 @@ mod tests {
             element: None,
         });
         let seen = seen.split_whitespace().map(dot).collect();
-        let known = Known { siblings: siblings.collect(), seen, time_ms };
+        let known = Known {
+            siblings: siblings.collect(),
+            seen,
+            time_ms,
+            concurrent_delete: false,
+            ttl_ms: None,
+        };
         let decision = decide(&entry(exported), &known, false);
         assert_eq!(decision, expected, "{exported} into {held}, seen {time_ms}");
         if decision == Decision::Newer {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use flate2::read::MultiGzDecoder;
 use walkdir::{DirEntry, WalkDir};
 
-use super::ndjson::{Header, Lines, read_header};
+use super::ndjson::{Header, Lines, first_bucket, read_header};
 use super::{Entry, Item, ItemError, Target, Version};
 
 /// A source that is about to be read.
@@ -111,6 +111,16 @@ impl Opened {
             Opened::Ndjson { header, .. } => header.as_ref(),
             Opened::Tree(_) => None,
         }
+    }
+
+    /// Makes the header of an export describe `bucket`, into which all its entries go.
+    pub(crate) fn into_bucket(self, bucket: &str) -> io::Result<Opened> {
+        let Opened::Ndjson { reader, header: Some(header), packed_bytes } = self else {
+            return Ok(self);
+        };
+        let (exported, rest) = first_bucket(reader)?;
+        let header = Some(header.renamed(exported.as_deref(), bucket));
+        Ok(Opened::Ndjson { reader: Box::new(rest), header, packed_bytes })
     }
 
     /// Whether the source is a file without a single byte.

@@ -10,7 +10,7 @@ use super::ItemError;
 use super::pass::Processed;
 use crate::address::Address;
 use crate::exit::Exit;
-use crate::text::one_line;
+use crate::text::{count, one_line};
 
 /// After this many consecutive failures the cause is the cluster or the file, not the entries.
 const FAILURES_IN_A_ROW_MAX: u32 = 50;
@@ -26,8 +26,24 @@ pub(crate) enum Written {
     Unchanged,
     /// The key was changed or deleted after the entry was exported.
     Newer,
+    /// The cluster has exported the entry itself, and lacks it now: see [`origin`](super::origin).
+    Missing,
     /// All values of the entry have expired.
     Expired,
+}
+
+/// The result for an entry that was accepted.
+pub(crate) struct Imported {
+    pub(crate) written: Written,
+    pub(crate) left_out: LeftOut,
+}
+
+/// The numbers of siblings that the import has taken out of an entry.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LeftOut {
+    pub(crate) expired: usize,
+    /// Siblings and deletes of which an `lww` bucket keeps only one.
+    pub(crate) concurrent: usize,
 }
 
 /// Counts of what was done so far.
@@ -37,10 +53,15 @@ pub(crate) struct Tally {
     pub(crate) stored_bytes: u64,
     pub(crate) unchanged: u64,
     pub(crate) newer: u64,
+    /// Those of `newer` of whose change the cluster has no trace.
+    pub(crate) missing: u64,
     pub(crate) expired: u64,
     pub(crate) refused: u64,
     pub(crate) unknown: u64,
     pub(crate) siblings_replaced: u64,
+    /// Expired siblings of entries that have others.
+    pub(crate) siblings_expired: u64,
+    pub(crate) siblings_dropped: u64,
     pub(crate) verified: u64,
     /// Whether the source is an export that lacks keys.
     pub(crate) incomplete: bool,
@@ -54,22 +75,30 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Counts a write. Returns a message if it failed.
+    /// Counts a write. Returns a message if it failed, or has dropped siblings.
     pub(crate) fn count_write(
         &mut self,
-        processed: Processed<Result<Written, Error>>,
+        processed: Processed<Result<Imported, Error>>,
     ) -> Option<String> {
         let Processed { place, address, value_bytes, result, .. } = processed;
         let problem = match result {
-            Ok(Ok(written)) => {
+            Ok(Ok(Imported { written, left_out })) => {
                 self.failures_in_a_row = 0;
                 // An earlier entry of the same key may have failed.
                 if let Some(address) = &address {
                     self.not_written.remove(address);
                 }
+                if !matches!(written, Written::Expired) {
+                    self.siblings_expired += left_out.expired as u64;
+                }
+                self.siblings_dropped += left_out.concurrent as u64;
                 match written {
                     Written::Unchanged => self.unchanged += 1,
                     Written::Newer => self.newer += 1,
+                    Written::Missing => {
+                        self.newer += 1;
+                        self.missing += 1;
+                    }
                     Written::Expired => self.expired += 1,
                     Written::Stored { siblings_replaced } => {
                         self.stored += 1;
@@ -77,7 +106,12 @@ impl Tally {
                         self.siblings_replaced += siblings_replaced as u64;
                     }
                 }
-                return None;
+                return (left_out.concurrent > 0).then(|| {
+                    one_line(&format!(
+                        "{place}: only the latest value is kept, without its {}, because the bucket has conflict=lww: use another bucket to keep all",
+                        count(left_out.concurrent as u64, "concurrent write")
+                    ))
+                });
             }
             Ok(Err(error)) => {
                 self.count_failure(&error);
@@ -176,6 +210,10 @@ mod tests {
         }
     }
 
+    fn whole(written: Written) -> Result<Result<Imported, Error>, ItemError> {
+        Ok(Ok(Imported { written, left_out: LeftOut::default() }))
+    }
+
     fn refusal() -> Error {
         Error::NotDone { code: FailureCode::Quorum, node: None, message: "too\nfew".into() }
     }
@@ -188,10 +226,10 @@ mod tests {
     fn exit_code_is_that_of_the_worst_outcome() {
         let mut tally = Tally::default();
         assert_eq!(
-            tally.count_write(processed("a", Ok(Ok(Written::Stored { siblings_replaced: 2 })))),
+            tally.count_write(processed("a", whole(Written::Stored { siblings_replaced: 2 }))),
             None
         );
-        assert_eq!(tally.count_write(processed("b", Ok(Ok(Written::Unchanged)))), None);
+        assert_eq!(tally.count_write(processed("b", whole(Written::Unchanged))), None);
         assert_eq!(
             (tally.exit(), tally.stored, tally.unchanged, tally.stored_bytes),
             (Exit::Ok, 1, 1, 3)
@@ -233,7 +271,7 @@ mod tests {
             tally.count_write(processed("a", Ok(Err(refusal()))));
         }
         assert!(tally.check_failures().is_continue());
-        tally.count_write(processed("a", Ok(Ok(Written::Unchanged))));
+        tally.count_write(processed("a", whole(Written::Unchanged)));
         for _ in 0..FAILURES_IN_A_ROW_MAX {
             assert!(tally.check_failures().is_continue());
             tally.count_write(processed("a", Err(ItemError::Syntax { reason: "x".into() })));

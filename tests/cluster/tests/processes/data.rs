@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 
 use crate::{DYN, dev::Home, fleet::Fleet, survival::runtime};
 
-fn run(fleet: &Fleet, line: &str) -> CommandOutput {
+pub(crate) fn run(fleet: &Fleet, line: &str) -> CommandOutput {
     fleet.run(&line.split(' ').collect::<Vec<_>>())
 }
 
-fn report(fleet: &Fleet, line: &str) -> Value {
+pub(crate) fn report(fleet: &Fleet, line: &str) -> Value {
     let ran = run(fleet, &format!("{line} --json"));
     serde_json::from_slice(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran:?}"))
 }
@@ -117,7 +117,7 @@ fn export_preserves_expiry_and_maps() {
     assert_eq!(keys(&online), keys(&offline));
 
     let gone =
-        r#"{"bucket":"s","key":"gone","siblings":[{"value":"v","time_ms":5,"expires_ms":9}]}"#;
+        r#"{"bucket":"s","key":"gone","siblings":[{"value":"v","time_ms":5,"expires_ms":1e12}]}"#;
     fs::write(to.path("export"), online.replacen('\n', &format!("\n{gone}\n"), 1)).unwrap();
     let import = |options: &str| {
         let done = report(&to, &format!("import {} {options}", to.text("export")));

@@ -81,6 +81,8 @@ fn node_that_was_not_restored_gives_way() {
     let mut fleet = filled();
     fleet.run(&["snapshot", "create", "s"]).ok();
     fleet.run(&["delete", "b/k1", "-w", "3"]).ok();
+    fleet.run(&["put", "late/k", "after the snapshot"]).ok();
+    fs::write(fleet.path("export"), fleet.run(&["export", "late"]).ok()).unwrap();
     (0..3).for_each(|node| fleet.kill(node));
     (0..2).for_each(|node| restore(&mut fleet, node, &["--whole-cluster"]));
     (0..3).for_each(|node| fleet.start_node(node));
@@ -90,4 +92,7 @@ fn node_that_was_not_restored_gives_way() {
     swap(&mut fleet, &[2], "stray", None);
     fleet.run(&["node", "removable", "n1", "--wait"]).ok();
     check_all(&fleet);
+    // The cluster has lost this key, so an import must not take it for deleted.
+    fleet.run(&["import", &fleet.text("export")]).ok();
+    assert_eq!(fleet.run(&["get", "late/k"]).ok(), "after the snapshot");
 }

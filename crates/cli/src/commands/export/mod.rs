@@ -22,6 +22,7 @@ use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::import::ndjson::{EXPORT_FORMAT, EXPORT_FORMAT_OF_DATA};
+use crate::import::origin::origin;
 use crate::json;
 use crate::nodes::{ANSWER_WITHIN, ask_status};
 use crate::signals::Stop;
@@ -119,8 +120,8 @@ impl Export {
     }
 }
 
-/// The first line, with the members of `origin` and the `chosen` buckets, or all.
-fn header(origin: Value, buckets: &Buckets, chosen: &[String]) -> Value {
+/// The first line, with the members of `source` and the `chosen` buckets, or all.
+fn header(source: Value, buckets: &Buckets, chosen: &[String]) -> Value {
     let is_chosen = |name: &str| chosen.is_empty() || chosen.iter().any(|chosen| chosen == name);
     let wanted = buckets.iter().filter(|(name, _)| is_chosen(name));
     let mut rest = json!({
@@ -131,7 +132,7 @@ fn header(origin: Value, buckets: &Buckets, chosen: &[String]) -> Value {
     for (name, ttl_ms) in buckets.ttls_ms().filter(|(name, _)| is_chosen(name)) {
         (format, rest["ttls_ms"][name]) = (EXPORT_FORMAT_OF_DATA, ttl_ms.into());
     }
-    json::merged(json::merged(json!({"dynkv_export": format}), origin), rest)
+    json::merged(json::merged(json!({"dynkv_export": format}), source), rest)
 }
 
 fn now_ms() -> u64 {
@@ -206,8 +207,12 @@ impl Run {
             }
             buckets = found.buckets;
         }
-        let origin = json!({"cluster": self.client.cluster()});
-        let header = header(origin, self.client.view().buckets(), chosen);
+        let mut source = json!({"cluster": self.client.cluster()});
+        // With fewer replicas, a value may be on one disk only, and be lost with it.
+        if let Some(origin) = origin(&self.client.view()).filter(|_| self.r.is_none()) {
+            source["origin"] = origin.into();
+        }
+        let header = header(source, self.client.view().buckets(), chosen);
         self.writer.header = Some(header);
         if !self.client.view().features().is_enabled(Feature::Data) {
             self.writer.write_header(false);

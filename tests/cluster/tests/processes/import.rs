@@ -1,0 +1,167 @@
+//! An import gives each value its lifetime, brings nothing back, and reports what it leaves out.
+
+use std::fs;
+
+use dynkv_client::{Client, ClusterFile};
+use dynkv_proto::{ChangeId, Lifetime};
+use dynkv_tests::{process::CommandOutput, wait::eventually};
+use serde_json::{Value, json};
+
+use crate::{
+    data::{report, run},
+    fleet::Fleet,
+    survival::runtime,
+};
+
+fn import(fleet: &Fleet, lines: &str, options: &str) -> CommandOutput {
+    fs::write(fleet.path("in"), lines).unwrap();
+    run(fleet, format!("import {} {options}", fleet.text("in")).trim_end())
+}
+
+/// Checks the exit code, and that stderr contains `text`.
+#[track_caller]
+fn says(ran: &CommandOutput, code: i32, text: &str) {
+    assert!(ran.code == Some(code) && ran.stderr.contains(text), "no {text:?} in {ran:?}");
+}
+
+fn only(fleet: &Fleet, key: &str) -> Value {
+    let read = report(fleet, &format!("get {key}"));
+    assert_eq!(read["siblings"].as_array().map(Vec::len), Some(1), "{read}");
+    read["siblings"][0].clone()
+}
+
+#[test]
+fn lines_have_the_lifetime_of_a_put() {
+    let fleet = Fleet::start();
+    let (tea, expiry) =
+        (r#"{"key":"tea","value":"4.20"}"#, |key| only(&fleet, key)["expires_ms"].as_u64());
+    says(&import(&fleet, tea, "--bucket b"), 0, "stored 1");
+    says(&import(&fleet, tea, "--bucket b"), 0, "unchanged 1");
+    run(&fleet, "bucket set b ttl=1h").ok();
+    says(&import(&fleet, tea, "--bucket b --verify"), 0, "verified 1");
+    let first = expiry("b/tea");
+    says(&import(&fleet, tea, "--bucket b --verify"), 0, "stored 1");
+    assert!(first.is_some() && expiry("b/tea") > first);
+    run(&fleet, "bucket set b ttl=none").ok();
+    says(&import(&fleet, tea, "--bucket b"), 0, "stored 1");
+    assert_eq!(expiry("b/tea"), None);
+    let typed = r#"{"key":"tea","value":"4.20","content_type":"text/plain"}"#;
+    says(&import(&fleet, typed, "--bucket b"), 0, "stored 1");
+
+    run(&fleet, "bucket set b ttl=30d").ok();
+    let line = |members: &str| format!(r#"{{"bucket":"b","key":"k",{members}}}"#);
+    for members in [
+        r#""siblings":[{"value":"x","ttl_ms":600000}]"#,
+        r#""value":"x","ttl":"10m""#,
+        r#""value":"x","ttl":600"#,
+    ] {
+        says(&import(&fleet, &line(members), "--verify"), 0, "stored 1");
+        let left_ms = only(&fleet, "b/k")["ttl_ms"].as_u64().unwrap();
+        assert!((300_000..700_000).contains(&left_ms), "{members}: {left_ms}");
+    }
+    for (members, expected) in [
+        (r#""value":"x","expires_ms":4102444800000.0"#, Some(4_102_444_800_000)),
+        (r#""siblings":[{"value":"x","ttl_ms":5,"expires_ms":4e12}]"#, Some(4_000_000_000_000)),
+        (r#""value":"x","ttl":"none""#, None),
+    ] {
+        says(&import(&fleet, &line(members), "--verify"), 0, "stored 1");
+        assert_eq!(expiry("b/k"), expected, "{members}");
+    }
+    for (members, advice) in [
+        (r#""value":"y","expires_ms":4102444800"#, "not in seconds"),
+        (r#""siblings":[{"value":"y","expires_ms":4102444800}]"#, "not in seconds"),
+        (r#""value":"y","ttl":"10M""#, "for example 30m"),
+        (r#""value":"y","ttl":5,"expires_ms":4e12"#, "either"),
+        (r#""ttl":5,"siblings":[{"value":"y"}]"#, "belong in them"),
+    ] {
+        says(&import(&fleet, &line(members), ""), 3, advice);
+    }
+    assert_eq!(only(&fleet, "b/k")["value"], "x");
+    says(&import(&fleet, &line(r#""value":"y","ttl":"1ms""#), "--verify"), 0, "verified 1");
+    let half = line(r#""siblings":[{"value":"old","expires_ms":1e12},{"value":"new"}]"#);
+    says(&import(&fleet, &half, ""), 0, "siblings expired 1");
+}
+
+#[test]
+fn copy_keeps_properties_or_says_why_not() {
+    let fleet = Fleet::start();
+    for line in [
+        "map add b/set member",
+        "bucket set b ttl=1h r=3 siblings_max=7",
+        "bucket set empty r=1",
+        "bucket set last conflict=lww",
+        "put b/k first --blind",
+        "put b/k second --blind",
+    ] {
+        run(&fleet, line).ok();
+    }
+    let export = run(&fleet, "export").ok();
+    let properties = |bucket: &str| run(&fleet, &format!("bucket show {bucket}")).ok();
+    says(&import(&fleet, &export, "--bucket copy --verify"), 0, "stored 2");
+    assert_eq!(properties("copy"), properties("b"));
+
+    let merged = import(&fleet, &export, "--bucket last --verify");
+    for text in ["has ttl=none here, and 1h in", "has r=2 here", "siblings dropped 1", "verified 2"]
+    {
+        says(&merged, 0, text);
+    }
+    assert_eq!(only(&fleet, "last/k")["value"], "second");
+
+    let (ca, writer, seed) = (fleet.text("ca"), fleet.text("writer.toml"), fleet.address(0));
+    run(&fleet, &format!("cert client app --role writer --ca {ca} --out {writer} --seed {seed}"))
+        .ok();
+    let unset = import(&fleet, &export, &format!("--bucket other --cluster {writer}"));
+    says(&unset, 0, "bucket other has ttl=none here");
+    run(&fleet, "bucket set third ttl=1h").ok();
+    let limited = import(&fleet, &export, &format!("--bucket third --cluster {writer}"));
+    says(&limited, 3, "a map in a bucket with a ttl, so only an admin can import it");
+}
+
+/// Waits until garbage collection has removed every trace of a key.
+fn wait_until_forgotten(fleet: &Fleet, key: &str) {
+    runtime().block_on(eventually("no node has the key", async || {
+        let place = report(fleet, &format!("ring locate {key} --versions"));
+        let mut nodes = place["nodes"].as_array().unwrap().iter();
+        nodes.all(|node| node["states"] == json!([])).then_some(())
+    }));
+}
+
+#[test]
+fn forgotten_changes_are_not_undone() {
+    let fleet = Fleet::start();
+    let file = ClusterFile::load(fleet.cluster_file()).unwrap();
+    // Garbage collection has to wait a minute for none of these ids and expiries.
+    runtime().block_on(async {
+        let client = Client::connect(&file).await.unwrap();
+        let change = client.change("b", "map").id(ChangeId::new(1_000_000_000_000, 0));
+        change.insert("milk").w(3).await.unwrap();
+    });
+    run(&fleet, "put b/session first -w 3").ok();
+    let export = run(&fleet, "export").ok();
+    run(&fleet, "delete b/map -w 3").ok();
+    runtime().block_on(async {
+        let client = Client::connect(&file).await.unwrap();
+        let (read, lifetime) =
+            (client.get("b", "session").await.unwrap(), Lifetime::UntilMs(1 << 40));
+        let put = client.put("b", "session", "second").context(&read.context).lifetime(lifetime);
+        put.w(3).await.unwrap();
+    });
+    // The shortest grace period sets the pace of garbage collection in all buckets.
+    run(&fleet, "bucket set quick grace_ms=0").ok();
+    wait_until_forgotten(&fleet, "b/session");
+    for key in (0..8).map(|number| format!("quick/{number}")) {
+        run(&fleet, &format!("put {key} v")).ok();
+        run(&fleet, &format!("delete {key}")).ok();
+    }
+    (0..8).for_each(|number| wait_until_forgotten(&fleet, &format!("quick/{number}")));
+
+    // The tombstone of the map is left, which also stops a line without the export around it.
+    let line = export.lines().find(|line| line.contains("milk")).unwrap();
+    says(&import(&fleet, line, ""), 0, "changed or deleted since the export 1");
+    let skipped = import(&fleet, &export, "--verify");
+    says(&skipped, 0, "changed or deleted since the export 2");
+    says(&skipped, 0, "1 key not restored");
+    assert_eq!(run(&fleet, "ls b").stdout, b"");
+    says(&import(&fleet, &export, "--restore-missing"), 0, "stored 1");
+    assert_eq!(run(&fleet, "ls b").ok(), "session\n");
+}

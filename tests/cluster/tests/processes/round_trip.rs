@@ -1,0 +1,240 @@
+//! What a cluster holds after a cut, another cluster can import, and both can delete.
+//!
+//! Each seed has buckets of its own. Its random writes go to all nodes, then to `n1` alone, then to
+//! `n2` and `n3` alone. The sides merge, and the limits of some buckets are lowered.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::Path,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use bytes::Bytes;
+use dynkv_client::{ChangeMap, Client, Error, Fetched, Options};
+use dynkv_net::Role;
+use dynkv_proto::{ChangeId, ContextToken, ELEMENTS_MAX, Element, FailureCode, Hops, Lifetime};
+use dynkv_ring::Position;
+use dynkv_tests::{
+    cluster::{Cluster, id},
+    process::{CommandOutput, command, run},
+    wait::{WAIT_MAX, eventually},
+};
+use rand::{prelude::*, rngs::StdRng};
+
+use crate::DYN;
+
+const SEEDS: [u64; 3] = [1, 2, 3];
+
+/// The buckets of a seed: their properties during the writes, and those that are set afterwards.
+const BUCKETS: [(&str, &str, &str); 4] = [
+    ("plain", "", ""),
+    ("tight", "siblings_max=2 value_bytes_max=64", ""),
+    ("lowered", "", "key_bytes_max=2 value_bytes_max=8 siblings_max=1 ttl=1h"),
+    ("lww", "conflict=lww", "require_context=true"),
+];
+
+const KEYS: [&[u8]; 6] = [b"a", b"b", b"c", b"a long key", b"\xff\x00", b"a/b"];
+
+/// Writes for each bucket in each of the three periods.
+const WRITES: usize = 14;
+
+/// Holds the keys that are sure to end beyond a limit, whatever the seeds draw.
+const CERTAIN: &str = "certain";
+
+fn buckets() -> impl Iterator<Item = (String, u64, &'static str, &'static str)> {
+    let of_seed =
+        |seed| BUCKETS.map(|(name, before, after)| (format!("{name}-{seed}"), seed, before, after));
+    SEEDS.into_iter().flat_map(of_seed)
+}
+
+/// Runs `dyn` as an admin of `cluster`, whose nodes go on meanwhile.
+async fn dyn_(cluster: &Cluster, dir: &Path, line: &str) -> CommandOutput {
+    let file = dir.join("cluster.toml");
+    cluster.file(Role::Admin).save(&file).unwrap();
+    let mut command = command(DYN, dir);
+    command.current_dir(dir).env("DYN_CLUSTER", file).args(line.split_whitespace());
+    tokio::task::spawn_blocking(move || run(&mut command)).await.unwrap()
+}
+
+async fn client(cluster: &Cluster) -> Client {
+    let options = Options { timeout: WAIT_MAX, ..Options::default() };
+    Client::with_options(&cluster.file(Role::Admin), options).await.unwrap()
+}
+
+/// One random write. `old` is a read of the key from before the cut.
+async fn write(
+    client: &Client,
+    (bucket, key): (&str, &'static [u8]),
+    old: &Fetched,
+    random: &mut StdRng,
+) -> Result<(), Error> {
+    let value: Vec<u8> = (0..random.random_range(0..60)).map(|_| random.random()).collect();
+    let lifetimes = [Lifetime::OfBucket, Lifetime::ForMs(1), Lifetime::ForMs(86_400_000)];
+    let put = client.put(bucket, key, value.clone()).lifetime(*lifetimes.choose(random).unwrap());
+    let (change, field) = (client.change(bucket, key), random.random_range(0..3).to_string());
+    match random.random_range(0..10) {
+        0 | 1 => put.await,
+        2 => put.content_type("a/b").meta("by", field).context(&old.context).await,
+        3 => put.context(&client.get(bucket, key).await?.context).await,
+        4 => client.delete(bucket, key).context(&old.context).await,
+        5 => change.assign(field, value).await,
+        6 => change.remove(field).await,
+        7 | 8 => {
+            change.increment(field, *[1, -1, i64::MAX, i64::MIN].choose(random).unwrap()).await
+        }
+        _ => with_members(change, random.random(), random.random_range(1..700)).await,
+    }
+    .map(drop)
+}
+
+fn with_members(change: ChangeMap, prefix: u16, count: usize) -> ChangeMap {
+    let member =
+        |n| Element { field: format!("{prefix}-{n}"), value: Some(Bytes::new().into()), amount: 0 };
+    (0..count).map(member).fold(change, ChangeMap::element)
+}
+
+type Reads = BTreeMap<(String, &'static [u8]), Fetched>;
+
+async fn read_all(client: &Client, r: u8) -> Reads {
+    let certain =
+        ["set", "mixed", "busy", "logout"].map(|key| (CERTAIN.to_owned(), key.as_bytes()));
+    let drawn = buckets().flat_map(|(bucket, ..)| KEYS.map(|key| (bucket.clone(), key)));
+    let mut reads = Reads::new();
+    for (bucket, key) in drawn.chain(certain) {
+        let read = client.get(&bucket, key).r(r).pr(r).await.unwrap();
+        reads.insert((bucket, key), read);
+    }
+    reads
+}
+
+async fn write_randomly(client: &Client, old: &Reads, period: u64) {
+    for (number, (bucket, seed, ..)) in (0..).zip(buckets()) {
+        let mut random = StdRng::seed_from_u64(seed << 16 | period << 8 | number);
+        // Before the cut, most keys stay free for either kind of value.
+        for _ in 0..if period == 0 { WRITES / 4 } else { WRITES } {
+            let key = *KEYS.choose(&mut random).unwrap();
+            let old = &old[&(bucket.clone(), key)];
+            if let Err(error) = write(client, (&bucket, key), old, &mut random).await {
+                use FailureCode::{Invalid, MapFull, SiblingLimit};
+                let is_limit = matches!(error.code(), Some(Invalid | MapFull | SiblingLimit));
+                assert!(is_limit, "{bucket} {key:?}: {error}");
+            }
+        }
+    }
+}
+
+/// Leaves a map that remembers as many changes as two full maps together.
+async fn make_busy(cluster: &Cluster, client: &Client) {
+    let change = client.change(CERTAIN, "busy").insert("goes").insert("stays");
+    change.w(3).await.unwrap();
+    let read = client.get(CERTAIN, "busy").r(3).await.unwrap();
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
+    let mut token = ContextToken::blind(Position::of(CERTAIN, b"busy"));
+    token.context.insert(dynkv_proto::parse_dot(&read.siblings[0].dot).unwrap());
+    token.context.extend((0..10_000).map(|n| ChangeId::new(now_ms, n << 48).first_dot()));
+    let removal = dynkv_proto::ChangeMap {
+        bucket: CERTAIN.into(),
+        key: Bytes::from("busy").into(),
+        id: ChangeId::new(now_ms, u128::MAX),
+        covered: token.encode().into(),
+        elements: Vec::new(),
+        w: Some(3),
+        dw: None,
+        pw: None,
+        timeout_ms: 60_000,
+        hops: Hops(0),
+    };
+    cluster.connect(id("n1"), Role::Writer).await.ask(&removal, Bytes::new()).await.unwrap();
+}
+
+/// What an application sees of a key. Dots, times and tags are new after an import.
+fn seen(read: &Fetched) -> impl PartialEq + use<> {
+    let mut siblings: Vec<String> = (read.siblings.iter())
+        .map(|it| {
+            format!("{:?}", (&it.value, &it.content_type, &it.meta, it.expires_ms, &it.element))
+        })
+        .collect();
+    siblings.sort_unstable();
+    (siblings, read.concurrent_delete, read.map().ok().map(|map| map.fields))
+}
+
+#[tokio::test]
+async fn merged_keys_are_imported_and_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, mut from) = (dir.path(), Cluster::start(3).await);
+    from.set_bucket(CERTAIN, "r=1 w=1").await;
+    for (bucket, _, before, _) in buckets() {
+        from.set_bucket(&bucket, &format!("r=1 w=1 {before}")).await;
+    }
+    let writer = client(&from).await;
+    write_randomly(&writer, &read_all(&writer, 3).await, 0).await;
+    let old = read_all(&writer, 3).await;
+
+    for node in ["n2", "n3"] {
+        from.stop(id(node)).await;
+    }
+    from.wait_until_missed().await;
+    let writer = client(&from).await;
+    write_randomly(&writer, &old, 1).await;
+    with_members(writer.change(CERTAIN, "set"), 1, 600).await.unwrap();
+    writer.delete(CERTAIN, "logout").await.unwrap();
+    writer.put(CERTAIN, "mixed", "value").ttl(Duration::from_secs(86_400)).await.unwrap();
+
+    from.stop(id("n1")).await;
+    for node in ["n2", "n3"] {
+        from.restart_in_place(id(node)).await;
+    }
+    from.wait_until_ready().await;
+    let writer = client(&from).await;
+    write_randomly(&writer, &old, 2).await;
+    with_members(writer.change(CERTAIN, "set"), 2, 600).await.unwrap();
+    writer.change(CERTAIN, "mixed").increment("milk", 2).await.unwrap();
+    writer.put(CERTAIN, "logout", "edited").await.unwrap();
+
+    from.restart_in_place(id("n1")).await;
+    from.wait_until_ready().await;
+    dyn_(&from, dir, &format!("bucket set {CERTAIN} r=3")).await.ok();
+    for (bucket, _, _, after) in buckets() {
+        dyn_(&from, dir, &format!("bucket set {bucket} r=3 {after}")).await.ok();
+    }
+    let reader = client(&from).await;
+    make_busy(&from, &reader).await;
+    let held = read_all(&reader, 3).await;
+    let certain = |key: &'static str| &held[&(CERTAIN.to_owned(), key.as_bytes())];
+    assert!(certain("set").siblings.len() > ELEMENTS_MAX && certain("mixed").siblings.len() == 2);
+    assert!(certain("logout").concurrent_delete);
+
+    fs::write(dir.join("export"), dyn_(&from, dir, "export").await.ok()).unwrap();
+    let to = Cluster::start(3).await;
+    let imported = dyn_(&to, dir, "import export --verify").await;
+    // Only the summary: nothing was left out, and no bucket was changed for other clients.
+    assert_eq!((imported.code, imported.stderr.lines().count()), (Some(0), 1), "{imported:?}");
+    let again = dyn_(&to, dir, "import export --replace-newer").await;
+    assert!(again.code == Some(0) && again.stderr.starts_with("stored 0 keys"), "{again:?}");
+    let copier = client(&to).await;
+    assert_eq!(copier.view().buckets(), reader.view().buckets());
+    for (address, copy) in read_all(&copier, 3).await {
+        assert!(seen(&copy) == seen(&held[&address]), "{address:?}: {copy:?} {:?}", held[&address]);
+    }
+
+    for ((bucket, key), copy) in read_all(&copier, 3).await {
+        let deleted = copier.delete(&bucket, key).context(&copy.context).await;
+        deleted.unwrap_or_else(|error| panic!("{bucket} {key:?}: {error}"));
+    }
+    for bucket in [CERTAIN.to_owned()].into_iter().chain(buckets().map(|(bucket, ..)| bucket)) {
+        let line = format!("bucket empty {bucket} --confirm {bucket} --json");
+        eventually("a run is complete", async || {
+            let emptied = dyn_(&from, dir, &line).await;
+            assert!(
+                String::from_utf8_lossy(&emptied.stdout).contains(r#""failed":0"#),
+                "{emptied:?}"
+            );
+            (emptied.code == Some(0)).then_some(())
+        })
+        .await;
+    }
+    for client in [&reader, &copier] {
+        assert!(read_all(client, 3).await.values().all(Fetched::is_absent));
+    }
+}
