@@ -39,7 +39,7 @@ use bytes::Bytes;
 use dynkv_net::Responder;
 use dynkv_proto::{
     ChangeMap, Failure, FailureCode, Frame, FullClockReply, Get, Hops, Lifetime, List, ListAll,
-    Put, PutWith, check_bucket_name,
+    Put, PutWith, Restore, check_bucket_name,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::sync::Semaphore;
@@ -287,6 +287,33 @@ impl Coordinated for ChangeMap {
     }
     async fn run(self, core: Arc<Core>, context: Context, body: Bytes, answer: Answer) {
         map::change(core, context, self, body, answer).await;
+    }
+}
+
+impl Coordinated for Restore {
+    const IS_READ: bool = false;
+    const FALLS_BACK: bool = true;
+
+    fn operation(&self) -> Operation {
+        Operation::Put
+    }
+    fn span(&self) -> Span {
+        self.change.span()
+    }
+    fn bucket(&self) -> &str {
+        &self.change.bucket
+    }
+    fn key(&self) -> Option<&[u8]> {
+        self.change.key()
+    }
+    fn partition(&self, view: &View) -> Option<PartitionId> {
+        self.change.partition(view)
+    }
+    fn timeout_and_hops(&mut self) -> (&mut u32, &mut Hops) {
+        self.change.timeout_and_hops()
+    }
+    async fn run(self, core: Arc<Core>, context: Context, body: Bytes, answer: Answer) {
+        map::restore(core, context, self, body, answer).await;
     }
 }
 

@@ -63,7 +63,8 @@ pub(super) fn check_not_forgotten(
     }
     let read = &request.context.context;
     let (known, lives) = (Lives::of(state.context()), Lives::of(read));
-    let has_read_value = writers(read).next().is_some() && lives.begun >= lives.ended;
+    let has_read_value =
+        (lives.begun > 0 || writers(read).next().is_some()) && lives.begun >= lives.ended;
     let is_known = lives.begun > 0 && lives.begun == known.begun
         || writers(read).any(|actor| state.context().highest(actor) > 0);
     match has_read_value && !is_known && lives.begun < floor_ms() {

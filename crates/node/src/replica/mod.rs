@@ -27,7 +27,7 @@ mod writer_context;
 pub(crate) use self::{
     list::Page,
     lives::DeleteRule,
-    map::{ChangeToWrite, MapError},
+    map::{ChangeToWrite, Edit, MapError},
     store::Replica,
     write::{ToWrite, VersionToWrite, WriteError, WrittenVersion},
 };

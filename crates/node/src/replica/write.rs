@@ -18,7 +18,7 @@ use crate::{
         garbage::{Garbage, garbage_in},
         hints::HintError,
         lives::{self, DeleteRule},
-        map::{ChangeToWrite, MapError},
+        map::{ChangeToWrite, Edit, MapError},
         put_ids::{Attempt, Superseded},
         store::{Replica, damaged_value},
         write_copy::StoredChange,
@@ -30,6 +30,10 @@ use crate::{
 /// Limit for the context entries of one key: far more than restarts add in years, and far less than
 /// a message header can hold.
 const CONTEXT_ENTRIES_MAX: usize = 10_000;
+
+/// The same limit for a delete. The sides of a cut can each fill a map with changes, and the merged
+/// map must remain deletable.
+const DELETE_CONTEXT_ENTRIES_MAX: usize = 50_000;
 
 /// Limits for the bytes of all siblings of a key, and of their headers. A put that would leave
 /// several siblings beyond them is refused. Each home replica may reach the limit separately before
@@ -76,9 +80,9 @@ impl ToWrite {
             ToWrite::Version(version) if version.delete_rule.wins => {
                 Some(ToWrite::Version(VersionToWrite { has_read: true, ..version.clone() }))
             }
-            ToWrite::Change(change) if change.replaced.is_some() => {
-                Some(ToWrite::Change(ChangeToWrite { has_read: true, ..change.clone() }))
-            }
+            ToWrite::Change(
+                change @ ChangeToWrite { edit: Edit::Map { replaced: Some(_), .. }, .. },
+            ) => Some(ToWrite::Change(ChangeToWrite { has_read: true, ..change.clone() })),
             _ => None,
         }
     }
@@ -111,9 +115,9 @@ pub(crate) enum WriteError {
     )]
     SiblingBytes { siblings: usize, bytes: usize, limit: usize },
     #[error(
-        "the key's context has {entries} entries, the limit is {CONTEXT_ENTRIES_MAX}: get the key again and put with the context of that get"
+        "the key's context has {entries} entries, the limit is {limit}: get the key again and put with the context of that get"
     )]
-    ContextLimit { entries: usize },
+    ContextLimit { entries: usize, limit: usize },
     #[error("another node carries out a later attempt of this put")]
     Superseded,
     #[error(
@@ -179,7 +183,7 @@ impl Replica {
     ) -> Result<PendingWrite, StorageError> {
         let (put_id, takes_space) = match &request {
             ToWrite::Version(version) => (Some(version.put_id), !version.tombstone),
-            ToWrite::Change(change) => (None, !change.elements.is_empty()),
+            ToWrite::Change(change) => (None, change.edit.takes_space()),
         };
         if takes_space {
             self.storage.check_space(Purpose::NewValue)?;
@@ -368,7 +372,9 @@ impl Replica {
             siblings.retain(|_, version| !version.is_expired(now_ms));
             state = siblings.into();
         }
-        self.check_limits(&state, &token.context, conflict, request.siblings_max)?;
+        let entries_max =
+            if request.tombstone { DELETE_CONTEXT_ENTRIES_MAX } else { CONTEXT_ENTRIES_MAX };
+        self.check_limits(&state, &token.context, conflict, request.siblings_max, entries_max)?;
         let actor = self.actors.choose(local_actor, state.context(), &token.context);
         let mut version = Version {
             time,
@@ -402,6 +408,7 @@ impl Replica {
         context: &CausalContext<Actor>,
         conflict: Conflict,
         siblings_max: u32,
+        entries_max: usize,
     ) -> Result<(), WriteError> {
         let siblings = state.siblings().len();
         let stay = state.siblings().iter().filter(|(dot, _)| !context.contains(dot)).count();
@@ -410,9 +417,9 @@ impl Replica {
             return Err(WriteError::SiblingLimit { siblings, limit: siblings_max });
         }
         let entries = state.context().len().max(context.len());
-        if entries >= CONTEXT_ENTRIES_MAX {
+        if entries >= entries_max {
             self.metrics.puts_refused_context_entries.inc();
-            return Err(WriteError::ContextLimit { entries });
+            return Err(WriteError::ContextLimit { entries, limit: entries_max });
         }
         Ok(())
     }
