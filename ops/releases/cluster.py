@@ -10,7 +10,9 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-COMMITS = {"0.1.0": "f46f597", "0.1.1": "14acea5"}
+COMMITS = {"0.1.0": "f46f597", "0.1.1": "14acea5", "0.1.2": "564d461"}
+# These lack expiry, conditions, maps and revocations, and their stores have the old layout.
+EARLY = ("0.1.0", "0.1.1")
 NODES = ["n1", "n2", "n3", "n4", "n5"]
 WAIT_S = 120
 # `dyn` of 0.1.1 can end with this code while a seed stops, and must be repeated: docs/upgrading.md.
@@ -50,10 +52,18 @@ def wait(what: str, is_done: Callable[[], bool]) -> None:
         time.sleep(0.2)
 
 
-class Cluster:
-    """Five nodes with their files in `folder`. Commands use the program `dyn`."""
+def expect(what: str, found: object, wanted: object) -> None:
+    """Compares a result with the right one."""
+    if found != wanted:
+        raise RuntimeError(f"{what} is {found!r} instead of {wanted!r}")
 
-    def __init__(self, dyn: Path, folder: Path, host: str, *, http: bool) -> None:
+
+class Cluster:
+    """Five nodes with their files in `folder`. Commands use `dyn` of `release`."""
+
+    def __init__(self, release: str, dyn: Path, folder: Path, host: str) -> None:
+        http = release != "0.1.0"
+        self.release = release
         self.dyn = dyn
         self.folder = folder
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -77,7 +87,7 @@ class Cluster:
                 check=False,
             )
             gave_up = done.returncode == UNREACHABLE and "it was not asked" in done.stderr
-            if not gave_up or (dyn or self.dyn) != self.dyn:
+            if not gave_up or self.release not in EARLY or (dyn or self.dyn) != self.dyn:
                 break
             print("repeated: the released dyn gave up before it had asked all seeds", flush=True)
         if done.returncode not in codes:

@@ -9,10 +9,12 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from cluster import COMMITS, NODES, ROOT, Cluster, build, checkout, wait
+from cluster import COMMITS, EARLY, NODES, ROOT, Cluster, build, checkout, wait
 
 # The stores remember their addresses. No test listens on this one.
 HOST = "127.0.0.77"
+# The fixture that the checkout writes, named after its format.
+CHECKOUT = "format-4"
 
 
 def write(cluster: Cluster, name: str, count: int) -> list[str]:
@@ -39,6 +41,13 @@ def write_data(cluster: Cluster, name: str) -> list[str]:
     return [f"sessions/{name}", f"plain/late-{name}", f"plain/expired-{name}", f"maps/{name}"]
 
 
+def revoke(cluster: Cluster) -> None:
+    """Writes the cluster file of a client, and revokes it."""
+    client = "cert client gone --role reader --ca ca --days 36000 --out revoked.toml"
+    cluster.run(f"{client} {cluster.seeds()}")
+    cluster.run("cert revoke gone")
+
+
 def recover(cluster: Cluster) -> None:
     """Restores the cluster, gives up two disks, and lets one of them return."""
 
@@ -61,14 +70,15 @@ def recover(cluster: Cluster) -> None:
     cluster.run("node removable n3 --wait")
 
 
-def fill(cluster: Cluster, *, backups: bool, recoveries: bool) -> None:
+def fill(cluster: Cluster) -> None:
     """Four nodes found a cluster, n5 joins, and n2 misses the last writes."""
 
     def save(name: str, text: str) -> None:
         (cluster.folder / name).write_text(text)
 
+    is_recent = cluster.release not in EARLY
     cluster.create(NODES[:4])
-    if recoveries:
+    if is_recent:
         recover(cluster)
         for node in NODES[:4]:
             cluster.stop(node)
@@ -78,7 +88,8 @@ def fill(cluster: Cluster, *, backups: bool, recoveries: bool) -> None:
     # A century, so that the tombstones stay.
     cluster.run("bucket set plain siblings_max=7 dw=2 grace_ms=3153600000000")
     keys = write(cluster, "first", 120)
-    if recoveries:
+    if is_recent:
+        revoke(cluster)
         cluster.run("bucket set sessions ttl=36500d")
         keys += write_data(cluster, "first")
         # More than a memtable, so that there are blob files.
@@ -90,7 +101,7 @@ def fill(cluster: Cluster, *, backups: bool, recoveries: bool) -> None:
     cluster.start("n5", cluster.dyn, "--join")
     cluster.settle()
     keys += write(cluster, "joined", 10)
-    if backups:
+    if cluster.release not in ("0.1.0", CHECKOUT):
         save("keys-of-backups.json", json.dumps([cluster.get(key) for key in keys]))
         save("export.ndjson", cluster.run("export"))
         save("token", cluster.run("cert token app --role reader --ca ca --days 3650"))
@@ -99,7 +110,7 @@ def fill(cluster: Cluster, *, backups: bool, recoveries: bool) -> None:
     for key in keys[:10]:
         cluster.run(f"delete {key} -w 3")
     keys += write(cluster, "hinted", 10)
-    if recoveries:
+    if is_recent:
         keys += write_data(cluster, "hinted")
     save("keys.json", json.dumps([cluster.get(key) for key in keys]))
     save("hints.json", cluster.run("hints list --json", codes=(0, 5)))
@@ -120,16 +131,15 @@ def fill_dev(cluster: Cluster) -> None:
 def main() -> None:
     """Writes the fixture of one release."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("release", choices=[*COMMITS, "format-4"])
+    parser.add_argument("release", choices=[*COMMITS, CHECKOUT])
     parser.add_argument("--old", type=Path, help="`dyn` of that release, instead of building it")
     args = parser.parse_args()
     is_release = args.release in COMMITS
     dyn = args.old.resolve() if args.old else build(checkout(args.release) if is_release else ROOT)
-    is_first = args.release == "0.1.0"
     out = ROOT / "tests" / "cluster" / "fixtures" / f"{args.release}.tar.gz"
     with tempfile.TemporaryDirectory() as folder:
-        with closing(Cluster(dyn, Path(folder), HOST, http=not is_first)) as cluster:
-            fill(cluster, backups=is_release and not is_first, recoveries=not is_release)
+        with closing(Cluster(args.release, dyn, Path(folder), HOST)) as cluster:
+            fill(cluster)
             if is_release:
                 fill_dev(cluster)
         options = ["--sparse", "--numeric-owner", "--exclude=*.log", "--exclude=*.out"]

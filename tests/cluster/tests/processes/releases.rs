@@ -1,6 +1,6 @@
 //! Opens the files that released versions have written. `ops/releases/fixtures.py` makes them.
 
-use std::{fs, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use dynkv_client::{Client, ClusterFile, Context, Sibling};
 use dynkv_net::{PeerName, Role, https::TokenVerifier};
@@ -15,7 +15,25 @@ use serde_json::{Value, json};
 
 use crate::{DYN, fleet::Fleet, survival::runtime};
 
-const RELEASES: [&str; 2] = ["0.1.0", "0.1.1"];
+const RELEASES: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
+
+/// The fixtures that a checkout has written between two releases.
+const FORMATS: [&str; 3] = ["format-2", "format-3", "format-4"];
+
+/// The format of a fixture's data directories. It also tells what they contain: from 2 on the
+/// traces of recoveries, from 3 on blob files, and from 4 on expiring values and maps.
+fn format_of(fixture: &str) -> u64 {
+    match fixture {
+        "0.1.0" | "0.1.1" => 1,
+        "0.1.2" => 4,
+        _ => fixture.strip_prefix("format-").expect("the format of a release").parse().unwrap(),
+    }
+}
+
+/// The releases that have snapshots, exports and tokens.
+fn with_backups() -> impl Iterator<Item = &'static str> {
+    RELEASES.into_iter().skip(1)
+}
 
 /// The index of n2, for which the other nodes keep hints.
 const HINTED: usize = 1;
@@ -36,8 +54,11 @@ fn start(fleet: &mut Fleet, nodes: &[usize]) {
     nodes.iter().for_each(|node| drop(fleet.process(*node).wait_for("serving")));
     let running = (0..5).filter(|node| fleet.nodes[*node].is_some());
     let seeds = running.map(|node| fleet.address(node).to_owned()).collect();
-    let path = fleet.cluster_file();
-    ClusterFile { seeds, ..ClusterFile::load(&path).unwrap() }.save(&path).unwrap();
+    set_seeds(&fleet.cluster_file(), seeds);
+}
+
+fn set_seeds(path: &Path, seeds: Vec<String>) {
+    ClusterFile { seeds, ..ClusterFile::load(path).unwrap() }.save(path).unwrap();
 }
 
 fn file(fleet: &Fleet, name: &str) -> Value {
@@ -106,17 +127,35 @@ fn compare(fleet: &Fleet, keys: &Value, r: u8) -> usize {
     })
 }
 
+/// Checks that lifetimes and maps are there and go on working. Changes a map.
+fn use_data(fleet: &Fleet) {
+    assert_eq!(report(fleet, &["bucket", "show", "sessions"])["ttl_ms"], 3_153_600_000_000_u64);
+    assert!(report(fleet, &["get", "plain/late-first"])["siblings"][0]["ttl_ms"].is_u64());
+    assert_eq!(fleet.run(&["get", "plain/expired-first"]).code, Some(1));
+    fleet.run(&["map", "increment", "maps/first", "milk"]).ok();
+    assert_eq!(fleet.run(&["get", "maps/first"]).ok(), "gift\nmilk\t6\n");
+}
+
+/// Checks that the client which the fixture has revoked is still refused.
+fn check_revocation(fleet: &Fleet) {
+    let seeds = ClusterFile::load(fleet.cluster_file()).unwrap().seeds;
+    set_seeds(&fleet.path("revoked.toml"), seeds);
+    fleet
+        .run(&["get", "carts/first", "--cluster", &fleet.text("revoked.toml")])
+        .fails(6, "revoked");
+}
+
 #[test]
 fn data_directories_open_whole() {
-    for release in RELEASES.into_iter().chain(["format-2", "format-3", "format-4"]) {
+    for release in RELEASES.into_iter().chain(FORMATS) {
+        let format = format_of(release);
         let (_turn, mut fleet) = unpack(release);
         let keys = file(&fleet, "keys.json");
         let all = keys.as_array().unwrap();
         for name in ["data-n3", "data-n4"] {
             let said = fleet.run(&["node", "convert", "--data-dir", &fleet.text(name)]).ok();
-            assert_eq!(said.contains("already"), release >= "format-3", "{said}");
-            let format = if release == "format-4" { 4 } else { 3 };
-            assert_eq!(file(&fleet, &format!("{name}/node.json"))["format"], format);
+            assert_eq!(said.contains("already"), format >= 3, "{said}");
+            assert_eq!(file(&fleet, &format!("{name}/node.json"))["format"], format.max(3));
         }
         start(&mut fleet, &[0, 2, 3, 4]);
         // Garbage collection needs all members, so even the tombstones are as they were.
@@ -130,16 +169,16 @@ fn data_directories_open_whole() {
         compare(&fleet, &keys, 3);
         let history = fleet.run(&["cluster", "history"]).ok();
         for entry in ["as generation 1", "are given up", "has returned"] {
-            assert_eq!(history.contains(entry), release.starts_with("format"), "{history}");
+            assert_eq!(history.contains(entry), format >= 2, "{history}");
         }
         let founding = |node| file(&fleet, &format!("data-n{node}/node.json"))["founding"].clone();
         assert!(founding(1).is_string() && (2..=5).all(|node| founding(node) == founding(1)));
 
-        if release == "format-4" {
-            assert_eq!(
-                report(&fleet, &["bucket", "show", "sessions"])["ttl_ms"],
-                3_153_600_000_000_u64
-            );
+        if format >= 4 && release != "format-4" {
+            check_revocation(&fleet);
+        }
+        if format >= 4 {
+            use_data(&fleet);
             fleet.run(&["map", "increment", "maps/hinted", "milk"]).ok();
             assert_eq!(fleet.run(&["get", "maps/hinted"]).ok(), "gift\nmilk\t6\n");
         }
@@ -209,15 +248,24 @@ fn folders_of_dyn_dev_open() {
 
 #[test]
 fn snapshots_and_token_are_accepted() {
-    let (_turn, mut fleet) = unpack("0.1.1");
+    with_backups().for_each(restore_snapshots);
+}
+
+fn restore_snapshots(release: &str) {
+    let (_turn, mut fleet) = unpack(release);
     for node in 1..=5 {
         let (data, snapshot) = (fleet.text(&format!("data-n{node}")), fleet.text("s.snapshot"));
-        fs::rename(format!("{data}/snapshots/s.snapshot"), &snapshot).unwrap();
+        let name = if release == "0.1.1" { "s".into() } else { format!("s.n{node}") };
+        fs::rename(format!("{data}/snapshots/{name}.snapshot"), &snapshot).unwrap();
         fs::remove_dir_all(&data).unwrap();
         fleet.run(&["snapshot", "restore", &snapshot, "--data-dir", &data, "--whole-cluster"]).ok();
     }
     start(&mut fleet, &[0, 1, 2, 3, 4]);
     compare(&fleet, &file(&fleet, "keys-of-backups.json"), 3);
+    if format_of(release) >= 4 {
+        use_data(&fleet);
+        check_revocation(&fleet);
+    }
 
     let identity = ClusterFile::load(fleet.cluster_file()).unwrap().identity().unwrap();
     let token = fs::read_to_string(fleet.path("token")).unwrap();
@@ -228,10 +276,15 @@ fn snapshots_and_token_are_accepted() {
 
 #[test]
 fn export_is_imported() {
-    let (_turn, old) = unpack("0.1.1");
-    let fleet = Fleet::start();
-    fleet.run(&["import", &old.text("export.ndjson")]).ok();
-    compare(&fleet, &file(&old, "keys-of-backups.json"), 3);
+    for release in with_backups() {
+        let (_turn, old) = unpack(release);
+        let fleet = Fleet::start();
+        fleet.run(&["import", &old.text("export.ndjson")]).ok();
+        compare(&fleet, &file(&old, "keys-of-backups.json"), 3);
+        if format_of(release) >= 4 {
+            use_data(&fleet);
+        }
+    }
 }
 
 #[test]

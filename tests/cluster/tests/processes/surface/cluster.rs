@@ -3,7 +3,7 @@
 use dynkv_tests::process::Process;
 use serde_json::Value;
 
-use super::shell::{Shell, each, is_moving, is_settled};
+use super::shell::{Shell, each, has_commands_of, is_moving, is_settled};
 
 const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 
@@ -77,8 +77,7 @@ fn maintain(shell: &mut Shell) {
     shell.json("verify");
     shell.json("cluster features");
     shell.json("cluster enable | moving");
-    // Older releases lack the command.
-    if std::env::var_os("DYN_PINS_BINARY").is_none() {
+    if has_commands_of("0.1.2") {
         for what in ["gone", "--node n9", "--serial 1"] {
             shell.json(&format!("cert revoke | {what}"));
         }

@@ -13,7 +13,7 @@ use dynkv_tests::{
 };
 use serde_json::Value;
 
-use super::shell::{Shell, each, is_moving, is_settled};
+use super::shell::{Shell, each, has_commands_of, is_moving, is_settled};
 use crate::survival::runtime;
 
 const ID: &str = "0123456789abcdef0123456789abcdef";
@@ -139,8 +139,7 @@ impl Dev {
     }
 
     fn use_data_commands(&mut self) {
-        // The binaries of earlier releases lack them.
-        if std::env::var_os("DYN_PINS_BINARY").is_some() {
+        if !has_commands_of("0.1.2") {
             return;
         }
         let shell = &mut self.shell;

@@ -99,6 +99,12 @@ impl Shell {
     }
 }
 
+/// Whether the binary under test has the commands that `release` has added.
+pub(super) fn has_commands_of(release: &str) -> bool {
+    let numbers = |text: &str| text.split('.').map(|it| it.parse().unwrap()).collect::<Vec<u32>>();
+    env::var("DYN_PINS_RELEASE").ok().is_none_or(|tested| numbers(&tested) >= numbers(release))
+}
+
 /// The elements of an array; none for any other value.
 pub(super) fn each(array: &Value) -> impl Iterator<Item = &Value> {
     array.as_array().into_iter().flatten()

@@ -1,0 +1,206 @@
+"""The ways in which clients use the bucket `b` during an upgrade.
+
+Each looks like a bucket of plain values, so that one writer can check them all.
+"""
+
+import importlib
+import ssl
+import sys
+from collections import Counter
+from pathlib import Path
+from typing import Any, Protocol
+
+from cluster import ANSWERED, EARLY, Cluster, checkout, expect, wait
+
+TTL_MS = 3_600_000
+
+
+class Bucket(Protocol):
+    """What the checks need of a client."""
+
+    def get(self, key: str) -> str | None:
+        """The value of a key."""
+
+    def put(self, key: str, value: str) -> object:
+        """Replaces the value."""
+
+    def delete(self, key: str) -> object:
+        """Deletes the value."""
+
+
+class DataClient(Protocol):
+    """A client that has the feature `data`."""
+
+    def read(self, key: str) -> tuple[str | None, str, bool]:
+        """The value of a key, its tag, and whether it expires."""
+
+    def put_if(self, key: str, value: str, tag: str | None, ttl_ms: int) -> bool:
+        """Writes if the key has this tag, or without a tag if it is absent. Says whether it did."""
+
+    def read_map(self, key: str) -> dict[str, str]:
+        """The fields of a map, with their values or quantities."""
+
+    def change_map(self, key: str, value: str) -> None:
+        """Assigns the field `value`, and increments the field `puts`."""
+
+    def clear_map(self, key: str) -> None:
+        """Removes all fields."""
+
+
+class Command:
+    """The command `dyn`, as a `Bucket` and a `DataClient`."""
+
+    def __init__(self, cluster: Cluster, dyn: Path) -> None:
+        self.cluster = cluster
+        self.dyn = dyn
+
+    def get(self, key: str) -> str | None:
+        """All siblings, so that a surplus one is a difference."""
+        return self.read(key)[0]
+
+    def put(self, key: str, value: str) -> object:
+        """See `Bucket`."""
+        return self.cluster.run(f"put b/{key} {value}", self.dyn)
+
+    def delete(self, key: str) -> object:
+        """See `Bucket`."""
+        return self.cluster.run(f"delete b/{key}", self.dyn)
+
+    def read(self, key: str) -> tuple[str | None, str, bool]:
+        """See `DataClient`."""
+        read = self.cluster.get(f"b/{key}", self.dyn)
+        value = " and ".join(sibling["value"] for sibling in read["siblings"]) or None
+        return value, read.get("tag", ""), any("ttl_ms" in one for one in read["siblings"])
+
+    def put_if(self, key: str, value: str, tag: str | None, ttl_ms: int) -> bool:
+        """See `DataClient`."""
+        condition = f"--if-tag {tag}" if tag else "--if-absent"
+        try:
+            self.cluster.run(f"put b/{key} {value} --ttl {ttl_ms}ms {condition}", self.dyn)
+        except RuntimeError as error:
+            # Other refusals have the same exit code.
+            if "has changed since it was read" not in str(error):
+                raise
+            return False
+        return True
+
+    def read_map(self, key: str) -> dict[str, str]:
+        """See `DataClient`."""
+        lines = self.cluster.run(f"map get b/{key}", self.dyn, ANSWERED).splitlines()
+        return dict(line.split("\t") for line in lines)
+
+    def change_map(self, key: str, value: str) -> None:
+        """See `DataClient`."""
+        self.cluster.run(f"map assign b/{key} value {value}", self.dyn)
+        self.cluster.run(f"map increment b/{key} puts", self.dyn)
+
+    def clear_map(self, key: str) -> None:
+        """See `DataClient`."""
+        self.cluster.run(f"map clear b/{key}", self.dyn)
+
+
+class Python:
+    """The Python client of the release as a `DataClient`, with all nodes as gateways."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        sys.path.insert(0, str(checkout(cluster.release) / "clients" / "python" / "src"))
+        self.package = importlib.import_module("dynkv")
+        store = self.package.connect(
+            *(f"https://{address}" for address in cluster.gateways.values()),
+            token=cluster.run("cert token app --role writer --ca ca").strip(),
+            tls=ssl.create_default_context(cafile=cluster.folder / "ca" / "ca.pem"),
+        )
+        self.bucket: Any = store.bucket("b")
+
+    def read(self, key: str) -> tuple[str | None, str, bool]:
+        """See `DataClient`."""
+        read = self.bucket.read(key)
+        return " and ".join(read.values) or None, read.tag, read.ttl_s is not None
+
+    def put_if(self, key: str, value: str, tag: str | None, ttl_ms: int) -> bool:
+        """See `DataClient`."""
+        try:
+            self.bucket.put(key, value, ttl_s=ttl_ms / 1000, if_tag=tag, if_absent=not tag)
+        except self.package.ConditionError:
+            return False
+        return True
+
+    def read_map(self, key: str) -> dict[str, str]:
+        """See `DataClient`."""
+        read = self.bucket.map(key).read()
+        return {name: str(value) for name, value in (read.values | read.quantities).items()}
+
+    def change_map(self, key: str, value: str) -> None:
+        """See `DataClient`."""
+        self.bucket.map(key).change(assign={"value": value}, increment={"puts": 1})
+
+    def clear_map(self, key: str) -> None:
+        """See `DataClient`."""
+        self.bucket.map(key).change(clear=True)
+
+
+class Sessions:
+    """Values that expire, and that only conditional writes change."""
+
+    def __init__(self, client: DataClient) -> None:
+        self.client = client
+
+    def get(self, key: str) -> str | None:
+        """Also checks that the value has kept its expiry."""
+        value, _, expires = self.client.read(key)
+        expect(f"the expiry of {key}", expires, value is not None)
+        return value
+
+    def put(self, key: str, value: str) -> None:
+        """Also checks that the same condition does not hold twice."""
+        old, tag, _ = self.client.read(key)
+        for text, holds in (value, True), ("stale", False):
+            written = self.client.put_if(key, text, tag if old else None, TTL_MS)
+            expect(f"the condition for {text} in {key}", written, holds)
+
+    def delete(self, key: str) -> None:
+        """Lets the value expire."""
+        written = self.client.put_if(key, "ends", self.client.read(key)[1], 1)
+        expect(f"the condition for the end of {key}", written, wanted=True)
+        wait(f"the expiry of {key}", lambda: self.get(key) is None)
+
+
+class Maps:
+    """Maps with the value in one field, and the number of its puts in another."""
+
+    def __init__(self, client: DataClient) -> None:
+        self.client = client
+        self.puts: Counter[str] = Counter()
+
+    def get(self, key: str) -> str | None:
+        """Also checks that each increment has counted once."""
+        fields = self.client.read_map(key)
+        expect(f"the number of puts in {key}", int(fields.get("puts", 0)), self.puts[key])
+        return fields.get("value")
+
+    def put(self, key: str, value: str) -> None:
+        """See `Bucket`."""
+        self.client.change_map(key, value)
+        self.puts[key] += 1
+
+    def delete(self, key: str) -> None:
+        """See `Bucket`."""
+        self.client.clear_map(key)
+        del self.puts[key]
+
+
+def of_dyn(cluster: Cluster, dyn: Path) -> list[Bucket]:
+    """All ways in which `dyn` can use a cluster of the release."""
+    command = Command(cluster, dyn)
+    return [command, *with_data(cluster, command)]
+
+
+def of_python(cluster: Cluster) -> list[Bucket]:
+    """The same for the release's Python client."""
+    python = Python(cluster)
+    return [python.bucket, *with_data(cluster, python)]
+
+
+def with_data(cluster: Cluster, client: DataClient) -> list[Bucket]:
+    """The ways that need the feature `data`, if the release has it."""
+    return [] if cluster.release in EARLY else [Sessions(client), Maps(client)]

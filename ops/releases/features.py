@@ -1,0 +1,70 @@
+"""Enables the features that an upgraded cluster lacks, and uses them."""
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+
+from cluster import Cluster, expect, wait
+
+
+def check_data(cluster: Cluster, dyn: Path) -> None:
+    """Expiry, conditions, maps and emptying work."""
+    cluster.run("put sessions/once w --if-absent", dyn, (3,))
+    cluster.run("map increment carts/alice milk 3", dyn)
+    expect("the cart", cluster.run("map get carts/alice", dyn), "milk\t5\n")
+    expect("the ttl", "ttl_ms" in cluster.get("sessions/once", dyn)["siblings"][0], wanted=True)
+    wait("expiry", lambda: not cluster.get("sessions/short", dyn)["siblings"])
+    dropped = json.loads(cluster.run("bucket drop carts --confirm carts --json", dyn))
+    expect("the drop", dropped["deleted"], 1)
+
+
+def check_revocation(cluster: Cluster, dyn: Path) -> None:
+    """The history has the revocation."""
+    expect("the revocation", "client gone" in cluster.run("cluster history", dyn), wanted=True)
+
+
+# For each feature: commands that are refused without it, and a check after they have succeeded.
+FEATURES: dict[str, tuple[list[str], Callable[[Cluster, Path], None] | None]] = {
+    # A cluster of 0.1.0 may lack it.
+    "moving": ([], None),
+    "data": (
+        [
+            "bucket set sessions ttl=1h",
+            "put sessions/short v --ttl 1s",
+            "put sessions/once v --if-absent",
+            "map increment carts/alice milk 2",
+            "bucket empty nothing --confirm nothing",
+        ],
+        check_data,
+    ),
+    "revocation": (["cert revoke gone"], check_revocation),
+}
+
+
+def use_features(cluster: Cluster, dyn: Path) -> None:
+    """Checks the refusals of each feature that is off, enables it, and uses all features."""
+    for state in json.loads(cluster.run("cluster features --json", dyn))["features"]:
+        feature = state["feature"]
+        if feature not in FEATURES:
+            raise RuntimeError(f"add the feature {feature} to FEATURES in {__file__}")
+        uses, check = FEATURES[feature]
+        if not state["enabled"]:
+            for words in uses:
+                check_refusal(cluster, dyn, words, feature)
+            print(cluster.run(f"cluster enable {feature}", dyn).strip(), flush=True)
+        for words in uses:
+            cluster.run(words, dyn)
+        if check:
+            check(cluster, dyn)
+            print(f"the feature {feature} works", flush=True)
+
+
+def check_refusal(cluster: Cluster, dyn: Path, words: str, feature: str) -> None:
+    """Checks that a command fails, and says how to enable the feature."""
+    try:
+        cluster.run(words, dyn)
+    except RuntimeError as error:
+        if f"dyn cluster enable {feature}" in str(error):
+            return
+        raise
+    raise RuntimeError(f"dyn {words} succeeds without the feature {feature}")
