@@ -80,7 +80,7 @@ fn constant(word: &str) -> &str {
 }
 
 /// Runs all commands of `document` one after the other, and compares what they print on stdout.
-/// `prepare` is a script that runs before them.
+/// `prepare` is a script that runs before them. The files that they write go to `home`.
 ///
 /// # Panics
 /// If an answer is different.
@@ -92,7 +92,7 @@ pub(crate) fn check_examples(document: &str, home: &Path, prepare: &str) {
     for Example { command, .. } in &examples {
         script.push_str(&format!("{command}\nprintf '\\n{END}\\n'\n"));
     }
-    let mut shell = Process::start(command("sh", home).args(["-c", &script]));
+    let mut shell = Process::start(command("sh", home).current_dir(home).args(["-c", &script]));
     for Example { command, answer } in &examples {
         let real = shell.lines_until(END).join("\n");
         assert!(fits(&plain(&real), &plain(answer)), "{command}\n{real}\ninstead of{answer}");
