@@ -3,22 +3,35 @@
 use dynkv_net::{PeerName, Right};
 use dynkv_proto::{Failure, FailureCode, kinds};
 
-use crate::{cluster::NotServing, core::Core};
+use crate::{cluster::NotServing, core::Core, membership::features::unknown_kind};
 
 /// Checks that the peer may send requests of this kind. If that depends on the bucket, see
 /// [`check_right`].
-pub(super) fn check_allowed(peer: &PeerName, kind: u16) -> Result<(), Failure> {
-    check_right(peer, needed(kind))
+pub(super) fn check_allowed(core: &Core, peer: &PeerName, kind: u16) -> Result<(), Failure> {
+    // Newer clients recognise an older node by this code.
+    check_right(peer, needed(kind).ok_or_else(|| unknown_kind(&core.cluster, kind))?)
 }
 
-/// The right that requests of this kind need.
-pub(super) fn needed(kind: u16) -> Right<'static> {
-    match kind {
+/// The right that requests of this kind need. No peer may send a kind that has none.
+pub(super) fn needed(kind: u16) -> Option<Right<'static>> {
+    Some(match kind {
         // The bucket is known after decoding.
         kinds::GET | kinds::PUT | kinds::LIST | kinds::INSPECT_KEY => Right::Connect,
         kinds::PUT_WITH | kinds::CHANGE_MAP | kinds::LIST_ALL => Right::Connect,
         kinds::WATCH_START | kinds::WATCH_POLL => Right::Connect,
         kinds::VIEW | kinds::STATUS | kinds::CLOCK => Right::Connect,
+        kinds::METRICS
+        | kinds::HEALTH
+        | kinds::HINTS
+        | kinds::TREES
+        | kinds::DIFF
+        | kinds::REPAIR_STATUS
+        | kinds::VERIFY_STATUS
+        | kinds::TRANSFERS
+        | kinds::PROGRESS
+        | kinds::LIST_BUCKETS
+        | kinds::SNAPSHOTS
+        | kinds::REDUNDANCY => Right::Inspect,
         kinds::PROPOSE
         | kinds::CREATE
         | kinds::DRAIN_HINTS
@@ -30,10 +43,10 @@ pub(super) fn needed(kind: u16) -> Right<'static> {
         | kinds::SET_BACKGROUND_SHARE
         | kinds::FREEZE
         | kinds::CREATE_SNAPSHOT => Right::Administer,
-        // Other requests of clients. Unknown kinds are refused later, with a better message.
-        _ if kind < kinds::REPLICA_GET => Right::Inspect,
-        _ => Right::Replicate,
-    }
+        // All higher numbers belong to the requests among nodes.
+        kinds::REPLICA_GET.. => Right::Replicate,
+        _ => return None,
+    })
 }
 
 pub(super) fn check_right(peer: &PeerName, right: Right<'_>) -> Result<(), Failure> {

@@ -73,12 +73,12 @@ impl Handler for Server {
     fn handle(&self, peer: &Arc<PeerName>, frame: Frame, mut responder: Responder) {
         let _entered = self.span.enter();
         let core = &self.core;
-        let may =
-            check_allowed(peer, frame.kind).and_then(|()| check_serving(core, peer, frame.kind));
+        let may = check_allowed(core, peer, frame.kind)
+            .and_then(|()| check_serving(core, peer, frame.kind));
         if let Err(failure) = may.and_then(|()| features::check_kind(core, frame.kind)) {
             return responder.send(Frame::new(&failure, Bytes::new()));
         }
-        if needed(frame.kind) == Right::Administer {
+        if needed(frame.kind) == Some(Right::Administer) {
             audit::log(&frame, &mut responder);
         }
         // The name of a node has passed this check, and has an id.

@@ -21,6 +21,7 @@ mod openapi;
 mod operators;
 mod plans;
 mod refusals;
+mod rights;
 mod routing;
 mod security;
 mod siblings;
