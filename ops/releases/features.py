@@ -48,7 +48,7 @@ def use_features(cluster: Cluster, dyn: Path) -> None:
         if feature not in FEATURES:
             raise RuntimeError(f"add the feature {feature} to FEATURES in {__file__}")
         uses, check = FEATURES[feature]
-        if not state["enabled"]:
+        if state["state"] != "on":
             for words in uses:
                 check_refusal(cluster, dyn, words, feature)
             print(cluster.run(f"cluster enable {feature}", dyn).strip(), flush=True)
