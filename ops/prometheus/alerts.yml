@@ -163,6 +163,17 @@ groups:
             Enlarge the disk, or add nodes: `dyn cluster plan --join NODE` shows what would move.
             The node refuses new values when its disk is nearly full.
 
+      - alert: DynkvJournalsLarge
+        expr: dynkv_journal_bytes > dynkv_journal_bytes_max
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The journals of node {{ $labels.node }} take {{ $value | humanize1024 }}B
+          description: >-
+            They fill the disk and slow down the next start. If `dyn metrics` shows a
+            `store_backlog`, write less or use a faster disk. Otherwise see the node's log. Never
+            delete a journal, because it may hold acknowledged writes.
+
       - alert: DynkvDamageNotHealed
         expr: dynkv_records_unhealed > 0
         for: 15m

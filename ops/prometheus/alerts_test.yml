@@ -26,6 +26,8 @@ tests:
       - { series: 'dynkv_disk_nearly_full{job="c", node="n1"}', values: 1x130 }
       - { series: 'dynkv_disk_free_bytes{job="c", node="n1"}', values: 10x130 }
       - { series: 'dynkv_disk_bytes{job="c", node="n1"}', values: 90x130 }
+      - { series: 'dynkv_journal_bytes{job="c", node="n1"}', values: 0+10x130 }
+      - { series: 'dynkv_journal_bytes_max{job="c", node="n1"}', values: 128x130 }
       - { series: 'dynkv_records_unhealed{job="c", node="n1"}', values: 1x130 }
       - { series: 'dynkv_oldest_hint_seconds{job="c", node="n1"}', values: 0+60x130 }
       - { series: 'dynkv_hints_refused_full_total{job="c", node="n1"}', values: 0x130 }
@@ -49,6 +51,7 @@ tests:
           - { labels: '{alertname="DynkvGatewayFails"}', value: 1 }
           - { labels: '{alertname="DynkvHintsOld"}', value: 1 }
           - { labels: '{alertname="DynkvHintsRefused"}', value: 1 }
+          - { labels: '{alertname="DynkvJournalsLarge"}', value: 1 }
           - { labels: '{alertname="DynkvMemberDown"}', value: 1 }
           - { labels: '{alertname="DynkvNoMajority"}', value: 1 }
           - { labels: '{alertname="DynkvOverloaded"}', value: 1 }

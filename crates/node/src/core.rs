@@ -120,7 +120,8 @@ impl Core {
         self.peers.clocks.error_ms(|node| view.membership.member(node).is_some())
     }
 
-    /// Warnings for operators about other foundings, and this node's clock and certificates.
+    /// Warnings for operators about other foundings, and this node's clock, certificates and
+    /// journals.
     pub(crate) fn warnings(&self) -> Vec<Warning> {
         let mut certificates = expiry_warnings(&self.peers.identity(), self.env.wall_ms());
         if *self.renewal_failed.lock() {
@@ -131,7 +132,9 @@ impl Core {
         let clock = self.clock_warning().map(|text| Warning::new(WarningKind::Clock, text));
         let foundings = self.peers.other_foundings().into_iter();
         let foundings = foundings.map(|text| Warning::new(WarningKind::Other, text));
-        foundings.chain(clock).chain(certificates).collect()
+        let journals = self.replica.storage.journals().warning();
+        let journals = journals.map(|text| Warning::new(WarningKind::Journals, text));
+        foundings.chain(clock).chain(certificates).chain(journals).collect()
     }
 
     /// What an operator should know about this node's clock.

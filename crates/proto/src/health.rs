@@ -19,6 +19,8 @@ pub enum WarningKind {
     HotKey,
     /// A key has many siblings.
     Siblings,
+    /// The journals of its store stay beyond their limit.
+    Journals,
     /// Any other subject, including those of newer versions.
     #[serde(other)]
     Other,

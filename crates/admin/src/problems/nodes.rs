@@ -141,6 +141,12 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
         WarningKind::Clock => {
             ("clock", format!("set the clock of the host of {node}: see `timedatectl` there"))
         }
+        WarningKind::Journals => (
+            "journals",
+            format!(
+                "they fill the disk and slow down the next start. If `dyn metrics` shows a `store_backlog`, write less or give {node} a faster disk; otherwise see its log. Never delete a journal: it may hold acknowledged writes"
+            ),
+        ),
         _ => ("warning", format!("see the log of {node}")),
     };
     let is_advice = matches!(kind, WarningKind::HotKey | WarningKind::Siblings);

@@ -141,6 +141,8 @@ metrics! {
     history_entries: Gauge = Gauge::default(), "Entries of the membership history";
     store_failed: Gauge = Gauge::default(), "1: the store has failed, and accepts no writes until it is opened again";
     store_backlog: Gauge<f64, AtomicU64> = Gauge::default(), "How far flushes and compactions are behind: above 0 writes slow down, and at 1 they wait";
+    journal_bytes: Gauge = Gauge::default(), "Bytes of the store's journals on disk";
+    journal_bytes_max: Gauge = Gauge::default(), "The limit of the journals, in bytes; 0 for the memory engine";
     disk_stalled: Gauge = Gauge::default(), "1: the disk has not completed a write for seconds, and the node refuses writes";
     disk_nearly_full: Gauge = Gauge::default(), "1: new values are refused, so that deletes and repairs still find space";
     disk_bytes: Gauge = Gauge::default(), "Bytes on disk";

@@ -78,6 +78,9 @@ pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy) -> String {
     metrics.members.set(view.membership.members().count() as i64);
     metrics.partitions_without_majority.set(without_majority(core, &view));
     metrics.store_backlog.set(f64::from(core.replica.storage.backlog_percent()) / 100.0);
+    let journals = core.replica.storage.journals();
+    metrics.journal_bytes.set(journals.bytes as i64);
+    metrics.journal_bytes_max.set(i64::try_from(journals.bytes_max).unwrap_or(i64::MAX));
     metrics.partitions_waiting.set(losses::waiting(core, &view).0.into());
     metrics.set_disk(core.replica.storage.problem().as_ref(), core.replica.storage.stats());
     metrics.oldest_hint_seconds.set(core.gossip.own_load().oldest_hint_s.unwrap_or(0) as i64);

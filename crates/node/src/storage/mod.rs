@@ -34,6 +34,7 @@ pub(crate) use filler::Filler;
 pub(crate) use fjall::Remains;
 pub use fjall::{FjallOptions, FjallStorage};
 pub use memory::MemoryStorage;
+use problem::mebibytes;
 pub use problem::{DiskProblem, Purpose};
 
 /// A separate key space. There are few, because each costs memory and files even when it is empty.
@@ -137,6 +138,31 @@ pub struct StorageStats {
     pub free_bytes: u64,
 }
 
+/// The size of a store's journals.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JournalStats {
+    /// Their bytes on disk.
+    pub bytes: u64,
+    /// Their limit, in bytes.
+    pub bytes_max: u64,
+    /// How long they have been beyond the limit. Zero while they are within it.
+    pub exceeded_for: Duration,
+}
+
+impl JournalStats {
+    /// A burst of writes may exceed the limit until its flushes end.
+    const TOLERATED: Duration = Duration::from_secs(10);
+
+    /// What an operator should know, if the journals stay beyond their limit.
+    pub(crate) fn warning(&self) -> Option<String> {
+        (self.exceeded_for >= Self::TOLERATED).then(|| {
+            let (size, limit) = (mebibytes(self.bytes), mebibytes(self.bytes_max));
+            format!("its journals take {size}, more than their limit of {limit}")
+        })
+    }
+}
+
 /// Called for each key and value of a scan. Decides whether the scan continues.
 pub type Visit<'a> = dyn FnMut(Bytes, Bytes) -> std::ops::ControlFlow<()> + 'a;
 
@@ -188,6 +214,11 @@ pub trait Storage: Send + Sync + 'static {
     /// How far flushes and compactions are behind. Above 0 writes slow down, and at 100 they wait.
     fn backlog_percent(&self) -> u8 {
         0
+    }
+
+    /// The size of the journals. All zero for a store that has none.
+    fn journals(&self) -> JournalStats {
+        JournalStats::default()
     }
 
     /// Checks that a write that adds a value leaves enough free space. Deletes and the node's own

@@ -119,3 +119,36 @@ fn hanging_disk_is_reported_and_avoided() {
     std::thread::sleep(Duration::from_millis(100));
     fleet.run(&["get", "k1", "-r", "3", "--pr", "3"]).ok();
 }
+
+#[test]
+fn journals_beyond_their_limit_are_reported() {
+    let fleet = Fleet::start();
+    let metric = |name: &str| -> u64 {
+        let all: Value = serde_json::from_str(&fleet.run(&["metrics", "--json"]).ok()).unwrap();
+        let mut lines = all["n3"].as_str().unwrap().lines();
+        lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok()).unwrap()
+    };
+    let wait_for_nodes = |expected: &[&str]| {
+        runtime().block_on(eventually(
+            "dyn diag names the nodes with large journals",
+            async || {
+                let diag: Value =
+                    serde_json::from_slice(&fleet.run(&["diag", "--json"]).stdout).ok()?;
+                let problems = diag["problems"].as_array()?.iter();
+                let nodes = problems.filter(|it| it["code"] == "journals").map(|it| &it["node"]);
+                nodes.eq(expected).then_some(())
+            },
+        ));
+    };
+    assert_eq!(metric("dynkv_journal_bytes_max"), 128 << 20);
+    // The running engine does not know this journal, so it never deletes it.
+    let journal = fleet.path("data-n3/store/1000.jnl");
+    let mut noise = vec![0; 129 << 20];
+    rand::fill(&mut noise[..]);
+    std::fs::write(&journal, noise).unwrap();
+    wait_for_nodes(&["n3"]);
+    assert!(metric("dynkv_journal_bytes") > 128 << 20);
+    fleet.run(&["put", "k", "v", "-w", "3"]).ok();
+    std::fs::remove_file(journal).unwrap();
+    wait_for_nodes(&[]);
+}

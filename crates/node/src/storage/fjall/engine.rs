@@ -7,7 +7,7 @@ use fjall::{AbstractTree, Database, Keyspace, OwnedWriteBatch, PersistMode};
 
 use crate::storage::{Committed, Overlay, Space, StorageError, problem::explain};
 
-/// A key in the space `meta`, written only to advance the engine's clock.
+/// A key that is written only to advance the engine's clock. It has a value only in `meta`.
 pub(super) const CLOCK_KEY: &[u8] = b"compacted";
 
 #[derive(Clone)]
@@ -120,13 +120,13 @@ pub(super) fn journal_bytes(directory: &Path) -> u64 {
 }
 
 #[cfg(unix)]
-fn file_bytes(metadata: &std::fs::Metadata) -> u64 {
+pub(super) fn file_bytes(metadata: &std::fs::Metadata) -> u64 {
     // The unit is 512 bytes on all file systems.
     std::os::unix::fs::MetadataExt::blocks(metadata) * 512
 }
 
 #[cfg(not(unix))]
-fn file_bytes(metadata: &std::fs::Metadata) -> u64 {
+pub(super) fn file_bytes(metadata: &std::fs::Metadata) -> u64 {
     metadata.len()
 }
 

@@ -20,7 +20,7 @@ use std::{
 use bytes::Buf;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::storage::fjall::synced::{Position, journal_path};
+use crate::storage::fjall::synced::{Position, journal_number, journal_path};
 
 const START: u8 = 1;
 const ITEM: u8 = 2;
@@ -67,8 +67,7 @@ impl Journals<'_> {
     pub(super) fn read(directory: &Path) -> io::Result<Journals<'_>> {
         let mut journals = Vec::new();
         for entry in fs::read_dir(directory)? {
-            let name = entry?.file_name();
-            let number = name.to_str().and_then(|name| name.strip_suffix(".jnl")?.parse().ok());
+            let number = journal_number(&entry?.file_name());
             journals.extend(number.map(|number| Journal::read(directory, number)).transpose()?);
         }
         journals.sort_by_key(|journal| journal.number);

@@ -14,7 +14,8 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    thread::JoinHandle,
+    thread::{JoinHandle, sleep},
+    time::{Duration, Instant},
 };
 
 use fjall::AbstractTree;
@@ -67,6 +68,17 @@ impl Levels {
 
     pub(super) fn has_ended(&self) -> bool {
         self.stopping.load(Ordering::Relaxed) || self.health.has_failed()
+    }
+
+    /// Waits until the sealed memtables of these key spaces are written to files.
+    pub(super) fn wait_for_flushes(&self, spaces: &[Space], timeout: Duration) {
+        let until = Instant::now() + timeout;
+        while spaces.iter().any(|space| self.engine.keyspace(*space).sealed_memtable_count() > 0)
+            && !self.has_ended()
+            && Instant::now() < until
+        {
+            sleep(Duration::from_millis(10));
+        }
     }
 
     pub(super) fn bytes(&self, space: Space, level: usize) -> u64 {

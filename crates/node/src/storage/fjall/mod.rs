@@ -8,6 +8,9 @@ mod check;
 mod engine;
 mod health;
 mod journal;
+mod journal_limit;
+#[cfg(test)]
+mod journal_tests;
 mod layout;
 mod live;
 mod memtables;
@@ -48,14 +51,15 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
 use crate::storage::{
-    Apply, Committed, DiskProblem, Durability, Frozen, Purpose, ReadFor, Space, Storage,
-    StorageError, StorageStats, View, Visit,
+    Apply, Committed, DiskProblem, Durability, Frozen, JournalStats, Purpose, ReadFor, Space,
+    Storage, StorageError, StorageStats, View, Visit,
     fjall::{
         engine::{
             Engine, cannot_open, failed, io_failed, is_current, join, main_files, name_of,
             occupied_bytes, spawn,
         },
         health::Health,
+        journal_limit::JournalSize,
         live::LiveBytes,
         memtables::Memtables,
         merge_hook::Hooks,
@@ -89,6 +93,7 @@ pub struct FjallStorage {
     closing: AtomicBool,
     health: Arc<Health>,
     live: Arc<LiveBytes>,
+    journals: Arc<JournalSize>,
     #[cfg(test)]
     levels: std::sync::Weak<Levels>,
 }
@@ -136,7 +141,8 @@ impl FjallStorage {
         };
         let levels =
             Levels::new(engine.clone(), directory.clone(), health.clone(), outlook.clone());
-        let monitor = Monitor::start(&levels, &live, options)?;
+        let journals = JournalSize::new(&directory, options.journal_bytes_max);
+        let monitor = Monitor::start(&levels, &live, &journals, options)?;
         let reader = Reader::start(&outlook)?;
         Ok(FjallStorage {
             directory,
@@ -149,6 +155,7 @@ impl FjallStorage {
             closing: AtomicBool::new(false),
             health,
             live,
+            journals,
             #[cfg(test)]
             levels: Arc::downgrade(&levels),
         })
@@ -349,6 +356,10 @@ impl Storage for FjallStorage {
 
     fn backlog_percent(&self) -> u8 {
         self.health.backlog()
+    }
+
+    fn journals(&self) -> JournalStats {
+        self.journals.stats()
     }
 
     fn check_space(&self, purpose: Purpose) -> Result<(), DiskProblem> {

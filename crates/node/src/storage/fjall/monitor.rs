@@ -20,6 +20,7 @@ use crate::storage::{
     fjall::{
         engine::{Engine, spawn},
         health::{Health, test_write},
+        journal_limit::{JournalLimit, JournalSize},
         live::LiveBytes,
         memtables::Memtables,
         merges::{Levels, Merges},
@@ -45,6 +46,7 @@ impl Monitor {
     pub(super) fn start(
         levels: &Arc<Levels>,
         live: &Arc<LiveBytes>,
+        journals: &Arc<JournalSize>,
         options: &FjallOptions,
     ) -> Result<Monitor, StorageError> {
         let Levels { engine, directory, health, .. } = &**levels;
@@ -60,6 +62,7 @@ impl Monitor {
         let directory = directory.to_owned();
         let mut reclaimer = Reclaimer::new(Store::new(levels.clone(), live.clone()));
         let (mut merges, mut in_use) = (Merges::new(levels.clone()), InUse::default());
+        let mut journal_limit = JournalLimit::new(levels.clone(), journals.clone());
         let memtables = Memtables::new(options.clone());
         let outlook = levels.outlook.clone();
         let thread = spawn("dynkv-disk", move || {
@@ -69,9 +72,11 @@ impl Monitor {
                 outlook.note_disk(bytes_from_disk().unwrap_or_default());
                 in_use.update(&observer.engine);
                 merges.start_due();
+                journal_limit.enforce();
                 reclaimer.reclaim_if_useful();
             }
             merges.stop();
+            journal_limit.stop();
             reclaimer.stop();
         })?;
         Ok(Monitor { running: Mutex::new(Some((stop, thread))) })

@@ -10,7 +10,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    thread::{JoinHandle, sleep},
+    thread::JoinHandle,
     time::{Duration, Instant},
 };
 
@@ -21,6 +21,7 @@ use crate::storage::{
     Purpose, Space,
     fjall::{
         engine::{join, journal_bytes, spawn},
+        journal_limit::{ONE_JOURNAL_BYTES, release_oldest},
         layout::LARGE,
         live::LiveBytes,
         merges::{LAST, Levels},
@@ -131,7 +132,8 @@ impl Store {
         // Memtables become files, so that the engine can delete their journals.
         engine.release_old_versions()?;
         engine.keyspaces().try_for_each(|keyspace| engine.seal(keyspace))?;
-        self.wait_for_files();
+        levels.wait_for_flushes(&Space::ALL, FLUSH_TIMEOUT);
+        release_oldest(levels, ONE_JOURNAL_BYTES)?;
         for space in Space::ALL.into_iter().take_while(|_| !levels.has_ended()) {
             let bytes = engine.keyspace(space).disk_space();
             if engine.has_blobs() && LARGE.contains(&space) {
@@ -148,7 +150,7 @@ impl Store {
             self.rewrite_blobs()?;
         }
         engine.release_old_versions()?;
-        self.wait_for_files();
+        levels.wait_for_flushes(&Space::ALL, FLUSH_TIMEOUT);
         // Values that were replaced during the sweep are left to the next one.
         let left = self.dead_bytes().saturating_sub(self.live.replaced() - replaced);
         self.left_bytes.store(left, Ordering::Relaxed);
@@ -194,17 +196,6 @@ impl Store {
         let mut files: Vec<StaleFile> = files.collect();
         files.sort_by_key(|file| file.percent);
         files
-    }
-
-    /// Waits until all full memtables are written to files.
-    fn wait_for_files(&self) {
-        let until = Instant::now() + FLUSH_TIMEOUT;
-        while self.levels.engine.keyspaces().any(|keyspace| keyspace.sealed_memtable_count() > 0)
-            && !self.levels.has_ended()
-            && Instant::now() < until
-        {
-            sleep(Duration::from_millis(10));
-        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! left to the operating system, so it costs no second sync and may lag behind after a power cut.
 
 use std::{
+    ffi::OsStr,
     fs::{self, File},
     io::{self, Seek, Write},
     path::{Path, PathBuf},
@@ -50,6 +51,11 @@ impl Position {
 
 pub(super) fn journal_path(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("{number}.jnl"))
+}
+
+/// The number in the name of a journal. `None` for other files.
+pub(super) fn journal_number(name: &OsStr) -> Option<u64> {
+    name.to_str()?.strip_suffix(".jnl")?.parse().ok()
 }
 
 /// Keeps the file up to date, for the thread that writes.
