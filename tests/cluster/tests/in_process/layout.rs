@@ -54,6 +54,9 @@ const PURE: &[&str] = &["dynkv-ring", "dynkv-vclock", "dynkv-merkle", "dynkv-gos
 const IMPURE: &[&str] =
     &["tokio", "quinn", "rustls", "socket2", "fjall", "rand", "futures-util", "tracing"];
 
+/// Libraries whose hidden items or private formats are used, so that any release may break them.
+const PINNED: [&str; 2] = ["fjall", "lsm-tree"];
+
 const LINES_MAX: usize = 700;
 
 fn metadata() -> Metadata {
@@ -117,6 +120,20 @@ fn libraries_are_used_by_one_package_only() {
                 );
             }
         }
+    }
+}
+
+/// `Cargo.lock` binds neither the users of the crates nor `cargo install`.
+#[test]
+fn libraries_with_used_internals_are_pinned() {
+    let metadata = metadata();
+    let dependencies = || members(&metadata).into_iter().flat_map(|package| &package.dependencies);
+    for library in PINNED {
+        let uses = dependencies().filter(|dependency| dependency.name == library);
+        let versions: Vec<String> = uses.map(|dependency| dependency.req.to_string()).collect();
+        let is_exact =
+            |version: &String| version.starts_with('=') && version.split('.').count() == 3;
+        assert!(!versions.is_empty() && versions.iter().all(is_exact), "{library}: {versions:?}");
     }
 }
 
