@@ -121,7 +121,8 @@ impl Core {
         self.peers.clocks.error_ms(self.env.wall_ms())
     }
 
-    /// Warnings for operators about other foundings, and this node's clock and certificates.
+    /// Warnings for operators about other foundings, and this node's clock, certificates and
+    /// journals.
     pub(crate) fn warnings(&self) -> Vec<Warning> {
         let mut certificates = expiry_warnings(&self.peers.identity(), self.env.wall_ms());
         if *self.renewal_failed.lock() {
@@ -132,7 +133,10 @@ impl Core {
         let clock = self.clock_warning().map(|text| Warning::new(WarningKind::Clock, text));
         let foundings = self.peers.other_foundings().into_iter();
         let foundings = foundings.map(|text| Warning::new(WarningKind::Other, text));
-        foundings.chain(clock).chain(self.floor_warning()).chain(certificates).collect()
+        let journals = self.replica.storage.journals().warning();
+        let journals = journals.map(|text| Warning::new(WarningKind::Journals, text));
+        let clocks = clock.into_iter().chain(self.floor_warning());
+        foundings.chain(clocks).chain(certificates).chain(journals).collect()
     }
 
     /// A floor in the future shows that all clocks were ahead during garbage collection.

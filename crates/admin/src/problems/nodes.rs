@@ -145,6 +145,12 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
             "clocks_were_ahead",
             "check that the clocks are right now, with `timedatectl` on each host. No data is lost, and this ends by itself. If a map refuses changes until then, or the wait is too long, move the data into a new cluster with `dyn export` and `dyn import`".into(),
         ),
+        WarningKind::Journals => (
+            "journals",
+            format!(
+                "they fill the disk and slow down the next start. If `dyn metrics` shows a `store_backlog`, write less or give {node} a faster disk; otherwise see its log. Never delete a journal: it may hold acknowledged writes"
+            ),
+        ),
         _ => ("warning", format!("see the log of {node}")),
     };
     let is_advice = matches!(kind, WarningKind::HotKey | WarningKind::Siblings);
