@@ -30,6 +30,7 @@ founding:
   replicas: 3
 
 storage:
+  # To raise it later, see "Larger disks" in docs/containers.md.
   size: 10Gi
   # Default: the default storage class.
   className: ""

@@ -1,9 +1,12 @@
+{{- $nodes := ternary .Values.nodes 0 (empty .Values.zones) }}
+{{- range .Values.zones }}{{ $nodes = add $nodes .nodes }}{{ end }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ .Release.Name }}
   labels: {{- include "dynkv.labels" . | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  # Not `maxUnavailable`, which overlooks a StatefulSet while none of its pods exists.
+  minAvailable: {{ sub $nodes 1 }}
   selector:
     matchLabels: {{- include "dynkv.nodeLabels" . | nindent 6 }}

@@ -8,21 +8,30 @@
 {{- if gt (len $name) 52 }}
 {{- fail (printf "%s has more than 52 characters: choose a shorter release name" $name) }}
 {{- end }}
+{{- /* Fails before Helm has applied a part of the upgrade. */}}
+{{- $claims := list $.Values.storage.size $.Values.storage.className | compact | join " of " }}
+{{- $running := lookup "apps/v1" "StatefulSet" $.Release.Namespace $name }}
+{{- $before := dig "metadata" "annotations" "dynkv/claims" $claims $running }}
+{{- if ne $before $claims }}
+{{- $advice := "keep these values, or follow 'Larger disks' in docs/containers.md" }}
+{{- fail (printf "Kubernetes cannot change the storage of %s from %q: %s" $name $before $advice) }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "dynkv.nodeLabels" $ | nindent 4 }}
+  annotations: { dynkv/claims: {{ quote $claims }} }
 spec:
   serviceName: {{ $.Release.Name }}-nodes
   replicas: {{ .nodes }}
   # No node is ready before the founding, and a refill needs all members.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
-  updateStrategy:
-    {{- /* Several StatefulSets would roll at the same time, whatever the budget says. */}}
-    type: {{ if .name }}OnDelete{{ else }}RollingUpdate{{ end }}
+  # ops/helm/restart waits this long, so that the DNS caches of clients have the new address, too.
+  minReadySeconds: 30
+  # A rolling update ignores the budget, unready pods with lower numbers, and the other zones.
+  updateStrategy: { type: OnDelete }
   selector:
     matchLabels: {{- include "dynkv.nodeLabels" $ | nindent 6 }}
       dynkv/set: {{ $name }}
@@ -79,7 +88,8 @@ spec:
             httpGet: { path: /livez, port: https, scheme: HTTPS }
             timeoutSeconds: 5
             failureThreshold: 6
-          # It fails until a new disk is refilled, so the budget protects the next pod.
+          # It fails until the peers reach the pod and a new disk is refilled, so the budget protects
+          # the next pod.
           readinessProbe:
             httpGet: { path: /readyz, port: https, scheme: HTTPS }
             periodSeconds: 2
