@@ -4,15 +4,18 @@
 import argparse
 import json
 import os
+import random
 import re
 import shutil
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+import uuid
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +24,34 @@ from engine import Container, Engine
 from network import ROOT, TARGET, expect, run, wait
 
 KEYS = 2000
+# CoreDNS keeps an answer for up to 30 s.
+LAG_S = 28
+
+
+@contextmanager
+def writing(put: Callable[[str], object], keys: list[str]) -> Iterator[None]:
+    """Puts new keys meanwhile, and adds them to `keys`. No put may fail."""
+    stop, tried, failed = threading.Event(), [], []
+
+    def write() -> None:
+        while not stop.wait(0.1):
+            key = uuid.uuid4().hex
+            tried.append(key)
+            try:
+                put(key)
+                keys.append(key)
+            except RuntimeError as error:
+                failed.append(str(error)[-300:])
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            yield
+        finally:
+            stop.set()
+            writer.result()
+            print(f"{len(failed)} of {len(tried)} puts have failed", flush=True)
+    expect("no put has failed", failed[:3], [])
 
 
 def compose(engine: Engine) -> None:
@@ -46,9 +77,17 @@ def compose(engine: Engine) -> None:
         engine.run(container("init"))
         for node in nodes:
             engine.start(node, node, container(node))
-        wait("the founding", lambda: engine.run(container("create")))
+        # The service, and the documented command that waits for it.
+        with ThreadPoolExecutor() as pool:
+            both = [pool.submit(wait, "the founding", create) for _ in range(2)]
+        for waited in both:
+            waited.result()
+
+    def create() -> str:
+        return engine.run(container("create"))
 
     up()
+    expect("the wait succeeds after the service has ended", bool(create()), True)
     engine.run(container("dyn", "put carts/alice milk"))
     expect("down", [engine.stop(node) for node in nodes], [0, 0, 0])
     up()
@@ -62,6 +101,11 @@ def compose(engine: Engine) -> None:
         f"https://localhost:{port['published']}/v1/kv/carts/alice",
     )
     expect("HTTPS at localhost", value, "milk")
+    with writing(lambda key: engine.run(container("dyn", f"put b/{key} v")), []):
+        for node in nodes:
+            engine.run(container("dyn", f"node removable {node} --wait"))
+            expect(f"{node} stops gracefully", engine.stop(node), 0)
+            engine.start(node, node, container(node), LAG_S)
 
 
 class Release:
@@ -73,10 +117,13 @@ class Release:
         self.secrets.mkdir()
         self.pods: dict[str, Any] = {}
         self.job: Any = None
+        # The pods to which the service sends requests. The lock stands for the pause of `preStop`.
+        self.endpoints: list[str] = []
+        self.routing = threading.Lock()
         self.dyn("cert ca --cluster shop --dir ca")
 
-    def dyn(self, words: str) -> None:
-        run(self.engine.root / "usr/bin/dyn", *words.split(), cwd=self.secrets)
+    def dyn(self, words: str) -> str:
+        return run(self.engine.root / "usr/bin/dyn", *words.split(), cwd=self.secrets)
 
     def address(self, pod: str) -> str:
         return f"{pod}.{self.pods[pod]['serviceName']}.db.svc.cluster.local"
@@ -137,8 +184,9 @@ class Release:
     def claim(self, pod: str) -> Path:
         return self.engine.folder / "claims" / pod
 
-    def start(self, pod: str) -> None:
-        self.engine.start(pod, self.address(pod), self.container(pod, self.pods[pod]["template"]))
+    def start(self, pod: str, lag_s: float = 0) -> None:
+        container = self.container(pod, self.pods[pod]["template"])
+        self.engine.start(pod, self.address(pod), container, lag_s)
 
     def probe(self, pod: str, kind: str) -> str:
         (container,) = self.pods[pod]["template"]["spec"]["containers"]
@@ -151,13 +199,26 @@ class Release:
     def wait_for(self, *kinds: str) -> None:
         wait(f"{kinds}", lambda: all(self.probe(pod, kind) for pod in self.pods for kind in kinds))
 
-    def in_turn(self, while_stopped: Callable[[str], None]) -> None:
+    def in_turn(self, while_stopped: Callable[[str], None], lag_s: float = 0) -> None:
         """Like a drain, it waits for the probes only, and not for `minReadySeconds`."""
         for pod in self.pods:
+            with self.routing:
+                self.endpoints.remove(pod)
             expect(f"{pod} stops gracefully", self.engine.stop(pod), 0)
             while_stopped(pod)
-            self.start(pod)
+            self.start(pod, lag_s)
             self.wait_for("startupProbe", "livenessProbe", "readinessProbe")
+            self.endpoints.append(pod)
+
+    def put(self, token: str, key: str) -> None:
+        """Writes over HTTPS to any ready pod, as through the service, and does not try again."""
+        with self.routing:
+            address = self.engine.network.addresses[random.choice(self.endpoints)]
+            self.engine.curl(
+                *("--cacert", str(self.secrets / "ca/ca.pem"), "--connect-to", f"::{address}:"),
+                *("-H", f"Authorization: Bearer {token}", "-XPUT", "-dv"),
+                f"https://shop.db.svc:7480/v1/kv/b/{key}",
+            )
 
 
 def chart(engine: Engine, values: list[str], growth: str, zones: list[str]) -> None:
@@ -168,6 +229,8 @@ def chart(engine: Engine, values: list[str], growth: str, zones: list[str]) -> N
     wait("the founding", lambda: engine.run(job))
     founded = engine.run(job)
     release.wait_for("readinessProbe")
+    release.endpoints = list(release.pods)
+    token = release.dyn("cert token app --role writer --ca ca").strip()
 
     def dyn(words: str, *mounts: tuple[Path, str, bool]) -> str:
         return engine.run(replace(job, args=words.split(), mounts=[*job.mounts, *mounts]))
@@ -177,34 +240,23 @@ def chart(engine: Engine, values: list[str], growth: str, zones: list[str]) -> N
     entries = (json.dumps({"key": key, "value": "v" * 1000}) + "\n" for key in keys)
     (engine.folder / "import/keys").write_text("".join(entries))
     dyn("import /var/lib/dynkv/keys --bucket b", (engine.folder / "import", "/var/lib/dynkv", True))
-    stop = threading.Event()
 
-    def write() -> None:
-        while not stop.wait(0.1):
-            key = f"k{len(keys)}"
-            dyn(f"put b/{key} v")
-            keys.append(key)
+    put = partial(release.put, token)
 
     def check(step: str) -> None:
         written = set(keys)
         expect(f"{step}: {len(written)} keys are kept", written - set(dyn("ls b").split()), set())
         expect(f"{step}: the job is safe to repeat", engine.run(job), founded)
 
-    with ThreadPoolExecutor() as pool:
-        writer = pool.submit(write)
-        try:
-            release.in_turn(lambda _: None)
-            check("restarts")
-            release.in_turn(lambda pod: shutil.rmtree(release.claim(pod)))
-            check("new disks")
-            release.apply("--set", growth)
-            release.wait_for("readinessProbe")
-            wait("transfers", lambda: dyn("transfers").startswith("nothing moves"))
-            check("growth")
-        finally:
-            stop.set()
-        writer.result()
-    print(f"ok: none of {len(keys) - KEYS} puts has failed")
+    with writing(lambda key: dyn(f"put b/{key} v"), keys), writing(put, keys):
+        release.in_turn(lambda _: None, LAG_S)
+        check("restarts")
+        release.in_turn(lambda pod: shutil.rmtree(release.claim(pod)))
+        check("new disks")
+        release.apply("--set", growth)
+        release.wait_for("readinessProbe")
+        wait("transfers", lambda: dyn("transfers").startswith("nothing moves"))
+        check("growth")
     members = json.loads(dyn("ring show --json"))["members"]
     expect("the zones of the members", sorted(member["zone"] for member in members), zones)
 
@@ -212,7 +264,8 @@ def chart(engine: Engine, values: list[str], growth: str, zones: list[str]) -> N
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("image", type=Path)
-    image = parser.parse_args().image
+    parser.add_argument("--only", choices=["compose", "chart", "zones"], help="run one part")
+    arguments = parser.parse_args()
     if os.geteuid() != 0:
         parser.error("namespaces need root")
     os.environ["PATH"] = f"{TARGET}/tools/conda/bin:{os.environ['PATH']}"
@@ -228,9 +281,11 @@ def main() -> None:
         ),
     }
     for name, check in checks.items():
+        if arguments.only not in (None, name):
+            continue
         print(f"\n## {name}", flush=True)
         begun = time.monotonic()
-        with closing(Engine(image, folder / name)) as engine:
+        with closing(Engine(arguments.image, folder / name)) as engine:
             check(engine)
         print(f"{time.monotonic() - begun:.0f} s")
     shutil.rmtree(folder)

@@ -5,6 +5,7 @@ import os
 import shlex
 import signal
 import subprocess
+import threading
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -38,6 +39,8 @@ class Engine:
         for path in self.root / "etc/hosts", self.hosts:
             path.touch()
         self.names: dict[str, str] = {}
+        self.publishing = threading.Lock()
+        self.lags: list[threading.Timer] = []
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         self.network = Network()
         self.network.add("client")
@@ -61,14 +64,21 @@ class Engine:
         """Runs a container to its end, which must be a success."""
         return run(*self.command("client", container)).strip()
 
-    def start(self, host: str, name: str, container: Container) -> None:
-        """Starts a container at a new address, which `name` then resolves to."""
-        self.network.add(host)
-        self.names[host] = name
-        lines = [f"{self.network.addresses[host]} {name}\n" for host, name in self.names.items()]
-        # In place and with one write, because running containers read this file.
-        with self.hosts.open("r+b", buffering=0) as hosts:
+    def publish(self, name: str, address: str) -> None:
+        """Lets the containers resolve `name` to `address`."""
+        with self.publishing, self.hosts.open("r+b", buffering=0) as hosts:
+            self.names[name] = address
+            lines = [f"{address} {name}\n" for name, address in self.names.items()]
+            # In place and with one write, because running containers read this file.
             hosts.write("".join(lines).ljust(4000).encode())
+
+    def start(self, host: str, name: str, container: Container, lag_s: float = 0) -> None:
+        """Starts a container at a new address. For `lag_s`, its `name` still has the old one."""
+        self.network.add(host)
+        self.lags.append(threading.Timer(lag_s, self.publish, [name, self.network.addresses[host]]))
+        self.lags[-1].start()
+        if lag_s == 0:
+            self.lags[-1].join()
         with (self.folder / f"{host}.log").open("a") as log:
             self.running[host] = subprocess.Popen(
                 self.command(host, container), stdin=subprocess.DEVNULL, stdout=log, stderr=log
@@ -82,13 +92,14 @@ class Engine:
                 os.kill(pid, how)
         code = process.wait(WAIT_S)
         self.network.remove(host)
-        del self.names[host]
         return code
 
     def curl(self, *words: str) -> str:
         return run(*self.network.enter("client"), "curl", "-fsS", "--noproxy", "*", "-m5", *words)
 
     def close(self) -> None:
+        for lag in self.lags:
+            lag.cancel()
         for host in list(self.running):
             self.stop(host, signal.SIGKILL)
         self.network.close()

@@ -51,7 +51,8 @@ impl Client {
     /// the answer holds for any one member.
     ///
     /// Asks all members. One that is silent for `timeout` is a reason, because it may keep hints or
-    /// have lost its disk. The answer reserves nothing: ask again before the next node.
+    /// have lost its disk. So is one that does not reach another. The answer reserves nothing: ask
+    /// again before the next node.
     pub async fn removal_obstacles(&self, nodes: &[NodeId], timeout: Duration) -> Vec<String> {
         let view = match self.refresh().await {
             Ok(view) => view,
@@ -92,7 +93,23 @@ impl Client {
             };
             reasons.extend(of_node.iter().map(|reason| format!("{node}: {reason}")));
         }
-        reasons
+        if reasons.is_empty() { self.missing_connections(&members, timeout).await } else { reasons }
+    }
+
+    /// Which of `members` do not reach each other. A restarted node may answer this client long
+    /// before the resolvers of its peers know its new address.
+    async fn missing_connections(&self, members: &[NodeId], timeout: Duration) -> Vec<String> {
+        let reasons = members.iter().map(|node| async move {
+            let peers = match self.status(*node).timeout(timeout).await {
+                Ok(status) => status.peers,
+                Err(error) => return Some(format!("{node}: its state is unknown: {error}")),
+            };
+            let missing = peers
+                .iter()
+                .find(|peer| members.contains(&peer.id) && (!peer.connected || peer.suspected))?;
+            Some(format!("{node}: it does not reach {}", missing.id))
+        });
+        join_all(reasons).await.into_iter().flatten().collect()
     }
 
     /// Gives up lost disks ([`RedundancyReply::awaited`]), and all writes that only they hold. The

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use dynkv_client::Client;
@@ -110,6 +111,8 @@ pub(crate) struct Inner {
     pub(crate) metrics: Metrics,
     pub(crate) events: Events,
     pub(crate) watchers: Watchers,
+    /// Whether the process was ready once.
+    pub(crate) was_ready: AtomicBool,
 }
 
 impl Gateway {
@@ -135,6 +138,7 @@ impl Gateway {
             metrics,
             events,
             watchers,
+            was_ready: AtomicBool::new(false),
         }))
     }
 

@@ -5,6 +5,7 @@
 //! requests, and for answers that the client does not read.
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,6 +28,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::drain::drained;
 use crate::limits::{HEAD_BYTES_MAX, HEAD_TIME, Part, STALL_TIME};
+use crate::paced::{CANCELLED_MAX, Paced, Round};
 
 /// The first bytes of a connection.
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -185,12 +187,15 @@ where
         async { response.await.map(Pieces::of) }
     });
     let requests = Requests { crashes, begun: Arc::default(), running: Arc::default() };
+    let round = Round::default();
+    let stream = Paced { stream, round: round.clone() };
     let mut connection = pin!(
         http2::Builder::new(requests.clone())
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_TIME)
             .keep_alive_timeout(PING_TIME)
             .max_concurrent_streams(REQUESTS_MAX)
+            .max_pending_accept_reset_streams(CANCELLED_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .max_send_buf_size(PIECE_BYTES)
             .serve_connection(TokioIo::new(stream), service)
@@ -198,7 +203,7 @@ where
     let mut begun = 0;
     loop {
         tokio::select! {
-            ended = connection.as_mut() => return ended,
+            ended = poll_fn(|cx| round.poll(connection.as_mut(), cx)) => return ended,
             // Ends when the sender is dropped.
             _ = stopped.changed() => break,
             () = sleep(HEAD_TIME) => {
@@ -211,7 +216,7 @@ where
     }
     connection.as_mut().graceful_shutdown();
     loop {
-        match timeout(CLOSE_PERIOD, connection.as_mut()).await {
+        match timeout(CLOSE_PERIOD, poll_fn(|cx| round.poll(connection.as_mut(), cx))).await {
             Ok(ended) => return ended,
             // The client does not confirm the end.
             Err(_) if requests.running.load(Ordering::Relaxed) == 0 => return Ok(()),
@@ -274,8 +279,7 @@ mod tests {
         // Takes as long as it may for each window: slowly, but in time.
         let mut slow = sender.send_request(request()).await.unwrap().into_body();
         let mut read = 0;
-        while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut slow).poll_frame(cx)).await
-        {
+        while let Some(frame) = poll_fn(|cx| Pin::new(&mut slow).poll_frame(cx)).await {
             let length = frame.unwrap().into_data().unwrap().len();
             sleep(STALL_TIME * length as u32 / WINDOW_BYTES).await;
             read += length;

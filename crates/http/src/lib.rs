@@ -18,11 +18,13 @@ mod lapse;
 mod limits;
 mod listener;
 mod metrics;
+mod paced;
 mod playground;
 mod probes;
 mod problem;
 mod router;
 mod socket;
+mod spare;
 mod viewers;
 mod watchers;
 

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::problem::Problem;
 
-/// The connections that a listener serves at once. Further ones wait.
+/// The connections that a listener serves at once. Further ones are [spare](crate::spare).
 ///
 /// They get at most a quarter of the files that the process may open, because a store in the same
 /// process fails if it cannot open one.

@@ -30,6 +30,7 @@ use crate::limits::{CONNECTIONS_MAX, HEAD_BYTES_MAX, HEAD_TIME};
 use crate::problem::Problem;
 use crate::router::router;
 use crate::socket::Socket;
+use crate::spare::{Spare, Spares};
 use crate::{http2, lapse};
 
 /// The first byte of a TLS connection.
@@ -153,38 +154,44 @@ impl Listener {
     pub async fn serve(self, gateway: Gateway, stop: impl Future<Output = ()>) {
         let router: Router = TowerToHyperService::new(router(gateway.0.clone(), self.access));
         let (stopping, stopped) = watch::channel(());
-        let mut connections = JoinSet::new();
+        let (mut connections, mut spares) = (JoinSet::new(), Spares::new());
         let mut stop = pin!(stop);
         // Boxed, so that it can be dropped: it may hold the client's turn to refresh.
         let mut follow = Box::pin(lapse::follow_revocations(gateway.client()));
         loop {
+            let has_room = connections.len() < *CONNECTIONS_MAX;
             tokio::select! {
                 () = &mut stop => break,
                 () = &mut follow, if self.tls.is_some() => {}
                 Some(ended) = connections.join_next(), if !connections.is_empty() => {
                     gateway.connection_ended(ended);
                 }
-                accepted = self.tcp.accept(), if connections.len() < *CONNECTIONS_MAX => {
-                    match accepted {
-                        Ok((tcp, _)) => {
-                            gateway.0.metrics.connections.inc();
-                            connections.spawn(serve_connection(
-                                gateway.clone(),
-                                router.clone(),
-                                tcp,
-                                self.tls.as_ref().map(Certificates::acceptor),
-                                stopped.clone(),
-                            ));
-                        }
+                Some(ended) = spares.join_next() => gateway.connection_ended(ended),
+                accepted = self.tcp.accept(), if has_room || !spares.is_full() => {
+                    let tcp = match accepted {
+                        Ok((tcp, _)) => tcp,
                         Err(error) => {
                             tracing::warn!(%error, "cannot accept an HTTP connection");
                             sleep(ACCEPT_PAUSE).await;
+                            continue;
                         }
+                    };
+                    gateway.0.metrics.connections.inc();
+                    let tls = self.tls.as_ref().map(Certificates::acceptor);
+                    let serve = |spare, stopped| {
+                        serve_connection(gateway.clone(), router.clone(), tcp, tls, spare, stopped)
+                    };
+                    if has_room {
+                        connections.spawn(serve(None, stopped.clone()));
+                    } else {
+                        gateway.0.metrics.connections_over_limit.inc();
+                        let (spare, closed) = Spare::new();
+                        spares.spawn(serve(Some(spare), closed));
                     }
                 }
             }
         }
-        drop((self.tcp, stopping, follow));
+        drop((self.tcp, stopping, follow, spares));
         gateway.0.events.end();
         gateway.0.watchers.end();
         let drained = async {
@@ -213,6 +220,7 @@ async fn serve_connection(
     router: Router,
     tcp: TcpStream,
     tls: Option<TlsAcceptor>,
+    spare: Option<Spare>,
     mut stopped: watch::Receiver<()>,
 ) {
     // Without this an answer may wait for the client to confirm the one before. A failure costs
@@ -227,7 +235,8 @@ async fn serve_connection(
             },
             _ = stopped.changed() => return,
         };
-        return serve_requests(gateway, router, socket, is_http2, Caller::Local, stopped).await;
+        let caller = Caller::Local;
+        return serve_requests(gateway, router, socket, is_http2, caller, spare, stopped).await;
     };
     let handshake = async {
         if !socket.begins_with(&[TLS_HANDSHAKE]).await? {
@@ -251,8 +260,10 @@ async fn serve_connection(
                     None => std::future::pending().await,
                 }
             };
+            let served =
+                serve_requests(gateway.clone(), router, stream, is_http2, caller, spare, stopped);
             tokio::select! {
-                () = serve_requests(gateway.clone(), router, stream, is_http2, caller, stopped) => {}
+                () = served => {}
                 () = ended => tracing::debug!("the certificate of an HTTP connection has ended"),
             }
         }
@@ -285,10 +296,15 @@ async fn serve_requests(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     is_http2: bool,
     caller: Caller,
+    spare: Option<Spare>,
     stopped: watch::Receiver<()>,
 ) {
+    let keeps_alive = spare.is_none();
     let answer = move |mut request: Request<Body>| {
         request.extensions_mut().insert(caller.clone());
+        if let Some(spare) = &spare {
+            request.extensions_mut().insert(spare.clone());
+        }
         router.call(request)
     };
     let crashes = gateway.0.metrics.crashes.clone();
@@ -296,7 +312,7 @@ async fn serve_requests(
         true => http2::serve(crashes, service_fn(answer), stream, stopped).await,
         false => {
             let service = service_fn(|request: Request<Incoming>| answer(request.map(Body::new)));
-            serve_http1(service, stream, stopped).await
+            serve_http1(service, stream, keeps_alive, stopped).await
         }
     };
     if let Err(error) = ended {
@@ -307,6 +323,7 @@ async fn serve_requests(
 async fn serve_http1<S>(
     service: S,
     stream: impl AsyncRead + AsyncWrite + Unpin,
+    keeps_alive: bool,
     mut stopped: watch::Receiver<()>,
 ) -> hyper::Result<()>
 where
@@ -315,6 +332,7 @@ where
     let mut connection = pin!(
         http1::Builder::new()
             .timer(TokioTimer::new())
+            .keep_alive(keeps_alive)
             .header_read_timeout(HEAD_TIME)
             .max_buf_size(HEAD_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), service)
@@ -374,7 +392,7 @@ mod tests {
                 let served = timeout(BODY_TIME + 2 * HEAD_TIME, async {
                     let mut answers = Vec::new();
                     tokio::join!(
-                        serve_http1(service, server, stopped),
+                        serve_http1(service, server, true, stopped),
                         client.read_to_end(&mut answers),
                     )
                 });

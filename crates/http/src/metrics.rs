@@ -48,6 +48,7 @@ pub(crate) struct Metrics {
     requests: Family<RequestLabels, Counter>,
     seconds: Family<OperationLabel, Histogram>,
     pub(crate) connections: Gauge,
+    pub(crate) connections_over_limit: Counter,
     pub(crate) handshakes_failed: Counter,
     pub(crate) crashes: Counter,
     pub(crate) body_bytes: Gauge,
@@ -66,6 +67,7 @@ impl Metrics {
             requests: Family::default(),
             seconds,
             connections: Gauge::default(),
+            connections_over_limit: Counter::default(),
             handshakes_failed: Counter::default(),
             crashes: Counter::default(),
             body_bytes: Gauge::default(),
@@ -88,6 +90,11 @@ impl Metrics {
         registry.register("requests", "HTTP requests, by operation and answer", requests.clone());
         registry.register("request_seconds", "Time until the answer begins", seconds.clone());
         registry.register("connections", "Open HTTP connections", connections.clone());
+        registry.register(
+            "connections_over_limit",
+            "Connections beyond the limit, on which only a probe is answered",
+            metrics.connections_over_limit.clone(),
+        );
         registry.register(
             "handshakes_failed",
             "Connections that ended before TLS was established",

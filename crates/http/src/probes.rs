@@ -1,10 +1,14 @@
 //! The health of this process, and its metrics.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::{Response, StatusCode};
+use dynkv_client::Client;
+use dynkv_client::proto::PeerStatus;
+use dynkv_client::ring::NodeId;
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::timeout;
@@ -15,6 +19,13 @@ use crate::metrics::merge;
 
 /// How long a node of this process may take to answer.
 const OWN_NODE_TIME: Duration = Duration::from_secs(1);
+
+/// How long after its start a node waits for its connections: four times as long as the DNS of
+/// Kubernetes keeps an old address. Without an end, one sick member could keep all others unready.
+const CONNECTING_MS: u64 = 120_000;
+
+/// A member of which gossip has no news for this long counts as down.
+const SILENT_MS: u64 = 10_000;
 
 /// `GET /livez`: this process runs.
 pub(crate) fn livez() -> Response<Body> {
@@ -39,8 +50,8 @@ fn verdict(question: &str, reasons: &[String]) -> Response<Body> {
     response
 }
 
-/// Why this process is not ready: none if its nodes serve and have their data. A gateway without
-/// nodes is ready as soon as it knows its cluster.
+/// Why this process is not ready: none if its nodes serve, have their data, and were connected
+/// after their start. A gateway without nodes is ready as soon as it knows its cluster.
 pub(crate) async fn not_ready(gateway: &Inner) -> Vec<String> {
     let Inner { client, options, .. } = gateway;
     let view = client.view();
@@ -56,7 +67,44 @@ pub(crate) async fn not_ready(gateway: &Inner) -> Vec<String> {
     if options.nodes.is_empty() && !client.view().membership().is_founded() {
         reasons.push("no node that answers belongs to the cluster yet".into());
     }
+    // Only until it was ready: the restart of another node must not take this one out of service.
+    if reasons.is_empty() && !gateway.was_ready.load(Ordering::Relaxed) {
+        reasons =
+            join_all(options.nodes.iter().map(|node| unconnected(client, *node))).await.concat();
+        gateway.was_ready.fetch_or(reasons.is_empty(), Ordering::Relaxed);
+    }
     reasons
+}
+
+/// The connections that a new process of `node` lacks, to and from the members that are not down.
+///
+/// A node may return at another address, which its peers find only when their resolvers do. Until
+/// then it is down for them, and the next node must not stop.
+async fn unconnected(client: &Client, node: NodeId) -> Vec<String> {
+    let own = match client.status(node).timeout(OWN_NODE_TIME).await {
+        Ok(own) if own.uptime_ms >= CONNECTING_MS => return Vec::new(),
+        Ok(own) => own,
+        Err(error) => return vec![format!("{node}: {error}")],
+    };
+    let view = client.view();
+    let is_up = |peer: &PeerStatus| peer.connected && !peer.suspected;
+    // Without an error, the first attempt to connect has not ended yet.
+    let is_down = |peer: &PeerStatus| {
+        !peer.last_error.is_empty() && peer.silent_ms.is_none_or(|silent| silent >= SILENT_MS)
+    };
+    let awaited = |peer: &&PeerStatus| {
+        view.membership().member(&peer.id).is_some() && (is_up(peer) || !is_down(peer))
+    };
+    let missing = own.peers.iter().filter(awaited).map(|peer| async move {
+        if !is_up(peer) {
+            return Some(format!("{node}: it does not reach {} yet", peer.id));
+        }
+        let theirs = client.status(peer.id).timeout(OWN_NODE_TIME).await;
+        let peers = theirs.map(|theirs| theirs.peers).unwrap_or_default();
+        let is_reached = peers.iter().any(|seen| seen.id == node && is_up(seen));
+        (!is_reached).then(|| format!("{node}: {} does not reach it yet", peer.id))
+    });
+    join_all(missing).await.into_iter().flatten().collect()
 }
 
 /// `GET /metrics`: the metrics of the gateway and of the nodes in this process.

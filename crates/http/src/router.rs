@@ -25,6 +25,7 @@ use crate::json::json_response;
 use crate::kv::{buckets, empty, lines, list, map, read, watch, write_request};
 use crate::metrics::Operation;
 use crate::problem::Problem;
+use crate::spare::Spare;
 use crate::{admin, console, cors, grpc, lapse, probes};
 
 type Answer = Result<Response<Body>, Problem>;
@@ -159,7 +160,8 @@ async fn guard(
     let path = request.uri().path();
     let span = debug_span!("request", request_id = request_id(request.headers()), path);
     let revocations = gateway.client.revocations();
-    let mut checked = authenticate(&mut request, &access, revocations);
+    let admitted = request.extensions().get::<Spare>().map_or(Ok(()), |spare| spare.admit(path));
+    let mut checked = admitted.and_then(|()| authenticate(&mut request, &access, revocations));
     if !is_grpc && !request.method().is_safe() {
         checked = checked.and_then(|by| check_understood(request.headers()).map(|()| by));
     }

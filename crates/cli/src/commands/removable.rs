@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Say whether a node and its disk may be taken away now
 ///
 /// The exit code is 0 for yes, and 3 for no: while partitions are copied, hints wait, or a member
-/// is silent. The answer reserves nothing, so take one node at a time.
+/// is silent or does not reach another. The answer reserves nothing, so take one node at a time.
 #[derive(Debug, Args)]
 pub(super) struct Removable {
     /// The node, or all nodes of one machine

@@ -35,15 +35,17 @@ fn wait_for_problem(fleet: &Fleet, text: &str) {
     runtime().block_on(eventually(text, async || diag(fleet).contains(text).then_some(())));
 }
 
-/// The status of `/readyz` and of `/removable` at a gateway of this node.
-fn probes(fleet: &Fleet, node: &str) -> [u16; 2] {
+/// Waits for this status of `/readyz` and of `/removable` at a gateway of this node.
+fn wait_for_probes(fleet: &Fleet, node: &str, expected: [u16; 2]) {
     runtime().block_on(async {
         let client = Client::connect(&ClusterFile::load(fleet.cluster_file()).unwrap()).await;
         let options = Options { nodes: vec![node.parse().unwrap()], ..Options::default() };
         let http: SocketAddr = start_gateway(client.unwrap(), options).await;
         let status = async |path| request(http, "GET", path, &[], "").await.status;
-        [status("/readyz").await, status("/removable").await]
-    })
+        let both = async || [status("/readyz").await, status("/removable").await];
+        let what = format!("the probes of {node} say {expected:?}");
+        eventually(&what, async || (both().await == expected).then_some(())).await;
+    });
 }
 
 #[test]
@@ -60,12 +62,13 @@ fn partitions_wait_for_their_volumes_or_an_operator() {
     fleet.run(&["get", "b/only"]).fails(3, "waits for the former disks");
     assert_eq!(fleet.run(&["ls", "b"]).code, Some(5));
     assert_eq!(fleet.run(&["export"]).code, Some(5));
-    assert_eq!([probes(&fleet, "n1"), probes(&fleet, "n2")], [[200, 503], [503, 503]]);
+    wait_for_probes(&fleet, "n1", [200, 503]);
+    wait_for_probes(&fleet, "n2", [503, 503]);
 
     swap(&mut fleet, &[1, 2], "empty", Some("volume"));
     fleet.run(&["node", "removable", "n2", "--wait"]).ok();
     assert_eq!(fleet.run(&["get", "b/only"]).ok(), "on n2 and n3");
-    assert_eq!(probes(&fleet, "n2"), [200, 200]);
+    wait_for_probes(&fleet, "n2", [200, 200]);
 
     swap(&mut fleet, &[1, 2], "burnt", None);
     wait_for_problem(&fleet, "accept-loss n2 n3");

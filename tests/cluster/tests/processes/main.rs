@@ -3,6 +3,7 @@
 
 mod backup;
 mod bench;
+mod busy;
 mod certificates;
 mod console;
 mod data;
@@ -27,8 +28,10 @@ mod no_lost_write;
 mod open_files;
 mod partitions;
 mod playground;
+mod proxy;
 mod refusals;
 mod releases;
+mod rollouts;
 mod signals;
 mod surface;
 mod survival;
