@@ -88,8 +88,8 @@ spec:
             httpGet: { path: /livez, port: https, scheme: HTTPS }
             timeoutSeconds: 5
             failureThreshold: 6
-          # It fails until the peers reach the pod and a new disk is refilled, so the budget protects
-          # the next pod.
+          # It fails until the peers reach the pod and a new disk is refilled, so the budget
+          # protects the next pod.
           readinessProbe:
             httpGet: { path: /readyz, port: https, scheme: HTTPS }
             periodSeconds: 2
