@@ -3,6 +3,7 @@
 
 mod backup;
 mod bench;
+mod busy;
 mod certificates;
 mod console;
 mod data;
@@ -28,8 +29,10 @@ mod no_lost_write;
 mod open_files;
 mod partitions;
 mod playground;
+mod proxy;
 mod refusals;
 mod releases;
+mod rollouts;
 mod round_trip;
 mod signals;
 mod surface;
