@@ -4,8 +4,8 @@
         await store.bucket("carts").map("carol").increment("milk")
 
 The blocking client does the work in other threads, where `merge`, codecs and the function of
-`update` run as well. A cancelled write may still take effect. Each `async for` has a thread, which
-ends with the loop.
+`update` run as well. Each `async for` has a thread, which ends with the loop. A cancelled call
+begins no further attempt, but an attempt that a gateway has already received may take effect.
 """
 
 from __future__ import annotations
@@ -44,7 +44,23 @@ class _Threads:
         @functools.wraps(blocking)
         async def call(*args: P.args, **kwargs: P.kwargs) -> T:
             pool = self._pool = self._pool or ThreadPoolExecutor(_CALLS_MAX, "dynkv")
-            return await asyncio.wrap_future(pool.submit(blocking, *args, **kwargs))
+            interrupt = Interrupt()
+
+            def run() -> T:
+                try:
+                    with interrupt.applied():
+                        return blocking(*args, **kwargs)
+                except StopIteration as error:
+                    # A future cannot carry it. Coroutines replace it in the same way.
+                    raise RuntimeError("a function passed to dynkv raised StopIteration") from error
+                finally:
+                    interrupt.follow(None)
+
+            try:
+                return await asyncio.wrap_future(pool.submit(run))
+            finally:
+                # After a cancellation the thread still runs, and could overwrite later writes.
+                interrupt.set()
 
         return call
 
@@ -59,10 +75,10 @@ def _stream(blocking: Callable[P, Iterator[T]]) -> Callable[P, AsyncGenerator[T,
     async def stream(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
         loop, interrupt = asyncio.get_running_loop(), Interrupt()
         # An item in a tuple, an error, or None at the end.
-        queue: asyncio.Queue[tuple[T] | Exception | None] = asyncio.Queue()
+        queue: asyncio.Queue[tuple[T] | BaseException | None] = asyncio.Queue()
         room = threading.Semaphore(_AHEAD_MAX)
 
-        def hand_over(item: tuple[T] | Exception | None) -> None:
+        def hand_over(item: tuple[T] | BaseException | None) -> None:
             room.acquire()
             if interrupt.is_set:
                 raise Interrupted
@@ -78,14 +94,16 @@ def _stream(blocking: Callable[P, Iterator[T]]) -> Callable[P, AsyncGenerator[T,
                     for item in blocking(*args, **kwargs):
                         hand_over((item,))
                     hand_over(None)
-                except Exception as error:  # noqa: BLE001 (the consumer raises it)
+                except Interrupted:
+                    pass
+                except BaseException as error:  # noqa: BLE001 (the consumer raises it)
                     hand_over(error)
             interrupt.follow(None)
 
         threading.Thread(target=read, name="dynkv-stream", daemon=True).start()
         try:
             while (item := await queue.get()) is not None:
-                if isinstance(item, Exception):
+                if isinstance(item, BaseException):
                     raise item
                 room.release()
                 yield item[0]
