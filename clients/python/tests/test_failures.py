@@ -57,19 +57,31 @@ class Writes(unittest.TestCase):
 
     def test_cluster_without_the_feature_gets_a_plain_put(self):
         gateway = self.gateway()
-        refused = refusal(400, "this needs the feature 'data', which is not enabled")
+        refused = refusal(400, "in any words", code="invalid")
         edit, update = self.changes(self.bucket(gateway.url))
         for call, again in ((edit, [(300, TAGGED)]), (update, [])):
             gateway.answers += [(200, TAGGED), *again, refused, (200, STORED)]
             call()
             self.assert_plain(gateway.requests[-1])
-        gateway.answers += [(200, TAGGED), refused, refused]
-        with self.assertRaisesRegex(dynkv.RequestError, "feature"):
-            self.bucket(gateway.url).update("k", list, ttl_s=1)
+
+    def test_update_drops_no_expiry_and_hides_no_refusal(self):
+        invalid = refusal(400, "no", code="invalid")
+        expiring = TAGGED | {"siblings": [{"value": "[1]", "expires_ms": 10**12}]}
+        for ttl_s, *answers in (
+            (1, (200, TAGGED), invalid),
+            (None, (200, expiring), invalid),
+            (None, (200, ONE), invalid),
+            (None, (200, TAGGED), invalid, invalid),
+            (None, (200, TAGGED), refusal(400, "the feature 'data'", code="context")),
+        ):
+            gateway = self.gateway(*answers, (200, STORED))
+            with self.assertRaises(dynkv.RequestError):
+                self.bucket(gateway.url).update("k", list, ttl_s=ttl_s)
+            self.assertEqual(len(gateway.requests), len(answers))
 
     def test_update_keeps_its_id_at_an_older_gateway(self):
         new = self.gateway((200, TAGGED), None)
-        old = self.gateway(refusal(400, 'there is no parameter "ttl"'), (200, STORED))
+        old = self.gateway(refusal(400, "no parameter ttl", code="invalid"), (200, STORED))
         self.changes(self.bucket(new.url, old.url))[1]()
         self.assert_plain(old.requests[-1])
         self.assertEqual(old.requests[-1][2]["Idempotency-Key"], new.requests[1][2]["Dynkv-Put-Id"])

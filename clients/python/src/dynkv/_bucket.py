@@ -411,22 +411,25 @@ class Bucket(Generic[T]):
         self, key: str | bytes, value: T, read: Versions[T], if_tag: str | None, ttl: str | None
     ) -> None:
         """Writes a changed value, with the expiry and the metadata of the one that was read."""
-        asked: dict[str, Any] = {"ttl": ttl}
-        options, meta = asked | {"if_tag": if_tag}, {}
+        options: dict[str, Any] = {"ttl": ttl, "if_tag": if_tag}
+        meta = {}
         if read.tag and self._exists(read):
             meta = read.meta or {}
             if ttl is None and read.expires_ms is not None:
-                options["expires_ms"] = asked["expires_ms"] = read.expires_ms
+                options["expires_ms"] = read.expires_ms
             elif ttl is None:
                 # Otherwise it would get the ttl of the bucket.
                 options["ttl"] = "none"
         try:
             self._put(key, value, options, meta, read.context, None)
         except RequestError as error:
-            if not _lacks_feature(error):
+            # Without the feature `data`, and at gateways of 0.1.1, a tag and "none" are invalid.
+            # If anything else is invalid, the put is refused without these two as well.
+            expires = ttl is not None or "expires_ms" in options
+            if error.code != "invalid" or expires or not any(options.values()):
                 raise
             put_id = error.put_id if error.outcome == "unknown" else None
-            self._put(key, value, asked, meta, read.context, put_id)
+            self._put(key, value, {}, meta, read.context, put_id)
 
     def _put(
         self,
@@ -550,12 +553,6 @@ class _Absent(Exception):
 
 def _stored(described: dict[str, Any]) -> Stored:
     return Stored(described["context"], described["possible_duplicate"], described.get("tag", ""))
-
-
-def _lacks_feature(error: RequestError) -> bool:
-    """Whether the cluster or an older gateway has refused a lifetime or a condition as such."""
-    signs = ("the feature 'data'", "there is no parameter", "unknown field")
-    return error.status == 400 and any(sign in error.detail for sign in signs)
 
 
 def _bytes(key: str | bytes) -> bytes:
