@@ -249,6 +249,20 @@ class Data(unittest.TestCase):
         plain.put("late", 1, blind=True)
         self.assertIsNone(strict.get("late"))
 
+    def test_changes_report_a_concurrent_delete(self):
+        bucket = self.store.bucket("raced", delete_wins=True)
+        first = bucket.put("followed", 1, w=3).context
+        bucket.put("followed", 2, w=3)
+
+        async def follow():
+            async with dynkv.aio.connect(self.dev.url, timeout_s=PATIENCE_S) as store:
+                changes = store.bucket("raced", delete_wins=True).changes("followed")
+                before = await anext(changes)
+                bucket.delete("followed", context=first)
+                return before, await asyncio.wait_for(anext(changes), PATIENCE_S)
+
+        self.assertEqual(asyncio.run(follow()), (2, None))
+
     def test_winning_delete_needs_no_codec(self):
         bucket = self.store.bucket("undecoded", delete_wins=True)
         for name in ("one", "many"):

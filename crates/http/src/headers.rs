@@ -8,7 +8,7 @@ use axum::http::header::{
     IF_NONE_MATCH, TRANSFER_ENCODING,
 };
 use dynkv_client::proto::{ChangeId, ContextToken, Digest, PutId, value_hash};
-use dynkv_client::{Context, Sibling};
+use dynkv_client::{Context, Fetched};
 
 use crate::problem::Problem;
 
@@ -163,15 +163,18 @@ pub(crate) fn add_tag(headers: &mut HeaderMap, tag: Digest) {
     }
 }
 
-/// The entity tag of a key's current versions. It changes with each write.
-pub(crate) fn etag(siblings: &[Sibling]) -> String {
-    let mut dots: Vec<&str> = siblings.iter().map(|sibling| sibling.dot.as_str()).collect();
+/// The entity tag of a key's current versions. It changes with each put, and with a delete even
+/// if that leaves the values in place.
+pub(crate) fn etag(fetched: &Fetched) -> String {
+    let mut dots: Vec<&str> = fetched.siblings.iter().map(|sibling| sibling.dot.as_str()).collect();
+    let deleted = if fetched.concurrent_delete { "-deleted" } else { "" };
     match &dots[..] {
         [] => ABSENT.to_owned(),
-        [only] => etag_of_dot(only),
+        [only] => format!("\"{only}{deleted}\""),
         _ => {
             dots.sort_unstable();
-            format!("\"{}-{:016x}\"", dots.len(), value_hash(dots.join(" ").as_bytes()))
+            let hash = value_hash(dots.join(" ").as_bytes());
+            format!("\"{}-{hash:016x}{deleted}\"", dots.len())
         }
     }
 }

@@ -235,8 +235,8 @@ struct Watched {
     gateway: Arc<Inner>,
     address: Address,
     options: ReadOptions,
-    /// The entity tag of the latest values, and whether they had a concurrent delete.
-    known: Option<(String, bool)>,
+    /// The entity tag of the latest values.
+    known: Option<String>,
     /// The memory of the latest values.
     part: Option<OwnedSemaphorePermit>,
     _waits: OwnedSemaphorePermit,
@@ -252,7 +252,7 @@ impl Watched {
                 sleep(CHANGE_INTERVAL).await;
             }
             let fetched = read(&self.gateway.client, &self.address, self.options).await?;
-            let state = (etag(&fetched.siblings), fetched.concurrent_delete);
+            let state = etag(&fetched);
             if self.known.as_ref() != Some(&state) {
                 self.part = Some(self.gateway.budget.reserve_values(&fetched).await?);
                 self.known = Some(state);

@@ -80,9 +80,7 @@ pub(crate) async fn get(
         }
     };
     match condition {
-        Some(condition) if !condition.holds(&etag(&fetched.siblings)) => {
-            Ok(unmet(&condition, &fetched))
-        }
+        Some(condition) if !condition.holds(&etag(&fetched)) => Ok(unmet(&condition, &fetched)),
         _ => respond(gateway, &address, fetched).await,
     }
 }
@@ -102,7 +100,7 @@ async fn changed(
     loop {
         let fetched = read(&gateway.client, address, options).await?;
         let left = give_up.saturating_duration_since(Instant::now());
-        if left.is_zero() || known.holds(&etag(&fetched.siblings)) {
+        if left.is_zero() || known.holds(&etag(&fetched)) {
             return Ok(fetched);
         }
         sleep(left.min(CHANGE_INTERVAL)).await;
@@ -111,7 +109,7 @@ async fn changed(
 
 /// The answer to a read whose condition fails: 304 if the caller has the current value already.
 fn unmet(condition: &Condition, fetched: &Fetched) -> Response<Body> {
-    let mut response = match condition.matches(&etag(&fetched.siblings)) {
+    let mut response = match condition.matches(&etag(fetched)) {
         true => {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -126,7 +124,7 @@ fn unmet(condition: &Condition, fetched: &Fetched) -> Response<Body> {
 /// Adds the headers that describe the versions of a key. The context is among them if it fits.
 pub(crate) fn add_version(response: &mut Response<Body>, fetched: &Fetched) {
     let headers = response.headers_mut();
-    if let Ok(etag) = HeaderValue::try_from(etag(&fetched.siblings)) {
+    if let Ok(etag) = HeaderValue::try_from(etag(fetched)) {
         headers.insert(ETAG, etag);
     }
     if let Some(context) = context_value(&fetched.context) {

@@ -153,7 +153,7 @@ impl Write {
         let nodes_check = client.view().features().is_enabled(Feature::Data);
         let is_done = matches!(self.id, Some(WriteId::Repeated(id))
             if current.siblings.iter().any(|sibling| sibling.put_id == id));
-        let holds = self.condition.as_ref().is_none_or(|it| it.holds(&etag(&current.siblings)))
+        let holds = self.condition.as_ref().is_none_or(|it| it.holds(&etag(current)))
             && self.if_tag.is_none_or(|tag| tag == current.tag());
         // After a successful first attempt the condition cannot hold any more. Only the nodes know
         // of a delete, or of a value that was replaced since.
@@ -249,7 +249,7 @@ impl Write {
 /// A failed condition, with what the key has instead.
 fn unmet(current: &Fetched) -> Problem {
     Problem::condition_failed()
-        .header(ETAG, &etag(&current.siblings))
+        .header(ETAG, &etag(current))
         .header(TAG, &current.tag().to_string())
         .context(&current.context)
 }

@@ -70,7 +70,7 @@ async fn respond(gateway: &Inner, write: Write) -> Result<Response<Body>, Proble
         headers.insert(CONTEXT, context);
     }
     headers::add_tag(headers, written.tag);
-    // If other values remain beside this one, the key has another entity tag.
+    // If other values or a delete remain beside this write, the key has another entity tag.
     let etag = match is_delete {
         true => headers::ABSENT.to_owned(),
         false => etag_of_dot(&written.stored.dot),

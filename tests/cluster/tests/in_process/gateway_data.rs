@@ -157,6 +157,37 @@ async fn condition_replaces_no_unread_value() {
 }
 
 #[tokio::test]
+async fn concurrent_delete_changes_the_etag() {
+    let (_cluster, [at, _]) = start().await;
+    for (key, status) in [("kv/b/one", 200), ("kv/b/siblings", 300)] {
+        let first = expect(at, 200, &format!("PUT {key}?w=3"), "first").await;
+        let renewed = expect(at, 200, &format!("PUT {key}?w=3"), "renewed").await;
+        assert_eq!(renewed.header("etag"), renewed.json()["dot"].to_string());
+        if status == 300 {
+            expect(at, 200, &format!("PUT {key}?w=3&blind"), "sibling").await;
+        }
+        let before = expect(at, status, &format!("GET {key}"), "").await;
+        let before = before.header("etag");
+
+        // A slow logout has read only the first value.
+        let logout = format!("DELETE {key}?w=3 dynkv-context={}", first.header("dynkv-context"));
+        let wait = format!("GET {key}?wait=50s if-none-match={before}");
+        let (waited, _) = tokio::join!(expect(at, status, &wait, ""), expect(at, 200, &logout, ""));
+        assert_eq!(waited.header("dynkv-concurrent-delete"), "true");
+        let after = waited.header("etag");
+        expect(at, status, &format!("GET {key} if-none-match={before}"), "").await;
+        expect(at, 304, &format!("GET {key} if-none-match={after}"), "").await;
+        for method in ["GET", "PUT", "DELETE"] {
+            let refused = expect(at, 412, &format!("{method} {key} if-match={before}"), "").await;
+            assert_eq!(refused.header("etag"), after);
+        }
+        let again = expect(at, 200, &format!("PUT {key}?w=3 if-match={after}"), "again").await;
+        let read = expect(at, 200, &format!("GET {key}"), "").await;
+        assert_eq!(read.header("etag"), again.header("etag"));
+    }
+}
+
+#[tokio::test]
 async fn if_match_works_without_the_feature() {
     let cluster = Cluster::unfounded_with(3, FeatureSet::default()).await;
     cluster.create_cluster().await;
