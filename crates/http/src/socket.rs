@@ -6,7 +6,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use futures_util::FutureExt;
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
@@ -14,6 +15,9 @@ use crate::limits::STALL_TIME;
 
 /// How long a closed connection still takes what the client is sending.
 const LINGER_TIME: Duration = Duration::from_secs(2);
+
+/// How often a connection that is not being read looks whether its client has left.
+const HANGUP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A connection with a limit on the time that a write may wait.
 ///
@@ -26,11 +30,15 @@ pub(crate) struct Socket {
     /// The end of the current wait.
     stall: Option<Pin<Box<Sleep>>>,
     linger: Option<Pin<Box<Sleep>>>,
+    /// Whether a read waits, and so will notice the end of the connection.
+    is_read: bool,
+    /// Otherwise, the next look for that end.
+    hangup: Option<Pin<Box<Sleep>>>,
 }
 
 impl Socket {
     pub(crate) fn new(tcp: TcpStream) -> Socket {
-        Socket { tcp, first: Vec::new(), stall: None, linger: None }
+        Socket { tcp, first: Vec::new(), stall: None, linger: None, is_read: false, hangup: None }
     }
 
     /// Whether the client sends `expected` first. Waits for that many bytes, or the first one that
@@ -47,6 +55,23 @@ impl Socket {
             }
         }
         Ok(self.first == expected)
+    }
+
+    /// Fails once the client has left while no read waits. hyper stops reading while a batch is
+    /// busy, and would let its operations go on until it has a result to send.
+    fn check_hangup(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        while !self.is_read {
+            let next = self.hangup.get_or_insert_with(|| Box::pin(sleep(HANGUP_INTERVAL)));
+            if next.as_mut().poll(cx).is_pending() {
+                break;
+            }
+            self.hangup = None;
+            let ready = self.tcp.ready(Interest::READABLE).now_or_never().transpose()?;
+            if ready.is_some_and(|ready| ready.is_read_closed()) {
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
+        }
+        Ok(())
     }
 
     /// Ends a wait that takes too long.
@@ -73,7 +98,10 @@ impl AsyncRead for Socket {
             self.first.drain(..length);
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut self.tcp).poll_read(cx, buffer)
+        let poll = Pin::new(&mut self.tcp).poll_read(cx, buffer);
+        self.is_read = poll.is_pending();
+        self.hangup = None;
+        poll
     }
 }
 
@@ -100,7 +128,9 @@ impl AsyncWrite for Socket {
         self.tcp.is_write_vectored()
     }
 
+    /// hyper calls this each time it polls the connection, also with nothing to send.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.check_hangup(cx)?;
         Pin::new(&mut self.tcp).poll_flush(cx)
     }
 

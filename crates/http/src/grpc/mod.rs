@@ -15,8 +15,8 @@ use axum::extract::Request;
 use axum::http::header::{CONTENT_TYPE, HeaderMap};
 use axum::http::{HeaderValue, Response, StatusCode};
 use axum::routing::post_service;
-use dynkv_client::proto::VALUE_BYTES_MAX;
-use futures_util::{StreamExt, stream};
+use dynkv_client::proto::{Outcome, VALUE_BYTES_MAX};
+use futures_util::{Stream, StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 use tonic::codegen::Service;
 use tonic::server::NamedService;
@@ -156,9 +156,44 @@ pub(crate) fn limited(request: Request, budget: &Budget) -> Request {
     })
 }
 
-/// Reads the header `grpc-timeout`, for example `500m`: digits and a unit. The result is a little
-/// shorter, so that the client gets an answer, and with it the id of a write.
+/// The time limit of a single operation. It is a little shorter than that of the call, so that the
+/// client gets an answer, and with it the id of a write.
 fn timeout(headers: &HeaderMap) -> Option<Duration> {
+    let time = call_time(headers)?;
+    Some((time - time / 10).clamp(Duration::from_millis(1), Duration::from_secs(60)))
+}
+
+/// When the client stops waiting for a call that begins now.
+fn deadline(headers: &HeaderMap) -> Option<Instant> {
+    Instant::now().checked_add(call_time(headers)?)
+}
+
+/// Ends a stream, and with it its writes, at the deadline of its call. The client cancels the call
+/// then, but a network failure may keep that from the gateway.
+fn until<T>(
+    deadline: Option<Instant>,
+    messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
+) -> impl Stream<Item = Result<T, Status>> {
+    stream::unfold(Some(Box::pin(messages)), move |messages| async move {
+        let mut messages = messages?;
+        let next = match deadline {
+            None => Some(messages.next().await),
+            // `timeout_at` would poll the stream once more, which can begin a write.
+            Some(deadline) if deadline <= Instant::now() => None,
+            Some(deadline) => timeout_at(deadline, messages.next()).await.ok(),
+        };
+        if let Some(message) = next {
+            return Some((message?, Some(messages)));
+        }
+        let (detail, advice) = ("the deadline of the call has passed", "Allow more time.");
+        let mut late = Problem::new(StatusCode::GATEWAY_TIMEOUT, "timeout", detail, advice);
+        late.outcome = Outcome::Unknown;
+        Some((Err(late.into()), None))
+    })
+}
+
+/// Reads the header `grpc-timeout`, for example `500m`: digits and a unit.
+fn call_time(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number = digits.parse::<u32>().ok().filter(|_| digits.len() <= 8)?;
@@ -171,8 +206,7 @@ fn timeout(headers: &HeaderMap) -> Option<Duration> {
         "n" => Duration::from_nanos(1),
         _ => return None,
     };
-    let time = unit.saturating_mul(number);
-    Some((time - time / 10).clamp(Duration::from_millis(1), Duration::from_secs(60)))
+    Some(unit.saturating_mul(number))
 }
 
 #[cfg(test)]

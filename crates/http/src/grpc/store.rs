@@ -22,8 +22,8 @@ use super::message::{
     WatchEvent, WriteReply,
 };
 use super::message::{EmptyBucketEnd, EmptyBucketReply, EmptyBucketRequest};
-use super::timeout;
 use super::watch::watch_bucket;
+use super::{deadline, timeout, until};
 use crate::access::Caller;
 use crate::address::Address;
 use crate::gateway::Inner;
@@ -128,7 +128,7 @@ impl store_server::Store for Store {
         &self,
         request: Request<EmptyBucketRequest>,
     ) -> Result<Response<Self::EmptyBucketStream>, Status> {
-        let caller = caller(&request);
+        let (caller, deadline) = (caller(&request), deadline(request.metadata().as_ref()));
         let EmptyBucketRequest { bucket, confirm, prefix, drop } = request.into_inner();
         let mut emptying = Emptying::new(bucket);
         (emptying.prefix, emptying.drops) = (prefix.into(), drop);
@@ -144,7 +144,7 @@ impl store_server::Store for Store {
             };
             Ok(EmptyBucketReply { deleted: progress.deleted, failed: progress.failed, end })
         };
-        Ok(Response::new(Box::pin(steps.map(message))))
+        Ok(Response::new(Box::pin(until(deadline, steps.map(message)))))
     }
 
     type ListStream = Messages<ListReply>;
@@ -180,7 +180,7 @@ impl store_server::Store for Store {
         &self,
         request: Request<BatchRequest>,
     ) -> Result<Response<Self::BatchStream>, Status> {
-        let caller = caller(&request);
+        let (caller, deadline) = (caller(&request), deadline(request.metadata().as_ref()));
         let memory = self.gateway.budget.reserve(request.get_ref().encoded_len()).await?;
         let operations = request.into_inner().operations.into_iter().map(Operation::try_from);
         let operations = stream::iter(operations).boxed();
@@ -194,7 +194,7 @@ impl store_server::Store for Store {
             };
             Some((Ok(BatchReply { result: Some(message) }), (results, part)))
         });
-        Ok(Response::new(Box::pin(messages)))
+        Ok(Response::new(Box::pin(until(deadline, messages))))
     }
 
     type WatchBucketStream = Messages<WatchEvent>;

@@ -1,7 +1,8 @@
 //! Carries out many gets, puts and deletes.
 //!
 //! Operations on different keys run at the same time. Those on one key run one after the other, so
-//! that each sees the effect of those before it.
+//! that each sees the effect of those before it. They end with the batch: an attempt after the
+//! caller has left could replace what that caller writes next.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -13,7 +14,7 @@ use dynkv_client::net::Right;
 use futures_util::stream::{self, BoxStream, FuturesOrdered, Stream};
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::task::JoinError;
+use tokio::task::{AbortHandle, JoinError};
 
 use crate::access::Caller;
 use crate::address::Address;
@@ -76,6 +77,24 @@ impl Operation {
     }
 }
 
+/// Runs an operation in a task, which ends when the returned future is dropped.
+fn spawn(run: impl Future<Output = Ended> + Send + 'static) -> impl Future<Output = Ended> {
+    struct AbortOnDrop(AbortHandle);
+
+    impl Drop for AbortOnDrop {
+        fn drop(&mut self) {
+            self.0.abort();
+        }
+    }
+
+    let task = tokio::spawn(run);
+    let abort = AbortOnDrop(task.abort_handle());
+    async move {
+        let _abort = abort;
+        task.await.unwrap_or_else(crashed)
+    }
+}
+
 fn crashed(error: JoinError) -> Ended {
     tracing::error!(%error, "an operation of a batch has crashed");
     let (status, detail) = (StatusCode::INTERNAL_SERVER_ERROR, "a bug has ended the operation");
@@ -110,8 +129,7 @@ impl Batch {
                     // In a task, because this stream rests while the client does not read.
                     let run =
                         next.run(self.gateway.clone(), self.caller.clone(), self.memory.clone());
-                    let ended = tokio::spawn(run).map(|ended| ended.unwrap_or_else(crashed));
-                    self.running.push_back(ended.boxed());
+                    self.running.push_back(spawn(run).boxed());
                 }
             }
             let may_read = self.next.is_none() && !self.is_read && self.running.len() < RUNNING_MAX;

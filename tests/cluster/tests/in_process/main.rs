@@ -1,6 +1,7 @@
 //! Clusters in one process, used through the client library or through direct connections to nodes.
 
 mod anti_entropy;
+mod cancellation;
 mod credentials;
 mod data;
 mod emptying;

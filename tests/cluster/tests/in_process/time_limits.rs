@@ -15,10 +15,11 @@ use dynkv_tests::{
     http::{request, start_gateway},
 };
 
-const READ_MS: u64 = 1000;
-
-/// Connects to a fake node that reads slowly, refuses puts, and reports their time limits.
-async fn slow_node(limits_ms: mpsc::Sender<u64>) -> Client {
+/// Starts a fake node whose gets take `read_time`, and which refuses each put as `refuse` says.
+pub(crate) async fn fake_node(
+    read_time: Duration,
+    refuse: impl Fn(Put) -> FailureCode + Send + Sync + 'static,
+) -> ClusterFile {
     let (cluster, node) = (Cluster::unfounded(1).await, id("n1"));
     let identity = cluster.identity(&PeerName::node(CLUSTER, node).unwrap());
     let endpoint = Endpoint::bind(loopback(), identity, Default::default()).unwrap();
@@ -42,26 +43,29 @@ async fn slow_node(limits_ms: mpsc::Sender<u64>) -> Client {
         kinds::GET => {
             let answer = Frame::new(&absent, Bytes::new());
             tokio::spawn(async move {
-                tokio::time::sleep(Duration::from_millis(READ_MS)).await;
+                tokio::time::sleep(read_time).await;
                 responder.send(answer);
             });
         }
         kinds::PUT => {
-            limits_ms.send(frame.message::<Put>().unwrap().timeout_ms.into()).unwrap();
-            let refusal = Failure::not_done(FailureCode::Forbidden, "no");
+            let refusal = Failure::not_done(refuse(frame.message().unwrap()), "no");
             responder.send(Frame::new(&refusal, Bytes::new()));
         }
         _ => responder.send(Frame::new(&known, Bytes::new())),
     };
     tokio::spawn(async move { endpoint.serve(Arc::new(handler)).await });
-    let file = ClusterFile { seeds: vec![address], ..cluster.file(Role::Writer) };
-    Client::connect(&file).await.unwrap()
+    ClusterFile { seeds: vec![address], ..cluster.file(Role::Writer) }
 }
 
 #[tokio::test]
 async fn read_and_write_share_one_time_limit() {
     let (sender, limits_ms) = mpsc::channel();
-    let at = start_gateway(slow_node(sender).await, Default::default()).await;
+    let file = fake_node(Duration::from_secs(1), move |put| {
+        sender.send(put.timeout_ms).unwrap();
+        FailureCode::Forbidden
+    });
+    let client = Client::connect(&file.await).await.unwrap();
+    let at = start_gateway(client, Default::default()).await;
     let limit_ms = async |query: &str| {
         let answer = request(at, "PUT", &format!("/v1/kv/b/k?{query}"), &[], "v").await;
         assert_eq!(answer.status, 403, "{}", answer.text());
