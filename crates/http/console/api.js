@@ -70,7 +70,10 @@ export async function follow(told, ended) {
         const hide = () => document.hidden && stop.abort();
         document.addEventListener("visibilitychange", hide);
         try {
-            const response = await send("GET", "v1/events", undefined, stop.signal);
+            // A proxy may accept the request and never answer it.
+            const timer = setTimeout(() => stop.abort(), SILENCE_MS);
+            const sent = send("GET", "v1/events", undefined, stop.signal);
+            const response = await sent.finally(() => clearTimeout(timer));
             await read(response.body, told, () => stop.abort());
             ended(null);
         } catch (error) {

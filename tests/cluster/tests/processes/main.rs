@@ -3,6 +3,7 @@
 
 mod backup;
 mod bench;
+mod browser_streams;
 mod certificates;
 mod console;
 mod data;
