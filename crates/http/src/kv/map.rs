@@ -151,7 +151,8 @@ pub(crate) async fn get(
     address: Address,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let options = ReadOptions::of(&Query::parse(&request.uri, &["r", "pr", "timeout"])?)?;
+    let options =
+        ReadOptions::of(&Query::parse(&request.uri, &["r", "read_quorum", "pr", "timeout"])?)?;
     let (map, next_id) = read_map(&gateway.client, &address, options).await?;
     let object = json!({
         "fields": json::fields(&map.fields),

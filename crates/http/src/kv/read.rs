@@ -35,8 +35,14 @@ pub(crate) struct ReadOptions {
 
 impl ReadOptions {
     pub(crate) fn of(query: &Query) -> Result<ReadOptions, Problem> {
-        let (r, pr) = (query.number("r")?, query.number("pr")?);
-        Ok(ReadOptions { r, pr, timeout: query.duration("timeout")? })
+        // The OpenAPI file has the long name: generated Go code with a parameter `r` is invalid.
+        let r = match (query.number("r")?, query.number("read_quorum")?) {
+            (Some(_), Some(_)) => {
+                return Err(Problem::invalid("read_quorum is another name of r: give one of them"));
+            }
+            (short, long) => short.or(long),
+        };
+        Ok(ReadOptions { r, pr: query.number("pr")?, timeout: query.duration("timeout")? })
     }
 }
 
@@ -64,7 +70,7 @@ pub(crate) async fn get(
     address: Address,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let query = Query::parse(&request.uri, &["r", "pr", "timeout", "wait"])?;
+    let query = Query::parse(&request.uri, &["r", "read_quorum", "pr", "timeout", "wait"])?;
     let options = ReadOptions::of(&query)?;
     let condition = Condition::of(&request.headers)?;
     let fetched = match (query.duration("wait")?, &condition) {

@@ -261,6 +261,20 @@ async fn map_change_takes_effect_once() {
 }
 
 #[tokio::test]
+async fn read_quorum_is_another_name_of_r() {
+    let (_cluster, [at, _]) = start().await;
+    for name in ["r", "read_quorum"] {
+        assert_eq!(
+            expect(at, 404, &format!("GET kv/b/k?{name}=3"), "").await.json()["replicas"],
+            3
+        );
+        expect(at, 200, &format!("GET map/b/k?{name}=3"), "").await;
+        expect(at, 400, &format!("GET map/b/k?{name}=9"), "").await;
+    }
+    expect(at, 400, "GET kv/b/k?r=1&read_quorum=1", "").await;
+}
+
+#[tokio::test]
 async fn busy_map_has_small_headers() {
     let (_cluster, [at, _]) = start().await;
     for _ in 0..60 {

@@ -6,6 +6,35 @@ use dynkv_tests::{
     cluster::Cluster,
     http::{request, start_gateway},
 };
+use serde_json::Value;
+
+/// Calls `check` with each member of each object below `value`.
+fn visit(value: &Value, check: &impl Fn(&str, &Value)) {
+    for (name, member) in value.as_object().into_iter().flatten() {
+        check(name, member);
+        visit(member, check);
+    }
+    value.as_array().into_iter().flatten().for_each(|item| visit(item, check));
+}
+
+/// The rules of `ops/openapi/README.md` that a new member could break. CI runs no generator.
+#[test]
+fn schemas_suit_generated_clients() {
+    let text = include_str!("../../../../crates/http/openapi.json");
+    let description: Value = serde_json::from_str(text).unwrap();
+    visit(&description, &|name, schema| {
+        // A member that also takes text can get a long time in that form.
+        let types = schema["type"].to_string();
+        if name.ends_with("_ms") && types.contains("integer") && !types.contains("string") {
+            assert_eq!(schema["format"], "int64", "{name}");
+        }
+        assert_ne!(schema["additionalProperties"], false, "{name}");
+    });
+    for answer in ["Problem", "Fetched", "Sibling", "Written", "FetchedMap", "Bucket"] {
+        let schema = &description["components"]["schemas"][answer];
+        assert_eq!(schema["additionalProperties"], true, "{answer}");
+    }
+}
 
 #[tokio::test]
 async fn every_route_is_described() {
