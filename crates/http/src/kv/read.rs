@@ -35,8 +35,14 @@ pub(crate) struct ReadOptions {
 
 impl ReadOptions {
     pub(crate) fn of(query: &Query) -> Result<ReadOptions, Problem> {
-        let (r, pr) = (query.number("r")?, query.number("pr")?);
-        Ok(ReadOptions { r, pr, timeout: query.duration("timeout")? })
+        // The OpenAPI file has the long name: generated Go code with a parameter `r` is invalid.
+        let r = match (query.number("r")?, query.number("read_quorum")?) {
+            (Some(_), Some(_)) => {
+                return Err(Problem::invalid("read_quorum is another name of r: give one of them"));
+            }
+            (short, long) => short.or(long),
+        };
+        Ok(ReadOptions { r, pr: query.number("pr")?, timeout: query.duration("timeout")? })
     }
 }
 
@@ -64,7 +70,7 @@ pub(crate) async fn get(
     address: Address,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let query = Query::parse(&request.uri, &["r", "pr", "timeout", "wait"])?;
+    let query = Query::parse(&request.uri, &["r", "read_quorum", "pr", "timeout", "wait"])?;
     let options = ReadOptions::of(&query)?;
     let condition = Condition::of(&request.headers)?;
     let fetched = match (query.duration("wait")?, &condition) {
@@ -80,9 +86,7 @@ pub(crate) async fn get(
         }
     };
     match condition {
-        Some(condition) if !condition.holds(&etag(&fetched.siblings)) => {
-            Ok(unmet(&condition, &fetched))
-        }
+        Some(condition) if !condition.holds(&etag(&fetched)) => Ok(unmet(&condition, &fetched)),
         _ => respond(gateway, &address, fetched).await,
     }
 }
@@ -102,7 +106,7 @@ async fn changed(
     loop {
         let fetched = read(&gateway.client, address, options).await?;
         let left = give_up.saturating_duration_since(Instant::now());
-        if left.is_zero() || known.holds(&etag(&fetched.siblings)) {
+        if left.is_zero() || known.holds(&etag(&fetched)) {
             return Ok(fetched);
         }
         sleep(left.min(CHANGE_INTERVAL)).await;
@@ -111,7 +115,7 @@ async fn changed(
 
 /// The answer to a read whose condition fails: 304 if the caller has the current value already.
 fn unmet(condition: &Condition, fetched: &Fetched) -> Response<Body> {
-    let mut response = match condition.matches(&etag(&fetched.siblings)) {
+    let mut response = match condition.matches(&etag(fetched)) {
         true => {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -126,7 +130,7 @@ fn unmet(condition: &Condition, fetched: &Fetched) -> Response<Body> {
 /// Adds the headers that describe the versions of a key. The context is among them if it fits.
 pub(crate) fn add_version(response: &mut Response<Body>, fetched: &Fetched) {
     let headers = response.headers_mut();
-    if let Ok(etag) = HeaderValue::try_from(etag(&fetched.siblings)) {
+    if let Ok(etag) = HeaderValue::try_from(etag(fetched)) {
         headers.insert(ETAG, etag);
     }
     if let Some(context) = context_value(&fetched.context) {
