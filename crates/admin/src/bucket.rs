@@ -53,7 +53,6 @@ impl BucketSettings {
         let needs = [
             ("ttl", self.ttl_ms.flatten().is_some(), Feature::Data),
             ("delete_wins", wins, Feature::DeleteWins),
-            ("delete_wins", wins, Feature::Data),
         ];
         let mut needed = needs.into_iter().filter(|(_, is_set, _)| *is_set);
         match needed.find(|(.., feature)| !view.features().is_enabled(*feature)) {

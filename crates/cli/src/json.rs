@@ -45,7 +45,7 @@ pub(crate) fn exported(address: &Address, fetched: &Fetched) -> Value {
 
 /// The same line, from a stored state at `now_ms`.
 pub(crate) fn exported_state(address: &Address, state: &State, now_ms: u64) -> Value {
-    let siblings = state.visible_at(now_ms).map(|(dot, version)| {
+    let siblings = state.shown_at(now_ms).into_iter().map(|(dot, version)| {
         let Version { value, time, content_type, meta, .. } = version;
         let mut meta = meta.clone();
         meta.retain(|name, _| !name.starts_with(RESERVED_META_PREFIX));

@@ -32,6 +32,9 @@ pub(crate) enum RetryPolicy {
     Conditional,
     /// Only if no earlier attempt can have been carried out.
     Once,
+    /// Like `Once`, but for requests of applications: it goes on after refusals, and gives up on a
+    /// silent node as soon as another policy would have an answer from the next one.
+    AtMostOnce,
 }
 
 /// Why one attempt at one node failed.
@@ -151,6 +154,11 @@ impl Attempts {
         matches!(self.policy, RetryPolicy::Read | RetryPolicy::Put)
     }
 
+    /// Whether the request ends with an unknown outcome if its node is silent.
+    pub(crate) fn gives_up_on_silence(&self) -> bool {
+        self.policy == RetryPolicy::AtMostOnce
+    }
+
     /// The nodes that may have carried out an earlier attempt.
     pub(crate) fn tried(&self) -> &[NodeId] {
         &self.tried
@@ -173,7 +181,7 @@ impl Attempts {
             RetryPolicy::Read => 2 << 2u32.saturating_sub(self.count),
             RetryPolicy::Put if self.asks_same_node => 4,
             RetryPolicy::Put | RetryPolicy::Conditional => 2,
-            RetryPolicy::Once => 1,
+            RetryPolicy::Once | RetryPolicy::AtMostOnce => 1,
         };
         (left / share).max(ATTEMPT_LIMIT_MIN).min(left)
     }
@@ -204,7 +212,9 @@ impl Attempts {
                         self.note_unknown(error);
                         NextStep::NextNode
                     }
-                    RetryPolicy::Once => self.record_unknown(error, was_second),
+                    RetryPolicy::Once | RetryPolicy::AtMostOnce => {
+                        self.record_unknown(error, was_second)
+                    }
                 }
             }
             AttemptError::Failure(Failure { code, outcome, message, .. }) => {
@@ -244,7 +254,7 @@ impl Attempts {
     fn record_unknown(&mut self, error: NodeError, was_second: bool) -> NextStep {
         self.note_unknown(error);
         match self.policy {
-            RetryPolicy::Once => NextStep::GiveUp,
+            RetryPolicy::Once | RetryPolicy::AtMostOnce => NextStep::GiveUp,
             _ if was_second => NextStep::NextNode,
             _ => {
                 self.asks_same_node = true;
@@ -313,6 +323,8 @@ fn is_final(code: FailureCode) -> bool {
             | FailureCode::Condition
             | FailureCode::ChangeTime
             | FailureCode::MapFull
+            | FailureCode::MapBusy
+            | FailureCode::Overflow
             // Another node may accept the change, but only because it lacks the newer history.
             | FailureCode::HistoryMoved
     )

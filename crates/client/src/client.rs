@@ -202,6 +202,37 @@ impl Client {
         ChangeMap::new(self.inner.clone(), bucket.into(), key.into())
     }
 
+    /// Prolongs a value or a map, so that it lives at least `ttl` from now, and reads it. See
+    /// [`Get::touch`], which also takes the bucket's ttl.
+    pub fn touch(&self, bucket: impl Into<String>, key: impl Into<Bytes>, ttl: Duration) -> Get {
+        self.get(bucket, key).touch(crate::map_change::lifetime_of(ttl))
+    }
+
+    /// Adds to a counter: a map with the one field [`COUNTER_FIELD`](dynkv_proto::COUNTER_FIELD).
+    /// The change goes [without an id](ChangeMap::without_id).
+    ///
+    /// ```no_run
+    /// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
+    /// let minute = std::time::Duration::from_secs(60);
+    /// let requests = client.count("limits", "alice", 1).window(minute).await?.count();
+    /// let views = client.get("views", "home").await?.map()?.count();
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn count(
+        &self,
+        bucket: impl Into<String>,
+        key: impl Into<Bytes>,
+        amount: i64,
+    ) -> ChangeMap {
+        self.change(bucket, key).increment(dynkv_proto::COUNTER_FIELD, amount).without_id()
+    }
+
+    /// Sets a [counter](Client::count) to 0. Additions that the reset has not read stay.
+    pub fn reset_count(&self, bucket: impl Into<String>, key: impl Into<Bytes>) -> ChangeMap {
+        self.change(bucket, key).assign(dynkv_proto::COUNTER_FIELD, "0")
+    }
+
     /// Lists the keys of a bucket, page by page. See [`List`].
     pub fn list(&self, bucket: impl Into<String>) -> List {
         List::new(self.inner.clone(), bucket.into())

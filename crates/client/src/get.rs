@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Digest, Element, Frame, FullGetReply, Hops, PutId, display_dot, tag_of};
+use dynkv_proto::{
+    Digest, Element, FailureCode, Feature, Frame, FullGetReply, Hops, Lifetime, PutId, Touch,
+    display_dot, tag_of,
+};
 use dynkv_ring::Position;
 use dynkv_vclock::HybridTime;
 
@@ -45,11 +48,23 @@ pub struct Get {
     pr: Option<u8>,
     timeout: Option<Duration>,
     trace: Option<Trace>,
+    touch: Option<Lifetime>,
+    w: Option<u8>,
 }
 
 impl Get {
     pub(crate) fn new(inner: Arc<Inner>, bucket: String, key: Bytes) -> Get {
-        Get { inner, bucket, key, r: None, pr: None, timeout: None, trace: None }
+        Get {
+            inner,
+            bucket,
+            key,
+            r: None,
+            pr: None,
+            timeout: None,
+            trace: None,
+            touch: None,
+            w: None,
+        }
     }
 
     /// The number of replicas that must answer. Default: the bucket's `r`.
@@ -76,11 +91,31 @@ impl Get {
         self
     }
 
+    /// Also prolongs what it reads: each version that expires lives at least this long from now.
+    ///
+    /// A touch makes no sibling, changes no tag, brings back nothing that is deleted or expired,
+    /// and leaves versions without an expiry alone. It needs the right to write. After an
+    /// [unknown](crate::Error::Unknown) outcome it can simply be repeated.
+    pub fn touch(mut self, lifetime: Lifetime) -> Get {
+        self.touch = Some(lifetime);
+        self
+    }
+
+    /// The number of nodes that must acknowledge a [touch](Get::touch). Default: the bucket's `w`.
+    pub fn w(mut self, w: u8) -> Get {
+        self.w = Some(w);
+        self
+    }
+
     async fn run(self) -> Result<Fetched, Error> {
-        let Get { inner, bucket, key, r, pr, timeout, trace } = self;
+        let Get { inner, bucket, key, r, pr, timeout, trace, touch, w } = self;
         check_key(&bucket, &key)?;
         let deadline = deadline(&inner, timeout);
         inner.ensure_founded(deadline).await?;
+        if let Some(lifetime) = touch {
+            lifetime.check().map_err(|error| Error::refused(FailureCode::Invalid, error))?;
+            inner.ensure_enabled(Feature::Counters, deadline).await?;
+        }
         let partition = Position::of(&bucket, &key).partition(inner.view().ring().partitions());
         let mut message = dynkv_proto::Get {
             bucket,
@@ -94,14 +129,17 @@ impl Get {
         let routing = Routing {
             target: Target::Partition(partition),
             preferred: None,
-            retry: RetryPolicy::Read,
+            retry: if touch.is_some() { RetryPolicy::Put } else { RetryPolicy::Read },
             class: Class::Foreground,
             deadline,
             trace,
         };
         let request = |timeout_ms, _: &Attempts| {
             message.timeout_ms = timeout_ms;
-            Frame::new(&message, Bytes::new())
+            let Some(lifetime) = touch else { return Frame::new(&message, Bytes::new()) };
+            let mut touch = Touch::new(message.clone(), lifetime);
+            touch.w = w;
+            Frame::new(&touch, Bytes::new())
         };
         inner.call(routing, request, read).await
     }

@@ -11,6 +11,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::Options;
+use crate::busy_maps::BusyMaps;
 use crate::clock::Told;
 use crate::health::Health;
 use crate::pool::Pool;
@@ -37,6 +38,7 @@ pub(crate) struct Inner {
     pub(crate) redirects: Mutex<Redirects>,
     /// What nodes have said about the time.
     pub(crate) told: Mutex<Told>,
+    pub(crate) busy_maps: Mutex<BusyMaps>,
     /// Whether `Client::close` was called. Ends watches, which would otherwise keep trying.
     pub(crate) is_closed: AtomicBool,
     random: Mutex<StdRng>,
@@ -69,6 +71,7 @@ impl Inner {
             health: Mutex::default(),
             redirects: Mutex::default(),
             told: Mutex::default(),
+            busy_maps: Mutex::default(),
             is_closed: AtomicBool::new(false),
             random: Mutex::new(random),
             refresher: OnceLock::new(),

@@ -6,7 +6,8 @@ use std::str::FromStr;
 
 use data_encoding::BASE64URL_NOPAD;
 use dynkv_proto::{
-    CONTEXT_BYTES_MAX, ContextError, ContextToken, FailureCode, Field, MapRead, parse_dot,
+    CONTEXT_BYTES_MAX, COUNTER_FIELD, ContextError, ContextToken, FailureCode, Field, MapRead,
+    parse_dot,
 };
 
 use crate::{Error, Fetched, ParseContextError};
@@ -46,6 +47,14 @@ impl Fetched {
         });
         let context = MapContext(MapRead { token, live: live.collect() });
         Ok(Map { fields: Field::collect(elements), context })
+    }
+}
+
+impl Map {
+    /// The value of a [counter](crate::Client::count): 0 if it is absent, and `None` if it has
+    /// [no quantity](Field::quantity).
+    pub fn count(&self) -> Option<i64> {
+        self.fields.get(COUNTER_FIELD).map_or(Some(0), Field::quantity)
     }
 }
 

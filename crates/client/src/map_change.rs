@@ -10,24 +10,28 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    ChangeId, Element, FailureCode, Feature, Frame, Hops, Outcome, Restore, Version,
+    ChangeId, Delivery, EditMap, EditMapReply, Element, FailureCode, Feature, Frame, Hops,
+    Lifetime, Restore, Version,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::time::Instant;
 
-use crate::attempts::{Attempts, RetryPolicy};
+use crate::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::client::deadline;
 use crate::inner::Inner;
 use crate::key::check_key;
-use crate::request::{Routing, Target};
+use crate::request::{Answer, Routing, Target, read_reply};
 use crate::{Context, Error, Get, MapContext, Stored, put};
 
 /// A change of a map or a set, created by [`Client::change`](crate::Client::change). Await it to
 /// send it.
 ///
-/// Its edits take effect together, and once, however often the client has to retry. Concurrent
-/// changes need no merge code: increments add up, and an assignment or a removal replaces only what
-/// its writer has read. Without a [context](ChangeMap::context), the client reads the map first.
+/// Its edits take effect together, and never twice. Concurrent changes need no merge code:
+/// increments add up, and an assignment or a removal replaces only what its writer has read.
+/// Without a [context](ChangeMap::context), the client reads the map first.
+///
+/// The client gives the change an id, and retries it if a node fails. If the map remembers many ids
+/// already, the client sends the change [without one](ChangeMap::without_id).
 ///
 /// ```no_run
 /// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
@@ -51,6 +55,10 @@ pub struct ChangeMap {
     /// What a [restore](ChangeMap::restore) replaces, and the values that it adds.
     restored: Option<(Context, Vec<Version>)>,
     id: Option<ChangeId>,
+    /// `None` lets the client choose.
+    delivery: Option<Delivery>,
+    lifetime: Lifetime,
+    is_window: bool,
     retry: bool,
     w: Option<u8>,
     dw: Option<u8>,
@@ -70,6 +78,9 @@ impl ChangeMap {
             context: None,
             restored: None,
             id: None,
+            delivery: None,
+            lifetime: Lifetime::OfBucket,
+            is_window: false,
             retry: false,
             w: None,
             dw: None,
@@ -90,8 +101,7 @@ impl ChangeMap {
         self.remove(field).element(element)
     }
 
-    /// Adds to the quantity of a field. Each increment takes room until the field is assigned or
-    /// removed, so this is no counter of events.
+    /// Adds to the quantity of a field. [`Stored::quantities`] has the result.
     pub fn increment(self, field: impl Into<String>, amount: i64) -> ChangeMap {
         self.element(Element { field: field.into(), value: None, amount })
     }
@@ -134,9 +144,50 @@ impl ChangeMap {
         self
     }
 
-    /// The id of this change. Default: one with the time of the cluster.
+    /// Lets the whole map live at least this long after the change: a *sliding* lifetime. Default:
+    /// the bucket's `ttl`. Without that, new elements expire with the others.
+    pub fn ttl(self, ttl: Duration) -> ChangeMap {
+        self.lifetime(lifetime_of(ttl))
+    }
+
+    /// Lets the map live this long after its first change: a *window*. Later changes do not prolong
+    /// it, and the first one after its end begins the next window.
+    pub fn window(self, ttl: Duration) -> ChangeMap {
+        self.ttl(ttl).as_window()
+    }
+
+    /// Like [`ttl`](ChangeMap::ttl), for any kind of lifetime. With [`Lifetime::Unlimited`], the
+    /// new elements do not expire, and the others keep their expiry.
+    pub fn lifetime(mut self, lifetime: Lifetime) -> ChangeMap {
+        self.lifetime = lifetime;
+        self
+    }
+
+    /// Makes the lifetime of the change, or else that of the bucket, a [window](ChangeMap::window).
+    pub fn as_window(mut self) -> ChangeMap {
+        self.is_window = true;
+        self
+    }
+
+    /// The id of this change. Default: one with the time of the cluster. With an id of the caller,
+    /// a map that remembers 5,000 changes refuses it.
     pub fn id(mut self, id: ChangeId) -> ChangeMap {
-        self.id = Some(id);
+        (self.id, self.delivery) = (Some(id), Some(Delivery::WithId));
+        self
+    }
+
+    /// Like [`id`](ChangeMap::id), but a map that remembers many ids refuses the change with
+    /// [`FailureCode::MapBusy`]. The caller can then send it [without](ChangeMap::without_id).
+    pub fn id_unless_busy(mut self, id: ChangeId) -> ChangeMap {
+        (self.id, self.delivery) = (Some(id), Some(Delivery::WithIdUnlessBusy));
+        self
+    }
+
+    /// Sends the change at most once, and leaves no id in the map. If its coordinator fails
+    /// meanwhile, the outcome is [unknown](crate::Error::Unknown), the error has no put id, and a
+    /// second try could count twice.
+    pub fn without_id(mut self) -> ChangeMap {
+        (self.id, self.delivery) = (None, Some(Delivery::Once));
         self
     }
 
@@ -178,14 +229,24 @@ impl ChangeMap {
     /// # Errors
     /// [`Error`], never with an unknown outcome.
     pub async fn prepare(mut self) -> Result<(ChangeMap, ChangeId), Error> {
-        let id = self.complete(deadline(&self.inner, self.timeout)).await?;
-        Ok((self, id))
+        let deadline = deadline(&self.inner, self.timeout);
+        self.complete(deadline).await?;
+        if let Some(id) = self.id {
+            return Ok((self, id));
+        }
+        let id = self.new_id(deadline).await?;
+        Ok((self.id(id), id))
     }
 
-    async fn complete(&mut self, deadline: Instant) -> Result<ChangeId, Error> {
+    async fn complete(&mut self, deadline: Instant) -> Result<(), Error> {
         check_key(&self.bucket, &self.key)?;
         self.inner.ensure_founded(deadline).await?;
         self.inner.ensure_enabled(Feature::Data, deadline).await?;
+        self.lifetime.check().map_err(|error| Error::refused(FailureCode::Invalid, error))?;
+        let has_lifetime = self.lifetime != Lifetime::OfBucket || self.is_window;
+        if has_lifetime || self.delivery == Some(Delivery::Once) {
+            self.inner.ensure_enabled(Feature::Counters, deadline).await?;
+        }
         if self.context.is_none() && (self.clears || !self.replaced.is_empty()) {
             if self.retry {
                 // A new read could contain what was added after the first attempt.
@@ -196,11 +257,7 @@ impl ChangeMap {
             let left = deadline.saturating_duration_since(Instant::now());
             self.context = Some(get.timeout(left).await?.map()?.context);
         }
-        let id = match self.id {
-            Some(id) => id,
-            None => self.new_id(deadline).await?,
-        };
-        Ok(*self.id.insert(id))
+        Ok(())
     }
 
     async fn new_id(&self, deadline: Instant) -> Result<ChangeId, Error> {
@@ -208,44 +265,97 @@ impl ChangeMap {
         Ok(ChangeId::new(now_ms, self.inner.new_put_id().0))
     }
 
+    fn position(&self) -> Position {
+        Position::of(&self.bucket, &self.key)
+    }
+
     fn partition(&self) -> PartitionId {
-        Position::of(&self.bucket, &self.key).partition(self.inner.view().ring().partitions())
+        self.position().partition(self.inner.view().ring().partitions())
     }
 
     async fn run(mut self) -> Result<Stored, Error> {
-        let (deadline, owns_id) = (deadline(&self.inner, self.timeout), self.id.is_none());
-        let id = self.complete(deadline).await.map_err(|error| match self.id {
+        let deadline = deadline(&self.inner, self.timeout);
+        self.complete(deadline).await.map_err(|error| match self.id {
             Some(id) => self.failed(error, id),
             None => error,
         })?;
-        match self.send(id, deadline).await {
-            Err(error) if error.code() == Some(FailureCode::ChangeTime) => {
-                self.inner.told.lock().clear();
-                // A second id is safe only if the first one has certainly had no effect.
-                if !owns_id || error.outcome() == Outcome::Unknown {
-                    return Err(error);
-                }
-                let id = self.new_id(deadline).await?;
-                self.send(id, deadline).await
-            }
-            sent => sent,
+        if let Some(id) = self.id {
+            return self.send_with(id, self.delivery.unwrap_or(Delivery::WithId), deadline).await;
         }
+        let is_busy =
+            || self.restored.is_none() && self.inner.busy_maps.lock().contains(self.position());
+        if self.delivery.is_none() && !is_busy() {
+            let mut sent = self.send_with_new_id(deadline).await;
+            // A second id is safe only if the first one has certainly had no effect.
+            if is_refusal(&sent, FailureCode::ChangeTime) {
+                sent = self.send_with_new_id(deadline).await;
+            }
+            if !is_refusal(&sent, FailureCode::MapBusy) {
+                return sent;
+            }
+            self.inner.busy_maps.lock().insert(self.position());
+        }
+        // The id only names the write in logs and tags.
+        self.send(ChangeId::new(0, self.inner.new_put_id().0), Delivery::Once, deadline).await
     }
 
-    async fn send(&self, id: ChangeId, deadline: Instant) -> Result<Stored, Error> {
+    async fn send_with_new_id(&self, deadline: Instant) -> Result<Stored, Error> {
+        self.send_with(self.new_id(deadline).await?, Delivery::WithIdUnlessBusy, deadline).await
+    }
+
+    async fn send_with(
+        &self,
+        id: ChangeId,
+        delivery: Delivery,
+        deadline: Instant,
+    ) -> Result<Stored, Error> {
+        let mut sent = self.send(id, delivery, deadline).await;
+        // A slow first attempt may be refused as busy, which ends the call while a second is open.
+        if delivery == Delivery::WithIdUnlessBusy
+            && matches!(&sent, Err(Error::Unknown { .. }))
+            && Instant::now() < deadline
+        {
+            sent = self.send(id, Delivery::WithId, deadline).await.map_err(Error::after_unknown);
+        }
+        if sent.as_ref().is_err_and(|error| error.code() == Some(FailureCode::ChangeTime)) {
+            self.inner.told.lock().clear();
+        }
+        sent.map_err(|error| self.failed(error, id))
+    }
+
+    async fn send(
+        &self,
+        id: ChangeId,
+        delivery: Delivery,
+        deadline: Instant,
+    ) -> Result<Stored, Error> {
+        let (view, partition) = (self.inner.view(), self.partition());
+        let is_edit = self.restored.is_none() && view.features().is_enabled(Feature::Counters);
         let is_replaced = |field: &str| self.clears || self.replaced.contains(field);
-        let covered = self.context.as_ref().map(|seen| seen.0.covering(is_replaced));
-        let seen = self.context.as_ref().filter(|_| !self.clears);
-        let body = seen.map(|seen| seen.0.replacing(&self.replaced).encode()).unwrap_or_default();
+        let seen = self.context.as_ref().filter(|_| self.clears || !self.replaced.is_empty());
+        let covered = seen.map(|MapContext(seen)| match is_edit {
+            true => seen.token.clone(),
+            // Nodes of 0.1.2 do not read the body.
+            false => seen.covering(is_replaced),
+        });
+        let body = seen.filter(|_| !self.clears).map(|seen| seen.0.replacing(&self.replaced));
+        let mut body = body.map(|replaced| replaced.encode()).unwrap_or_default();
+        // If all clients count at one replica, it has one tally, and its quantities are current.
+        let counts = self.elements.iter().any(|element| element.value.is_none());
+        let first_home = view.ring().homes(partition).first().copied().filter(|_| counts);
         let routing = Routing {
-            target: Target::Partition(self.partition()),
-            preferred: covered.as_ref().and_then(|token| token.fastest),
-            retry: if self.restored.is_some() { RetryPolicy::Once } else { RetryPolicy::Put },
+            target: Target::Partition(partition),
+            preferred: first_home.or(covered.as_ref().and_then(|token| token.fastest)),
+            retry: match delivery {
+                _ if self.restored.is_some() => RetryPolicy::Once,
+                Delivery::Once => RetryPolicy::AtMostOnce,
+                _ => RetryPolicy::Put,
+            },
             class: Class::Foreground,
             deadline,
             trace: None,
         };
-        let mut message = dynkv_proto::ChangeMap {
+        let mut message = EditMap::new(dynkv_proto::ChangeMap {
             bucket: self.bucket.clone(),
             key: self.key.clone().into(),
             id,
@@ -256,28 +366,48 @@ impl ChangeMap {
             pw: self.pw,
             timeout_ms: 0,
             hops: Hops::default(),
-        };
-        let restored = self.restored.as_ref().map(|(replaced, values)| {
-            message.covered = replaced.to_wire().into();
-            Restore::body(id, &std::mem::take(&mut message.elements), values)
         });
-        let request = |timeout_ms, _: &Attempts| {
-            message.timeout_ms = timeout_ms;
-            match &restored {
-                None => Frame::new(&message, body.clone()),
-                Some(body) => Frame::new(&Restore::new(message.clone()), body.clone()),
+        (message.lifetime, message.is_window) = (self.lifetime, self.is_window);
+        if let Some((replaced, values)) = &self.restored {
+            message.change.covered = replaced.to_wire().into();
+            body = Restore::body(id, &std::mem::take(&mut message.change.elements), values);
+        }
+        let request = |timeout_ms, attempts: &Attempts| {
+            message.change.timeout_ms = timeout_ms;
+            // After an attempt that may have been applied, the change must keep its id.
+            let keeps_id = attempts.is_retry() && delivery == Delivery::WithIdUnlessBusy;
+            message.delivery = if keeps_id { Delivery::WithId } else { delivery };
+            match &self.restored {
+                Some(_) => Frame::new(&Restore::new(message.change.clone()), body.clone()),
+                None if is_edit => Frame::new(&message, body.clone()),
+                None => Frame::new(&message.change, body.clone()),
             }
         };
-        match self.inner.call(routing, request, put::read).await {
-            Ok(stored) => Ok(Stored { put_id: id.into(), ..stored }),
-            Err(error) => Err(self.failed(error, id)),
-        }
+        let read = |frame: &Frame| if is_edit { read_edit(frame) } else { put::read(frame) };
+        let stored = self.inner.call(routing, request, read).await?;
+        Ok(Stored { put_id: id.into(), ..stored })
     }
 
     /// The outcome of a retry stays unknown: the change that it repeats may have been carried out.
     fn failed(&self, error: Error, id: ChangeId) -> Error {
         if self.retry { error.after_unknown() } else { error }.with_put_id(id.into())
     }
+}
+
+pub(crate) fn lifetime_of(ttl: Duration) -> Lifetime {
+    Lifetime::ForMs(ttl.as_millis().try_into().unwrap_or(u64::MAX))
+}
+
+/// Whether the change has certainly had no effect, for this reason.
+fn is_refusal(sent: &Result<Stored, Error>, reason: FailureCode) -> bool {
+    matches!(sent, Err(Error::NotDone { code, .. }) if *code == reason)
+}
+
+fn read_edit(frame: &Frame) -> Result<Answer<Stored>, AttemptError> {
+    let reply: EditMapReply = read_reply(frame)?;
+    let mut answer = put::stored(reply.put);
+    answer.value.quantities = reply.quantities.into_iter().collect();
+    Ok(answer)
 }
 
 impl fmt::Debug for ChangeMap {

@@ -183,7 +183,10 @@ fn fastest(context: &Context, position: Position) -> Result<Option<NodeId>, Erro
 }
 
 pub(crate) fn read(frame: &Frame) -> Result<Answer<Stored>, AttemptError> {
-    let reply: PutReply = read_reply(frame)?;
+    Ok(stored(read_reply(frame)?))
+}
+
+pub(crate) fn stored(reply: PutReply) -> Answer<Stored> {
     let stored = Stored {
         context: Context::received(reply.context.0),
         dot: display_dot(&Dot::new(reply.actor, reply.counter)),
@@ -192,13 +195,9 @@ pub(crate) fn read(frame: &Frame) -> Result<Answer<Stored>, AttemptError> {
         homes: reply.homes,
         durable: reply.durable,
         possible_duplicate: reply.possible_duplicate,
+        quantities: BTreeMap::new(),
     };
-    Ok(Answer {
-        value: stored,
-        view: reply.view,
-        coordinator: reply.coordinator,
-        trace: reply.trace,
-    })
+    Answer { value: stored, view: reply.view, coordinator: reply.coordinator, trace: reply.trace }
 }
 
 macro_rules! write_settings {
@@ -411,9 +410,18 @@ pub struct Stored {
     ///
     /// The second copy can appear as a sibling, even after the value was overwritten.
     pub possible_duplicate: bool,
+    /// The new quantity of each field that a change has incremented, as its coordinator sees it.
+    /// `None` for a field [without a quantity](dynkv_proto::Field::quantity). Empty until the
+    /// feature `counters` is enabled.
+    pub quantities: BTreeMap<String, Option<i64>>,
 }
 
 impl Stored {
+    /// The new value of a [counter](crate::Client::count).
+    pub fn count(&self) -> Option<i64> {
+        *self.quantities.get(dynkv_proto::COUNTER_FIELD)?
+    }
+
     /// The [tag](Fetched::tag) of the key while the value of this put is its only one.
     pub fn tag(&self) -> Digest {
         dynkv_proto::tag_of([self.put_id], false)

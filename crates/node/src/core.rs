@@ -87,7 +87,12 @@ impl Core {
         if view.recoveries != Recoveries::default() {
             noted = dir.note_recovery(disk);
         }
-        for (feature, format) in [(Feature::Data, FORMAT_OF_DATA), (Feature::DeleteWins, FORMAT)] {
+        let formats = [
+            (Feature::Data, FORMAT_OF_DATA),
+            (Feature::DeleteWins, FORMAT),
+            (Feature::Counters, FORMAT),
+        ];
+        for (feature, format) in formats {
             if view.features.is_enabled(feature) {
                 noted = noted.and_then(|()| dir.raise_format(format, dir.disk));
             }

@@ -24,7 +24,7 @@ use crate::{
     storage::{FjallStorage, problem::explain},
 };
 
-/// The latest format: that of a store that may have buckets in which a delete wins.
+/// The latest format: that of a store that may have lives, tallies and touched versions.
 pub(crate) const FORMAT: u32 = 5;
 
 /// The format of a store that may have expiring values and maps.

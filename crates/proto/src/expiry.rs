@@ -80,7 +80,7 @@ impl Version {
         self.expires_ms().is_some_and(|expires_ms| expires_ms <= now_ms)
     }
 
-    /// Sets or removes the expiry. A version that has a dot must not be changed.
+    /// Sets or removes the expiry. That of a version with a dot must not become earlier.
     pub fn set_expires_ms(&mut self, expires_ms: Option<u64>) {
         match expires_ms {
             Some(expires_ms) => self.meta.insert(EXPIRES.into(), expires_ms.to_string()),

@@ -68,12 +68,16 @@ pub enum FailureCode {
     ChangeTime,
     /// The map has too many elements, bytes or recent changes. It still accepts removals.
     MapFull,
+    /// The map remembers many ids. The change can be sent [without one](crate::Delivery::Once).
+    MapBusy,
+    /// The quantity of a field would not fit into 64 bits.
+    Overflow,
     /// A code of a newer version of dynkv.
     Other(u16),
 }
 
 impl FailureCode {
-    const NUMBERS: [(FailureCode, u16); 21] = [
+    const NUMBERS: [(FailureCode, u16); 23] = [
         (FailureCode::Invalid, 1),
         (FailureCode::TooLarge, 2),
         (FailureCode::Context, 3),
@@ -95,6 +99,8 @@ impl FailureCode {
         (FailureCode::Condition, 20),
         (FailureCode::ChangeTime, 21),
         (FailureCode::MapFull, 22),
+        (FailureCode::MapBusy, 23),
+        (FailureCode::Overflow, 24),
     ];
 }
 

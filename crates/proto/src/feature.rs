@@ -36,6 +36,8 @@ pub enum Feature {
     Revocation,
     /// Buckets in which a delete wins over concurrent writes.
     DeleteWins,
+    /// Counters, touches, lifetimes of maps, and changes of maps without an id.
+    Counters,
 }
 
 impl Feature {
@@ -45,7 +47,14 @@ impl Feature {
 
     /// All features that this version knows, sorted by number.
     pub fn known() -> impl Iterator<Item = Feature> + Clone {
-        [Feature::Moving, Feature::Data, Feature::Revocation, Feature::DeleteWins].into_iter()
+        [
+            Feature::Moving,
+            Feature::Data,
+            Feature::Revocation,
+            Feature::DeleteWins,
+            Feature::Counters,
+        ]
+        .into_iter()
     }
 
     /// The number of the feature on the wire. Numbers are never reused.
@@ -55,6 +64,7 @@ impl Feature {
             Feature::Data => 2,
             Feature::Revocation => 3,
             Feature::DeleteWins => 4,
+            Feature::Counters => 5,
         }
     }
 
@@ -65,6 +75,7 @@ impl Feature {
             Feature::Data => "data",
             Feature::Revocation => "revocation",
             Feature::DeleteWins => "delete_wins",
+            Feature::Counters => "counters",
         }
     }
 
@@ -75,6 +86,7 @@ impl Feature {
             Feature::Data => "expiry, conditions, maps and sets, emptying and watching",
             Feature::Revocation => "certificates and tokens may be revoked",
             Feature::DeleteWins => "buckets may let a delete win over concurrent writes",
+            Feature::Counters => "counters, touch, lifetimes of maps, and maps that never fill up",
         }
     }
 
@@ -84,7 +96,7 @@ impl Feature {
             Feature::Moving => "0.1.0",
             Feature::Data => "0.1.2",
             Feature::Revocation => "0.1.2",
-            Feature::DeleteWins => "0.1.3",
+            Feature::DeleteWins | Feature::Counters => "0.1.3",
         }
     }
 
@@ -102,6 +114,7 @@ impl Feature {
             kinds::LIST_ALL | kinds::RESTORE => Some(Feature::Data),
             kinds::GC_CLOCK | kinds::GC_DROP_BEFORE => Some(Feature::Data),
             kinds::WATCH_START | kinds::WATCH_POLL => Some(Feature::Data),
+            kinds::EDIT_MAP | kinds::TOUCH => Some(Feature::Counters),
             _ => None,
         }
     }

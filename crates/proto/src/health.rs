@@ -21,6 +21,8 @@ pub enum WarningKind {
     Siblings,
     /// All clocks were ahead, and garbage collection has recorded their time.
     ClocksWereAhead,
+    /// A map has many tallies.
+    Tallies,
     /// Any other subject, including those of newer versions.
     #[serde(other)]
     Other,

@@ -46,6 +46,7 @@ mod bucket;
 mod compat;
 mod context;
 mod copy;
+mod counters;
 mod data;
 mod delete_wins;
 mod error;
@@ -68,6 +69,7 @@ mod restore;
 mod revocation;
 mod runs;
 mod state;
+mod tally;
 mod trace;
 mod transfers;
 mod trees;
@@ -86,6 +88,7 @@ pub use bucket::{
 pub use compat::*;
 pub use context::{CONTEXT_BYTES_MAX, ContextError, ContextToken};
 pub use copy::{CopyRecords, CopyRecordsReply, put_copied, take_copied};
+pub use counters::{COUNTER_FIELD, Delivery, EditMap, EditMapReply, Touch};
 pub use data::{
     ChangeMap, Clock, ClockReply, FullClockReply, FullGetReply, GcClock, GcClockReply,
     GcDropBefore, PutWith, tag_of,
@@ -141,6 +144,7 @@ pub use runs::{
     VerifyStatus, VerifyStatusReply,
 };
 pub use state::{Merge, State, Version, VersionHeader, value_hash};
+pub use tally::TALLY_START;
 pub use trace::TraceStep;
 pub use transfers::{
     LimitTransfers, LimitTransfersReply, Progress, ProgressReply, SetBackgroundShare,

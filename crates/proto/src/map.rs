@@ -13,6 +13,7 @@ use bytes::Bytes;
 use dynkv_vclock::{CausalContext, Dot, HybridTime, Siblings};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     Actor, Blob, ContextError, ContextToken, DecodeError, PutId, State, Version,
@@ -22,7 +23,8 @@ use crate::{
     value_hash,
 };
 
-/// The maximum number of elements of a map. Each assigned value and each increment is one.
+/// The maximum number of elements of a map. Each assigned value and each increment with an id is
+/// one. It is also the maximum number of fields.
 pub const ELEMENTS_MAX: usize = 1000;
 
 /// The maximum length of a field's name, in bytes of UTF-8.
@@ -134,21 +136,28 @@ impl Element {
         Some(Element { field, value: None, amount: integer(&version.value)? })
     }
 
-    /// Every byte follows from the request, so that all coordinators write the same version.
-    fn to_version(&self, id: ChangeId) -> Version {
+    /// The version that holds the element. The elements of one change share `time` and `put_id`.
+    pub fn to_version(&self, time: HybridTime, put_id: PutId) -> Version {
         let (name, value) = match &self.value {
             Some(value) => (VALUE_OF, value.0.clone()),
             None => (INCREMENT_OF, self.amount.to_string().into()),
         };
         Version {
-            time: HybridTime::from_parts(id.time_ms(), 0),
-            put_id: id.into(),
+            time,
+            put_id,
             tombstone: false,
             content_type: String::new(),
             meta: BTreeMap::from([(name.to_owned(), self.field.clone())]),
             hash: value_hash(&value),
             value,
         }
+    }
+
+    /// The version of a tally under `dot`. Its put id includes the amount, so that a trim changes
+    /// the [tag](crate::tag_of) of the map.
+    pub fn to_tally(&self, dot: &Dot<Actor>, time: HybridTime) -> Version {
+        let parts = [dot.actor.0, dot.actor.1, dot.counter, self.amount.cast_unsigned()];
+        self.to_version(time, PutId(xxh3_128(parts.map(u64::to_be_bytes).as_flattened())))
     }
 }
 
@@ -158,7 +167,13 @@ impl Version {
         self.field().is_some()
     }
 
-    fn field(&self) -> Option<&String> {
+    /// Whether it is an increment of a field, or a tally.
+    pub fn is_increment(&self) -> bool {
+        self.meta.contains_key(INCREMENT_OF)
+    }
+
+    /// The name of the field, if it is an element of a map.
+    pub fn field(&self) -> Option<&String> {
         self.meta.get(VALUE_OF).or_else(|| self.meta.get(INCREMENT_OF))
     }
 }
@@ -169,8 +184,10 @@ impl State {
         let (first, mut context) = (id.first_dot(), covered);
         // Also a removal leaves a dot, by which replicas acknowledge it.
         context.insert(first);
+        // Every byte follows from the request, so that all coordinators write the same versions.
+        let time = HybridTime::from_parts(id.time_ms(), 0);
         let version = |(counter, element): (u64, &Element)| {
-            (Dot { counter, ..first }, element.to_version(id))
+            (Dot { counter, ..first }, element.to_version(time, id.into()))
         };
         Siblings::from_parts(context, (1..).zip(elements).map(version)).into()
     }
@@ -196,11 +213,16 @@ impl Field {
     /// The [value](Field::value) as a decimal number, or 0 without a value, plus the increments.
     /// `None` if the value is no such number, or the sum does not fit.
     pub fn quantity(&self) -> Option<i64> {
-        let base = self.value().map_or(Some(0), |value| integer(value))?;
-        (i128::from(base) + self.increments.unwrap_or(0)).try_into().ok()
+        self.sum()?.try_into().ok()
     }
 
-    /// The fields of these elements, which must be sorted by dot.
+    /// Like [`quantity`](Field::quantity), but also beyond 64 bits.
+    pub fn sum(&self) -> Option<i128> {
+        let base = self.value().map_or(Some(0), |value| integer(value))?;
+        Some(i128::from(base) + self.increments.unwrap_or(0))
+    }
+
+    /// The fields of these elements, which must be in the order of [`State::shown_at`].
     pub fn collect<'a>(elements: impl IntoIterator<Item = &'a Element>) -> BTreeMap<String, Field> {
         let mut fields = BTreeMap::<String, Field>::new();
         for element in elements {
@@ -246,11 +268,13 @@ impl Replaced {
     /// copy of another field, whose successor only the reader has seen.
     pub fn within(&self, covered: &CausalContext<Actor>, state: &State) -> CausalContext<Actor> {
         let fields: BTreeSet<&String> = self.fields.iter().collect();
-        let held = state.siblings().iter().filter(|(dot, version)| {
-            covered.contains(dot) && version.field().is_none_or(|field| fields.contains(field))
-        });
+        let held = state.siblings().iter();
+        let held = held.filter(|(_, it)| it.field().is_none_or(|field| fields.contains(field)));
         let read = self.dots.iter().map(|&(actor, counter)| Dot::new(actor, counter));
-        read.filter(|dot| covered.contains(dot)).chain(held.map(|(dot, _)| *dot)).collect()
+        let (tallies, dots): (Vec<_>, Vec<_>) =
+            read.chain(held.map(|(dot, _)| *dot)).partition(|dot| dot.actor.is_tally());
+        let units = tallies.into_iter().map(|dot| (dot.actor, covered.counter(&dot.actor)));
+        CausalContext::from_parts(units, dots.into_iter().filter(|dot| covered.contains(dot)))
     }
 
     /// Encodes it as the body of a [`ChangeMap`](crate::ChangeMap).

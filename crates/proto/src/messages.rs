@@ -50,6 +50,8 @@ pub mod kinds {
     pub const CHANGE_MAP: u16 = 31;
     pub const CLOCK: u16 = 32;
     pub const LIST_ALL: u16 = 33;
+    pub const EDIT_MAP: u16 = 34;
+    pub const TOUCH: u16 = 35;
     pub const WATCH_START: u16 = 40;
     pub const WATCH_POLL: u16 = 41;
     pub const PROGRESS: u16 = 98;
@@ -110,6 +112,7 @@ pub mod kinds {
     pub const SNAPSHOTS_REPLY: u16 = REPLY | SNAPSHOTS;
     pub const REDUNDANCY_REPLY: u16 = REPLY | REDUNDANCY;
     pub const CLOCK_REPLY: u16 = REPLY | CLOCK;
+    pub const EDIT_MAP_REPLY: u16 = REPLY | EDIT_MAP;
     pub const WATCH_START_REPLY: u16 = REPLY | WATCH_START;
     pub const WATCH_POLL_REPLY: u16 = REPLY | WATCH_POLL;
     pub const REPLICA_GET_REPLY: u16 = REPLY | REPLICA_GET;

@@ -22,6 +22,7 @@ use crate::{
     Actor, Conflict, DecodeError, Digest, Lives, PutId,
     array::{Counted, array},
     frame::{HEADER_BYTES_MAX, from_cbor, to_cbor},
+    tally,
 };
 
 /// One version of a key: a value or a tombstone, with its metadata.
@@ -201,6 +202,16 @@ impl State {
         self.visible().filter(move |(_, version)| !version.is_expired(now_ms))
     }
 
+    /// The [visible](State::visible_at) versions as readers get them: the elements of a map by
+    /// time, so that the latest value of a field is its last.
+    pub fn shown_at(&self, now_ms: u64) -> Vec<(&Dot<Actor>, &Version)> {
+        let mut shown: Vec<_> = self.visible_at(now_ms).collect();
+        if shown.len() > 1 && shown.iter().all(|(_, version)| version.is_element()) {
+            shown.sort_by_key(|(_, version)| version.time);
+        }
+        shown
+    }
+
     /// Whether a value is visible at `now_ms` beside a delete that its writer had not seen.
     pub fn has_concurrent_delete(&self, now_ms: u64) -> bool {
         self.siblings.values().any(|version| version.tombstone)
@@ -241,15 +252,59 @@ impl State {
         conflict: Conflict,
     ) -> Result<(Written<Actor>, usize), PutError> {
         let written = self.siblings.put(actor, context, version)?;
+        tally::trim(&mut self.siblings, context);
         self.drop_ended_lives();
         Ok((written, self.resolve_conflict(conflict)))
     }
 
     /// Merges the state of another replica into this one.
-    pub fn merge(&mut self, other: State, conflict: Conflict) -> Merge {
-        let changed = self.siblings.merge(other.siblings);
+    pub fn merge(&mut self, mut other: State, conflict: Conflict) -> Merge {
+        let mut changed = false;
+        if self.can_change_versions() || other.can_change_versions() {
+            changed = tally::adjust(&mut self.siblings, &other.siblings);
+            tally::adjust(&mut other.siblings, &self.siblings);
+        }
+        changed |= self.siblings.merge(other.siblings);
         self.drop_ended_lives();
         Merge { changed, discarded: self.resolve_conflict(conflict) }
+    }
+
+    /// Whether a merge can change a version under its dot: its expiry, or the amount of a tally.
+    pub fn can_change_versions(&self) -> bool {
+        tally::can_change(&self.siblings)
+    }
+
+    /// A dot under which the two states have different writes. No node uses a dot twice.
+    pub fn clash(&self, other: &State) -> Option<Dot<Actor>> {
+        let differs = |(dot, theirs): &(&Dot<Actor>, &Version)| {
+            self.siblings.get(dot).is_some_and(|mine| !mine.is_same_write(theirs, dot))
+        };
+        other.siblings.iter().find(differs).map(|(dot, _)| *dot)
+    }
+
+    /// Raises to `until_ms` the expiry of all versions that have an earlier one and are alive at
+    /// `now_ms`. With `elements_too`, elements without an expiry get their first one. Returns
+    /// whether any version has changed.
+    pub fn touch(&mut self, now_ms: u64, until_ms: u64, elements_too: bool) -> bool {
+        let mut changed = false;
+        self.siblings = std::mem::take(&mut self.siblings).map(|_, mut version| {
+            let is_due = match version.expires_ms() {
+                Some(expires_ms) => now_ms < expires_ms && expires_ms < until_ms,
+                None => elements_too && version.is_element(),
+            };
+            if is_due {
+                version.set_expires_ms(Some(until_ms));
+                changed = true;
+            }
+            version
+        });
+        changed
+    }
+
+    /// Removes the versions that have expired at `now_ms`. Their dots stay in the context, so the
+    /// copies that another replica has prolonged go, too.
+    pub fn drop_expired(&mut self, now_ms: u64) {
+        self.siblings.retain(|_, version| !version.is_expired(now_ms));
     }
 
     /// Removes the values over which a delete has won. Their dots stay in the context.

@@ -141,6 +141,12 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
         WarningKind::Clock => {
             ("clock", format!("set the clock of the host of {node}: see `timedatectl` there"))
         }
+        WarningKind::Tallies => (
+            "tallies",
+            format!(
+                "each restart of a node adds a tally to the fields that it counts afterwards. Read the map, and assign each field its quantity with the context of that read: see `dyn map get {key} --json` and `dyn map assign --help`"
+            ),
+        ),
         WarningKind::ClocksWereAhead => (
             "clocks_were_ahead",
             "check that the clocks are right now, with `timedatectl` on each host. No data is lost, and this ends by itself. If a map refuses changes until then, or the wait is too long, move the data into a new cluster with `dyn export` and `dyn import`".into(),

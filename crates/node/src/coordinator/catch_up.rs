@@ -48,3 +48,14 @@ pub(super) async fn catch_up(
     let place = Place::of(&context.members.homes, &core.cluster.me.id);
     merge_here(core, context, key, &place, incoming).await.map_err(|error| again(error.to_string()))
 }
+
+/// Like [`catch_up`] from a majority, for a write that must stay possible without the others.
+pub(super) async fn try_catch_up(core: &Core, context: &mut Context, key: &Key) {
+    let (limit, majority) = (context.time_left() / 3, majority(context));
+    drop(tokio::time::timeout(limit, catch_up(core, context, key, majority)).await);
+}
+
+/// More than half of the replicas.
+pub(super) fn majority(context: &Context) -> u8 {
+    context.view.membership.replicas() / 2 + 1
+}

@@ -1,11 +1,13 @@
-//! Coordinates a change of a map. Every attempt writes the same version, so none asks for others.
+//! Coordinates a change of a map. It never asks about earlier attempts: with an id, all attempts
+//! write the same versions, and without one, there is a single attempt.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dynkv_proto::{
-    BucketProperties, ChangeId, ChangeMap, ContextToken, ELEMENTS_MAX, Element, FIELD_BYTES_MAX,
-    Failure, FailureCode, FullClockReply, Lives, RESERVED_META_PREFIX, Replaced, Restore, State,
+    BucketProperties, ChangeId, ChangeMap, ContextToken, ELEMENTS_MAX, EditMap, EditMapReply,
+    Element, FIELD_BYTES_MAX, Failure, FailureCode, Feature, FeatureDisabled, Frame,
+    FullClockReply, Lifetime, Lives, PutReply, RESERVED_META_PREFIX, Replaced, Restore, State,
     VALUE_BYTES_MAX,
 };
 use dynkv_vclock::Siblings;
@@ -13,42 +15,76 @@ use dynkv_vclock::Siblings;
 use crate::{
     coordinator::{
         answer::Answer,
+        catch_up::try_catch_up,
         put::{Write, local_durability, overloaded, write_and_replicate},
-        put_check::{META_BYTES_MAX, writable_key, write_quorum},
+        put_check::{META_BYTES_MAX, expiry, writable_key, write_quorum},
         request::{Context, failure},
     },
     core::Core,
     env::CLOCK_ERROR_MS_MAX,
     record::{Key, Place},
-    replica::{ChangeToWrite, Edit, ToWrite},
+    replica::{ChangeToWrite, Counted, Edit, MapEdit, MapExpiry, ToWrite},
 };
 
+/// Coordinates a change. `counts` says that the client has sent an [`EditMap`], and not a
+/// [`ChangeMap`], whose reply has no quantities.
 pub(super) async fn change(
     core: Arc<Core>,
     context: Context,
-    request: ChangeMap,
+    (request, counts): (EditMap, bool),
     body: Bytes,
     answer: Answer,
 ) {
-    let replaced = match (!body.is_empty()).then(|| Replaced::decode(&body)).transpose() {
-        Ok(replaced) => replaced,
-        Err(error) => {
-            return answer.failed(&failure(&context.view, FailureCode::Invalid, error.to_string()));
-        }
-    };
-    let (key, covered, quorum) = match check(&core, &context, &request) {
+    let checked = check(&core, &context, &request.change).and_then(|checked| {
+        let replaced = (!body.is_empty()).then(|| Replaced::decode(&body)).transpose();
+        let replaced = replaced
+            .map_err(|error| failure(&context.view, FailureCode::Invalid, error.to_string()))?;
+        Ok((checked, replaced, map_expiry(&core, &context, &request)?))
+    });
+    let ((key, covered, quorum), replaced, expiry) = match checked {
         Ok(checked) => checked,
         Err(failure) => return answer.failed(&failure),
     };
-    let values = request.elements.iter().filter_map(|element| element.value.as_ref());
-    let bytes = request.covered.len() + values.map(|value| value.len()).sum::<usize>();
-    let edit = Edit::Map {
+    let EditMap { change, delivery, .. } = request;
+    let values = change.elements.iter().filter_map(|element| element.value.as_ref());
+    let bytes = change.covered.len() + values.map(|value| value.len()).sum::<usize>();
+    let edit = Edit::Map(MapEdit {
         covered: covered.context,
         replaced,
-        elements: request.elements,
+        elements: change.elements,
+        delivery,
+        expiry,
+        counts,
         bytes_max: quorum.value_bytes_max as usize,
-    };
-    write(&core, context, (key, quorum), (request.id, edit, bytes), answer).await;
+    });
+    write(&core, context, (key, quorum), (change.id, edit, bytes), answer).await;
+}
+
+/// What the change and its bucket say about the lifetime of the map.
+fn map_expiry(core: &Core, context: &Context, request: &EditMap) -> Result<MapExpiry, Failure> {
+    let EditMap { change, lifetime, is_window, .. } = request;
+    let (view, bucket, is_removal) = (&context.view, &change.bucket, change.elements.is_empty());
+    let invalid = |message: String| Err(failure(view, FailureCode::Invalid, message));
+    if !view.features.is_enabled(Feature::Counters) {
+        if view.buckets.ttl_ms(bucket).is_some() && !is_removal {
+            let disabled = FeatureDisabled { feature: Feature::Counters };
+            return invalid(format!("bucket '{bucket}' has a ttl, so its maps expire: {disabled}"));
+        }
+        return Ok(MapExpiry::Kept);
+    }
+    // A removal is possible at a node that does not know the time.
+    if is_removal && *lifetime == Lifetime::OfBucket && core.now().is_none() {
+        return Ok(MapExpiry::Kept);
+    }
+    Ok(match expiry(core, context, bucket, *lifetime)? {
+        Some(until_ms) if *is_window => MapExpiry::Window(until_ms),
+        Some(until_ms) => MapExpiry::Sliding(until_ms),
+        None if *is_window => {
+            return invalid("a window needs a ttl: give one, or set that of the bucket".into());
+        }
+        None if *lifetime == Lifetime::Unlimited => MapExpiry::Never,
+        None => MapExpiry::Kept,
+    })
 }
 
 /// Coordinates the change that writes back an exported key.
@@ -116,7 +152,7 @@ fn check_restored(state: &State) -> Result<(), String> {
 /// Writes and replicates a change of about `bytes` that has passed all checks.
 async fn write(
     core: &Core,
-    context: Context,
+    mut context: Context,
     (key, quorum): (Key, BucketProperties),
     (id, edit, bytes): (ChangeId, Edit, usize),
     answer: Answer,
@@ -125,18 +161,26 @@ async fn write(
     let Some(permit) = write_queue.enter(bytes, context.deadline).await else {
         return answer.failed(&overloaded(core, &context));
     };
-    let now_ms = core.passed_ms();
-    let new = ToWrite::Change(ChangeToWrite {
-        id,
-        edit,
-        conflict: quorum.conflict,
-        now_ms,
-        has_read: false,
-    });
+    let (has_read, counts) = match &edit {
+        // A lifetime concerns all elements, also those that this node has missed.
+        Edit::Map(MapEdit { expiry, counts, .. }) => {
+            (matches!(expiry, MapExpiry::Sliding(_) | MapExpiry::Window(_)), *counts)
+        }
+        Edit::Restore(_) => (false, false),
+    };
+    if has_read {
+        try_catch_up(core, &mut context, &key).await;
+    }
+    let (conflict, now) = (quorum.conflict, core.now());
+    let new = ToWrite::Change(ChangeToWrite { id, edit, conflict, now, has_read });
     let place = Place::of(&context.members.homes, &core.cluster.me.id);
     let durability = local_durability(&quorum);
     let write = Write { key, place, new, durability, quorum, applied_before: false };
-    write_and_replicate(core, context, write, answer, permit).await;
+    let reply = |put: PutReply, counted: Counted| match counts {
+        true => Frame::new(&EditMapReply::new(put, counted.quantities), Bytes::new()),
+        false => Frame::new(&put, Bytes::new()),
+    };
+    write_and_replicate(core, context, write, answer, permit, reply).await;
 }
 
 /// A time that the id of a change may have. A wrong one causes refusals, and no wrong map.
@@ -163,13 +207,6 @@ fn check(
     // The limits of the bucket stop neither a removal nor a restore, which has no elements here.
     let is_limited = !request.elements.is_empty();
     let key = writable_key(context, &request.bucket, &request.key, is_limited)?;
-    if context.view.buckets.ttl_ms(&request.bucket).is_some() && is_limited {
-        let message = format!(
-            "bucket '{}' has a ttl, and maps and sets cannot expire: keep them in another bucket",
-            request.bucket
-        );
-        return refuse(FailureCode::Invalid, message);
-    }
     if request.elements.len() > ELEMENTS_MAX {
         let count = request.elements.len();
         let message = format!("the change adds {count} elements, but a map holds {ELEMENTS_MAX}");

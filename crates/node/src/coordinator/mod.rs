@@ -21,6 +21,7 @@ mod read_repair;
 mod replicate;
 mod request;
 mod retry;
+mod touch;
 mod trace;
 mod write;
 mod write_queue;
@@ -38,8 +39,8 @@ use std::{
 use bytes::Bytes;
 use dynkv_net::Responder;
 use dynkv_proto::{
-    ChangeMap, Failure, FailureCode, Frame, FullClockReply, Get, Hops, Lifetime, List, ListAll,
-    Put, PutWith, Restore, check_bucket_name,
+    ChangeMap, EditMap, Failure, FailureCode, Frame, FullClockReply, Get, Hops, Lifetime, List,
+    ListAll, Put, PutWith, Restore, Touch, check_bucket_name,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::sync::Semaphore;
@@ -286,7 +287,7 @@ impl Coordinated for ChangeMap {
         (&mut self.timeout_ms, &mut self.hops)
     }
     async fn run(self, core: Arc<Core>, context: Context, body: Bytes, answer: Answer) {
-        map::change(core, context, self, body, answer).await;
+        map::change(core, context, (EditMap::new(self), false), body, answer).await;
     }
 }
 
@@ -314,6 +315,63 @@ impl Coordinated for Restore {
     }
     async fn run(self, core: Arc<Core>, context: Context, body: Bytes, answer: Answer) {
         map::restore(core, context, self, body, answer).await;
+    }
+}
+
+impl Coordinated for EditMap {
+    const IS_READ: bool = false;
+    const FALLS_BACK: bool = true;
+
+    fn operation(&self) -> Operation {
+        self.change.operation()
+    }
+    fn span(&self) -> Span {
+        self.change.span()
+    }
+    fn bucket(&self) -> &str {
+        self.change.bucket()
+    }
+    fn key(&self) -> Option<&[u8]> {
+        self.change.key()
+    }
+    fn partition(&self, view: &View) -> Option<PartitionId> {
+        self.change.partition(view)
+    }
+    fn timeout_and_hops(&mut self) -> (&mut u32, &mut Hops) {
+        self.change.timeout_and_hops()
+    }
+    async fn run(self, core: Arc<Core>, context: Context, body: Bytes, answer: Answer) {
+        map::change(core, context, (self, true), body, answer).await;
+    }
+}
+
+impl Coordinated for Touch {
+    const IS_READ: bool = false;
+    const FALLS_BACK: bool = true;
+
+    fn operation(&self) -> Operation {
+        Operation::Put
+    }
+    fn span(&self) -> Span {
+        debug_span!("touch", request_id = new_request_id())
+    }
+    fn bucket(&self) -> &str {
+        self.get.bucket()
+    }
+    fn key(&self) -> Option<&[u8]> {
+        self.get.key()
+    }
+    fn partition(&self, view: &View) -> Option<PartitionId> {
+        self.get.partition(view)
+    }
+    fn timeout_and_hops(&mut self) -> (&mut u32, &mut Hops) {
+        self.get.timeout_and_hops()
+    }
+    fn is_traced(&self) -> bool {
+        self.get.trace
+    }
+    async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
+        touch::touch(core, context, self, answer).await;
     }
 }
 

@@ -1,31 +1,32 @@
 //! Coordinates a put or delete: writes the version here, then [replicates](super::replicate) it.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use dynkv_proto::{BucketProperties, ContextToken, Failure, FailureCode, PutReply, PutWith};
+use dynkv_proto::{
+    BucketProperties, ContextToken, Failure, FailureCode, Feature, Frame, Lifetime, PutReply,
+    PutWith,
+};
 use tokio::sync::{SemaphorePermit, oneshot};
 
 use crate::{
     coordinator::{
         answer::Answer,
-        catch_up::catch_up,
+        catch_up::{catch_up, majority, try_catch_up},
         put_check::{check, expiry},
         quorum::Need,
-        replicate::{LocalVersion, OwnCopy, replicate},
+        replicate::{LocalVersion, replicate},
         request::{Context, failure, unknown},
         retry::{find_earlier_attempts, refusal},
     },
     core::Core,
     planted::{self, Bug},
     record::{Key, Place},
-    remote::StampedState,
-    replica::{DeleteRule, ToWrite, VersionToWrite, WriteError, WrittenVersion, put_ids::Attempt},
+    replica::{
+        Counted, DeleteRule, ToWrite, VersionToWrite, WriteError, WrittenVersion, put_ids::Attempt,
+    },
     storage::{Durability, StorageError},
 };
-
-/// How long a change of a map waits for replicas that may have what its writer has read.
-const READ_WAIT_MAX: Duration = Duration::from_millis(150);
 
 /// Writes a new version on this node, sends it to the other replicas, and answers when enough of
 /// them have it.
@@ -38,8 +39,9 @@ pub(super) async fn put(
 ) {
     let me = core.cluster.me.id;
     context.note_coordination(me);
+    let lifetime = if request.put.tombstone { Lifetime::Unlimited } else { request.lifetime };
     let checked = check(&core, &context, &request, &value)
-        .and_then(|checked| Ok((checked, expiry(&core, &context, &request)?)));
+        .and_then(|checked| Ok((checked, expiry(&core, &context, &request.put.bucket, lifetime)?)));
     let ((key, token, properties), expires_ms) = match checked {
         Ok(checked) => checked,
         Err(failure) => return answer.failed(&failure),
@@ -94,7 +96,8 @@ pub(super) async fn put(
         if_tag,
         now_ms: core.passed_ms(),
         delete_rule,
-        has_read: false,
+        has_read: if_tag.is_some(),
+        may_be_touched: context.view.features.is_enabled(Feature::Counters),
     };
     let write = Write {
         key,
@@ -104,7 +107,8 @@ pub(super) async fn put(
         quorum: quorum_of_attempt(attempt, properties),
         applied_before,
     };
-    write_and_replicate(&core, context, write, answer, permit).await;
+    let reply = |reply: PutReply, _| Frame::new(&reply, Bytes::new());
+    write_and_replicate(&core, context, write, answer, permit, reply).await;
 }
 
 /// A write that has passed all checks.
@@ -134,6 +138,7 @@ pub(super) async fn write_and_replicate(
     Write { key, place, new, durability, quorum, applied_before }: Write,
     answer: Answer,
     permit: SemaphorePermit<'_>,
+    frame: impl FnOnce(PutReply, Counted) -> Frame,
 ) {
     let me = core.cluster.me.id;
     context.trace.add(me, || "hands the new version to its disk".into());
@@ -156,10 +161,11 @@ pub(super) async fn write_and_replicate(
     if possible_duplicate {
         core.metrics.puts_possible_duplicate.inc();
     }
-    let WrittenVersion { state, stamp, dot, context: causal_context, time, .. } = version;
+    let WrittenVersion { state, stamp, dot, context: causal_context, time, counted, .. } = version;
+    core.unusual_keys.note_tallies(&key.bucket, &key.key, counted.tallies);
     let (position, view, forwarded) = (key.position, context.view.digest, context.forwarded);
     let trace = context.trace.clone();
-    let reply = move |got: Need| PutReply {
+    let put_reply = move |got: Need| PutReply {
         context: ContextToken::new(position, causal_context, time, Some(me)).encode().into(),
         actor: dot.actor,
         counter: dot.counter,
@@ -171,20 +177,8 @@ pub(super) async fn write_and_replicate(
         coordinator: forwarded.then_some(me),
         trace: trace.steps(),
     };
-    let slot = match &place {
-        Place::Home => me,
-        Place::Fallback(homes) => {
-            core.metrics.puts_fallback.inc();
-            // Every partition of a founded ring has home replicas.
-            homes.first().copied().unwrap_or(me)
-        }
-    };
-    let local = LocalVersion {
-        stamped: StampedState { state, marks: stamp.1 },
-        dot,
-        place,
-        own: OwnCopy::Pending { slot, epoch: stamp.0, outcome: written },
-    };
+    let local = LocalVersion::new(core, (state, stamp, dot), place, written);
+    let reply = |got| frame(put_reply(got), counted);
     replicate(core, context, &key, local, &quorum, answer, reply, permit).await;
 }
 
@@ -215,7 +209,7 @@ fn may_be_duplicate(applied_before: bool, version: &WrittenVersion) -> bool {
 /// Writes the new version into this node's replica.
 ///
 /// The write may not be on disk yet when this returns; the receiver gets its outcome.
-async fn write_locally(
+pub(super) async fn write_locally(
     core: &Core,
     context: &mut Context,
     key: &Key,
@@ -224,16 +218,23 @@ async fn write_locally(
     durability: Durability,
     applied_before: bool,
 ) -> Result<(WrittenVersion, oneshot::Receiver<Result<(), StorageError>>), Failure> {
-    let mut second_try = request.after_read();
+    let mut second_try = Some(request.clone().after_read());
     let (version, written) = loop {
         let pending = core.replica.write_version(key, place.clone(), request, durability);
         let pending = pending.map_err(|error| refusal(core, context, &error.into()))?;
-        match (tokio::time::timeout_at(context.deadline, pending.version).await, second_try.take())
-        {
-            (Ok(Ok(Err(WriteError::Unread))), Some(second_try)) => request = second_try,
+        let version = tokio::time::timeout_at(context.deadline, pending.version).await;
+        match (version, second_try.take()) {
+            (Ok(Ok(Err(WriteError::Unread { is_needed }))), Some(second_try)) => {
+                request = second_try;
+                let r_min = majority(context);
+                // Boxed, so that the task of a plain put stays small.
+                match is_needed {
+                    true => Box::pin(catch_up(core, context, key, r_min)).await?,
+                    false => Box::pin(try_catch_up(core, context, key)).await,
+                }
+            }
             (version, _) => break (version, pending.written),
         }
-        Box::pin(read_for(core, context, key, &request)).await?;
     };
     let refused = |error: WriteError| refusal(core, context, &error);
     match version {
@@ -253,25 +254,6 @@ async fn write_locally(
                 core.cluster.me.id
             );
             Err(unknown(&context.view, FailureCode::Timeout, message))
-        }
-    }
-}
-
-/// Fetches what the writer has read and this node lacks.
-async fn read_for(
-    core: &Core,
-    context: &mut Context,
-    key: &Key,
-    request: &ToWrite,
-) -> Result<(), Failure> {
-    let majority = context.view.membership.replicas() / 2 + 1;
-    let read = catch_up(core, context, key, majority);
-    match request {
-        ToWrite::Version(_) => read.await,
-        // A map stays writable without the others. The change then replaces what this node knows.
-        ToWrite::Change(_) => {
-            drop(tokio::time::timeout(READ_WAIT_MAX, read).await);
-            Ok(())
         }
     }
 }

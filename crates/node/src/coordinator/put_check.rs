@@ -81,18 +81,18 @@ pub(super) fn check(
     Ok((key, token, properties))
 }
 
-/// When the value of a put expires, in milliseconds since 1970.
+/// When a value with this lifetime expires, in milliseconds since 1970.
 pub(super) fn expiry(
     core: &Core,
     context: &Context,
-    request: &PutWith,
+    bucket: &str,
+    lifetime: Lifetime,
 ) -> Result<Option<u64>, Failure> {
     let view = &context.view;
     let invalid = |message: String| failure(view, FailureCode::Invalid, message);
-    request.lifetime.check().map_err(|error| invalid(error.to_string()))?;
-    let ttl_ms = match request.lifetime {
-        _ if request.put.tombstone => None,
-        Lifetime::OfBucket => view.buckets.ttl_ms(&request.put.bucket),
+    lifetime.check().map_err(|error| invalid(error.to_string()))?;
+    let ttl_ms = match lifetime {
+        Lifetime::OfBucket => view.buckets.ttl_ms(bucket),
         Lifetime::ForMs(ttl_ms) => Some(ttl_ms),
         Lifetime::UntilMs(expires_ms) => return Ok(Some(expires_ms)),
         _ => None,

@@ -7,7 +7,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Actor, BucketProperties, Failure, FailureCode, PutReply};
+use dynkv_proto::{Actor, BucketProperties, Failure, FailureCode, Frame, Stamp};
 use dynkv_ring::NodeId;
 use dynkv_vclock::Dot;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -25,6 +25,7 @@ use crate::{
         write::NewVersion,
     },
     core::Core,
+    metrics::RequestOutcome,
     planted::{self, Bug},
     record::{Key, Place},
     remote::{SendOptions, Source, StampedState},
@@ -53,6 +54,28 @@ pub(super) struct LocalVersion {
     pub(super) place: Place,
     /// The coordinator's own copy.
     pub(super) own: OwnCopy,
+}
+
+impl LocalVersion {
+    /// A version whose local write will report its `outcome`.
+    pub(super) fn new(
+        core: &Core,
+        (state, stamp, dot): (Bytes, Stamp, Dot<Actor>),
+        place: Place,
+        outcome: oneshot::Receiver<Result<(), StorageError>>,
+    ) -> LocalVersion {
+        let me = core.cluster.me.id;
+        let slot = match &place {
+            Place::Home => me,
+            Place::Fallback(homes) => {
+                core.metrics.puts_fallback.inc();
+                // Every partition of a founded ring has home replicas.
+                homes.first().copied().unwrap_or(me)
+            }
+        };
+        let own = OwnCopy::Pending { slot, epoch: stamp.0, outcome };
+        LocalVersion { stamped: StampedState { state, marks: stamp.1 }, dot, place, own }
+    }
 }
 
 /// The coordinator's own copy.
@@ -85,7 +108,7 @@ pub(super) async fn replicate(
     mut local: LocalVersion,
     properties: &BucketProperties,
     answer: Answer,
-    reply: impl FnOnce(Need) -> PutReply,
+    reply: impl FnOnce(Need) -> Frame,
     permit: SemaphorePermit<'_>,
 ) {
     let mut need = Need { replicas: properties.w, durable: properties.dw, homes: properties.pw };
@@ -107,7 +130,7 @@ pub(super) async fn replicate(
             if got.homes < got.replicas {
                 core.metrics.puts_sloppy.inc();
             }
-            answer.done(&reply(got), Bytes::new());
+            answer.end(RequestOutcome::Done, reply(got));
         }
         Verdict::Missed => answer.failed(&replication.missed(FailureCode::Quorum)),
         Verdict::Waiting => answer.failed(&replication.missed(FailureCode::Timeout)),

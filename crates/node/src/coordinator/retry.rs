@@ -165,9 +165,11 @@ pub(super) fn refusal(core: &Core, context: &Context, error: &WriteError) -> Fai
             FailureCode::Invalid
         }
         WriteError::Forgotten => FailureCode::Context,
-        WriteError::Unread => FailureCode::Stale,
+        WriteError::Unread { .. } | WriteError::Map(MapError::NoTime) => FailureCode::Stale,
         WriteError::Condition { .. } => FailureCode::Condition,
         WriteError::Map(MapError::BelowFloor { .. }) => FailureCode::ChangeTime,
+        WriteError::Map(MapError::Busy) => FailureCode::MapBusy,
+        WriteError::Map(MapError::Overflow(_)) => FailureCode::Overflow,
         WriteError::Map(_) => FailureCode::MapFull,
         WriteError::Superseded => FailureCode::NoAnswer,
         WriteError::NotHeld { .. } => FailureCode::NotHome,

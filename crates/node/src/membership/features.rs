@@ -2,7 +2,9 @@
 //!
 //! `docs/protocols/membership.md` has the reasons.
 
-use dynkv_proto::{FEATURE_CHANGE_KIND, Failure, FailureCode, Feature, FeatureChange};
+use dynkv_proto::{
+    FEATURE_CHANGE_KIND, Failure, FailureCode, Feature, FeatureChange, FeatureDisabled,
+};
 use dynkv_ring::{Change, NodeId};
 
 use crate::{
@@ -71,6 +73,12 @@ pub(crate) fn check_enabling(core: &Core, view: &View, change: &Change) -> Resul
         return Err(invalid(format!(
             "the feature {feature} is enabled already: there is nothing to do"
         )));
+    }
+    // Both rely on the time of the cluster, and on the floors of garbage collection.
+    if matches!(feature, Feature::DeleteWins | Feature::Counters)
+        && !view.features.is_enabled(Feature::Data)
+    {
+        return Err(invalid(FeatureDisabled { feature: Feature::Data }.to_string()));
     }
     let members = view.membership.members().map(|state| state.member.id);
     let lacking: Vec<String> = members.filter_map(|member| lacks(core, member, feature)).collect();

@@ -206,10 +206,8 @@ fn check_ttl(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Erro
 }
 
 fn check_delete_wins(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
-    // The feature `data` gives garbage collection the floors from which new lives are numbered.
-    let needed = [Feature::DeleteWins, Feature::Data];
-    if let Some(feature) = needed.into_iter().find(|feature| !view.features.is_enabled(*feature)) {
-        return Err(FeatureDisabled { feature }.into());
+    if !view.features.is_enabled(Feature::DeleteWins) {
+        return Err(FeatureDisabled { feature: Feature::DeleteWins }.into());
     }
     let BucketDeleteWins { bucket, delete_wins, .. } = BucketDeleteWins::from_payload(payload)?;
     check_bucket_name(&bucket)?;

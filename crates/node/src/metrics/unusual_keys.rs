@@ -1,4 +1,4 @@
-//! Finds keys that an operator should know of: those with many requests or many siblings.
+//! Finds keys that an operator should know of: those with many requests, siblings or tallies.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -9,6 +9,8 @@ use std::{
 use dynkv_proto::{Warning, WarningKind};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::replica::TALLIES_MAX;
 
 /// Of so many requests, one is a sample. A prime number: a client may repeat a few keys in turn.
 const SAMPLE_EVERY: u64 = 17;
@@ -38,11 +40,16 @@ pub(crate) struct UnusualKeys {
     /// Some of the latest requests: when they arrived, and for which key.
     samples: Mutex<VecDeque<(Instant, Name)>>,
     /// The latest read that found too many siblings: when, of which key, and how many.
-    siblings: Mutex<Option<(Instant, Name, usize)>>,
+    siblings: Noted,
+    /// The same for the latest change of a map that has used half of its tallies.
+    tallies: Noted,
 }
 
 /// A bucket and a key.
 type Name = (String, Vec<u8>);
+
+/// When a count was too high, for which key, and the count.
+type Noted = Mutex<Option<(Instant, Name, usize)>>;
 
 impl UnusualKeys {
     /// Counts a request.
@@ -59,24 +66,29 @@ impl UnusualKeys {
 
     /// Notes how many siblings a read has found.
     pub(crate) fn note_siblings(&self, bucket: &str, key: &[u8], count: usize) {
-        let mut siblings = self.siblings.lock();
-        if count > SIBLINGS_MAX {
-            *siblings = Some((Instant::now(), (bucket.to_owned(), key.to_owned()), count));
-        } else if siblings.as_ref().is_some_and(|(_, (b, k), _)| b == bucket && k == key) {
-            *siblings = None;
-        }
+        note(&self.siblings, (bucket, key), count, SIBLINGS_MAX);
+    }
+
+    /// Notes how many tallies a key has after a write.
+    pub(crate) fn note_tallies(&self, bucket: &str, key: &[u8], count: usize) {
+        note(&self.tallies, (bucket, key), count, TALLIES_MAX / 2);
     }
 
     /// Warnings for operators.
     pub(crate) fn warnings(&self) -> Vec<Warning> {
-        let siblings = self.siblings.lock();
-        let siblings = siblings.as_ref().filter(|(at, ..)| at.elapsed() < REMEMBERED);
-        let siblings = siblings.map(|(_, name, count)| {
-            let key = text(name);
+        let recent = |noted: &Noted| {
+            let noted = noted.lock().clone().filter(|(at, ..)| at.elapsed() < REMEMBERED);
+            noted.map(|(_, name, count)| (text(&name), count))
+        };
+        let siblings = recent(&self.siblings).map(|(key, count)| {
             let text = format!("many siblings: {count} at the latest read of the key {key}");
             Warning { kind: WarningKind::Siblings, key, text }
         });
-        self.hot_key().into_iter().chain(siblings).collect()
+        let tallies = recent(&self.tallies).map(|(key, count)| {
+            let text = format!("many tallies: the map {key} has {count} of at most {TALLIES_MAX}");
+            Warning { kind: WarningKind::Tallies, key, text }
+        });
+        self.hot_key().into_iter().chain(siblings).chain(tallies).collect()
     }
 
     /// The key that gets a large share of many requests.
@@ -97,6 +109,16 @@ impl UnusualKeys {
             );
             Warning { kind: WarningKind::HotKey, key, text }
         })
+    }
+}
+
+/// Notes a count above `usual_max`, and forgets the note when the key is back below it.
+fn note(noted: &Noted, (bucket, key): (&str, &[u8]), count: usize, usual_max: usize) {
+    let mut noted = noted.lock();
+    if count > usual_max {
+        *noted = Some((Instant::now(), (bucket.to_owned(), key.to_owned()), count));
+    } else if noted.as_ref().is_some_and(|(_, (b, k), _)| b == bucket && k == key) {
+        *noted = None;
     }
 }
 

@@ -14,7 +14,7 @@ pub(crate) fn shown(
     fastest: Option<NodeId>,
     view: Digest,
 ) -> (FullGetReply, Bytes) {
-    let visible: Vec<_> = state.visible_at(now_ms).collect();
+    let visible = state.shown_at(now_ms);
     let body = match &visible[..] {
         [(_, only)] => only.value.clone(),
         several => {

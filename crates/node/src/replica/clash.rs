@@ -24,7 +24,7 @@ impl Replica {
         conflict: Conflict,
     ) -> Result<bool, StorageError> {
         let mut new_actor = None;
-        while let Some(dot) = state.siblings().clash(incoming.siblings()) {
+        while let Some(dot) = state.clash(incoming) {
             let versions = [&*state, incoming].map(|state| state.siblings().get(&dot).cloned());
             // A damaged value differs from its copies, too. It is healed.
             if !versions.iter().flatten().all(Version::is_intact) {

@@ -1,5 +1,7 @@
 //! Finds and removes the garbage of a state: tombstones, expired values and old context entries.
 
+use std::collections::BTreeSet;
+
 use dynkv_proto::{Actor, ChangeId, Lives, State, Version};
 use dynkv_vclock::Siblings;
 
@@ -53,12 +55,14 @@ pub(crate) fn garbage_in(state: &State) -> Garbage {
             None => is_kept = true,
         }
     }
+    let families = live_families(siblings);
     // Both are sorted by actor.
     let mut live = siblings.iter().map(|(dot, _)| dot.actor).peekable();
     for actor in state.context().actors() {
         while live.next_if(|live| live < actor).is_some() {}
         match ChangeId::of(actor) {
             _ if live.peek() == Some(actor) || Lives::is_entry(actor) => {}
+            _ if families.contains(&actor.family()) => {}
             Some(id) => goes_at(id.time_ms() + 1),
             None => has_untimed = true,
         }
@@ -88,6 +92,15 @@ pub(crate) fn garbage_in(state: &State) -> Garbage {
     }
 }
 
+/// The families with a live version, if the state has tallies. A family keeps all its context
+/// entries: its node uses empty tallies again, and must never count their units twice.
+fn live_families(siblings: &Siblings<Actor, Version>) -> BTreeSet<Actor> {
+    if !siblings.context().actors().any(Actor::is_tally) {
+        return BTreeSet::new();
+    }
+    siblings.iter().map(|(dot, _)| dot.actor.family()).collect()
+}
+
 /// The state without garbage: the values that are live at the cutoff, the context entries of their
 /// actors, and the ids of changes from the cutoff on, which may still be retried. `None` if nothing
 /// is left.
@@ -96,9 +109,10 @@ pub(crate) fn without_garbage(state: State, cutoff_ms: u64) -> Option<State> {
     siblings.retain(|_, version| !version.tombstone && !version.is_expired(cutoff_ms));
     // The next life of a key without a record begins at the floor, which the cutoff never exceeds.
     let keeps_lives = !siblings.is_empty() || Lives::of(siblings.context()).next() > cutoff_ms;
+    let families = live_families(&siblings);
     siblings.compact_with(|actor| match ChangeId::of(actor) {
         Some(id) => id.time_ms() >= cutoff_ms && !planted::is(Bug::YoungChangesForgotten),
-        None => keeps_lives && Lives::is_entry(actor),
+        None => keeps_lives && Lives::is_entry(actor) || families.contains(&actor.family()),
     });
     (!siblings.context().is_empty()).then(|| State::from(siblings))
 }

@@ -70,7 +70,7 @@ pub(super) fn check_not_forgotten(
     match has_read_value && !is_known && lives.begun < floor_ms() {
         _ if planted::is(Bug::EditOutlivesCollectedDelete) => Ok(()),
         true if request.has_read => Err(WriteError::Forgotten),
-        true => Err(WriteError::Unread),
+        true => Err(WriteError::Unread { is_needed: true }),
         false => Ok(()),
     }
 }
@@ -108,6 +108,7 @@ mod tests {
             now_ms: 0,
             delete_rule: DeleteRule { has_lives: true, wins: true, is_blind: false },
             has_read: true,
+            may_be_touched: false,
         };
         let mut context = read.context().clone();
         let lives = after_write(state, &context, &request, || floor_ms);

@@ -1,28 +1,26 @@
-//! Applies the changes of maps, and checks the limits of their keys.
+//! Applies the changes of maps.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dynkv_proto::{
-    Actor, ChangeId, Conflict, ELEMENTS_MAX, Element, HEADER_BYTES_MAX, Replaced, Stamp, State,
-};
-use dynkv_vclock::{CausalContext, HybridTime};
+use dynkv_proto::{Actor, ChangeId, Conflict, Delivery, Element, Field, Replaced, Stamp, State};
+use dynkv_vclock::{CausalContext, Dot, Siblings};
 use parking_lot::Mutex;
-use thiserror::Error;
 use tokio::sync::Notify;
 
 use crate::{
+    peers::clocks::ClusterTime,
     planted::{self, Bug},
     record::{Record, RecordAt, partition_of},
     replica::{
         garbage::{CUTOFF_MARGIN_MS, Garbage, garbage_in},
+        map_expiry::MapExpiry,
+        map_limits::{self, MapError, Size},
         store::{Replica, intact},
+        tallies,
         write::{WriteError, WrittenVersion},
     },
 };
-
-/// Limit for the changes that a key remembers.
-const CHANGES_MAX: usize = 5000;
 
 /// A map with this many changes to forget does not wait for the next pass of garbage collection.
 const CROWDED_MIN: usize = 128;
@@ -30,18 +28,14 @@ const CROWDED_MIN: usize = 128;
 /// Limit for the crowded maps noted. Their next change notes the others again.
 const NOTED_MAX: usize = 256;
 
-/// Limits for a restored state and its header. It must fit into a frame of 64 MiB.
-const RESTORED_BYTES_MAX: usize = 56 * 1024 * 1024;
-const RESTORED_HEADER_BYTES_MAX: usize = HEADER_BYTES_MAX / 8 * 7;
-
 /// A change to apply.
 #[derive(Clone)]
 pub(crate) struct ChangeToWrite {
     pub(crate) id: ChangeId,
     pub(crate) edit: Edit,
     pub(crate) conflict: Conflict,
-    /// A time that has certainly passed.
-    pub(crate) now_ms: u64,
+    /// `None` if this node does not know the time.
+    pub(crate) now: Option<ClusterTime>,
     /// Whether the copies of other replicas were asked for this change.
     pub(crate) has_read: bool,
 }
@@ -49,49 +43,38 @@ pub(crate) struct ChangeToWrite {
 /// What a change removes and adds.
 #[derive(Clone)]
 pub(crate) enum Edit {
-    Map {
-        covered: CausalContext<Actor>,
-        /// The fields that the change replaces; `None` for all that `covered` covers.
-        replaced: Option<Replaced>,
-        elements: Vec<Element>,
-        /// Limit for the values of all fields together.
-        bytes_max: usize,
-    },
+    Map(MapEdit),
     /// The versions of an exported key. Merges may have taken it beyond the limits of writes.
     Restore(State),
 }
 
+/// The edits of fields.
+#[derive(Clone)]
+pub(crate) struct MapEdit {
+    pub(crate) covered: CausalContext<Actor>,
+    /// The fields that the change replaces; `None` for all that `covered` covers.
+    pub(crate) replaced: Option<Replaced>,
+    pub(crate) elements: Vec<Element>,
+    pub(crate) delivery: Delivery,
+    pub(crate) expiry: MapExpiry,
+    /// Whether the client gets the new quantities, and expects an overflow to be refused.
+    pub(crate) counts: bool,
+    /// Limit for the values of all fields together.
+    pub(crate) bytes_max: usize,
+}
+
 impl Edit {
     pub(super) fn takes_space(&self) -> bool {
-        !matches!(self, Edit::Map { elements, .. } if elements.is_empty())
+        !matches!(self, Edit::Map(edit) if edit.elements.is_empty())
     }
 }
 
-/// Why this attempt has not changed the map.
-#[derive(Clone, Debug, Error)]
-pub(crate) enum MapError {
-    #[error("the key holds an ordinary value, not a map or a set: delete it, or use another key")]
-    IsValue,
-    #[error(
-        "the id of the change is too old: changes before {floor_ms} ms since 1970 may be forgotten; read the map, and use a new id if the change is missing"
-    )]
-    BelowFloor { floor_ms: u64 },
-    #[error(
-        "the map would have {0} values and increments, the limit is {ELEMENTS_MAX}: remove fields, or assign quantities in place of their increments"
-    )]
-    Elements(usize),
-    #[error(
-        "the values of the map would have {bytes} bytes, the limit is {limit}: remove fields, or raise value_bytes_max with `dyn bucket set`"
-    )]
-    Bytes { bytes: usize, limit: usize },
-    #[error(
-        "the map remembers {CHANGES_MAX} changes, which is the limit: try again in a minute; changes are forgotten only while all members are up (`dyn status`)"
-    )]
-    Changes,
-    #[error(
-        "{what} would have {bytes} bytes, the limit is {limit}: leave out some of its siblings"
-    )]
-    Restored { what: &'static str, bytes: usize, limit: usize },
+/// The numbers of a map after a change.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Counted {
+    /// The quantity of each field that the change has incremented.
+    pub(crate) quantities: Vec<(String, Option<i64>)>,
+    pub(crate) tallies: usize,
 }
 
 /// Keys of maps with many changes that a round could forget.
@@ -115,6 +98,13 @@ impl Crowded {
     }
 }
 
+/// A record that a change is being applied to.
+struct Target {
+    state: State,
+    local_actor: Option<Actor>,
+    partition: u32,
+}
+
 impl Replica {
     /// Merges a change into a record. Returns `None` in place of the record if it has the change
     /// already. Must run in the transaction that writes the record.
@@ -122,119 +112,173 @@ impl Replica {
         &self,
         at: &RecordAt,
         before: Option<Record>,
-        request: ChangeToWrite,
+        mut request: ChangeToWrite,
         stamp: Stamp,
     ) -> Result<(WrittenVersion, Option<(Garbage, Record)>), WriteError> {
-        let ChangeToWrite { mut id, edit, conflict, now_ms, has_read } = request;
         if planted::is(Bug::ElementsOfCoordinator) {
-            id = ChangeId::new(id.time_ms(), u128::from(self.env.random()) << 64);
+            request.id = ChangeId::new(request.id.time_ms(), u128::from(self.env.random()) << 64);
         }
-        let mut state = match &before {
+        let state = match &before {
             Some(record) => intact(record.decode_state()?)?,
             None => State::default(),
         };
-        let dot = id.first_dot();
-        let (change, bytes_max) = match edit {
-            Edit::Map { mut covered, replaced, elements, bytes_max } => {
-                if let Some(replaced) = replaced
-                    && !planted::is(Bug::ChangeCoversOtherFields)
-                {
-                    // Another replica may have an older element of a replaced field.
-                    if !has_read && !state.context().includes(&covered) {
-                        return Err(WriteError::Unread);
-                    }
-                    covered = replaced.within(&covered, &state);
-                }
-                (State::of_change(id, covered, &elements), Some(bytes_max))
-            }
-            Edit::Restore(state) => (state, None),
-        };
-        let is_restore = bytes_max.is_none();
-        if state.siblings().clash(change.siblings()).is_some() {
-            return Err(WriteError::IdReused);
-        }
-        // All dots: the context of an old reader can bring back some of a forgotten change.
-        let is_known = state.context().counter(&dot.actor) >= change.siblings().len().max(1) as u64;
-        // A round may have forgotten this id, and the removal of its elements with it.
-        let floor_ms = self.marks.promised(partition_of(&at.record)).floor_ms();
-        if !is_known && id.time_ms() < floor_ms && !planted::is(Bug::ChangeBelowFloor) {
-            return Err(MapError::BelowFloor { floor_ms }.into());
-        }
-        let has_value = || state.visible_at(now_ms).any(|(_, version)| !version.is_element());
-        if !is_known && !is_restore && has_value() {
-            return Err(MapError::IsValue.into());
-        }
-        if forgettable(&state, now_ms) >= CROWDED_MIN {
+        let cutoff_ms =
+            request.now.map_or(0, |now| now.earliest_ms.saturating_sub(CUTOFF_MARGIN_MS));
+        if state.context().len() >= CROWDED_MIN
+            && map_limits::forgettable(&state, cutoff_ms) >= CROWDED_MIN
+        {
             self.crowded.note(&at.record);
         }
-        let size_before = size(&state);
-        let changed = state.merge(change, conflict).changed;
-        let encoded = state.encode();
-        let fits = match bytes_max {
-            _ if is_known => Ok(()),
-            Some(bytes_max) => check_limits(&state, size_before, bytes_max),
-            None => check_restored(&encoded),
+        let local_actor = before.as_ref().and_then(|record| record.local_actor);
+        let mut target = Target { state, local_actor, partition: partition_of(&at.record) };
+        let edited = match &request.edit {
+            Edit::Map(edit) => self.edit_map(&mut target, &request, edit),
+            Edit::Restore(change) => self.restore(&mut target, &request, change),
         };
-        if let Err(full) = fits {
-            self.metrics.map_changes_refused_full.inc();
-            return Err(full.into());
-        }
+        let (dot, is_known, counted) = edited?;
         let counter =
             if is_known { &self.metrics.puts_repeated } else { &self.metrics.map_changes };
         counter.inc();
-        let record =
-            Record { local_actor: before.and_then(|record| record.local_actor), state: encoded };
-        let written = WrittenVersion {
-            state: record.state.clone(),
-            stamp,
-            dot,
-            context: CausalContext::new(),
-            time: HybridTime::MIN,
-            twins: false,
-        };
-        Ok((written, changed.then(|| (garbage_in(&state), record))))
+        let record = Record { local_actor: target.local_actor, state: target.state.encode() };
+        let changed = before.is_none_or(|before| before.state != record.state);
+        let written = WrittenVersion::without_context(record.state.clone(), stamp, dot);
+        Ok((
+            WrittenVersion { counted, ..written },
+            changed.then(|| (garbage_in(&target.state), record)),
+        ))
     }
-}
 
-/// The number of old changes that have no live element.
-fn forgettable(state: &State, now_ms: u64) -> usize {
-    let cutoff_ms = now_ms.saturating_sub(CUTOFF_MARGIN_MS);
-    let live: BTreeSet<Actor> = state.siblings().iter().map(|(dot, _)| dot.actor).collect();
-    let dead = state.context().actors().filter(|actor| !live.contains(actor));
-    dead.filter_map(ChangeId::of).filter(|id| id.time_ms() < cutoff_ms).count()
-}
-
-/// The number of elements, and the bytes of their values.
-fn size(state: &State) -> (usize, usize) {
-    let elements = state.siblings().values().filter(|version| version.is_element());
-    elements.fold((0, 0), |(count, bytes), version| (count + 1, bytes + version.value.len()))
-}
-
-/// Checks that a restored state can still be read and replicated.
-fn check_restored(encoded: &Bytes) -> Result<(), MapError> {
-    // A state begins with the length of its header.
-    let header_bytes = encoded.first_chunk().map_or(0, |len| u32::from_be_bytes(*len) as usize);
-    for (what, bytes, limit) in [
-        ("the key", encoded.len(), RESTORED_BYTES_MAX),
-        ("the names and metadata of the key", header_bytes, RESTORED_HEADER_BYTES_MAX),
-    ] {
-        if bytes > limit {
-            return Err(MapError::Restored { what, bytes, limit });
+    /// Returns the dot of the change, whether the map had it already, and the map's numbers.
+    fn edit_map(
+        &self,
+        target: &mut Target,
+        request: &ChangeToWrite,
+        edit: &MapEdit,
+    ) -> Result<(Dot<Actor>, bool, Counted), WriteError> {
+        let (id, elements) = (request.id, &edit.elements[..]);
+        let has_id = edit.delivery != Delivery::Once;
+        let is_known = has_id && self.knows(target, id, elements.len())?;
+        let state = &mut target.state;
+        if !is_known && edit.delivery == Delivery::WithIdUnlessBusy && map_limits::is_busy(state) {
+            return Err(MapError::Busy.into());
         }
+        let now = match request.now {
+            Some(now) => now,
+            None if state.has_expiry() && !elements.is_empty() => {
+                return Err(MapError::NoTime.into());
+            }
+            None => ClusterTime { earliest_ms: 0, latest_ms: 0 },
+        };
+        let replaced =
+            edit.replaced.as_ref().filter(|_| !planted::is(Bug::ChangeCoversOtherFields));
+        // Another replica may have an older element of a replaced field, or a later expiry.
+        let lacks_read = || replaced.is_some() && !state.context().includes(&edit.covered);
+        let has_expired = || state.siblings().values().any(|it| it.is_expired(now.earliest_ms));
+        if !request.has_read && (lacks_read() || has_expired()) {
+            return Err(WriteError::Unread { is_needed: false });
+        }
+        if !is_known && state.visible_at(now.earliest_ms).any(|(_, it)| !it.is_element()) {
+            return Err(MapError::IsValue.into());
+        }
+        let expires_ms = edit.expiry.apply(state, now);
+        let has_field = |name| state.siblings().values().any(|it| it.field() == Some(name));
+        let before = (Size::of(state), elements.iter().any(|it| !has_field(&it.field)));
+        let covered =
+            replaced.map_or_else(|| edit.covered.clone(), |it| it.within(&edit.covered, state));
+        let dot = if has_id {
+            let change = Siblings::from(State::of_change(id, covered, elements));
+            let change = change.map(|_, mut version| {
+                version.set_expires_ms(expires_ms);
+                version
+            });
+            merge_change(state, change.into(), request.conflict)?;
+            id.first_dot()
+        } else {
+            let actor = self.actors.choose(target.local_actor, state.context(), &edit.covered);
+            target.local_actor = Some(actor);
+            state.merge(Siblings::from_parts(covered, []).into(), request.conflict);
+            let time = self.time_after(state.latest_time());
+            let writer = tallies::Writer { actor, time, put_id: id.into(), expires_ms, now };
+            writer.add(state, elements).ok_or(WriteError::Counter)?
+        };
+        if !is_known {
+            let fits = map_limits::check(state, before, edit.bytes_max, edit.delivery);
+            fits.map_err(|full| self.refuse_full(full))?;
+        }
+        let quantities =
+            if edit.counts { quantities(state, elements, is_known)? } else { Vec::new() };
+        Ok((dot, is_known, Counted { quantities, tallies: Size::of(state).tallies }))
     }
+
+    fn restore(
+        &self,
+        target: &mut Target,
+        request: &ChangeToWrite,
+        change: &State,
+    ) -> Result<(Dot<Actor>, bool, Counted), WriteError> {
+        let is_known = self.knows(target, request.id, change.siblings().len())?;
+        merge_change(&mut target.state, change.clone(), request.conflict)?;
+        if !is_known {
+            let fits = map_limits::check_restored(&target.state.encode());
+            fits.map_err(|full| self.refuse_full(full))?;
+        }
+        Ok((request.id.first_dot(), is_known, Counted::default()))
+    }
+
+    /// Whether the record has the change `id` with so many versions. Refuses an id that a round
+    /// may have forgotten, and the removal of its elements with it.
+    fn knows(&self, target: &Target, id: ChangeId, versions: usize) -> Result<bool, MapError> {
+        // All dots: the context of an old reader can bring back some of a forgotten change.
+        let is_known =
+            target.state.context().counter(&id.first_dot().actor) >= versions.max(1) as u64;
+        let floor_ms = self.marks.promised(target.partition).floor_ms();
+        if !is_known && id.time_ms() < floor_ms && !planted::is(Bug::ChangeBelowFloor) {
+            return Err(MapError::BelowFloor { floor_ms });
+        }
+        Ok(is_known)
+    }
+
+    fn refuse_full(&self, full: MapError) -> MapError {
+        if !matches!(full, MapError::Busy) {
+            self.metrics.map_changes_refused_full.inc();
+        }
+        full
+    }
+}
+
+/// Merges a change whose client has named the dots.
+fn merge_change(state: &mut State, change: State, conflict: Conflict) -> Result<(), WriteError> {
+    if state.clash(&change).is_some() {
+        return Err(WriteError::IdReused);
+    }
+    state.merge(change, conflict);
     Ok(())
 }
 
-/// Merges can exceed the limits, so a map may always shrink.
-fn check_limits(state: &State, before: (usize, usize), limit: usize) -> Result<(), MapError> {
-    let (elements, bytes) = size(state);
-    if elements > ELEMENTS_MAX.max(before.0) {
-        Err(MapError::Elements(elements))
-    } else if bytes > limit.max(before.1) {
-        Err(MapError::Bytes { bytes, limit })
-    } else if state.context().len() > CHANGES_MAX && elements >= before.0 {
-        Err(MapError::Changes)
-    } else {
-        Ok(())
+/// The quantities of the fields that `elements` increment. Refuses a new change that takes one out
+/// of its range, or further away from it.
+fn quantities(
+    state: &State,
+    elements: &[Element],
+    is_known: bool,
+) -> Result<Vec<(String, Option<i64>)>, MapError> {
+    let added = Field::collect(elements.iter().filter(|element| element.value.is_none()));
+    if added.is_empty() {
+        return Ok(Vec::new());
     }
+    let is_added = |name: &String| added.contains_key(name);
+    let held = state.shown_at(0).into_iter().filter(|(_, it)| it.field().is_some_and(is_added));
+    let held: Vec<Element> = held.filter_map(|(_, version)| Element::of(version)).collect();
+    let mut fields = Field::collect(&held);
+    let quantity = |(name, added): (String, Field)| {
+        let field = fields.remove(&name).unwrap_or_default();
+        let direction = added.increments.unwrap_or(0).signum();
+        match (field.quantity(), field.sum()) {
+            (None, Some(sum)) if sum.signum() == direction && !is_known => {
+                Err(MapError::Overflow(name))
+            }
+            (quantity, _) => Ok((name, quantity)),
+        }
+    };
+    added.into_iter().map(quantity).collect()
 }

@@ -170,7 +170,9 @@ impl Replica {
         }
         // Usually the incoming state is the local one plus a later version. Then the merged state
         // equals the incoming one, and its bytes can be stored without encoding it again.
-        let is_incoming = *merged.context() == context && merged.siblings().len() == versions;
+        let is_incoming = *merged.context() == context
+            && merged.siblings().len() == versions
+            && !merged.can_change_versions();
         let state = if is_incoming { incoming.bytes } else { merged.encode() };
         Ok(Some((Record { local_actor: before.local_actor, state }, garbage_in(&merged))))
     }

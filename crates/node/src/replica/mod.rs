@@ -13,12 +13,16 @@ pub(crate) mod hints;
 mod list;
 mod lives;
 mod map;
+mod map_expiry;
+mod map_limits;
 pub(crate) mod marks;
 mod merge;
 pub(crate) mod put_ids;
 pub(crate) mod repair;
 mod retries;
 mod store;
+mod tallies;
+mod touch;
 pub(crate) mod trees;
 mod write;
 mod write_copy;
@@ -27,7 +31,10 @@ mod writer_context;
 pub(crate) use self::{
     list::Page,
     lives::DeleteRule,
-    map::{ChangeToWrite, Edit, MapError},
+    map::{ChangeToWrite, Counted, Edit, MapEdit},
+    map_expiry::MapExpiry,
+    map_limits::{MapError, TALLIES_MAX},
     store::Replica,
+    touch::TouchToWrite,
     write::{ToWrite, VersionToWrite, WriteError, WrittenVersion},
 };

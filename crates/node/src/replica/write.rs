@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dynkv_proto::{
     Actor, Conflict, ContextToken, Digest, Lives, PutId, Stamp, State, Version, tag_of,
 };
-use dynkv_vclock::{CausalContext, Dot, HybridTime, Siblings};
+use dynkv_vclock::{CausalContext, Dot, HybridTime};
 use thiserror::Error;
 use tokio::{sync::oneshot, time::Instant};
 
@@ -18,9 +18,11 @@ use crate::{
         garbage::{Garbage, garbage_in},
         hints::HintError,
         lives::{self, DeleteRule},
-        map::{ChangeToWrite, Edit, MapError},
+        map::{ChangeToWrite, Counted},
+        map_limits::MapError,
         put_ids::{Attempt, Superseded},
         store::{Replica, damaged_value},
+        touch::TouchToWrite,
         write_copy::StoredChange,
         writer_context::{bounded, replaced_in},
     },
@@ -65,26 +67,27 @@ pub(crate) struct VersionToWrite {
     pub(crate) delete_rule: DeleteRule,
     /// Whether the copies of other replicas were merged for this write.
     pub(crate) has_read: bool,
+    /// Whether another replica may have prolonged the versions that have expired here.
+    pub(crate) may_be_touched: bool,
 }
 
 /// What a client writes.
+#[derive(Clone)]
 pub(crate) enum ToWrite {
     Version(VersionToWrite),
     Change(ChangeToWrite),
+    Touch(TouchToWrite),
 }
 
 impl ToWrite {
-    /// The same write for a second try, if the first one can end with [`WriteError::Unread`].
-    pub(crate) fn after_read(&self) -> Option<ToWrite> {
-        match self {
-            ToWrite::Version(version) if version.delete_rule.wins => {
-                Some(ToWrite::Version(VersionToWrite { has_read: true, ..version.clone() }))
-            }
-            ToWrite::Change(
-                change @ ChangeToWrite { edit: Edit::Map { replaced: Some(_), .. }, .. },
-            ) => Some(ToWrite::Change(ChangeToWrite { has_read: true, ..change.clone() })),
-            _ => None,
+    /// Notes that the copies of other replicas were asked: see [`WriteError::Unread`].
+    pub(crate) fn after_read(mut self) -> ToWrite {
+        match &mut self {
+            ToWrite::Version(VersionToWrite { has_read, .. })
+            | ToWrite::Change(ChangeToWrite { has_read, .. }) => *has_read = true,
+            ToWrite::Touch(_) => {}
         }
+        self
     }
 }
 
@@ -101,6 +104,16 @@ pub(crate) struct WrittenVersion {
     pub(crate) time: HybridTime,
     /// Whether earlier attempts may have written it more than once.
     pub(crate) twins: bool,
+    /// What the writer of a map learns.
+    pub(crate) counted: Counted,
+}
+
+impl WrittenVersion {
+    /// The result of a write that gives its client no context.
+    pub(super) fn without_context(state: Bytes, stamp: Stamp, dot: Dot<Actor>) -> WrittenVersion {
+        let (context, time, counted) = (CausalContext::new(), HybridTime::MIN, Counted::default());
+        WrittenVersion { state, stamp, dot, context, time, twins: false, counted }
+    }
 }
 
 /// Why no version was written.
@@ -129,8 +142,12 @@ pub(crate) enum WriteError {
         /// Whether an earlier attempt was applied, of which nothing is left.
         was_applied: bool,
     },
-    #[error("this node lacks what the writer has read: try again")]
-    Unread,
+    /// The coordinator asks other replicas for their copies, and tries again.
+    #[error("this node lacks what other replicas may have: try again")]
+    Unread {
+        /// Whether the write fails if they do not answer.
+        is_needed: bool,
+    },
     #[error(
         "the key may have been deleted since it was read, because the replicas know nothing of that read: get the key again"
     )]
@@ -184,6 +201,7 @@ impl Replica {
         let (put_id, takes_space) = match &request {
             ToWrite::Version(version) => (Some(version.put_id), !version.tombstone),
             ToWrite::Change(change) => (None, change.edit.takes_space()),
+            ToWrite::Touch(_) => (None, false),
         };
         if takes_space {
             self.storage.check_space(Purpose::NewValue)?;
@@ -248,12 +266,14 @@ impl Replica {
         let stamp =
             Stamp(self.configurations.serving_writes(partition), self.marks.durable(partition));
         let (ToWrite::Version(VersionToWrite { conflict, .. })
-        | ToWrite::Change(ChangeToWrite { conflict, .. })) = request;
+        | ToWrite::Change(ChangeToWrite { conflict, .. })
+        | ToWrite::Touch(TouchToWrite { conflict, .. })) = request;
         let found = self.find(tx, &at.record, place, conflict)?;
         let before = found.record.clone();
         let (version, record) = match request {
             ToWrite::Version(version) => self.add_version(partition, before, version, stamp)?,
             ToWrite::Change(change) => self.add_change(at, before, change, stamp)?,
+            ToWrite::Touch(touch) => touch.apply(before, stamp)?,
         };
         // An earlier attempt may have left its version in the hint for another home replica. The
         // version is copied into the first one's hint, because this node acknowledges for that
@@ -332,7 +352,15 @@ impl Replica {
                 .get(&dot)
                 .map_or(token.time, |version| version.time.max(token.time));
             return Ok((
-                WrittenVersion { state: record.state, stamp, dot, context, time, twins },
+                WrittenVersion {
+                    state: record.state,
+                    stamp,
+                    dot,
+                    context,
+                    time,
+                    twins,
+                    counted: Counted::default(),
+                },
                 None,
             ));
         }
@@ -351,7 +379,17 @@ impl Replica {
             // The writer has seen all values, so it replaces tombstones and duplicates as well.
             token.context.merge(state.context());
         }
-        if !request.tombstone && state.siblings().values().any(Version::is_element) {
+        // The writer's own read has shown the expired versions that it covers.
+        let expired = || state.siblings().iter().filter(|(_, it)| it.is_expired(now_ms));
+        if request.may_be_touched
+            && !request.has_read
+            && expired().any(|(dot, _)| !token.context.contains(dot))
+        {
+            return Err(WriteError::Unread { is_needed: false });
+        }
+        let is_live_element =
+            |version: &Version| version.is_element() && !version.is_expired(now_ms);
+        if !request.tombstone && state.siblings().values().any(is_live_element) {
             return Err(WriteError::IsMap);
         }
         not_forgotten?;
@@ -367,11 +405,7 @@ impl Replica {
         }
         let time = self.time_after(latest_known(token.time, &state));
         // Expired values do not count towards the limits. Their dots stay in the context.
-        if state.has_expiry() {
-            let mut siblings: Siblings<Actor, Version> = state.into();
-            siblings.retain(|_, version| !version.is_expired(now_ms));
-            state = siblings.into();
-        }
+        state.drop_expired(now_ms);
         let entries_max =
             if request.tombstone { DELETE_CONTEXT_ENTRIES_MAX } else { CONTEXT_ENTRIES_MAX };
         self.check_limits(&state, &token.context, conflict, request.siblings_max, entries_max)?;
@@ -397,8 +431,15 @@ impl Replica {
         self.metrics.versions_written.inc();
         let record = Record { local_actor: Some(actor), state: encoded.clone() };
         let context = context_for_client(written.context, &state);
-        let result =
-            WrittenVersion { state: encoded, stamp, dot: written.dot, context, time, twins };
+        let result = WrittenVersion {
+            state: encoded,
+            stamp,
+            dot: written.dot,
+            context,
+            time,
+            twins,
+            counted: Counted::default(),
+        };
         Ok((result, Some((garbage_in(&state), record))))
     }
 
@@ -440,7 +481,7 @@ impl Replica {
     }
 
     /// A timestamp later than `past`.
-    fn time_after(&self, past: HybridTime) -> HybridTime {
+    pub(super) fn time_after(&self, past: HybridTime) -> HybridTime {
         let wall_ms = self.env.wall_ms();
         let mut clock = self.clock.lock();
         if clock.observe(past, wall_ms, CLOCK_ERROR_MS_MAX).is_err() {

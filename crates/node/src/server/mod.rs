@@ -93,6 +93,8 @@ impl Handler for Server {
             kinds::PUT_WITH => self.coordinate::<PutWith>(peer, frame, responder),
             kinds::CHANGE_MAP => self.coordinate::<ChangeMap>(peer, frame, responder),
             kinds::RESTORE => self.coordinate::<dynkv_proto::Restore>(peer, frame, responder),
+            kinds::EDIT_MAP => self.coordinate::<dynkv_proto::EditMap>(peer, frame, responder),
+            kinds::TOUCH => self.coordinate::<dynkv_proto::Touch>(peer, frame, responder),
             kinds::CLOCK => inline(frame, responder, |Clock { partition }| {
                 Ok(bare(self.coordinator.clock(partition)))
             }),

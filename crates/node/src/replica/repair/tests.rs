@@ -136,6 +136,7 @@ fn write_version(
         now_ms: 0,
         delete_rule: Default::default(),
         has_read: false,
+        may_be_touched: false,
     };
     let mut pending = replica
         .write_version(

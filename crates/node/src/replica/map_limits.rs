@@ -1,0 +1,154 @@
+//! The limits of a map, and the reasons for which a change is refused.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use dynkv_proto::{Actor, ChangeId, Delivery, ELEMENTS_MAX, HEADER_BYTES_MAX, State};
+use thiserror::Error;
+
+/// Limit for the changes that a key remembers.
+const CHANGES_MAX: usize = 5000;
+
+/// A map is *busy* from this many ids on that only cost: those without an element, and those of
+/// increments.
+const BUSY_MIN: usize = 48;
+
+/// Limit for the tallies of a map. Its header then has about half a megabyte.
+pub(crate) const TALLIES_MAX: usize = 4096;
+
+/// Limits for a restored state and its header. It must fit into a frame of 64 MiB.
+const RESTORED_BYTES_MAX: usize = 56 * 1024 * 1024;
+const RESTORED_HEADER_BYTES_MAX: usize = HEADER_BYTES_MAX / 8 * 7;
+
+/// Why this attempt has not changed the map.
+#[derive(Clone, Debug, Error)]
+pub(crate) enum MapError {
+    #[error("the key holds an ordinary value, not a map or a set: delete it, or use another key")]
+    IsValue,
+    #[error(
+        "the id of the change is too old: changes before {floor_ms} ms since 1970 may be forgotten; read the map, and use a new id if the change is missing"
+    )]
+    BelowFloor { floor_ms: u64 },
+    #[error(
+        "the map would have {0} values and increments, the limit is {ELEMENTS_MAX}: remove fields, or assign quantities in place of their increments"
+    )]
+    Elements(usize),
+    #[error(
+        "the map would have {0} fields or values, the limit is {ELEMENTS_MAX}: remove fields, or use several keys"
+    )]
+    Fields(usize),
+    #[error(
+        "the map would have {0} tallies, the limit is {TALLIES_MAX}: read it, and assign each field its quantity"
+    )]
+    Tallies(usize),
+    #[error(
+        "the values of the map would have {bytes} bytes, the limit is {limit}: remove fields, or raise value_bytes_max with `dyn bucket set`"
+    )]
+    Bytes { bytes: usize, limit: usize },
+    #[error(
+        "the map remembers {CHANGES_MAX} changes, which is the limit: send the change without an id of your own, or try again in a minute; changes are forgotten only while all members are up (`dyn status`)"
+    )]
+    Changes,
+    #[error("the map remembers many changes already: send this one without an id")]
+    Busy,
+    #[error("the quantity of the field {0:?} would not fit into 64 bits: assign or remove it")]
+    Overflow(String),
+    #[error(
+        "it has not heard the clock of another machine yet, so it cannot tell when this map expires: try again, or see `dyn status`"
+    )]
+    NoTime,
+    #[error(
+        "{what} would have {bytes} bytes, the limit is {limit}: leave out some of its siblings"
+    )]
+    Restored { what: &'static str, bytes: usize, limit: usize },
+}
+
+/// What the limits count.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Size {
+    values: usize,
+    /// Increments that are no tallies.
+    increments: usize,
+    pub(super) tallies: usize,
+    /// The bytes of all elements but tallies.
+    bytes: usize,
+}
+
+impl Size {
+    pub(super) fn of(state: &State) -> Size {
+        let mut size = Size::default();
+        for (dot, version) in state.siblings().iter().filter(|(_, it)| it.is_element()) {
+            if dot.actor.is_tally() {
+                size.tallies += 1;
+                continue;
+            }
+            *(if version.is_increment() { &mut size.increments } else { &mut size.values }) += 1;
+            size.bytes += version.value.len();
+        }
+        size
+    }
+
+    fn elements(self) -> usize {
+        self.values + self.increments
+    }
+}
+
+/// Whether further ids would make each change of the map noticeably slower.
+pub(super) fn is_busy(state: &State) -> bool {
+    let ids = state.context().actors().filter_map(ChangeId::of).count();
+    let values = state.siblings().iter().filter(|(_, version)| !version.is_increment());
+    let of_values = values.filter_map(|(dot, _)| ChangeId::of(&dot.actor));
+    ids >= BUSY_MIN && ids - of_values.collect::<BTreeSet<_>>().len() >= BUSY_MIN
+}
+
+/// The number of changes before `cutoff_ms` that have no live element.
+pub(super) fn forgettable(state: &State, cutoff_ms: u64) -> usize {
+    let live: BTreeSet<Actor> = state.siblings().iter().map(|(dot, _)| dot.actor).collect();
+    let dead = state.context().actors().filter(|actor| !live.contains(actor));
+    dead.filter_map(ChangeId::of).filter(|id| id.time_ms() < cutoff_ms).count()
+}
+
+/// Checks the state after a change. Merges can exceed the limits, so a map may always shrink.
+pub(super) fn check(
+    state: &State,
+    (before, adds_field): (Size, bool),
+    limit: usize,
+    delivery: Delivery,
+) -> Result<(), MapError> {
+    let size = Size::of(state);
+    let fields = || state.siblings().values().filter_map(|it| it.field()).collect::<BTreeSet<_>>();
+    let has_id = delivery != Delivery::Once;
+    let full = if size.bytes > limit.max(before.bytes) {
+        MapError::Bytes { bytes: size.bytes, limit }
+    } else if has_id && size.elements() > ELEMENTS_MAX.max(before.elements()) {
+        MapError::Elements(size.elements())
+    } else if has_id && state.context().len() > CHANGES_MAX && size.elements() >= before.elements()
+    {
+        MapError::Changes
+    } else if size.values > ELEMENTS_MAX.max(before.values) {
+        MapError::Fields(size.values)
+    } else if adds_field && state.siblings().len() > ELEMENTS_MAX && fields().len() > ELEMENTS_MAX {
+        MapError::Fields(fields().len())
+    } else if size.tallies > TALLIES_MAX.max(before.tallies) {
+        MapError::Tallies(size.tallies)
+    } else {
+        return Ok(());
+    };
+    // Without an id, the change may fit.
+    Err(if delivery == Delivery::WithIdUnlessBusy { MapError::Busy } else { full })
+}
+
+/// Checks that a restored state can still be read and replicated.
+pub(super) fn check_restored(encoded: &Bytes) -> Result<(), MapError> {
+    // A state begins with the length of its header.
+    let header_bytes = encoded.first_chunk().map_or(0, |len| u32::from_be_bytes(*len) as usize);
+    for (what, bytes, limit) in [
+        ("the key", encoded.len(), RESTORED_BYTES_MAX),
+        ("the names and metadata of the key", header_bytes, RESTORED_HEADER_BYTES_MAX),
+    ] {
+        if bytes > limit {
+            return Err(MapError::Restored { what, bytes, limit });
+        }
+    }
+    Ok(())
+}

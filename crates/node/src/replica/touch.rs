@@ -1,0 +1,44 @@
+//! Prolongs the versions of a key. A touch writes no dot, so it adds and replaces nothing.
+
+use dynkv_proto::{Actor, Conflict, Stamp, State};
+use dynkv_vclock::Dot;
+
+use crate::{
+    record::Record,
+    replica::{
+        garbage::{Garbage, garbage_in},
+        store::intact,
+        write::{WriteError, WrittenVersion},
+    },
+};
+
+/// A touch to apply.
+#[derive(Clone, Copy)]
+pub(crate) struct TouchToWrite {
+    pub(crate) until_ms: u64,
+    pub(crate) conflict: Conflict,
+    /// A time that has certainly passed.
+    pub(crate) now_ms: u64,
+}
+
+impl TouchToWrite {
+    /// Returns `None` in place of the record if no expiry was raised.
+    pub(super) fn apply(
+        self,
+        before: Option<Record>,
+        stamp: Stamp,
+    ) -> Result<(WrittenVersion, Option<(Garbage, Record)>), WriteError> {
+        let mut state = match &before {
+            Some(record) => intact(record.decode_state()?)?,
+            None => State::default(),
+        };
+        let changed = state.touch(self.now_ms, self.until_ms, false);
+        // Replicas acknowledge the state by one of its dots.
+        let dot = state.visible_at(self.now_ms).next().map(|(dot, _)| *dot);
+        let dot = dot.unwrap_or(Dot::new(Actor::default(), 0));
+        let record =
+            Record { local_actor: before.and_then(|it| it.local_actor), state: state.encode() };
+        let written = WrittenVersion::without_context(record.state.clone(), stamp, dot);
+        Ok((written, changed.then(|| (garbage_in(&state), record))))
+    }
+}

@@ -1,0 +1,90 @@
+//! The messages of [`Feature::Counters`](crate::Feature::Counters): touches, and changes of maps
+//! with a lifetime or without an id.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{ChangeMap, FullGetReply, Get, Lifetime, PutReply, array::message};
+
+/// The field of a key that is just one counter.
+pub const COUNTER_FIELD: &str = "value";
+
+/// How a change makes sure that it takes effect once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Delivery {
+    /// The map remembers the id, so the change can be sent again.
+    #[serde(rename = "i")]
+    WithId,
+    /// Like `WithId`, but a map that remembers many ids answers
+    /// [`FailureCode::MapBusy`](crate::FailureCode::MapBusy).
+    #[serde(rename = "b")]
+    WithIdUnlessBusy,
+    /// The coordinator names the dots. The change must not be sent again if it may have arrived.
+    #[serde(rename = "o")]
+    Once,
+}
+
+message! {
+    /// A [`ChangeMap`] with further options. Body: that of `ChangeMap`.
+    #[non_exhaustive]
+    EDIT_MAP, EditMap => EditMapReply {
+        /// The change. Its `covered` is the whole context of the read.
+        change: ChangeMap,
+        /// Whether the map remembers the id of the change.
+        delivery: Delivery,
+        /// How long the map lives.
+        lifetime: Lifetime,
+        /// Whether the lifetime counts from the first change, and not from the latest.
+        is_window: bool,
+    }
+}
+
+impl EditMap {
+    /// Creates the request with the options that a [`ChangeMap`] stands for.
+    pub fn new(change: ChangeMap) -> EditMap {
+        EditMap {
+            change,
+            delivery: Delivery::WithId,
+            lifetime: Lifetime::OfBucket,
+            is_window: false,
+        }
+    }
+}
+
+message! {
+    /// The change is done.
+    #[non_exhaustive]
+    EDIT_MAP_REPLY, EditMapReply {
+        /// The acknowledgements.
+        put: PutReply,
+        /// The quantity of each incremented field at the coordinator, if it has one.
+        quantities: Vec<(String, Option<i64>)>,
+    }
+}
+
+impl EditMapReply {
+    /// Creates the reply.
+    pub fn new(put: PutReply, quantities: Vec<(String, Option<i64>)>) -> EditMapReply {
+        EditMapReply { put, quantities }
+    }
+}
+
+message! {
+    /// A [`Get`] that also prolongs the versions that expire.
+    #[non_exhaustive]
+    TOUCH, Touch => FullGetReply {
+        /// The read.
+        get: Get,
+        /// How long the versions live at least.
+        lifetime: Lifetime,
+        /// See [`Put::w`](crate::Put::w).
+        w: Option<u8>,
+    }
+}
+
+impl Touch {
+    /// Creates the request, with the bucket's `w`.
+    pub fn new(get: Get, lifetime: Lifetime) -> Touch {
+        Touch { get, lifetime, w: None }
+    }
+}
