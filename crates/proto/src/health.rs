@@ -23,6 +23,8 @@ pub enum WarningKind {
     ClocksWereAhead,
     /// The journals of its store stay beyond their limit.
     Journals,
+    /// A map has many tallies.
+    Tallies,
     /// Any other subject, including those of newer versions.
     #[serde(other)]
     Other,
