@@ -1,4 +1,4 @@
-//! Finds keys with garbage in the digest index, without reading records.
+//! Finds keys with garbage in the digest index, and reads hardly any records.
 
 use std::sync::Arc;
 
@@ -11,13 +11,13 @@ use crate::{
     core::Core,
     env::CLOCK_ERROR_MS_MAX,
     planted::{self, Bug},
-    record::parse_record_key,
+    record::{Record, parse_record_key},
     replica::{
         Replica,
         garbage::{CUTOFF_MARGIN_MS, Garbage},
         trees::index::{self, Indexed},
     },
-    storage::StorageError,
+    storage::{Space, StorageError},
 };
 
 /// Index entries read at once.
@@ -63,13 +63,19 @@ impl Walk {
         view: &View,
     ) -> Result<(Vec<GcKey>, bool), StorageError> {
         let (first, last) = (TreePosition(self.next), TreePosition(self.last));
-        let read = move |replica: &Arc<Replica>| index::page(&*replica.storage, first, last, PAGE);
+        let read = move |replica: &Arc<Replica>| {
+            let (mut page, complete) = index::page(&*replica.storage, first, last, PAGE)?;
+            for entry in page.iter_mut().filter(|entry| is_deleted_map(replica, entry)) {
+                // It waits for the grace period, because imports rely on its tombstone.
+                let garbage = &mut entry.summary.garbage;
+                (garbage.first_cutoff_ms, garbage.last_cutoff_ms) = (0, 0);
+            }
+            Ok::<_, StorageError>((page, complete))
+        };
         let (page, complete) = core.read_apart(Work::GarbageCollection, read).await??;
         let (now_ms, cutoff_ms) = (core.env.wall_ms(), expected_cutoff_ms(core));
-        let has_expired = |entry: &&Indexed| {
-            let garbage = entry.summary.garbage;
-            (1..=cutoff_ms).contains(&garbage.last_cutoff_ms) && !is_deleted_map(garbage)
-        };
+        let has_expired =
+            |entry: &&Indexed| (1..=cutoff_ms).contains(&entry.summary.garbage.last_cutoff_ms);
         self.is_backlog = page.iter().filter(has_expired).count() > page.len() / BACKLOG_FRACTION;
         let (mut keys, mut bytes) = (Vec::new(), 0);
         let mut more = !complete;
@@ -80,8 +86,7 @@ impl Walk {
             }
             self.next = place.0.saturating_add(1);
             // Most records have no garbage, and their keys need not be parsed.
-            let is_cut_off = (1..=cutoff_ms).contains(&summary.garbage.first_cutoff_ms)
-                && !is_deleted_map(summary.garbage);
+            let is_cut_off = (1..=cutoff_ms).contains(&summary.garbage.first_cutoff_ms);
             if summary.garbage.since_ms == 0 && !is_cut_off {
                 continue;
             }
@@ -95,12 +100,16 @@ impl Walk {
     }
 }
 
-/// Whether the latest version is a tombstone, and all else is ids of earlier changes. Such a key
-/// waits for the grace period like any deleted one, because imports rely on the tombstone.
-///
-/// The index does not name the kinds of versions, but a value expires after it was written.
-fn is_deleted_map(garbage: Garbage) -> bool {
-    garbage.since_ms > 0 && (1..=garbage.since_ms + 1).contains(&garbage.last_cutoff_ms)
+/// Whether a record has only tombstones, and ids of changes.
+fn is_deleted_map(replica: &Replica, entry: &Indexed) -> bool {
+    // The ids are older than the delete. Few other records pass this test, so few are read.
+    let Garbage { since_ms, last_cutoff_ms, .. } = entry.summary.garbage;
+    if since_ms == 0 || !(1..=since_ms + CLOCK_ERROR_MS_MAX).contains(&last_cutoff_ms) {
+        return false;
+    }
+    let stored = replica.storage.get(Space::Records, &entry.record).ok().flatten();
+    let state = stored.and_then(|bytes| Record::decode(bytes).ok()?.decode_state().ok());
+    state.is_some_and(|state| state.siblings().values().all(|version| version.tombstone))
 }
 
 /// The cutoff that a round would have if no clock is behind. It only chooses the keys.

@@ -119,7 +119,7 @@ fn copy_keeps_properties_or_says_why_not() {
 
 /// Waits until garbage collection has removed every trace of a key.
 fn wait_until_forgotten(fleet: &Fleet, key: &str) {
-    runtime().block_on(eventually("no node has the key", async || {
+    runtime().block_on(eventually(&format!("no node has {key}"), async || {
         let place = report(fleet, &format!("ring locate {key} --versions"));
         let mut nodes = place["nodes"].as_array().unwrap().iter();
         nodes.all(|node| node["states"] == json!([])).then_some(())
