@@ -131,6 +131,7 @@ impl Write {
         }
         let deadline = Instant::now() + self.options.timeout.unwrap_or(client.options().timeout);
         let left = || Some(deadline.saturating_duration_since(Instant::now()));
+        let mut is_second = false;
         loop {
             let reading = ReadOptions { timeout: left(), ..ReadOptions::default() };
             let current =
@@ -143,6 +144,12 @@ impl Write {
                 }
                 // The key has changed since the read. `If-Match: *` may hold all the same.
                 Err(error) if self.is_unmet(&error) && Instant::now() < deadline => {}
+                // Garbage collection has removed what the gateway has just read.
+                Err(Error::NotDone { code: FailureCode::Context, .. })
+                    if !names_values && Instant::now() < deadline && !is_second =>
+                {
+                    is_second = true
+                }
                 sent => return self.ended(sent, plan, (!names_values).then_some(&current)),
             }
         }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use dynkv_net::{PeerName, Right, Role};
 use dynkv_proto::{
-    ChangeId, ChangeMap, Failure, FailureCode, Frame, Hops, InspectKey, Lifetime, List, ListAll,
-    Message, PutWith, WatchPoll, WatchStart, kinds,
+    ChangeId, ChangeMap, EditMap, Failure, FailureCode, Frame, Hops, InspectKey, Lifetime, List,
+    ListAll, Message, PutWith, Touch, WatchPoll, WatchStart, kinds,
 };
 use dynkv_tests::{
     cluster::{CLUSTER, Cluster, client_name, id},
@@ -17,7 +17,7 @@ const BUCKET: &str = "b";
 const RIGHTS: [(Right<'static>, &str); 6] = [
     (Right::Connect, "VIEW STATUS CLOCK"),
     (Right::Read(BUCKET), "GET LIST LIST_ALL INSPECT_KEY WATCH_START WATCH_POLL"),
-    (Right::Write(BUCKET), "PUT PUT_WITH CHANGE_MAP"),
+    (Right::Write(BUCKET), "PUT PUT_WITH CHANGE_MAP EDIT_MAP TOUCH"),
     (
         Right::Inspect,
         "METRICS HEALTH HINTS TREES DIFF REPAIR_STATUS VERIFY_STATUS TRANSFERS PROGRESS \
@@ -26,7 +26,7 @@ const RIGHTS: [(Right<'static>, &str); 6] = [
     (
         Right::Administer,
         "PROPOSE CREATE DRAIN_HINTS REPAIR STOP_REPAIR VERIFY STOP_VERIFY LIMIT_TRANSFERS \
-         SET_BACKGROUND_SHARE FREEZE CREATE_SNAPSHOT",
+         SET_BACKGROUND_SHARE FREEZE CREATE_SNAPSHOT RESTORE",
     ),
     (
         Right::Replicate,
@@ -65,6 +65,18 @@ fn request(kind: u16) -> Frame {
         timeout_ms,
         hops,
     };
+    let change = ChangeMap {
+        bucket: BUCKET.into(),
+        key: "m".into(),
+        id: ChangeId::new(0, 0),
+        covered: "".into(),
+        elements: Vec::new(),
+        w: None,
+        dw: None,
+        pw: None,
+        timeout_ms,
+        hops,
+    };
     match kind {
         kinds::GET => frame(get(BUCKET, "k")),
         kinds::LIST => frame(list),
@@ -86,18 +98,9 @@ fn request(kind: u16) -> Frame {
             lifetime: Lifetime::OfBucket,
             if_tag: None,
         }),
-        kinds::CHANGE_MAP => frame(ChangeMap {
-            bucket,
-            key: "m".into(),
-            id: ChangeId::new(0, 0),
-            covered: "".into(),
-            elements: Vec::new(),
-            w: None,
-            dw: None,
-            pw: None,
-            timeout_ms,
-            hops,
-        }),
+        kinds::CHANGE_MAP => frame(change),
+        kinds::EDIT_MAP => frame(EditMap::new(change)),
+        kinds::TOUCH => frame(Touch::new(get(BUCKET, "k"), Lifetime::ForMs(1))),
         _ => Frame { kind, header: Bytes::from_static(b"\xff"), body: Bytes::new() },
     }
 }

@@ -128,14 +128,14 @@ enums! {
     Conflict { Siblings Lww }
     FailureCode { Invalid TooLarge Context SiblingLimit Forbidden NotServing NotHome Stale Quorum
         Timeout Overloaded Storage UnknownKind NoAnswer HintsFull Behind HistoryMoved Founded
-        Condition ChangeTime MapFull }
+        Condition ChangeTime MapFull MapBusy Overflow }
     Outcome { NotDone Unknown }
     PutOutcome { Applied AppliedPerhapsTwice NotApplied Unknown }
     Relation { MissingHere MissingThere OlderHere OlderThere Concurrent DamagedHere DamagedThere }
     RunState { Running Done Stopped Failed }
     TransferState { Receiving Received Serving HandingOver }
     VerifyPhase { Records Index Hints Healing }
-    WarningKind { Certificate Ca Clock HotKey Siblings Other ClocksWereAhead }
+    WarningKind { Certificate Ca Clock HotKey Siblings Other ClocksWereAhead Journals Tallies }
 }
 
 structs! {
@@ -337,6 +337,20 @@ fn messages_keep_their_numbers_and_bytes() {
     let mut clock = FullClockReply::new(1);
     (clock.passed_ms, clock.is_for_all) = (Some(2), true);
     message(&mut pins, "FullClockReply", clock);
+    let source = &mut Source::default();
+    let mut edit = EditMap::new(Sample::sample(source));
+    (edit.lifetime, edit.is_window) = (Lifetime::ForMs(1), true);
+    message(&mut pins, "EditMap", edit);
+    part(&mut pins, "deliveries", [Delivery::WithId, Delivery::WithIdUnlessBusy, Delivery::Once]);
+    let quantities = vec![("f".into(), Some(-1))];
+    message(&mut pins, "EditMapReply", EditMapReply::new(Sample::sample(source), quantities));
+    message(&mut pins, "Restore", Restore::new(Sample::sample(source)));
+    let mut touch = Touch::new(Sample::sample(source), Lifetime::ForMs(1));
+    touch.w = Some(2);
+    message(&mut pins, "Touch", touch);
+    let dot = dynkv_vclock::Dot::new(Actor(1, 2).tally(3), TALLY_START + 1);
+    let tally = element(None).to_tally(&dot, HybridTime::from_u64(4));
+    part(&mut pins, "tally", VersionHeader::new(&dot, &tally));
     part(&mut pins, "BucketDeleteWins", BucketDeleteWins::new("b", true));
     let token = ContextToken::blind(dynkv_ring::Position(0));
     let read = MapRead { token, live: vec![(Actor(1, 2), 3, "f".into())] };
