@@ -95,3 +95,6 @@ impl Writer {
         amount.checked_add(increment.amount).filter(|_| (amount < 0) == (increment.amount < 0))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,170 @@
+use std::collections::BTreeSet;
+
+use dynkv_proto::{Conflict, ContextToken, Field, MapRead, tag_of};
+use dynkv_ring::Position;
+use proptest::prelude::*;
+
+use super::*;
+use crate::{
+    record::Record,
+    replica::{garbage::record_without_garbage, map_expiry::MapExpiry},
+};
+
+const FIELDS: [&str; 2] = ["x", "y"];
+
+fn at(ms: u64) -> ClusterTime {
+    ClusterTime { earliest_ms: ms, latest_ms: ms }
+}
+
+fn add(state: &mut State, actor: Actor, (field, amount): (&str, i64), expiry: (MapExpiry, u64)) {
+    let now = at(expiry.1);
+    let expires_ms = expiry.0.apply(state, now);
+    let writer = Writer { actor, time: HybridTime::MIN, put_id: PutId(0), expires_ms, now };
+    writer.add(state, &[Element { field: field.into(), value: None, amount }]).unwrap();
+}
+
+fn remove(state: &mut State, read: &State, field: &str, as_released: bool) {
+    let live =
+        read.visible().map(|(dot, it)| (dot.actor, dot.counter, it.field().unwrap().clone()));
+    let token = ContextToken::new(Position(0), read.context().clone(), HybridTime::MIN, None);
+    let read = MapRead { token, live: live.collect() };
+    let covered = match as_released {
+        true => read.covering(|name| name == field).context,
+        false => read.replacing(&[field.into()].into()).within(&read.token.context, state),
+    };
+    state.merge(Siblings::from_parts(covered, []).into(), Conflict::Siblings);
+}
+
+fn merged<'a>(states: impl IntoIterator<Item = &'a State>) -> State {
+    let mut all = State::default();
+    for state in states {
+        all.merge(state.clone(), Conflict::Siblings);
+    }
+    all
+}
+
+fn sum(state: &State, field: &str, now_ms: u64) -> i128 {
+    let elements: Vec<_> = state.visible_at(now_ms).filter_map(|(_, it)| Element::of(it)).collect();
+    Field::collect(&elements).get(field).and_then(Field::sum).unwrap_or(0)
+}
+
+/// A state, and the numbers of the additions that it has heard of.
+#[derive(Clone, Default)]
+struct Heard(State, BTreeSet<usize>);
+
+proptest! {
+    /// Removals and deletes use any earlier read. Nodes restart, and rounds collect garbage.
+    #[test]
+    fn quantities_are_what_was_added_and_not_read_by_a_removal(
+        steps in prop::collection::vec((0..12_u8, 0..3_usize, 0..2_usize, any::<usize>()), 0..80),
+    ) {
+        let (mut copies, mut reads) = (<[Heard; 3]>::default(), vec![Heard::default()]);
+        let mut actors = [0, 1, 2].map(|node| Actor(node, 0));
+        let (mut added, mut removed) = (Vec::new(), BTreeSet::new());
+        for (step, (kind, node, field, pick)) in (1..).zip(steps) {
+            let (field, read) = (FIELDS[field], reads[pick % reads.len()].clone());
+            let Heard(state, heard) = &mut copies[node];
+            match kind {
+                0..4 => {
+                    let amount = [1, 2, 700, -1, -5][pick % 5];
+                    add(state, actors[node], (field, amount), (MapExpiry::Kept, 0));
+                    heard.insert(added.len());
+                    added.push((field, amount));
+                }
+                4 | 5 => reads.push(copies[node].clone()),
+                6 => {
+                    remove(state, &read.0, field, pick % 2 == 0);
+                    removed.extend(read.1.into_iter().filter(|number| added[*number].0 == field));
+                }
+                7 => {
+                    let empty = Element { field: String::new(), value: None, amount: 0 };
+                    let mut tombstone = empty.to_version(HybridTime::MIN, PutId(0));
+                    (tombstone.tombstone, tombstone.meta) = (true, BTreeMap::new());
+                    let actor = Actor(9, step);
+                    state.put(actor, read.0.context(), tombstone, Conflict::Siblings).unwrap();
+                    removed.extend(read.1);
+                }
+                8 | 9 => {
+                    let Heard(other, also) = copies[pick % 3].clone();
+                    copies[node].0.merge(other, Conflict::Siblings);
+                    copies[node].1.extend(also);
+                }
+                10 => actors[node].1 = step,
+                _ => {
+                    let state = merged(copies.iter().map(|copy| &copy.0)).encode();
+                    for (copy, actor) in copies.iter_mut().zip(&mut actors) {
+                        let record = Record { local_actor: Some(*actor), state: state.clone() };
+                        let (record, state) = record_without_garbage(&record, 0).unwrap().unzip();
+                        *copy = Heard(state.unwrap_or_default(), (0..added.len()).collect());
+                        *actor = record.and_then(|it| it.local_actor).unwrap_or(Actor(actor.0, step));
+                    }
+                }
+            }
+        }
+        let [a, b, c] = copies.map(|copy| copy.0);
+        let all = merged([&a, &b, &c]);
+        prop_assert_eq!(&all, &merged([&c, &merged([&b, &a])]));
+        prop_assert!(all.is_intact() && all.clash(&a).is_none());
+        for field in FIELDS {
+            let due = added.iter().enumerate().filter(|(at, it)| it.0 == field && !removed.contains(at));
+            prop_assert_eq!(sum(&all, field, 0), due.map(|(_, it)| i128::from(it.1)).sum::<i128>());
+        }
+    }
+
+    /// Additions and touches happen at any replica, which has not always heard of the others.
+    #[test]
+    fn merges_keep_the_latest_expiry_and_converge(
+        steps in prop::collection::vec((0..3_u8, 0..3_usize, 1..100_u64), 0..40),
+    ) {
+        let (mut copies, mut total) = (<[State; 3]>::default(), 0);
+        for (kind, node, number) in steps {
+            match kind {
+                0 => {
+                    let expiry = (MapExpiry::Sliding(number), 0);
+                    add(&mut copies[node], Actor(node as u64, 0), ("x", 1), expiry);
+                    total += 1;
+                }
+                1 => _ = copies[node].touch(0, number, false),
+                _ => copies[node] = merged([&copies[node], &copies[number as usize % 3]]),
+            }
+        }
+        let all = merged(&copies);
+        prop_assert_eq!((sum(&all, "x", 0), &all), (total, &merged(copies.iter().rev())));
+        for (copy, now_ms) in copies.iter().flat_map(|copy| (0..100).map(move |ms| (copy, ms))) {
+            prop_assert!(sum(&all, "x", now_ms) >= sum(copy, "x", now_ms));
+        }
+    }
+}
+
+#[test]
+fn trim_changes_the_tag_and_a_touch_does_not() {
+    let tag = |state: &State| tag_of(state.visible().map(|(_, it)| it.put_id), false);
+    let mut state = State::default();
+    add(&mut state, Actor(1, 0), ("x", 2), (MapExpiry::Sliding(10), 0));
+    let read = state.clone();
+    add(&mut state, Actor(1, 0), ("x", 3), (MapExpiry::Kept, 0));
+    let before = tag(&state);
+    assert!(state.touch(0, 20, false) && !state.touch(0, 15, false) && !state.touch(20, 30, false));
+    assert_eq!(tag(&state), before);
+    remove(&mut state, &read, "x", false);
+    assert_eq!((sum(&state, "x", 19), sum(&state, "x", 20)), (3, 0));
+    assert_ne!(tag(&state), before);
+}
+
+#[test]
+fn window_ends_once_and_the_next_begins_empty() {
+    let mut state = State::default();
+    for (now_ms, expected) in [(0, 1), (9, 2), (10, 1), (19, 2), (25, 1)] {
+        add(&mut state, Actor(1, 0), ("x", 1), (MapExpiry::Window(now_ms + 10), now_ms));
+        assert_eq!((sum(&state, "x", now_ms), state.context().len()), (expected, 2));
+    }
+}
+
+#[test]
+fn extreme_amounts_take_further_tallies() {
+    let mut state = State::default();
+    for amount in [i64::MAX, i64::MIN, i64::MAX, i64::MIN, i64::MAX, 0] {
+        add(&mut state, Actor(1, 0), ("x", amount), (MapExpiry::Kept, 0));
+    }
+    assert_eq!(sum(&state, "x", 0), i128::from(i64::MAX) - 2);
+}
