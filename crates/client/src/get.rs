@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Digest, Element, FailureCode, Feature, Frame, FullGetReply, Hops, Lifetime, PutId, Touch,
-    display_dot, tag_of,
+    ContextToken, Digest, Element, FailureCode, Feature, Frame, FullGetReply, Hops, Lifetime,
+    Lives, PutId, Touch, display_dot, tag_of,
 };
 use dynkv_ring::Position;
 use dynkv_vclock::HybridTime;
@@ -266,6 +266,16 @@ impl Fetched {
     /// Whether the key has no value: it was never written, was deleted, or has expired.
     pub fn is_absent(&self) -> bool {
         self.siblings.is_empty()
+    }
+
+    /// Whether the key has had a value that no winning delete has ended, perhaps an expired one.
+    /// In a bucket with `delete_wins`, a logout must then be stored even if the key is absent.
+    pub fn has_open_life(&self) -> bool {
+        ContextToken::decode(self.context.as_bytes()).is_ok_and(
+            |ContextToken { context, .. }| {
+                !context.is_empty() && Lives::of(&context).begun >= Lives::of(&context).ended
+            },
+        )
     }
 }
 

@@ -290,7 +290,11 @@ impl ChangeMap {
             if is_refusal(&sent, FailureCode::ChangeTime) {
                 sent = self.send_with_new_id(deadline).await;
             }
-            if !is_refusal(&sent, FailureCode::MapBusy) {
+            // A change without an id needs no clock.
+            let lacks_time = is_refusal(&sent, FailureCode::ChangeTime)
+                && self.restored.is_none()
+                && self.inner.view().features().is_enabled(Feature::Counters);
+            if !is_refusal(&sent, FailureCode::MapBusy) && !lacks_time {
                 return sent;
             }
             self.inner.busy_maps.lock().insert(self.position());

@@ -149,7 +149,7 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
         ),
         WarningKind::ClocksWereAhead => (
             "clocks_were_ahead",
-            "check that the clocks are right now, with `timedatectl` on each host. No data is lost, and this ends by itself. If a map refuses changes until then, or the wait is too long, move the data into a new cluster with `dyn export` and `dyn import`".into(),
+            "check that the clocks are right now, with `timedatectl` on each host. Values that were due until the wrong time have expired, and the rest ends by itself. If the wait is too long, move the data into a new cluster with `dyn export` and `dyn import`".into(),
         ),
         WarningKind::Journals => (
             "journals",

@@ -17,7 +17,8 @@ use crate::{json, output, text};
 /// Delete a key
 ///
 /// Reads the key first and deletes what it holds, siblings included. With --context it deletes
-/// exactly what the context covers: values that were written since then stay.
+/// exactly what the context covers: values that were written since then stay, unless the bucket
+/// has delete_wins.
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
     /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
@@ -55,6 +56,15 @@ impl Delete {
                 None => {
                     let current = read_current(&client, &address, trace.as_ref()).await?;
                     if current.is_absent() && self.if_tag.is_none() {
+                        // Otherwise a slow edit would bring back a session that has just expired.
+                        if client.view().buckets().delete_wins(&address.bucket)
+                            && current.has_open_life()
+                        {
+                            let delete = client.delete(&address.bucket, address.key.clone());
+                            with_quorum!(delete.context(&current.context), self.quorum)
+                                .await
+                                .map_err(CliError::of(format!("delete {address}")))?;
+                        }
                         return Err(CliError::NotFound(format!(
                             "{address} does not exist: nothing was deleted"
                         )));

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::address::Address;
-use crate::headers::{Condition, TAG, WriteId, etag};
+use crate::headers::{ABSENT, Condition, TAG, WriteId, etag, etag_of_dot};
 use crate::kv::read::{ReadOptions, absent, read};
 use crate::problem::Problem;
 
@@ -107,6 +107,15 @@ impl Write {
         matches!(self.id, Some(WriteId::Repeated(_)))
     }
 
+    fn delete_wins(&self, client: &Client) -> bool {
+        client.view().buckets().delete_wins(&self.address.bucket)
+    }
+
+    /// Whether this is a first delete without a context, and its read has found nothing.
+    fn finds_nothing(&self, current: &Fetched) -> bool {
+        self.value.is_none() && self.context.is_none() && current.is_absent() && !self.is_repeated()
+    }
+
     fn check(&self, client: &Client) -> Result<(), Problem> {
         let replaces = self.context.is_some() || self.if_tag.is_some();
         if self.blind && (replaces || self.value.is_none()) {
@@ -114,7 +123,12 @@ impl Write {
                 "a blind write replaces nothing: it has no context or if_tag, and deletes nothing",
             ));
         }
-        if !replaces && client.view().buckets().get(&self.address.bucket).require_context {
+        // Where a delete wins, the context is required to tell an edit from a new login. A delete
+        // is neither, and a condition tells them apart unless it holds with and without a value.
+        let tells = |it: &Condition| !it.holds(ABSENT) || !it.holds(&etag_of_dot(""));
+        let is_clear = self.value.is_none() || self.condition.as_ref().is_some_and(tells);
+        let is_exempt = replaces || is_clear && self.delete_wins(client);
+        if !is_exempt && client.view().buckets().get(&self.address.bucket).require_context {
             let advice = "Read the key, and send the Dynkv-Context of the answer.";
             return Err(Problem::context_required(&self.address.bucket, advice));
         }
@@ -144,6 +158,9 @@ impl Write {
                 }
                 // The key has changed since the read. `If-Match: *` may hold all the same.
                 Err(error) if self.is_unmet(&error) && Instant::now() < deadline => {}
+                Ok(_) if self.finds_nothing(&current) => {
+                    return Err(absent(&self.address, &current));
+                }
                 // Garbage collection has removed what the gateway has just read.
                 Err(Error::NotDone { code: FailureCode::Context, .. })
                     if !names_values && Instant::now() < deadline && !is_second =>
@@ -172,7 +189,9 @@ impl Write {
         }
         let mut context = self.context.clone();
         if context.is_none() && !self.blind {
-            if self.value.is_none() && current.is_absent() && !self.is_repeated() {
+            // The logout of an expired session is stored, or a slow edit would bring it back.
+            let ends_life = self.delete_wins(client) && current.has_open_life();
+            if self.finds_nothing(current) && !ends_life {
                 return Err(absent(&self.address, current));
             }
             // Values beside that of the first attempt stay, also if the coordinator does not find

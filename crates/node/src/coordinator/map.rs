@@ -185,13 +185,14 @@ async fn write(
 
 /// A time that the id of a change may have. A wrong one causes refusals, and no wrong map.
 ///
-/// A node that does not know the time names one just after the floor, which all nodes accept.
+/// A node that does not know the time names its own, as it would for the timestamp of a put.
 pub(super) fn clock(core: &Core, partition: u32) -> FullClockReply {
     let after = |floor_ms: u64| floor_ms + CLOCK_ERROR_MS_MAX / 2;
     let marks = &core.replica.marks;
-    let mut reply = FullClockReply::new(after(marks.promised(partition).floor_ms()));
-    if let Some(now) = core.now() {
-        reply.now_ms = reply.now_ms.max(now.earliest_ms);
+    let now = core.now();
+    let now_ms = now.map_or_else(|| core.env.wall_ms(), |now| now.earliest_ms);
+    let mut reply = FullClockReply::new(now_ms.max(after(marks.promised(partition).floor_ms())));
+    if let Some(now) = now {
         reply.passed_ms = Some(now.earliest_ms);
         reply.is_for_all = after(marks.latest_floor_ms()) <= now.earliest_ms;
     }

@@ -3,8 +3,8 @@
 //! Invariant: a delete ends only the lives that it has read, and a value of an ended life never
 //! returns, also after garbage collection has forgotten the delete.
 
-use dynkv_proto::{Actor, ChangeId, Lives, State};
-use dynkv_vclock::CausalContext;
+use dynkv_proto::{Actor, ChangeId, Lives, State, Version};
+use dynkv_vclock::{CausalContext, Dot};
 
 use crate::{
     planted::{self, Bug},
@@ -38,7 +38,7 @@ pub(super) fn after_write(
     }
     let has_read_version = writers(read).next().is_some();
     if !has_read_version && lives == Lives::default() {
-        lives.begun = if planted::is(Bug::LifeBelowFloor) { 0 } else { floor_ms() };
+        lives.begun = if planted::is(Bug::LifeBelowFloor) { 1 } else { floor_ms().max(1) };
         // With the time, it also survives an earlier delete that this node has missed.
         if rule.is_blind && !request.tombstone {
             lives.begun = lives.begun.max(known.present()).max(request.now_ms);
@@ -52,7 +52,19 @@ pub(super) fn after_write(
     lives
 }
 
-/// Refuses a put that has read a value whose delete may have been collected since.
+/// What the retry of the write `dot` adds to its writer's context: the life of its value, or the
+/// end of a life. A retry begins and ends none, although it may carry the context of a later read.
+pub(super) fn after_retry(state: &State, dot: &Dot<Actor>, is_delete: bool) -> Lives {
+    let mut lives = Lives::default();
+    match is_delete {
+        true => lives.ended = Lives::of(state.context()).ended,
+        false => lives.begun = state.siblings().get(dot).map_or(0, Version::life),
+    }
+    lives
+}
+
+/// Refuses a put that has read a value whose delete may have been collected since, or whose life
+/// its context does not name.
 pub(super) fn check_not_forgotten(
     state: &State,
     request: &VersionToWrite,
@@ -63,6 +75,9 @@ pub(super) fn check_not_forgotten(
     }
     let read = &request.context.context;
     let (known, lives) = (Lives::of(state.context()), Lives::of(read));
+    if known.ended > 0 && lives == Lives::default() && writers(read).next().is_some() {
+        return Err(WriteError::Forgotten);
+    }
     let has_read_value =
         (lives.begun > 0 || writers(read).next().is_some()) && lives.begun >= lives.ended;
     let is_known = lives.begun > 0 && lives.begun == known.begun
@@ -84,7 +99,7 @@ fn writers(context: &CausalContext<Actor>) -> impl Iterator<Item = &Actor> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use dynkv_proto::{Conflict, ContextToken, PutId, Version};
+    use dynkv_proto::{Conflict, ContextToken, PutId};
     use dynkv_ring::Position;
     use proptest::prelude::*;
 

@@ -149,7 +149,7 @@ pub(crate) enum WriteError {
         is_needed: bool,
     },
     #[error(
-        "the key may have been deleted since it was read, because the replicas know nothing of that read: get the key again"
+        "the key may have been deleted since the read from which this context comes: get the key again"
     )]
     Forgotten,
     #[error("the key holds a map or a set: change its fields, or delete it before a put")]
@@ -339,14 +339,7 @@ impl Replica {
             drop(ids);
             let mut context = bounded(replaced_in(&state, &token.context));
             context.merge(&own);
-            // The writer goes on in the life of its value, or after the one that it has ended.
-            let mut lives = lives::after_write(&state, &token.context, &request, floor_ms);
-            if let Some(version) = state.siblings().get(&dot).filter(|it| !it.tombstone) {
-                lives.begun = version.life();
-            } else if request.tombstone {
-                lives.ended = lives.ended.max(Lives::of(state.context()).ended);
-            }
-            lives.add_to(&mut context);
+            lives::after_retry(&state, &dot, request.tombstone).add_to(&mut context);
             let time = state
                 .siblings()
                 .get(&dot)

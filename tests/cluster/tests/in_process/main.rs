@@ -17,6 +17,7 @@ mod http_access;
 mod identity;
 mod layout;
 mod listing;
+mod logout;
 mod newer;
 mod openapi;
 mod operators;
