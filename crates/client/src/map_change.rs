@@ -280,6 +280,10 @@ impl ChangeMap {
             None => error,
         })?;
         if let Some(id) = self.id {
+            if id.time_ms() == 0 {
+                let message = "this id names a change that was sent without an id, so it cannot be repeated: read the map";
+                return Err(self.failed(Error::refused(FailureCode::ChangeTime, message), id));
+            }
             return self.send_with(id, self.delivery.unwrap_or(Delivery::WithId), deadline).await;
         }
         let is_busy =

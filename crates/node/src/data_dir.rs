@@ -575,7 +575,7 @@ mod tests {
         assert!(matches!(open(dir.path(), "other", "n1"), Err(DataDirError::OtherCluster { .. })));
 
         let file = dir.path().join("node.json");
-        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 4", "\"format\": 9");
+        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 5", "\"format\": 9");
         fs::write(&file, &newer).unwrap();
         fs::remove_file(dir.path().join("lock")).unwrap();
         assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Format { found: 9, .. })));
