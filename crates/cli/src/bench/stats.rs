@@ -19,6 +19,8 @@ pub(crate) enum Operation {
     List,
     /// A get and a put with its context, measured together.
     Rmw,
+    /// A change of a map or a counter, with its read if it needs one.
+    Change,
 }
 
 impl Operation {
@@ -28,6 +30,7 @@ impl Operation {
             Operation::Put => "put",
             Operation::List => "list",
             Operation::Rmw => "rmw",
+            Operation::Change => "change",
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynkv_client::{Client, Context, Error, Fetched, Stored};
 use parking_lot::{Mutex, MutexGuard};
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 
@@ -23,6 +24,8 @@ const FAILURES_MAX: u64 = 100;
 const CHOICES_MAX: u32 = 16;
 /// The most keys that a list returns.
 const LIST_KEYS: u32 = 100;
+/// The fields of the map in the phase `assign`.
+const FIELDS: u32 = 20;
 
 /// The operations of a phase: what its workers share.
 #[derive(Debug)]
@@ -51,6 +54,8 @@ impl Work {
                 Action::Insert => self.insert(&client, slot, &mut rng).await,
                 Action::List => self.list(&client, slot).await,
                 Action::Modify => self.modify(&client, slot, &mut rng).await,
+                Action::Assign => self.assign(&client, slot, &mut rng).await,
+                Action::Count => self.count(&client, slot).await,
             };
             let mut stats = self.stats();
             match ended {
@@ -68,8 +73,8 @@ impl Work {
         self.chooser.draw(self.inserts.complete_below().max(1), rng)
     }
 
-    async fn read(&self, client: &Client, number: u64) -> Result<Fetched, Error> {
-        let mut get = client.get(&self.settings.bucket, key(number));
+    async fn read(&self, client: &Client, key: impl Into<Bytes>) -> Result<Fetched, Error> {
+        let mut get = client.get(&self.settings.bucket, key);
         if let Some(r) = self.settings.r {
             get = get.r(r);
         }
@@ -102,7 +107,7 @@ impl Work {
         let number = self.draw_key(rng);
         let begun = slot.start();
         let read_start = self.contexts.start_read(number);
-        let fetched = self.read(client, number).await?;
+        let fetched = self.read(client, key(number)).await?;
         self.stats().got(fetched.siblings.len());
         if fetched.siblings.len() > 1 {
             // Remembered, so that the next put replaces all siblings.
@@ -162,7 +167,7 @@ impl Work {
         let mut context = lock.context();
         if context.is_none() && !new {
             self.stats().contexts_read += 1;
-            context = Some(self.read(client, lock.key).await?.context);
+            context = Some(self.read(client, key(lock.key)).await?.context);
         }
         let value = self.values.draw(rng);
         let bytes = (key(lock.key).len() + value.len()) as u64;
@@ -196,7 +201,7 @@ impl Work {
     ) -> Result<(Operation, Instant), Error> {
         let number = self.draw_key(rng);
         let begun = slot.start();
-        let fetched = self.read(client, number).await?;
+        let fetched = self.read(client, key(number)).await?;
         self.stats().got(fetched.siblings.len());
         let written =
             self.write(client, number, Some(&fetched.context), self.values.draw(rng)).await;
@@ -204,5 +209,26 @@ impl Work {
         // may not be the latest.
         self.contexts.forget(number);
         written.map(|_| (Operation::Rmw, begun))
+    }
+
+    async fn assign(
+        &self,
+        client: &Client,
+        slot: Slot,
+        rng: &mut SmallRng,
+    ) -> Result<(Operation, Instant), Error> {
+        let (field, value) = (rng.random_range(0..FIELDS).to_string(), self.values.draw(rng));
+        let begun = slot.start();
+        let map = self.read(client, "map").await?.map()?;
+        let change = client.change(&self.settings.bucket, "map").context(&map.context);
+        with_quorum!(change.assign(field, value), self.settings.write_quorum).await?;
+        Ok((Operation::Change, begun))
+    }
+
+    async fn count(&self, client: &Client, slot: Slot) -> Result<(Operation, Instant), Error> {
+        let begun = slot.start();
+        let add = client.count(&self.settings.bucket, "counter", 1);
+        with_quorum!(add, self.settings.write_quorum).await?;
+        Ok((Operation::Change, begun))
     }
 }

@@ -26,6 +26,10 @@ pub(crate) enum Phase {
     E,
     /// Half gets, half read-modify-write.
     F,
+    /// Assignments to the fields of one map.
+    Assign,
+    /// Additions to one counter.
+    Count,
 }
 
 /// One operation.
@@ -39,16 +43,28 @@ pub(crate) enum Action {
     List,
     /// A get, and a put with its context.
     Modify,
+    /// A get of the map, and an assignment with its context.
+    Assign,
+    Count,
 }
 
 /// The name of a phase that does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("'{0}' is not a phase: use load, a, b, c, d, e or f")]
+#[error("'{0}' is not a phase: use load, a, b, c, d, e, f, assign or count")]
 pub(crate) struct UnknownPhase(String);
 
 impl Phase {
-    const ALL: [Phase; 7] =
-        [Phase::Load, Phase::A, Phase::B, Phase::C, Phase::D, Phase::E, Phase::F];
+    const ALL: [Phase; 9] = [
+        Phase::Load,
+        Phase::A,
+        Phase::B,
+        Phase::C,
+        Phase::D,
+        Phase::E,
+        Phase::F,
+        Phase::Assign,
+        Phase::Count,
+    ];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -59,6 +75,8 @@ impl Phase {
             Phase::D => "d",
             Phase::E => "e",
             Phase::F => "f",
+            Phase::Assign => "assign",
+            Phase::Count => "count",
         }
     }
 
@@ -72,12 +90,19 @@ impl Phase {
             Phase::D => (Action::Get, 0.95, Action::Insert),
             Phase::E => (Action::List, 0.95, Action::Insert),
             Phase::F => (Action::Get, 0.5, Action::Modify),
+            Phase::Assign => (Action::Assign, 1.0, Action::Assign),
+            Phase::Count => (Action::Count, 1.0, Action::Count),
         }
     }
 
     pub(crate) fn draw(self, rng: &mut impl Rng) -> Action {
         let (frequent, share, other) = self.mix();
         if rng.random_bool(share) { frequent } else { other }
+    }
+
+    /// Whether it uses the keys of the load.
+    pub(crate) fn uses_keys(self) -> bool {
+        !matches!(self, Phase::Assign | Phase::Count)
     }
 
     /// The default distribution of the keys.

@@ -39,6 +39,9 @@ const WARM_UP_SHARE: f64 = 0.1;
 /// (gets), d (95 % gets of the latest keys, 5 % new keys), e (95 % lists of up to 100 keys of one
 /// partition, 5 % new keys), f (half gets, half gets followed by a put with the context of the
 /// get). In the other phases a put has the context of this client's last write of the key.
+///
+/// Two phases write a single key, and need no load: assign (reads a map, and assigns one of its 20
+/// fields) and count (adds 1 to a counter).
 #[derive(Debug, Args)]
 pub(crate) struct Bench {
     /// Start a temporary cluster on this machine and measure it
@@ -156,10 +159,11 @@ impl Bench {
         };
         let settings = self.settings();
         let mut runner = Runner::new(settings.clone(), clients.clone(), nodes).await?;
-        if runner.was_empty() && self.phases.first() != Some(&Phase::Load) {
+        let first = self.phases.iter().find(|phase| phase.uses_keys());
+        if let Some(first) = first.filter(|first| runner.was_empty() && **first != Phase::Load) {
             return Err(CliError::Usage(format!(
-                "bucket {} is empty: start with the phase load, for example --phases load,{}",
-                self.bucket, self.phases[0]
+                "bucket {} is empty: start with the phase load, for example --phases load,{first}",
+                self.bucket
             )));
         }
 

@@ -8,13 +8,15 @@ use crate::DYN;
 #[test]
 fn bench_measures_a_temporary_cluster() {
     let home = tempfile::tempdir().unwrap();
-    let args = ["bench", "--dev", "--json", "--seconds", "0.5", "--keys", "300", "--dir"];
-    let ran = run(command(DYN, home.path()).args(args).arg(home.path()));
+    let args = "bench --dev --json --seconds 0.5 --keys 300 --phases load,a,c,assign,count --dir";
+    let ran = run(command(DYN, home.path()).args(args.split(' ')).arg(home.path()));
     let report: Value = serde_json::from_str(&ran.ok()).unwrap();
     let phases = report["phases"].as_array().unwrap();
     let names: Vec<_> = phases.iter().map(|phase| phase["name"].as_str().unwrap()).collect();
-    assert_eq!(names, ["load", "a", "c"]);
-    for (phase, operations) in phases.iter().zip([&["put"][..], &["get", "put"], &["get"]]) {
+    assert_eq!(names, ["load", "a", "c", "assign", "count"]);
+    for (phase, operations) in
+        phases.iter().zip([&["put"][..], &["get", "put"], &["get"], &["change"], &["change"]])
+    {
         let positive = |value: &Value, what: &str| {
             assert!(value.as_f64().is_some_and(|number| number > 0.0), "{what} in {phase:#}");
         };
