@@ -19,7 +19,7 @@ pub(crate) fn fetched(address: &Address, fetched: &Fetched) -> Value {
     compat::extend(Output::Key, dynkv_http::json::fetched(&address.bucket, &address.key, fetched))
 }
 
-/// Adds the members of a sibling that need format 2 of exports.
+/// Adds the members of a sibling that need format 2 or 3 of exports.
 fn add_data(sibling: &mut Value, expires_ms: Option<u64>, element: Option<&Element>) {
     if let Some(expires_ms) = expires_ms {
         sibling["expires_ms"] = expires_ms.into();

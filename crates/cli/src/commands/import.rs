@@ -130,6 +130,7 @@ impl Import {
                 timeout: self.connection.timeout().unwrap_or(TIMEOUT),
                 replace_newer: self.replace_newer,
                 missing_is_deleted: is_origin && !self.replace_newer && !self.restore_missing,
+                export_ms: opened.header().map_or(0, |header| header.time_ms),
                 started,
             };
             let items = opened.items(target.clone());

@@ -1,5 +1,6 @@
 //! Importing: the entries of a source, and the passes that write and verify them.
 
+pub(crate) mod format;
 pub(crate) mod ndjson;
 pub(crate) mod origin;
 pub(crate) mod pass;
@@ -82,16 +83,15 @@ impl Version {
         let Some(field) = field else {
             return if amount.is_some() { Err("an increment needs a field") } else { Ok(self) };
         };
-        let expires = !matches!(self.lifetime, Lifetime::OfBucket | Lifetime::Unlimited);
-        if expires || !self.content_type.is_empty() || !self.meta.is_empty() {
-            return Err("a field of a map cannot have expiry, a content type or metadata");
+        if !self.content_type.is_empty() || !self.meta.is_empty() {
+            return Err("a field of a map cannot have a content type or metadata");
         }
         if amount.is_some_and(|amount| self.value != amount.to_string().as_bytes()) {
             return Err("the value of an increment must be its amount");
         }
         let value = amount.is_none().then(|| self.value.clone().into());
         let element = Element { field, value, amount: amount.unwrap_or(0) };
-        Ok(Version { element: Some(element), lifetime: Lifetime::Unlimited, ..self })
+        Ok(Version { element: Some(element), ..self })
     }
 }
 
@@ -134,6 +134,23 @@ impl Entry {
     /// Whether it comes from a cluster, and is no new value.
     pub(crate) fn is_exported(&self) -> bool {
         self.versions.iter().all(|version| version.time_ms.is_some())
+    }
+
+    /// Whether a version names a lifetime that counts from the import.
+    pub(crate) fn has_ttl(&self) -> bool {
+        self.versions.iter().any(|version| version.ttl_ms(None).is_some())
+    }
+
+    /// The lifetime of all its versions; `None` if they differ.
+    pub(crate) fn lifetime(&self) -> Option<Lifetime> {
+        let first = self.versions.first()?.lifetime;
+        self.versions.iter().all(|version| version.lifetime == first).then_some(first)
+    }
+
+    /// Whether a part of its map names an expiry or a ttl.
+    pub(crate) fn has_expiring_elements(&self) -> bool {
+        let mut elements = self.versions.iter().filter(|version| version.element.is_some());
+        elements.any(|it| !matches!(it.lifetime, Lifetime::OfBucket | Lifetime::Unlimited))
     }
 
     pub(crate) fn is_map(&self) -> bool {

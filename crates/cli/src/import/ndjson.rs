@@ -12,13 +12,7 @@ use serde_json::{Map, Number, Value};
 
 use dynkv_http::json::{bytes_of, other_format, plain_text, without_mark};
 
-use super::{Entry, Item, ItemError, Target, Version};
-
-/// The version of the format that `dyn export` writes.
-pub(crate) const EXPORT_FORMAT: u32 = 1;
-
-/// The format of an export that may have expiry or maps.
-pub(crate) const EXPORT_FORMAT_OF_DATA: u32 = 2;
+use super::{Entry, Item, ItemError, Target, Version, format};
 
 /// The beginning of the first line of an export.
 const HEADER_START: &[u8] = b"{\"dynkv_export\"";
@@ -37,6 +31,12 @@ pub(crate) struct Header {
     /// The default lifetimes of buckets.
     #[serde(default)]
     pub(crate) ttls_ms: BTreeMap<String, u64>,
+    /// The buckets in which a delete wins.
+    #[serde(default)]
+    pub(crate) delete_wins: BTreeSet<String>,
+    /// When the export began.
+    #[serde(default)]
+    pub(crate) time_ms: u64,
     /// The properties of buckets, as `dyn bucket show --json` prints them.
     #[serde(default)]
     pub(crate) buckets: Vec<Map<String, Value>>,
@@ -49,7 +49,8 @@ impl Header {
     /// no entries.
     pub(crate) fn renamed(mut self, from: Option<&str>, to: &str) -> Header {
         let names = self.buckets.iter().filter_map(|properties| properties.get("bucket")?.as_str());
-        let names: BTreeSet<&str> = names.chain(self.ttls_ms.keys().map(String::as_str)).collect();
+        let names: BTreeSet<&str> =
+            names.chain(self.ttls_ms.keys().chain(&self.delete_wins).map(String::as_str)).collect();
         let only = names.first().copied().filter(|_| names.len() == 1);
         let from = from.or(only).unwrap_or_default().to_owned();
         self.buckets.retain_mut(|properties| {
@@ -58,6 +59,7 @@ impl Header {
         let ttl_ms = self.ttls_ms.get(&from).map(|ttl_ms| (to.to_owned(), *ttl_ms));
         Header {
             ttls_ms: ttl_ms.into_iter().collect(),
+            delete_wins: self.delete_wins.get(&from).map(|_| to.to_owned()).into_iter().collect(),
             origin: self.origin.filter(|_| from == to),
             ..self
         }
@@ -212,7 +214,12 @@ fn parse_line(line: &[u8], target: &Target) -> Result<Entry, ItemError> {
     for version in &versions {
         target.check(&address, version.value.len() as u64)?;
     }
-    Ok(Entry { address, versions, concurrent_delete: line.concurrent_delete })
+    let entry = Entry { address, versions, concurrent_delete: line.concurrent_delete };
+    let is_fixed = entry.is_exported() && !entry.has_ttl();
+    if entry.is_map() && !is_fixed && entry.lifetime().is_none() {
+        return Err(syntax("the fields of a new map must all have the same lifetime"));
+    }
+    Ok(entry)
 }
 
 /// Whether the lines belong to an export, and whether it is complete.
@@ -251,10 +258,11 @@ pub(crate) fn read_header<R: BufRead>(mut reader: R) -> io::Result<(Option<Heade
     }
     let header: Header = serde_json::from_slice(line)
         .map_err(|error| invalid(format!("its first line is damaged ({error}): export again")))?;
-    if !(EXPORT_FORMAT..=EXPORT_FORMAT_OF_DATA).contains(&header.dynkv_export) {
+    if !(format::OF_VALUES..=format::LATEST).contains(&header.dynkv_export) {
         return Err(invalid(format!(
-            "it has format {}, and this version knows format {EXPORT_FORMAT_OF_DATA}: use a newer version",
-            header.dynkv_export
+            "it has format {}, and this version knows format {}: use a newer version",
+            header.dynkv_export,
+            format::LATEST
         )));
     }
     // The blank lines still count in line numbers.
@@ -473,7 +481,8 @@ mod tests {
             r#"{"key": "k", "siblings": []}"#,
             r#"{"key": "k", "siblings": [{"value": "1", "amount": 1}]}"#,
             r#"{"key": "k", "siblings": [{"value": "x", "field": "f", "amount": 1}]}"#,
-            r#"{"key": "k", "siblings": [{"value": "x", "field": "f", "ttl_ms": 5}]}"#,
+            r#"{"key": "k", "siblings": [{"value": "x", "field": "f", "content_type": "a/b"}]}"#,
+            r#"{"key": "k", "siblings": [{"value": "", "field": "f", "ttl": 5}, {"value": "", "field": "g"}]}"#,
             r#"{"key": "k", "value": "v", "siblings": [{"value": "w"}]}"#,
             r#"{"key": "k", "siblings": [{"value": "w", "dot": "x"}]}"#,
             r#"{"key": "k", "value": "v"} {"#,
@@ -540,7 +549,7 @@ mod tests {
         }
         let items = read_export(&format!("{header}\n{end}\n{header}\n"));
         assert!(matches!(items[0].entry, Err(ItemError::Syntax { .. })), "{items:?}");
-        assert!(read_header(&br#"{"dynkv_export":3}"#[..]).is_err());
+        assert!(read_header(&br#"{"dynkv_export":4}"#[..]).is_err());
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! Gives buckets the properties that they have in an export.
 
-use dynkv_client::proto::{BucketChange, FailureCode, check_bucket_name};
+use std::collections::BTreeSet;
+
+use dynkv_client::proto::{
+    BucketChange, BucketDeleteWins, Conflict, FailureCode, check_bucket_name,
+};
 use dynkv_client::{Client, ClusterView, Error};
 use dynkv_http::json::plain_text;
 use serde_json::{Map, Value};
@@ -50,6 +54,17 @@ pub(crate) async fn set(
             check(what, set_ttl(client, bucket, Some(*ttl_ms)).await)?;
         }
     }
+    let mut has_changed = !changes.is_empty();
+    for bucket in &header.delete_wins {
+        // A dropped bucket may have kept `lww`, which excludes the property.
+        let can_have = view.buckets().get(bucket).conflict != Conflict::Lww;
+        if !is_set(bucket) && !view.buckets().delete_wins(bucket) && can_have {
+            let what = format!("import: delete_wins of bucket {bucket} must be set first");
+            let change = BucketDeleteWins::new(bucket, true).to_change();
+            check(what, client.propose(change, vec![]).await.map(drop))?;
+            has_changed = true;
+        }
+    }
     for change in &changes {
         let what = format!(
             "import: the properties of bucket {} must be set first, for which an admin can run `dyn bucket set`",
@@ -57,7 +72,7 @@ pub(crate) async fn set(
         );
         check(what, client.propose(change.to_change(), vec![]).await.map(drop))?;
     }
-    if !changes.is_empty() {
+    if has_changed {
         wait_until_known(client).await;
     }
     warn_of_differences(&client.view(), header);
@@ -115,5 +130,11 @@ fn warn_of_differences(view: &ClusterView, header: &Header) {
     }
     for (bucket, ttl_ms) in &header.ttls_ms {
         warn(bucket, "ttl", text::ttl(view.buckets().ttl_ms(bucket)), text::ttl(Some(*ttl_ms)));
+    }
+    let named = header.buckets.iter().map(name_of).chain(header.delete_wins.iter().cloned());
+    for bucket in named.collect::<BTreeSet<String>>() {
+        let (here, exported) =
+            (view.buckets().delete_wins(&bucket), header.delete_wins.contains(&bucket));
+        warn(&bucket, "delete_wins", here.to_string(), exported.to_string());
     }
 }

@@ -1,16 +1,16 @@
 //! Writes back the exported keys that puts and changes of maps cannot write.
 //!
 //! Limits apply to new writes only. So a bucket may hold keys beyond them: the limits were lowered
-//! since, or replicas have merged what the sides of a cut wrote. It may also hold maps that are
-//! older than its ttl, and keys with both a map and values.
+//! since, or replicas have merged what the sides of a cut wrote. It may also hold maps whose
+//! elements expire at different times, and keys with both a map and values.
 
 use std::time::Duration;
 
 use dynkv_client::proto::{
-    self, Buckets, CONTEXT_BYTES_MAX, ELEMENTS_MAX, FailureCode, Feature, HEADER_BYTES_MAX,
-    Lifetime, VALUE_BYTES_MAX, value_hash,
+    self, CONTEXT_BYTES_MAX, ELEMENTS_MAX, FailureCode, Feature, Field, HEADER_BYTES_MAX, Lifetime,
+    VALUE_BYTES_MAX, value_hash,
 };
-use dynkv_client::{ChangeMap, Client, Context, Error};
+use dynkv_client::{Client, ClusterView, Context, Error};
 
 use super::{Entry, Version};
 
@@ -26,13 +26,12 @@ pub(crate) async fn restore(
     timeout: Duration,
 ) -> Result<bool, Error> {
     let view = client.view();
-    let has_ttl = entry.versions.iter().any(|version| version.ttl_ms(None).is_some());
-    let is_possible = entry.is_exported() && !has_ttl && view.features().is_enabled(Feature::Data);
-    let Some(excess) = excess(entry, view.buckets()).filter(|_| is_possible) else {
+    let is_possible =
+        entry.is_exported() && !entry.has_ttl() && view.features().is_enabled(Feature::Data);
+    let Some(excess) = excess(entry, &view).filter(|_| is_possible) else {
         return Ok(false);
     };
-    let values = entry.versions.iter().filter(|version| version.element.is_none());
-    let mut values: Vec<_> = values.map(stored).collect();
+    let mut values: Vec<_> = entry.versions.iter().map(stored).collect();
     if entry.concurrent_delete {
         values.push(proto::Version { tombstone: true, ..stored(&Version::default()) });
     }
@@ -40,7 +39,7 @@ pub(crate) async fn restore(
     // At least one home replica, so that no attempt is only in hints.
     let pw = view.buckets().get(bucket).pw.max(1);
     let change = client.change(bucket, entry.address.key.clone()).restore(replaced, values);
-    match entry.elements().cloned().fold(change, ChangeMap::element).pw(pw).timeout(timeout).await {
+    match change.pw(pw).timeout(timeout).await {
         Ok(_) => Ok(true),
         Err(Error::NotDone { code: FailureCode::UnknownKind, .. }) => Ok(false),
         Err(Error::NotDone { code: code @ FailureCode::Forbidden, node, message }) => {
@@ -52,7 +51,8 @@ pub(crate) async fn restore(
 }
 
 /// Why ordinary writes would refuse the entry.
-fn excess(entry: &Entry, buckets: &Buckets) -> Option<&'static str> {
+fn excess(entry: &Entry, view: &ClusterView) -> Option<&'static str> {
+    let (buckets, counts) = (view.buckets(), view.features().is_enabled(Feature::Counters));
     let (bucket, versions) = (&entry.address.bucket, &entry.versions);
     let properties = buckets.get(bucket);
     let (key_max, value_max) =
@@ -64,7 +64,12 @@ fn excess(entry: &Entry, buckets: &Buckets) -> Option<&'static str> {
     let rules: &[(bool, &'static str)] = match entry.is_map() {
         true => &[
             (entry.is_mixed(), "the key has both a map and values"),
-            (buckets.ttl_ms(bucket).is_some(), "the key is a map in a bucket with a ttl"),
+            (entry.lifetime().is_none(), "the parts of the map expire at different times"),
+            (
+                !counts && buckets.ttl_ms(bucket).is_some(),
+                "the key is a map in a bucket with a ttl",
+            ),
+            (counts && overflows(entry), "a quantity of the map exceeds 64 bits"),
             (versions.len() > ELEMENTS_MAX, "the map has too many values and increments"),
             (value_bytes > value_max, "the map exceeds value_bytes_max"),
             (bytes > HEADER_BYTES_MAX - CONTEXT_BYTES_MAX, "the map is too large for one change"),
@@ -87,15 +92,20 @@ fn excess(entry: &Entry, buckets: &Buckets) -> Option<&'static str> {
     broken.or((entry.address.key.len() > key_max).then_some("the key exceeds key_bytes_max"))
 }
 
+fn overflows(entry: &Entry) -> bool {
+    let is_beyond = |field: &Field| field.sum().is_some() && field.quantity().is_none();
+    Field::collect(entry.elements()).values().any(is_beyond)
+}
+
 fn header_bytes(version: &Version) -> usize {
     let meta: usize = version.meta.iter().map(|(name, text)| name.len() + text.len() + 6).sum();
     let field = version.element.as_ref().map_or(0, |element| element.field.len());
     VERSION_BYTES + version.content_type.len() + meta + field
 }
 
-/// An ordinary value as nodes store it, without its time and put id.
+/// A version as nodes store it, without its time and put id.
 fn stored(version: &Version) -> proto::Version {
-    let mut stored = proto::Version {
+    let value = || proto::Version {
         time: Default::default(),
         put_id: Default::default(),
         tombstone: false,
@@ -104,6 +114,9 @@ fn stored(version: &Version) -> proto::Version {
         value: version.value.clone().into(),
         hash: value_hash(&version.value),
     };
+    let element = version.element.as_ref();
+    let mut stored =
+        element.map_or_else(value, |it| it.to_version(Default::default(), Default::default()));
     if let Lifetime::UntilMs(expires_ms) = version.lifetime {
         stored.set_expires_ms(Some(expires_ms));
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use dynkv_client::proto::{BucketChange, BucketProperties, BucketTtl, VALUE_BYTES_MAX};
+use dynkv_client::proto::{BucketChange, BucketProperties, BucketTtl, Feature, VALUE_BYTES_MAX};
 use dynkv_client::{Client, Error};
 use tokio::sync::Mutex;
 
@@ -49,6 +49,7 @@ impl Room {
             ),
         };
         if entry.is_map()
+            && !client.view().features().is_enabled(Feature::Counters)
             && let Some(ttl_ms) = client.view().buckets().ttl_ms(bucket)
             && self.exported_ttls_ms.get(bucket) == Some(&ttl_ms)
         {

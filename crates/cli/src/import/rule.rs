@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dynkv_client::Fetched;
-use dynkv_client::proto::{Actor, ChangeId, ContextToken, Element, Lifetime};
+use dynkv_client::proto::{Actor, ChangeId, ContextToken, Element, Field, Lifetime, parse_dot};
 use dynkv_client::vclock::{CausalContext, Dot};
 
 use super::{Entry, Version};
@@ -16,8 +16,19 @@ pub(crate) enum Decision {
     Unchanged,
     /// The key was changed or deleted after the entry was exported.
     Newer,
+    /// The key holds all versions of the entry, but has missed a touch until this time.
+    Touch(u64),
     /// Write all versions of the entry, in place of those that the key holds.
     Write,
+}
+
+/// Which expiry in the cluster matches that of an exported version.
+#[derive(Clone, Copy)]
+enum Expiry {
+    Same,
+    /// A touch may have prolonged the version since.
+    OrLater,
+    Any,
 }
 
 /// The versions of a key in the cluster.
@@ -30,10 +41,13 @@ pub(crate) struct Known<'a> {
     concurrent_delete: bool,
     /// The ttl of its bucket.
     ttl_ms: Option<u64>,
+    /// When the export began, or 0.
+    export_ms: u64,
 }
 
 /// A current version of a key.
 struct Held<'a> {
+    dot: Option<Dot<Actor>>,
     value: &'a [u8],
     content_type: &'a str,
     meta: &'a BTreeMap<String, String>,
@@ -42,8 +56,9 @@ struct Held<'a> {
 }
 
 impl<'a> Known<'a> {
-    pub(crate) fn of(fetched: &'a Fetched, ttl_ms: Option<u64>) -> Known<'a> {
+    pub(crate) fn of(fetched: &'a Fetched, ttl_ms: Option<u64>, export_ms: u64) -> Known<'a> {
         let held = fetched.siblings.iter().map(|sibling| Held {
+            dot: parse_dot(&sibling.dot),
             value: &sibling.value,
             content_type: &sibling.content_type,
             meta: &sibling.meta,
@@ -64,21 +79,74 @@ impl<'a> Known<'a> {
                 (CausalContext::new(), time_ms.unwrap_or(0))
             }
         };
-        Known { siblings, seen, time_ms, concurrent_delete: fetched.concurrent_delete, ttl_ms }
+        Known {
+            siblings,
+            seen,
+            time_ms,
+            concurrent_delete: fetched.concurrent_delete,
+            ttl_ms,
+            export_ms,
+        }
     }
 
     /// The versions of `entry` that the key lacks.
-    fn missing<'e>(&self, entry: &'e Entry) -> Vec<&'e Version> {
+    fn missing<'e>(&self, entry: &'e Entry, expiry: Expiry) -> Vec<&'e Version> {
         let mut unused: Vec<&Held<'_>> = self.siblings.iter().collect();
         let is_missing = |version: &&Version| {
-            let found = unused.iter().position(|held| version.is(held, self.ttl_ms));
+            let found = unused.iter().position(|held| version.is(held, self.ttl_ms, expiry));
             // Two equal versions count twice.
             if let Some(at) = found {
                 unused.remove(at);
             }
-            found.is_none()
+            found.is_none() && !self.has_sum(entry, version, expiry)
         };
         entry.versions.iter().filter(is_missing).collect()
+    }
+
+    /// Whether `version` is an increment, and its field has the same sum of increments here. A busy
+    /// map adds up those of one change.
+    fn has_sum(&self, entry: &Entry, version: &Version, expiry: Expiry) -> bool {
+        let Some(Element { field, value: None, .. }) = &version.element else { return false };
+        let held =
+            || self.siblings.iter().filter(|it| it.element.is_some_and(|it| it.field == *field));
+        let increments = || held().filter(|it| it.element.is_some_and(|it| it.value.is_none()));
+        let exported = entry.elements().filter(|element| element.field == *field);
+        let amount = |element: &Element| i128::from(element.amount);
+        held().next().is_some()
+            && increments().all(|held| version.ends_like(held, self.ttl_ms, expiry))
+            && increments().filter_map(|held| held.element).map(amount).sum::<i128>()
+                == exported.map(amount).sum::<i128>()
+    }
+
+    /// Whether a key that lacks nothing of `entry` has nothing else.
+    fn has_only(&self, entry: &Entry) -> bool {
+        let held = self.siblings.iter().filter_map(|held| held.element);
+        match entry.is_map() && !entry.is_mixed() {
+            true => {
+                let (held, exported) = (Field::collect(held), Field::collect(entry.elements()));
+                let sums = |(name, field): (String, Field)| {
+                    (name, field.values.len(), field.increments.unwrap_or(0))
+                };
+                self.siblings.iter().all(|held| held.element.is_some())
+                    && held.into_iter().map(sums).eq(exported.into_iter().map(sums))
+            }
+            false => self.siblings.len() == entry.versions.len(),
+        }
+    }
+
+    /// The expiry of the `missing` versions, if the key differs from `entry` only by a touch that
+    /// the export has and the cluster lacks.
+    fn missed_touch(&self, entry: &Entry, missing: &[&Version]) -> Option<u64> {
+        // Otherwise a client may have written the same value again, to end it sooner.
+        let is_older = |version: &&Version| match self.has_seen(&version.dot) {
+            true => self.siblings.iter().any(|held| held.dot == version.dot),
+            false => self.time_ms < self.export_ms,
+        };
+        let lifetime @ Lifetime::UntilMs(until_ms) = missing.first()?.lifetime else { return None };
+        let is_touch =
+            missing.iter().all(|version| version.lifetime == lifetime && is_older(version));
+        (is_touch && self.has_only(entry) && self.missing(entry, Expiry::Any).is_empty())
+            .then_some(until_ms)
     }
 
     fn has_seen(&self, dot: &Option<Dot<Actor>>) -> bool {
@@ -96,18 +164,25 @@ impl Version {
         }
     }
 
-    fn is(&self, held: &Held<'_>, bucket_ttl_ms: Option<u64>) -> bool {
+    fn is(&self, held: &Held<'_>, bucket_ttl_ms: Option<u64>, expiry: Expiry) -> bool {
         // Only an export says that a version has no content type, or no metadata.
         let is_new = self.time_ms.is_none();
-        let ends_alike = match self.lifetime {
-            Lifetime::UntilMs(expires_ms) => held.expires_ms == Some(expires_ms),
-            _ => held.expires_ms.is_some() == self.ttl_ms(bucket_ttl_ms).is_some(),
-        };
         held.value == self.value
             && held.element == self.element.as_ref()
             && (held.content_type == self.content_type || is_new && self.content_type.is_empty())
             && (*held.meta == self.meta || is_new && self.meta.is_empty())
-            && ends_alike
+            && self.ends_like(held, bucket_ttl_ms, expiry)
+    }
+
+    fn ends_like(&self, held: &Held<'_>, bucket_ttl_ms: Option<u64>, expiry: Expiry) -> bool {
+        let Lifetime::UntilMs(expires_ms) = self.lifetime else {
+            return held.expires_ms.is_some() == self.ttl_ms(bucket_ttl_ms).is_some();
+        };
+        held.expires_ms.is_some_and(|held_ms| match expiry {
+            Expiry::OrLater if self.time_ms.is_some() => held_ms >= expires_ms,
+            Expiry::Any => true,
+            _ => held_ms == expires_ms,
+        })
     }
 }
 
@@ -117,7 +192,7 @@ pub(crate) fn holds(entry: &Entry, known: &Known<'_>, elapsed: Duration) -> bool
     let may_be_gone = |version: &Version| {
         version.ttl_ms(known.ttl_ms).is_some_and(|ms| Duration::from_millis(ms) <= elapsed)
     };
-    known.missing(entry).into_iter().all(may_be_gone)
+    known.missing(entry, Expiry::OrLater).into_iter().all(may_be_gone)
         || decide(entry, known, false) == Decision::Newer
 }
 
@@ -126,11 +201,11 @@ pub(crate) fn holds(entry: &Entry, known: &Known<'_>, elapsed: Duration) -> bool
 pub(crate) fn decide(entry: &Entry, known: &Known<'_>, replace_newer: bool) -> Decision {
     let versions = &entry.versions;
     let exported_at = versions.iter().map(|version| version.time_ms).max().flatten();
-    let missing = known.missing(entry);
+    let missing = known.missing(entry, if replace_newer { Expiry::Same } else { Expiry::OrLater });
     let Some(exported_at) = exported_at.filter(|_| !replace_newer) else {
         // A new value replaces all others, and its ttl counts from now.
         let is_all = missing.is_empty()
-            && known.siblings.len() == versions.len()
+            && known.has_only(entry)
             && known.concurrent_delete == entry.concurrent_delete;
         let has_ttl = versions.iter().any(|version| version.ttl_ms(known.ttl_ms).is_some());
         return if is_all && !has_ttl { Decision::Unchanged } else { Decision::Write };
@@ -138,13 +213,17 @@ pub(crate) fn decide(entry: &Entry, known: &Known<'_>, replace_newer: bool) -> D
     if missing.is_empty() {
         return Decision::Unchanged;
     }
+    if let Some(until_ms) = known.missed_touch(entry, &missing) {
+        return Decision::Touch(until_ms);
+    }
     if missing.iter().all(|version| known.has_seen(&version.dot)) {
         return Decision::Newer;
     }
     // An import that was interrupted between two siblings leaves a part of the entry, which has
     // a later time than the entry. A map is written at once.
-    let is_exported =
-        |held: &Held<'_>| versions.iter().any(|version| version.is(held, known.ttl_ms));
+    let is_exported = |held: &Held<'_>| {
+        versions.iter().any(|version| version.is(held, known.ttl_ms, Expiry::OrLater))
+    };
     let is_part =
         !known.siblings.is_empty() && !entry.is_map() && known.siblings.iter().all(is_exported);
     if !is_part && known.time_ms >= exported_at { Decision::Newer } else { Decision::Write }
@@ -179,6 +258,7 @@ mod tests {
     fn check(exported: &str, held: &str, seen: &str, time_ms: u64, expected: Decision) {
         let meta = BTreeMap::new();
         let siblings = held.split_whitespace().map(|value| Held {
+            dot: None,
             value: value.as_bytes(),
             content_type: "",
             meta: &meta,
@@ -192,6 +272,7 @@ mod tests {
             time_ms,
             concurrent_delete: false,
             ttl_ms: None,
+            export_ms: 0,
         };
         let decision = decide(&entry(exported), &known, false);
         assert_eq!(decision, expected, "{exported} into {held}, seen {time_ms}");

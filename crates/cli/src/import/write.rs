@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use dynkv_client::proto::{Conflict, FailureCode, Feature, Lifetime};
-use dynkv_client::{ChangeMap, Client, Error, Fetched};
+use dynkv_client::proto::{
+    Conflict, ContextToken, FailureCode, Feature, FeatureDisabled, Lifetime, Lives,
+};
+use dynkv_client::{ChangeMap, Client, Context, Error, Fetched};
 
 use super::restore::restore;
 use super::room::Room;
@@ -23,6 +25,8 @@ pub(crate) struct Writer<'a> {
     /// Whether an exported version that the cluster lacks was deleted: see
     /// [`origin`](super::origin).
     pub(crate) missing_is_deleted: bool,
+    /// When the export began, in milliseconds since 1970, or 0.
+    pub(crate) export_ms: u64,
     /// When the import began.
     pub(crate) started: Instant,
 }
@@ -42,6 +46,11 @@ impl Writer<'_> {
     async fn write_trimmed(&self, entry: Entry) -> Result<Written, Error> {
         let Writer { client, timeout, replace_newer, .. } = *self;
         let Address { bucket, key } = &entry.address;
+        let counts = client.view().features().is_enabled(Feature::Counters);
+        if !counts && entry.has_expiring_elements() {
+            let disabled = FeatureDisabled { feature: Feature::Counters };
+            return Err(invalid(format!("the map expires: {disabled}")));
+        }
         let get = client.get(bucket, key.clone()).timeout(timeout);
         // An earlier import may have left the map on a single home replica. If this one missed it,
         // each increment would count twice.
@@ -50,7 +59,11 @@ impl Writer<'_> {
         let mut current = if has_increments { get.clone().r(n).pr(n) } else { get.clone() }.await?;
         match decide(&entry, &self.known(bucket, &current), replace_newer) {
             Decision::Unchanged => return Ok(Written::Unchanged),
-            Decision::Newer => return Ok(Written::Newer),
+            Decision::Touch(until_ms) if counts => {
+                get.touch(Lifetime::UntilMs(until_ms)).await?;
+                return Ok(Written::Stored { siblings_replaced: 0 });
+            }
+            Decision::Newer | Decision::Touch(_) => return Ok(Written::Newer),
             Decision::Write if self.is_deleted_if_missing(&entry) => return Ok(Written::Missing),
             Decision::Write => {}
         }
@@ -61,8 +74,7 @@ impl Writer<'_> {
         }
         if entry.is_mixed() {
             let message = "the entry has both a map and values: keep one kind, or import the unchanged export into nodes of 0.1.3 or later";
-            let code = FailureCode::Invalid;
-            return Err(Error::NotDone { code, node: None, message: message.into() });
+            return Err(invalid(message.into()));
         }
         if let Some(room) = self.room {
             room.make(client, &entry).await?;
@@ -73,8 +85,9 @@ impl Writer<'_> {
             && current.siblings.iter().any(|it| it.element.is_some() != entry.is_map());
         let failed = |error| if deletes { after("the key is deleted", &error) } else { error };
         if deletes {
-            client.delete(bucket, key.clone()).context(&current.context).timeout(timeout).await?;
+            let deleted = self.delete(&entry.address, &current.context).await?;
             current = get.await.map_err(failed)?;
+            current.context = in_next_life(current.context, &deleted);
         }
         self.store(entry, &current).await.map_err(failed)?;
         Ok(stored)
@@ -86,16 +99,28 @@ impl Writer<'_> {
         let Address { bucket, key } = &entry.address;
         let view = client.view();
         if entry.is_map() {
+            let differs = || invalid("the parts of the map expire at different times".into());
+            let counts = view.features().is_enabled(Feature::Counters);
+            let lifetime = match entry.lifetime().ok_or_else(differs)? {
+                _ if !counts => Lifetime::OfBucket,
+                // Otherwise the new elements would expire with those that they replace.
+                Lifetime::OfBucket if view.buckets().ttl_ms(bucket).is_none() => {
+                    Lifetime::Unlimited
+                }
+                lifetime => lifetime,
+            };
             // At least one home replica, so that no attempt is only in hints.
             let pw = view.buckets().get(bucket).pw.max(1);
             let change =
                 client.change(bucket, key.clone()).clear().context(&current.map()?.context);
             let change = entry.elements().cloned().fold(change, ChangeMap::element);
-            return change.pw(pw).timeout(timeout).await.map(drop);
+            return change.lifetime(lifetime).pw(pw).timeout(timeout).await.map(drop);
         }
         // First, so that an interrupted import undoes no logout.
+        let mut context = current.context.clone();
         if entry.concurrent_delete {
-            client.delete(bucket, key.clone()).context(&current.context).timeout(timeout).await?;
+            let deleted = self.delete(&entry.address, &context).await?;
+            context = in_next_life(context, &deleted);
         }
         let (all, has_expiry) = (entry.versions.len(), view.features().is_enabled(Feature::Data));
         for (written, version) in entry.versions.into_iter().enumerate() {
@@ -105,7 +130,7 @@ impl Writer<'_> {
                 lifetime => lifetime,
             };
             // All with the context of the read: they replace what it found, but not each other.
-            let put = client.put(bucket, key.clone(), value).context(&current.context);
+            let put = client.put(bucket, key.clone(), value).context(&context);
             let put = meta.into_iter().fold(put, |put, (name, value)| put.meta(name, value));
             let put = put.content_type(content_type).lifetime(lifetime).timeout(timeout);
             put.await.map_err(|error| match written {
@@ -115,6 +140,12 @@ impl Writer<'_> {
             })?;
         }
         Ok(())
+    }
+
+    /// Returns the context of the delete.
+    async fn delete(&self, address: &Address, read: &Context) -> Result<Context, Error> {
+        let delete = self.client.delete(&address.bucket, address.key.clone());
+        Ok(delete.context(read).timeout(self.timeout).await?.context)
     }
 
     /// Whether the key holds the entry. Siblings that other clients have written since do not
@@ -129,7 +160,7 @@ impl Writer<'_> {
     }
 
     fn known<'a>(&self, bucket: &str, current: &'a Fetched) -> Known<'a> {
-        Known::of(current, self.client.view().buckets().ttl_ms(bucket))
+        Known::of(current, self.client.view().buckets().ttl_ms(bucket), self.export_ms)
     }
 
     fn is_deleted_if_missing(&self, entry: &Entry) -> bool {
@@ -158,6 +189,23 @@ impl Writer<'_> {
         }
         Ok(left_out)
     }
+}
+
+/// The context `read`, for values that must outlive the delete with the context `deleted`, and need
+/// not replace it. In a bucket with `delete_wins`, that delete has ended the life that was read.
+fn in_next_life(read: Context, deleted: &Context) -> Context {
+    let decode = |context: &Context| ContextToken::decode(context.as_bytes()).ok();
+    let (Some(mut token), Some(deleted)) = (decode(&read), decode(deleted)) else { return read };
+    let lives = Lives::of(&deleted.context);
+    if lives.ended == 0 {
+        return read;
+    }
+    lives.add_to(&mut token.context);
+    Context::from_bytes(token.encode()).unwrap_or(read)
+}
+
+fn invalid(message: String) -> Error {
+    Error::NotDone { code: FailureCode::Invalid, node: None, message }
 }
 
 /// The failure of an entry of which a part is `done`.

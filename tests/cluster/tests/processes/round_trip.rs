@@ -27,11 +27,13 @@ use crate::DYN;
 const SEEDS: [u64; 3] = [1, 2, 3];
 
 /// The buckets of a seed: their properties during the writes, and those that are set afterwards.
-const BUCKETS: [(&str, &str, &str); 4] = [
+const BUCKETS: [(&str, &str, &str); 6] = [
     ("plain", "", ""),
     ("tight", "siblings_max=2 value_bytes_max=64", ""),
     ("lowered", "", "key_bytes_max=2 value_bytes_max=8 siblings_max=1 ttl=1h"),
     ("lww", "conflict=lww", "require_context=true"),
+    ("wins", "", "require_context=true"),
+    ("sliding", "", ""),
 ];
 
 const KEYS: [&[u8]; 6] = [b"a", b"b", b"c", b"a long key", b"\xff\x00", b"a/b"];
@@ -72,8 +74,18 @@ async fn write(
     let value: Vec<u8> = (0..random.random_range(0..60)).map(|_| random.random()).collect();
     let lifetimes = [Lifetime::OfBucket, Lifetime::ForMs(1), Lifetime::ForMs(86_400_000)];
     let put = client.put(bucket, key, value.clone()).lifetime(*lifetimes.choose(random).unwrap());
+    let hours = Duration::from_secs(3600 * random.random_range(1..100));
     let (change, field) = (client.change(bucket, key), random.random_range(0..3).to_string());
-    match random.random_range(0..10) {
+    let change = match random.random_range(0..6) {
+        0 => change.ttl(hours),
+        1 => change.window(hours),
+        2 => change.lifetime(Lifetime::Unlimited),
+        _ => change,
+    };
+    let change = if random.random() { change.without_id() } else { change };
+    match random.random_range(0..12) {
+        10 => return client.touch(bucket, key, hours).await.map(drop),
+        11 => client.count(bucket, key, random.random_range(-5..5)).await,
         0 | 1 => put.await,
         2 => put.content_type("a/b").meta("by", field).context(&old.context).await,
         3 => put.context(&client.get(bucket, key).await?.context).await,
@@ -97,8 +109,8 @@ fn with_members(change: ChangeMap, prefix: u16, count: usize) -> ChangeMap {
 type Reads = BTreeMap<(String, &'static [u8]), Fetched>;
 
 async fn read_all(client: &Client, r: u8) -> Reads {
-    let certain =
-        ["set", "mixed", "busy", "logout"].map(|key| (CERTAIN.to_owned(), key.as_bytes()));
+    let certain = ["set", "mixed", "busy", "logout", "parts", "huge"]
+        .map(|key| (CERTAIN.to_owned(), key.as_bytes()));
     let drawn = buckets().flat_map(|(bucket, ..)| KEYS.map(|key| (bucket.clone(), key)));
     let mut reads = Reads::new();
     for (bucket, key) in drawn.chain(certain) {
@@ -116,8 +128,10 @@ async fn write_randomly(client: &Client, old: &Reads, period: u64) {
             let key = *KEYS.choose(&mut random).unwrap();
             let old = &old[&(bucket.clone(), key)];
             if let Err(error) = write(client, (&bucket, key), old, &mut random).await {
-                use FailureCode::{Invalid, MapFull, SiblingLimit};
-                let is_limit = matches!(error.code(), Some(Invalid | MapFull | SiblingLimit));
+                use FailureCode::{Context, Invalid, MapFull, Overflow, SiblingLimit};
+                let is_limit =
+                    matches!(error.code(), Some(Invalid | MapFull | Overflow | SiblingLimit))
+                        || error.code() == Some(Context) && bucket.starts_with("wins");
                 assert!(is_limit, "{bucket} {key:?}: {error}");
             }
         }
@@ -167,6 +181,10 @@ async fn merged_keys_are_imported_and_deleted() {
     for (bucket, _, before, _) in buckets() {
         from.set_bucket(&bucket, &format!("r=1 w=1 {before}")).await;
     }
+    for seed in SEEDS {
+        dyn_(&from, dir, &format!("bucket set wins-{seed} delete_wins=true")).await.ok();
+        dyn_(&from, dir, &format!("bucket set sliding-{seed} ttl=1d")).await.ok();
+    }
     let writer = client(&from).await;
     write_randomly(&writer, &read_all(&writer, 3).await, 0).await;
     let old = read_all(&writer, 3).await;
@@ -179,6 +197,8 @@ async fn merged_keys_are_imported_and_deleted() {
     write_randomly(&writer, &old, 1).await;
     with_members(writer.change(CERTAIN, "set"), 1, 600).await.unwrap();
     writer.delete(CERTAIN, "logout").await.unwrap();
+    writer.count(CERTAIN, "parts", 1).ttl(Duration::from_secs(86_400)).await.unwrap();
+    writer.count(CERTAIN, "huge", i64::MAX).await.unwrap();
     writer.put(CERTAIN, "mixed", "value").ttl(Duration::from_secs(86_400)).await.unwrap();
 
     from.stop(id("n1")).await;
@@ -191,6 +211,8 @@ async fn merged_keys_are_imported_and_deleted() {
     with_members(writer.change(CERTAIN, "set"), 2, 600).await.unwrap();
     writer.change(CERTAIN, "mixed").increment("milk", 2).await.unwrap();
     writer.put(CERTAIN, "logout", "edited").await.unwrap();
+    writer.count(CERTAIN, "parts", 2).await.unwrap();
+    writer.count(CERTAIN, "huge", i64::MAX).await.unwrap();
 
     from.restart_in_place(id("n1")).await;
     from.wait_until_ready().await;
@@ -204,6 +226,8 @@ async fn merged_keys_are_imported_and_deleted() {
     let certain = |key: &'static str| &held[&(CERTAIN.to_owned(), key.as_bytes())];
     assert!(certain("set").siblings.len() > ELEMENTS_MAX && certain("mixed").siblings.len() == 2);
     assert!(certain("logout").concurrent_delete);
+    assert_ne!(certain("parts").siblings[0].expires_ms, certain("parts").siblings[1].expires_ms);
+    assert_eq!(certain("huge").map().unwrap().count(), None);
 
     fs::write(dir.join("export"), dyn_(&from, dir, "export").await.ok()).unwrap();
     let to = Cluster::start(3).await;
@@ -236,5 +260,110 @@ async fn merged_keys_are_imported_and_deleted() {
     }
     for client in [&reader, &copier] {
         assert!(read_all(client, 3).await.values().all(Fetched::is_absent));
+    }
+}
+
+/// The keys of [`lifetimes_and_counters_are_imported`].
+const LIVING: [&str; 7] = ["old", "touched", "sliding", "parts", "counter", "logout", "swapped"];
+
+async fn assert_same(from: &Client, to: &Client, bucket: &str) {
+    for key in LIVING {
+        let (held, copy) = (from.get("s", key).await.unwrap(), to.get(bucket, key).await.unwrap());
+        assert!(!held.is_absent() && seen(&copy) == seen(&held), "{key}: {copy:?} {held:?}");
+    }
+}
+
+/// Returns how many keys were stored, unchanged, and newer.
+async fn import(cluster: &Cluster, dir: &Path, arguments: &str) -> [u64; 3] {
+    let ran = dyn_(cluster, dir, &format!("import {arguments} --verify --json")).await;
+    let done: serde_json::Value = serde_json::from_slice(&ran.stdout).unwrap();
+    assert!(done["refused"] == 0 && done["unknown"] == 0 && done["different"] == 0, "{ran:?}");
+    ["stored", "unchanged", "newer"].map(|name| done[name].as_u64().unwrap())
+}
+
+#[tokio::test]
+async fn lifetimes_and_counters_are_imported() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, mut from, to) = (dir.path(), Cluster::start(3).await, Cluster::start(3).await);
+    let export = async |from: &Cluster, bucket: &str, format: u8| {
+        let text = dyn_(from, dir, &format!("export {bucket}")).await.ok();
+        assert!(text.starts_with(&format!(r#"{{"dynkv_export":{format},"#)), "{text}");
+        fs::write(dir.join("export"), text).unwrap();
+    };
+    for (line, bucket, format) in [
+        ("counter add a/k", "a", 2),
+        ("counter add a/k --ttl 1d", "a", 3),
+        ("bucket set b delete_wins=true", "b", 3),
+    ] {
+        dyn_(&from, dir, line).await.ok();
+        export(&from, bucket, format).await;
+    }
+    let (source, copier) = (client(&from).await, client(&to).await);
+    source.delete("s", "logout").w(3).await.unwrap();
+    for line in [
+        "bucket set s w=3 dw=3",
+        "map add s/old x",
+        "put s/logout edited --blind",
+        "bucket set s ttl=1d delete_wins=true",
+        "put s/touched v",
+        "touch s/touched --ttl 2d",
+        "put s/swapped v",
+        "map increment s/sliding milk 2",
+        "map increment s/sliding milk 2",
+        "map add s/parts ends",
+        "map add s/parts stays --ttl none",
+        "counter add s/counter 5 --window 3d",
+        "counter add s/counter -2 --window 3d",
+    ] {
+        dyn_(&from, dir, line).await.ok();
+    }
+    assert!(source.get("s", "logout").await.unwrap().concurrent_delete);
+    export(&from, "s", 3).await;
+    assert_eq!(import(&to, dir, "export").await, [7, 0, 0]);
+    assert_eq!(import(&to, dir, "export").await, [0, 7, 0]);
+    assert_same(&source, &copier, "s").await;
+
+    // The export has later touches, and then the cluster has.
+    for key in ["touched", "sliding", "parts"] {
+        dyn_(&from, dir, &format!("touch s/{key} --ttl 5d")).await.ok();
+    }
+    export(&from, "s", 3).await;
+    assert_eq!(import(&to, dir, "export").await, [3, 4, 0]);
+    assert_same(&source, &copier, "s").await;
+    for key in ["touched", "counter"] {
+        dyn_(&to, dir, &format!("touch s/{key} --ttl 9d")).await.ok();
+    }
+    assert_eq!(import(&to, dir, "export").await, [0, 7, 0]);
+
+    // A shorter life that a client has chosen stays. The busy map adds up imported increments.
+    for line in ["put s/touched v --ttl 1h", "put s/logout again", "delete s/swapped"] {
+        dyn_(&to, dir, line).await.ok();
+    }
+    copier.count("s", "swapped", 1).await.unwrap();
+    for _ in 0..60 {
+        copier.change("s", "sliding").increment("milk", 1).await.unwrap();
+    }
+    assert_eq!(import(&to, dir, "export").await[0], 0);
+    assert_eq!(import(&to, dir, "export --replace-newer").await, [5, 2, 0]);
+    assert_eq!(import(&to, dir, "export --replace-newer").await, [0, 7, 0]);
+    for key in LIVING {
+        let (held, copy) =
+            (source.get("s", key).await.unwrap(), copier.get("s", key).await.unwrap());
+        match key {
+            "sliding" => assert_eq!(copy.map().unwrap().fields, held.map().unwrap().fields),
+            _ => assert!(seen(&copy) == seen(&held), "{key}: {copy:?} {held:?}"),
+        }
+    }
+
+    from.stop(id("n1")).await;
+    let line = format!("export s --from {}", from.data_dir(id("n1")).display());
+    let offline = dyn_(&from, dir, &line).await.stdout;
+    assert!(offline.starts_with(br#"{"dynkv_export":3,"#));
+    fs::write(dir.join("offline"), offline).unwrap();
+    assert_eq!(import(&to, dir, "offline --bucket copy").await, [7, 0, 0]);
+    assert_same(&source, &copier, "copy").await;
+    for bucket in ["s", "copy"] {
+        let shown = dyn_(&to, dir, &format!("bucket show {bucket}")).await.ok();
+        assert!(shown.ends_with("\nttl=1d\ndelete_wins=true\n"), "{shown}");
     }
 }

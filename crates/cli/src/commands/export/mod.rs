@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use clap::Args;
-use dynkv_client::proto::{Buckets, Feature, check_bucket_name};
+use dynkv_client::proto::{Buckets, check_bucket_name};
 use dynkv_client::{Client, Error, Fetched};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ use crate::address::Address;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::import::ndjson::{EXPORT_FORMAT, EXPORT_FORMAT_OF_DATA};
+use crate::import::format;
 use crate::import::origin::origin;
 use crate::json;
 use crate::nodes::{ANSWER_WITHIN, ask_status};
@@ -36,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const PIECE_BYTES: usize = 256 * 1024;
 
 /// The first line names the format, which depends on the keys. So this many bytes of lines wait for
-/// a key that needs the later format. A longer export gets it in any case.
+/// a key that needs a later format. A longer export gets the highest that its cluster can need.
 const UNDECIDED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Pieces that wait for stdout. Then the export waits as well.
@@ -128,11 +128,22 @@ fn header(source: Value, buckets: &Buckets, chosen: &[String]) -> Value {
         "time_ms": now_ms(),
         "buckets": wanted.map(|(name, set)| json::bucket(name, set)).collect::<Vec<_>>(),
     });
-    let mut format = EXPORT_FORMAT;
+    let mut format = format::OF_VALUES;
     for (name, ttl_ms) in buckets.ttls_ms().filter(|(name, _)| is_chosen(name)) {
-        (format, rest["ttls_ms"][name]) = (EXPORT_FORMAT_OF_DATA, ttl_ms.into());
+        (format, rest["ttls_ms"][name]) = (format::OF_DATA, ttl_ms.into());
+    }
+    let delete_wins: Vec<&str> = buckets.with_delete_wins().filter(|it| is_chosen(it)).collect();
+    if !delete_wins.is_empty() {
+        (format, rest["delete_wins"]) = (format::LATEST, delete_wins.into());
     }
     json::merged(json::merged(json!({"dynkv_export": format}), source), rest)
+}
+
+/// Raises the format in the first line to at least `format`, and returns it.
+fn raise_format(header: &mut Value, format: u32) -> u64 {
+    let raised = header["dynkv_export"].as_u64().unwrap_or(0).max(format.into());
+    header["dynkv_export"] = raised.into();
+    raised
 }
 
 fn now_ms() -> u64 {
@@ -214,9 +225,8 @@ impl Run {
         }
         let header = header(source, self.client.view().buckets(), chosen);
         self.writer.header = Some(header);
-        if !self.client.view().features().is_enabled(Feature::Data) {
-            self.writer.write_header(false);
-        }
+        self.writer.format_max = format::of_any_key(self.client.view().features());
+        self.writer.need(format::OF_VALUES);
         Ok(buckets)
     }
 
@@ -281,14 +291,9 @@ impl Run {
             Ok(fetched) => {
                 self.problems.in_a_row = 0;
                 self.keys += 1;
-                if fetched.concurrent_delete
-                    || fetched
-                        .siblings
-                        .iter()
-                        .any(|it| it.expires_ms.is_some() || it.element.is_some())
-                {
-                    self.writer.write_header(true);
-                }
+                let versions = fetched.siblings.iter();
+                let versions = versions.map(|it| (it.element.is_some(), it.expires_ms.is_some()));
+                self.writer.need(format::of_key(versions, fetched.concurrent_delete));
                 let written = self.writer.line(&json::exported(&address, &fetched)).await?;
                 self.bar.inc(written as u64);
                 self.bar.set_message(text::count(self.keys, "key"));
@@ -342,6 +347,8 @@ impl Run {
 struct Writer {
     /// The first line, while its format is undecided.
     header: Option<Value>,
+    /// The highest format that a key can need.
+    format_max: u32,
     piece: Vec<u8>,
     pieces: Option<mpsc::Sender<Vec<u8>>>,
     thread: Option<JoinHandle<io::Result<()>>>,
@@ -360,6 +367,7 @@ impl Writer {
         });
         Writer {
             header: None,
+            format_max: format::LATEST,
             piece: Vec::new(),
             pieces: Some(pieces),
             thread: Some(thread),
@@ -367,12 +375,17 @@ impl Writer {
         }
     }
 
-    /// Puts the first line in front of the others, unless that is done.
-    fn write_header(&mut self, needs_data: bool) {
-        let Some(mut header) = self.header.take() else { return };
-        if needs_data {
-            header["dynkv_export"] = EXPORT_FORMAT_OF_DATA.into();
+    /// Notes that the export needs `format`. Writes the first line if no key can need a higher one.
+    fn need(&mut self, format: u32) {
+        let Some(header) = &mut self.header else { return };
+        if raise_format(header, format) >= u64::from(self.format_max) {
+            self.write_header();
         }
+    }
+
+    /// Puts the first line in front of the others, unless that is done.
+    fn write_header(&mut self) {
+        let Some(header) = self.header.take() else { return };
         let line = format!("{header}\n");
         self.bytes += line.len() as u64;
         self.piece.splice(..0, line.into_bytes());
@@ -387,7 +400,7 @@ impl Writer {
         let written = self.piece.len() - before;
         self.bytes += written as u64;
         if self.piece.len() >= UNDECIDED_BYTES_MAX {
-            self.write_header(true);
+            self.need(self.format_max);
         }
         if self.header.is_none() && self.piece.len() >= PIECE_BYTES {
             self.send().await?;
@@ -406,7 +419,7 @@ impl Writer {
 
     /// Waits until everything is written. Returns the number of bytes.
     async fn finish(&mut self) -> Result<u64, CliError> {
-        self.write_header(false);
+        self.write_header();
         self.send().await?;
         self.pieces = None;
         self.join()?;

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::address::Address;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::import::ndjson::EXPORT_FORMAT_OF_DATA;
+use crate::import::format;
 use crate::{json, text};
 
 #[derive(Debug, thiserror::Error)]
@@ -52,11 +52,11 @@ fn write(copy: &NodeCopy, path: &Path, chosen: &[String]) -> Result<(u64, String
     let now_ms = super::now_ms();
     // A pass of its own, because the format is in the first line.
     copy.scan::<Failure>(|bucket, _, state| {
-        let mut live = state.visible_at(now_ms).filter(|_| is_chosen(&bucket));
-        if live.any(|(_, version)| version.expires_ms().is_some() || version.is_element())
-            || is_chosen(&bucket) && state.has_concurrent_delete(now_ms)
-        {
-            header["dynkv_export"] = EXPORT_FORMAT_OF_DATA.into();
+        if is_chosen(&bucket) {
+            let live = state.visible_at(now_ms);
+            let versions = live.map(|(_, it)| (it.is_element(), it.expires_ms().is_some()));
+            let needed = format::of_key(versions, state.has_concurrent_delete(now_ms));
+            super::raise_format(&mut header, needed);
         }
         Ok(())
     })?;

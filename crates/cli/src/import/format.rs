@@ -1,0 +1,32 @@
+//! The versions of the export format. An export has the lowest one that can hold its data, so that
+//! older releases read all that they understand, and refuse the rest.
+
+use dynkv_client::proto::{Feature, Features};
+
+/// Values and their siblings.
+pub(crate) const OF_VALUES: u32 = 1;
+
+/// Also expiry, maps and concurrent deletes.
+pub(crate) const OF_DATA: u32 = 2;
+
+/// Also maps that expire, and buckets with `delete_wins`.
+pub(crate) const LATEST: u32 = 3;
+
+/// The format for a key. Each of its `versions` says whether it is an element, and if it expires.
+pub(crate) fn of_key(versions: impl Iterator<Item = (bool, bool)>, concurrent_delete: bool) -> u32 {
+    let formats = versions.map(|version| match version {
+        (true, true) => LATEST,
+        (false, false) => OF_VALUES,
+        _ => OF_DATA,
+    });
+    formats.fold(if concurrent_delete { OF_DATA } else { OF_VALUES }, u32::max)
+}
+
+/// The highest format that a key can need in a cluster with these features.
+pub(crate) fn of_any_key(features: &Features) -> u32 {
+    match (features.is_enabled(Feature::Counters), features.is_enabled(Feature::Data)) {
+        (true, _) => LATEST,
+        (false, true) => OF_DATA,
+        (false, false) => OF_VALUES,
+    }
+}
