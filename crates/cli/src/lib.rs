@@ -11,6 +11,7 @@ mod daemon;
 mod dev;
 mod error;
 mod exit;
+mod expiry;
 mod fields;
 mod files;
 mod import;

@@ -1,6 +1,24 @@
-//! The quorum options of commands that write.
+//! The quorum options of commands that read or write.
 
 use clap::Args;
+use dynkv_client::Get;
+
+/// How many replicas must answer a read.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct ReadQuorum {
+    /// How many replicas must answer [default: the bucket's]
+    #[arg(short, value_name = "N", help_heading = "Quorum")]
+    r: Option<u8>,
+    /// How many of them must be home replicas [default: the bucket's]
+    #[arg(long, value_name = "N", help_heading = "Quorum")]
+    pr: Option<u8>,
+}
+
+impl ReadQuorum {
+    pub(crate) fn apply(self, get: Get) -> Get {
+        self.pr.into_iter().fold(self.r.into_iter().fold(get, Get::r), Get::pr)
+    }
+}
 
 /// How many nodes must acknowledge a write.
 #[derive(Clone, Copy, Debug, Args)]

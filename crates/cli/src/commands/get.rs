@@ -5,14 +5,18 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use clap::Args;
+use dynkv_client::proto::Lifetime;
 use dynkv_client::{Fetched, Sibling};
 
 use crate::address::Address;
+use crate::commands::touch;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
+use crate::expiry::{self, time_left};
 use crate::fields;
 use crate::files::{self, Access};
+use crate::quorum::ReadQuorum;
 use crate::trace::{self, TraceOption};
 use crate::{json, output, text};
 
@@ -29,12 +33,15 @@ pub(crate) struct Get {
     /// Write the value to this file instead of stdout
     #[arg(short, long, value_name = "FILE", conflicts_with = "json")]
     output: Option<PathBuf>,
-    /// How many replicas must answer [default: the bucket's]
-    #[arg(short, value_name = "N", help_heading = "Quorum")]
-    r: Option<u8>,
-    /// How many of them must be home replicas [default: the bucket's]
-    #[arg(long, value_name = "N", help_heading = "Quorum")]
-    pr: Option<u8>,
+    /// Also let the key live at least this long from now, like `dyn touch`: for example 30m, or
+    /// bucket for the bucket's ttl
+    #[arg(long, value_name = "TIME", value_parser = expiry::parse_limited)]
+    touch: Option<Lifetime>,
+    #[command(flatten)]
+    quorum: ReadQuorum,
+    /// With --touch: how many nodes must acknowledge [default: the bucket's]
+    #[arg(short, value_name = "N", help_heading = "Quorum", requires = "touch")]
+    w: Option<u8>,
     /// The key is written in hexadecimal
     #[arg(long)]
     key_hex: bool,
@@ -53,17 +60,14 @@ impl Get {
         let trace = self.trace.start();
         let fetched = block_on(async {
             let client = self.connection.client().await?;
-            let mut get = client.get(&address.bucket, address.key.clone());
-            if let Some(r) = self.r {
-                get = get.r(r);
-            }
-            if let Some(pr) = self.pr {
-                get = get.pr(pr);
+            let mut get = self.quorum.apply(client.get(&address.bucket, address.key.clone()));
+            if let Some(lifetime) = self.touch {
+                get = self.w.into_iter().fold(get.touch(lifetime), dynkv_client::Get::w);
             }
             if let Some(trace) = &trace {
                 get = get.trace(trace);
             }
-            get.await.map_err(CliError::of(format!("get {address}")))
+            get.await.map_err(touch::failure(format!("get {address}")))
         });
         if !self.json || fetched.is_err() {
             trace::show(trace.as_ref());
@@ -80,6 +84,9 @@ impl Get {
                     files::write(path, fields::lines(&fields).as_bytes(), Access::Public)?;
                 }
                 None => output::data(fields::lines(&fields).as_bytes())?,
+            }
+            if !self.json {
+                expiry::note(&address, &fetched);
             }
             return Ok(Exit::Ok);
         }
@@ -118,16 +125,11 @@ impl Get {
 
 fn remarks(fetched: &Fetched) -> impl Iterator<Item = String> {
     let expiry = match &fetched.siblings[..] {
-        [only] => time_left(only),
+        [_] => expiry::describe(fetched),
         _ => None,
     };
     let deleted = "was also deleted, by a delete that its writer had not seen: delete it again if the delete should win";
     expiry.into_iter().chain(fetched.concurrent_delete.then(|| deleted.to_owned()))
-}
-
-fn time_left(sibling: &Sibling) -> Option<String> {
-    let (left, at) = (sibling.ttl?.as_millis() as u64, sibling.expires_ms?);
-    Some(format!("expires in {}, at {}", text::duration(left), text::utc(at)))
 }
 
 /// A line break after the value at a terminal, so that the prompt does not follow the value.
@@ -144,7 +146,7 @@ fn explain_siblings(address: &Address, fetched: &Fetched) -> String {
     for sibling in siblings {
         let Sibling { value, dot, time, .. } = sibling;
         let size = text::bytes(value.len() as u64);
-        let left = time_left(sibling).map(|left| format!("  {left}")).unwrap_or_default();
+        let left = time_left(sibling).map(|left| format!("  expires {left}")).unwrap_or_default();
         // Writing to a string cannot fail.
         let _ = writeln!(
             text,

@@ -2,14 +2,15 @@
 
 use clap::{Args, Subcommand};
 use dynkv_client::proto::ChangeId;
-use dynkv_client::{ChangeMap, MapContext};
-use serde_json::json;
+use dynkv_client::{ChangeMap, Client, Error, Fetched, MapContext, Stored};
+use serde_json::{Value, json};
 
 use crate::address::Address;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::quorum::{WriteQuorum, with_quorum};
+use crate::expiry::{self, MapLifetime};
+use crate::quorum::{ReadQuorum, WriteQuorum, with_quorum};
 use crate::value::ValueSource;
 use crate::{fields, json, output, text};
 
@@ -17,7 +18,7 @@ use crate::{fields, json, output, text};
 ///
 /// A map has fields, each with a value or a quantity. A set is a map whose values are empty.
 /// Concurrent changes make no siblings: increments add up, and an assignment or a removal replaces
-/// only what it has read. A bucket with a ttl cannot hold maps.
+/// only what it has read. In a bucket with a ttl, each change prolongs the whole map.
 #[derive(Debug, Args)]
 pub(crate) struct Map {
     #[command(subcommand)]
@@ -46,6 +47,8 @@ enum MapCommand {
         value: String,
     },
     /// Change the quantity of a field
+    ///
+    /// Stderr tells the new quantity, and --json has it in `quantities`.
     Increment {
         #[command(flatten)]
         change: Change,
@@ -74,21 +77,17 @@ enum MapCommand {
 /// Print a line for each field: its name, a tab, and its value or quantity
 ///
 /// Members of a set have only a name. Of concurrent values the latest is printed; --json has all.
-/// If there are no fields, the exit code is 1.
+/// If there are no fields, the exit code is 1. Stderr tells when the map expires.
 #[derive(Debug, Args)]
 struct Get {
     #[command(flatten)]
     target: Target,
-    /// How many replicas must answer [default: the bucket's]
-    #[arg(short, value_name = "N", help_heading = "Quorum")]
-    r: Option<u8>,
-    /// How many of them must be home replicas [default: the bucket's]
-    #[arg(long, value_name = "N", help_heading = "Quorum")]
-    pr: Option<u8>,
+    #[command(flatten)]
+    quorum: ReadQuorum,
 }
 
 #[derive(Debug, Args)]
-struct Target {
+pub(crate) struct Target {
     /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
     key: String,
     /// The key is written in hexadecimal
@@ -96,9 +95,15 @@ struct Target {
     key_hex: bool,
     /// Print the result as JSON
     #[arg(long)]
-    json: bool,
+    pub(crate) json: bool,
     #[command(flatten)]
-    connection: Connection,
+    pub(crate) connection: Connection,
+}
+
+impl Target {
+    pub(crate) fn address(&self) -> Result<Address, CliError> {
+        Ok(Address::parse(&self.key, self.key_hex)?)
+    }
 }
 
 #[derive(Debug, Args)]
@@ -110,8 +115,10 @@ struct Change {
     context: Option<String>,
     /// Repeat a change whose outcome is unknown, so that it takes effect once. Changes other than
     /// increments need the same --context
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
     retry_of: Option<ChangeId>,
+    #[command(flatten)]
+    lifetime: MapLifetime,
     #[command(flatten)]
     quorum: WriteQuorum,
 }
@@ -141,24 +148,21 @@ impl Map {
 
 impl Get {
     fn run(self) -> Result<Exit, CliError> {
-        let address = Address::parse(&self.target.key, self.target.key_hex)?;
-        let map = block_on(async {
+        let address = self.target.address()?;
+        let (fetched, map) = block_on(async {
             let client = self.target.connection.client().await?;
-            let get = client.get(&address.bucket, address.key.clone());
-            let get = self.r.into_iter().fold(get, dynkv_client::Get::r);
-            let get = self.pr.into_iter().fold(get, dynkv_client::Get::pr);
-            get.await
-                .and_then(|read| read.map())
-                .map_err(CliError::of(format!("map get {address}")))
+            read_map(&client, &address, self.quorum, "map get").await
         })?;
         if self.target.json {
             let more =
                 json!({"fields": json::fields(&map.fields), "context": map.context.to_string()});
+            let more = json::merged(more, expiry::json(&fetched));
             output::json(&json::of_key(&address.bucket, &address.key, more))?;
         } else if map.fields.is_empty() {
             output::note(format_args!("dyn: {address} has no fields"));
         } else {
             output::data(fields::lines(&map.fields).as_bytes())?;
+            expiry::note(&address, &fetched);
         }
         Ok(if map.fields.is_empty() { Exit::NotFound } else { Exit::Ok })
     }
@@ -170,7 +174,7 @@ impl Change {
         self,
         edit: impl FnOnce(ChangeMap, (&str, u64)) -> Result<ChangeMap, CliError>,
     ) -> Result<Exit, CliError> {
-        let address = Address::parse(&self.target.key, self.target.key_hex)?;
+        let address = self.target.address()?;
         let context: Option<MapContext> = self.context.as_deref().map(str::parse).transpose()?;
         let stored = block_on(async {
             let client = self.target.connection.client().await?;
@@ -179,31 +183,67 @@ impl Change {
             let change = edit(change, (&address.bucket, limit.into()))?;
             let change = context.iter().fold(change, ChangeMap::context);
             let change = self.retry_of.into_iter().fold(change, ChangeMap::retry_of);
-            with_quorum!(change, self.quorum).await.map_err(|error| match &error {
-                dynkv_client::Error::Unknown { put_id: Some(id), .. } => CliError::Unknown(format!(
+            with_quorum!(self.lifetime.apply(change), self.quorum).await.map_err(|error| match &error {
+                Error::Unknown { put_id: Some(id), .. } => CliError::Unknown(format!(
                     "map {address}: {error}; an increment counts once if you repeat it within a minute with --retry-of {id}"
+                )),
+                Error::Unknown { message, .. } => CliError::Unknown(format!(
+                    "map {address}: it is unknown whether this was done ({message}): the map is busy, so the change had no id, and a repetition could take effect twice; first look at `dyn map get`"
                 )),
                 _ => CliError::of(format!("map {address}"))(error),
             })
         })?;
         if self.target.json {
-            let more = json!({
-                "id": stored.put_id.to_string(),
-                "replicas": stored.replicas,
-                "home_replicas": stored.homes,
-                "durable": stored.durable,
-            });
+            let more = json!({"id": stored.put_id.to_string(), "quantities": stored.quantities});
+            let more = json::merged(more, acknowledged_json(&stored));
             output::json(&json::of_key(&address.bucket, &address.key, more))?;
-        } else {
-            let (nodes, disks) = (text::count(stored.replicas.into(), "node"), stored.durable);
-            output::confirm(format_args!(
-                "changed {address}: acknowledged by {nodes} ({disks} from disk)"
-            ));
+            return Ok(Exit::Ok);
+        }
+        output::confirm(format_args!("changed {address}: {}", acknowledged(&stored)));
+        // Not on stdout, where scripts expect nothing from a change.
+        for (field, quantity) in &stored.quantities {
+            let field = text::printable(field);
+            output::note(match quantity {
+                Some(quantity) => format!("{address}: {field} is now {quantity}"),
+                None => format!("{address}: {field} has no quantity: assign it a whole number"),
+            });
         }
         Ok(Exit::Ok)
     }
 }
 
-fn parse_amount(text: &str) -> Result<i64, &'static str> {
+/// Reads a key that must be a map, or absent. `command` is for the error.
+pub(crate) async fn read_map(
+    client: &Client,
+    address: &Address,
+    quorum: ReadQuorum,
+    command: &str,
+) -> Result<(Fetched, dynkv_client::Map), CliError> {
+    let read = quorum.apply(client.get(&address.bucket, address.key.clone())).await;
+    read.and_then(|fetched| fetched.map().map(|map| (fetched, map)))
+        .map_err(CliError::of(format!("{command} {address}")))
+}
+
+pub(crate) fn acknowledged(stored: &Stored) -> String {
+    let (nodes, disks) = (text::count(stored.replicas.into(), "node"), stored.durable);
+    format!("acknowledged by {nodes} ({disks} from disk)")
+}
+
+pub(crate) fn acknowledged_json(stored: &Stored) -> Value {
+    json!({"replicas": stored.replicas, "home_replicas": stored.homes, "durable": stored.durable})
+}
+
+/// Refuses the name of a change that was sent without an id: no map remembers it.
+fn parse_id(text: &str) -> Result<ChangeId, String> {
+    match text.parse::<ChangeId>().map_err(|error| error.to_string())? {
+        id if id.time_ms() == 0 => {
+            Err("the map was busy and has not kept this id, so a repetition would count twice"
+                .into())
+        }
+        id => Ok(id),
+    }
+}
+
+pub(crate) fn parse_amount(text: &str) -> Result<i64, &'static str> {
     text.parse().map_err(|_| "write a whole number of at most 18 digits, such as 2 or -1")
 }

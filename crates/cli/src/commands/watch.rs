@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use dynkv_client::proto::{DEFAULT_BUCKET, check_bucket_name};
+use dynkv_client::proto::{COUNTER_FIELD, DEFAULT_BUCKET, check_bucket_name};
 use dynkv_client::{Cursor, Fetched, WatchEvent};
 use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval};
@@ -16,7 +16,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
 use crate::signals::Stop;
-use crate::{json, output, text};
+use crate::{expiry, fields, json, output, text};
 
 /// How often the cursor is saved. Each time costs a sync.
 const SAVE_PERIOD: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ const VALUE_CHARS_MAX: usize = 200;
 /// Prints `put KEY VALUE` or `gone KEY` until Ctrl-C, with tabs between them. The latest state of
 /// each key arrives at least once; states in between may be left out. If changes may have been
 /// missed, `reset` is printed, then all keys, then `synced`: keys that were not among them are
-/// gone.
+/// gone. The value of a counter is its number. Stderr tells when a key expires.
 #[derive(Debug, Args)]
 pub(crate) struct Watch {
     /// The bucket
@@ -126,7 +126,10 @@ impl Watch {
                 ("change", json::fetched(&address, &fetched))
             }
             WatchEvent::Change { key, fetched } => {
-                return output::line(line(&key_cell(&key, self.key_hex), &fetched));
+                output::line(line(&key_cell(&key, self.key_hex), &fetched))?;
+                // A further column would look like a sibling.
+                expiry::note(&Address { bucket: self.bucket.clone(), key: key.into() }, &fetched);
+                return Ok(());
             }
             WatchEvent::Reset => ("reset", json!({})),
             WatchEvent::Synced => ("synced", json!({})),
@@ -148,6 +151,10 @@ impl Watch {
 
 /// `put KEY VALUE`, with one column for each sibling, or `gone KEY`.
 fn line(key: &str, fetched: &Fetched) -> String {
+    let fields = fields::of(fetched).filter(|fields| fields.len() == 1);
+    if let Some(count) = fields.and_then(|fields| fields.get(COUNTER_FIELD)?.quantity()) {
+        return format!("put\t{key}\t{count}");
+    }
     let mut line = format!("{}\t{key}", if fetched.is_absent() { "gone" } else { "put" });
     for sibling in &fetched.siblings {
         line.push('\t');

@@ -54,7 +54,6 @@ fn commands_know_expiry_conditions_and_maps() {
     assert_eq!(run("get c/k").ok(), "eggs\t6\ngift\nmilk\t2\n");
     assert!(run("ring locate c/k --versions").ok().contains("of \"milk\""));
     run("map get s/k").fails(2, "ordinary value");
-    run("map add s/new x").fails(2, "has a ttl");
     run("map clear c/k").ok();
     run("map get c/k").fails(1, "no fields");
 

@@ -33,6 +33,7 @@ fn gateway_keeps_its_fields_and_statuses() {
     dev.use_data();
     dev.run_commands();
     dev.use_data_commands();
+    dev.use_counter_commands();
     dev.read_reports();
     dev.follow_events();
     dev.watch_bucket();
@@ -154,6 +155,21 @@ impl Dev {
         shell.json("bucket empty | m --prefix v --confirm m");
         self.http(200, "DELETE /v1/buckets/m?confirm=m&prefix=x&timeout=30s", "");
         self.shell.json("bucket drop | m --confirm m");
+    }
+
+    fn use_counter_commands(&mut self) {
+        if !has_commands_of("0.1.3") {
+            return;
+        }
+        for line in [
+            "counter add | c/k 2 --ttl 1h",
+            "counter get | c/k",
+            "touch | c/k --ttl 2h",
+            "counter reset | c/k",
+            "counter delete | c/k",
+        ] {
+            self.shell.json(line);
+        }
     }
 
     fn read_reports(&mut self) {

@@ -1,0 +1,202 @@
+//! `dyn counter`
+
+use clap::{Args, Subcommand};
+use dynkv_client::proto::COUNTER_FIELD;
+use dynkv_client::{Error, Stored};
+use serde_json::{Value, json};
+
+use crate::address::Address;
+use crate::commands::map::{Target, acknowledged, acknowledged_json, parse_amount, read_map};
+use crate::connection::block_on;
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::expiry::{self, MapLifetime};
+use crate::quorum::{ReadQuorum, WriteQuorum, with_quorum};
+use crate::{json, output};
+
+/// Count up and down
+///
+/// A counter is a map with the one field `value`. Concurrent additions add up, and a reset or a
+/// delete takes away only the additions that it has read.
+#[derive(Debug, Args)]
+pub(crate) struct Counter {
+    #[command(subcommand)]
+    command: CounterCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum CounterCommand {
+    Add(Add),
+    Get(Get),
+    Reset(Reset),
+    Delete(Delete),
+}
+
+/// Add to a counter, and print its new value
+///
+/// The addition is sent once. If its node fails meanwhile, the exit code is 5: it may have counted,
+/// and a repetition could count twice.
+#[derive(Debug, Args)]
+struct Add {
+    #[command(flatten)]
+    target: Target,
+    /// The number to add; it may be negative
+    #[arg(allow_negative_numbers = true, default_value_t = 1, value_parser = parse_amount)]
+    amount: i64,
+    #[command(flatten)]
+    lifetime: MapLifetime,
+    #[command(flatten)]
+    quorum: WriteQuorum,
+}
+
+/// Print the value of a counter
+///
+/// A counter that does not exist has the value 0. Stderr tells when it expires.
+#[derive(Debug, Args)]
+struct Get {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    quorum: ReadQuorum,
+}
+
+/// Set a counter to 0
+#[derive(Debug, Args)]
+struct Reset {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    lifetime: MapLifetime,
+    #[command(flatten)]
+    read_quorum: ReadQuorum,
+    #[command(flatten)]
+    quorum: WriteQuorum,
+}
+
+/// Delete a counter
+///
+/// If it does not exist, the exit code is 1. Other fields of the map stay.
+#[derive(Debug, Args)]
+struct Delete {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    read_quorum: ReadQuorum,
+    #[command(flatten)]
+    quorum: WriteQuorum,
+}
+
+impl Counter {
+    pub(crate) fn run(self) -> Result<Exit, CliError> {
+        block_on(async {
+            match self.command {
+                CounterCommand::Add(add) => add.run().await,
+                CounterCommand::Get(get) => get.run().await,
+                CounterCommand::Reset(reset) => reset.run().await,
+                CounterCommand::Delete(delete) => delete.run().await,
+            }
+        })
+    }
+}
+
+impl Add {
+    async fn run(self) -> Result<Exit, CliError> {
+        let address = self.target.address()?;
+        let client = self.target.connection.client().await?;
+        let add = client.count(&address.bucket, address.key.clone(), self.amount);
+        let stored = with_quorum!(self.lifetime.apply(add), self.quorum).await.map_err(failure(
+            "add",
+            &address,
+            "count twice",
+        ))?;
+        if stored.count().is_none() {
+            output::note(format_args!("the addition is stored, but {}", no_number(&address)));
+        }
+        if self.target.json {
+            let value = json!({"value": stored.count()});
+            print_json(&address, json::merged(value, acknowledged_json(&stored)))?;
+        } else if let Some(value) = stored.count() {
+            output::line(value)?;
+        }
+        Ok(Exit::Ok)
+    }
+}
+
+impl Get {
+    async fn run(self) -> Result<Exit, CliError> {
+        let address = self.target.address()?;
+        let client = self.target.connection.client().await?;
+        let (fetched, map) = read_map(&client, &address, self.quorum, "counter get").await?;
+        let value = map.count().ok_or_else(|| CliError::Refused(no_number(&address)))?;
+        if self.target.json {
+            let found = json!({"value": value, "exists": map.fields.contains_key(COUNTER_FIELD)});
+            print_json(&address, json::merged(found, expiry::json(&fetched)))?;
+        } else {
+            output::line(value)?;
+            expiry::note(&address, &fetched);
+        }
+        Ok(Exit::Ok)
+    }
+}
+
+impl Reset {
+    async fn run(self) -> Result<Exit, CliError> {
+        let address = self.target.address()?;
+        let client = self.target.connection.client().await?;
+        let (_, map) = read_map(&client, &address, self.read_quorum, "counter reset").await?;
+        let reset = client.reset_count(&address.bucket, address.key.clone()).context(&map.context);
+        let stored = with_quorum!(self.lifetime.apply(reset), self.quorum)
+            .await
+            .map_err(failure("reset", &address, TAKES_MORE))?;
+        report("reset", &address, &stored, self.target.json)
+    }
+}
+
+impl Delete {
+    async fn run(self) -> Result<Exit, CliError> {
+        let address = self.target.address()?;
+        let client = self.target.connection.client().await?;
+        let (_, map) = read_map(&client, &address, self.read_quorum, "counter delete").await?;
+        if !map.fields.contains_key(COUNTER_FIELD) {
+            let message = format!("the counter {address} does not exist: nothing was deleted");
+            return Err(CliError::NotFound(message));
+        }
+        let change = client.change(&address.bucket, address.key.clone()).context(&map.context);
+        let stored = with_quorum!(change.remove(COUNTER_FIELD), self.quorum)
+            .await
+            .map_err(failure("delete", &address, TAKES_MORE))?;
+        report("deleted", &address, &stored, self.target.json)
+    }
+}
+
+/// What a second reset or delete could do.
+const TAKES_MORE: &str = "take away later additions";
+
+/// Like [`CliError::of`]. After an unknown outcome, it names the `risk` of a repetition.
+fn failure(command: &str, address: &Address, risk: &'static str) -> impl FnOnce(Error) -> CliError {
+    let what = format!("counter {command} {address}");
+    move |error| match error {
+        Error::Unknown { message, .. } => CliError::Unknown(format!(
+            "{what}: it is unknown whether this was done ({message}): a repetition could {risk}, so first look at `dyn counter get`"
+        )),
+        error => CliError::of(what)(error),
+    }
+}
+
+fn no_number(address: &Address) -> String {
+    format!(
+        "the value of {address} is no whole number of 64 bits: see `dyn map get`, or begin again with `dyn counter reset`"
+    )
+}
+
+fn report(done: &str, address: &Address, stored: &Stored, as_json: bool) -> Result<Exit, CliError> {
+    match as_json {
+        true => print_json(address, acknowledged_json(stored))?,
+        false => output::confirm(format_args!("{done} {address}: {}", acknowledged(stored))),
+    }
+    Ok(Exit::Ok)
+}
+
+fn print_json(address: &Address, more: Value) -> Result<(), CliError> {
+    output::json(&json::of_key(&address.bucket, &address.key, more))
+}
