@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
-from cluster import Cluster, expect, wait
+from cluster import EARLY, Cluster, expect, wait
 
 
 def check_data(cluster: Cluster, dyn: Path) -> None:
@@ -23,6 +23,35 @@ def check_revocation(cluster: Cluster, dyn: Path) -> None:
     expect("the revocation", "client gone" in cluster.run("cluster history", dyn), wanted=True)
 
 
+def check_delete_wins(cluster: Cluster, dyn: Path) -> None:
+    """An edit from before a logout does not undo it, whichever `dyn` sends the two."""
+    # 0.1.0 cannot talk to later versions.
+    for number, client in enumerate([dyn] if cluster.release == "0.1.0" else [dyn, cluster.dyn]):
+        key = f"logins/{number}"
+        cluster.run(f"put {key} first", client)
+        context = cluster.get(key, client)["context"]
+        cluster.run(f"delete {key}", client)
+        cluster.run(f"put {key} late --context {context}", client)
+        expect("the session after its logout", cluster.get(key, client)["siblings"], [])
+        cluster.run(f"put {key} second", client)
+        expect("the next session", cluster.run(f"get {key}", client), "second")
+
+
+def check_counters(cluster: Cluster, dyn: Path) -> None:
+    """Counters, touches and lifetimes of maps work, also beside the changes of 0.1.2."""
+    expect("the counter", cluster.run("counter add views/home -2", dyn), "3\n")
+    if cluster.release not in EARLY:
+        cluster.run("map increment views/home value 4")
+        expect("the counter for the release", cluster.run("map get views/home"), "value\t7\n")
+        cluster.run("map assign views/home value 1")
+        expect("the assigned counter", cluster.run("counter get views/home", dyn), "1\n")
+    cluster.run("counter reset views/home", dyn)
+    expect("the counter after a reset", cluster.run("counter add views/home 1", dyn), "1\n")
+    for key in "sessions/once", "wishes/alice":
+        left_ms = cluster.get(key, dyn)["siblings"][0]["ttl_ms"]
+        expect(f"whether {key} has more than a day", left_ms > 86_400_000, wanted=True)
+
+
 # For each feature: commands that are refused without it, and a check after they have succeeded.
 FEATURES: dict[str, tuple[list[str], Callable[[Cluster, Path], None] | None]] = {
     # A cluster of 0.1.0 may lack it.
@@ -38,6 +67,15 @@ FEATURES: dict[str, tuple[list[str], Callable[[Cluster, Path], None] | None]] = 
         check_data,
     ),
     "revocation": (["cert revoke gone"], check_revocation),
+    "delete_wins": (["bucket set logins delete_wins=true"], check_delete_wins),
+    "counters": (
+        [
+            "counter add views/home 5",
+            "touch sessions/once --ttl 2d",
+            "map add wishes/alice tea --ttl 2d",
+        ],
+        check_counters,
+    ),
 }
 
 

@@ -14,7 +14,7 @@ from cluster import COMMITS, EARLY, NODES, ROOT, Cluster, build, checkout, wait
 # The stores remember their addresses. No test listens on this one.
 HOST = "127.0.0.77"
 # The fixture that the checkout writes, named after its format.
-CHECKOUT = "format-4"
+CHECKOUT = "format-5"
 
 
 def write(cluster: Cluster, name: str, count: int) -> list[str]:
@@ -39,6 +39,30 @@ def write_data(cluster: Cluster, name: str) -> list[str]:
     for edit in "add {} gift old", "assign {} milk 3", "increment {} milk 2", "remove {} old":
         cluster.run(f"map {edit.format(f'maps/{name}')} -w 3")
     return [f"sessions/{name}", f"plain/late-{name}", f"plain/expired-{name}", f"maps/{name}"]
+
+
+def write_counters(cluster: Cluster, name: str) -> list[str]:
+    """Writes an ended life, a trimmed tally, an expiring map and a touch. Returns their keys."""
+    login, ended, counter = f"logins/{name}", f"logins/ended-{name}", f"views/{name}"
+    cart, touched = f"maps/expiring-{name}", f"plain/touched-{name}"
+    for key in login, ended:
+        context = json.loads(cluster.run(f"put {key} first -w 3 --json"))["context"]
+        cluster.run(f"delete {key} -w 3")
+        cluster.run(f"put {key} late -w 3 --context {context}")
+    cluster.run(f"put {login} second -w 3")
+    # For an edit from before the delete.
+    (cluster.folder / f"context-{name}").write_text(context)
+    # The removal takes 5 of the tally's 8 units.
+    cluster.run(f"counter add {counter} 5 -w 3")
+    context = json.loads(cluster.run(f"map get {counter} --json"))["context"]
+    cluster.run(f"counter add {counter} 3 -w 3")
+    cluster.run(f"map remove {counter} value -w 3 --context {context}")
+    cluster.run(f"counter add {counter} -1 -w 3")
+    cluster.run(f"map add {cart} gift --ttl 80y -w 3")
+    cluster.run(f"map increment {cart} milk 2 --ttl 90y -w 3")
+    cluster.run(f"put {touched} touched --ttl 1h -w 3")
+    cluster.run(f"touch {touched} --ttl 90y -w 3")
+    return [login, ended, counter, cart, touched]
 
 
 def revoke(cluster: Cluster) -> None:
@@ -77,6 +101,7 @@ def fill(cluster: Cluster) -> None:
         (cluster.folder / name).write_text(text)
 
     is_recent = cluster.release not in EARLY
+    has_counters = cluster.release not in (*EARLY, "0.1.2")
     cluster.create(NODES[:4])
     if is_recent:
         recover(cluster)
@@ -98,12 +123,16 @@ def fill(cluster: Cluster) -> None:
             cluster.run(f"put {key} {key * 100} -w 3")
         for _ in range(55):
             cluster.run(f"put times/ballast {'0' * 100_000} --blind -w 3")
+    if has_counters:
+        cluster.run("bucket set logins delete_wins=true grace_ms=3153600000000")
+        keys += write_counters(cluster, "first")
     cluster.start("n5", cluster.dyn, "--join")
     cluster.settle()
     keys += write(cluster, "joined", 10)
-    if cluster.release not in ("0.1.0", CHECKOUT):
+    if cluster.release != "0.1.0":
         save("keys-of-backups.json", json.dumps([cluster.get(key) for key in keys]))
         save("export.ndjson", cluster.run("export"))
+    if cluster.release not in ("0.1.0", CHECKOUT):
         save("token", cluster.run("cert token app --role reader --ca ca --days 3650"))
         cluster.run("snapshot create s")
     cluster.stop("n2")
@@ -112,6 +141,8 @@ def fill(cluster: Cluster) -> None:
     keys += write(cluster, "hinted", 10)
     if is_recent:
         keys += write_data(cluster, "hinted")
+    if has_counters:
+        keys += write_counters(cluster, "hinted")
     save("keys.json", json.dumps([cluster.get(key) for key in keys]))
     save("hints.json", cluster.run("hints list --json", codes=(0, 5)))
     cluster.stop("n1")

@@ -114,7 +114,13 @@ fn copy_keeps_properties_or_says_why_not() {
     says(&unset, 0, "bucket other has ttl=none here");
     run(&fleet, "bucket set third ttl=1h").ok();
     let limited = import(&fleet, &export, &format!("--bucket third --cluster {writer}"));
-    says(&limited, 3, "a map in a bucket with a ttl, so only an admin can import it");
+    says(&limited, 0, "stored 2");
+    assert!(report(&fleet, "map get third/set")["expires_ms"].is_null());
+    run(&fleet, "map add b/parts ends").ok();
+    run(&fleet, "map add b/parts stays --ttl none").ok();
+    let export = run(&fleet, "export b").ok();
+    let limited = import(&fleet, &export, &format!("--bucket third --cluster {writer}"));
+    says(&limited, 3, "expire at different times, so only an admin can import it");
 }
 
 /// Waits until garbage collection has removed every trace of a key.

@@ -18,10 +18,11 @@ use crate::{DYN, fleet::Fleet, survival::runtime};
 const RELEASES: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
 
 /// The fixtures that a checkout has written between two releases.
-const FORMATS: [&str; 3] = ["format-2", "format-3", "format-4"];
+const FORMATS: [&str; 4] = ["format-2", "format-3", "format-4", "format-5"];
 
 /// The format of a fixture's data directories. It also tells what they contain: from 2 on the
-/// traces of recoveries, from 3 on blob files, and from 4 on expiring values and maps.
+/// traces of recoveries, from 3 on blob files, from 4 on expiring values and maps, and from 5 on
+/// lives, tallies and touched versions.
 fn format_of(fixture: &str) -> u64 {
     match fixture {
         "0.1.0" | "0.1.1" => 1,
@@ -136,6 +137,17 @@ fn use_data(fleet: &Fleet) {
     assert_eq!(fleet.run(&["get", "maps/first"]).ok(), "gift\nmilk\t6\n");
 }
 
+/// Checks that `delete_wins`, a counter and lifetimes go on working. Changes the counter.
+fn use_counters(fleet: &Fleet, name: &str) {
+    assert_eq!(report(fleet, &["bucket", "show", "logins"])["delete_wins"], true);
+    assert_eq!(fleet.run(&["get", &format!("logins/{name}")]).ok(), "second");
+    assert_eq!(fleet.run(&["counter", "add", &format!("views/{name}"), "4"]).ok(), "6\n");
+    for key in [format!("maps/expiring-{name}"), format!("plain/touched-{name}")] {
+        let touched = report(fleet, &["touch", &key, "--ttl", "100y"]);
+        assert!(touched["ttl_ms"].as_u64() > Some(99 * 365 * 86_400_000), "{touched}");
+    }
+}
+
 /// Checks that the client which the fixture has revoked is still refused.
 fn check_revocation(fleet: &Fleet) {
     let seeds = ClusterFile::load(fleet.cluster_file()).unwrap().seeds;
@@ -181,6 +193,13 @@ fn data_directories_open_whole() {
             use_data(&fleet);
             fleet.run(&["map", "increment", "maps/hinted", "milk"]).ok();
             assert_eq!(fleet.run(&["get", "maps/hinted"]).ok(), "gift\nmilk\t6\n");
+        }
+        for name in ["first", "hinted"].into_iter().filter(|_| format >= 5) {
+            use_counters(&fleet, name);
+            let context = fs::read_to_string(fleet.path(&format!("context-{name}"))).unwrap();
+            let ended = format!("logins/ended-{name}");
+            fleet.run(&["put", &ended, "late", "--context", &context]).ok();
+            fleet.run(&["get", &ended]).fails(1, "does not exist");
         }
 
         let cart = all.iter().find(|key| key["bucket"] == "carts").unwrap();
@@ -276,13 +295,18 @@ fn restore_snapshots(release: &str) {
 
 #[test]
 fn export_is_imported() {
-    for release in with_backups() {
+    for release in with_backups().chain(["format-5"]) {
         let (_turn, old) = unpack(release);
         let fleet = Fleet::start();
         fleet.run(&["import", &old.text("export.ndjson")]).ok();
         compare(&fleet, &file(&old, "keys-of-backups.json"), 3);
         if format_of(release) >= 4 {
             use_data(&fleet);
+        }
+        if format_of(release) >= 5 {
+            let export = fs::read(old.path("export.ndjson")).unwrap();
+            assert!(export.starts_with(br#"{"dynkv_export":3,"#));
+            use_counters(&fleet, "first");
         }
     }
 }
