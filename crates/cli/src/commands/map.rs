@@ -183,15 +183,8 @@ impl Change {
             let change = edit(change, (&address.bucket, limit.into()))?;
             let change = context.iter().fold(change, ChangeMap::context);
             let change = self.retry_of.into_iter().fold(change, ChangeMap::retry_of);
-            with_quorum!(self.lifetime.apply(change), self.quorum).await.map_err(|error| match &error {
-                Error::Unknown { put_id: Some(id), .. } => CliError::Unknown(format!(
-                    "map {address}: {error}; an increment counts once if you repeat it within a minute with --retry-of {id}"
-                )),
-                Error::Unknown { message, .. } => CliError::Unknown(format!(
-                    "map {address}: it is unknown whether this was done ({message}): the map is busy, so the change had no id, and a repetition could take effect twice; first look at `dyn map get`"
-                )),
-                _ => CliError::of(format!("map {address}"))(error),
-            })
+            let change = with_quorum!(self.lifetime.apply(change), self.quorum);
+            change.await.map_err(|error| failure(&address, error))
         })?;
         if self.target.json {
             let more = json!({"id": stored.put_id.to_string(), "quantities": stored.quantities});
@@ -209,6 +202,19 @@ impl Change {
             });
         }
         Ok(Exit::Ok)
+    }
+}
+
+/// After an unknown outcome, says whether the change can be repeated.
+fn failure(address: &Address, error: Error) -> CliError {
+    match &error {
+        Error::Unknown { put_id: Some(id), .. } => CliError::Unknown(format!(
+            "map {address}: {error}; an increment counts once if you repeat it within a minute with --retry-of {id}"
+        )),
+        Error::Unknown { message, .. } => CliError::Unknown(format!(
+            "map {address}: it is unknown whether this was done ({message}): the map is busy, so the change had no id, and a repetition could take effect twice; first look at `dyn map get`"
+        )),
+        _ => CliError::of(format!("map {address}"))(error),
     }
 }
 
