@@ -44,6 +44,21 @@ pub(crate) fn parse_bucket(text: &str) -> Result<String, Problem> {
     Ok(bucket.into_owned())
 }
 
+/// The names and values of the parameters.
+fn decoded(uri: &Uri) -> impl Iterator<Item = (String, Vec<u8>)> {
+    let decode = |text: &str| -> Vec<u8> { percent_decode_str(&text.replace('+', " ")).collect() };
+    let parts = uri.query().unwrap_or_default().split('&').filter(|part| !part.is_empty());
+    parts.map(move |part| {
+        let (name, value) = part.split_once('=').unwrap_or((part, ""));
+        (String::from_utf8_lossy(&decode(name)).into_owned(), decode(value))
+    })
+}
+
+/// Whether a read also prolongs its key, which makes it a write.
+pub(crate) fn touches(uri: &Uri) -> bool {
+    decoded(uri).any(|(name, _)| name == "touch")
+}
+
 /// The parameters behind the question mark.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Query(Vec<(String, Vec<u8>)>);
@@ -51,12 +66,8 @@ pub(crate) struct Query(Vec<(String, Vec<u8>)>);
 impl Query {
     /// Reads the parameters. Refuses any that is not in `known`: an ignored quorum would do harm.
     pub(crate) fn parse(uri: &Uri, known: &[&str]) -> Result<Query, Problem> {
-        let decode =
-            |text: &str| -> Vec<u8> { percent_decode_str(&text.replace('+', " ")).collect() };
         let mut parameters: Vec<(String, Vec<u8>)> = Vec::new();
-        for part in uri.query().unwrap_or_default().split('&').filter(|part| !part.is_empty()) {
-            let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            let name = String::from_utf8_lossy(&decode(name)).into_owned();
+        for (name, value) in decoded(uri) {
             if !known.contains(&name.as_str()) {
                 let known = match known {
                     [] => "this request takes none".to_owned(),
@@ -67,7 +78,7 @@ impl Query {
             if parameters.iter().any(|(other, _)| *other == name) {
                 return Err(Problem::invalid(format!("the parameter {name} is given twice")));
             }
-            parameters.push((name, decode(value)));
+            parameters.push((name, value));
         }
         Ok(Query(parameters))
     }

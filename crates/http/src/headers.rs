@@ -7,8 +7,8 @@ use axum::http::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue, IF_MATCH,
     IF_NONE_MATCH, TRANSFER_ENCODING,
 };
-use dynkv_client::proto::{ChangeId, ContextToken, Digest, PutId, value_hash};
-use dynkv_client::{Context, Fetched, typed};
+use dynkv_client::proto::{ChangeId, ContextToken, Digest, PutId, parse_dot, value_hash};
+use dynkv_client::{Context, Fetched, Sibling, typed};
 
 use crate::problem::Problem;
 
@@ -91,6 +91,14 @@ pub(crate) fn check_understood(headers: &HeaderMap) -> Result<(), Problem> {
     Ok(())
 }
 
+/// A condition, an id or another header that only puts and deletes take, if there is one.
+pub(crate) fn header_of_put(headers: &HeaderMap) -> Option<&HeaderName> {
+    headers.keys().find(|name| {
+        [IF_MATCH, IF_NONE_MATCH, IDEMPOTENCY_KEY].contains(name)
+            || name.as_str().starts_with("dynkv-")
+    })
+}
+
 /// The context that a write replaces.
 pub(crate) fn context(headers: &HeaderMap) -> Result<Option<Context>, Problem> {
     text(headers, &CONTEXT)?.map(parse_context).transpose()
@@ -158,9 +166,9 @@ pub(crate) fn add_tag(headers: &mut HeaderMap, tag: Digest) {
 }
 
 /// The entity tag of a key's current versions. It changes with each put, and with a delete even
-/// if that leaves the values in place.
+/// if that leaves the values in place. A touch does not change it.
 pub(crate) fn etag(fetched: &Fetched) -> String {
-    let mut dots: Vec<&str> = fetched.siblings.iter().map(|sibling| sibling.dot.as_str()).collect();
+    let mut dots: Vec<String> = fetched.siblings.iter().map(version_name).collect();
     let deleted = if fetched.concurrent_delete { "-deleted" } else { "" };
     match &dots[..] {
         [] => ABSENT.to_owned(),
@@ -170,6 +178,15 @@ pub(crate) fn etag(fetched: &Fetched) -> String {
             let hash = value_hash(dots.join(" ").as_bytes());
             format!("\"{}-{hash:016x}{deleted}\"", dots.len())
         }
+    }
+}
+
+/// The dot of a version. A trim leaves a tally its dot, but gives it another put id.
+fn version_name(sibling: &Sibling) -> String {
+    let is_tally = || parse_dot(&sibling.dot).is_some_and(|dot| dot.actor.is_tally());
+    match sibling.element.is_some() && is_tally() {
+        true => format!("{}-{}", sibling.dot, sibling.put_id),
+        false => sibling.dot.clone(),
     }
 }
 

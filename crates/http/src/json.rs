@@ -86,11 +86,41 @@ pub fn fetched(bucket: &str, key: &[u8], fetched: &Fetched) -> Value {
     if fetched.concurrent_delete {
         object["concurrent_delete"] = true.into();
     }
-    let elements = fetched.siblings.iter().map(|sibling| sibling.element.as_ref());
-    if let Some(elements @ [_, ..]) = elements.collect::<Option<Vec<_>>>().as_deref() {
-        object["fields"] = fields(&Field::collect(elements.iter().copied()));
+    if let Some(held) = fields_of(fetched) {
+        object["fields"] = fields(&held);
+        if let Some(expiry) = Expiry::of(fetched) {
+            object = merged(object, Expiry::to_json(Some(expiry)));
+        }
     }
     of_key(bucket, key, object)
+}
+
+/// The fields of a key. `None` if it is absent, or holds an ordinary value.
+pub(crate) fn fields_of(fetched: &Fetched) -> Option<BTreeMap<String, Field>> {
+    let elements = fetched.siblings.iter().map(|sibling| sibling.element.as_ref());
+    elements.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty()).map(Field::collect)
+}
+
+/// When the last version of a key expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Expiry {
+    pub(crate) expires_ms: u64,
+    pub(crate) ttl_ms: u64,
+}
+
+impl Expiry {
+    /// `None` if the key is absent, or one of its versions does not expire.
+    pub(crate) fn of(fetched: &Fetched) -> Option<Expiry> {
+        let of =
+            |it: &Sibling| Some(Expiry { expires_ms: it.expires_ms?, ttl_ms: millis(it.ttl?) });
+        fetched.siblings.iter().map(of).collect::<Option<Vec<_>>>()?.into_iter().max()
+    }
+
+    /// `ttl_ms` and `expires_ms`, which are null without an expiry.
+    pub(crate) fn to_json(expiry: Option<Expiry>) -> Value {
+        let (ttl_ms, expires_ms) = expiry.map(|it| (it.ttl_ms, it.expires_ms)).unzip();
+        json!({"ttl_ms": ttl_ms, "expires_ms": expires_ms})
+    }
 }
 
 fn sibling(sibling: &Sibling) -> Value {

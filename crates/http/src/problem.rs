@@ -164,7 +164,9 @@ fn of_code(code: FailureCode) -> (StatusCode, &'static str, &'static str) {
             (S::CONFLICT, "change_time", "Read the map, and use its next_id for a new change.")
         }
         FailureCode::MapFull => (S::CONFLICT, "map_full", "Remove fields, or use several keys."),
-        FailureCode::MapBusy => (S::CONFLICT, "map_busy", "Send the change without an id."),
+        FailureCode::MapBusy => {
+            (S::CONFLICT, "map_busy", "Send the change once, with without_id in place of its id.")
+        }
         FailureCode::Overflow => (S::CONFLICT, "overflow", "Assign or remove the field."),
         _ => (S::BAD_GATEWAY, "other", SEE_STATUS),
     }

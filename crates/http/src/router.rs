@@ -18,11 +18,11 @@ use serde_json::json;
 use tracing::{Instrument, debug_span};
 
 use crate::access::{Access, Caller, check_local, check_own_site, refused};
-use crate::address::{Address, parse_bucket, parse_path};
+use crate::address::{Address, parse_bucket, parse_path, touches};
 use crate::gateway::{Inner, Report};
 use crate::headers::check_understood;
 use crate::json::json_response;
-use crate::kv::{buckets, empty, lines, list, map, read, watch, write_request};
+use crate::kv::{buckets, counter, empty, lines, list, map, read, touch, watch, write_request};
 use crate::metrics::Operation;
 use crate::problem::Problem;
 use crate::spare::Spare;
@@ -34,7 +34,9 @@ type Answer = Result<Response<Body>, Problem>;
 const PATHS: &[&str] = &[
     "/v1/kv/BUCKET",
     "/v1/kv/BUCKET/KEY",
+    "/v1/touch/BUCKET/KEY",
     "/v1/map/BUCKET/KEY",
+    "/v1/counter/BUCKET/KEY",
     "/v1/batch",
     "/v1/watch/BUCKET",
     "/v1/buckets",
@@ -62,6 +64,8 @@ const OPENAPI: &str = include_str!("../openapi.json");
 
 const KEYS: &str = "/v1/kv/";
 const MAPS: &str = "/v1/map/";
+const COUNTERS: &str = "/v1/counter/";
+const TOUCH: &str = "/v1/touch/";
 const LOCATE: &str = "/v1/locate/";
 
 /// The only paths that need no credentials. They tell load balancers about this process, and
@@ -110,6 +114,8 @@ pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
     let router = router
         .route("/v1/kv/{*path}", any(keys))
         .route("/v1/map/{*path}", any(maps))
+        .route("/v1/counter/{*path}", any(counters))
+        .route("/v1/touch/{*path}", any(prolong))
         .route("/v1/batch", any(many))
         .route("/v1/buckets", get(all_buckets))
         .route("/v1/buckets/{bucket}", any(bucket))
@@ -157,6 +163,9 @@ async fn guard(
 ) -> Response<Body> {
     let (begun, operation) = (Instant::now(), operation(request.method(), request.uri().path()));
     let is_grpc = grpc::is_request(request.headers());
+    // A cache must neither answer a touch, nor show its lifetime later. Without `no-cache`, it may
+    // guess how long a value, or its absence, stays current.
+    let caching = if touches(request.uri()) { "no-store" } else { "no-cache" };
     let path = request.uri().path();
     let span = debug_span!("request", request_id = request_id(request.headers()), path);
     let revocations = gateway.client.revocations();
@@ -190,8 +199,7 @@ async fn guard(
         audit.status = Some(response.status().as_u16());
     }
     if !is_grpc {
-        // Without it, a cache may guess how long a value, or its absence, stays current.
-        response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
+        response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static(caching));
     }
     let (status, took) = (grpc::http_status(&response), begun.elapsed());
     span.in_scope(|| tracing::debug!(%status, ?took, "an HTTP request is answered"));
@@ -238,7 +246,8 @@ fn authenticate(
         request.extensions_mut().insert(holder.clone());
         caller = holder;
     } else if credential.is_some() {
-        check_own_site(request.method(), request.headers())?;
+        let method = if touches(request.uri()) { &Method::POST } else { request.method() };
+        check_own_site(method, request.headers())?;
     }
     caller.check(Right::Connect).map(|()| credential)
 }
@@ -285,8 +294,9 @@ fn operation(method: &Method, path: &str) -> Operation {
             Method::DELETE => Operation::Delete,
             _ => Operation::Get,
         },
-        None if path.starts_with(MAPS) && method.is_safe() => Operation::Get,
-        None if path.starts_with(MAPS) => Operation::Put,
+        None if [MAPS, COUNTERS, TOUCH].iter().any(|start| path.starts_with(start)) => {
+            if method.is_safe() { Operation::Get } else { Operation::Put }
+        }
         None if path == "/v1/batch" => Operation::Batch,
         None => grpc::operation(path),
     }
@@ -323,7 +333,7 @@ async fn keys(Call { gateway, caller, parts, body }: Call) -> Answer {
     let address = Address { bucket, key };
     match parts.method {
         Method::GET | Method::HEAD => {
-            caller.check(Right::Read(&address.bucket))?;
+            caller.check(right_to_get(&parts, &address))?;
             read::get(&gateway, address, &parts).await
         }
         Method::PUT | Method::POST => {
@@ -338,17 +348,51 @@ async fn keys(Call { gateway, caller, parts, body }: Call) -> Answer {
     }
 }
 
-async fn maps(Call { gateway, caller, parts, body }: Call) -> Answer {
-    let no_map_key = || Problem::invalid("the key is missing: write /v1/map/BUCKET/KEY");
-    let path = parts.uri.path().strip_prefix(MAPS).unwrap_or_default();
+/// The right that a `GET` of a key needs.
+fn right_to_get<'a>(request: &Parts, Address { bucket, .. }: &'a Address) -> Right<'a> {
+    if touches(&request.uri) { Right::Write(bucket) } else { Right::Read(bucket) }
+}
+
+/// The bucket and the key that follow `start` in the path.
+fn address_after(start: &str, request: &Parts) -> Result<Address, Problem> {
+    let no_key = || Problem::invalid(format!("the key is missing: write {start}BUCKET/KEY"));
+    let path = request.uri.path().strip_prefix(start).unwrap_or_default();
     let (bucket, key) = match path.split_once('/') {
-        Some((_, "")) => return Err(no_map_key()),
+        Some((_, "")) => return Err(no_key()),
         _ => parse_path(path)?,
     };
-    let address = Address { bucket, key: key.ok_or_else(no_map_key)? };
+    Ok(Address { bucket, key: key.ok_or_else(no_key)? })
+}
+
+async fn prolong(Call { gateway, caller, parts, body }: Call) -> Answer {
+    let address = address_after(TOUCH, &parts)?;
+    if parts.method != Method::POST {
+        return Err(not_allowed("POST"));
+    }
+    caller.check(Right::Write(&address.bucket))?;
+    touch::post(&gateway, address, &parts, body).await
+}
+
+async fn counters(Call { gateway, caller, parts, body }: Call) -> Answer {
+    let address = address_after(COUNTERS, &parts)?;
     match parts.method {
         Method::GET | Method::HEAD => {
-            caller.check(Right::Read(&address.bucket))?;
+            caller.check(right_to_get(&parts, &address))?;
+            counter::get(&gateway, address, &parts).await
+        }
+        Method::POST => {
+            caller.check(Right::Write(&address.bucket))?;
+            counter::post(&gateway, address, &parts, body).await
+        }
+        _ => Err(not_allowed("GET, POST")),
+    }
+}
+
+async fn maps(Call { gateway, caller, parts, body }: Call) -> Answer {
+    let address = address_after(MAPS, &parts)?;
+    match parts.method {
+        Method::GET | Method::HEAD => {
+            caller.check(right_to_get(&parts, &address))?;
             map::get(&gateway, address, &parts).await
         }
         Method::POST => {

@@ -4,17 +4,18 @@ use axum::http::StatusCode;
 use axum::http::header::{HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use bytes::Bytes;
 use dynkv_client::proto::{ChangeId, DEFAULT_BUCKET, Field, Lifetime, Outcome, check_bucket_name};
-use dynkv_client::{Context, Fetched, Map, Sibling, Stored};
+use dynkv_client::{Context, Fetched, Map, MapContext, Sibling, Stored};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use super::{generated, message};
 use crate::address::Address;
 use crate::headers::{IDEMPOTENCY_KEY, WriteId, parse_context, parse_id, parse_tag};
-use crate::json::millis;
+use crate::json::{Expiry, fields_of, millis};
 use crate::kv::batch::Operation;
-use crate::kv::lifetime;
-use crate::kv::map::{self, Change, Edit};
+use crate::kv::counter;
+use crate::kv::lifetime::{self, MapLifetime};
+use crate::kv::map::{self, Change, Edit, Id};
 use crate::kv::read::ReadOptions;
 use crate::kv::write::{NewValue, Write, WriteOptions, Written};
 use crate::problem::Problem;
@@ -62,6 +63,17 @@ impl TryFrom<message::GetRequest> for (Address, ReadOptions) {
         let options =
             ReadOptions { r: quorum("r", r)?, pr: quorum("pr", pr)?, ..ReadOptions::default() };
         Ok((address(bucket, key)?, options))
+    }
+}
+
+impl TryFrom<message::TouchRequest> for (Address, ReadOptions) {
+    type Error = Problem;
+
+    fn try_from(request: message::TouchRequest) -> Result<(Address, ReadOptions), Problem> {
+        let message::TouchRequest { bucket, key, r, pr, w, ttl_ms } = request;
+        let (address, options): Self = message::GetRequest { bucket, key, r, pr }.try_into()?;
+        let touch = lifetime::checked(ttl_ms.map_or(Lifetime::OfBucket, Lifetime::ForMs))?;
+        Ok((address, ReadOptions { touch: Some(touch), w: quorum("w", w)?, ..options }))
     }
 }
 
@@ -113,15 +125,48 @@ impl TryFrom<message::ChangeMapRequest> for Change {
     type Error = Problem;
 
     fn try_from(request: message::ChangeMapRequest) -> Result<Change, Problem> {
-        let message::ChangeMapRequest { bucket, key, edits, id, context, w, dw, pw } = request;
+        let message::ChangeMapRequest { bucket, key, edits, id, context, w, dw, pw, .. } = request;
+        let id = Some(&id[..]).filter(|id| !id.is_empty());
         Ok(Change {
             address: address(bucket, key)?,
             edits: edits.into_iter().map(edit).collect::<Result<_, _>>()?,
-            id: (!id.is_empty()).then(|| map::parse_id(&id)).transpose()?,
-            context: (!context.is_empty()).then(|| map::parse_context(&context)).transpose()?,
+            id: Id::of(id, request.unless_busy, request.without_id)?,
+            context: map_context(&context)?,
+            lifetime: map_lifetime(request.lifetime)?,
             options: write_options(w, dw, pw)?,
         })
     }
+}
+
+impl TryFrom<message::ChangeCounterRequest> for Change {
+    type Error = Problem;
+
+    fn try_from(request: message::ChangeCounterRequest) -> Result<Change, Problem> {
+        Ok(Change {
+            address: address(request.bucket, request.key)?,
+            edits: counter::edits(request.reset, request.add)?,
+            id: Id::Without,
+            context: map_context(&request.context)?,
+            lifetime: map_lifetime(request.lifetime)?,
+            options: write_options(request.w, request.dw, request.pw)?,
+        })
+    }
+}
+
+fn map_context(text: &str) -> Result<Option<MapContext>, Problem> {
+    (!text.is_empty()).then(|| map::parse_context(text)).transpose()
+}
+
+fn map_lifetime(given: Option<message::MapLifetime>) -> Result<MapLifetime, Problem> {
+    use message::map_lifetime::Kind;
+    let (lifetime, is_window) = match given.and_then(|given| given.kind) {
+        None | Some(Kind::NoExpiry(false)) => (Lifetime::OfBucket, false),
+        Some(Kind::NoExpiry(true)) => (Lifetime::Unlimited, false),
+        Some(Kind::BucketWindow(is_window)) => (Lifetime::OfBucket, is_window),
+        Some(Kind::TtlMs(ms)) => (Lifetime::ForMs(ms), false),
+        Some(Kind::WindowMs(ms)) => (Lifetime::ForMs(ms), true),
+    };
+    Ok(MapLifetime { lifetime: lifetime::checked(lifetime)?, is_window })
 }
 
 fn edit(message::MapEdit { field, op }: message::MapEdit) -> Result<Edit, Problem> {
@@ -141,7 +186,7 @@ fn edit(message::MapEdit { field, op }: message::MapEdit) -> Result<Edit, Proble
     }
 }
 
-pub(super) fn map_reply(map: Map, next_id: ChangeId) -> message::MapReply {
+pub(super) fn map_reply(map: Map, expiry: Option<Expiry>, next_id: ChangeId) -> message::MapReply {
     let field = |(name, field): (String, Field)| {
         (name, message::MapField { quantity: field.quantity(), values: field.values })
     };
@@ -149,13 +194,38 @@ pub(super) fn map_reply(map: Map, next_id: ChangeId) -> message::MapReply {
         context: map.context.to_string(),
         fields: map.fields.into_iter().map(field).collect(),
         next_id: map::uuid(next_id),
+        ttl_ms: expiry.map(|it| it.ttl_ms),
+        expires_ms: expiry.map(|it| it.expires_ms),
+    }
+}
+
+pub(super) fn counter_reply(fetched: &Fetched) -> Result<message::CounterReply, Problem> {
+    let (map, expiry) = (fetched.map()?, Expiry::of(fetched));
+    Ok(message::CounterReply {
+        value: map.count(),
+        context: map.context.to_string(),
+        ttl_ms: expiry.map(|it| it.ttl_ms),
+        expires_ms: expiry.map(|it| it.expires_ms),
+    })
+}
+
+impl From<Stored> for message::ChangeCounterReply {
+    fn from(stored: Stored) -> message::ChangeCounterReply {
+        message::ChangeCounterReply {
+            value: stored.count(),
+            replicas: stored.replicas.into(),
+            home_replicas: stored.homes.into(),
+            durable: stored.durable.into(),
+        }
     }
 }
 
 impl From<Stored> for message::ChangeMapReply {
     fn from(stored: Stored) -> message::ChangeMapReply {
+        let quantities = stored.quantities.into_iter();
         message::ChangeMapReply {
             id: map::uuid(stored.put_id),
+            quantities: quantities.filter_map(|(name, number)| Some((name, number?))).collect(),
             replicas: stored.replicas.into(),
             home_replicas: stored.homes.into(),
             durable: stored.durable.into(),
@@ -182,16 +252,24 @@ impl TryFrom<message::Operation> for Operation {
                 let (address, options) = get.try_into()?;
                 Ok(Operation::Get(address, options))
             }
+            Some(Op::Touch(touch)) => {
+                let (address, options) = touch.try_into()?;
+                Ok(Operation::Get(address, options))
+            }
             Some(Op::Put(put)) => Ok(Operation::Write(Box::new(put.try_into()?))),
             Some(Op::Delete(delete)) => Ok(Operation::Write(Box::new(delete.try_into()?))),
-            None => Err(Problem::invalid("the operation is empty: set get, put or delete")),
+            None => Err(Problem::invalid("the operation is empty: set get, put, delete or touch")),
         }
     }
 }
 
 impl From<Fetched> for message::GetReply {
     fn from(fetched: Fetched) -> message::GetReply {
+        let (expiry, fields) = (Expiry::of(&fetched), fields_of(&fetched).into_iter().flatten());
         message::GetReply {
+            ttl_ms: expiry.map(|it| it.ttl_ms),
+            expires_ms: expiry.map(|it| it.expires_ms),
+            quantities: fields.filter_map(|(name, it)| Some((name, it.quantity()?))).collect(),
             context: fetched.context.to_string(),
             tag: fetched.tag().to_string(),
             concurrent_delete: fetched.concurrent_delete,

@@ -115,8 +115,8 @@ pub(crate) fn http_status(answer: &Response<Body>) -> StatusCode {
 
 pub(crate) fn operation(path: &str) -> Operation {
     match path.strip_prefix(STORE) {
-        Some("Get" | "GetMap") => Operation::Get,
-        Some("Put" | "ChangeMap") => Operation::Put,
+        Some("Get" | "GetMap" | "GetCounter") => Operation::Get,
+        Some("Put" | "Touch" | "ChangeMap" | "ChangeCounter") => Operation::Put,
         Some("Delete") => Operation::Delete,
         Some("List") => Operation::List,
         Some("Batch") => Operation::Batch,

@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use dynkv_admin::empty::{Emptied, Emptying};
-use dynkv_client::Fetched;
 use dynkv_client::net::Right;
+use dynkv_client::{Fetched, Stored};
 use futures_util::StreamExt;
 use futures_util::stream::{self, Stream};
 use prost::Message;
@@ -21,6 +21,7 @@ use super::message::{
     GetRequest, ListEnd, ListReply, ListRequest, MapReply, PutRequest, WatchBucketRequest,
     WatchEvent, WriteReply,
 };
+use super::message::{ChangeCounterReply, ChangeCounterRequest, CounterReply, TouchRequest};
 use super::message::{EmptyBucketEnd, EmptyBucketReply, EmptyBucketRequest};
 use super::watch::watch_bucket;
 use super::{deadline, timeout, until};
@@ -69,20 +70,54 @@ impl Store {
         let written = Write { options, ..write }.run(&self.gateway.client).await?;
         Ok(Response::new(written.into()))
     }
+
+    async fn fetch<T>(&self, request: Request<T>) -> Result<Fetched, Problem>
+    where
+        (Address, ReadOptions): TryFrom<T, Error = Problem>,
+    {
+        let (caller, timeout) = (caller(&request), timeout(request.metadata().as_ref()));
+        let (address, options) = <(Address, ReadOptions)>::try_from(request.into_inner())?;
+        caller.check(options.right(&address.bucket))?;
+        read(&self.gateway.client, &address, ReadOptions { timeout, ..options }).await
+    }
+
+    async fn values(&self, fetched: Fetched) -> Result<Response<GetReply>, Status> {
+        let part = self.gateway.budget.reserve_values(&fetched).await?;
+        let mut response = Response::new(fetched.into());
+        response.extensions_mut().insert(Part::from(part));
+        Ok(response)
+    }
+
+    /// An answer that counts against the budget until it is sent.
+    async fn held<T: Message>(&self, reply: T) -> Result<Response<T>, Status> {
+        let part = self.gateway.budget.reserve(reply.encoded_len()).await?;
+        let mut response = Response::new(reply);
+        response.extensions_mut().insert(Part::from(part));
+        Ok(response)
+    }
+
+    async fn change<T: Message>(&self, request: Request<T>) -> Result<Stored, Problem>
+    where
+        Change: TryFrom<T, Error = Problem>,
+    {
+        let (caller, timeout) = (caller(&request), timeout(request.metadata().as_ref()));
+        let (begun, bytes) = (Instant::now(), request.get_ref().encoded_len());
+        let mut change = Change::try_from(request.into_inner())?;
+        caller.check(Right::Write(&change.address.bucket))?;
+        let _part = self.gateway.budget.reserve(bytes).await?;
+        change.options.timeout = timeout.map(|limit| limit.saturating_sub(begun.elapsed()));
+        change.run(&self.gateway.client).await
+    }
 }
 
 #[tonic::async_trait]
 impl store_server::Store for Store {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetReply>, Status> {
-        let (caller, timeout) = (caller(&request), timeout(request.metadata().as_ref()));
-        let (address, options) = <(Address, ReadOptions)>::try_from(request.into_inner())?;
-        caller.check(Right::Read(&address.bucket))?;
-        let options = ReadOptions { timeout, ..options };
-        let fetched = read(&self.gateway.client, &address, options).await?;
-        let part = self.gateway.budget.reserve_values(&fetched).await?;
-        let mut response = Response::new(fetched.into());
-        response.extensions_mut().insert(Part::from(part));
-        Ok(response)
+        self.values(self.fetch(request).await?).await
+    }
+
+    async fn touch(&self, request: Request<TouchRequest>) -> Result<Response<GetReply>, Status> {
+        self.values(self.fetch(request).await?).await
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<WriteReply>, Status> {
@@ -101,25 +136,30 @@ impl store_server::Store for Store {
         let (address, options) = <(Address, ReadOptions)>::try_from(request.into_inner())?;
         caller.check(Right::Read(&address.bucket))?;
         let options = ReadOptions { timeout, ..options };
-        let (map, next_id) = read_map(&self.gateway.client, &address, options).await?;
-        let reply = convert::map_reply(map, next_id);
-        let part = self.gateway.budget.reserve(reply.encoded_len()).await?;
-        let mut response = Response::new(reply);
-        response.extensions_mut().insert(Part::from(part));
-        Ok(response)
+        let (map, expiry, next_id) = read_map(&self.gateway.client, &address, options).await?;
+        self.held(convert::map_reply(map, expiry, next_id)).await
     }
 
     async fn change_map(
         &self,
         request: Request<ChangeMapRequest>,
     ) -> Result<Response<ChangeMapReply>, Status> {
-        let (caller, timeout) = (caller(&request), timeout(request.metadata().as_ref()));
-        let (begun, bytes) = (Instant::now(), request.get_ref().encoded_len());
-        let mut change = Change::try_from(request.into_inner())?;
-        caller.check(Right::Write(&change.address.bucket))?;
-        let _part = self.gateway.budget.reserve(bytes).await?;
-        change.options.timeout = timeout.map(|limit| limit.saturating_sub(begun.elapsed()));
-        Ok(Response::new(change.run(&self.gateway.client).await?.into()))
+        Ok(Response::new(self.change(request).await?.into()))
+    }
+
+    async fn get_counter(
+        &self,
+        request: Request<GetRequest>,
+    ) -> Result<Response<CounterReply>, Status> {
+        let reply = convert::counter_reply(&self.fetch(request).await?)?;
+        self.held(reply).await
+    }
+
+    async fn change_counter(
+        &self,
+        request: Request<ChangeCounterRequest>,
+    ) -> Result<Response<ChangeCounterReply>, Status> {
+        Ok(Response::new(self.change(request).await?.into()))
     }
 
     type EmptyBucketStream = Messages<EmptyBucketReply>;

@@ -57,7 +57,7 @@ impl Operation {
         let ended = async {
             match self {
                 Operation::Get(address, options) => {
-                    caller.check(Right::Read(&address.bucket))?;
+                    caller.check(options.right(&address.bucket))?;
                     let fetched = read(&gateway.client, &address, options).await?;
                     let part = gateway.budget.reserve_values(&fetched).await?;
                     Ok(Ended::Fetched(address, fetched, part))

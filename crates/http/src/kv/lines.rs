@@ -58,6 +58,7 @@ struct Line {
     ttl: Option<Value>,
     expires_ms: Option<Number>,
     if_tag: Option<String>,
+    touch: Option<Value>,
     r: Option<u8>,
     pr: Option<u8>,
     w: Option<u8>,
@@ -99,12 +100,17 @@ fn parse(line: &[u8]) -> Result<Operation, Problem> {
     if op != Op::Put && lifetime != Lifetime::OfBucket {
         return Err(Problem::invalid("only a put has ttl or expires_ms"));
     }
+    if op != Op::Get && line.touch.is_some() {
+        return Err(Problem::invalid("only a get has touch"));
+    }
     let value = match (op, value) {
         (Op::Get, None) if line.if_tag.is_some() => {
             return Err(Problem::invalid("only a put or a delete has if_tag"));
         }
         (Op::Get, None) => {
-            let options = ReadOptions { r: line.r, pr: line.pr, timeout };
+            let touch = line.touch.as_ref().map(json::plain_text);
+            let touch = touch.map(|text| lifetime::time_or_bucket("touch", &text)).transpose()?;
+            let options = ReadOptions { r: line.r, pr: line.pr, timeout, touch, w: line.w };
             return Ok(Operation::Get(address, options));
         }
         (Op::Put, None) => return Err(Problem::invalid("the put has no value")),

@@ -2,20 +2,23 @@
 
 use axum::body::Body;
 use axum::http::Response;
-use axum::http::header::{CONTENT_TYPE, HeaderValue, IF_MATCH, IF_NONE_MATCH};
+use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::request::Parts;
 use bytes::Bytes;
 use data_encoding::BASE64;
 use dynkv_client::proto::{CONTEXT_BYTES_MAX, ChangeId, ELEMENTS_MAX, Outcome, PutId};
 use dynkv_client::{Client, Error, Map, MapContext, Stored};
 use serde::Deserialize;
-use serde_json::json;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::address::{Address, Query};
 use crate::gateway::Inner;
-use crate::headers::IDEMPOTENCY_KEY;
-use crate::json::{self, json_response};
+use crate::headers::{IDEMPOTENCY_KEY, header_of_put};
+use crate::json::{self, Expiry, json_response};
+use crate::kv::lifetime::MapLifetime;
 use crate::kv::read::{ReadOptions, read};
 use crate::kv::write::{WriteOptions, with_options};
 use crate::limits::read_body;
@@ -29,6 +32,16 @@ const OVERHEAD_BYTES_MAX: usize = CONTEXT_BYTES_MAX / 3 * 4 + 1024 * 1024;
 
 const REPEAT: &str = "Repeat the change within a minute, with the id and any context of this \
      answer: it takes effect once.";
+
+const DO_NOT_REPEAT: &str = "The change has no id, so a second one could count twice: read the key \
+     to see whether it has taken effect.";
+
+/// The id in an error about a change without one. Programs that repeat a change with the id of its
+/// error are refused with it. With no id at all, they would count twice.
+const NO_ID: &str = "none";
+
+/// The parameters of a read of a map or a counter.
+pub(crate) const READ_PARAMETERS: &[&str] = &["r", "read_quorum", "pr", "timeout", "touch"];
 
 /// A step of a [`Change`].
 #[derive(Debug, PartialEq, Eq)]
@@ -45,12 +58,44 @@ pub(crate) enum Edit {
 pub(crate) struct Change {
     pub(crate) address: Address,
     pub(crate) edits: Vec<Edit>,
-    pub(crate) id: Option<ChangeId>,
+    pub(crate) id: Id,
     pub(crate) context: Option<MapContext>,
+    pub(crate) lifetime: MapLifetime,
     pub(crate) options: WriteOptions,
 }
 
-pub(crate) fn parse_id(text: &str) -> Result<ChangeId, Problem> {
+/// The id of a [`Change`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Id {
+    /// The gateway draws one, unless the map is busy.
+    OfGateway,
+    Given(ChangeId),
+    /// A busy map refuses the change.
+    UnlessBusy(ChangeId),
+    /// The change is sent at most once.
+    Without,
+}
+
+impl Id {
+    pub(crate) fn of(id: Option<&str>, unless_busy: bool, without_id: bool) -> Result<Id, Problem> {
+        match (id.map(parse_id).transpose()?, unless_busy, without_id) {
+            (None, false, false) => Ok(Id::OfGateway),
+            (None, false, true) => Ok(Id::Without),
+            (Some(id), false, false) => Ok(Id::Given(id)),
+            (Some(id), true, false) => Ok(Id::UnlessBusy(id)),
+            (Some(_), _, true) => Err(Problem::invalid("give either id or without_id")),
+            (None, true, _) => {
+                Err(Problem::invalid("unless_busy needs an id: use the next_id of a read"))
+            }
+        }
+    }
+}
+
+fn parse_id(text: &str) -> Result<ChangeId, Problem> {
+    if text == NO_ID {
+        let detail = "the first attempt of this change had no id, so it cannot be repeated";
+        return Err(Problem { advice: DO_NOT_REPEAT, ..Problem::invalid(detail) });
+    }
     text.parse().map_err(|error| Problem::invalid(format!("{error}: use the next_id of a read")))
 }
 
@@ -71,11 +116,12 @@ pub(crate) async fn read_map(
     client: &Client,
     address: &Address,
     options: ReadOptions,
-) -> Result<(Map, ChangeId), Problem> {
+) -> Result<(Map, Option<Expiry>, ChangeId), Problem> {
     let change = client.change(&address.bucket, address.key.clone());
     let prepare = change.timeout(options.timeout.unwrap_or(client.options().timeout)).prepare();
     let (fetched, prepared) = tokio::join!(read(client, address, options), prepare);
-    Ok((fetched?.map()?, prepared?.1))
+    let fetched = fetched?;
+    Ok((fetched.map()?, Expiry::of(&fetched), prepared?.1))
 }
 
 impl Change {
@@ -90,7 +136,7 @@ impl Change {
         if replaces && self.context.is_none() {
             self.read_context(client).await?;
         }
-        let Change { address, edits, id, context, options } = self;
+        let Change { address, edits, id, context, lifetime, options } = self;
         let mut change = with_options!(client.change(address.bucket, address.key), options);
         for edit in edits {
             change = match edit {
@@ -103,15 +149,22 @@ impl Change {
         if let Some(context) = &context {
             change = change.context(context);
         }
-        if let Some(id) = id {
-            change = change.id(id);
+        change = match id {
+            Id::OfGateway => change,
+            Id::Given(id) => change.id(id),
+            Id::UnlessBusy(id) => change.id_unless_busy(id),
+            Id::Without => change.without_id(),
+        };
+        change = change.lifetime(lifetime.lifetime);
+        if lifetime.is_window {
+            change = change.as_window();
         }
         change.await.map_err(|error| failed(error, context))
     }
 
     /// The client could read the context itself, but the caller needs it for a repetition.
     async fn read_context(&mut self, client: &Client) -> Result<(), Problem> {
-        if self.id.is_some() {
+        if matches!(self.id, Id::Given(_) | Id::UnlessBusy(_)) {
             // The read of a repetition could contain what was added after the first attempt.
             return Err(Problem::invalid(
                 "a change with an id needs a context, unless it only increments: read the map, \
@@ -132,18 +185,22 @@ impl Change {
     }
 }
 
-/// After an unknown outcome, the problem has all that a repetition needs.
+/// After an unknown outcome, the problem has all that a repetition needs, or warns against one.
 fn failed(error: Error, context: Option<MapContext>) -> Problem {
     let id = if let Error::Unknown { put_id, .. } = &error { *put_id } else { None };
     let mut problem = Problem::from(error);
-    if let (Outcome::Unknown, Some(id)) = (problem.outcome, id) {
-        let mut more = json!({"id": uuid(id)});
-        if let Some(context) = context {
-            more["context"] = context.to_string().into();
-        }
-        (problem.more, problem.advice) = (Some(more.into()), REPEAT);
+    if problem.outcome == Outcome::NotDone {
+        return problem;
     }
-    problem
+    let Some(id) = id else {
+        problem.advice = DO_NOT_REPEAT;
+        return problem.with(json!({"id": NO_ID})).header(IDEMPOTENCY_KEY, NO_ID);
+    };
+    let mut more = json!({"id": uuid(id)});
+    if let Some(context) = context {
+        more["context"] = context.to_string().into();
+    }
+    Problem { more: Some(more.into()), advice: REPEAT, ..problem }
 }
 
 pub(crate) async fn get(
@@ -151,14 +208,22 @@ pub(crate) async fn get(
     address: Address,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let options =
-        ReadOptions::of(&Query::parse(&request.uri, &["r", "read_quorum", "pr", "timeout"])?)?;
-    let (map, next_id) = read_map(&gateway.client, &address, options).await?;
+    let options = ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?)?;
+    let (map, expiry, next_id) = read_map(&gateway.client, &address, options).await?;
     let object = json!({
         "fields": json::fields(&map.fields),
         "context": map.context.to_string(),
         "next_id": uuid(next_id),
     });
+    held(gateway, &address, json::merged(object, Expiry::to_json(expiry))).await
+}
+
+/// The answer to a read. It counts against the budget until it is sent.
+pub(crate) async fn held(
+    gateway: &Inner,
+    address: &Address,
+    object: Value,
+) -> Result<Response<Body>, Problem> {
     let text = format!("{}\n", json::of_key(&address.bucket, &address.key, object));
     let mut response = Response::new(gateway.budget.hold(text.into()).await?.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -171,7 +236,13 @@ pub(crate) async fn get(
 struct ChangeJson {
     edits: Vec<EditJson>,
     id: Option<String>,
+    #[serde(default)]
+    unless_busy: bool,
+    #[serde(default)]
+    without_id: bool,
     context: Option<String>,
+    ttl: Option<Value>,
+    window: Option<Value>,
 }
 
 #[derive(Deserialize)]
@@ -206,43 +277,74 @@ impl TryFrom<EditJson> for Edit {
     }
 }
 
+/// Reads the parameters and the body of a change, which should look like `example`. The body counts
+/// against the budget until the permit is dropped.
+pub(crate) async fn read_change<T: DeserializeOwned>(
+    gateway: &Inner,
+    (bucket, example): (&str, &str),
+    request: &Parts,
+    body: Body,
+) -> Result<(T, WriteOptions, OwnedSemaphorePermit), Problem> {
+    let options = WriteOptions::of(&Query::parse(&request.uri, &["w", "dw", "pw", "timeout"])?)?;
+    if let Some(name) = header_of_put(&request.headers) {
+        return Err(Problem::invalid(format!(
+            "a change of a map or a counter takes no header {name}: its options are in the body"
+        )));
+    }
+    let values = gateway.client.view().buckets().get(bucket).value_bytes_max as usize;
+    let (limit, advice) = (2 * values + OVERHEAD_BYTES_MAX, "Send fewer edits at a time.");
+    let (body, part) = read_body(&gateway.budget, &request.headers, body, limit, advice).await?;
+    let change = serde_json::from_slice(json::without_mark(&body)).map_err(|error| {
+        Problem::invalid(format!("the body is not a change such as {example}: {error}"))
+    })?;
+    Ok((change, options, part))
+}
+
+/// The answer to a change: the members of `result`, and the acknowledgements.
+pub(crate) fn changed(address: &Address, stored: &Stored, result: Value) -> Response<Body> {
+    let acknowledged = json!({
+        "replicas": stored.replicas,
+        "home_replicas": stored.homes,
+        "durable": stored.durable,
+    });
+    json_response(&json::of_key(&address.bucket, &address.key, json::merged(result, acknowledged)))
+}
+
 pub(crate) async fn post(
     gateway: &Inner,
     address: Address,
     request: &Parts,
     body: Body,
 ) -> Result<Response<Body>, Problem> {
-    let options = WriteOptions::of(&Query::parse(&request.uri, &["w", "dw", "pw", "timeout"])?)?;
-    let ignored = request.headers.keys().find(|name| {
-        [IF_MATCH, IF_NONE_MATCH, IDEMPOTENCY_KEY].contains(name)
-            || name.as_str().starts_with("dynkv-")
-    });
-    if let Some(name) = ignored {
-        return Err(Problem::invalid(format!(
-            "a change of a map takes no header {name}: give \"id\" and \"context\" in the body"
-        )));
-    }
-    let values = gateway.client.view().buckets().get(&address.bucket).value_bytes_max as usize;
-    let (limit, advice) = (2 * values + OVERHEAD_BYTES_MAX, "Send fewer edits at a time.");
-    let (body, _part) = read_body(&gateway.budget, &request.headers, body, limit, advice).await?;
-    let ChangeJson { edits, id, context } = serde_json::from_slice(json::without_mark(&body))
-        .map_err(|error| {
-            let example = r#"{"edits":[{"op":"increment","field":"milk","amount":1}]}"#;
-            Problem::invalid(format!("the body is not a change such as {example}: {error}"))
-        })?;
+    let example = r#"{"edits":[{"op":"increment","field":"milk","amount":1}]}"#;
+    let (given, options, _part) =
+        read_change::<ChangeJson>(gateway, (&address.bucket, example), request, body).await?;
     let change = Change {
         address: address.clone(),
-        edits: edits.into_iter().map(Edit::try_from).collect::<Result<_, _>>()?,
-        id: id.as_deref().map(parse_id).transpose()?,
-        context: context.as_deref().map(parse_context).transpose()?,
+        edits: given.edits.into_iter().map(Edit::try_from).collect::<Result<_, _>>()?,
+        id: Id::of(given.id.as_deref(), given.unless_busy, given.without_id)?,
+        context: given.context.as_deref().map(parse_context).transpose()?,
+        lifetime: MapLifetime::of(given.ttl.as_ref(), given.window.as_ref())?,
         options,
     };
     let stored = change.run(&gateway.client).await?;
-    let object = json!({
-        "id": uuid(stored.put_id),
-        "replicas": stored.replicas,
-        "home_replicas": stored.homes,
-        "durable": stored.durable,
-    });
-    Ok(json_response(&json::of_key(&address.bucket, &address.key, object)))
+    let result = json!({"id": uuid(stored.put_id), "quantities": stored.quantities});
+    Ok(changed(&address, &stored, result))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_change_without_id_cannot_be_repeated() {
+        let error = Error::Unknown { code: None, node: None, put_id: None, message: "late".into() };
+        let problem = failed(error, None).to_json();
+        assert_eq!(
+            (&problem["outcome"], &problem["advice"]),
+            (&json!("unknown"), &json!(DO_NOT_REPEAT))
+        );
+        let repeated = Id::of(problem["id"].as_str(), false, false);
+        assert_eq!(repeated.map_err(|problem| problem.advice), Err(DO_NOT_REPEAT));
+    }
 }

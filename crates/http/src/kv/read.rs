@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::{
-    CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderValue, X_CONTENT_TYPE_OPTIONS,
+    CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderValue, IF_MATCH, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::request::Parts;
 use axum::http::{Response, StatusCode};
 use axum::response::IntoResponse;
+use dynkv_client::net::Right;
+use dynkv_client::proto::{Lifetime, Outcome};
 use dynkv_client::{Client, Fetched};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -20,17 +22,21 @@ use crate::headers::{
     etag,
 };
 use crate::json;
+use crate::kv::lifetime;
 use crate::problem::Problem;
 
 /// How often a request that waits for a change reads the key.
 pub(crate) const CHANGE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How many replicas must answer, and how soon.
+/// How many replicas must answer and how soon, and whether the read prolongs the key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReadOptions {
     pub(crate) r: Option<u8>,
     pub(crate) pr: Option<u8>,
     pub(crate) timeout: Option<Duration>,
+    pub(crate) touch: Option<Lifetime>,
+    /// How many nodes must acknowledge a touch.
+    pub(crate) w: Option<u8>,
 }
 
 impl ReadOptions {
@@ -42,7 +48,19 @@ impl ReadOptions {
             }
             (short, long) => short.or(long),
         };
-        Ok(ReadOptions { r, pr: query.number("pr")?, timeout: query.duration("timeout")? })
+        let touch = query.text("touch").map(|text| lifetime::time_or_bucket("touch", &text));
+        Ok(ReadOptions {
+            r,
+            pr: query.number("pr")?,
+            timeout: query.duration("timeout")?,
+            touch: touch.transpose()?,
+            w: query.number("w")?,
+        })
+    }
+
+    /// The right that the caller of this read needs.
+    pub(crate) fn right<'a>(&self, bucket: &'a str) -> Right<'a> {
+        if self.touch.is_some() { Right::Write(bucket) } else { Right::Read(bucket) }
     }
 }
 
@@ -51,7 +69,7 @@ pub(crate) async fn read(
     address: &Address,
     options: ReadOptions,
 ) -> Result<Fetched, Problem> {
-    let ReadOptions { r, pr, timeout } = options;
+    let ReadOptions { r, pr, timeout, touch, w } = options;
     let mut get = client.get(&address.bucket, address.key.clone());
     if let Some(r) = r {
         get = get.r(r);
@@ -62,7 +80,19 @@ pub(crate) async fn read(
     if let Some(timeout) = timeout {
         get = get.timeout(timeout);
     }
-    Ok(get.await?)
+    if let Some(lifetime) = touch {
+        get = get.touch(lifetime);
+    }
+    if let Some(w) = w {
+        get = get.w(w);
+    }
+    get.await.map_err(|error| {
+        let mut problem = Problem::from(error);
+        if problem.outcome == Outcome::Unknown {
+            problem.advice = "Repeat the request: a second touch does no harm.";
+        }
+        problem
+    })
 }
 
 pub(crate) async fn get(
@@ -70,8 +100,15 @@ pub(crate) async fn get(
     address: Address,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let query = Query::parse(&request.uri, &["r", "read_quorum", "pr", "timeout", "wait"])?;
+    let known = ["r", "read_quorum", "pr", "timeout", "wait", "touch"];
+    let query = Query::parse(&request.uri, &known)?;
     let options = ReadOptions::of(&query)?;
+    // A wait would touch again and again, and status 412 would deny a touch that is done.
+    if options.touch.is_some()
+        && (query.bytes("wait").is_some() || request.headers.contains_key(IF_MATCH))
+    {
+        return Err(Problem::invalid("a touch has neither `wait` nor If-Match: read separately"));
+    }
     let condition = Condition::of(&request.headers)?;
     let fetched = match (query.duration("wait")?, &condition) {
         (None, _) => read(&gateway.client, &address, options).await?,

@@ -16,31 +16,31 @@ use serde_json::{Value, json};
 const ABSENT: &str = "00000000000000000000000000000000";
 
 /// A cluster with two gateways.
-async fn start() -> (Cluster, [SocketAddr; 2]) {
+pub(crate) async fn start() -> (Cluster, [SocketAddr; 2]) {
     let cluster = Cluster::start(3).await;
     cluster.set_bucket("lww", "conflict=lww").await;
     let gateways = [gateway(&cluster).await, gateway(&cluster).await];
     (cluster, gateways)
 }
 
-async fn gateway(cluster: &Cluster) -> SocketAddr {
+pub(crate) async fn gateway(cluster: &Cluster) -> SocketAddr {
     start_gateway(cluster.client(Role::Admin).await, Options::default()).await
 }
 
 /// Sends `METHOD TARGET HEADER=VALUE...`, where the target follows `/v1/`.
-async fn send(at: SocketAddr, line: &str, body: &str) -> HttpAnswer {
+pub(crate) async fn send(at: SocketAddr, line: &str, body: &str) -> HttpAnswer {
     let words: Vec<&str> = line.split(' ').collect();
     let headers: Vec<_> = words[2..].iter().filter_map(|word| word.split_once('=')).collect();
     request(at, words[0], &format!("/v1/{}", words[1]), &headers, body).await
 }
 
-async fn expect(at: SocketAddr, status: u16, line: &str, body: &str) -> HttpAnswer {
+pub(crate) async fn expect(at: SocketAddr, status: u16, line: &str, body: &str) -> HttpAnswer {
     let answer = send(at, line, body).await;
     assert_eq!(answer.status, status, "{line} {body}: {}", answer.text());
     answer
 }
 
-async fn batch(at: SocketAddr, line: Value) -> Value {
+pub(crate) async fn batch(at: SocketAddr, line: Value) -> Value {
     expect(at, 200, "POST batch", &line.to_string()).await.json()
 }
 
@@ -278,8 +278,10 @@ async fn read_quorum_is_another_name_of_r() {
 async fn busy_map_has_small_headers() {
     let (_cluster, [at, _]) = start().await;
     for _ in 0..60 {
-        let edit = r#"{"edits":[{"op":"assign","field":"f","value":"v"}]}"#;
-        expect(at, 200, "POST map/b/m", edit).await;
+        let read = expect(at, 200, "GET map/b/m", "").await.json();
+        let edits = json!([{"op": "assign", "field": "f", "value": "v"}]);
+        let change = json!({"edits": edits, "id": read["next_id"], "context": read["context"]});
+        expect(at, 200, "POST map/b/m", &change.to_string()).await;
     }
     for (line, status) in [("GET kv/b/m", 300), ("DELETE kv/b/m", 200), ("GET kv/b/m", 404)] {
         let answer = expect(at, status, line, "").await;

@@ -133,7 +133,7 @@ async fn call(
 
 /// Every endpoint, with the status for a reader, a writer of all buckets, a writer of bucket `a`
 /// and an admin.
-const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 24] = [
+const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 31] = [
     ("GET", "/v1/kv/a/k", "", [404; 4]),
     ("GET", "/v1/kv/b/k", "", [404, 404, 403, 404]),
     ("PUT", "/v1/kv/a/w", "v", [403, 200, 200, 200]),
@@ -143,6 +143,13 @@ const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 24] = [
     ("GET", "/v1/kv/b?limit=1", "", [200, 200, 403, 200]),
     ("GET", "/v1/map/b/m", "", [200, 200, 403, 200]),
     ("POST", "/v1/map/b/m", r#"{"edits":[{"op":"clear"}]}"#, [403, 200, 403, 200]),
+    ("POST", "/v1/touch/b/k?ttl=1m", "", [403, 404, 403, 404]),
+    ("GET", "/v1/kv/b/k?touch=1m", "", [403, 404, 403, 404]),
+    ("GET", "/v1/kv/b/k?r=1&%74ouch=1m", "", [403, 404, 403, 404]),
+    ("GET", "/v1/map/b/m?touch=1m", "", [403, 200, 403, 200]),
+    ("GET", "/v1/counter/b/c?touch=1m", "", [403, 200, 403, 200]),
+    ("GET", "/v1/counter/b/c", "", [200, 200, 403, 200]),
+    ("POST", "/v1/counter/b/c", r#"{"add":1}"#, [403, 200, 403, 200]),
     ("GET", "/v1/openapi.json", "", [200; 4]),
     ("POST", "/v1/batch", "", [200; 4]),
     // The cursor is wrong, because a watch would not end.
@@ -256,12 +263,30 @@ async fn every_endpoint_checks_credentials() {
     let lines = answer.json_lines();
     assert_eq!(lines[0]["replaced"], 0, "{answer:?}");
     assert_eq!(lines[1]["error"]["code"], "forbidden", "{answer:?}");
+    let (touch, reader) = (r#"{"op":"get","key":"k","touch":60}"#, Shown::Token(token(&names[0])));
+    let answer = send(&cluster, at, &reader, "POST", "/v1/batch", touch).await.unwrap();
+    assert_eq!(answer.json()["error"]["code"], "forbidden", "{answer:?}");
+}
+
+#[tokio::test]
+async fn certificate_does_not_touch_for_other_sites() {
+    let cluster = Cluster::start(3).await;
+    let at = start(&cluster).await;
+    let issued = cluster.ca().issue(&client_name(Role::Writer), Validity::default()).unwrap();
+    let shown = Shown::Certificate(issued);
+    for (target, status) in [("/v1/kv/b/k", 404), ("/v1/kv/b/k?touch=1m", 403)] {
+        let stream = connect(&cluster, at, &shown, "http/1.1").await.unwrap();
+        let site = [("sec-fetch-site", "cross-site")];
+        let bytes = request_bytes("localhost", "GET", target, &site, b"");
+        assert_eq!(HttpAnswer::parse(&exchange(stream, &bytes).await).unwrap().status, status);
+    }
 }
 
 /// The methods of gRPC with the status for each of [`names`]. All take the fields of a get: a put
 /// without a value writes an empty one, and a list takes the key for a prefix.
-const METHODS: [(&str, [u16; 4]); 6] = [
+const METHODS: [(&str, [u16; 4]); 7] = [
     ("Get", [0, 0, 7, 0]),
+    ("Touch", [7, 0, 7, 0]),
     ("Put", [7, 0, 7, 0]),
     ("Delete", [7, 0, 7, 0]),
     ("List", [0, 0, 7, 0]),
@@ -273,6 +298,10 @@ const METHODS: [(&str, [u16; 4]); 6] = [
 async fn every_method_of_grpc_checks_credentials() {
     let cluster = Cluster::start(3).await;
     let (at, ca) = (start(&cluster).await, cluster.ca());
+    // A touch without a ttl takes that of its bucket.
+    let admin = Shown::Token(ca.token(&client_name(Role::Admin), Validity::days(1)).unwrap());
+    let set = send(&cluster, at, &admin, "PUT", "/v1/buckets/b", r#"{"ttl":"1h"}"#).await;
+    assert_eq!(set.map(|answer| answer.status), Some(200));
     let request = GetRequest { bucket: "b".into(), key: "k".into(), ..Default::default() };
     let (names, wrong) = (names(), wrong(ca));
     for (method, codes) in METHODS {

@@ -8,6 +8,7 @@ mod emptying;
 mod failures;
 mod founding;
 mod garbage_collection;
+mod gateway_counters;
 mod gateway_data;
 mod gateway_writes;
 mod grpc;

@@ -30,7 +30,7 @@ fn schemas_suit_generated_clients() {
         }
         assert_ne!(schema["additionalProperties"], false, "{name}");
     });
-    for answer in ["Problem", "Fetched", "Sibling", "Written", "FetchedMap", "Bucket"] {
+    for answer in ["Problem", "Fetched", "Sibling", "Written", "FetchedMap", "Counter", "Bucket"] {
         let schema = &description["components"]["schemas"][answer];
         assert_eq!(schema["additionalProperties"], true, "{answer}");
     }

@@ -32,6 +32,22 @@ fn documented_stub_works() {
     store.Put(dynkv.PutRequest(key=b'large', value=bytes(1_000_000), blind=True))
 assert len(store.Get(dynkv.GetRequest(key=b'large')).siblings) == 5";
     let data = document.split("```python\n").nth(2).unwrap().split("```").next().unwrap();
+    let counters = document.split("```python\n").nth(3).unwrap().split("```").next().unwrap();
+    let more_counting = "
+assert 0 < store.GetMap(dynkv.GetRequest(**bob)).ttl_ms < 8 * 24 * 3_600_000
+counter = store.GetCounter(dynkv.GetRequest(**limit))
+assert counter.value == 1 and 0 < counter.ttl_ms < 4_000_000, counter
+store.ChangeCounter(dynkv.ChangeCounterRequest(**limit, add=5, w=3))
+store.ChangeCounter(dynkv.ChangeCounterRequest(**limit, reset=True, context=counter.context, w=3))
+touch = dynkv.Operation(touch=dynkv.TouchRequest(**limit, ttl_ms=9_000_000, w=3))
+[touched] = store.Batch(dynkv.BatchRequest(operations=[touch]))
+events = store.WatchBucket(dynkv.WatchBucketRequest(bucket='limits'), timeout=120)
+for state in touched.get, next(event.state for event in events if event.key):
+    assert state.quantities == {'value': 5} and state.ttl_ms > 8_000_000, state
+events.cancel()
+once = dynkv.ChangeMapRequest(**bob, edits=milk, without_id=True)
+assert store.ChangeMap(once).quantities == {'milk': 4}
+";
     let refusals = "
 stale = dynkv.DeleteRequest(**session, if_tag=read.tag)
 clear_one = dynkv.ChangeMapRequest(**bob, edits=[dynkv.MapEdit(field='milk', clear=True)])
@@ -40,6 +56,9 @@ for call, request, code in [
     (store.Put, dynkv.PutRequest(**session, if_tag=''), 'INVALID_ARGUMENT'),
     (store.Put, dynkv.PutRequest(**session, ttl_ms=0), 'INVALID_ARGUMENT'),
     (store.ChangeMap, clear_one, 'INVALID_ARGUMENT'),
+    (store.ChangeMap, dynkv.ChangeMapRequest(**bob, edits=milk, id='none'), 'INVALID_ARGUMENT'),
+    (store.ChangeCounter, dynkv.ChangeCounterRequest(**limit), 'INVALID_ARGUMENT'),
+    (store.Touch, dynkv.TouchRequest(**session, ttl_ms=0), 'INVALID_ARGUMENT'),
 ]:
     try:
         call(request)
@@ -54,10 +73,11 @@ assert last.end.complete and last.deleted == 1, last
 ";
     let watch = include_str!("../../../../docs/watch.md").split("```python\n").nth(1).unwrap();
     let watch = watch.split("```").next().unwrap();
-    let example = block("python") + data + watch + large_siblings + refusals;
+    let example =
+        block("python") + data + counters + watch + large_siblings + more_counting + refusals;
     std::fs::write(home.path().join("example.py"), example).unwrap();
     let printed = run(command("python3", home.path()).current_dir(&home).arg("example.py")).ok();
-    assert_eq!(printed, "eggs, milk\n2\nb'front' [b'open']\n");
+    assert_eq!(printed, "eggs, milk\n2\nalice 3 1\nb'front' [b'open']\n");
 
     // The Rust code is generated together with this description.
     let describe = generate.replace("--python_out=. --grpc_python_out=.", "-o described");

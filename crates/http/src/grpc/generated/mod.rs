@@ -13,6 +13,24 @@ pub struct GetRequest {
     #[prost(uint32, optional, tag = "4")]
     pub pr: ::core::option::Option<u32>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TouchRequest {
+    /// As for a get.
+    #[prost(string, tag = "1")]
+    pub bucket: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(uint32, optional, tag = "3")]
+    pub r: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "4")]
+    pub pr: ::core::option::Option<u32>,
+    /// How many nodes must acknowledge the touch. Default: the bucket's `w`.
+    #[prost(uint32, optional, tag = "10")]
+    pub w: ::core::option::Option<u32>,
+    /// What expires lives at least this many milliseconds from now. Default: the bucket's `ttl`.
+    #[prost(uint64, optional, tag = "14")]
+    pub ttl_ms: ::core::option::Option<u64>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetReply {
     /// None if the key has no value, several if clients wrote at the same moment. Merge these, and put
@@ -34,6 +52,18 @@ pub struct GetReply {
     /// Whether the key was also deleted, by a delete that a writer of these values had not seen.
     #[prost(bool, tag = "6")]
     pub concurrent_delete: bool,
+    /// The milliseconds until the last sibling expires, if all of them do.
+    #[prost(uint64, optional, tag = "7")]
+    pub ttl_ms: ::core::option::Option<u64>,
+    /// When that is, in milliseconds since 1970.
+    #[prost(uint64, optional, tag = "8")]
+    pub expires_ms: ::core::option::Option<u64>,
+    /// If the key holds a map: the fields that have a quantity. That of a counter is `value`.
+    #[prost(btree_map = "string, int64", tag = "9")]
+    pub quantities: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        i64,
+    >,
 }
 /// One of the values of a key.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -202,6 +232,12 @@ pub struct MapReply {
     /// A new id for a change, with the time of the cluster. Use it within a minute.
     #[prost(string, tag = "3")]
     pub next_id: ::prost::alloc::string::String,
+    /// The milliseconds until the last field expires, if all of them do.
+    #[prost(uint64, optional, tag = "7")]
+    pub ttl_ms: ::core::option::Option<u64>,
+    /// When that is, in milliseconds since 1970.
+    #[prost(uint64, optional, tag = "8")]
+    pub expires_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MapField {
@@ -231,6 +267,13 @@ pub struct ChangeMapRequest {
     /// The context of a `MapReply`. Empty: the map is read first, if an edit needs that.
     #[prost(string, tag = "5")]
     pub context: ::prost::alloc::string::String,
+    /// With an `id`: a map that remembers many ids refuses the change with the code `map_busy`. Set it
+    /// only in the first attempt.
+    #[prost(bool, tag = "6")]
+    pub unless_busy: bool,
+    /// Sends the change at most once, and leaves no id in the map. Excludes an `id`.
+    #[prost(bool, tag = "7")]
+    pub without_id: bool,
     /// As for a put.
     #[prost(uint32, optional, tag = "10")]
     pub w: ::core::option::Option<u32>,
@@ -238,6 +281,32 @@ pub struct ChangeMapRequest {
     pub dw: ::core::option::Option<u32>,
     #[prost(uint32, optional, tag = "12")]
     pub pw: ::core::option::Option<u32>,
+    /// Default: the bucket's `ttl`, sliding. Without that, new elements expire with the others.
+    #[prost(message, optional, tag = "13")]
+    pub lifetime: ::core::option::Option<MapLifetime>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MapLifetime {
+    #[prost(oneof = "map_lifetime::Kind", tags = "1, 2, 3, 4")]
+    pub kind: ::core::option::Option<map_lifetime::Kind>,
+}
+/// Nested message and enum types in `MapLifetime`.
+pub mod map_lifetime {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// The map lives at least this many milliseconds after this change.
+        #[prost(uint64, tag = "1")]
+        TtlMs(u64),
+        /// The map lives this many milliseconds after its first change.
+        #[prost(uint64, tag = "2")]
+        WindowMs(u64),
+        /// The same, with the bucket's `ttl`.
+        #[prost(bool, tag = "3")]
+        BucketWindow(bool),
+        /// The new elements do not expire.
+        #[prost(bool, tag = "4")]
+        NoExpiry(bool),
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MapEdit {
@@ -270,11 +339,71 @@ pub mod map_edit {
         Clear(bool),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeMapReply {
-    /// The id of the change.
+    /// The id of the change. If the change was sent without one, this only names it in logs.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
+    /// The new quantity of each incremented field that has one, as the coordinator sees it.
+    #[prost(btree_map = "string, int64", tag = "2")]
+    pub quantities: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        i64,
+    >,
+    /// As for a put.
+    #[prost(uint32, tag = "5")]
+    pub replicas: u32,
+    #[prost(uint32, tag = "6")]
+    pub home_replicas: u32,
+    #[prost(uint32, tag = "7")]
+    pub durable: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CounterReply {
+    /// Missing if the field has no quantity.
+    #[prost(int64, optional, tag = "1")]
+    pub value: ::core::option::Option<i64>,
+    /// For a reset, which then removes only what this read has seen.
+    #[prost(string, tag = "2")]
+    pub context: ::prost::alloc::string::String,
+    /// The milliseconds until the counter expires, if it does.
+    #[prost(uint64, optional, tag = "7")]
+    pub ttl_ms: ::core::option::Option<u64>,
+    /// When that is, in milliseconds since 1970.
+    #[prost(uint64, optional, tag = "8")]
+    pub expires_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeCounterRequest {
+    /// Empty: the bucket `default`.
+    #[prost(string, tag = "1")]
+    pub bucket: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// The amount to add, after any reset. It may be negative.
+    #[prost(int64, optional, tag = "3")]
+    pub add: ::core::option::Option<i64>,
+    /// Sets the counter to 0. Additions that the reset has not read stay.
+    #[prost(bool, tag = "4")]
+    pub reset: bool,
+    /// The context of a `CounterReply`. Empty: a reset reads the counter first.
+    #[prost(string, tag = "5")]
+    pub context: ::prost::alloc::string::String,
+    /// As for a change of a map.
+    #[prost(uint32, optional, tag = "10")]
+    pub w: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "11")]
+    pub dw: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "12")]
+    pub pw: ::core::option::Option<u32>,
+    #[prost(message, optional, tag = "13")]
+    pub lifetime: ::core::option::Option<MapLifetime>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeCounterReply {
+    /// The value after an addition, as the coordinator sees it. Missing if there is no quantity.
+    #[prost(int64, optional, tag = "1")]
+    pub value: ::core::option::Option<i64>,
     /// As for a put.
     #[prost(uint32, tag = "5")]
     pub replicas: u32,
@@ -367,7 +496,7 @@ pub struct BatchRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operation {
-    #[prost(oneof = "operation::Operation", tags = "1, 2, 3")]
+    #[prost(oneof = "operation::Operation", tags = "1, 2, 3, 4")]
     pub operation: ::core::option::Option<operation::Operation>,
 }
 /// Nested message and enum types in `Operation`.
@@ -380,6 +509,9 @@ pub mod operation {
         Put(super::PutRequest),
         #[prost(message, tag = "3")]
         Delete(super::DeleteRequest),
+        /// Its result is that of a get.
+        #[prost(message, tag = "4")]
+        Touch(super::TouchRequest),
     }
 }
 /// The result of one operation. One that fails does not stop the others.
@@ -564,6 +696,11 @@ pub mod store_server {
             &self,
             request: tonic::Request<super::DeleteRequest>,
         ) -> std::result::Result<tonic::Response<super::WriteReply>, tonic::Status>;
+        /// Prolongs a value or a map, and returns it like `Get`. Needs the right to write.
+        async fn touch(
+            &self,
+            request: tonic::Request<super::TouchRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetReply>, tonic::Status>;
         /// Returns the fields of a map, or the members of a set. An absent key is an empty map.
         async fn get_map(
             &self,
@@ -574,6 +711,20 @@ pub mod store_server {
             &self,
             request: tonic::Request<super::ChangeMapRequest>,
         ) -> std::result::Result<tonic::Response<super::ChangeMapReply>, tonic::Status>;
+        /// Returns the value of a counter: a map with the one field `value`. An absent key counts 0.
+        async fn get_counter(
+            &self,
+            request: tonic::Request<super::GetRequest>,
+        ) -> std::result::Result<tonic::Response<super::CounterReply>, tonic::Status>;
+        /// Adds to a counter, or resets it. Do not repeat it after an unknown outcome: it could count
+        /// twice.
+        async fn change_counter(
+            &self,
+            request: tonic::Request<super::ChangeCounterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeCounterReply>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the EmptyBucket method.
         type EmptyBucketStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::EmptyBucketReply, tonic::Status>,
@@ -848,6 +999,49 @@ pub mod store_server {
                     };
                     Box::pin(fut)
                 }
+                "/dynkv.v1.Store/Touch" => {
+                    #[allow(non_camel_case_types)]
+                    struct TouchSvc<T: Store>(pub Arc<T>);
+                    impl<T: Store> tonic::server::UnaryService<super::TouchRequest>
+                    for TouchSvc<T> {
+                        type Response = super::GetReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TouchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::touch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TouchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/dynkv.v1.Store/GetMap" => {
                     #[allow(non_camel_case_types)]
                     struct GetMapSvc<T: Store>(pub Arc<T>);
@@ -919,6 +1113,94 @@ pub mod store_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ChangeMapSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/dynkv.v1.Store/GetCounter" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetCounterSvc<T: Store>(pub Arc<T>);
+                    impl<T: Store> tonic::server::UnaryService<super::GetRequest>
+                    for GetCounterSvc<T> {
+                        type Response = super::CounterReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::get_counter(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetCounterSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/dynkv.v1.Store/ChangeCounter" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeCounterSvc<T: Store>(pub Arc<T>);
+                    impl<
+                        T: Store,
+                    > tonic::server::UnaryService<super::ChangeCounterRequest>
+                    for ChangeCounterSvc<T> {
+                        type Response = super::ChangeCounterReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeCounterRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::change_counter(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeCounterSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

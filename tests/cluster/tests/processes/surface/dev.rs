@@ -31,6 +31,7 @@ fn gateway_keeps_its_fields_and_statuses() {
     let mut dev = Dev { shell, http: ready["http"].as_str().unwrap().parse().unwrap() };
     dev.use_keys();
     dev.use_data();
+    dev.use_counters();
     dev.run_commands();
     dev.use_data_commands();
     dev.read_reports();
@@ -113,6 +114,21 @@ impl Dev {
         self.http(200, "GET /v1/map/b/m", "");
         self.http(300, "GET /v1/kv/b/m", "");
         self.http(200, "DELETE /v1/kv/b/m", "");
+    }
+
+    fn use_counters(&mut self) {
+        if !has_commands_of("0.1.3") {
+            return;
+        }
+        self.http(200, "POST /v1/counter/s/c", r#"{"add":1,"window":"1h"}"#);
+        self.http(200, "POST /v1/counter/s/c", r#"{"reset":true,"add":1,"ttl":"1h"}"#);
+        self.http(200, "GET /v1/counter/s/c?touch=1h", "");
+        self.http(200, "POST /v1/touch/s/c?ttl=2h&r=3&w=3", "");
+        self.http(404, "POST /v1/touch/s/none", "");
+        self.http(300, "GET /v1/kv/s/c?touch=bucket", "");
+        let edits = r#"{"edits":[{"op":"increment","field":"f","amount":1}],"without_id":true}"#;
+        self.http(200, "POST /v1/map/s/m", edits);
+        self.http(200, "GET /v1/map/s/m?touch=1h", "");
     }
 
     fn run_commands(&mut self) {
