@@ -40,6 +40,17 @@ class LosesAnswers(http.server.BaseHTTPRequestHandler):
     do_GET = do_PUT = do_POST = answer
 
 
+def is_done(change):
+    """False after an unknown outcome, which a busy machine can cause. A refusal is raised."""
+    try:
+        change()
+    except dynkv.RequestError as error:
+        if error.outcome != "unknown":
+            raise
+        return False
+    return True
+
+
 class Data(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -92,8 +103,13 @@ class Data(unittest.TestCase):
         self.assertEqual(cart.read().quantities, kept | {"milk": 42})
 
     def test_session_recipe_keeps_edits_until_the_logout(self):
-        recipe = self.recipe("A session with a logout")
+        self.dev.send("PUT", "/v1/buckets/logins", {"delete_wins": True})
+        recipe = self.recipe("A sliding session with a logout")
         sessions, remember = recipe["sessions"], recipe["remember"]
+
+        def end_after_a_request(token):
+            self.assertEqual(recipe["session_of"](token)["user"], "ann")
+            return sessions.read(token).expires_ms
 
         def visit():
             token = recipe["log_in"]("ann")
@@ -101,6 +117,7 @@ class Data(unittest.TestCase):
             together(3, lambda number: remember(token, f"n{number}", 1))
             self.assertEqual(sessions.get(token), {"user": "ann", "n0": 1, "n1": 1, "n2": 1})
             self.assertEqual(sessions.read(token).expires_ms, expires_ms)
+            until(lambda: end_after_a_request(token) > expires_ms, "a touch")
 
             def use(number):
                 remember(token, "before", number)
@@ -109,15 +126,86 @@ class Data(unittest.TestCase):
                 remember(token, "after", number)
 
             together(4, use)
-            self.assertIsNone(sessions.get(token))
+            self.assertIsNone(recipe["session_of"](token))
 
         for _ in range(5):
             visit()
 
-    def test_counter_recipe_reaches_400(self):
+    def test_expiring_cart_recipe_slides(self):
+        recipe = self.recipe("A cart that expires")
+        cart = recipe["cart_of"]("dave")
+        self.assertEqual(sum(cart.increment(item) for item in "aab"), 1 + 2 + 1)
+        first = cart.read()
+        self.assertAlmostEqual(first.ttl_s, recipe["MONTH_S"], delta=600)
+        self.assertEqual(recipe["show"]("dave"), {"a": 2, "b": 1})
+        until(
+            lambda: recipe["show"]("dave") and cart.read().expires_ms > first.expires_ms,
+            "a later expiry",
+        )
+
+    def test_counter_recipe_counts_each_addition_once(self):
         count = self.recipe("A counter")["count"]
-        counts = together(8, lambda _: [count("visits") for _ in range(50)])
-        self.assertEqual(sorted(one for part in counts for one in part), list(range(1, 401)))
+        done = sum(together(8, lambda _: sum(map(is_done, [lambda: count("home")] * 50))))
+        self.assertIn(self.store.bucket("views").counter("home").get(), range(max(1, done), 401))
+
+    def test_rate_limit_recipe_refuses_beyond_its_limit(self):
+        recipe = self.recipe("A rate limit")
+        # This window outlasts the test, and the recipe's does not shorten it.
+        recipe["limits"].counter("ann", window_s=3600).add(98)
+        self.assertEqual([recipe["is_allowed"]("ann") for _ in range(3)], [True, True, False])
+        self.assertTrue(recipe["is_allowed"]("bob"))
+        self.assertLess(recipe["limits"].map("bob").read().ttl_s, 600)
+
+    def test_update_recipe_hands_out_each_number_once(self):
+        take = self.recipe("A value that is computed from the old one")["take"]
+        counts = together(8, lambda _: [take("tea") for _ in range(50)])
+        self.assertEqual(sorted(one for part in counts for one in part), list(range(400)))
+
+    def test_touch_prolongs_only_what_exists(self):
+        bucket = self.store.bucket("touched")
+        bucket.put("k", 1, ttl_s=3600)
+        self.assertEqual((bucket.touch("k", 7200), bucket.touch("none", 7200)), (True, False))
+        self.assertAlmostEqual(bucket.read("k").ttl_s, 7200, delta=600)
+        self.assertAlmostEqual(bucket.read("k", meta=True, touch_s=9000).ttl_s, 9000, delta=600)
+        self.assertRaisesRegex(dynkv.RequestError, "has no ttl", bucket.touch, "k")
+        self.assertRaisesRegex(ValueError, "touch_s", bucket.get, "k", touch_s=0)
+        self.assertRaises(ValueError, bucket.map, "m", ttl_s=1, window_s=1)
+
+    def test_counter_is_reset_watched_and_begins_anew(self):
+        async def use():
+            async with dynkv.aio.connect(self.dev.url, timeout_s=PATIENCE_S) as store:
+                counter = store.bucket("counted").counter("c", ttl_s=3600)
+                values = [await counter.add(5), await counter.add(-7), await counter.reset()]
+                return [*values, await counter.get(), await counter.add()]
+
+        self.assertEqual(asyncio.run(use()), [5, -2, None, 0, 1])
+        bucket = self.store.bucket("counted")
+        with bucket.watch("c") as watch:
+            states = (event.fields for event in watch if event.kind == "change")
+            timer = threading.Timer(PATIENCE_S, watch.close)
+            timer.start()
+            self.addCleanup(timer.cancel)
+            first = next(it for it in states if it.count == 1)
+            self.assertAlmostEqual(first.ttl_s, 3600, delta=600)
+            bucket.touch("c", 9000)
+            self.assertEqual(next(it for it in states if it.ttl_s > 7200).count, 1)
+        short = bucket.counter("short", window_s=0.2)
+        short.add(9)
+        until(lambda: short.get() == 0, "the end of the window")
+        self.assertEqual(short.add(), 1)
+        bucket.map("text").assign("value", "many")
+        self.assertRaisesRegex(dynkv.Error, "no whole number", bucket.counter("text").get)
+
+    def test_field_counts_beyond_a_thousand_increments(self):
+        cart = self.store.bucket("busy").map("cart")
+        done = sum(together(4, lambda _: sum(map(is_done, [lambda: cart.increment("n")] * 275))))
+        self.assertIn(cart.read().quantities["n"], range(max(1001, done), 1101))
+
+    def test_lost_answer_of_an_addition_is_final(self):
+        lossy = self.lossy(self.dev.url).bucket("retried").counter("once")
+        with self.assertRaises(dynkv.RequestError) as lost:
+            lossy.add(5)
+        self.assertEqual((lost.exception.outcome, lossy.add(1)), ("unknown", 6))
 
     def test_cache_recipe_becomes_equal_to_the_bucket(self):
         follow = self.recipe("A cache that follows a watch")["follow"]

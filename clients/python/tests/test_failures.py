@@ -189,7 +189,7 @@ class Streams(unittest.TestCase):
             return {name for name in dir(thing) if not name.startswith("_")}
 
         things = [
-            (store, store.bucket("b"), store.bucket("b").map("k"))
+            (store, store.bucket("b"), store.bucket("b").map("k"), store.bucket("b").counter("k"))
             for store in (dynkv.connect(), dynkv.aio.connect())
         ]
         self.assertEqual(*([names(thing) for thing in row] for row in things))

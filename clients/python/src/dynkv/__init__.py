@@ -15,6 +15,7 @@ All requests are safe to use from several threads.
 
 from ._bucket import Bucket, Event, Stored, Versions
 from ._codecs import BYTES, JSON, TEXT, Codec
+from ._counter import Counter
 from ._errors import BatchError, ConditionError, Error, IncompleteError, RequestError, SiblingsError
 from ._map import Fields, Map
 from ._store import Store, connect
@@ -28,6 +29,7 @@ __all__ = [
     "Bucket",
     "Codec",
     "ConditionError",
+    "Counter",
     "Error",
     "Event",
     "Fields",

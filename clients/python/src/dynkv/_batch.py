@@ -49,7 +49,8 @@ class Operation:
 
 class _Batch(Request):
     def __init__(self, operations: list[Operation]) -> None:
-        super().__init__("POST", "/v1/batch", is_write=any(one.put_id for one in operations))
+        is_write = any(one.put_id or "touch" in one.members for one in operations)
+        super().__init__("POST", "/v1/batch", is_write=is_write)
         self.pending = operations
 
     def payload(self) -> bytes:

@@ -15,11 +15,20 @@ from urllib.parse import quote
 from . import _batch
 from ._batch import Operation
 from ._codecs import Codec
+from ._counter import Counter
 from ._errors import BatchError, ConditionError, Error, IncompleteError, RequestError, SiblingsError
 from ._http import Answer, Request, Transport, problem
-from ._map import Fields, Map
+from ._map import Fields, Map, fields_of
 from ._watch import Watch, messages
-from ._wire import condition, key_of, ttl_text, value_member, value_of
+from ._wire import (
+    condition,
+    key_of,
+    lifetime_members,
+    seconds_left,
+    ttl_text,
+    value_member,
+    value_of,
+)
 
 K = TypeVar("K", bound=str | bytes)
 T = TypeVar("T")
@@ -90,8 +99,8 @@ class Event(Generic[T]):
 
     @property
     def fields(self) -> Fields[T]:
-        """The fields of a map, like `Map.read`, but with an empty context."""
-        return Fields("", self._described.get("fields", {}), self._bucket._codec)
+        """The fields of a map or a counter, like `Map.read`, but with an empty context."""
+        return fields_of("", self._described, self._bucket._codec)
 
 
 class Bucket(Generic[T]):
@@ -114,14 +123,22 @@ class Bucket(Generic[T]):
         self._path = f"/v1/kv/{self._quoted}"
 
     def read(
-        self, key: str | bytes, *, r: int | None = None, pr: int | None = None, meta: bool = False
+        self,
+        key: str | bytes,
+        *,
+        r: int | None = None,
+        pr: int | None = None,
+        meta: bool = False,
+        touch_s: float | None = None,
     ) -> Versions[T]:
         """Returns all values of a key, and the context to replace them.
 
         r: how many replicas must answer; pr: how many of them must be home replicas.
         meta: return the metadata instead of an `etag`.
+        touch_s: also prolong the values, like `touch`.
         """
-        request = Request("GET", self._path_of(key), {"r": r, "pr": pr})
+        parameters = {"r": r, "pr": pr, "touch": ttl_text(touch_s, "touch_s")}
+        request = Request("GET", self._path_of(key), parameters, is_write=touch_s is not None)
         if meta:
             # Headers cannot carry all metadata.
             return self._of_json(self._run(self._operation("get", key, request.parameters)), "")
@@ -130,12 +147,34 @@ class Bucket(Generic[T]):
             raise problem(answer, request)
         return replace(self._versions(answer, request), meta=None)
 
-    def get(self, key: str | bytes, *, r: int | None = None, pr: int | None = None) -> T | None:
+    def get(
+        self,
+        key: str | bytes,
+        *,
+        r: int | None = None,
+        pr: int | None = None,
+        touch_s: float | None = None,
+    ) -> T | None:
         """Returns the value, merged from siblings if there are any, or None.
 
         Raises SiblingsError if there are siblings and the bucket has no `merge`.
         """
-        return self._value(key, self.read(key, r=r, pr=pr))
+        return self._value(key, self.read(key, r=r, pr=pr, touch_s=touch_s))
+
+    def touch(self, key: str | bytes, ttl_s: float | None = None) -> bool:
+        """Lets a value or a map live at least `ttl_s` from now. Returns whether it exists.
+
+        It never shortens a life, brings back no deleted key, and gives no value its first expiry.
+        It needs the right to write. The default of `ttl_s` is the bucket's ttl.
+        """
+        path = f"/v1/touch/{self._address(key)}"
+        request = Request("POST", path, {"ttl": ttl_text(ttl_s)}, is_write=True)
+        answer = self._transport.send(request)
+        if answer.status == 200:
+            return not (self._delete_wins and answer.json().get("concurrent_delete"))
+        if (error := problem(answer, request)).code != "absent":
+            raise error
+        return False
 
     def put(
         self,
@@ -251,10 +290,22 @@ class Bucket(Generic[T]):
             time.sleep(random.uniform(0, pause_s))
             pause_s = min(2 * pause_s, _PAUSE_MAX_S)
 
-    def map(self, key: str | bytes) -> Map[T]:
-        """The map or set at this key. No request is sent yet."""
-        path = self._path_of(key).replace("/v1/kv/", "/v1/map/", 1)
-        return Map(self._transport, path, self._codec)
+    def map(
+        self, key: str | bytes, *, ttl_s: float | None = None, window_s: float | None = None
+    ) -> Map[T]:
+        """The map or set at this key. No request is sent yet.
+
+        ttl_s: the map lives this long after its latest change. Default: the bucket's ttl.
+        window_s: it lives this long after its first change. The next change then begins anew.
+        """
+        lifetime = lifetime_members(ttl_s, window_s)
+        return Map(self._transport, f"/v1/map/{self._address(key)}", self._codec, lifetime)
+
+    def counter(
+        self, key: str | bytes, *, ttl_s: float | None = None, window_s: float | None = None
+    ) -> Counter:
+        """The counter at this key, with a lifetime like that of a `map`. No request is sent yet."""
+        return Counter(self._transport, self._address(key), lifetime_members(ttl_s, window_s))
 
     def keys(self, prefix: str | bytes = "", *, after: str | bytes = "") -> Iterator[str | bytes]:
         """Yields the keys with a prefix. Those that are not UTF-8 are bytes.
@@ -507,7 +558,7 @@ class Bucket(Generic[T]):
             described["context"],
             etag,
             described.get("tag", ""),
-            latest["ttl_ms"] / 1000 if "ttl_ms" in latest else None,
+            seconds_left(latest),
             latest.get("expires_ms"),
             latest.get("meta", {}),
             described.get("concurrent_delete", False),
@@ -535,9 +586,12 @@ class Bucket(Generic[T]):
         return self._codec.decode(self._codec.encode(default))
 
     def _path_of(self, key: str | bytes) -> str:
+        return f"/v1/kv/{self._address(key)}"
+
+    def _address(self, key: str | bytes) -> str:
         if not key:
             raise ValueError("the key is empty")
-        return f"{self._path}/{quote(_bytes(key), safe='')}"
+        return f"{self._quoted}/{quote(_bytes(key), safe='')}"
 
 
 # The longest pause after a conflict. It doubles each time, up to the maximum.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import io
 import os
+import selectors
 import threading
 import time
 from typing import cast
@@ -61,6 +62,13 @@ class Pool:
             idle, self._idle = self._idle, []
         for _, connection in idle:
             connection.close()
+
+
+def has_ended(connection: http.client.HTTPConnection) -> bool:
+    """Whether the gateway has closed an idle connection. An open one has nothing to read."""
+    with selectors.DefaultSelector() as selector:
+        selector.register(connection.sock, selectors.EVENT_READ)
+        return bool(selector.select(0))
 
 
 class Response(http.client.HTTPResponse):

@@ -18,6 +18,7 @@ class RequestError(Error):
     status: the HTTP status, or None without an answer.
     put_id: for writes with an unknown outcome, the id that makes a repetition safe:
         `bucket.put(key, value, put_id=error.put_id, context=error.context)`.
+        It is "none" after a change that was sent without an id, which cannot be repeated safely.
     """
 
     def __init__(

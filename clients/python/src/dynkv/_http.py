@@ -12,7 +12,8 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 from urllib.parse import SplitResult, urlencode, urlsplit
 
-from ._connections import Pool, Response
+from ._busy import BusyMaps
+from ._connections import Pool, Response, has_ended
 from ._errors import ConditionError, RequestError
 from ._interrupt import follow
 
@@ -20,6 +21,10 @@ T = TypeVar("T")
 
 # Another gateway, or the same one a moment later, may answer instead.
 REPEATED = {502, 503, 504}
+#: The `put_id` of an error about a change without an id. A repetition with it is refused.
+NO_ID = "none"
+DO_NOT_REPEAT = "The change has no id, so a second one could count twice: read the key instead."
+_TIMED = ("/v1/kv/", "/v1/map/", "/v1/counter/", "/v1/touch/")
 _PAUSE_S = 0.05
 _PAUSE_MAX_S = 1.0
 # Gateways refuse a longer time limit.
@@ -54,9 +59,11 @@ class Request:
     waits_s: float = 0.0
     #: It changes something. Writes whose ids are in the body have to say so.
     is_write: bool = False
+    #: A change without an id: it is never sent again once it may have arrived.
+    is_once: bool = False
 
     def __post_init__(self) -> None:
-        self.is_write |= self.put_id is not None
+        self.is_write |= self.put_id is not None or self.is_once
 
     def payload(self) -> bytes | None:
         """The body of the next attempt."""
@@ -70,7 +77,7 @@ class Request:
     def target(self, prefix: str, timeout_s: float) -> str:
         given = {name: value for name, value in self.parameters.items() if value is not None}
         given |= {name: "true" for name, value in given.items() if value is True}
-        if self.path.startswith(("/v1/kv/", "/v1/map/")):
+        if self.path.startswith(_TIMED):
             given["timeout"] = f"{min(max(1, int(timeout_s * 900)), _TIMEOUT_MAX_MS)}ms"
         return f"{prefix}{self.path}" + (f"?{urlencode(given)}" if given else "")
 
@@ -92,6 +99,7 @@ class Transport:
         self.timeout_s = timeout_s
         # The gateway that answered last.
         self._preferred = 0
+        self.busy_maps = BusyMaps()
 
     def send(self, request: Request) -> Answer:
         """Returns any answer that a repetition would not change. Raises RequestError."""
@@ -161,6 +169,10 @@ class Transport:
             except (OSError, http.client.HTTPException) as error:
                 outcome = "unknown" if request.is_write else "not_done"
                 failure = _no_answer(gateway, error, request, outcome)
+            if request.is_once and failure.outcome == "unknown":
+                # Otherwise each further change would be lost at a gateway that has hung.
+                self._preferred = (at + 1) % len(self._gateways)
+                raise failure
             if request.is_write and failure.outcome == "unknown":
                 request.is_repeated = True
                 if request.put_id is not None and failure.context is not None:
@@ -239,6 +251,9 @@ class _Gateway:
         all_headers = headers | request.all_headers()
         while True:
             connection, is_new = self._connection(timeout_s)
+            if request.is_once and not is_new and has_ended(connection):
+                connection.close()
+                continue
             try:
                 if connection.sock is None:
                     connection.connect()
@@ -252,7 +267,7 @@ class _Gateway:
                 return connection
             except BaseException as error:
                 connection.close()
-                if is_new or not isinstance(error, OSError):
+                if is_new or request.is_once or not isinstance(error, OSError):
                     raise
                 # The gateway does not carry out requests that did not arrive completely.
 
@@ -290,15 +305,16 @@ def problem(answer: Answer, request: Request) -> RequestError:
         # A proxy may answer in its own words.
         described = {}
     default = "unknown" if request.is_write and answer.status >= 500 else "not_done"
+    # A refusal says nothing about the attempts before it.
+    outcome = "unknown" if request.is_repeated else described.get("outcome", default)
     context = answer.headers.get("Dynkv-Context") or described.get("context")
     return (ConditionError if answer.status == 412 else RequestError)(
         described.get("detail") or f"the gateway answered {answer.status}",
         code=described.get("code", "other"),
-        # A refusal says nothing about the attempts before it.
-        outcome="unknown" if request.is_repeated else described.get("outcome", default),
+        outcome=outcome,
         status=answer.status,
         advice=described.get("advice", ""),
-        put_id=request.put_id,
+        put_id=NO_ID if request.is_once and outcome == "unknown" else request.put_id,
         context=request.headers.get("Dynkv-Context", context),
     )
 
@@ -316,8 +332,11 @@ def _is_untrusted(error: Exception) -> bool:
 def _no_answer(
     gateway: _Gateway, error: Exception, request: Request, outcome: str
 ) -> RequestError:
-    advice = "Repeat it with the same put_id." if outcome == "unknown" else "Check the address."
-    what = "does not answer"
+    repeat = "Repeat it with the same put_id, if the error has one."
+    advice = repeat if outcome == "unknown" else "Check the address."
+    what, put_id = "does not answer", request.put_id
+    if request.is_once and outcome == "unknown":
+        advice, put_id = DO_NOT_REPEAT, NO_ID
     if _is_untrusted(error):
         what = "has a certificate that is not trusted"
         advice = (
@@ -328,7 +347,7 @@ def _no_answer(
         f"{gateway.url} {what} ({error or type(error).__name__})",
         outcome=outcome,
         advice=advice,
-        put_id=request.put_id,
+        put_id=put_id,
         # Without it, the caller's repetition would replace values that the caller has not read.
         context=request.headers.get("Dynkv-Context"),
     )

@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from dataclasses import field as data_field
 from typing import Any, Generic, TypeVar
 
 from ._codecs import Codec
 from ._errors import RequestError
-from ._http import Request, Transport
-from ._wire import value_member
+from ._http import DO_NOT_REPEAT, NO_ID, Request, Transport
+from ._wire import seconds_left, ttl_text, value_member
 
 T = TypeVar("T")
+
+#: The field of a key that is just one counter.
+COUNTER_FIELD = "value"
 
 
 @dataclass(frozen=True)
@@ -24,6 +29,14 @@ class Fields(Generic[T]):
     context: str
     _fields: dict[str, Any]
     _codec: Codec[T]
+    #: The seconds until the last field expires, and that time in milliseconds since 1970.
+    ttl_s: float | None = data_field(default=None, compare=False)
+    expires_ms: int | None = data_field(default=None, compare=False)
+
+    @property
+    def count(self) -> int | None:
+        """The value of a counter: 0 if it is absent, and None if it is no whole number."""
+        return self.quantities.get(COUNTER_FIELD) if COUNTER_FIELD in self._fields else 0
 
     @property
     def members(self) -> set[str]:
@@ -56,22 +69,42 @@ class Fields(Generic[T]):
         return True
 
 
+def fields_of(context: str, described: Mapping[str, Any], codec: Codec[T]) -> Fields[T]:
+    fields, expires_ms = described.get("fields", {}), described.get("expires_ms")
+    return Fields(context, fields, codec, seconds_left(described), expires_ms)
+
+
 class Map(Generic[T]):
-    """A key that holds named fields. Each change takes effect once, however often it is sent.
+    """A key that holds named fields. No change takes effect twice.
 
     Increments add up. An assignment or a removal replaces only what it has seen, so a concurrent
     addition survives it, and what it has removed never returns.
+
+    A change has an id, and is sent again if a gateway fails. A map that remembers many ids gets the
+    change without one, and at most once: a failure then makes the outcome unknown.
     """
 
-    def __init__(self, transport: Transport, path: str, codec: Codec[T]) -> None:
+    def __init__(
+        self,
+        transport: Transport,
+        path: str,
+        codec: Codec[T],
+        lifetime: Mapping[str, Any] | None = None,
+    ) -> None:
         self._transport = transport
         self._path = path
         self._codec = codec
+        self._lifetime = dict(lifetime or {})
 
-    def read(self) -> Fields[T]:
-        """Returns the fields: none if the key is absent."""
-        read = self._transport.json(Request("GET", self._path))
-        return Fields(read["context"], read["fields"], self._codec)
+    def read(self, *, touch_s: float | None = None) -> Fields[T]:
+        """Returns the fields: none if the key is absent.
+
+        touch_s: also prolong the map, like `Bucket.touch`.
+        """
+        touch = {"touch": ttl_text(touch_s, "touch_s")}
+        request = Request("GET", self._path, touch, is_write=touch_s is not None)
+        read = self._transport.json(request)
+        return fields_of(read["context"], read, self._codec)
 
     def add(self, *members: str) -> None:
         """Adds members to a set."""
@@ -81,9 +114,9 @@ class Map(Generic[T]):
         """Replaces the value and the increments of a field."""
         self.change(assign={field: value})
 
-    def increment(self, field: str, amount: int = 1) -> None:
-        """Adds to a quantity. Each increment takes room until the field is assigned or removed."""
-        self.change(increment={field: amount})
+    def increment(self, field: str, amount: int = 1) -> int | None:
+        """Adds to a quantity, and returns the new one, if `change` reports it."""
+        return self.change(increment={field: amount}).get(field)
 
     def remove(self, *fields: str, context: str | None = None) -> None:
         """Removes fields or members: as the read with `context` has seen them, or as they are."""
@@ -99,8 +132,11 @@ class Map(Generic[T]):
         increment: Mapping[str, int] | None = None,
         context: str | None = None,
         put_id: str | None = None,
-    ) -> None:
+    ) -> dict[str, int]:
         """Makes several edits together, in the order of these parameters.
+
+        Returns the new quantities of the incremented fields. Without the cluster's feature
+        `counters`, and at gateways before 0.1.3, it returns none.
 
         put_id, context: from a RequestError whose outcome is unknown, to repeat the same edits.
         """
@@ -115,19 +151,73 @@ class Map(Generic[T]):
         for field, amount in (increment or {}).items():
             edits.append({"op": "increment", "field": field, "amount": amount})
         if not edits:
-            return
-        is_repeated = put_id is not None
+            return {}
+        if put_id == NO_ID:
+            detail = "the first attempt of this change may have taken effect"
+            raise RequestError(
+                detail, code="invalid", outcome="unknown", advice=DO_NOT_REPEAT, put_id=NO_ID
+            )
+        change = {"edits": edits, **self._lifetime} | ({"context": context} if context else {})
         if put_id is None:
-            # An id begins with its time, and the clock of this host may be wrong.
-            read = self._transport.json(Request("GET", self._path))
-            put_id = read["next_id"]
-            if not context and needs_context:
-                context = read["context"]
-        change = {"edits": edits, "id": put_id} | ({"context": context} if context else {})
-        body = json.dumps(change).encode()
-        request = Request("POST", self._path, body=body, is_write=True, is_repeated=is_repeated)
+            answer = self._send_new(change, needs_context)
+        else:
+            answer = self._send(_Change(self._path, change | {"id": put_id}, is_repeated=True))
+        quantities = answer.get("quantities", {})
+        return {name: quantity for name, quantity in quantities.items() if quantity is not None}
+
+    def _send_new(self, change: dict[str, Any], needs_context: bool) -> Any:
+        """Sends a change in one way after the other, while it has certainly had no effect."""
+        is_busy, is_old = self._path in self._transport.busy_maps, False
+        refusals: set[str] = set()
+        while True:
+            lacks_context = needs_context and "context" not in change
+            read = {}
+            if lacks_context or not is_busy:
+                # An id begins with its time, and the clock of this host may be wrong.
+                read = self._transport.json(Request("GET", self._path))
+            if lacks_context:
+                change["context"] = read["context"]
+            if is_busy:
+                delivery: dict[str, Any] = {"without_id": True}
+            else:
+                # Gateways before 0.1.3 do not tell the time left.
+                may_offer = "ttl_ms" in read and not is_old
+                delivery = {"id": read["next_id"]} | ({"unless_busy": True} if may_offer else {})
+            try:
+                return self._send(_Change(self._path, change | delivery))
+            except RequestError as error:
+                if error.outcome != "not_done" or error.code in refusals:
+                    raise
+                refusals.add(error.code)
+                if error.code == "map_busy":
+                    is_busy = True
+                    self._transport.busy_maps.add(self._path)
+                elif error.code == "invalid" and _UNKNOWN_DELIVERY.search(error.detail):
+                    is_busy, is_old = False, True
+                elif error.code != "change_time":
+                    raise
+
+    def _send(self, request: _Change) -> Any:
         try:
-            self._transport.json(request)
+            return self._transport.json(request)
         except RequestError as error:
-            error.put_id, error.context = put_id, context
+            error.put_id = request.members.get("id", error.put_id)
+            error.context = request.members.get("context")
             raise
+
+
+# How a gateway before 0.1.3 refuses the members that it does not know.
+_UNKNOWN_DELIVERY = re.compile("unknown field `(unless_busy|without_id)`")
+
+
+class _Change(Request):
+    def __init__(self, path: str, members: dict[str, Any], is_repeated: bool = False) -> None:
+        is_once = "id" not in members
+        super().__init__("POST", path, is_repeated=is_repeated, is_write=True, is_once=is_once)
+        self.members = members
+
+    def payload(self) -> bytes:
+        # After an attempt that may have taken effect, only the id keeps it from counting twice.
+        if self.is_repeated:
+            self.members.pop("unless_busy", None)
+        return json.dumps(self.members).encode()

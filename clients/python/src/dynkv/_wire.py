@@ -26,12 +26,25 @@ def value_member(data: bytes) -> dict[str, str]:
     return {"value_base64": base64.b64encode(data).decode()}
 
 
-def ttl_text(ttl_s: float | None) -> str | None:
+def ttl_text(ttl_s: float | None, name: str = "ttl_s") -> str | None:
     if ttl_s is None:
         return None
     if not isinstance(ttl_s, int | float) or not ttl_s > 0:
-        raise ValueError(f"ttl_s is {ttl_s!r}: give seconds above 0, or math.inf for no expiry")
+        raise ValueError(f"{name} is {ttl_s!r}: give seconds above 0, or math.inf for no expiry")
     return "none" if ttl_s == math.inf else f"{max(1, round(ttl_s * 1000))}ms"
+
+
+def lifetime_members(ttl_s: float | None, window_s: float | None) -> dict[str, Any]:
+    """The lifetime in the body of a change."""
+    if ttl_s is not None and window_s is not None:
+        raise ValueError("give either ttl_s or window_s")
+    members = {"ttl": ttl_text(ttl_s), "window": ttl_text(window_s, "window_s")}
+    return {name: text for name, text in members.items() if text is not None}
+
+
+def seconds_left(described: Mapping[str, Any]) -> float | None:
+    ttl_ms: int | None = described.get("ttl_ms")
+    return None if ttl_ms is None else ttl_ms / 1000
 
 
 def condition(if_tag: str | None, if_absent: bool) -> str | None:

@@ -19,11 +19,11 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, 
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Generic, ParamSpec, TypeVar, overload
 
-from . import _bucket, _map, _store
+from . import _bucket, _counter, _map, _store
 from ._codecs import JSON, Codec
 from ._interrupt import Interrupt, Interrupted
 
-__all__ = ["Bucket", "Map", "Store", "connect"]
+__all__ = ["Bucket", "Counter", "Map", "Store", "connect"]
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -126,6 +126,15 @@ class Map(Generic[T]):
         self.change = threaded(blocking.change)
 
 
+class Counter:
+    """See `dynkv.Counter`."""
+
+    def __init__(self, blocking: _counter.Counter, threaded: _Threads) -> None:
+        self.add = threaded(blocking.add)
+        self.get = threaded(blocking.get)
+        self.reset = threaded(blocking.reset)
+
+
 class Bucket(Generic[T]):
     """See `dynkv.Bucket`."""
 
@@ -134,6 +143,7 @@ class Bucket(Generic[T]):
         self.name = blocking.name
         self.read = threaded(blocking.read)
         self.get = threaded(blocking.get)
+        self.touch = threaded(blocking.touch)
         self.put = threaded(blocking.put)
         self.delete = threaded(blocking.delete)
         self.update = threaded(blocking.update)
@@ -146,8 +156,15 @@ class Bucket(Generic[T]):
         self.changes = _stream(blocking.changes)
         self.watch = _stream(blocking._events)
 
-    def map(self, key: str | bytes) -> Map[T]:
-        return Map(self._blocking.map(key), self._threaded)
+    def map(
+        self, key: str | bytes, *, ttl_s: float | None = None, window_s: float | None = None
+    ) -> Map[T]:
+        return Map(self._blocking.map(key, ttl_s=ttl_s, window_s=window_s), self._threaded)
+
+    def counter(
+        self, key: str | bytes, *, ttl_s: float | None = None, window_s: float | None = None
+    ) -> Counter:
+        return Counter(self._blocking.counter(key, ttl_s=ttl_s, window_s=window_s), self._threaded)
 
     @contextlib.asynccontextmanager
     async def edit(self, key: str | bytes, *, default: T | None = None) -> AsyncIterator[T]:

@@ -1,0 +1,45 @@
+"""A key that is just one counter."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from ._codecs import JSON
+from ._errors import Error
+from ._http import Request, Transport
+from ._map import COUNTER_FIELD, Map
+
+
+class Counter:
+    """A map with the one field "value". Concurrent additions add up, also across a cut."""
+
+    def __init__(self, transport: Transport, address: str, lifetime: Mapping[str, Any]) -> None:
+        self._transport = transport
+        self._path = f"/v1/counter/{address}"
+        self._lifetime = dict(lifetime)
+        self._map = Map(transport, f"/v1/map/{address}", JSON, lifetime)
+
+    def add(self, amount: int = 1) -> int:
+        """Adds an amount, which may be negative, and returns the new value.
+
+        The addition is sent at most once. If its outcome is unknown, a second one may count twice.
+        """
+        body = json.dumps({"add": amount} | self._lifetime).encode()
+        request = Request("POST", self._path, body=body, is_once=True)
+        return self._value(request, "the amount was added, but ")
+
+    def get(self) -> int:
+        """Returns the value: 0 if the key is absent."""
+        return self._value(Request("GET", self._path), "")
+
+    def reset(self) -> None:
+        """Sets the value to 0. Concurrent additions stay."""
+        self._map.assign(COUNTER_FIELD, 0)
+
+    def _value(self, request: Request, done: str) -> int:
+        value: int | None = self._transport.json(request)["value"]
+        if value is None:
+            raise Error(f"{done}{self._path} holds no whole number of 64 bits: reset it")
+        return value
