@@ -36,7 +36,7 @@ def union(sessions: Sequence[Data]) -> Data:
 
 
 class DynkvSessions(SessionInterface):
-    """A session ends a fixed time after it began, or when it is cleared."""
+    """A session ends a fixed time after its latest request, or when it is cleared."""
 
     def __init__(self, store: dynkv.Store, lifetime_s: float) -> None:
         self._sessions = store.bucket("shop-sessions", merge=union, delete_wins=True)
@@ -46,7 +46,7 @@ class DynkvSessions(SessionInterface):
         key = request.cookies.get(self.get_cookie_name(app), "")
         if not re.fullmatch("[0-9a-f]{64}", key):
             return Session(None, None)
-        return Session(key, self._sessions.get(key))
+        return Session(key, self._sessions.get(key, touch_s=self._lifetime_s))
 
     def save_session(self, app: Flask, session: SessionMixin, response: Response) -> None:
         # Flask also calls this after `open_session` has failed.
@@ -54,15 +54,18 @@ class DynkvSessions(SessionInterface):
             return
         if session.accessed:
             response.vary.add("Cookie")
+        remembered_s = app.permanent_session_lifetime.total_seconds()
         if session.key and session.is_ended:
             self._sessions.delete(session.key)
             self._set_cookie(app, response, "", 0)
         if session.key and session.stored is not None and not session.is_ended:
             self._change(session.key, session.stored, dict(session))
+            if session.permanent:
+                self._sessions.touch(session.key, remembered_s)
+                self._set_cookie(app, response, session.key, int(remembered_s))
         elif session:
             # An id that the browser has chosen never becomes valid.
             key = secrets.token_hex(32)
-            remembered_s = app.permanent_session_lifetime.total_seconds()
             ttl_s = remembered_s if session.permanent else self._lifetime_s
             self._sessions.put(key, dict(session), ttl_s=ttl_s, blind=True)
             self._set_cookie(app, response, key, int(ttl_s) if session.permanent else None)

@@ -1,4 +1,4 @@
-"""A web shop whose sessions and carts are in dynkv."""
+"""A web shop whose sessions, carts and view counter are in dynkv."""
 
 from __future__ import annotations
 
@@ -13,9 +13,11 @@ from sessions import DynkvSessions
 from werkzeug.exceptions import InternalServerError
 
 NAME_LENGTH_MAX = 40
+CART_S = timedelta(days=30).total_seconds()
 
 store = dynkv.connect(*os.environ.get("SHOP_GATEWAYS", "").split())
 carts = store.bucket("shop-carts")
+views = store.bucket("shop-views").counter("home")
 
 app = Flask(__name__)
 app.session_interface = DynkvSessions(store, float(os.environ.get("SHOP_SESSION_S", "1800")))
@@ -29,7 +31,16 @@ app.config.update(
 def cart() -> dynkv.Map[Any]:
     if "customer" not in session:
         abort(401, "Your session has ended. Go to the first page, and log in again.")
-    return carts.map(session["customer"])
+    return carts.map(session["customer"], ttl_s=CART_S)
+
+
+def count_view() -> int | None:
+    """The page is worth more than its count, and a second try could count twice."""
+    try:
+        return views.add()
+    except dynkv.Error as error:
+        app.logger.warning("%s", error)
+        return None
 
 
 def name_in(field: str) -> str:
@@ -41,7 +52,8 @@ def name_in(field: str) -> str:
 
 @app.get("/")
 def show() -> ResponseReturnValue:
-    return render_template("shop.html", cart=cart().read() if "customer" in session else None)
+    fields = cart().read(touch_s=CART_S) if "customer" in session else None
+    return render_template("shop.html", cart=fields, views=count_view())
 
 
 @app.post("/login")

@@ -18,7 +18,7 @@ SHOP = Path(__file__).parents[1]
 CLIENT = SHOP.parents[1] / "clients" / "python"
 sys.path.insert(0, str(CLIENT / "tests"))
 
-from support import PATIENCE_S, Dev, dynkv, until
+from support import PATIENCE_S, Dev, dynkv, together, until
 
 SESSION_S = 5
 # Nodes compare clocks by messages, which a busy machine delays.
@@ -108,7 +108,7 @@ class Shop(unittest.TestCase):
         self.require_homes(2)
 
     def require_homes(self, count):
-        for bucket in ("shop-sessions", "shop-carts"):
+        for bucket in ("shop-sessions", "shop-carts", "shop-views"):
             self.dev.send("PUT", f"/v1/buckets/{bucket}", {"pr": count, "pw": count})
 
     def test_carts_and_sessions_outlast_a_crash_and_a_cut(self):
@@ -157,19 +157,22 @@ class Shop(unittest.TestCase):
         self.assertGreaterEqual(len(removed), ROUNDS_IN_A_PHASE)
 
     def session_expires(self, is_healthy):
-        """Requests that change the session do not prolong it."""
-        before = time.monotonic()
-        browser = Browser(self.port, f"guest {before}", remember=False)
-        latest = time.monotonic() + SESSION_S + CLOCK_ERROR_S
-        for number in itertools.count():
-            is_over = time.monotonic() > latest
-            status, _ = browser.send("/add", item=f"item {number}")
-            # During a fault, a read can miss the session.
-            if is_healthy and time.monotonic() < before + SESSION_S - CLOCK_ERROR_S:
-                self.assertNotEqual(status, 401, "the session has ended early")
-            if is_over:
-                return self.assertIsNone(browser.look(), "the session has ended late")
+        """Requests prolong the session beyond its first end. Without them it ends."""
+        touched = time.monotonic()
+        browser = Browser(self.port, f"guest {touched}", remember=False)
+        first_end = time.monotonic() + SESSION_S + CLOCK_ERROR_S
+        while is_healthy and touched < first_end:
+            begun = time.monotonic()
+            page = browser.look()
+            # A busy machine can delay a request until the session has rightly ended.
+            if time.monotonic() > touched + SESSION_S - CLOCK_ERROR_S:
+                break
+            self.assertIsNotNone(page, "the session has ended early")
+            touched = begun
             time.sleep(0.5)
+        browser.send("/add", item="tea")
+        time.sleep(SESSION_S + CLOCK_ERROR_S)
+        self.assertIsNone(browser.look(), "the session has ended late")
 
     def logout_amid_requests(self, is_healthy):
         browser = Browser(self.port, f"guest {time.monotonic()}")
@@ -187,6 +190,25 @@ class Shop(unittest.TestCase):
             for _ in range(5):
                 self.logout_amid_requests(True)
             expiry.result()
+
+    def test_a_look_prolongs_the_cart_and_a_remembered_session(self):
+        browser = Browser(self.port, "fay")
+        until(lambda: browser.send("/add", item="tea")[0] == 303, "an addition")
+        with dynkv.connect(self.dev.url, timeout_s=PATIENCE_S) as store:
+            cart, key = store.bucket("shop-carts").map("fay"), browser.cookie.split("=")[1]
+            self.assertAlmostEqual(cart.read().ttl_s, 30 * 24 * 3600, delta=600)
+            for read in (cart.read, lambda: store.bucket("shop-sessions").read(key)):
+                first = read().expires_ms
+                until(lambda r=read, ms=first: browser.look() and r().expires_ms > ms, "a touch")
+
+    def test_each_view_counts_at_most_once(self):
+        with dynkv.connect(self.dev.url, timeout_s=PATIENCE_S) as store:
+            views = store.bucket("shop-views").counter("home")
+            self.dev.heal()
+            before = views.get()
+            pages = together(4, lambda _: [Browser(self.port).send("/")[1] for _ in range(10)])
+            shown = sum("Views of this page" in page for part in pages for page in part)
+            self.assertIn(views.get() - before, range(max(1, shown), 41))
 
     def test_login_replaces_the_session(self):
         old = Browser(self.port, "eve")
