@@ -170,7 +170,10 @@ function keyList() {
 function summary(redraw) {
     const { siblings, fields, concurrent_delete: isDeleted } = view.read;
     const number = siblings.length;
-    const left = number === 1 && timeLeft(view.read, siblings[0].expires_ms);
+    // A map ends with its last field.
+    const left = fields
+        ? view.read.expires_ms && timeLeft(view.read, view.read.expires_ms)
+        : number === 1 && timeLeft(view.read, siblings[0].expires_ms);
     const text =
         ["This key has no value.", "This key has one value."][number] ??
         `This key has ${number} siblings, which clients wrote at the same time. Merge them below.`;

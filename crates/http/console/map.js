@@ -1,4 +1,4 @@
-// A map or a set, as a table of its fields.
+// A map or a set, as a table of its fields, and a counter.
 
 import { h } from "./dom.js";
 import { count, printable } from "./format.js";
@@ -15,6 +15,14 @@ const SHOWN_MAX = 200;
  */
 export function fieldTable(fields) {
     const rows = Object.entries(fields);
+    if (rows.length === 1 && typeof fields.value?.quantity === "number") {
+        return h(
+            "section",
+            { "aria-labelledby": "fields" },
+            h("h3", { id: "fields" }, `A counter at ${quantityOf(fields.value)}`),
+            h("p", { class: "soft" }, "A map with the one field “value”. Programs change it."),
+        );
+    }
     rows.sort(([one], [other]) => one.localeCompare(other, "en", { numeric: true }));
     const isSet = rows.every(([, { values }]) => values?.length && values.every((it) => !it));
     const columns = isSet ? ["Member"] : ["Field", "Value", "Quantity"];

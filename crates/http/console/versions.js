@@ -89,7 +89,9 @@ export function versions({ read, place }) {
 function describe(version, siblings) {
     const sibling = siblings.find(({ dot }) => dot === version.dot);
     const name = siblings.length > 1 ? `Sibling ${siblings.indexOf(sibling) + 1}` : "The value";
-    const field = sibling?.field && `Field ${printable(sibling.field)}`;
+    const sign = sibling?.amount >= 0 ? "+" : "";
+    const amount = sibling?.amount === undefined ? "" : `: ${sign}${sibling.amount}`;
+    const field = sibling?.field && `Field ${printable(sibling.field)}${amount}`;
     const value = sibling ? (field ?? name) : "an older, newer or expired value";
     const text = version.tombstone ? "deleted" : value;
     return [

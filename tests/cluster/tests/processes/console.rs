@@ -271,6 +271,11 @@ fn console_shows_expiry_deletes_and_maps() {
     let cells = "return [...document.querySelector('.map tbody tr').cells].map(it => it.innerText)";
     assert_eq!(browser.run(cells), json!(["<img src=x>", "–", "42"]));
     assert_eq!(browser.run("return document.querySelectorAll('textarea, img').length"), 0);
+    send("POST", "counter/b/views", r#"{"add":7,"window":"40d"}"#);
+    console.go("#keys/b/views");
+    browser.until_shown("A counter at 7");
+    browser.until_shown("Field value: +7");
+    browser.until_shown("It expires in");
     assert_eq!(browser.errors(), Vec::<String>::new());
 
     // The console's own policy forbids other sites, so a plain answer serves as the other page.
