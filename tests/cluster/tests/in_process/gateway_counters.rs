@@ -134,6 +134,7 @@ async fn unknown_addition_is_not_to_be_repeated() {
     let is_unknown = problem["outcome"] == "unknown";
     assert_eq!(advice.contains("could count twice"), is_unknown, "{problem}");
     assert_eq!(problem["id"] == "none", is_unknown, "{problem}");
+    assert!(!problem.to_string().contains("it again"), "{problem}");
     post(at, 400, "map/b/c", increment(json!({"id": "none"}))).await;
 }
 
