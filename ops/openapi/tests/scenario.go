@@ -120,4 +120,14 @@ func main() {
 	same("binary value", logo.GetValueBase64(), "/w==")
 	same("value", size.GetValue(), "large")
 	same("quantity", milk.GetQuantity(), 1<<40)
+
+	var addition dynkv.CounterChange
+	addition.SetAdd(1 << 40)
+	addition.SetWindow(dynkv.CounterChangeWindow{String: dynkv.PtrString("1h")})
+	counted := done(api.ChangeCounter(ctx, bucket, "counter").CounterChange(addition).W(3).Execute())
+	same("sum", counted.GetValue(), 1<<40)
+	touched := done(api.Touch(ctx, bucket, "counter").Ttl("365d").Execute())
+	same("touch", touched.GetTtlMs() > yearMs/2, true)
+	counter := done(api.GetCounter(ctx, bucket, "counter").Touch("1h").Execute())
+	same("counter", counter.GetValue(), 1<<40)
 }

@@ -5,7 +5,17 @@ import sys
 from typing import Any
 
 from dynkv_client import Client, models
-from dynkv_client.api.default import batch, change_map, get, get_map, put, set_bucket
+from dynkv_client.api.default import (
+    batch,
+    change_counter,
+    change_map,
+    get,
+    get_counter,
+    get_map,
+    put,
+    set_bucket,
+    touch,
+)
 from dynkv_client.types import File
 
 BUCKET = "python"
@@ -68,3 +78,8 @@ fields = get_map.sync(BUCKET, "map", client=client, read_quorum=3).fields
 same(fields.additional_keys, ["logo", "milk", "size"])
 same(fields["logo"].value_base64, "/w==")
 same((fields["size"].value, fields["milk"].quantity), ("large", 1 << 40))
+
+addition = models.CounterChange(add=1 << 40, window="1h")
+same(change_counter.sync(BUCKET, "counter", client=client, body=addition, w=3).value, 1 << 40)
+same(touch.sync(BUCKET, "counter", client=client, ttl="365d").ttl_ms > YEAR_MS / 2, True)
+same(get_counter.sync(BUCKET, "counter", client=client, touch="1h").value, 1 << 40)

@@ -71,4 +71,11 @@ export async function run(basePath: string): Promise<void> {
     same("binary value", fields.logo.valueBase64, "/w==");
     same("value", fields.size.value, "large");
     same("quantity", fields.milk.quantity, 2 ** 40);
+
+    const counter = { bucket, key: "counter" };
+    const counterChange = { add: 2 ** 40, window: "1h" };
+    same("sum", (await api.changeCounter({ ...counter, counterChange, w: 3 })).value, 2 ** 40);
+    const { ttlMs } = await api.touch({ ...counter, ttl: "365d" });
+    same("touch", (ttlMs ?? 0) > YEAR_MS / 2, true);
+    same("counter", (await api.getCounter({ ...counter, touch: "1h" })).value, 2 ** 40);
 }
