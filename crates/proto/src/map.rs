@@ -273,7 +273,9 @@ impl Replaced {
         let read = self.dots.iter().map(|&(actor, counter)| Dot::new(actor, counter));
         let (tallies, dots): (Vec<_>, Vec<_>) =
             read.chain(held.map(|(dot, _)| *dot)).partition(|dot| dot.actor.is_tally());
-        let units = tallies.into_iter().map(|dot| (dot.actor, covered.counter(&dot.actor)));
+        // Beyond its dot, a tally may have been emptied and used for another field.
+        let units = |dot: Dot<Actor>| (dot.actor, covered.counter(&dot.actor).min(dot.counter));
+        let units = tallies.into_iter().map(units);
         CausalContext::from_parts(units, dots.into_iter().filter(|dot| covered.contains(dot)))
     }
 
