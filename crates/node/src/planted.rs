@@ -182,6 +182,32 @@ bugs! {
     ConditionForgetsFormerLeader,
     /// The elements of a map get dots of the coordinator.
     ElementsOfCoordinator,
+    /// A touch writes the versions again, under new dots.
+    TouchWritesVersions,
+    /// A get shows all versions of a key until the last one has expired.
+    OneExpiryForKey,
+    /// Of two copies of a version, a replica keeps the expiry that arrives last.
+    LastExpiryWins,
+    /// A write drops expired versions without reading other replicas.
+    ChangeWithoutRead,
+    /// A write with strict quorums drops expired versions although its read has failed.
+    StrictChangeAfterFailedRead,
+    /// A removal leaves a tally whole if it has grown since the read.
+    RemovalDoesNotTrim,
+    /// A reset adds the negative of what it has read.
+    ResetAddsNegative,
+    /// A reset removes all units that its coordinator has.
+    ResetTakesCoordinatorsTotal,
+    /// A tally counts in both directions.
+    TallyForBothSigns,
+    /// A node continues the tallies of an earlier run.
+    TallyOutlivesRestart,
+    /// The first unit of a tally has the counter 1.
+    TalliesCountFromOne,
+    /// A node replaces the tallies of other actors by their sum.
+    TalliesOfOthersAddedUp,
+    /// A node forwards a write to the next home replica if the first one is silent.
+    ForwardedAgainAfterSilence,
     /// The log of a watched bucket has the same id after a restart.
     WatchLogIdReused,
     /// A node answers the polls of a watch for partitions that it has given up.
@@ -234,4 +260,6 @@ bugs! {
     LifeBelowFloor,
     /// A put is accepted although the delete of what it has read was collected.
     EditOutlivesCollectedDelete,
+    /// A node uses an empty tally again after a round has forgotten it.
+    TallyOutlivesRound,
 }

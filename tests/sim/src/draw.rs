@@ -23,9 +23,6 @@ const WATCHING_SEEDS: u64 = 6_000_000;
 /// they have once found bugs.
 const MOVING_SEEDS: u64 = 1_000_000;
 
-/// From this seed on, some plans also use expiry, maps and conditions.
-const DATA_SEEDS: u64 = 6_000_000;
-
 impl Plan {
     /// Draws the plan of `seed` with random kinds of faults.
     pub fn draw(seed: u64) -> Plan {
@@ -68,7 +65,7 @@ impl Plan {
             plan.draw_changes();
         }
         // Only with a short grace period does a run wait for the collection of garbage.
-        if seed >= DATA_SEEDS && seed % 5 == 2 && plan.grace_ms.is_some() {
+        if seed >= data::FIRST_SEED && seed % 5 == 2 && plan.grace_ms.is_some() {
             data::draw(&mut plan);
         }
         plan

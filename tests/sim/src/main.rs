@@ -12,7 +12,7 @@ use dynkv_sim::{
     batch::{Batch, cores, run_all},
     cart::Cart,
     cost::Cost,
-    node_log, operators,
+    data, node_log, operators,
     plan::Plan,
     plan_file,
     planted::{Caught, HOW_TO_BUILD, fault_at, hunt_all, plan},
@@ -34,6 +34,9 @@ struct Arguments {
     /// First seed [default: random].
     #[arg(long)]
     start: Option<u64>,
+    /// Skip the seeds whose plans have no expiry, maps and conditions.
+    #[arg(long, conflicts_with_all = ["seed", "plan", "planted"])]
+    data: bool,
     /// Run the cluster of one seed.
     #[arg(long, conflicts_with_all = ["seeds", "start"])]
     seed: Option<u64>,
@@ -130,7 +133,7 @@ fn main() -> ExitCode {
         (Some(seed), _) => run_seed(seed, &filter.join(","), shrink_for),
         (None, Some(path)) => run_file(&path, &filter.join(",")),
         (None, None) if filter.is_empty() => {
-            run_batch(arguments.seeds, arguments.start, jobs, shrink_for)
+            run_batch(arguments.seeds, arguments.start, arguments.data, jobs, shrink_for)
         }
         (None, None) => fail("--log and --trace need --seed or --plan"),
     }
@@ -154,12 +157,21 @@ fn run_operators(seeds: std::ops::Range<u64>, only: &str) -> ExitCode {
     exit
 }
 
-fn run_batch(seeds: usize, start: Option<u64>, jobs: usize, shrink_for: Duration) -> ExitCode {
+fn run_batch(
+    seeds: usize,
+    start: Option<u64>,
+    only_data: bool,
+    jobs: usize,
+    shrink_for: Duration,
+) -> ExitCode {
     let start = start.unwrap_or_else(|| rand::random::<u64>() >> 16);
     println!("{seeds} clusters from seed {start}, {jobs} at once");
     let begun = Instant::now();
-    let Batch { coverage, runs, failed } =
-        run_all(seeds, jobs, |at| Plan::draw(start.wrapping_add(at as u64)));
+    let wanted = |seed: &u64| !only_data || !data::keys(&Plan::draw(*seed)).is_empty();
+    let start = if only_data { start.max(data::FIRST_SEED) } else { start };
+    let seeds: Vec<u64> =
+        (0..).map(|at| start.wrapping_add(at)).filter(wanted).take(seeds).collect();
+    let Batch { coverage, runs, failed } = run_all(seeds.len(), jobs, |at| Plan::draw(seeds[at]));
     coverage.iter().for_each(|(what, count)| println!("{count:>9} {what}"));
     println!("{runs} clusters in {:.1} s", begun.elapsed().as_secs_f64());
     if let Some(report) = failed {

@@ -42,6 +42,20 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::ConditionForgetsFormerLeader
         | Bug::ConditionOfLateAttempt
         | Bug::ElementsOfCoordinator
+        | Bug::TouchWritesVersions
+        | Bug::OneExpiryForKey
+        | Bug::LastExpiryWins
+        | Bug::ChangeWithoutRead
+        | Bug::StrictChangeAfterFailedRead
+        | Bug::RemovalDoesNotTrim
+        | Bug::ResetAddsNegative
+        | Bug::ResetTakesCoordinatorsTotal
+        | Bug::TallyForBothSigns
+        | Bug::TallyOutlivesRestart
+        | Bug::TallyOutlivesRound
+        | Bug::TalliesCountFromOne
+        | Bug::TalliesOfOthersAddedUp
+        | Bug::ForwardedAgainAfterSilence
         | Bug::CutoffOfOneClock
         | Bug::ChangeBelowFloor
         | Bug::YoungChangesForgotten => 5,
@@ -136,6 +150,12 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
         Bug::ElementsOfCoordinator | Bug::ChangeBelowFloor | Bug::YoungChangesForgotten => {
             data::removed_changes_are_repeated(seed)
         }
+        Bug::TouchWritesVersions
+        | Bug::OneExpiryForKey
+        | Bug::LastExpiryWins
+        | Bug::ChangeWithoutRead => data::node_misses_touches(seed),
+        Bug::StrictChangeAfterFailedRead => data::lone_node_has_missed_a_touch(seed),
+        Bug::ForwardedAgainAfterSilence => data::forwarder_hears_no_answer(seed),
         Bug::HintSharesActor => plans::fallback_writes_twice(2 * seed + 1),
         Bug::OwnAckFromMemory => plans::all_nodes_lose_power(seed),
         Bug::GcUnchecked => garbage::keys_change_during_rounds(seed),
@@ -224,6 +244,15 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
             Some(crate::data::delete_wins_for_ever)
         }
         Bug::ChangeCoversOtherFields => Some(crate::data::change_touches_only_its_fields),
+        Bug::RemovalDoesNotTrim
+        | Bug::ResetAddsNegative
+        | Bug::ResetTakesCoordinatorsTotal
+        | Bug::TallyForBothSigns => Some(crate::data::reset_takes_what_it_has_read),
+        Bug::TallyOutlivesRestart | Bug::TalliesOfOthersAddedUp => {
+            Some(crate::data::tally_ends_with_its_process)
+        }
+        Bug::TallyOutlivesRound => Some(crate::data::tally_ends_with_its_round),
+        Bug::TalliesCountFromOne => Some(crate::data::old_client_removes_one_field),
         Bug::WatchLogIdReused => Some(watcher::nodes_restart_while_away),
         Bug::WatchOfFormerReplica => Some(watcher::partitions_move_away),
         Bug::WatchOfIsolatedNode => Some(watcher::followed_node_is_cut_off),

@@ -1,6 +1,6 @@
 //! Merges the copies of other replicas into this node's, for writes that depend on them.
 
-use dynkv_proto::{Failure, FailureCode};
+use dynkv_proto::{BucketProperties, Failure, FailureCode};
 
 use crate::{
     coordinator::{
@@ -10,6 +10,7 @@ use crate::{
         retry::merge_here,
     },
     core::Core,
+    planted::{self, Bug},
     record::{Incoming, Key, Place},
 };
 
@@ -49,10 +50,24 @@ pub(super) async fn catch_up(
     merge_here(core, context, key, &place, incoming).await.map_err(|error| again(error.to_string()))
 }
 
-/// Like [`catch_up`] from a majority, for a write that must stay possible without the others.
-pub(super) async fn try_catch_up(core: &Core, context: &mut Context, key: &Key) {
+/// Like [`catch_up`] from a majority, but it fails only if the write needs that many home replicas
+/// anyway. Other writes must stay possible without them, although they may then drop versions that
+/// other replicas have prolonged.
+pub(super) async fn try_catch_up(
+    core: &Core,
+    context: &mut Context,
+    key: &Key,
+    quorum: &BucketProperties,
+) -> Result<(), Failure> {
+    if planted::is(Bug::ChangeWithoutRead) {
+        return Ok(());
+    }
     let (limit, majority) = (context.time_left() / 3, majority(context));
+    if quorum.pw >= majority.max(quorum.r) && !planted::is(Bug::StrictChangeAfterFailedRead) {
+        return catch_up(core, context, key, majority).await;
+    }
     drop(tokio::time::timeout(limit, catch_up(core, context, key, majority)).await);
+    Ok(())
 }
 
 /// More than half of the replicas.

@@ -17,6 +17,7 @@ use crate::{
     core::Core,
     metrics::RequestOutcome,
     peers::{Patience, PeerError},
+    planted::{self, Bug},
 };
 
 /// How often a request follows its partition to new home replicas.
@@ -73,6 +74,7 @@ pub(super) async fn forward<R: Coordinated>(
             Err(error) if error.is_not_done() || R::IS_READ => {
                 errors.push(format!("{home}: {error}"));
             }
+            Err(_) if planted::is(Bug::ForwardedAgainAfterSilence) => {}
             Err(error) => {
                 let message =
                     format!("node {home}, to which this was forwarded, gave no answer: {error}");

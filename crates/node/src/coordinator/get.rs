@@ -70,6 +70,8 @@ fn answer_with(core: &Core, context: &Context, key: &Key, read: &Read<'_>, answe
         Ok(now) => now.filter(|_| !planted::is(Bug::ExpiredShown)).map_or(0, |now| now.earliest_ms),
         Err(failure) => return answer.failed(&failure),
     };
+    let shows_all = planted::is(Bug::OneExpiryForKey) && state.visible_at(now_ms).next().is_some();
+    let now_ms = if shows_all { 0 } else { now_ms };
     let (mut reply, body) = shown(state, key.position, now_ms, read.fastest, context.view.digest);
     // The elements of a map are no conflict that a client should merge.
     let siblings = state.visible_at(now_ms).filter(|(_, version)| !version.is_element()).count();

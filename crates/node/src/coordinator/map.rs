@@ -168,10 +168,12 @@ async fn write(
         }
         Edit::Restore(_) => (false, false),
     };
-    if has_read {
-        try_catch_up(core, &mut context, &key).await;
+    // Taken before the read: an element that expires meanwhile may be prolonged meanwhile.
+    let now = core.now();
+    if has_read && let Err(failure) = try_catch_up(core, &mut context, &key, &quorum).await {
+        return answer.failed(&failure);
     }
-    let (conflict, now) = (quorum.conflict, core.now());
+    let (conflict, now) = (quorum.conflict, now.or_else(|| core.now()));
     let new = ToWrite::Change(ChangeToWrite { id, edit, conflict, now, has_read });
     let place = Place::of(&context.members.homes, &core.cluster.me.id);
     let durability = local_durability(&quorum);

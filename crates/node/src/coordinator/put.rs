@@ -51,6 +51,8 @@ pub(super) async fn put(
     let Some(permit) = write_queue.enter(value.len(), context.deadline).await else {
         return answer.failed(&overloaded(&core, &context));
     };
+    // Taken before the read: a value that expires meanwhile may be prolonged meanwhile.
+    let now_ms = core.passed_ms();
     // Boxed, so that the task of a plain put stays small.
     if if_tag.is_some()
         && !planted::is(Bug::ConditionWithoutRead)
@@ -94,7 +96,7 @@ pub(super) async fn put(
         siblings_max: properties.siblings_max,
         expires_ms,
         if_tag,
-        now_ms: core.passed_ms(),
+        now_ms: if now_ms == 0 { core.passed_ms() } else { now_ms },
         delete_rule,
         has_read: if_tag.is_some(),
         may_be_touched: context.view.features.is_enabled(Feature::Counters),
@@ -148,7 +150,7 @@ pub(super) async fn write_and_replicate(
         &key,
         &place,
         new,
-        durability,
+        (durability, &quorum),
         applied_before,
     )
     .await
@@ -215,7 +217,7 @@ pub(super) async fn write_locally(
     key: &Key,
     place: &Place,
     mut request: ToWrite,
-    durability: Durability,
+    (durability, quorum): (Durability, &BucketProperties),
     applied_before: bool,
 ) -> Result<(WrittenVersion, oneshot::Receiver<Result<(), StorageError>>), Failure> {
     let mut second_try = Some(request.clone().after_read());
@@ -230,7 +232,7 @@ pub(super) async fn write_locally(
                 // Boxed, so that the task of a plain put stays small.
                 match is_needed {
                     true => Box::pin(catch_up(core, context, key, r_min)).await?,
-                    false => Box::pin(try_catch_up(core, context, key)).await,
+                    false => Box::pin(try_catch_up(core, context, key, quorum)).await?,
                 }
             }
             (version, _) => break (version, pending.written),

@@ -32,7 +32,8 @@ pub(super) async fn touch(core: Arc<Core>, mut context: Context, request: Touch,
     };
     let (place, durability) = (Place::of(&context.members.homes, &me), local_durability(&quorum));
     let new = ToWrite::Touch(touch);
-    let written = write_locally(&core, &mut context, &key, &place, new, durability, false).await;
+    let written =
+        write_locally(&core, &mut context, &key, &place, new, (durability, &quorum), false).await;
     let (version, outcome) = match written {
         Ok(written) => written,
         Err(failure) => return answer.failed(&failure),

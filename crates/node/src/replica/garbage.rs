@@ -95,7 +95,7 @@ pub(crate) fn garbage_in(state: &State) -> Garbage {
 /// The families with a live version, if the state has tallies. A family keeps all its context
 /// entries: its node uses empty tallies again, and must never count their units twice.
 fn live_families(siblings: &Siblings<Actor, Version>) -> BTreeSet<Actor> {
-    if !siblings.context().actors().any(Actor::is_tally) {
+    if !siblings.context().actors().any(Actor::is_tally) || planted::is(Bug::TallyOutlivesRound) {
         return BTreeSet::new();
     }
     siblings.iter().map(|(dot, _)| dot.actor.family()).collect()

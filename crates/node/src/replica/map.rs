@@ -16,6 +16,7 @@ use crate::{
         garbage::{CUTOFF_MARGIN_MS, Garbage, garbage_in},
         map_expiry::MapExpiry,
         map_limits::{self, MapError, Size},
+        simpler_rules,
         store::{Replica, intact},
         tallies,
         write::{WriteError, WrittenVersion},
@@ -183,7 +184,7 @@ impl Replica {
         let expires_ms = edit.expiry.apply(state, now);
         let has_field = |name| state.siblings().values().any(|it| it.field() == Some(name));
         let before = (Size::of(state), elements.iter().any(|it| !has_field(&it.field)));
-        let covered =
+        let mut covered =
             replaced.map_or_else(|| edit.covered.clone(), |it| it.within(&edit.covered, state));
         let dot = if has_id {
             let change = Siblings::from(State::of_change(id, covered, elements));
@@ -195,7 +196,12 @@ impl Replica {
             id.first_dot()
         } else {
             let actor = self.actors.choose(target.local_actor, state.context(), &edit.covered);
+            let earlier = target.local_actor.filter(|_| planted::is(Bug::TallyOutlivesRestart));
+            let actor = earlier.unwrap_or(actor);
             target.local_actor = Some(actor);
+            let miscounted = simpler_rules::miscounts()
+                .then(|| [elements, &simpler_rules::miscount(state, actor, &mut covered)].concat());
+            let elements = miscounted.as_deref().unwrap_or(elements);
             state.merge(Siblings::from_parts(covered, []).into(), request.conflict);
             let time = self.time_after(state.latest_time());
             let writer = tallies::Writer { actor, time, put_id: id.into(), expires_ms, now };

@@ -7,10 +7,12 @@ use dynkv_proto::Conflict;
 use tokio::sync::oneshot;
 
 use crate::{
+    planted::{self, Bug},
     record::{Incoming, Key, Record, RecordAt, partition_of},
     replica::{
         garbage::{Garbage, garbage_in},
         marks::MergeError,
+        simpler_rules,
         store::{Replica, digest},
         trees::TreeChange,
     },
@@ -157,6 +159,9 @@ impl Replica {
         let separated = self.separate_clashes(record, &mut merged, &incoming.state, conflict)?;
         let (context, versions) =
             (incoming.state.context().clone(), incoming.state.siblings().len());
+        if planted::is(Bug::LastExpiryWins) {
+            simpler_rules::forget_expiries(&mut merged, &incoming.state);
+        }
         let merge = merged.merge(incoming.state, conflict);
         self.metrics.lww_discarded.inc_by(merge.discarded as u64);
         if !merge.changed && !separated {

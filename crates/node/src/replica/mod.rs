@@ -20,6 +20,7 @@ mod merge;
 pub(crate) mod put_ids;
 pub(crate) mod repair;
 mod retries;
+mod simpler_rules;
 mod store;
 mod tallies;
 mod touch;

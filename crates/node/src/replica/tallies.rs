@@ -8,7 +8,11 @@ use std::collections::BTreeMap;
 use dynkv_proto::{Actor, Element, PutId, State, TALLY_START, Version};
 use dynkv_vclock::{CausalContext, Dot, HybridTime, Siblings};
 
-use crate::{peers::clocks::ClusterTime, replica::map_expiry::is_open};
+use crate::{
+    peers::clocks::ClusterTime,
+    planted::{self, Bug},
+    replica::map_expiry::is_open,
+};
 
 /// The coordinator of one change.
 pub(super) struct Writer {
@@ -78,7 +82,8 @@ impl Writer {
         }
         let (last, amount) = continued.or(empty)?;
         let earlier_ms = versions.remove(&last).and_then(|version| version.expires_ms());
-        let dot = Dot::new(last.actor, last.counter.max(TALLY_START) + units);
+        let start = if planted::is(Bug::TalliesCountFromOne) { 0 } else { TALLY_START };
+        let dot = Dot::new(last.actor, last.counter.max(start) + units);
         context.merge(&CausalContext::from_parts([(dot.actor, dot.counter)], []));
         let mut version = Element { amount, ..increment.clone() }.to_tally(&dot, self.time);
         version.set_expires_ms(self.expires_ms.max(earlier_ms));
@@ -92,6 +97,9 @@ impl Writer {
             && tally.expires_ms().is_some() == self.expires_ms.is_some()
             && is_open(tally, self.now);
         let amount = fits.then(|| Element::of(tally))??.amount;
-        amount.checked_add(increment.amount).filter(|_| (amount < 0) == (increment.amount < 0))
+        let has_sign = (amount < 0) == (increment.amount < 0);
+        amount
+            .checked_add(increment.amount)
+            .filter(|_| has_sign || planted::is(Bug::TallyForBothSigns))
     }
 }

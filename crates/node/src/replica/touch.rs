@@ -4,9 +4,11 @@ use dynkv_proto::{Actor, Conflict, Stamp, State};
 use dynkv_vclock::Dot;
 
 use crate::{
+    planted::{self, Bug},
     record::Record,
     replica::{
         garbage::{Garbage, garbage_in},
+        simpler_rules,
         store::intact,
         write::{WriteError, WrittenVersion},
     },
@@ -33,6 +35,9 @@ impl TouchToWrite {
             None => State::default(),
         };
         let changed = state.touch(self.now_ms, self.until_ms, false);
+        if changed && planted::is(Bug::TouchWritesVersions) {
+            simpler_rules::write_again(&mut state, Actor(self.until_ms, 0));
+        }
         // Replicas acknowledge the state by one of its dots.
         let dot = state.visible_at(self.now_ms).next().map(|(dot, _)| *dot);
         let dot = dot.unwrap_or(Dot::new(Actor::default(), 0));

@@ -8,7 +8,10 @@ use tokio::time::Instant;
 use crate::{
     buckets::Bucket,
     checker::{Circumstances, Violation},
-    data::journal::{Answer, OfKey, Read, Requests, Seen, Write},
+    data::{
+        journal::{Answer, OfKey, Read, Requests, Seen, Write},
+        lifetimes::Lifetimes,
+    },
     history::Key,
     plan::{Fault, Place, Plan},
     world::{TrueClock, machine_of},
@@ -25,9 +28,9 @@ type Verdict = Result<(), (&'static str, String)>;
 
 /// By how much the wrong clocks of a plan may move an expiry.
 #[derive(Clone, Copy)]
-struct Slack {
-    early_ms: u64,
-    late_ms: u64,
+pub(super) struct Slack {
+    pub(super) early_ms: u64,
+    pub(super) late_ms: u64,
     /// Whether all clocks are right.
     is_exact: bool,
 }
@@ -116,6 +119,7 @@ struct Checker<'a> {
     is_disk_lost: bool,
     slack: Slack,
     clock: TrueClock,
+    lifetimes: Lifetimes<'a>,
 }
 
 impl<'a> Checker<'a> {
@@ -133,16 +137,18 @@ impl<'a> Checker<'a> {
                 replaced.entry(seen.name.as_str()).or_default().push((write, seen));
             }
         }
+        let is_fresh = key.bucket.quorums_meet() && !disk_replaced;
         Checker {
             requests,
             added,
             replaced,
             is_lww: key.bucket == Bucket::Lww,
             is_durable: disks_lost < key.bucket.disks(two_disks),
-            is_fresh: key.bucket.quorums_meet() && !disk_replaced,
+            is_fresh,
             is_disk_lost: disks_lost > 0,
             slack,
             clock,
+            lifetimes: Lifetimes::new(requests, is_fresh, slack, clock),
         }
     }
 
@@ -157,6 +163,7 @@ impl<'a> Checker<'a> {
                     .map_err(|what| ("what was replaced or removed never returns", what))?;
             }
         }
+        self.values_keep_their_dots().map_err(|what| ("a touch writes no version", what))?;
         for write in self.requests.writes.iter().filter(|write| write.is_conditional) {
             if let (Some(ended_at), true) = (write.answer.done_at(), self.is_fresh) {
                 self.condition_was_true(write, ended_at)
@@ -180,7 +187,9 @@ impl<'a> Checker<'a> {
                 return Err(("a refused write is never seen", format!("{name} was read")));
             };
             let is_lacking = |added: &&String| {
-                !names.contains(added.as_str()) && !self.may_be_replaced(added, read.ended_at)
+                !names.contains(added.as_str())
+                    && !self.may_be_replaced(added, read.ended_at)
+                    && !self.may_be_over(write, read)
             };
             let stays = |seen: &&Seen| seen.field.is_some() && names.contains(seen.name.as_str());
             let what = match (write.adds.iter().find(is_lacking), write.replaces.iter().find(stays))
@@ -194,21 +203,32 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
+    fn values_keep_their_dots(&self) -> Result<(), String> {
+        let mut dots = BTreeMap::new();
+        for seen in self.requests.reads.iter().flat_map(|read| &read.seen) {
+            let first = *dots.entry(&seen.name).or_insert(&seen.dot);
+            let is_single = || self.single_at(self.added[seen.name.as_str()]).is_some();
+            if seen.field.is_none() && *first != seen.dot && is_single() {
+                return Err(format!("{} was read as {first} and as {}", seen.name, seen.dot));
+            }
+        }
+        Ok(())
+    }
+
     fn expires_on_time(&self, read: &Read, seen: &Seen) -> Verdict {
         let (write, name) = (self.added[seen.name.as_str()], &seen.name);
-        let Some(ttl_ms) = write.ttl_ms else {
+        let Some(first_ms) = self.ends_from_ms(write, read) else {
             let expires = |_| Err(("only a lifetime ends a value", format!("{name} expires")));
             return seen.expires_ms.map_or(Ok(()), expires);
         };
-        // A put without a certain answer can be applied at any later time.
+        // A write without a certain answer can be applied at any later time.
         let stamped_by = self.single_at(write).unwrap_or(read.ended_at);
-        let first_ms = self.clock.ms_at(write.began_at) + ttl_ms - self.slack.early_ms;
-        let last_ms = self.clock.ms_at(stamped_by) + ttl_ms + self.slack.late_ms;
+        let last_ms = self.lifetimes.ends_by_ms(write, stamped_by, read.ended_at);
         let Some(expires_ms) = seen.expires_ms.filter(|ms| (first_ms..=last_ms).contains(ms))
         else {
             let what =
                 format!("{name} expires at {:?}, not {first_ms}..{last_ms}", seen.expires_ms);
-            return Err(("a lifetime counts from its put", what));
+            return Err(("a lifetime counts from its write, window or touch", what));
         };
         match self.clock.ms_at(read.began_at).saturating_sub(expires_ms) {
             over_ms if over_ms > self.slack.late_ms => {
@@ -216,6 +236,17 @@ impl<'a> Checker<'a> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// The earliest expiry that `read` may find for what `write` has added.
+    fn ends_from_ms(&self, write: &Write, read: &Read) -> Option<u64> {
+        // A touch may have missed the second copy of a put.
+        let is_touched = write.change.is_some() || self.single_at(write).is_some();
+        self.lifetimes.ends_from_ms(write, is_touched.then_some(read.began_at))
+    }
+
+    fn may_be_over(&self, write: &Write, read: &Read) -> bool {
+        self.ends_from_ms(write, read).is_some_and(|ms| ms <= self.clock.ms_at(read.ended_at))
     }
 
     /// When a put was acknowledged, if it has certainly taken effect only once.
@@ -232,12 +263,10 @@ impl<'a> Checker<'a> {
     }
 
     fn lacks_nothing(&self, read: &Read) -> Result<(), String> {
-        let now_ms = self.clock.ms_at(read.ended_at) + self.slack.early_ms;
         for (name, write) in &self.added {
             let is_due = write.answer.done_at().is_some_and(|at| at < read.began_at);
-            let is_over = |ttl_ms| self.clock.ms_at(write.began_at) + ttl_ms <= now_ms;
             if is_due
-                && !write.ttl_ms.is_some_and(is_over)
+                && !self.may_be_over(write, read)
                 && !self.may_be_replaced(name, read.ended_at)
                 && !self.may_have_lost(write)
                 && read.seen.iter().all(|seen| seen.name != *name)

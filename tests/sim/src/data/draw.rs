@@ -4,7 +4,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     buckets::Bucket,
-    data::{Action, HOUR_MS, YEAR_MS},
+    data::{Action, HOUR_MS, Life, YEAR_MS},
     history::Key,
     plan::{Fault, Place, Plan, PlannedFault, SessionPlan, Work},
     workload::{self, Step},
@@ -17,7 +17,7 @@ pub fn draw(plan: &mut Plan) {
     let mut random = StdRng::seed_from_u64(plan.seed ^ 0xda7a);
     let first = plan.sessions.len();
     for number in first..first + 3 {
-        let work = Work::Steps(random_steps(random.random(), plan.duration_ms, 400));
+        let work = Work::Steps(random_steps(random.random(), plan.duration_ms, 300));
         plan.sessions.push(SessionPlan { work, ..SessionPlan::draw(number, &mut random) });
         for planned in &mut plan.faults {
             match &mut planned.fault {
@@ -52,10 +52,15 @@ pub fn random_steps(seed: u64, duration_ms: u64, pause_ms_max: u64) -> Vec<Step>
     while at_ms < duration_ms {
         let ttl_ms = if random.random_bool(0.3) { HOUR_MS } else { random.random_range(1..8_000) };
         let mut bucket = [Bucket::Strict, Bucket::Plain, Bucket::Lww][random.random_range(0..3)];
-        let (name, action) = match (random.random_range(0..10), random.random_range(0..20)) {
-            (0..4, 0..9) => ("map", Action::Edit),
-            (0..4, 9..11) => ("map", Action::Increment),
-            (0..4, 11..15) => ("map", Action::Repeat),
+        // Only with strict quorums can the checker tell which changes must not begin a window.
+        let window = Life::Window(if bucket == Bucket::Strict { 12_000 } else { 3_000 });
+        let short_ms = random.random_range(1..10_000);
+        let (name, action) = match (random.random_range(0..15), random.random_range(0..20)) {
+            (0, 0) if random.random_bool(0.5) => ("map", Action::Crowd),
+            (0..4, 0..8) => ("map", Action::Edit(Life::Unlimited)),
+            (0..4, 8) => ("map", Action::Increment),
+            (0..4, 9..12) => ("map", Action::Add(Life::Unlimited)),
+            (0..4, 12..15) => ("map", Action::Repeat),
             (0..4, 15) => ("map", Action::Delete),
             (0..4, 16..18) => ("map", Action::Look),
             (0..4, _) => ("map", Action::Get),
@@ -65,10 +70,21 @@ pub fn random_steps(seed: u64, duration_ms: u64, pause_ms_max: u64) -> Vec<Step>
             (4..7, 9..12) => ("expiring", Action::Claim(ttl_ms)),
             (4..7, 12) => ("expiring", Action::Delete),
             (4..7, 13) => ("expiring", Action::Look),
+            (4..7, 14..17) => ("expiring", Action::Touch(short_ms)),
             (4..7, _) => ("expiring", Action::Get),
             (7..9, 0..15) => ("swapped", Action::Swap),
             (7..9, _) => ("swapped", Action::Look),
-            _ => ("counter", Action::Count),
+            (9, _) => ("counter", Action::Count),
+            (10..13, 0..5) => ("sliding", Action::Edit(Life::Sliding(short_ms))),
+            (10..13, 5..9) => ("sliding", Action::Add(Life::Sliding(short_ms))),
+            (10..13, 9..13) => ("sliding", Action::Touch(short_ms)),
+            (10..13, 13) => ("sliding", Action::Delete),
+            (10..13, 14) => ("sliding", Action::Look),
+            (10..13, _) => ("sliding", Action::Get),
+            (_, 0..5) => ("window", Action::Edit(window)),
+            (_, 5..12) => ("window", Action::Add(window)),
+            (_, 12) => ("window", Action::Look),
+            _ => ("window", Action::Get),
         };
         if (name, bucket) == ("expiring", Bucket::Strict) {
             bucket = Bucket::Timed;

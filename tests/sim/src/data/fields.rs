@@ -11,7 +11,8 @@ use crate::{
     world::simulate,
 };
 
-async fn cart(client: &Client, key: &'static str) -> String {
+/// The quantities of a map in the bucket `carts`.
+pub(super) async fn cart(client: &Client, key: &'static str) -> String {
     let map = client.get("carts", key).await.expect("two replicas").map().expect("a map");
     let fields =
         map.fields.iter().map(|(name, it)| format!("{name}={}", it.quantity().unwrap_or(0)));

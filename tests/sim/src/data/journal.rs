@@ -7,7 +7,7 @@ use dynkv_proto::{ChangeId, Element, FailureCode, Outcome};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{history::Key, report::Coverage};
+use crate::{data::Life, history::Key, report::Coverage};
 
 /// The requests of all sessions.
 pub type Journal = Arc<Mutex<Requests>>;
@@ -16,7 +16,7 @@ pub type Journal = Arc<Mutex<Requests>>;
 #[derive(Debug, Default)]
 pub struct Requests {
     pub(super) of_key: BTreeMap<Key, OfKey>,
-    /// The last number used for a value or an increment. Each has its own.
+    /// The last number used for a value. Each has its own.
     pub(super) serial: i64,
 }
 
@@ -24,6 +24,10 @@ pub struct Requests {
 pub(super) struct OfKey {
     pub(super) writes: Vec<Write>,
     pub(super) reads: Vec<Read>,
+    /// They add and replace nothing. What they return is among the reads.
+    pub(super) touches: Vec<Write>,
+    /// The number of increments of each field.
+    pub(super) increments: BTreeMap<String, u32>,
     /// The outcomes of updates, if the key is a counter.
     pub(super) counts: Vec<Answer>,
 }
@@ -38,10 +42,13 @@ pub(super) enum Answer {
 
 impl Answer {
     pub(super) fn of(result: Result<&Stored, &Error>) -> Answer {
+        Answer::with(result.map(|stored| stored.possible_duplicate))
+    }
+
+    /// A success says whether the write may have taken effect twice.
+    pub(super) fn with(result: Result<bool, &Error>) -> Answer {
         match result {
-            Ok(stored) => {
-                Answer::Done { at: Instant::now(), possible_duplicate: stored.possible_duplicate }
-            }
+            Ok(possible_duplicate) => Answer::Done { at: Instant::now(), possible_duplicate },
             Err(error) if error.outcome() == Outcome::NotDone => Answer::NotDone(error.code()),
             Err(_) => Answer::Unknown,
         }
@@ -59,7 +66,7 @@ impl Answer {
     }
 }
 
-/// A put, a delete or a change of a map, with all its repetitions.
+/// A put, a delete, a touch or a change of a map, with all its repetitions.
 #[derive(Clone, Debug)]
 pub(super) struct Write {
     /// The names of the new value or elements; see [`Seen::name`].
@@ -93,9 +100,18 @@ impl Write {
 /// All that is needed to send a change of a map again.
 #[derive(Clone, Debug)]
 pub(super) struct Change {
-    pub(super) id: ChangeId,
+    pub(super) sent: Sent,
+    pub(super) life: Life,
     pub(super) edits: Vec<Edit>,
     pub(super) context: Option<MapContext>,
+}
+
+/// Whether a change has an id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sent {
+    WithId(ChangeId),
+    WithoutId,
+    AsClientChooses,
 }
 
 #[derive(Clone, Debug)]
@@ -119,7 +135,7 @@ impl Edit {
     }
 }
 
-/// A value or an element in the answer to a get.
+/// A value, an element, or one of the increments of a tally, in the answer to a get.
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     /// Unique in a run. It does not depend on the dot, so that a second copy is recognized.
@@ -132,18 +148,24 @@ pub(super) struct Seen {
 impl Seen {
     pub(super) fn all(fetched: &Fetched) -> Vec<Seen> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let all = fetched.siblings.iter().map(|sibling| Seen {
-            name: match &sibling.element {
-                None => text(&sibling.value),
-                Some(Element { field, value: None, amount }) => format!("{field}+{amount}"),
-                Some(Element { field, .. }) if sibling.value.is_empty() => {
-                    format!("{field}@{}", sibling.put_id)
+        let all = fetched.siblings.iter().flat_map(|sibling| {
+            let names = match &sibling.element {
+                None => vec![text(&sibling.value)],
+                Some(Element { field, value: None, amount }) => {
+                    let powers = (0..63).map(|bit| 1 << bit).filter(|it| amount.abs() & it != 0);
+                    powers.map(|power| format!("{field}{:+}", amount.signum() * power)).collect()
                 }
-                Some(Element { field, .. }) => format!("{field}={}", text(&sibling.value)),
-            },
-            field: sibling.element.as_ref().map(|element| element.field.clone()),
-            dot: sibling.dot.clone(),
-            expires_ms: sibling.expires_ms,
+                Some(Element { field, .. }) if sibling.value.is_empty() => {
+                    vec![format!("{field}@{}", sibling.put_id)]
+                }
+                Some(Element { field, .. }) => vec![format!("{field}={}", text(&sibling.value))],
+            };
+            names.into_iter().map(move |name| Seen {
+                name,
+                field: sibling.element.as_ref().map(|element| element.field.clone()),
+                dot: sibling.dot.clone(),
+                expires_ms: sibling.expires_ms,
+            })
         });
         all.collect()
     }
@@ -176,7 +198,16 @@ impl Requests {
         };
         for requests in self.of_key.values() {
             requests.counts.iter().for_each(|answer| count("updates", *answer));
+            requests.touches.iter().for_each(|touch| count("touches", touch.answer));
             for write in &requests.writes {
+                if let Some(Change { sent, life, .. }) = &write.change {
+                    if *sent == Sent::WithoutId {
+                        count("changes without an id", write.answer);
+                    }
+                    if matches!(life, Life::Window(_)) {
+                        count("changes of windows", write.answer);
+                    }
+                }
                 match write {
                     Write { change: Some(_), .. } => count("changes of maps", write.answer),
                     Write { is_conditional: true, .. } => count("conditional puts", write.answer),

@@ -1,14 +1,17 @@
 //! Expiry, maps and conditions: requests on keys of their own, and a checker for them.
 //!
 //! Values and the elements of maps are alike here: a write adds some, and replaces those that its
-//! client has read.
+//! client has read. Each increment of a field is another power of two, so the amount of a tally
+//! tells which increments it contains, and each of them is checked like an element.
 
 mod check;
 mod draw;
 mod fields;
 mod journal;
+mod lifetimes;
 mod logout;
 mod stage;
+mod tallies;
 mod worker;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -21,6 +24,10 @@ pub use self::{
     fields::{change_touches_only_its_fields, clocks_return_from_the_future},
     journal::Journal,
     logout::{delete_wins_for_ever, logout_outlasts_its_edits},
+    tallies::{
+        old_client_removes_one_field, reset_takes_what_it_has_read, tally_ends_with_its_process,
+        tally_ends_with_its_round, tally_is_used_for_another_field,
+    },
     worker::Worker,
 };
 use crate::{
@@ -30,6 +37,9 @@ use crate::{
     workload,
     world::World,
 };
+
+/// Random plans have these requests from this seed on.
+pub const FIRST_SEED: u64 = 6_000_000;
 
 /// A year in milliseconds.
 pub const YEAR_MS: i64 = 365 * 24 * 60 * 60 * 1000;
@@ -56,16 +66,35 @@ pub enum Action {
     Count,
     /// Delete a value or a whole map with the context of a get.
     Delete,
-    /// Change a map with up to three random edits.
-    Edit,
-    /// Increment a field of a map.
+    /// Change a map with up to three random edits: with an id, without one, or as the client
+    /// chooses.
+    Edit(Life),
+    /// Increment a field of a map, with an id.
     Increment,
-    /// Send an earlier change of the map again, perhaps that of another session.
+    /// Increment a field of a map, without an id.
+    Add(Life),
+    /// Leave so many ids in a map without a lifetime that it is busy.
+    Crowd,
+    /// Send an earlier change with an id again, perhaps that of another session.
     Repeat,
+    /// Prolong the key by this many milliseconds.
+    Touch(u64),
+}
+
+/// The lifetime of a change in milliseconds. All changes of a key have the same kind, and all its
+/// windows the same length.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Life {
+    /// The map does not expire.
+    Unlimited,
+    /// It counts from the latest change.
+    Sliding(u64),
+    /// It counts from the first change.
+    Window(u64),
 }
 
 /// The keys on which a plan takes these actions.
-pub(crate) fn keys(plan: &Plan) -> BTreeSet<Key> {
+pub fn keys(plan: &Plan) -> BTreeSet<Key> {
     let steps = plan.sessions.iter().flat_map(|session| match &session.work {
         Work::Steps(steps) => &steps[..],
         Work::Random => &[],

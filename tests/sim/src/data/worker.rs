@@ -3,14 +3,15 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dynkv_client::{ChangeMap, Client, Error, Fetched, Stored};
+use futures_util::future::join_all;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     buckets::{Bucket, TTL_MS},
     data::{
-        Action, Journal,
-        journal::{Answer, Change, Edit, Read, Seen, Write},
+        Action, Journal, Life,
+        journal::{Answer, Change, Edit, Read, Seen, Sent, Write},
     },
     history::Key,
     log::{Log, Time},
@@ -20,6 +21,12 @@ use crate::{
 
 /// Racing puts are sent at multiples of this time.
 const BEAT_MS: u64 = 500;
+
+/// Limit for the increments of a field, so that their sum fits into a quantity.
+const INCREMENTS_MAX: u32 = 60;
+
+/// More ids than a map needs to be busy.
+const CROWD: usize = 50;
 
 /// The part of a session that takes the [actions](Action) of this module.
 pub struct Worker {
@@ -75,14 +82,28 @@ impl Worker {
             }
             Action::Count => self.count(key).await,
             Action::Increment => {
-                let edit = Edit::Increment("a".into(), self.serial());
-                self.change(key, vec![edit]).await;
+                let (edit, Some(sent)) = (self.increment(key, "a"), self.with_id(key).await) else {
+                    return;
+                };
+                self.change(key, vec![edit], sent, Life::Unlimited).await;
             }
-            Action::Edit => {
-                let edits = self.draw_edits();
-                self.change(key, edits).await;
+            Action::Add(life) => {
+                let edit = self.increment(key, "a");
+                self.change(key, vec![edit], Sent::WithoutId, life).await;
             }
+            Action::Edit(life) => {
+                let sent = match self.random.random_range(0..3) {
+                    0 => self.with_id(key).await,
+                    1 => Some(Sent::WithoutId),
+                    _ => Some(Sent::AsClientChooses),
+                };
+                let Some(sent) = sent else { return };
+                let edits = self.draw_edits(key, sent);
+                self.change(key, edits, sent, life).await;
+            }
+            Action::Crowd => self.crowd(key).await,
             Action::Repeat => self.repeat(key).await,
+            Action::Touch(ttl_ms) => self.touch(key, ttl_ms).await,
         }
     }
 
@@ -103,12 +124,28 @@ impl Worker {
         let get = self.client.get(key.bucket.name(), key.name.clone());
         let fetched = if is_last { get.r(REPLICAS).pr(REPLICAS) } else { get }.await;
         let fetched = fetched.map_err(|error| self.note(key, "get", &error.to_string())).ok()?;
-        let seen = Seen::all(&fetched);
+        self.record(key, "get", &fetched, began_at, is_last);
+        Some(fetched)
+    }
+
+    fn record(&self, key: &Key, what: &str, fetched: &Fetched, began_at: Instant, is_last: bool) {
+        let seen = Seen::all(fetched);
         let names: Vec<&str> = seen.iter().map(|seen| &*seen.name).collect();
-        self.note(key, "get", &format!("[{}]", names.join(", ")));
+        self.note(key, what, &format!("[{}]", names.join(", ")));
         let read = Read { seen, began_at, ended_at: Instant::now(), is_last };
         self.journal.lock().of(key).reads.push(read);
-        Some(fetched)
+    }
+
+    async fn touch(&self, key: &Key, ttl_ms: u64) {
+        let mut touch = Write { ttl_ms: Some(ttl_ms), ..Write::new(Vec::new(), Vec::new()) };
+        let (ttl, what) = (Duration::from_millis(ttl_ms), format!("touch for {ttl_ms} ms"));
+        let fetched = self.client.touch(key.bucket.name(), key.name.clone(), ttl).await;
+        match &fetched {
+            Ok(fetched) => self.record(key, &what, fetched, touch.began_at, false),
+            Err(error) => self.note(key, &what, &format!("{:?}: {error}", error.outcome())),
+        }
+        touch.answer = Answer::with(fetched.as_ref().map(|_| false));
+        self.journal.lock().of(key).touches.push(touch);
     }
 
     async fn put(
@@ -150,22 +187,51 @@ impl Worker {
     }
 
     /// Each edit has its own field, so that none undoes another.
-    fn draw_edits(&mut self) -> Vec<Edit> {
+    fn draw_edits(&mut self, key: &Key, sent: Sent) -> Vec<Edit> {
         let mut edits = Vec::from_iter(self.random.random_bool(0.05).then_some(Edit::Clear));
         let first = self.random.random_range(0..4_u8);
         for number in first..first + self.random.random_range(1..=3) {
             let field = char::from(b'a' + number % 4).to_string();
-            edits.push(match self.random.random_range(0..5) {
-                0 => Edit::Insert(field),
+            edits.push(match self.random.random_range(0..6) {
+                // Only its id tells one insertion from another.
+                0 if matches!(sent, Sent::WithId(_)) => Edit::Insert(field),
                 1 => Edit::Assign(field, self.serial()),
                 2 => Edit::Remove(field),
-                _ => Edit::Increment(field, self.serial()),
+                _ => self.increment(key, &field),
             });
         }
         edits
     }
 
-    async fn change(&mut self, key: &Key, edits: Vec<Edit>) {
+    /// An increment by the field's next power of two, or an assignment if they are used up.
+    fn increment(&mut self, key: &Key, field: &str) -> Edit {
+        let mut journal = self.journal.lock();
+        let count = journal.of(key).increments.entry(field.into()).or_default();
+        let bit = std::mem::replace(count, *count + 1);
+        drop(journal);
+        let sign = if self.random.random_bool(0.3) { -1 } else { 1 };
+        match bit < INCREMENTS_MAX {
+            true => Edit::Increment(field.into(), sign << bit),
+            false => Edit::Assign(field.into(), self.serial()),
+        }
+    }
+
+    async fn with_id(&self, key: &Key) -> Option<Sent> {
+        let blank = self.client.change(key.bucket.name(), key.name.clone());
+        blank.prepare().await.ok().map(|(_, id)| Sent::WithId(id))
+    }
+
+    /// The changes have no edits, so the journal does not need them.
+    async fn crowd(&self, key: &Key) {
+        let blanks = (0..CROWD).map(|_| async {
+            let blank = self.client.change(key.bucket.name(), key.name.clone());
+            blank.prepare().await?.0.await
+        });
+        let done = join_all(blanks).await.iter().flatten().count();
+        self.note(key, "changes without edits", &format!("{done} done"));
+    }
+
+    async fn change(&mut self, key: &Key, edits: Vec<Edit>, sent: Sent, life: Life) {
         let (mut context, mut replaces) = (None, Vec::new());
         if edits.iter().any(|edit| !matches!(edit, Edit::Increment(..))) {
             let Some(read) = self.kept_or_get(key).await else { return };
@@ -173,19 +239,22 @@ impl Worker {
             replaces = Seen::all(&read);
             replaces.retain(|seen| edits.iter().any(|edit| edit.replaces(seen)));
         }
-        let blank = self.client.change(key.bucket.name(), key.name.clone());
-        let Ok((_, id)) = blank.prepare().await else { return };
-        let adds = edits.iter().filter_map(|edit| match edit {
-            Edit::Insert(field) => Some(format!("{field}@{id}")),
-            Edit::Assign(field, number) => Some(format!("{field}={number}")),
-            Edit::Increment(field, amount) => Some(format!("{field}+{amount}")),
-            Edit::Remove(_) | Edit::Clear => None,
+        let adds = edits.iter().filter_map(|edit| match (edit, sent) {
+            (Edit::Insert(field), Sent::WithId(id)) => Some(format!("{field}@{id}")),
+            (Edit::Assign(field, number), _) => Some(format!("{field}={number}")),
+            (Edit::Increment(field, amount), _) => Some(format!("{field}{amount:+}")),
+            _ => None,
         });
+        let ttl_ms = match life {
+            Life::Unlimited => None,
+            Life::Sliding(ttl_ms) | Life::Window(ttl_ms) => Some(ttl_ms),
+        };
         let write = Write::new(adds.collect(), replaces);
-        let change = Change { id, edits, context };
-        let at = self.begin(key, Write { change: Some(change.clone()), ..write });
-        let stored = self.request(key, &change).id(id).await;
-        self.end(key, at, &format!("change {id} {:?}", change.edits), &stored);
+        let change = Change { sent, life, edits, context };
+        let at = self.begin(key, Write { change: Some(change.clone()), ttl_ms, ..write });
+        let stored = self.request(key, &change).await;
+        let (edits, how) = (&change.edits, sent_as(sent));
+        self.end(key, at, &format!("change {how} {edits:?}, {life:?}"), &stored);
     }
 
     /// Only a change whose first answer has come: that answer could still be a refusal.
@@ -194,13 +263,17 @@ impl Worker {
             let mut journal = self.journal.lock();
             let writes = journal.of(key).writes.iter().enumerate();
             let sent = writes.filter(|(_, write)| write.has_ended && !write.answer.is_refusal());
-            let sent: Vec<_> =
-                sent.filter_map(|(at, write)| Some((at, write.change.as_ref()?))).collect();
-            sent.choose(&mut self.random).map(|&(at, change)| (at, change.clone()))
+            let sent = sent.filter_map(|(at, write)| match write.change.as_ref()? {
+                change @ Change { sent: Sent::WithId(id), life: Life::Unlimited, .. } => {
+                    Some((at, *id, change.clone()))
+                }
+                _ => None,
+            });
+            sent.collect::<Vec<_>>().choose(&mut self.random).cloned()
         };
-        let Some((at, change)) = chosen else { return };
-        let stored = self.request(key, &change).retry_of(change.id).await;
-        self.end(key, at, &format!("repetition of {}", change.id), &stored);
+        let Some((at, id, change)) = chosen else { return };
+        let stored = self.request(key, &change).retry_of(id).await;
+        self.end(key, at, &format!("repetition of {id}"), &stored);
     }
 
     fn request(&self, key: &Key, change: &Change) -> ChangeMap {
@@ -208,6 +281,16 @@ impl Worker {
         if let Some(context) = &change.context {
             request = request.context(context);
         }
+        request = match change.sent {
+            Sent::WithId(id) => request.id(id),
+            Sent::WithoutId => request.without_id(),
+            Sent::AsClientChooses => request,
+        };
+        request = match change.life {
+            Life::Unlimited => request,
+            Life::Sliding(ttl_ms) => request.ttl(Duration::from_millis(ttl_ms)),
+            Life::Window(ttl_ms) => request.window(Duration::from_millis(ttl_ms)),
+        };
         change.edits.iter().fold(request, |request, edit| match edit {
             Edit::Insert(field) => request.insert(field),
             Edit::Assign(field, number) => request.assign(field, number.to_string()),
@@ -249,5 +332,13 @@ impl Worker {
 
     fn note(&self, key: &Key, what: &str, answer: &str) {
         self.log.note_key(key, format!("s{} {key} {what}: {answer}", self.number));
+    }
+}
+
+fn sent_as(sent: Sent) -> String {
+    match sent {
+        Sent::WithId(id) => id.to_string(),
+        Sent::WithoutId => "without an id".into(),
+        Sent::AsClientChooses => "as the client chooses".into(),
     }
 }

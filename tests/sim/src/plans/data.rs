@@ -2,7 +2,7 @@
 
 use crate::{
     buckets::Bucket,
-    data::{Action, HOUR_MS, YEAR_MS, random_steps},
+    data::{Action, HOUR_MS, Life, YEAR_MS, random_steps},
     history::Key,
     plan::{Fault, MemberChange, Place, Plan},
     plans::{cut, each_after},
@@ -172,6 +172,50 @@ pub fn removed_changes_are_repeated(seed: u64) -> Plan {
         (0, Action::Get),
     ];
     Plan::quiet(seed, 3, 6_000).grace(0).session(in_turn(&keys(Bucket::Strict)[..3], &actions))
+}
+
+/// One node misses the touches of a value and of two maps. It then writes the value before its
+/// old expiry, and the maps after theirs. A fourth key has a short value beside a lasting one.
+pub fn node_misses_touches(seed: u64) -> Plan {
+    let [one, other] = [0, 1].map(|offset| (seed as usize + offset) % 3);
+    let keys = keys(Bucket::Strict);
+    let (value, maps, mixed) = (&keys[..1], &keys[1..3], &keys[3..4]);
+    let (put, get, add) = (Action::BlindPut, Action::Get, Action::Add(Life::Sliding(10_000)));
+    let plan = Plan::quiet(2 * seed + 1, 3, 30_000)
+        .session(in_turn(&keys[..3], &[(13_000, Action::Touch(HOUR_MS))]))
+        .session(in_turn(value, &[(8_000, put(10_000)), (0, get), (8_000, put(1)), (8_000, get)]))
+        .session(in_turn(maps, &[(8_000, add), (14_000, add), (0, get)]))
+        .session(in_turn(mixed, &[(0, put(HOUR_MS)), (0, put(1_000)), (8_000, get)]));
+    let plan = tie(tie(tie(plan, 0, other), 1, one), 2, one);
+    cut(plan, 0, 30_000, &[(Place::Node(one), Place::Node(other))])
+}
+
+/// A node misses the touch of a map, and gets changes after the old expiry. By then it has just
+/// lost its last link, so it cannot read another replica.
+pub fn lone_node_has_missed_a_touch(seed: u64) -> Plan {
+    let [lone, other, third] = [0, 1, 2].map(|offset| (seed as usize + offset) % 3);
+    let (key, add) = (&keys(Bucket::Strict)[..1], Action::Add(Life::Sliding(10_000)));
+    let mut plan = Plan::quiet(2 * seed + 1, 3, 30_000)
+        .session(in_turn(key, &[(13_000, Action::Touch(HOUR_MS))]))
+        .session(in_turn(key, &[(8_000, add)]))
+        .session(in_turn(key, &[(22_000, add)]));
+    plan = tie(tie(tie(plan, 0, other), 1, lone), 2, lone);
+    plan = cut(plan, 0, 30_000, &[(Place::Node(lone), Place::Node(other))]);
+    cut(plan, 21_990, 3_000, &[(Place::Node(lone), Place::Node(third))])
+}
+
+/// Clients count through one node. For moments, the answers to what it forwards are lost.
+pub fn forwarder_hears_no_answer(seed: u64) -> Plan {
+    let (node, keys) = (seed as usize % 5, keys(Bucket::Plain));
+    let mut plan = Plan::quiet(seed, 5, 14_000);
+    for (number, key) in keys.chunks(1).enumerate() {
+        let add = (1_000, Action::Add(Life::Unlimited));
+        let steps = in_turn(key, &[(8_000, Action::Get), add, add, add, add]);
+        plan = tie(plan.session(steps), number, node);
+    }
+    (0..5).filter(|other| *other != node).fold(plan, |plan, other| {
+        plan.fault(9_500, 1_500, Fault::Cut(Place::Node(other), Place::Node(node)))
+    })
 }
 
 /// Clients work for longer than the cutoff is behind. When rounds have begun to remove expired

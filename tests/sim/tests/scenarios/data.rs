@@ -16,7 +16,7 @@ use dynkv_sim::{
 
 use crate::{assert_none, assert_some};
 
-fn check(seeds: usize, plan: impl Fn(u64) -> Plan + Sync) -> Coverage {
+pub(crate) fn check(seeds: usize, plan: impl Fn(u64) -> Plan + Sync) -> Coverage {
     let batch = run_all(seeds, cores(), |seed| plan(seed as u64));
     if let Some(report) = &batch.failed {
         panic!("{}", report.failure());
@@ -116,14 +116,15 @@ fn random_requests_keep_every_promise() {
         data::draw(&mut plan);
         plan
     });
-    for what in ["changes of maps", "conditional puts", "expiring puts", "updates"] {
+    let of_maps = ["changes of maps", "changes without an id", "changes of windows", "touches"];
+    for what in of_maps.into_iter().chain(["conditional puts", "expiring puts", "updates"]) {
         assert_some(&coverage, &format!("{what} done"));
     }
 }
 
 #[test]
 fn cart_forgets_its_old_changes() {
-    let life = Cart { changes: 500, rate: 2, seed: 1 }.run();
+    let life = Cart { changes: 500, rate: 2, seed: 1, down: false, restarts: 0 }.run();
     assert!(life.is_good() && life.rounds.1 > 0, "{life}");
 }
 
