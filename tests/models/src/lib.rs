@@ -4,11 +4,13 @@
 //! enough. `README.md` says what is modelled and what is not.
 //!
 //! - [`engine`]: what a model is, and how it is explored.
+//! - [`changes`]: a change of a map counts once, with or without its id.
 //! - [`conditions`]: which of several conditional writers win.
 //! - [`disks`]: only an operator gives up the last copy of a write.
 //! - [`founding`]: how a cluster is created at most once.
 //! - [`reconfig`]: which replicas serve a partition while nodes join, leave, fail and are replaced.
 
+pub mod changes;
 pub mod conditions;
 pub mod disks;
 pub mod engine;

@@ -1,5 +1,6 @@
 //! Each model keeps its invariants, and its broken variants do not.
 
+mod changes;
 mod conditions;
 mod disks;
 mod founding;
