@@ -204,6 +204,16 @@ pub fn lone_node_has_missed_a_touch(seed: u64) -> Plan {
     cut(plan, 21_990, 3_000, &[(Place::Node(lone), Place::Node(third))])
 }
 
+/// One node misses the beginning of a window, and gets a change in the middle of it.
+pub fn node_misses_a_window(seed: u64) -> Plan {
+    let [one, other] = [0, 1].map(|offset| (seed as usize + offset) % 3);
+    let (key, add) = (&keys(Bucket::Strict)[..1], Action::Add(Life::Window(15_000)));
+    let plan = Plan::quiet(2 * seed + 1, 3, 20_000)
+        .session(in_turn(key, &[(8_000, add)]))
+        .session(in_turn(key, &[(15_000, add), (0, Action::Get)]));
+    cut(tie(tie(plan, 0, other), 1, one), 0, 20_000, &[(Place::Node(one), Place::Node(other))])
+}
+
 /// Clients count through one node. For moments, the answers to what it forwards are lost.
 pub fn forwarder_hears_no_answer(seed: u64) -> Plan {
     let (node, keys) = (seed as usize % 5, keys(Bucket::Plain));

@@ -3,11 +3,16 @@
 use std::time::Duration;
 
 use dynkv_client::{ChangeMap, Client};
+use dynkv_node::planted::{Bug, IS_POSSIBLE, plant};
 use dynkv_proto::{FailureCode, Outcome};
 use dynkv_sim::{
     cart::Cart,
     data,
-    plans::data::{forwarder_hears_no_answer, lone_node_has_missed_a_touch, node_misses_touches},
+    plans::data::{
+        forwarder_hears_no_answer, lone_node_has_missed_a_touch, node_misses_a_window,
+        node_misses_touches,
+    },
+    run::run_plan,
     world::{World, simulate},
 };
 use tokio::time::{Instant, sleep};
@@ -154,6 +159,16 @@ fn removal_spares_a_tally_in_its_next_field() {
 fn node_that_missed_a_touch_ends_nothing() {
     assert_eq!(check(2, node_misses_touches)["touches done"], 2 * 3);
     assert_eq!(check(2, lone_node_has_missed_a_touch)["touches done"], 2);
+}
+
+#[test]
+fn node_that_missed_a_window_does_not_prolong_it() {
+    assert_eq!(check(1, node_misses_a_window)["changes of windows done"], 2);
+    // The checker must notice a second window.
+    plant(Some(Bug::ChangeWithoutRead));
+    let verdict = run_plan(&node_misses_a_window(0)).verdict;
+    plant(None);
+    assert_eq!(verdict.is_err_and(|broken| broken.promise.contains("window")), IS_POSSIBLE);
 }
 
 #[test]
