@@ -32,6 +32,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     States StatesReply Status StatusReply StopRepair StopRepairReply StopVerify StopVerifyReply
     Transfers TransfersReply TreeCompare TreeCompareReply TreeRoots TreeRootsReply Trees TreesReply
     Verify VerifyReply VerifyStatus VerifyStatusReply View ViewReply
+    EditMap EditMapReply FullClockReply Touch
 );
 
 fn decode<M: Message>(header: &[u8]) {
@@ -45,6 +46,7 @@ fuzz_target!(|data: &[u8]| {
         DECODERS[usize::from(*first) % DECODERS.len()](header);
     }
     let _ = MapRead::decode(data);
+    let _ = Replaced::decode(data);
     let _ = CursorToken::decode(data);
     let mut body = Bytes::copy_from_slice(data);
     while let Ok(Some(_)) = take_copied(&mut body) {}

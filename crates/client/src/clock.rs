@@ -1,6 +1,5 @@
 //! The time of the cluster, as nodes tell it. The clock of this host may be wrong.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,9 +16,6 @@ use crate::{Client, Error};
 
 /// How long the client counts on from the time that a node has told it.
 const AGE_MAX: Duration = Duration::from_secs(30);
-
-/// The latest answers with their arrival: for one partition each, or under `None` for all.
-pub(crate) type Told = BTreeMap<Option<PartitionId>, (FullClockReply, Instant)>;
 
 impl Client {
     /// A time that has certainly passed in the cluster, in milliseconds since 1970. Values that

@@ -1,9 +1,11 @@
 //! The state that all clones of a client share.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
-use dynkv_proto::{Digest, PutId};
+use dynkv_proto::{Digest, FullClockReply, PutId};
+use dynkv_ring::PartitionId;
 use parking_lot::{Mutex, RwLock};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -12,7 +14,6 @@ use tokio::time::Instant;
 
 use crate::Options;
 use crate::busy_maps::BusyMaps;
-use crate::clock::Told;
 use crate::health::Health;
 use crate::pool::Pool;
 use crate::redirects::Redirects;
@@ -36,8 +37,8 @@ pub(crate) struct Inner {
     pub(crate) refresh_cause: Mutex<Option<(Digest, Instant)>>,
     pub(crate) health: Mutex<Health>,
     pub(crate) redirects: Mutex<Redirects>,
-    /// What nodes have said about the time.
-    pub(crate) told: Mutex<Told>,
+    /// What nodes have said about the time, and when: for one partition, or under `None` for all.
+    pub(crate) told: Mutex<BTreeMap<Option<PartitionId>, (FullClockReply, Instant)>>,
     pub(crate) busy_maps: Mutex<BusyMaps>,
     /// Whether `Client::close` was called. Ends watches, which would otherwise keep trying.
     pub(crate) is_closed: AtomicBool,

@@ -144,7 +144,7 @@ pub use runs::{
     VerifyStatus, VerifyStatusReply,
 };
 pub use state::{Merge, State, Version, VersionHeader, value_hash};
-pub use tally::TALLY_START;
+pub use tally::{TALLIES_MAX, TALLY_START};
 pub use trace::TraceStep;
 pub use transfers::{
     LimitTransfers, LimitTransfersReply, Progress, ProgressReply, SetBackgroundShare,

@@ -17,6 +17,9 @@ const INDEX_BITS: u32 = 16;
 /// The counter before the first unit. Clients of 0.1.2 list up to 1,000 dots of an actor as dead.
 pub const TALLY_START: u64 = 1024;
 
+/// The maximum number of tallies of a map. Its header then has about half a megabyte.
+pub const TALLIES_MAX: usize = 4096;
+
 type Versions = Siblings<Actor, Version>;
 
 impl Actor {

@@ -6,11 +6,9 @@ use std::{
     time::Duration,
 };
 
-use dynkv_proto::{Warning, WarningKind};
+use dynkv_proto::{TALLIES_MAX, Warning, WarningKind};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::replica::TALLIES_MAX;
 
 /// Of so many requests, one is a sample. A prime number: a client may repeat a few keys in turn.
 const SAMPLE_EVERY: u64 = 17;

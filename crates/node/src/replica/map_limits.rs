@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dynkv_proto::{Actor, ChangeId, Delivery, ELEMENTS_MAX, HEADER_BYTES_MAX, State};
+use dynkv_proto::{Actor, ChangeId, Delivery, ELEMENTS_MAX, HEADER_BYTES_MAX, State, TALLIES_MAX};
 use thiserror::Error;
 
 /// Limit for the changes that a key remembers.
@@ -12,9 +12,6 @@ const CHANGES_MAX: usize = 5000;
 /// A map is *busy* from this many ids on that only cost: those without an element, and those of
 /// increments.
 const BUSY_MIN: usize = 48;
-
-/// Limit for the tallies of a map. Its header then has about half a megabyte.
-pub(crate) const TALLIES_MAX: usize = 4096;
 
 /// Limits for a restored state and its header. It must fit into a frame of 64 MiB.
 const RESTORED_BYTES_MAX: usize = 56 * 1024 * 1024;

@@ -34,7 +34,7 @@ pub(crate) use self::{
     lives::DeleteRule,
     map::{ChangeToWrite, Counted, Edit, MapEdit},
     map_expiry::MapExpiry,
-    map_limits::{MapError, TALLIES_MAX},
+    map_limits::MapError,
     store::Replica,
     touch::TouchToWrite,
     write::{ToWrite, VersionToWrite, WriteError, WrittenVersion},
