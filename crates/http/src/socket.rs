@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
@@ -67,7 +67,7 @@ impl Socket {
             }
             self.hangup = None;
             let ready = self.tcp.ready(Interest::READABLE).now_or_never().transpose()?;
-            if ready.is_some_and(|ready| ready.is_read_closed()) {
+            if ready.is_some_and(Ready::is_read_closed) {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
         }

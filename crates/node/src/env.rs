@@ -5,6 +5,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// By how many milliseconds the clocks of two hosts may differ. Beyond that, one of them is wrong.
 pub(crate) const CLOCK_ERROR_MS_MAX: u64 = 60_000;
 
+/// Bounds of the present time, in milliseconds since 1970. They hold if at most one clock is wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ClusterTime {
+    /// The lower median of the clocks: values that expire until then are hidden.
+    pub(crate) earliest_ms: u64,
+    /// The upper median: lifetimes count from then.
+    pub(crate) latest_ms: u64,
+}
+
 /// Wall clock and randomness, passed in so that a simulated cluster can be repeated from one seed.
 ///
 /// Durations are measured with tokio's clock, which a test can pause. The wall clock is used only

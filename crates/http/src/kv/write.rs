@@ -165,7 +165,7 @@ impl Write {
                 Err(Error::NotDone { code: FailureCode::Context, .. })
                     if !names_values && Instant::now() < deadline && !is_second =>
                 {
-                    is_second = true
+                    is_second = true;
                 }
                 sent => return self.ended(sent, plan, (!names_values).then_some(&current)),
             }

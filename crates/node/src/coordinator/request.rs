@@ -13,8 +13,8 @@ use crate::{
     cluster::{View, configurations::Members},
     coordinator::{answer::Answer, quorum::Quorum, trace::Trace, write_queue::WriteQueue},
     core::Core,
+    env::ClusterTime,
     metrics::Operation,
-    peers::clocks::ClusterTime,
     placement::exchange,
     record::Key,
 };

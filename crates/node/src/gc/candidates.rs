@@ -9,8 +9,7 @@ use crate::{
     background::Work,
     cluster::View,
     core::Core,
-    env::CLOCK_ERROR_MS_MAX,
-    peers::clocks::ClusterTime,
+    env::{CLOCK_ERROR_MS_MAX, ClusterTime},
     planted::{self, Bug},
     record::{Record, parse_record_key},
     replica::{

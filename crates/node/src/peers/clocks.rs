@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::{
     cluster::Cluster,
-    env::CLOCK_ERROR_MS_MAX,
+    env::{CLOCK_ERROR_MS_MAX, ClusterTime},
     planted::{self, Bug},
 };
 
@@ -31,15 +31,6 @@ struct Samples {
     latest: Vec<u64>,
     /// Whether all members ran on this machine at the latest sample.
     is_only_machine: bool,
-}
-
-/// Bounds of the present time, in milliseconds since 1970. They hold if at most one clock is wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ClusterTime {
-    /// The lower median of the clocks: values that expire until then are hidden.
-    pub(crate) earliest_ms: u64,
-    /// The upper median: lifetimes count from then.
-    pub(crate) latest_ms: u64,
 }
 
 /// What the nodes with one clock have in common.

@@ -1,15 +1,10 @@
 //! Applies the changes of maps.
 
-use std::collections::BTreeSet;
-
-use bytes::Bytes;
 use dynkv_proto::{Actor, ChangeId, Conflict, Delivery, Element, Field, Replaced, Stamp, State};
 use dynkv_vclock::{CausalContext, Dot, Siblings};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use crate::{
-    peers::clocks::ClusterTime,
+    env::ClusterTime,
     planted::{self, Bug},
     record::{Record, RecordAt, partition_of},
     replica::{
@@ -25,9 +20,6 @@ use crate::{
 
 /// A map with this many changes to forget does not wait for the next pass of garbage collection.
 const CROWDED_MIN: usize = 128;
-
-/// Limit for the crowded maps noted. Their next change notes the others again.
-const NOTED_MAX: usize = 256;
 
 /// A change to apply.
 #[derive(Clone)]
@@ -76,27 +68,6 @@ pub(crate) struct Counted {
     /// The quantity of each field that the change has incremented.
     pub(crate) quantities: Vec<(String, Option<i64>)>,
     pub(crate) tallies: usize,
-}
-
-/// Keys of maps with many changes that a round could forget.
-#[derive(Default)]
-pub(crate) struct Crowded {
-    records: Mutex<BTreeSet<Bytes>>,
-    /// Notified of each new one.
-    pub(crate) wake: Notify,
-}
-
-impl Crowded {
-    fn note(&self, record: &Bytes) {
-        let mut records = self.records.lock();
-        if records.len() < NOTED_MAX && records.insert(record.clone()) {
-            self.wake.notify_one();
-        }
-    }
-
-    pub(crate) fn take(&self) -> BTreeSet<Bytes> {
-        std::mem::take(&mut self.records.lock())
-    }
 }
 
 /// A record that a change is being applied to.

@@ -2,7 +2,7 @@
 
 use dynkv_proto::{State, Version};
 
-use crate::peers::clocks::ClusterTime;
+use crate::env::ClusterTime;
 
 /// What a change says about the lifetime of its map. Times are milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@ mod actor;
 pub(crate) mod changes;
 mod clash;
 pub(crate) mod copied;
+mod crowded;
 mod damaged;
 pub(crate) mod garbage;
 pub(crate) mod hints;

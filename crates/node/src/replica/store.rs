@@ -15,7 +15,7 @@ use crate::{
     planted::{self, Bug},
     record::{Key, Place, Record},
     replica::{
-        actor::Actors, damaged::Damaged, hints::Hints, map::Crowded, marks::MarksBook,
+        actor::Actors, crowded::Crowded, damaged::Damaged, hints::Hints, marks::MarksBook,
         put_ids::PutIds, trees::Trees,
     },
     storage::{ReadFor, Space, Storage, StorageError, read_apart},

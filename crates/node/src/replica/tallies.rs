@@ -9,7 +9,7 @@ use dynkv_proto::{Actor, Element, PutId, State, TALLY_START, Version};
 use dynkv_vclock::{CausalContext, Dot, HybridTime, Siblings};
 
 use crate::{
-    peers::clocks::ClusterTime,
+    env::ClusterTime,
     planted::{self, Bug},
     replica::map_expiry::is_open,
 };

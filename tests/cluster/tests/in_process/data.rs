@@ -79,7 +79,8 @@ async fn bucket_ttl_is_a_default_for_later_puts() {
         admin.update("s", key, |_| "updated").await.unwrap();
     }
     assert_eq!([expiry("before").await, expiry("after").await, expiry("kept").await], first);
-    assert_refused(admin.change("s", "cart").insert("milk").await, FailureCode::Invalid);
+    admin.change("s", "cart").insert("milk").await.unwrap();
+    assert!(expiry("cart").await.is_some());
 }
 
 #[tokio::test]

@@ -61,9 +61,9 @@ fn count_through_failover(add_one: fn(&Client) -> ChangeMap) -> Vec<i64> {
         };
         let ((), unknown) = tokio::join!(biased; fail, work);
         if is_paused {
-            world.set_paused(node, false)
+            world.set_paused(node, false);
         } else {
-            world.start(node)
+            world.start(node);
         }
         sleep(Duration::from_secs(15)).await;
         let all = client.get(BUCKET, KEY).r(3).await.unwrap().map().unwrap().count().unwrap();
