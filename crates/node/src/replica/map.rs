@@ -24,7 +24,8 @@ use crate::{
 };
 
 /// A map with this many changes to forget does not wait for the next pass of garbage collection.
-const CROWDED_MIN: usize = 128;
+/// It is below the number of ids that make a map busy, because a busy map gets no further ones.
+const CROWDED_MIN: usize = 32;
 
 /// Limit for the crowded maps noted. Their next change notes the others again.
 const NOTED_MAX: usize = 256;
