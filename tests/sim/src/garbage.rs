@@ -59,7 +59,7 @@ fn left(world: &World, nodes: usize, soon_ms: u64) -> Option<String> {
             let mut actors = replica.state.context().actors().filter(may_go);
             siblings.values().any(|version| version.tombstone || version.is_expired(soon_ms))
                 // A family of tallies keeps its entries while one of its versions lives.
-                || actors.any(|it| siblings.iter().all(|(dot, _)| dot.actor.family() != it.family()))
+                || actors.any(|it| siblings.iter().all(|(at, _)| at.actor.family() != it.family()))
         };
         replicas.iter().any(has_garbage).then(|| {
             let held = replicas.iter().map(ToString::to_string).collect::<Vec<_>>();
