@@ -224,7 +224,8 @@ impl ChangeMap {
     }
 
     /// Reads the context and draws the id, as far as they are missing, and changes nothing yet.
-    /// Await a clone of the result, and keep it for [`retry_of`](ChangeMap::retry_of).
+    /// Await a clone of the result, and keep it for [`retry_of`](ChangeMap::retry_of). The result
+    /// has an [id of the caller](ChangeMap::id), also after [`without_id`](ChangeMap::without_id).
     ///
     /// # Errors
     /// [`Error`], never with an unknown outcome.

@@ -19,7 +19,8 @@ use crate::{
 };
 
 /// A map with this many changes to forget does not wait for the next pass of garbage collection.
-const CROWDED_MIN: usize = 128;
+/// It is below the number of ids that make a map busy, because a busy map gets no further ones.
+const CROWDED_MIN: usize = 32;
 
 /// A change to apply.
 #[derive(Clone)]
