@@ -171,6 +171,15 @@ class Data(unittest.TestCase):
         self.assertRaisesRegex(ValueError, "touch_s", bucket.get, "k", touch_s=0)
         self.assertRaises(ValueError, bucket.map, "m", ttl_s=1, window_s=1)
 
+    def test_edit_keeps_a_touch_that_came_after_its_read(self):
+        bucket = self.store.bucket("touched")
+        for key, meta in (("plain", None), ("with metadata", {"by": "alice"})):
+            bucket.put(key, {}, ttl_s=3600, meta=meta)
+            with bucket.edit(key) as session:
+                session["page"] = 1
+                bucket.touch(key, 9000)
+            self.assertAlmostEqual(bucket.read(key).ttl_s, 9000, delta=600)
+
     def test_counter_is_reset_watched_and_begins_anew(self):
         async def use():
             async with dynkv.aio.connect(self.dev.url, timeout_s=PATIENCE_S) as store:

@@ -228,9 +228,10 @@ impl Client {
         self.change(bucket, key).increment(dynkv_proto::COUNTER_FIELD, amount).without_id()
     }
 
-    /// Sets a [counter](Client::count) to 0. Additions that the reset has not read stay.
+    /// Sets a [counter](Client::count) to 0 by removing its field, which also ends its window.
+    /// Additions that the reset has not read stay.
     pub fn reset_count(&self, bucket: impl Into<String>, key: impl Into<Bytes>) -> ChangeMap {
-        self.change(bucket, key).assign(dynkv_proto::COUNTER_FIELD, "0")
+        self.change(bucket, key).remove(dynkv_proto::COUNTER_FIELD)
     }
 
     /// Lists the keys of a bucket, page by page. See [`List`].

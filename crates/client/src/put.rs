@@ -104,6 +104,13 @@ impl Write {
             lifetime.check().map_err(|error| Error::refused(FailureCode::Invalid, error))?;
             inner.ensure_enabled(Feature::Data, deadline).await.map_err(failed)?;
         }
+        // Without the feature there are no touches, and older nodes do not know this lifetime.
+        let lifetime = match lifetime {
+            Lifetime::KeptMs(ms) if !inner.view().features().is_enabled(Feature::Counters) => {
+                Lifetime::UntilMs(ms)
+            }
+            lifetime => lifetime,
+        };
         let partition = position.partition(inner.view().ring().partitions());
         let (preferred, retry) = match if_tag {
             // Other nodes would forward the write to this one.

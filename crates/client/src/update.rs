@@ -39,8 +39,8 @@ impl<V: Into<Bytes>> From<V> for Next {
 /// An update, created by [`Client::update`](crate::Client::update). Await it to run it.
 ///
 /// It writes [if the key is unchanged](Put::if_unchanged), and otherwise calls the function again.
-/// The new value keeps the content type, metadata and expiry of the latest one that was read. The
-/// result is `None` after [`Next::Keep`].
+/// The new value keeps the content type, metadata and expiry of the latest one that was read, or
+/// the later expiry of a touch. The result is `None` after [`Next::Keep`].
 ///
 /// ```no_run
 /// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
@@ -122,7 +122,7 @@ fn inherit(put: Put, read: &Fetched, lifetime: Option<Lifetime>) -> Put {
     let Some(latest) = read.siblings.iter().max_by_key(|sibling| sibling.time) else {
         return put.lifetime(lifetime.unwrap_or_default());
     };
-    let kept = latest.expires_ms.map_or(Lifetime::Unlimited, Lifetime::UntilMs);
+    let kept = latest.expires_ms.map_or(Lifetime::Unlimited, Lifetime::KeptMs);
     let put = put.content_type(&latest.content_type).lifetime(lifetime.unwrap_or(kept));
     latest.meta.iter().fold(put, |put, (name, value)| put.meta(name, value))
 }

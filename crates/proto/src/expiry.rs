@@ -40,6 +40,10 @@ pub enum Lifetime {
     /// Until this time of the cluster, in milliseconds since 1970. It may have passed.
     #[serde(rename = "u")]
     UntilMs(u64),
+    /// Like `UntilMs`, or until the later expiry of a value that the put replaces. An edit names
+    /// the expiry that it has read in this way, so that it does not undo a touch.
+    #[serde(rename = "k")]
+    KeptMs(u64),
 }
 
 /// A lifetime is zero or too long. Nothing was changed.
@@ -63,7 +67,9 @@ impl Lifetime {
         const { assert!(END_MS < HybridTime::WALL_MS_MAX) };
         match self {
             Lifetime::ForMs(ms) if !(1..=TTL_MS_MAX).contains(&ms) => Err(LifetimeError),
-            Lifetime::UntilMs(ms) if !(START_MS..END_MS).contains(&ms) => Err(LifetimeError),
+            Lifetime::UntilMs(ms) | Lifetime::KeptMs(ms) if !(START_MS..END_MS).contains(&ms) => {
+                Err(LifetimeError)
+            }
             _ => Ok(()),
         }
     }

@@ -467,7 +467,8 @@ class Bucket(Generic[T]):
         if read.tag and self._exists(read):
             meta = read.meta or {}
             if ttl is None and read.expires_ms is not None:
-                options["expires_ms"] = read.expires_ms
+                # With "keep", a touch since the read stays in effect.
+                options |= {"expires_ms": read.expires_ms, "ttl": "keep"}
             elif ttl is None:
                 # Otherwise it would get the ttl of the bucket.
                 options["ttl"] = "none"
@@ -476,11 +477,12 @@ class Bucket(Generic[T]):
         except RequestError as error:
             # Without the feature `data`, and at gateways of 0.1.1, a tag and "none" are invalid.
             # If anything else is invalid, the put is refused without these two as well.
-            expires = ttl is not None or "expires_ms" in options
-            if error.code != "invalid" or expires or not any(options.values()):
+            # Gateways before 0.1.3 know no "keep", and no touches.
+            if error.code != "invalid" or ttl is not None or not any(options.values()):
                 raise
             put_id = error.put_id if error.outcome == "unknown" else None
-            self._put(key, value, {}, meta, read.context, put_id)
+            older = options | {"ttl": None} if "expires_ms" in options else {}
+            self._put(key, value, older, meta, read.context, put_id)
 
     def _put(
         self,

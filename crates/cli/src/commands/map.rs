@@ -251,5 +251,5 @@ fn parse_id(text: &str) -> Result<ChangeId, String> {
 }
 
 pub(crate) fn parse_amount(text: &str) -> Result<i64, &'static str> {
-    text.parse().map_err(|_| "write a whole number of at most 18 digits, such as 2 or -1")
+    text.parse().map_err(|_| "write a whole number that fits into 64 bits, such as 2 or -1")
 }

@@ -3,7 +3,6 @@
 use axum::body::Body;
 use axum::http::Response;
 use axum::http::request::Parts;
-use bytes::Bytes;
 use dynkv_client::proto::COUNTER_FIELD;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -21,7 +20,7 @@ pub(crate) fn edits(reset: bool, add: Option<i64>) -> Result<Vec<Edit>, Problem>
     if !reset && add.is_none() {
         return Err(Problem::invalid("the change of the counter is empty: give add or reset"));
     }
-    let reset = reset.then(|| Edit::Assign(COUNTER_FIELD.into(), Bytes::from_static(b"0")));
+    let reset = reset.then(|| Edit::Remove(COUNTER_FIELD.into()));
     let add = add.map(|amount| Edit::Increment(COUNTER_FIELD.into(), amount));
     Ok(reset.into_iter().chain(add).collect())
 }

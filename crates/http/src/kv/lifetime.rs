@@ -13,7 +13,11 @@ pub(crate) fn parse(
     ttl_ms: Option<&str>,
     expires_ms: Option<&str>,
 ) -> Result<Lifetime, Problem> {
-    parse_lifetime(ttl, ttl_ms, expires_ms).map_err(|error| Problem::invalid(error.to_string()))
+    let keeps = ttl == Some("keep") && expires_ms.is_some();
+    match parse_lifetime(ttl.filter(|_| !keeps), ttl_ms, expires_ms) {
+        Ok(Lifetime::UntilMs(ms)) if keeps => Ok(Lifetime::KeptMs(ms)),
+        parsed => parsed.map_err(|error| Problem::invalid(error.to_string())),
+    }
 }
 
 pub(crate) fn checked(lifetime: Lifetime) -> Result<Lifetime, Problem> {

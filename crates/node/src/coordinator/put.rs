@@ -99,6 +99,7 @@ pub(super) async fn put(
         now_ms: if now_ms == 0 { core.passed_ms() } else { now_ms },
         delete_rule,
         has_read: if_tag.is_some(),
+        keeps_touches: matches!(lifetime, Lifetime::KeptMs(_)),
         may_be_touched: context.view.features.is_enabled(Feature::Counters),
     };
     let write = Write {

@@ -94,7 +94,9 @@ pub(super) fn expiry(
     let ttl_ms = match lifetime {
         Lifetime::OfBucket => view.buckets.ttl_ms(bucket),
         Lifetime::ForMs(ttl_ms) => Some(ttl_ms),
-        Lifetime::UntilMs(expires_ms) => return Ok(Some(expires_ms)),
+        Lifetime::UntilMs(expires_ms) | Lifetime::KeptMs(expires_ms) => {
+            return Ok(Some(expires_ms));
+        }
         _ => None,
     };
     ttl_ms.map(|ttl_ms| Ok(cluster_time(core, view)?.latest_ms.saturating_add(ttl_ms))).transpose()

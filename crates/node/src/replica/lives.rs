@@ -124,6 +124,7 @@ mod tests {
             delete_rule: DeleteRule { has_lives: true, wins: true, is_blind: false },
             has_read: true,
             may_be_touched: false,
+            keeps_touches: false,
         };
         let mut context = read.context().clone();
         let lives = after_write(state, &context, &request, || floor_ms);

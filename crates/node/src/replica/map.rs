@@ -146,8 +146,9 @@ impl Replica {
             edit.replaced.as_ref().filter(|_| !planted::is(Bug::ChangeCoversOtherFields));
         // Another replica may have an older element of a replaced field, or a later expiry.
         let lacks_read = || replaced.is_some() && !state.context().includes(&edit.covered);
-        let has_expired = || state.siblings().values().any(|it| it.is_expired(now.earliest_ms));
-        if !request.has_read && (lacks_read() || has_expired()) {
+        // A node without the record may have missed a map that expires.
+        let may_expire = || state.has_expiry() || edit.counts && state.context().is_empty();
+        if !request.has_read && (lacks_read() || may_expire()) {
             return Err(WriteError::Unread { is_needed: false });
         }
         if !is_known && state.visible_at(now.earliest_ms).any(|(_, it)| !it.is_element()) {

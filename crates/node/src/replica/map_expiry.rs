@@ -27,7 +27,12 @@ impl MapExpiry {
         match self {
             MapExpiry::Kept => latest_ms,
             MapExpiry::Never => None,
-            MapExpiry::Window(until_ms) => latest_ms.or(Some(until_ms)),
+            MapExpiry::Window(until_ms) => {
+                let end_ms = latest_ms.unwrap_or(until_ms);
+                // No expiry is raised, but elements without one end with the window.
+                state.touch(u64::MAX, end_ms, true);
+                Some(end_ms)
+            }
             MapExpiry::Sliding(until_ms) => {
                 state.touch(now.earliest_ms, until_ms, true);
                 Some(until_ms)

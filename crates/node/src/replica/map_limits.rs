@@ -48,7 +48,9 @@ pub(crate) enum MapError {
     Changes,
     #[error("the map remembers many changes already: send this one without an id")]
     Busy,
-    #[error("the quantity of the field {0:?} would not fit into 64 bits: assign or remove it")]
+    #[error(
+        "the quantity of the field {0:?} would not fit into 64 bits: assign or remove the field, or reset the counter"
+    )]
     Overflow(String),
     #[error(
         "it has not heard the clock of another machine yet, so it cannot tell when this map expires: try again, or see `dyn status`"

@@ -69,6 +69,8 @@ pub(crate) struct VersionToWrite {
     pub(crate) has_read: bool,
     /// Whether another replica may have prolonged the versions that have expired here.
     pub(crate) may_be_touched: bool,
+    /// Whether it lives at least as long as the versions that it replaces.
+    pub(crate) keeps_touches: bool,
 }
 
 /// What a client writes.
@@ -376,9 +378,14 @@ impl Replica {
         let expired = || state.siblings().iter().filter(|(_, it)| it.is_expired(now_ms));
         if request.may_be_touched
             && !request.has_read
-            && expired().any(|(dot, _)| !token.context.contains(dot))
+            && (request.keeps_touches || expired().any(|(dot, _)| !token.context.contains(dot)))
         {
             return Err(WriteError::Unread { is_needed: false });
+        }
+        let mut expires_ms = request.expires_ms;
+        if request.keeps_touches {
+            let replaced = state.siblings().iter().filter(|(dot, _)| token.context.contains(dot));
+            expires_ms = replaced.map(|(_, it)| it.expires_ms()).fold(expires_ms, Option::max);
         }
         let is_live_element =
             |version: &Version| version.is_element() && !version.is_expired(now_ms);
@@ -412,7 +419,7 @@ impl Replica {
             value: request.value,
             hash: request.hash,
         };
-        version.set_expires_ms(request.expires_ms);
+        version.set_expires_ms(expires_ms);
         if !version.tombstone {
             version.set_life(lives.begun);
         }

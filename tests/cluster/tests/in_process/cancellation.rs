@@ -82,7 +82,7 @@ impl Busy {
         let host = self.gateway.to_string();
         let bytes = request_bytes(&host, "POST", target, &[], body.as_bytes());
         stream.write_all(&bytes).await.unwrap();
-        std::future::pending().await;
+        std::future::pending::<()>().await;
     }
 
     async fn grpc(&self) -> Http2 {

@@ -269,3 +269,35 @@ async fn upgraded_cluster_refuses_until_data_is_enabled() {
     eventually("the feature is enabled", async || admin.enable(Feature::Data).await.ok()).await;
     admin.put("b", "k", "v").ttl(HOUR).if_absent().await.unwrap();
 }
+
+#[tokio::test]
+async fn edit_keeps_a_touch_that_came_after_its_read() {
+    let cluster = Cluster::start(3).await;
+    let (client, hour) = (cluster.client(Role::Writer).await, Duration::from_secs(3600));
+    for (key, is_conditional) in [("with a tag", true), ("with a context", false)] {
+        client.put("b", key, "v").ttl(hour).await.unwrap();
+        let read = client.get("b", key).await.unwrap();
+        let touched = client.touch("b", key, 2 * hour).await.unwrap().siblings[0].expires_ms;
+        let kept = Lifetime::KeptMs(read.siblings[0].expires_ms.unwrap());
+        let edit = client.put("b", key, "w").context(&read.context).lifetime(kept);
+        if is_conditional { edit.if_unchanged(&read) } else { edit }.await.unwrap();
+        assert_eq!(client.get("b", key).await.unwrap().siblings[0].expires_ms, touched);
+    }
+}
+
+#[tokio::test]
+async fn window_ends_older_counts_and_a_reset_ends_the_window() {
+    let cluster = Cluster::start(3).await;
+    let (client, hour) = (cluster.client(Role::Writer).await, Duration::from_secs(3600));
+    let ttls = async || {
+        let read = client.get("b", "k").await.unwrap();
+        read.siblings.iter().map(|it| it.ttl.map(|ttl| ttl > hour * 2)).collect::<Vec<_>>()
+    };
+    client.count("b", "k", 150).await.unwrap();
+    assert_eq!(client.count("b", "k", 1).window(3 * hour).await.unwrap().count(), Some(151));
+    assert!(ttls().await.iter().all(|is_long| *is_long == Some(true)));
+    client.reset_count("b", "k").await.unwrap();
+    assert_eq!(ttls().await, []);
+    assert_eq!(client.count("b", "k", 1).window(hour).await.unwrap().count(), Some(1));
+    assert_eq!(ttls().await, [Some(false)]);
+}

@@ -89,3 +89,28 @@ pub fn clocks_return_from_the_future(seed: u64) -> Result<(), Violation> {
         expect("a floor in the future is reported", is_named.to_string(), "true")
     })
 }
+
+/// One node misses a new map with a lifetime, and the touch of another. Then it gets changes of
+/// both that name no lifetime.
+///
+/// # Errors
+/// A new element does not expire with the others.
+pub fn change_keeps_a_lifetime_that_its_node_has_missed(seed: u64) -> Result<(), Violation> {
+    const HOUR: Duration = Duration::from_secs(3600);
+    simulate(async {
+        let stage = Stage::new(seed, []).await;
+        let (one, other) = (&stage.clients[0], &stage.clients[1]);
+        one.change("b", "touched").insert("old").ttl(HOUR).w(3).await.expect("no faults");
+        stage.separate(0, 1).await;
+        one.touch("b", "touched", 3 * HOUR).await.expect("two replicas");
+        one.change("b", "new").insert("old").ttl(3 * HOUR).await.expect("two replicas");
+        for key in ["touched", "new"] {
+            other.change("b", key).increment("more", 1).await.expect("two replicas");
+            let read = other.get("b", key).await.expect("two replicas");
+            let hours = read.siblings.iter().map(|it| it.ttl.map(|ttl| ttl > 2 * HOUR));
+            let hours = format!("{:?}", hours.collect::<Vec<_>>());
+            expect("new elements expire with the others", hours, "[Some(true), Some(true)]")?;
+        }
+        Ok(())
+    })
+}

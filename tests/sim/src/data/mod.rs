@@ -21,7 +21,10 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::check::check;
 pub use self::{
     draw::{draw, random_steps},
-    fields::{change_touches_only_its_fields, clocks_return_from_the_future},
+    fields::{
+        change_keeps_a_lifetime_that_its_node_has_missed, change_touches_only_its_fields,
+        clocks_return_from_the_future,
+    },
     journal::Journal,
     logout::{delete_wins_for_ever, logout_outlasts_its_edits},
     tallies::{

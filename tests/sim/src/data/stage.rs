@@ -48,6 +48,19 @@ impl Stage {
         sleep(SETTLE).await;
     }
 
+    /// Cuts the link between two nodes, and lets their clients reach only the node beside them.
+    pub(super) async fn separate(&self, one: usize, other: usize) {
+        let mut links = vec![(self.sides[one][0], self.sides[other][0])];
+        for (client, node) in [one, other].into_iter().flat_map(|at| [0, 1, 2].map(|to| (at, to))) {
+            links.extend((client != node).then_some((self.sides[client][1], self.sides[node][0])));
+        }
+        for (from, to) in links {
+            self.world.network.cut(from, to);
+            self.world.network.cut(to, from);
+        }
+        sleep(SETTLE).await;
+    }
+
     /// Mends all links.
     pub(super) async fn heal(&self) {
         self.world.network.clear();

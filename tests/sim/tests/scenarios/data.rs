@@ -132,3 +132,8 @@ fn cart_forgets_its_old_changes() {
 fn logout_outlasts_its_edits() {
     data::logout_outlasts_its_edits(1).unwrap();
 }
+
+#[test]
+fn change_keeps_a_lifetime_that_its_node_has_missed() {
+    data::change_keeps_a_lifetime_that_its_node_has_missed(1).unwrap();
+}

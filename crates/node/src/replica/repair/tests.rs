@@ -137,6 +137,7 @@ fn write_version(
         delete_rule: Default::default(),
         has_read: false,
         may_be_touched: false,
+        keeps_touches: false,
     };
     let mut pending = replica
         .write_version(
