@@ -69,7 +69,7 @@ class Writes(unittest.TestCase):
         expiring = TAGGED | {"siblings": [{"value": "[1]", "expires_ms": 10**12}]}
         for ttl_s, *answers in (
             (1, (200, TAGGED), invalid),
-            (None, (200, expiring), invalid),
+            (None, (200, expiring), invalid, invalid),
             (None, (200, ONE), invalid),
             (None, (200, TAGGED), invalid, invalid),
             (None, (200, TAGGED), refusal(400, "the feature 'data'", code="context")),
@@ -78,6 +78,9 @@ class Writes(unittest.TestCase):
             with self.assertRaises(dynkv.RequestError):
                 self.bucket(gateway.url).update("k", list, ttl_s=ttl_s)
             self.assertEqual(len(gateway.requests), len(answers))
+            if answers[0][1] is expiring:
+                self.assertIn(f"expires_ms={10**12}", gateway.requests[-1][1])
+                self.assertNotIn("keep", gateway.requests[-1][1])
 
     def test_update_keeps_its_id_at_an_older_gateway(self):
         new = self.gateway((200, TAGGED), None)

@@ -182,6 +182,7 @@ impl Dev {
             "counter get | c/k",
             "touch | c/k --ttl 2h",
             "counter reset | c/k",
+            "counter add | c/k 1",
             "counter delete | c/k",
         ] {
             self.shell.json(line);
