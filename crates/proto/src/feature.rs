@@ -38,6 +38,8 @@ pub enum Feature {
     DeleteWins,
     /// Counters, touches, lifetimes of maps, and changes of maps without an id.
     Counters,
+    /// Conditional writes change their leader at once, and each replica frees expired values.
+    Resilience,
 }
 
 impl Feature {
@@ -53,6 +55,7 @@ impl Feature {
             Feature::Revocation,
             Feature::DeleteWins,
             Feature::Counters,
+            Feature::Resilience,
         ]
         .into_iter()
     }
@@ -65,6 +68,7 @@ impl Feature {
             Feature::Revocation => 3,
             Feature::DeleteWins => 4,
             Feature::Counters => 5,
+            Feature::Resilience => 6,
         }
     }
 
@@ -76,6 +80,7 @@ impl Feature {
             Feature::Revocation => "revocation",
             Feature::DeleteWins => "delete_wins",
             Feature::Counters => "counters",
+            Feature::Resilience => "resilience",
         }
     }
 
@@ -87,6 +92,7 @@ impl Feature {
             Feature::Revocation => "certificates and tokens may be revoked",
             Feature::DeleteWins => "buckets may let a delete win over concurrent writes",
             Feature::Counters => "counters, touch, lifetimes of maps, and maps that never fill up",
+            Feature::Resilience => "conditions and the freeing of space go on with a member down",
         }
     }
 
@@ -96,7 +102,7 @@ impl Feature {
             Feature::Moving => "0.1.0",
             Feature::Data => "0.1.2",
             Feature::Revocation => "0.1.2",
-            Feature::DeleteWins | Feature::Counters => "0.1.3",
+            Feature::DeleteWins | Feature::Counters | Feature::Resilience => "0.1.3",
         }
     }
 

@@ -49,6 +49,9 @@ struct State {
     /// A cell, because reads change it.
     errors: Cell<Option<DiskErrors>>,
     full: bool,
+    sickness: Option<Sickness>,
+    /// When the write began that a hanging disk does not complete.
+    hangs_since: Option<Instant>,
     speed: Speed,
     /// The time for which each read waits; zero for the usual waits.
     reads_wait: Duration,
@@ -93,6 +96,18 @@ pub struct DiskErrors {
     pub times: u32,
 }
 
+/// A lasting fault of a disk, which the node notices as it would on a real one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sickness {
+    /// Values are refused, also those of repairs. Deletes and bookkeeping find space.
+    NearlyFull,
+    /// No write completes. Reads do, as from the page cache.
+    Hanging,
+}
+
+/// After this time a real store refuses all writes.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
+
 /// Durations of disk operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Speed {
@@ -135,6 +150,8 @@ impl Disk {
             mount: 0,
             errors: Cell::new(None),
             full: false,
+            sickness: None,
+            hangs_since: None,
             speed: Speed::USUAL,
             reads_wait: Duration::ZERO,
         })))
@@ -257,6 +274,12 @@ impl Disk {
         self.state().full = full;
     }
 
+    /// Begins or ends a lasting fault.
+    pub fn set_sickness(&self, sickness: Option<Sickness>) {
+        let mut state = self.state();
+        (state.sickness, state.hangs_since) = (sickness, None);
+    }
+
     /// The entries in `space` whose keys begin with `prefix`.
     pub fn content(&self, space: Space, prefix: &[u8]) -> Vec<(Bytes, Bytes)> {
         let state = self.state();
@@ -322,6 +345,11 @@ impl State {
         errors.after == 0 && errors.times > 0
     }
 
+    fn stalled(&self) -> Option<DiskProblem> {
+        let taken = self.hangs_since?.elapsed();
+        (taken >= STALLED_AFTER).then_some(DiskProblem::Stalled { seconds: taken.as_secs() })
+    }
+
     fn try_read(&self) -> Result<(), StorageError> {
         if self.fails(Operation::Read) { Err(failed("a simulated read error")) } else { Ok(()) }
     }
@@ -331,6 +359,8 @@ impl State {
 /// they ask another node. With much shorter waits, some planted bugs are hardly ever caught.
 const READS_WAIT: Duration = Duration::from_millis(50);
 const READS_WAIT_PERIOD: Duration = Duration::from_millis(900);
+
+const NEARLY_FULL: DiskProblem = DiskProblem::NearlyFull { free_bytes: 0, reserve_bytes: 1 };
 
 /// Number of entries that a scan reads at a time.
 const SCANNED: usize = 64;
@@ -363,6 +393,18 @@ impl SimStorage {
         let passed = self.mounted_at.elapsed().as_micros() % READS_WAIT_PERIOD.as_micros();
         let left = READS_WAIT_PERIOD - Duration::from_micros(passed as u64);
         (left <= READS_WAIT).then_some(left)
+    }
+
+    /// Returns when the disk no longer hangs, or this mount has lost access.
+    async fn unblocked(&self) {
+        let hangs = |mut state: MutexGuard<'_, State>| {
+            let hangs = state.sickness == Some(Sickness::Hanging);
+            state.hangs_since = hangs.then(|| state.hangs_since.unwrap_or_else(Instant::now));
+            hangs
+        };
+        while self.state().is_ok_and(hangs) {
+            sleep(Duration::from_millis(100)).await;
+        }
     }
 
     fn take_queue(&self) -> VecDeque<(Durability, Apply)> {
@@ -438,6 +480,7 @@ async fn write_batches(storage: std::sync::Weak<SimStorage>, gate: Gate) {
             continue;
         }
         tokio::time::sleep(speed.commit).await;
+        strong.unblocked().await;
         gate.passed().await;
         let Ok(Committing { in_memory, on_disk, result }) = strong.commit(batch) else { return };
         in_memory.into_iter().for_each(|done| done(result.clone()));
@@ -501,19 +544,26 @@ impl Storage for SimStorage {
     }
 
     fn submit(&self, durability: Durability, apply: Apply) -> Result<(), StorageError> {
-        drop(self.state()?);
+        if let Some(problem) = self.state()?.stalled() {
+            return Err(problem.into());
+        }
         self.queue.lock().push_back((durability, apply));
         self.queued.notify_one();
         Ok(())
+    }
+
+    fn problem(&self) -> Option<DiskProblem> {
+        let state = self.state().ok()?;
+        let is_nearly_full = state.sickness == Some(Sickness::NearlyFull);
+        state.stalled().or(is_nearly_full.then_some(NEARLY_FULL))
     }
 
     fn check_space(&self, _: Purpose) -> Result<(), DiskProblem> {
         // Real nodes refuse new values before the disk is full, unless other programs fill it too
         // quickly. Both cases are simulated, on alternate mounts.
         match self.state() {
-            Ok(state) if state.full && self.mount.is_multiple_of(2) => {
-                Err(DiskProblem::NearlyFull { free_bytes: 0, reserve_bytes: 1 })
-            }
+            Ok(state) if state.full && self.mount.is_multiple_of(2) => Err(NEARLY_FULL),
+            Ok(state) if state.sickness == Some(Sickness::NearlyFull) => Err(NEARLY_FULL),
             _ => Ok(()),
         }
     }

@@ -74,8 +74,8 @@ pub(crate) fn check_enabling(core: &Core, view: &View, change: &Change) -> Resul
             "the feature {feature} is enabled already: there is nothing to do"
         )));
     }
-    // Both rely on the time of the cluster, and on the floors of garbage collection.
-    if matches!(feature, Feature::DeleteWins | Feature::Counters)
+    // These rely on the time of the cluster, and on the floors of garbage collection.
+    if matches!(feature, Feature::DeleteWins | Feature::Counters | Feature::Resilience)
         && !view.features.is_enabled(Feature::Data)
     {
         return Err(invalid(FeatureDisabled { feature: Feature::Data }.to_string()));
