@@ -27,7 +27,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     ReconfigAcceptReply ReconfigExchange ReconfigExchangeReply ReconfigJoin ReconfigJoinReply
     ReconfigPrepare ReconfigPrepareReply ReconfigReady ReconfigReadyReply Repair RepairReply
     RepairStatus RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList ReplicaListReply
-    Redundancy RedundancyReply
+    Redundancy RedundancyReply DiskUse DiskUseReply
     ReplicaPut ReplicaPutReply SetBackgroundShare SetBackgroundShareReply Snapshots SnapshotsReply
     States StatesReply Status StatusReply StopRepair StopRepairReply StopVerify StopVerifyReply
     Transfers TransfersReply TreeCompare TreeCompareReply TreeRoots TreeRootsReply Trees TreesReply

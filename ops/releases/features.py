@@ -76,6 +76,8 @@ FEATURES: dict[str, tuple[list[str], Callable[[Cluster, Path], None] | None]] = 
         ],
         check_counters,
     ),
+    # It refuses no command.
+    "resilience": ([], None),
 }
 
 

@@ -65,6 +65,13 @@ def write_counters(cluster: Cluster, name: str) -> list[str]:
     return [login, ended, counter, cart, touched]
 
 
+def is_hollow(cluster: Cluster, key: str) -> bool:
+    """Whether all running nodes have freed the value of a key, in records and in hints."""
+    located = json.loads(cluster.run(f"ring locate {key} --versions --json", codes=(0, 5)))
+    states = [state for node in located["nodes"] for state in node.get("states", [])]
+    return {version["bytes"] for state in states for version in state["versions"]} == {0}
+
+
 def revoke(cluster: Cluster) -> None:
     """Writes the cluster file of a client, and revokes it."""
     client = "cert client gone --role reader --ca ca --days 36000 --out revoked.toml"
@@ -143,6 +150,7 @@ def fill(cluster: Cluster) -> None:
         keys += write_data(cluster, "hinted")
     if has_counters:
         keys += write_counters(cluster, "hinted")
+        wait("hollow versions", lambda: is_hollow(cluster, "plain/expired-hinted"))
     save("keys.json", json.dumps([cluster.get(key) for key in keys]))
     save("hints.json", cluster.run("hints list --json", codes=(0, 5)))
     cluster.stop("n1")

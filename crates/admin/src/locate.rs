@@ -126,7 +126,7 @@ reports! {
         time_ms: u64 = version.time_ms,
         /// Whether it is a delete.
         tombstone: bool = version.tombstone,
-        /// The length of the value.
+        /// The length of the value; 0 once it has expired and the node has freed its bytes.
         bytes: u64 = version.len,
         /// The node that has written it. It is known only until its process ends.
         writer: Option<NodeId> =

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use dynkv_client::proto::{
-    FailureCode, HealthReply, HintsReply, RedundancyReply, TransfersReply, Warning, WarningKind,
+    DiskUseReply, FailureCode, HealthReply, HintsReply, RedundancyReply, TransfersReply, Warning,
+    WarningKind,
 };
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error, metric_samples};
@@ -26,6 +27,8 @@ pub struct Survey {
     pub transfers: Vec<NodeAnswer<TransfersReply>>,
     /// Lost disks, and stores that were set aside.
     pub redundancy: Vec<NodeAnswer<RedundancyReply>>,
+    /// The data that each node keeps for absent members.
+    pub disk_use: Vec<NodeAnswer<DiskUseReply>>,
 }
 
 impl Survey {
@@ -34,7 +37,7 @@ impl Survey {
         let (round, limit) = (Round::new(client), answer_time(client));
         let members = members(&client.view());
         let ids: Vec<NodeId> = members.iter().map(|info| info.id).collect();
-        let (status, health, hints, transfers, redundancy) = tokio::join!(
+        let (status, health, hints, transfers, redundancy, disk_use) = tokio::join!(
             round.status(members, limit),
             round.ask(&ids, |node| health(client.clone(), node)),
             round.ask(&ids, |node| client.hints(node).timeout(limit)),
@@ -43,8 +46,12 @@ impl Survey {
                 let client = client.clone();
                 Box::pin(async move { client.redundancy(node, limit).await })
             }),
+            round.ask(&ids, |node| -> Question<_> {
+                let client = client.clone();
+                Box::pin(async move { client.disk_use(node, limit).await })
+            }),
         );
-        Survey { view: client.view(), status, health, hints, transfers, redundancy }
+        Survey { view: client.view(), status, health, hints, transfers, redundancy, disk_use }
     }
 }
 

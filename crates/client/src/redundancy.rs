@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynkv_proto::{Holder, RecoveryChange, Redundancy, RedundancyReply};
+use dynkv_proto::{DiskUse, DiskUseReply, Holder, RecoveryChange, Redundancy, RedundancyReply};
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 
@@ -32,6 +32,15 @@ impl Client {
             &request,
         )
         .await
+    }
+
+    /// Asks a node how much it keeps because members are absent, and how fast its data grows.
+    ///
+    /// # Errors
+    /// [`Error`] if the node does not answer within `timeout`, or is older than 0.1.3.
+    pub async fn disk_use(&self, node: NodeId, timeout: Duration) -> Result<DiskUseReply, Error> {
+        let (to, until) = (Recipient::Node(node), deadline(&self.inner, Some(timeout)));
+        ask_node(&self.inner, &to, until, RetryPolicy::Read, &DiskUse::default()).await
     }
 
     /// Why an orchestrator must still wait for a node: it does not serve, or its disk is new and

@@ -91,6 +91,7 @@ impl Core {
             (Feature::Data, FORMAT_OF_DATA),
             (Feature::DeleteWins, FORMAT),
             (Feature::Counters, FORMAT),
+            (Feature::Resilience, FORMAT),
         ];
         for (feature, format) in formats {
             if view.features.is_enabled(feature) {
@@ -118,6 +119,14 @@ impl Core {
     /// A time that has certainly passed; 0 if this node does not know the time yet.
     pub(crate) fn passed_ms(&self) -> u64 {
         self.now().map_or(0, |now| now.earliest_ms)
+    }
+
+    /// A time that has passed on most machines of the cluster. `None` until this node has heard so
+    /// many.
+    pub(crate) fn passed_for_majority_ms(&self) -> Option<u64> {
+        let own_ms = self.env.wall_ms();
+        let is_alone = self.cluster.view().membership.members().nth(1).is_none();
+        if is_alone { Some(own_ms) } else { self.peers.clocks.passed_for_majority_ms(own_ms) }
     }
 
     /// By how many milliseconds this node's clock is ahead of those of most other members

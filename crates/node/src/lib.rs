@@ -16,7 +16,7 @@
 //!   replicas by the Merkle trees of `trees` and repairs what differs; `heal` repairs damaged
 //!   records.
 //! - `watch` tells clients which keys of a bucket have changed.
-//! - `gc` removes tombstones and old context entries.
+//! - `gc` removes tombstones and old context entries; `space` frees the bytes of expired values.
 //! - `snapshots` copies the store while the node serves; `migration` and `conversion` update an old
 //!   one, and `salvage` rebuilds a damaged one.
 //! - `reconfig` moves partitions to the nodes that should hold them, `transfers` reports on it.
@@ -30,7 +30,7 @@
 //! compat
 //! node
 //! server conversion migration salvage
-//! coordinator hints trees heal admission reconfig redundancy snapshots watch
+//! coordinator hints trees heal admission reconfig redundancy snapshots space watch
 //! anti_entropy gc membership
 //! transfers gossip
 //! placement remote
@@ -81,6 +81,7 @@ mod replica;
 mod salvage;
 mod server;
 mod snapshots;
+mod space;
 pub mod storage;
 mod tasks;
 mod transfers;

@@ -188,6 +188,16 @@ bugs! {
     OneExpiryForKey,
     /// Of two copies of a version, a replica keeps the expiry that arrives last.
     LastExpiryWins,
+    /// A node frees the bytes of expired values only while all members are up.
+    ExpiredBytesWaitForAll,
+    /// A node frees the values that have expired by its own clock.
+    FreedByOwnClock,
+    /// A node frees the values that have expired by the clocks that it has heard, however few.
+    FreedByHeardClocks,
+    /// A hollow version takes the later expiry of a touched copy, but not its bytes.
+    HollowBeatsTouch,
+    /// A touch prolongs a hollow version.
+    HollowIsTouched,
     /// A write drops expired versions without reading other replicas.
     ChangeWithoutRead,
     /// A write with strict quorums drops expired versions although its read has failed.

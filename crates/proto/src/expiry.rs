@@ -81,8 +81,14 @@ impl Version {
         self.meta.get(EXPIRES)?.parse().ok()
     }
 
-    /// Whether the value has expired at `now_ms`.
+    /// Whether the value has expired at `now_ms`. A [hollow](Version::is_hollow) one always has.
     pub fn is_expired(&self, now_ms: u64) -> bool {
+        self.expires_by(now_ms) || self.is_hollow()
+    }
+
+    /// Whether the expiry is not after `now_ms`. Unlike [`is_expired`](Version::is_expired), this
+    /// is the same on all replicas with the same digest.
+    pub fn expires_by(&self, now_ms: u64) -> bool {
         self.expires_ms().is_some_and(|expires_ms| expires_ms <= now_ms)
     }
 

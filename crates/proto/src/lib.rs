@@ -49,6 +49,7 @@ mod copy;
 mod counters;
 mod data;
 mod delete_wins;
+mod disk_use;
 mod error;
 mod expiry;
 mod failure;
@@ -58,6 +59,7 @@ mod frame;
 mod gc;
 mod health;
 mod hints;
+mod hollow;
 mod ids;
 mod inspect;
 mod list_all;
@@ -94,6 +96,7 @@ pub use data::{
     GcDropBefore, PutWith, tag_of,
 };
 pub use delete_wins::{BUCKET_DELETE_WINS_KIND, BucketDeleteWins, Lives};
+pub use disk_use::{DiskUse, DiskUseReply};
 pub use error::DecodeError;
 pub use expiry::{
     BUCKET_TTL_KIND, BucketTtl, Lifetime, LifetimeError, RESERVED_META_PREFIX, TTL_MS_MAX,

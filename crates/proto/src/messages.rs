@@ -54,6 +54,7 @@ pub mod kinds {
     pub const TOUCH: u16 = 35;
     pub const WATCH_START: u16 = 40;
     pub const WATCH_POLL: u16 = 41;
+    pub const DISK_USE: u16 = 50;
     pub const PROGRESS: u16 = 98;
     pub const HEALTH: u16 = 99;
     pub const REPLICA_GET: u16 = 100;
@@ -85,6 +86,7 @@ pub mod kinds {
     pub const GET_REPLY: u16 = REPLY | GET;
     pub const PUT_REPLY: u16 = REPLY | PUT;
     pub const LIST_REPLY: u16 = REPLY | LIST;
+    pub const DISK_USE_REPLY: u16 = REPLY | DISK_USE;
     pub const PROGRESS_REPLY: u16 = REPLY | PROGRESS;
     pub const HEALTH_REPLY: u16 = REPLY | HEALTH;
     pub const VIEW_REPLY: u16 = REPLY | VIEW;

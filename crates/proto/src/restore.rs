@@ -44,7 +44,7 @@ impl Restore {
     /// [`DecodeError`] if `body` is no state, or a value does not match its hash.
     pub fn state(&self, covered: CausalContext<Actor>, body: Bytes) -> Result<State, DecodeError> {
         let sent = State::decode(body)?;
-        if !sent.is_intact() {
+        if !sent.is_intact() || sent.siblings().values().any(Version::is_hollow) {
             return Err(DecodeError::Body { reason: "a value does not match its hash".into() });
         }
         Ok(numbered(self.change.id, covered, sent.siblings().values().cloned()))

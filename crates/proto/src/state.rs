@@ -11,6 +11,9 @@
 //!
 //! Equal states have equal bytes. So the digest of the header shows whether two replicas have the
 //! same state. The header contains the hash of each value, so the digest covers the values, too.
+//!
+//! If a version is [hollow](Version::is_hollow), the top bit of `H` is set, and one bit for each
+//! version stands between the header and the values. The values of hollow versions are left out.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +25,7 @@ use crate::{
     Actor, Conflict, DecodeError, Digest, Lives, PutId,
     array::{Counted, array},
     frame::{HEADER_BYTES_MAX, from_cbor, to_cbor},
+    hollow::{self, HOLLOW},
     tally,
 };
 
@@ -38,16 +42,16 @@ pub struct Version {
     pub content_type: String,
     /// The metadata that the writer gave.
     pub meta: BTreeMap<String, String>,
-    /// The value; empty for a tombstone.
+    /// The value; empty for a tombstone, and for a [hollow](Version::is_hollow) version.
     pub value: Bytes,
     /// The xxh3-64 hash of the value, computed by the writing client.
     pub hash: u64,
 }
 
 impl Version {
-    /// Whether the value matches its hash.
+    /// Whether the value matches its hash. A hollow version has nothing that could be damaged.
     pub fn is_intact(&self) -> bool {
-        value_hash(&self.value) == self.hash
+        value_hash(&self.value) == self.hash || self.is_hollow()
     }
 }
 
@@ -83,6 +87,9 @@ array! {
 /// The bit for tombstones in [`VersionHeader::flags`].
 const TOMBSTONE: u8 = 1;
 
+/// The bit in the length of a header which says that the state has hollow versions.
+const HAS_HOLLOW: u32 = 1 << 31;
+
 /// The result of a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Merge {
@@ -95,6 +102,8 @@ pub struct Merge {
 impl VersionHeader {
     /// Creates the header of `version`, whose dot is `dot`.
     pub fn new(dot: &Dot<Actor>, version: &Version) -> VersionHeader {
+        let mut meta = version.meta.clone();
+        meta.remove(HOLLOW);
         VersionHeader {
             actor: dot.actor,
             counter: dot.counter,
@@ -102,8 +111,8 @@ impl VersionHeader {
             put_id: version.put_id,
             flags: if version.tombstone { TOMBSTONE } else { 0 },
             content_type: version.content_type.clone(),
-            meta: version.meta.clone(),
-            len: version.value.len() as u64,
+            meta,
+            len: version.written_len(),
             hash: version.hash,
         }
     }
@@ -289,6 +298,8 @@ impl State {
         let mut changed = false;
         self.siblings = std::mem::take(&mut self.siblings).map(|_, mut version| {
             let is_due = match version.expires_ms() {
+                // A node whose time is behind must not prolong a value without its bytes.
+                Some(_) if version.is_hollow() => false,
                 Some(expires_ms) => now_ms < expires_ms && expires_ms < until_ms,
                 None => elements_too && version.is_element(),
             };
@@ -301,10 +312,10 @@ impl State {
         changed
     }
 
-    /// Removes the versions that have expired at `now_ms`. Their dots stay in the context, so the
-    /// copies that another replica has prolonged go, too.
+    /// Removes the versions whose expiry is not after `now_ms`. Their dots stay in the context, so
+    /// the copies that another replica has prolonged go, too.
     pub fn drop_expired(&mut self, now_ms: u64) {
-        self.siblings.retain(|_, version| !version.is_expired(now_ms));
+        self.siblings.retain(|_, version| !version.expires_by(now_ms));
     }
 
     /// Removes the values over which a delete has won. Their dots stay in the context.
@@ -343,11 +354,13 @@ impl State {
         let versions = self.siblings.iter().map(|(dot, version)| VersionHeader::new(dot, version));
         let header = to_cbor(&(self.siblings.context(), versions.collect::<Vec<_>>()));
         let values: usize = self.siblings.values().map(|version| version.value.len()).sum();
-        let mut out = BytesMut::with_capacity(4 + header.len() + values);
+        let bits = self.hollow_bits();
+        let mut out = BytesMut::with_capacity(4 + header.len() + bits.len() + values);
         // The length fits into a u32, because the number of versions and context entries is
         // limited.
-        out.put_u32(header.len() as u32);
+        out.put_u32(header.len() as u32 | if bits.is_empty() { 0 } else { HAS_HOLLOW });
         out.put_slice(&header);
+        out.put_slice(&bits);
         for version in self.siblings.values() {
             out.put_slice(&version.value);
         }
@@ -360,17 +373,28 @@ impl State {
     /// [`DecodeError`] if the bytes are not an encoded state. Unknown fields and flags are
     /// [`DecodeError::Newer`], because the next [`encode`](State::encode) would drop them.
     pub fn decode(bytes: Bytes) -> Result<State, DecodeError> {
+        let has_hollow = length_word(&bytes).is_some_and(|word| word & HAS_HOLLOW != 0);
         let (header, mut body) = split(bytes)?;
         let StateHeader { value: (context, headers), elements } = from_cbor(&header)?;
         if elements != Some(STATE_FIELDS) {
             return Err(DecodeError::Newer { what: "a field of a key's state" });
         }
         let mut versions = Vec::with_capacity(headers.len());
-        for Counted { value: version, elements } in headers {
+        let bits = has_hollow.then(|| hollow::take_bits(&mut body, headers.len())).transpose()?;
+        for (at, Counted { value: version, elements }) in headers.into_iter().enumerate() {
             if elements != Some(VERSION_FIELDS) || version.flags & !TOMBSTONE != 0 {
                 return Err(DecodeError::Newer { what: "a field or flag of a version" });
             }
-            versions.push(version.into_version(&mut body)?);
+            if version.meta.contains_key(HOLLOW) {
+                return Err(DecodeError::Body { reason: "a header calls a version hollow".into() });
+            }
+            if bits.as_ref().is_some_and(|bits| hollow::is_set(bits, at)) {
+                let (dot, version) = version.hollow().into_version(&mut body)?;
+                hollow::check(&version)?;
+                versions.push((dot, version));
+            } else {
+                versions.push(version.into_version(&mut body)?);
+            }
         }
         if !body.is_empty() {
             return Err(DecodeError::Body {
@@ -389,6 +413,12 @@ impl State {
     /// [`DecodeError`] if `encoded` is shorter than its header.
     pub fn digest(encoded: &Bytes) -> Result<Digest, DecodeError> {
         Ok(Digest(xxh3_128(&encoded[4..header_end(encoded)?])))
+    }
+
+    /// The number of bytes before the values of an encoded state: the header with its length.
+    /// Damage can make it greater than the length of `encoded`.
+    pub fn header_bytes(encoded: &[u8]) -> usize {
+        (length_word(encoded).map_or(0, |word| word & !HAS_HOLLOW) as usize).saturating_add(4)
     }
 
     /// Whether all values match their hashes.
@@ -416,12 +446,16 @@ fn split(mut bytes: Bytes) -> Result<(Bytes, Bytes), DecodeError> {
     Ok((header, bytes))
 }
 
+fn length_word(encoded: &[u8]) -> Option<u32> {
+    encoded.first_chunk().copied().map(u32::from_be_bytes)
+}
+
 /// The end of the header in an encoded state. The header starts after its length, at byte 4.
 fn header_end(bytes: &[u8]) -> Result<usize, DecodeError> {
-    let Some(length) = bytes.first_chunk::<4>() else {
+    let Some(word) = length_word(bytes) else {
         return Err(DecodeError::HeaderLength { header: 4, available: bytes.len() });
     };
-    let (header, available) = (u32::from_be_bytes(*length) as usize, bytes.len() - 4);
+    let (header, available) = ((word & !HAS_HOLLOW) as usize, bytes.len() - 4);
     if header > available || header > HEADER_BYTES_MAX {
         return Err(DecodeError::HeaderLength { header, available });
     }

@@ -41,11 +41,14 @@ impl Actor {
 
 impl Version {
     /// Whether both versions under `dot` come from one write. Merges and touches may have changed
-    /// the expiry of either, and the amount of a tally.
+    /// the expiry of either, and the amount of a tally. Either may be hollow.
     pub(crate) fn is_same_write(&self, other: &Version, dot: &Dot<Actor>) -> bool {
         let lasting = |version: &Version| {
             let mut version = version.clone();
             version.set_expires_ms(None);
+            if self.is_hollow() || other.is_hollow() {
+                version.make_hollow();
+            }
             version
         };
         self == other
@@ -106,7 +109,9 @@ fn adjusted(dot: &Dot<Actor>, version: &Version, other: &Versions) -> Option<Ver
     if new.is_none() && expires_ms == version.expires_ms() {
         return None;
     }
-    let mut new = new.unwrap_or_else(|| version.clone());
+    // A hollow version has not ended after all if another copy has a later expiry.
+    let whole = theirs.filter(|_| version.is_hollow()).unwrap_or(version);
+    let mut new = new.unwrap_or_else(|| whole.clone());
     new.set_expires_ms(expires_ms);
     Some(new)
 }

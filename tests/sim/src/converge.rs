@@ -64,7 +64,9 @@ fn all_equal(world: &World, nodes: usize) -> Result<(), String> {
             // Anti-entropy compares home replicas only.
             continue;
         }
-        if held.len() < homes.len() || held.iter().any(|replica| replica.state != held[0].state) {
+        if held.len() < homes.len()
+            || held.iter().any(|replica| replica.digest() != held[0].digest())
+        {
             let held = held.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
             return Err(format!("{bucket}/{key}: {held}"));
         }

@@ -32,6 +32,10 @@ pub(crate) async fn wait_until_collected(world: &mut World, plan: &Plan) -> Resu
     let within = if data::keys(plan).is_empty() { WITHIN } else { DATA_WITHIN };
     let soon_ms = world.true_clock().ms_at(begun) + SOON_MS;
     while let Some(what) = left(world, plan.nodes, soon_ms) {
+        let now_ms = world.true_clock().ms_at(Instant::now());
+        if let Some(what) = replicas::freed_early(&replicas::all(world, plan.nodes), now_ms) {
+            return Err(Violation { promise: "no live value is hollow", key: None, what });
+        }
         if begun.elapsed() >= within {
             let promise =
                 "tombstones and old context entries are dropped while all members are in reach";

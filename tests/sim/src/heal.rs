@@ -231,7 +231,7 @@ fn homes_are_equal(
             .partition(view.ring().partitions());
         let homes: BTreeSet<NodeId> = view.ring().homes(partition).iter().copied().collect();
         let held: Vec<_> = held.iter().filter(|replica| homes.contains(&replica.node)).collect();
-        let same = held.windows(2).all(|pair| pair[0].state == pair[1].state);
+        let same = held.windows(2).all(|pair| pair[0].digest() == pair[1].digest());
         if !held.is_empty() && (held.len() != homes.len() || !same) {
             return Err(Violation {
                 promise: "after the faults and one read the replicas of a key are equal",

@@ -101,6 +101,7 @@ fn known_seed(bug: Bug) -> Option<u64> {
         Bug::AdoptedBeforeDecided => Some(9),
         Bug::ConditionOfLateAttempt => Some(3),
         Bug::GcRestamps => Some(43),
+        Bug::FreedByOwnClock => Some(3),
         Bug::RetryWithoutLookup => Some(23),
         Bug::SealForgotten | Bug::SealTimesOut => Some(59),
         _ => None,
@@ -251,6 +252,12 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::TallyOutlivesRestart | Bug::TalliesOfOthersAddedUp => {
             Some(crate::data::tally_ends_with_its_process)
         }
+        Bug::ExpiredBytesWaitForAll | Bug::FreedByOwnClock => {
+            Some(crate::data::expired_bytes_go_while_a_member_is_sick)
+        }
+        Bug::FreedByHeardClocks => Some(crate::data::minority_of_clocks_frees_nothing),
+        Bug::HollowBeatsTouch => Some(crate::data::touched_copy_fills_hollow_ones),
+        Bug::HollowIsTouched => Some(crate::data::touch_leaves_hollow_copies_alone),
         Bug::TallyOutlivesRound => Some(crate::data::tally_ends_with_its_round),
         Bug::TalliesCountFromOne => Some(crate::data::old_client_removes_one_field),
         Bug::WatchLogIdReused => Some(watcher::nodes_restart_while_away),

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use dynkv_node::storage::Space;
-use dynkv_proto::{Actor, State};
+use dynkv_proto::{Actor, Digest, State, Version};
 use dynkv_ring::{NodeId, PartitionId};
 
 use crate::{disk::Disk, history::Key, world::World};
@@ -23,6 +23,13 @@ pub struct Replica {
     pub state: State,
 }
 
+impl Replica {
+    /// The digest of the state. Equal replicas may differ in which expired values they have freed.
+    pub fn digest(&self) -> Digest {
+        State::digest(&self.state.encode()).expect("just encoded")
+    }
+}
+
 impl fmt::Display for Replica {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} [", self.node)?;
@@ -30,6 +37,7 @@ impl fmt::Display for Replica {
             let comma = if at == 0 { "" } else { ", " };
             let value = match version.tombstone {
                 true => "deleted".into(),
+                false if version.is_hollow() => "hollow".into(),
                 false => String::from_utf8_lossy(&version.value),
             };
             write!(f, "{comma}{value} = {dot} of {}", version.time)?;
@@ -62,6 +70,15 @@ pub fn all(world: &World, nodes: usize) -> Records {
         }
     }
     found
+}
+
+/// Describes a replica that has freed a value whose expiry is after `now_ms`.
+pub fn freed_early(records: &Records, now_ms: u64) -> Option<String> {
+    records.iter().find_map(|((bucket, key), replicas)| {
+        let is_early = |version: &Version| version.is_hollow() && !version.expires_by(now_ms);
+        let early = replicas.iter().find(|it| it.state.siblings().values().any(is_early))?;
+        Some(format!("{bucket}/{key}: {early}"))
+    })
 }
 
 /// The record of `key` on a disk, and the hints for it with their targets.

@@ -7,6 +7,7 @@ mod data;
 mod disks;
 mod nodes;
 mod settings;
+mod waiting;
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -18,6 +19,7 @@ use serde::Serialize;
 
 pub use self::data::{hint_store, of_copies};
 pub use self::nodes::of_nodes;
+pub use self::waiting::Waiting;
 use crate::nodes::NodeAnswer;
 use crate::report::reports;
 use crate::survey::Survey;
@@ -99,6 +101,9 @@ reports! {
         cluster: String = client.cluster().into(),
         /// The problems, the worst first.
         problems: Vec<Problem> = ranked(find(client, survey)),
+        /// The data that each node keeps for absent members. Empty while none is absent.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        waiting: Vec<Waiting> = waiting::of_nodes(&survey.disk_use),
     }
 }
 
@@ -108,7 +113,7 @@ pub async fn report(client: &Client) -> Diagnosis {
 }
 
 fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
-    let Survey { view, status, health, hints, transfers, redundancy } = survey;
+    let Survey { view, status, health, hints, transfers, redundancy, .. } = survey;
     let mut problems = disks::of_disks(redundancy);
     let disks_are_missing = problems.iter().any(|problem| problem.severity == Severity::Critical);
     problems.extend(of_nodes(view.digest(), view.features(), status, health));

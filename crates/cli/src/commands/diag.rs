@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use clap::Args;
-use dynkv_admin::problems::{self, Problem, Severity};
+use dynkv_admin::problems::{self, Problem, Severity, Waiting};
 use serde_json::json;
 
 use crate::connection::{Connection, block_on};
@@ -15,7 +15,8 @@ use crate::{output, screen, text};
 ///
 /// It asks all nodes: which are down, which partitions lack replicas, and about disks, clocks,
 /// certificates, versions, hints, transfers, siblings and settings. The exit code is 7 if it finds
-/// a problem, and 0 if there is none or only advice.
+/// a problem, and 0 if there is none or only advice. While a member is absent, it also shows how
+/// much each node keeps for that member, and when its disk would be full.
 #[derive(Debug, Args)]
 pub(crate) struct Diag {
     /// Print the problems as JSON
@@ -34,7 +35,12 @@ impl Diag {
             if self.json {
                 output::json(&json!(report))?;
             } else {
-                output::line(as_text(client.cluster(), problems, screen::width()))?;
+                output::line(as_text(
+                    client.cluster(),
+                    problems,
+                    &report.waiting,
+                    screen::width(),
+                ))?;
             }
             let is_wrong = problems.iter().any(|problem| problem.severity < Severity::Advice);
             Ok(if is_wrong { Exit::Problems } else { Exit::Ok })
@@ -44,7 +50,7 @@ impl Diag {
 
 /// The problems as text, each with what helps below it. Lines have at most `width` columns, except
 /// for long commands.
-fn as_text(cluster: &str, problems: &[Problem], width: usize) -> String {
+fn as_text(cluster: &str, problems: &[Problem], waiting: &[Waiting], width: usize) -> String {
     const INDENT: usize = 10;
     let wrapped = |text: String| {
         let lines = text::wrapped(&text::one_line(&text), width.saturating_sub(INDENT));
@@ -59,6 +65,10 @@ fn as_text(cluster: &str, problems: &[Problem], width: usize) -> String {
         // Writing to a string cannot fail.
         let _ = write!(text, "\n\n{severity:INDENT$}{what}");
         let _ = write!(text, "\n{:INDENT$}{}", "", wrapped(problem.help.clone()));
+    }
+    for (at, kept) in waiting.iter().enumerate() {
+        let (gap, label) = if at == 0 { ("\n", "waiting") } else { ("", "") };
+        let _ = write!(text, "{gap}\n{label:INDENT$}{}", wrapped(kept.to_string()));
     }
     text
 }
@@ -77,7 +87,7 @@ mod tests {
         let rows = [NodeStatus { info: node_info("n1"), answer }];
         let found = problems::of_nodes(Digest(1), &Features::default(), &rows, &[]);
         let text = "cluster c has 1 problem\n\nwarning   n1: is odd\n          see the log of n1";
-        assert_eq!(as_text("c", &found, 80), text);
-        assert_eq!(as_text("c", &[], 80), "cluster c has no problems");
+        assert_eq!(as_text("c", &found, &[], 80), text);
+        assert_eq!(as_text("c", &[], &[], 80), "cluster c has no problems");
     }
 }

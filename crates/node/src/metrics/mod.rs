@@ -126,6 +126,7 @@ metrics! {
     gc_abandoned: Family<AbandonedLabel, Counter> = Family::default(), "Rounds that were abandoned, by reason";
     gc_paused: Gauge = Gauge::default(), "Partitions without garbage collection because a member is unreachable";
     tombstones_dropped: Counter = Counter::default(), "Deleted keys whose last record or hint was removed here";
+    expired_bytes_freed: Counter = Counter::default(), "Bytes of expired values that this node has freed by itself, in records and hints";
     contexts_compacted: Counter = Counter::default(), "Records and hints whose old context entries were removed here";
     states_refused_outdated: Counter = Counter::default(), "States refused because they were read before a round of garbage collection";
     disks_set_aside: Counter = Counter::default(), "Times that this node's disk was found to be an old one";

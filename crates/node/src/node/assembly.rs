@@ -30,6 +30,7 @@ use crate::{
     replica::{Replica, hints::Hints, marks::MarksBook, trees::Trees},
     server::Server,
     snapshots::SnapshotService,
+    space::{DiskReport, free_expired_values},
     storage::Storage,
     tasks,
     transfers::Transfers,
@@ -41,7 +42,7 @@ use crate::{
 /// speak in the name of a node that is started after it.
 pub(super) struct Tasks {
     core: Arc<Core>,
-    handles: [JoinHandle<()>; 22],
+    handles: [JoinHandle<()>; 24],
 }
 
 impl Drop for Tasks {
@@ -128,6 +129,7 @@ fn subsystems(core: Arc<Core>, seeds: &[String]) -> Server {
         admission: Arc::new(Admission::new(core.clone(), membership.clone())),
         redundancy: Arc::new(RedundancyWatch::new(core.clone(), anti_entropy.clone())),
         reconfig: Arc::new(reconfig),
+        disk_report: Arc::new(DiskReport::new(core.clone())),
         snapshots: Arc::new(SnapshotService::new(core.clone())),
         watches: Arc::new(Watches::new(core.clone())),
         gossip,
@@ -183,6 +185,8 @@ fn spawn(
         tasks::spawn(server.admission.clone().run()),
         spawn_measured(core, Work::GarbageCollection, server.gc.clone().run()),
         spawn_measured(core, Work::GarbageCollection, server.gc.clone().run_for_crowded_maps()),
+        spawn_measured(core, Work::GarbageCollection, free_expired_values(core.clone())),
+        tasks::spawn(server.disk_report.clone().run()),
         tasks::spawn(server.reconfig.clone().run()),
         spawn_measured(core, Work::TreeUpkeep, server.reconfig.clone().run_hand_over()),
         spawn_measured(core, Work::Joining, server.reconfig.clone().run_copies()),

@@ -31,6 +31,8 @@ struct Samples {
     latest: Vec<u64>,
     /// Whether all members ran on this machine at the latest sample.
     is_only_machine: bool,
+    /// The number of other machines with members at the latest sample, heard or not.
+    others: usize,
 }
 
 /// What the nodes with one clock have in common.
@@ -104,6 +106,7 @@ impl Clocks {
         samples.earliest.sort_unstable();
         samples.latest.sort_unstable();
         samples.is_only_machine = own.is_some() && others.is_empty();
+        samples.others = others.len();
     }
 
     /// The medians of this machine's clock and the others. `None` if there are others, and none of
@@ -122,6 +125,20 @@ impl Clocks {
             earliest_ms: ranked(&samples.earliest, others / 2),
             latest_ms: ranked(&samples.latest, others.div_ceil(2)),
         })
+    }
+
+    /// The latest time that more than half of all machines have reached. Unlike the median, it
+    /// counts the machines that were not heard. `None` if these are half or more.
+    pub(crate) fn passed_for_majority_ms(&self, own_ms: u64) -> Option<u64> {
+        let passed_ms = self.since_start_ms(Instant::now());
+        let samples = self.samples.lock();
+        if samples.earliest.is_empty() {
+            return samples.is_only_machine.then_some(own_ms);
+        }
+        let others = samples.earliest.iter().map(|ms| ms.saturating_add(passed_ms));
+        let mut clocks: Vec<u64> = others.chain([own_ms]).collect();
+        clocks.sort_unstable();
+        clocks.into_iter().nth_back(samples.others.div_ceil(2))
     }
 
     fn since_start_ms(&self, at: Instant) -> u64 {
@@ -193,6 +210,14 @@ mod tests {
         tokio::time::advance(std::time::Duration::from_secs(1)).await;
         let expected = ClusterTime { earliest_ms: NOW + 1000, latest_ms: NOW + 3000 };
         assert_eq!(clocks.now(0), Some(expected));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn majority_counts_the_silent_machines() {
+        let passed = |others_ms: &[u64]| heard(others_ms).passed_for_majority_ms(u64::MAX);
+        assert_eq!([passed(&[]), passed(&[u64::MAX])], [None, None]);
+        assert_eq!(passed(&[u64::MAX, NOW]), Some(NOW));
+        assert_eq!(passed(&[0, NOW, NOW + 1, 0]), Some(NOW));
     }
 
     #[tokio::test(start_paused = true)]

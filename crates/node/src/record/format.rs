@@ -156,12 +156,12 @@ pub(crate) fn unreadable(error: DecodeError) -> StorageError {
     }
 }
 
-/// The checksum of the record's head and the state's header.
+/// The checksum of the record's head and the state's header. A wrong bit of a hollow version needs
+/// none, because the lengths of the values then do not add up.
 fn checksum(head: &[u8], state: &[u8]) -> u64 {
-    let header = state.first_chunk::<4>().map_or(0, |n| u32::from_be_bytes(*n) as usize);
     let mut hasher = Xxh3::new();
     hasher.update(head);
-    hasher.update(&state[..state.len().min(header.saturating_add(4))]);
+    hasher.update(&state[..state.len().min(State::header_bytes(state))]);
     hasher.digest()
 }
 

@@ -1,4 +1,7 @@
 //! Finds and removes the garbage of a state: tombstones, expired values and old context entries.
+//!
+//! Invariant: a round treats a hollow version like one with its bytes. Otherwise replicas that have
+//! agreed on one digest would remove different versions.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +11,7 @@ use dynkv_vclock::Siblings;
 use crate::{
     planted::{self, Bug},
     record::Record,
-    replica::put_ids::RETRY_WINDOW,
+    replica::{expiring::first_freeable_ms, put_ids::RETRY_WINDOW},
     storage::StorageError,
 };
 
@@ -30,9 +33,19 @@ pub(crate) struct Garbage {
     pub(crate) first_cutoff_ms: u64,
     /// If there is a first cutoff, the one that leaves nothing; 0 if none does.
     pub(crate) last_cutoff_ms: u64,
+    /// The first cutoff at which bytes may be freed; 0 if there is none.
+    pub(crate) freeable_ms: u64,
+    /// The number of hollow versions.
+    pub(crate) hollow: u16,
 }
 
 impl Garbage {
+    /// The garbage as an index entry of 0.1.2 tells it. A pass that frees values corrects such an
+    /// entry when its first cutoff is due.
+    pub(crate) fn coarse(self) -> Garbage {
+        Garbage { freeable_ms: self.first_cutoff_ms, hollow: 0, ..self }
+    }
+
     /// Whether a round with this cutoff removes the whole record.
     pub(crate) fn leaves_nothing_at(self, cutoff_ms: u64) -> bool {
         self.leaves_nothing || (1..=cutoff_ms).contains(&self.last_cutoff_ms)
@@ -79,8 +92,9 @@ pub(crate) fn garbage_in(state: &State) -> Garbage {
     let last_cutoff_ms = if is_kept { 0 } else { last_cutoff_ms };
     // A round removes all tombstones, and readers rely on one that stands beside values. So it
     // waits until all of them have expired, or for the grace period if one never does.
-    if has_untimed && state.has_concurrent_delete(0) && !planted::is(Bug::ConcurrentDeleteForgotten)
-    {
+    let has_concurrent_delete = siblings.values().any(|version| version.tombstone)
+        && state.visible().any(|(_, version)| !version.is_element());
+    if has_concurrent_delete && !planted::is(Bug::ConcurrentDeleteForgotten) {
         (first_cutoff_ms, has_untimed) = (last_cutoff_ms, is_kept);
     }
     Garbage {
@@ -89,6 +103,13 @@ pub(crate) fn garbage_in(state: &State) -> Garbage {
         leaves_nothing: !is_kept && cutoffs.is_none(),
         first_cutoff_ms,
         last_cutoff_ms,
+        freeable_ms: if cutoffs.is_some() { first_freeable_ms(state) } else { 0 },
+        hollow: siblings
+            .values()
+            .filter(|it| it.is_hollow())
+            .count()
+            .try_into()
+            .unwrap_or(u16::MAX),
     }
 }
 
@@ -106,7 +127,7 @@ fn live_families(siblings: &Siblings<Actor, Version>) -> BTreeSet<Actor> {
 /// is left.
 pub(crate) fn without_garbage(state: State, cutoff_ms: u64) -> Option<State> {
     let mut siblings: Siblings<Actor, Version> = state.into();
-    siblings.retain(|_, version| !version.tombstone && !version.is_expired(cutoff_ms));
+    siblings.retain(|_, version| !version.tombstone && !version.expires_by(cutoff_ms));
     // The next life of a key without a record begins at the floor, which the cutoff never exceeds.
     let keeps_lives = !siblings.is_empty() || Lives::of(siblings.context()).next() > cutoff_ms;
     let families = live_families(&siblings);

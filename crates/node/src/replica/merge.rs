@@ -162,16 +162,23 @@ impl Replica {
         if planted::is(Bug::LastExpiryWins) {
             simpler_rules::forget_expiries(&mut merged, &incoming.state);
         }
+        if planted::is(Bug::HollowBeatsTouch) {
+            simpler_rules::prolong_hollow(&mut merged, |dot| {
+                incoming.state.siblings().get(dot)?.expires_ms()
+            });
+        }
         let merge = merged.merge(incoming.state, conflict);
         self.metrics.lww_discarded.inc_by(merge.discarded as u64);
         if !merge.changed && !separated {
-            // The headers are equal, but the values differ. The incoming values are verified, so
-            // the stored ones are damaged.
-            let same_header = digest(&before.state)? == digest(&incoming.bytes)?;
-            return Ok(same_header.then(|| {
-                self.metrics.records_healed.inc();
-                (Record { state: incoming.bytes, ..before }, garbage_in(&merged))
-            }));
+            // With equal headers, either one replica has freed a value, or the stored values are
+            // damaged. The incoming ones are verified.
+            if digest(&before.state)? != digest(&incoming.bytes)? || merged.is_intact() {
+                return Ok(None);
+            }
+            self.metrics.records_healed.inc();
+            let record = Record { state: incoming.bytes, ..before };
+            let garbage = garbage_in(&record.decode_state()?);
+            return Ok(Some((record, garbage)));
         }
         // Usually the incoming state is the local one plus a later version. Then the merged state
         // equals the incoming one, and its bytes can be stored without encoding it again.

@@ -9,6 +9,7 @@ mod clash;
 pub(crate) mod copied;
 mod crowded;
 mod damaged;
+pub(crate) mod expiring;
 pub(crate) mod garbage;
 pub(crate) mod hints;
 mod list;

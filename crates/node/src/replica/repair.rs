@@ -72,7 +72,7 @@ impl Replica {
         }
         let before = tx.get(Space::Records, &at.record)?.map(Record::decode).transpose()?;
         let held = before.as_ref().map(summary_of).transpose()?;
-        let indexed = self.trees.summary(tx, at)?;
+        let indexed = self.trees.summary(tx, at)?.map(RecordSummary::coarse);
         if before.is_none() && indexed.is_some() {
             return Err(missing().into());
         }
@@ -212,9 +212,10 @@ impl Replica {
     }
 }
 
-/// The entry that the digest index should have for a record.
+/// The [coarse](RecordSummary::coarse) entry that the digest index should have for a record.
 pub(crate) fn summary_of(record: &Record) -> Result<RecordSummary, StorageError> {
-    Ok(RecordSummary { digest: record.digest()?, garbage: garbage_in(&record.decode_state()?) })
+    let garbage = garbage_in(&record.decode_state()?).coarse();
+    Ok(RecordSummary { digest: record.digest()?, garbage })
 }
 
 fn missing() -> StorageError {

@@ -25,6 +25,17 @@ pub(super) fn forget_expiries(state: &mut State, incoming: &State) {
     *state = versions.into();
 }
 
+/// Raises the expiries of hollow versions, and leaves them hollow.
+pub(super) fn prolong_hollow(state: &mut State, until_ms: impl Fn(&Dot<Actor>) -> Option<u64>) {
+    let versions = Siblings::from(std::mem::take(state)).map(|dot, mut version| {
+        if version.is_hollow() {
+            version.set_expires_ms(version.expires_ms().max(until_ms(dot)));
+        }
+        version
+    });
+    *state = versions.into();
+}
+
 /// Changes what a change of the coordinator `actor` removes from `state`. Returns the increments
 /// that it adds in their place.
 pub(super) fn miscount(

@@ -34,7 +34,11 @@ impl TouchToWrite {
             Some(record) => intact(record.decode_state()?)?,
             None => State::default(),
         };
-        let changed = state.touch(self.now_ms, self.until_ms, false);
+        let mut changed = state.touch(self.now_ms, self.until_ms, false);
+        if planted::is(Bug::HollowIsTouched) {
+            simpler_rules::prolong_hollow(&mut state, |_| Some(self.until_ms));
+            changed = true;
+        }
         if changed && planted::is(Bug::TouchWritesVersions) {
             simpler_rules::write_again(&mut state, Actor(self.until_ms, 0));
         }

@@ -375,7 +375,7 @@ impl Replica {
             token.context.merge(state.context());
         }
         // The writer's own read has shown the expired versions that it covers.
-        let expired = || state.siblings().iter().filter(|(_, it)| it.is_expired(now_ms));
+        let expired = || state.siblings().iter().filter(|(_, it)| it.expires_by(now_ms));
         if request.may_be_touched
             && !request.has_read
             && (request.keeps_touches || expired().any(|(dot, _)| !token.context.contains(dot)))

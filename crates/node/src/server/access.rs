@@ -23,6 +23,7 @@ pub(super) fn needed(kind: u16) -> Option<Right<'static>> {
         kinds::VIEW | kinds::STATUS | kinds::CLOCK => Right::Connect,
         kinds::METRICS
         | kinds::HEALTH
+        | kinds::DISK_USE
         | kinds::HINTS
         | kinds::TREES
         | kinds::DIFF

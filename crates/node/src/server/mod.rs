@@ -41,6 +41,7 @@ use crate::{
     reconfig::Reconfiguration,
     redundancy::RedundancyWatch,
     snapshots::SnapshotService,
+    space::DiskReport,
     transfers::Transfers,
     trees::TreeUpkeep,
     watch::Watches,
@@ -60,6 +61,7 @@ pub(crate) struct Server {
     pub(crate) admission: Arc<Admission>,
     pub(crate) reconfig: Arc<Reconfiguration>,
     pub(crate) redundancy: Arc<RedundancyWatch>,
+    pub(crate) disk_report: Arc<DiskReport>,
     pub(crate) snapshots: Arc<SnapshotService>,
     pub(crate) watches: Arc<Watches>,
     /// When the node was started.
@@ -137,6 +139,12 @@ impl Handler for Server {
                 Ok(bare(status))
             }),
             kinds::HEALTH => inline(frame, responder, |_: Health| Ok(bare(status::health(core)))),
+            kinds::DISK_USE => {
+                let answer = |report: Arc<DiskReport>, _: dynkv_proto::DiskUse| async move {
+                    report.reply().await.map(bare)
+                };
+                spawned(&self.disk_report, frame, responder, answer);
+            }
             kinds::METRICS => inline(frame, responder, |_: Metrics| {
                 Ok(bare(MetricsReply { text: metrics(core, &self.anti_entropy) }))
             }),

@@ -234,7 +234,7 @@ fn verify_record(
         Ok(Some(record)) => {
             // Usually, the record was written in the meantime. Otherwise the check corrects the
             // index.
-            if summary_of(&record)? != indexed {
+            if summary_of(&record)? != indexed.coarse() {
                 replica.check(key);
             }
             Ok((record.stored_bytes(), true))

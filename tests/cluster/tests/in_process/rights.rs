@@ -21,7 +21,7 @@ const RIGHTS: [(Right<'static>, &str); 6] = [
     (
         Right::Inspect,
         "METRICS HEALTH HINTS TREES DIFF REPAIR_STATUS VERIFY_STATUS TRANSFERS PROGRESS \
-         LIST_BUCKETS SNAPSHOTS REDUNDANCY",
+         LIST_BUCKETS SNAPSHOTS REDUNDANCY DISK_USE",
     ),
     (
         Right::Administer,

@@ -22,7 +22,7 @@ const FORMATS: [&str; 4] = ["format-2", "format-3", "format-4", "format-5"];
 
 /// The format of a fixture's data directories. It also tells what they contain: from 2 on the
 /// traces of recoveries, from 3 on blob files, from 4 on expiring values and maps, and from 5 on
-/// lives, tallies and touched versions.
+/// lives, tallies, and touched and hollow versions.
 fn format_of(fixture: &str) -> u64 {
     match fixture {
         "0.1.0" | "0.1.1" => 1,

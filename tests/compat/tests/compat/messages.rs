@@ -327,6 +327,15 @@ fn messages_keep_their_numbers_and_bytes() {
     let elements = [element(Some("v".into())), element(None)];
     let change = State::of_change(ChangeId::new(1, 0), CausalContext::new(), &elements);
     pins.bytes("state of a map", &change.encode());
+    let mut hollow = change.clone();
+    hollow.touch(0, 5, true);
+    hollow.free_expired(5);
+    pins.bytes("state with a hollow version", &hollow.encode());
+    message(&mut pins, "DiskUse", DiskUse::default());
+    let mut kept = DiskUseReply::default();
+    (kept.absent, kept.hints, kept.hint_bytes, kept.tombstones) = (vec![id("n1")], 1, 2, 3);
+    (kept.hollow_versions, kept.free_bytes, kept.growth_bytes_per_s) = (4, Some(5), Some(6));
+    message(&mut pins, "DiskUseReply", kept);
     pins.text("tag", tag_of([PutId(1), PutId(2)], false));
     let cursor = CursorToken {
         scope: 1,

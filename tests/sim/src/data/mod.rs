@@ -7,6 +7,7 @@
 mod check;
 mod draw;
 mod fields;
+mod hollow;
 mod journal;
 mod lifetimes;
 mod logout;
@@ -24,6 +25,10 @@ pub use self::{
     fields::{
         change_keeps_a_lifetime_that_its_node_has_missed, change_touches_only_its_fields,
         clocks_return_from_the_future,
+    },
+    hollow::{
+        expired_bytes_go_while_a_member_is_sick, minority_of_clocks_frees_nothing,
+        touch_leaves_hollow_copies_alone, touched_copy_fills_hollow_ones,
     },
     journal::Journal,
     logout::{delete_wins_for_ever, logout_outlasts_its_edits},

@@ -13,6 +13,7 @@ mod founding;
 mod garbage_collection;
 mod gossip;
 mod hints;
+mod hollow;
 mod membership;
 mod network;
 mod processes;

@@ -19,6 +19,6 @@ mod tests;
 
 pub(crate) use self::{
     layout::Hint,
-    queue::QueuedHint,
+    queue::{QueueRange, QueuedHint},
     store::{HintChange, HintError, Hints},
 };

@@ -23,6 +23,25 @@ pub(crate) struct QueuedHint {
     pub(crate) record_key: Bytes,
 }
 
+/// The hints for one target with sequences from `first` to `last`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct QueueRange {
+    pub(crate) target: NodeId,
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+}
+
+impl QueueRange {
+    /// The 256 sequences around `sequence`. Their hints were begun at about the same time.
+    pub(crate) fn of(target: NodeId, sequence: u64) -> QueueRange {
+        QueueRange { target, first: sequence & !255, last: sequence | 255 }
+    }
+
+    pub(crate) fn all(target: NodeId) -> QueueRange {
+        QueueRange { target, first: 0, last: u64::MAX }
+    }
+}
+
 impl Hints {
     /// A page of the hints for `target` after the sequence `after`, oldest first. Ends after
     /// `limit` hints, or with the hint that reaches `bytes_max`. Returns whether there are more.

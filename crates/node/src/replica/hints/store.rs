@@ -19,7 +19,11 @@ use crate::{
     metrics::Metrics,
     record::Record,
     replica::{
-        hints::layout::{Hint, QUEUE, QueueEntry, hint_key, parse_queue_key, queue_key},
+        expiring::{Expiring, first_freeable_ms},
+        hints::{
+            layout::{Hint, QUEUE, QueueEntry, hint_key, parse_queue_key, queue_key},
+            queue::QueueRange,
+        },
         marks::MergeError,
     },
     storage::{Space, Storage, StorageError, Transaction},
@@ -118,6 +122,8 @@ pub(crate) struct Hints {
     pub(crate) wake: Notify,
     /// The error of the latest delivery to each target, if it failed.
     outcomes: Mutex<BTreeMap<NodeId, String>>,
+    /// The parts of the queues that have expiring values.
+    pub(crate) expiring: Expiring<QueueRange>,
 }
 
 impl Hints {
@@ -140,6 +146,7 @@ impl Hints {
             limit_bytes,
             wake: Notify::new(),
             outcomes: Mutex::default(),
+            expiring: Expiring::new(),
         };
         hints.recount_if_stale()?;
         Ok(hints)
@@ -235,7 +242,7 @@ impl Hints {
         known.then(|| self.book().keys().copied().collect())
     }
 
-    /// Replaces the record of `hint` by `record`, from which garbage was removed.
+    /// Replaces the record of `hint` by `record`, from which garbage or expired bytes were removed.
     pub(crate) fn shorten(
         self: &Arc<Self>,
         tx: &mut Transaction<'_>,
@@ -300,8 +307,21 @@ impl Hints {
             self.metrics.hints_refused_full.inc();
             return Err(HintError::Full { bytes: kept, limit: self.limit_bytes });
         }
+        let state = self.expiring.is_on().then(|| record.decode_state().ok()).flatten();
         self.write(tx, record_key, &target, Hint { sequence, since_ms, record });
-        Ok(HintChange::new(self, target, i64::from(before.is_none()), bytes - old_bytes))
+        let change = HintChange::new(self, target, i64::from(before.is_none()), bytes - old_bytes);
+        // After the totals, so that the note is not taken for that of a delivered hint.
+        let at_ms = state.as_ref().map_or(0, first_freeable_ms);
+        self.expiring.note(QueueRange::of(target, sequence), at_ms);
+        Ok(change)
+    }
+
+    /// Drops the notes about expiring values for targets that have no hints.
+    pub(crate) fn forget_expiries_of_delivered(&self) {
+        let book = self.book();
+        if !self.stale.load(Ordering::SeqCst) {
+            self.expiring.forget(|range| !book.contains_key(&range.target));
+        }
     }
 
     /// Changes the totals. Returns whether this is the first hint for `target`.

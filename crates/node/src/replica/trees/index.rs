@@ -15,6 +15,9 @@
 //! that a single flipped bit cannot turn one into the other. Replicas with equal states have equal
 //! entries, but this field is not compared. A record with expiring values or ids of changes has two
 //! more numbers of 8 bytes: the first cutoff that removes something, and the one that removes all.
+//! With the feature `resilience`, 8 more bytes may follow: the number of hollow versions (2), and
+//! the first cutoff at which bytes may be freed (6). They are left out if the record has no hollow
+//! version, and that cutoff is the first one.
 //!
 //! The first 16 bytes of the key are the position in the tree. They are not the whole MD5, because
 //! any client that may write could then find two keys with the same position within seconds. If it
@@ -57,6 +60,11 @@ pub(crate) fn index_key(place: TreePosition, record: &[u8]) -> Bytes {
 
 const VALUE_BYTES: usize = 24;
 const VALUE_WITH_CUTOFFS_BYTES: usize = 40;
+const VALUE_WITH_HOLLOW_BYTES: usize = 48;
+
+/// Six bytes are enough for every expiry that a node accepts.
+const FREEABLE_BYTES: usize = 6;
+const FREEABLE_MS_MAX: u64 = u64::MAX >> 16;
 
 /// The first byte of the last field for a record of garbage only. The other seven bytes are enough
 /// for two million years.
@@ -72,30 +80,48 @@ pub(crate) struct RecordSummary {
     pub(crate) garbage: Garbage,
 }
 
+impl RecordSummary {
+    /// The part of the entry that must match the record. See [`Garbage::coarse`].
+    pub(crate) fn coarse(self) -> RecordSummary {
+        RecordSummary { garbage: self.garbage.coarse(), ..self }
+    }
+}
+
 /// Encodes an index entry.
 pub(crate) fn index_value(summary: RecordSummary) -> Bytes {
     let mut out = BytesMut::with_capacity(VALUE_BYTES);
-    let Garbage { since_ms, leaves_nothing, first_cutoff_ms, last_cutoff_ms } = summary.garbage;
+    let Garbage { since_ms, leaves_nothing, first_cutoff_ms, last_cutoff_ms, freeable_ms, hollow } =
+        summary.garbage;
+    let is_coarse = summary == summary.coarse();
     out.put_u128(summary.digest.0);
     out.put_u8(if leaves_nothing { LEAVES_NOTHING } else { 0 });
     out.put_uint(since_ms.min(SINCE_MS_MAX), SINCE_BYTES);
-    if first_cutoff_ms > 0 {
+    if first_cutoff_ms > 0 || !is_coarse {
         out.put_u64(first_cutoff_ms);
         out.put_u64(last_cutoff_ms);
+    }
+    if !is_coarse {
+        out.put_u16(hollow);
+        out.put_uint(freeable_ms.min(FREEABLE_MS_MAX), FREEABLE_BYTES);
     }
     out.freeze()
 }
 
 /// Decodes an index entry.
 pub(crate) fn parse_value(mut value: &[u8]) -> Result<RecordSummary, StorageError> {
-    if ![VALUE_BYTES, VALUE_WITH_CUTOFFS_BYTES].contains(&value.len()) {
+    if ![VALUE_BYTES, VALUE_WITH_CUTOFFS_BYTES, VALUE_WITH_HOLLOW_BYTES].contains(&value.len()) {
         return Err(damaged());
     }
     let (digest, leaves_nothing) = (Digest(value.get_u128()), value.get_u8() == LEAVES_NOTHING);
     let since_ms = value.get_uint(SINCE_BYTES);
     let (first_cutoff_ms, last_cutoff_ms) =
         if value.is_empty() { (0, 0) } else { (value.get_u64(), value.get_u64()) };
-    let garbage = Garbage { since_ms, leaves_nothing, first_cutoff_ms, last_cutoff_ms };
+    let (hollow, freeable_ms) = match value.is_empty() {
+        true => (0, first_cutoff_ms),
+        false => (value.get_u16(), value.get_uint(FREEABLE_BYTES)),
+    };
+    let garbage =
+        Garbage { since_ms, leaves_nothing, first_cutoff_ms, last_cutoff_ms, freeable_ms, hollow };
     Ok(RecordSummary { digest, garbage })
 }
 

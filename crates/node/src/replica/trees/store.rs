@@ -17,9 +17,10 @@ use crate::{
     cluster::{View, configurations::Configurations},
     metrics::Metrics,
     planted::{self, Bug},
-    record::{Record, RecordAt},
+    record::{Record, RecordAt, partition_of},
     replica::{
         changes::Changes,
+        expiring::Expiring,
         garbage::Garbage,
         trees::{
             book::{Book, PartitionTree, Writing},
@@ -39,6 +40,8 @@ pub(crate) struct Trees {
     book: Mutex<Book>,
     /// The changed keys, for watches. It is here because every change of a record passes here.
     pub(crate) changes: Changes,
+    /// The partitions with expiring values, for the same reason.
+    pub(crate) expiring: Expiring<u32>,
     /// Notified when a tree must be built, or when a verification begins.
     pub(crate) wake: Notify,
 }
@@ -101,7 +104,14 @@ impl Trees {
         })?;
         let book = Mutex::new(book);
         let changes = Changes::new(metrics.clone());
-        Ok(Trees { storage, metrics, book, changes, wake: Notify::new() })
+        Ok(Trees {
+            storage,
+            metrics,
+            book,
+            changes,
+            expiring: Expiring::new(),
+            wake: Notify::new(),
+        })
     }
 
     pub(super) fn book(&self) -> MutexGuard<'_, Book> {
@@ -137,7 +147,7 @@ impl Trees {
     }
 
     /// Writes `record` and its index entry, in place of a record with the digest `old`. `garbage`
-    /// must be that of its state. This is the only way to write a record.
+    /// must be that of its state. This is the only way to change the digest of a record.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] if the state cannot be decoded. Nothing is written then.
@@ -164,8 +174,36 @@ impl Trees {
         new: RecordSummary,
     ) -> TreeChange {
         let place = place_of(at);
-        tx.put(Space::Digests, index_key(place, &at.record), index_value(new));
+        self.put_entry(tx, place, at, new);
         self.changed(tx, place, Some(at.record.clone()), old, Some(new.digest))
+    }
+
+    /// Writes a record whose bytes were freed, or only its exact index entry. The digest must be
+    /// the one that the index has, so that neither the tree nor a watch needs to know.
+    pub(crate) fn put_hollow(
+        &self,
+        tx: &mut Transaction<'_>,
+        at: &RecordAt,
+        record: Option<&Record>,
+        summary: RecordSummary,
+    ) {
+        if let Some(record) = record {
+            tx.put(Space::Records, at.record.clone(), record.encode());
+        }
+        self.put_entry(tx, place_of(at), at, summary);
+    }
+
+    fn put_entry(
+        &self,
+        tx: &mut Transaction<'_>,
+        place: TreePosition,
+        at: &RecordAt,
+        summary: RecordSummary,
+    ) {
+        // Until the feature is enabled, 0.1.2 must be able to read the entry.
+        let summary = if self.expiring.is_on() { summary } else { summary.coarse() };
+        self.expiring.note(partition_of(&at.record), summary.garbage.freeable_ms);
+        tx.put(Space::Digests, index_key(place, &at.record), index_value(summary));
     }
 
     /// Removes a record with the digest `old` and its index entry. This is the only way to remove a

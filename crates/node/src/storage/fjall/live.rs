@@ -23,6 +23,9 @@ const DIGEST_BYTES: u64 = 40;
 pub(super) struct LiveBytes {
     bytes: AtomicU64,
     replaced: AtomicU64,
+    /// The bytes of hints that were overwritten or deleted since their last full compaction.
+    /// `u64::MAX` while that is unknown, as it is after a start.
+    stale_hints: AtomicU64,
 }
 
 /// The committed data, with the lengths of the values that were read: most writes have read the
@@ -37,7 +40,7 @@ impl LiveBytes {
         let stored = engine.get(Space::Meta, KEY)?;
         let bytes = stored.and_then(|bytes| bytes.first_chunk().map(|n| u64::from_be_bytes(*n)));
         let bytes = AtomicU64::new(bytes.unwrap_or_else(|| count(engine)));
-        Ok(LiveBytes { bytes, replaced: AtomicU64::new(0) })
+        Ok(LiveBytes { bytes, replaced: AtomicU64::new(0), stale_hints: AtomicU64::new(u64::MAX) })
     }
 
     pub(super) fn get(&self) -> u64 {
@@ -47,6 +50,13 @@ impl LiveBytes {
     /// The bytes that were overwritten or deleted since the store was opened.
     pub(super) fn replaced(&self) -> u64 {
         self.replaced.load(Ordering::Relaxed)
+    }
+
+    /// Whether at least `bytes` of the stored hints may be stale. If so, the count begins again,
+    /// and the caller must compact them.
+    pub(super) fn take_stale_hints(&self, bytes: u64) -> bool {
+        let take = |stale| (stale >= bytes).then_some(0);
+        self.stale_hints.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
     pub(super) fn set(&self, bytes: u64) {
@@ -63,6 +73,12 @@ impl LiveBytes {
                 after += bytes(*space, key, new);
                 let old = bytes(*space, key, read.length(*space, key));
                 self.replaced.fetch_add(old, Ordering::Relaxed);
+                if *space == Space::Hints && old > 0 {
+                    let add = |stale: u64| stale.checked_add(old);
+                    // Fails only while the number is unknown.
+                    let _ =
+                        self.stale_hints.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+                }
                 after = after.saturating_sub(old);
             }
         }

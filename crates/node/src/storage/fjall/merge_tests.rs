@@ -51,6 +51,24 @@ async fn sweep_returns_the_space_of_deleted_values() {
 }
 
 #[tokio::test]
+async fn sweep_returns_the_space_of_shortened_hints() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open_with(dir.path(), 64 << 20);
+    let mut random = StdRng::seed_from_u64(1);
+    for bytes in [20_000, 100] {
+        let hint = |key: u8| {
+            let mut value = vec![0; bytes];
+            random.fill_bytes(&mut value);
+            (Space::Hints, vec![key].into(), Some(value.into()))
+        };
+        write_durably(&storage, (0..200).map(hint).collect()).await.unwrap();
+        sweep(&storage);
+        let file_bytes = storage.levels.upgrade().unwrap().engine.hints.disk_space() as usize;
+        assert!((200 * bytes..400 * bytes).contains(&file_bytes), "{file_bytes}");
+    }
+}
+
+#[tokio::test]
 async fn concurrent_merges_and_restarts_change_no_value() {
     let dir = tempfile::tempdir().unwrap();
     let (mut random, mut model) = (StdRng::seed_from_u64(1), BTreeMap::new());

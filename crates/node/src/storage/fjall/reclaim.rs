@@ -55,6 +55,9 @@ pub(super) struct Reclaimer {
     store: Arc<Store>,
     next: Instant,
     running: Option<JoinHandle<()>>,
+    /// The live bytes at the latest comparison, and the most since the latest sweep began.
+    live_bytes: u64,
+    peak_bytes: u64,
 }
 
 /// What a sweep needs, on the monitor's thread and on its own.
@@ -67,7 +70,13 @@ pub(super) struct Store {
 
 impl Reclaimer {
     pub(super) fn new(store: Arc<Store>) -> Reclaimer {
-        Reclaimer { store, next: Instant::now() + PERIOD, running: None }
+        Reclaimer {
+            store,
+            next: Instant::now() + PERIOD,
+            running: None,
+            live_bytes: 0,
+            peak_bytes: 0,
+        }
     }
 
     /// Starts a sweep if it is worth its writes. Does nothing while one is running.
@@ -77,9 +86,13 @@ impl Reclaimer {
             return;
         }
         self.next = Instant::now() + PERIOD;
-        if !self.store.is_worth_sweeping() {
+        let live = self.store.live.get();
+        let has_shrunk = live == self.live_bytes && live < self.peak_bytes;
+        (self.live_bytes, self.peak_bytes) = (live, live.max(self.peak_bytes));
+        if !self.store.is_worth_sweeping(has_shrunk) {
             return;
         }
+        self.peak_bytes = live;
         let store = self.store.clone();
         // On a thread of its own, because the disk must be observed meanwhile.
         self.running = spawn("dynkv-compact", move || {
@@ -110,10 +123,13 @@ impl Store {
         (file_bytes + journal_bytes(&self.levels.directory)).saturating_sub(self.live.get())
     }
 
-    fn is_worth_sweeping(&self) -> bool {
+    /// `has_shrunk`: whether the data has become less, and no longer changes. Then no later write
+    /// would bring the dead bytes to the usual limit.
+    fn is_worth_sweeping(&self, has_shrunk: bool) -> bool {
         let (live, dead) = (self.live.get(), self.dead_bytes());
         let (tolerated, worth) = match self.is_full() {
             true => (live / 20, DEAD_BYTES_MIN_IF_FULL.max(live / 100)),
+            false if has_shrunk => (0, DEAD_BYTES_MIN.max(live / 10)),
             false => (live.min(live / 3 + 128 * MIB), DEAD_BYTES_MIN.max(live / 10)),
         };
         // The engine may have deleted a journal since.
@@ -140,9 +156,10 @@ impl Store {
                 for level in (0..LAST).filter(|level| levels.bytes(space, *level) > 0) {
                     levels.sink(space, level, BTreeSet::new(), |all| all.min(self.live.get()));
                 }
-            } else if space == Space::Hints && engine.hints.tree.tombstone_count() == 0 {
-                // None was delivered, so all would be written again.
-            } else if bytes <= FILE_BYTES_MAX && bytes.min(self.live.get()) <= levels.room() {
+            } else if bytes <= FILE_BYTES_MAX
+                && bytes.min(self.live.get()) <= levels.room()
+                && (space != Space::Hints || self.has_stale_hints(bytes))
+            {
                 engine.keyspace(space).major_compact()?;
             }
         }
@@ -155,6 +172,13 @@ impl Store {
         let left = self.dead_bytes().saturating_sub(self.live.replaced() - replaced);
         self.left_bytes.store(left, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Whether hints were delivered, or many were overwritten or made hollow. Otherwise a
+    /// compaction would write all of them again.
+    fn has_stale_hints(&self, file_bytes: u64) -> bool {
+        let are_delivered = self.levels.engine.hints.tree.tombstone_count() > 0;
+        self.live.take_stale_hints(if are_delivered { 0 } else { file_bytes * STALE_PERCENT / 100 })
     }
 
     fn rewrite_blobs(&self) -> fjall::Result<()> {

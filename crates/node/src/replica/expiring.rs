@@ -1,0 +1,62 @@
+//! Remembers which parts of the store have values whose bytes can be freed, and from when.
+//!
+//! Invariant: a part with such a value is noted with a time that is not after the value's expiry,
+//! unless a pass has taken the part. That pass frees the value, or notes the part again.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use dynkv_proto::{State, Version};
+use parking_lot::Mutex;
+
+/// The first time at which bytes of `state` may be freed; 0 if there is none.
+pub(crate) fn first_freeable_ms(state: &State) -> u64 {
+    state.siblings().values().filter_map(Version::freeable_at_ms).min().unwrap_or(0)
+}
+
+/// The earliest expiry in each part: a partition, or a range of the queue of hints.
+pub(crate) struct Expiring<P> {
+    /// Whether the feature `resilience` is enabled. Nothing is noted before.
+    is_on: AtomicBool,
+    earliest_ms: Mutex<BTreeMap<P, u64>>,
+}
+
+impl<P: Ord + Copy> Expiring<P> {
+    pub(crate) fn new() -> Expiring<P> {
+        Expiring { is_on: AtomicBool::new(false), earliest_ms: Mutex::default() }
+    }
+
+    /// Begins to take notes. The caller then notes all parts that exist, as due at once.
+    pub(crate) fn turn_on(&self) {
+        self.is_on.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::SeqCst)
+    }
+
+    /// Notes that bytes in `part` may be freed from `at_ms` on. 0 stands for no such bytes.
+    pub(crate) fn note(&self, part: P, at_ms: u64) {
+        if at_ms > 0 && self.is_on() {
+            let mut earliest_ms = self.earliest_ms.lock();
+            earliest_ms.entry(part).and_modify(|ms| *ms = at_ms.min(*ms)).or_insert(at_ms);
+        }
+    }
+
+    /// Removes the parts that are due at `cutoff_ms`, and returns them.
+    pub(crate) fn take_due(&self, cutoff_ms: u64) -> Vec<P> {
+        let mut due = Vec::new();
+        self.earliest_ms.lock().retain(|part, ms| {
+            due.extend((*ms <= cutoff_ms).then_some(*part));
+            *ms > cutoff_ms
+        });
+        due
+    }
+
+    /// Forgets parts that no longer exist.
+    pub(crate) fn forget(&self, is_gone: impl Fn(&P) -> bool) {
+        self.earliest_ms.lock().retain(|part, _| !is_gone(part));
+    }
+}
