@@ -52,8 +52,6 @@ pub mod typed;
 mod update;
 mod view;
 mod watch;
-mod watch_cursor;
-mod watch_source;
 
 pub use admin::{Apply, CreateCluster, DrainHints, Hints, Metrics, Propose, Status};
 pub use backup::{BucketNames, CreateSnapshot, Freeze, ListBuckets, Snapshots};
@@ -78,8 +76,7 @@ pub use trace::{Trace, TracedStep};
 pub use transfers::{LimitTransfers, NodeProgress, SetBackgroundShare, Transfers};
 pub use update::{Next, Update};
 pub use view::ClusterView;
-pub use watch::{Watch, WatchEvent};
-pub use watch_cursor::{Cursor, ParseCursorError};
+pub use watch::{Cursor, ParseCursorError, Watch, WatchEvent};
 
 pub use dynkv_net as net;
 pub use dynkv_proto as proto;

@@ -254,7 +254,7 @@ impl List {
 ///
 /// If that does not help, some replicas are down. Then `is_patient` becomes `false`, so that the
 /// other pages do not wait as well.
-async fn page(
+pub(crate) async fn page(
     inner: &Arc<Inner>,
     mut message: dynkv_proto::List,
     asks_all: bool,
@@ -262,10 +262,14 @@ async fn page(
     is_patient: &AtomicBool,
 ) -> Result<ListReply, Error> {
     let mut pauses = INCOMPLETE_PAUSES.into_iter();
+    let partition = PartitionId(message.partition);
+    // A coordinator that is cut off answers quickly, and so would be asked each time.
+    let mut homes = inner.view().ring().homes(partition).to_vec().into_iter().cycle();
+    let mut preferred = None;
     loop {
         let routing = Routing {
-            target: Target::Partition(PartitionId(message.partition)),
-            preferred: None,
+            target: Target::Partition(partition),
+            preferred,
             retry: RetryPolicy::Read,
             class: Class::Background,
             deadline,
@@ -287,6 +291,7 @@ async fn page(
         if reply.complete || !is_patient.load(Ordering::Relaxed) {
             return Ok(reply);
         }
+        preferred = homes.next();
         match pauses.next().filter(|pause| Instant::now() + *pause < deadline) {
             Some(pause) => sleep(pause).await,
             None => {

@@ -224,6 +224,14 @@ bugs! {
     WatchOfFormerReplica,
     /// A node that is cut off from the others does not tell its watches.
     WatchOfIsolatedNode,
+    /// The listing of a watch, like any other, reads only one replica.
+    SyncedFromOneCopy,
+    /// Only one replica of each partition reports changes to a watch, also if it misses writes.
+    WatchStaysAtSickNode,
+    /// A node does not log the keys whose values expire.
+    ExpiryNotLogged,
+    /// A node uses the logs of watches that an earlier run than the last one has saved.
+    WatchLogOfEarlierRun,
     // The bugs from here on concern garbage collection: see `Bug::is_of_gc`.
     /// A tombstone is removed after its grace period without asking other nodes.
     TombstoneByTime,
@@ -256,8 +264,6 @@ bugs! {
     CompactionKeepsActor,
     /// A tree is not updated when a record is removed.
     TreeNotTold,
-    /// The removal of a record is not logged for watches.
-    RemovalNotLogged,
     /// The cutoff of a round comes from the clock of its issuer.
     CutoffOfOneClock,
     /// A change of a map is applied although its id is below the floor.

@@ -71,7 +71,8 @@ message! {
         position: u64,
         /// The partitions of which the node is a replica.
         partitions: PartitionSet,
-        /// Whether the node reaches no majority of the members.
+        /// Whether the node misses writes: it reaches no majority of the members, or its disk has
+        /// a problem.
         is_isolated: bool,
         /// The digest of the responder's membership history.
         view: Digest,
@@ -138,16 +139,17 @@ message! {
 pub struct CursorToken {
     /// Names the bucket and the prefix.
     pub scope: u64,
-    /// Names the partitions that each node delivers.
+    /// How many of the logs, counted from the first, were followed since the latest reset. Clients
+    /// of 0.1.2 put a hash of the partitions of all nodes here.
     pub assignment: u64,
-    /// The nodes with log id and position. Empty during a listing, which cannot be continued.
+    /// The nodes, each with a name of its log and a position. Empty if the watch must reset.
     pub logs: Vec<(NodeId, u64, u64)>,
 }
 
 impl CursorToken {
     const VERSION: u8 = 1;
 
-    /// A hash for [`scope`](CursorToken::scope) or [`assignment`](CursorToken::assignment).
+    /// A hash for [`scope`](CursorToken::scope), or for the name of a log.
     pub fn hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
         let mut hash = Xxh3::new();
         for part in parts {

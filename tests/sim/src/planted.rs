@@ -260,10 +260,14 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::HollowIsTouched => Some(crate::data::touch_leaves_hollow_copies_alone),
         Bug::TallyOutlivesRound => Some(crate::data::tally_ends_with_its_round),
         Bug::TalliesCountFromOne => Some(crate::data::old_client_removes_one_field),
-        Bug::WatchLogIdReused => Some(watcher::nodes_restart_while_away),
-        Bug::WatchOfFormerReplica => Some(watcher::partitions_move_away),
-        Bug::WatchOfIsolatedNode => Some(watcher::followed_node_is_cut_off),
-        Bug::RemovalNotLogged => Some(watcher::expired_keys_are_collected),
+        Bug::WatchLogIdReused | Bug::WatchLogOfEarlierRun => {
+            Some(watcher::nodes_restart_while_away)
+        }
+        Bug::WatchOfFormerReplica => Some(watcher::old_client::former_replica_reports_a_gap),
+        Bug::WatchOfIsolatedNode => Some(watcher::old_client::sick_node_sends_it_away),
+        Bug::ExpiryNotLogged => Some(watcher::sick_member::expiries_are_reported),
+        Bug::SyncedFromOneCopy => Some(watcher::sick_member::synced_beside_a_returned_node),
+        Bug::WatchStaysAtSickNode => Some(watcher::sick_member::changes_pass_a_full_disk),
         _ => None,
     }
 }

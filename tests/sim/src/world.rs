@@ -313,19 +313,32 @@ impl World {
         }
     }
 
-    /// Ends the process of a host.
-    fn end(&mut self, index: usize) {
+    /// Takes the node from its host, and notes what it knew and counted.
+    fn take_node(&mut self, index: usize) -> Option<Node> {
         let host = &mut self.hosts[index];
-        self.network.unbind(host.address);
-        if let Some(Process { node, disk, gate }) = host.process.take() {
-            host.known = Some((disk, node.history()));
-            add_counters(&mut self.counters, &node);
-            if has_old_disk(&node) {
-                self.set_aside.insert(host.id);
-            }
-            // The remaining tasks may run, but they have no network and no disk.
-            gate.open();
+        let Process { node, disk, gate } = host.process.take()?;
+        host.known = Some((disk, node.history()));
+        add_counters(&mut self.counters, &node);
+        if has_old_disk(&node) {
+            self.set_aside.insert(host.id);
         }
+        gate.open();
+        Some(node)
+    }
+
+    /// Ends the process of a host. Its remaining tasks may run, but have no network and no disk.
+    fn end(&mut self, index: usize) {
+        self.network.unbind(self.hosts[index].address);
+        self.take_node(index);
+    }
+
+    /// Stops the node of a host gracefully, as SIGTERM does.
+    pub async fn stop(&mut self, index: usize) {
+        if let Some(node) = self.take_node(index) {
+            node.shutdown().await;
+        }
+        self.end(index);
+        self.log.note(format!("{} has stopped", self.hosts[index].id));
     }
 
     /// Cuts the power of a host.

@@ -23,6 +23,7 @@ use crate::{
     },
     core::Core,
     placement::losses,
+    planted::{self, Bug},
     record::Key,
     replica::Page,
 };
@@ -67,6 +68,7 @@ async fn page(
     // An acknowledged write is on at least w home replicas, so any n - w + 1 of them include it.
     let enough = usize::from(properties.r).max(homes.len() + 1 - usize::from(properties.w));
     let wanted = if ask == Ask::All { homes.len() } else { enough };
+    let wanted = if planted::is(Bug::SyncedFromOneCopy) { 1 } else { wanted };
     let limit = request.limit.clamp(1, PAGE_KEYS_MAX);
     let own = core.replica.list(
         partition,

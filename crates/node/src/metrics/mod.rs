@@ -135,6 +135,8 @@ metrics! {
     watch_logs: Gauge = Gauge::default(), "Buckets whose changes are logged for watches";
     watch_log_bytes: Gauge = Gauge::default(), "Bytes of those logs";
     watch_log_dropped: Counter = Counter::default(), "Oldest entries dropped from full logs of changes";
+    watch_expiries: Gauge = Gauge::default(), "Watched keys whose next expiry is remembered";
+    watch_expiry_rescans: Counter = Counter::default(), "Repeated scans of watched keys, because not all expiries were remembered";
     watch_keys_sent: Counter = Counter::default(), "Changed and listed keys sent to watches";
     watch_gaps: Counter = Counter::default(), "Polls that could not continue, so that their watch lists again";
     watch_refused: Counter = Counter::default(), "Requests of watches refused at the limit of polls, logs or memory";

@@ -430,6 +430,7 @@ impl Node {
         endpoint.close().await;
         drop(tasks);
         core.replica.trees.save().await;
+        server.watches.save().await;
         // No other task is left on this runtime.
         release_disk(core);
     }

@@ -14,8 +14,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use dynkv_proto::WatchPoll;
+use dynkv_proto::{Blob, WatchPoll};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
@@ -39,6 +40,9 @@ const UNUSED_MAX: Duration = Duration::from_secs(3600);
 /// The entries that one poll examines. The storage thread may wait meanwhile.
 const SCAN_MAX: usize = 4096;
 
+/// The key of the saved logs in `Space::Meta`.
+pub(crate) const SAVED_LOGS: &[u8] = b"watch-logs";
+
 /// The logs of all watched buckets.
 pub(crate) struct Changes {
     /// Whether there is any log. All that a write costs while no client watches.
@@ -49,14 +53,25 @@ pub(crate) struct Changes {
 
 struct Log {
     id: u64,
-    /// The position of the first entry.
-    first: u64,
-    /// Partitions and keys.
-    entries: VecDeque<(u32, Bytes)>,
+    /// The position of the next entry.
+    end: u64,
+    entries: VecDeque<Entry>,
     bytes: usize,
     /// The polls that wait, by prefix.
     waiting: BTreeMap<Bytes, Vec<Waiter>>,
     used_at: Instant,
+}
+
+/// The position, the partition and the key of a change.
+pub(crate) type Entry = (u64, u32, Blob);
+
+/// A log between two runs of its node.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SavedLog {
+    pub(crate) bucket: String,
+    pub(crate) id: u64,
+    end: u64,
+    entries: VecDeque<Entry>,
 }
 
 struct Waiter {
@@ -76,17 +91,24 @@ pub(crate) enum Found {
 }
 
 impl Log {
-    fn end(&self) -> u64 {
-        self.first + self.entries.len() as u64
+    fn new(id: u64, end: u64, entries: VecDeque<Entry>) -> Log {
+        let bytes = entries.iter().map(|(.., key)| ENTRY_BYTES + key.len()).sum();
+        Log { id, end, entries, bytes, waiting: BTreeMap::new(), used_at: Instant::now() }
+    }
+
+    /// The entries from `position` on. `None` if the log does not have that position.
+    fn since(&self, position: u64) -> Option<impl Iterator<Item = &Entry>> {
+        let found = self.entries.binary_search_by_key(&position, |(position, ..)| *position);
+        let index = found.ok().or((position == self.end).then_some(self.entries.len()))?;
+        Some(self.entries.range(index..))
     }
 
     /// Drops the oldest entries beyond `bytes_max`. The latest stays, however long its key is.
     fn trim(&mut self, bytes_max: usize, metrics: &Metrics) {
         while self.bytes > bytes_max
             && self.entries.len() > 1
-            && let Some((_, key)) = self.entries.pop_front()
+            && let Some((.., key)) = self.entries.pop_front()
         {
-            self.first += 1;
             self.bytes -= ENTRY_BYTES + key.len();
             metrics.watch_log_dropped.inc();
         }
@@ -94,7 +116,7 @@ impl Log {
 
     /// Wakes the polls that wait for this key. Visits few prefixes, however many there are.
     fn wake(&mut self, partition: u32, key: &[u8]) {
-        let (end, mut bound) = (self.end(), key);
+        let (end, mut bound) = (self.end, key);
         while let Some((prefix, waiters)) = self
             .waiting
             .range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(bound)))
@@ -140,7 +162,8 @@ impl Changes {
         log.wake(partition, &key);
         log.bytes += ENTRY_BYTES + key.len();
         // Copied, because the key may be part of a large frame.
-        log.entries.push_back((partition, Bytes::copy_from_slice(&key)));
+        log.entries.push_back((log.end, partition, Bytes::copy_from_slice(&key).into()));
+        log.end += 1;
         log.trim(share, &self.metrics);
     }
 
@@ -160,13 +183,12 @@ impl Changes {
                 log.entries.shrink_to_fit();
             }
             let id = if planted::is(Bug::WatchLogIdReused) { 1 } else { new_id() };
-            let (entries, waiting, used_at) = (VecDeque::new(), BTreeMap::new(), Instant::now());
-            logs.insert(bucket.into(), Log { id, first: 0, entries, bytes: 0, waiting, used_at });
+            logs.insert(bucket.into(), Log::new(id, 0, VecDeque::new()));
             self.is_used.store(true, Ordering::SeqCst);
         }
         let log = logs.get_mut(bucket)?;
         log.used_at = Instant::now();
-        Some((log.id, log.end()))
+        Some((log.id, log.end))
     }
 
     /// At most `limit` entries for `poll` from `position` on.
@@ -181,22 +203,19 @@ impl Changes {
         let Some(log) = logs.get_mut(&poll.bucket).filter(|log| log.id == poll.log) else {
             return Found::Gap;
         };
-        if !(log.first..=log.end()).contains(&position) {
-            return Found::Gap;
-        }
         log.used_at = Instant::now();
-        let (mut keys, mut next) = (Vec::new(), position);
-        let entries = log.entries.range((position - log.first) as usize..);
-        for (partition, key) in entries.take(SCAN_MAX) {
-            if keys.len() == limit {
+        let Some(entries) = log.since(position) else { return Found::Gap };
+        let (mut keys, mut next) = (Vec::new(), log.end);
+        for (scanned, (position, partition, key)) in entries.enumerate() {
+            if keys.len() == limit || scanned == SCAN_MAX {
+                next = *position;
                 break;
             }
             if key.starts_with(&poll.prefix) && poll.partitions.contains(*partition) {
-                keys.push((next, key.clone()));
+                keys.push((*position, key.0.clone()));
             }
-            next += 1;
         }
-        if !may_wait || !keys.is_empty() || next < log.end() {
+        if !may_wait || !keys.is_empty() || next < log.end {
             return Found::Keys(keys, next);
         }
         let (wake, woken) = oneshot::channel();
@@ -205,11 +224,49 @@ impl Changes {
         Found::Wait(woken)
     }
 
+    /// The end of a log, and its entries from `position` on, unless some were dropped. `None` if
+    /// the log has ended. Does not count as a use.
+    pub(crate) fn tail(
+        &self,
+        bucket: &str,
+        id: u64,
+        position: u64,
+    ) -> Option<(u64, Option<Vec<Entry>>)> {
+        let logs = self.logs.lock();
+        let log = logs.get(bucket).filter(|log| log.id == id)?;
+        Some((log.end, log.since(position).map(|entries| entries.cloned().collect())))
+    }
+
+    /// Copies all logs.
+    pub(crate) fn save(&self) -> Vec<SavedLog> {
+        let saved = |(bucket, log): (&String, &Log)| SavedLog {
+            bucket: bucket.clone(),
+            id: log.id,
+            end: log.end,
+            entries: log.entries.clone(),
+        };
+        self.logs.lock().iter().map(saved).collect()
+    }
+
+    /// Continues a log of the last run. Returns its end.
+    ///
+    /// The positions jump by a random distance. If a copy of the disk continues the same log later,
+    /// a position of this run is a gap there.
+    pub(crate) fn restore(&self, saved: SavedLog, random: u64) -> u64 {
+        let SavedLog { bucket, id, end, mut entries } = saved;
+        // It matches no poll, and keeps the old end a valid position.
+        entries.push_back((end, u32::MAX, Blob::default()));
+        let end = end.saturating_add(1 + (random >> 24));
+        self.logs.lock().insert(bucket, Log::new(id, end, entries));
+        self.is_used.store(true, Ordering::SeqCst);
+        end
+    }
+
     /// Wakes one poll, unless a change has done so.
     pub(crate) fn wake(&self, poll: &Arc<WatchPoll>) {
         let mut logs = self.logs.lock();
         let Some(log) = logs.get_mut(&poll.bucket) else { return };
-        let end = log.end();
+        let end = log.end;
         let Some(waiters) = log.waiting.get_mut(&poll.prefix.0) else { return };
         for waiter in waiters.extract_if(.., |waiter| Arc::ptr_eq(&waiter.poll, poll)) {
             let _ = waiter.wake.send(end);
@@ -223,7 +280,7 @@ impl Changes {
     pub(crate) fn wake_all(&self) {
         for log in self.logs.lock().values_mut() {
             for waiter in std::mem::take(&mut log.waiting).into_values().flatten() {
-                let _ = waiter.wake.send(log.end());
+                let _ = waiter.wake.send(log.end);
             }
         }
     }
@@ -298,6 +355,23 @@ mod tests {
         assert!(matches!(changes.find(&poll(""), 0, 9, true), Found::Gap));
         changes.wake(&quiet);
         assert_eq!(woken.try_recv(), Ok(1100));
+    }
+
+    #[test]
+    fn restored_copies_share_only_the_saved_positions() {
+        let before = changes();
+        note(&before, "old");
+        let [one, other] = [1, 2].map(|run: u64| {
+            let changes = Changes::new(Arc::new(Metrics::new()));
+            let end = changes.restore(before.save().remove(0), run << 40);
+            note(&changes, "new");
+            (changes, end)
+        });
+        let keys = |position| match one.0.find(&poll(""), position, 9, false) {
+            Found::Keys(keys, _) => Some(keys.len()),
+            _ => None,
+        };
+        assert_eq!([0, 1, one.1, other.1].map(keys), [Some(2), Some(1), Some(1), None]);
     }
 
     #[tokio::test(start_paused = true)]

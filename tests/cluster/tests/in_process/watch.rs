@@ -136,7 +136,9 @@ async fn idle_watches_hinder_no_request_or_stop() {
 
     assert!(matches!(next(&mut watch).await, WatchEvent::Stalled { .. }));
     cluster.restart_in_place(id("n1")).await;
-    assert_eq!(listing(&mut watch).await.len(), 1);
+    // The stop was graceful, so the watch continues without a reset.
+    eventually("the node takes a put", async || client.put("b", "7/l", "v").await.ok()).await;
+    change(&mut watch, "7/l").await;
     client.close().await;
     in_time("the watch ends", async { while watch.next().await.is_ok() {} }).await;
 }

@@ -2,7 +2,7 @@
 
 use dynkv_sim::{
     plan::{Fault, MemberChange, Plan},
-    watcher::SCENARIOS,
+    watcher::{SCENARIOS, old_client, sick_member},
 };
 
 use crate::{assert_some, check, plain_key};
@@ -16,6 +16,50 @@ fn each_scenario_keeps_the_copy_equal() {
             }
         }
     }
+}
+
+fn passes(seeds: std::ops::Range<u64>, scenario: dynkv_sim::founding::Scenario) {
+    for seed in seeds {
+        if let Err(violation) = scenario(seed) {
+            panic!("seed {seed}: {violation}");
+        }
+    }
+}
+
+#[test]
+fn synced_is_complete_beside_a_returned_node() {
+    passes(1..4, sick_member::synced_beside_a_returned_node);
+}
+
+#[test]
+fn changes_pass_each_sick_member() {
+    for (sickness, seed) in sick_member::Sick::ALL.into_iter().zip(1..) {
+        if let Err(violation) = sick_member::changes_pass(sickness, seed) {
+            panic!("{sickness:?}, seed {seed}: {violation}");
+        }
+    }
+}
+
+#[test]
+fn expiries_are_reported_in_time() {
+    passes(1..4, sick_member::expiries_are_reported);
+}
+
+#[test]
+fn expiries_beyond_the_memory_are_reported() {
+    passes(1..2, sick_member::expiries_exceed_the_memory);
+}
+
+#[test]
+fn rolling_restart_replays_nothing() {
+    passes(1..3, sick_member::rolling_restart_replays_nothing);
+}
+
+#[test]
+fn clients_of_one_node_keep_working() {
+    passes(1..3, old_client::sick_node_sends_it_away);
+    passes(1..2, old_client::former_replica_reports_a_gap);
+    passes(1..2, old_client::poll_continues_after_a_restart);
 }
 
 #[test]

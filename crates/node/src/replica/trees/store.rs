@@ -19,7 +19,7 @@ use crate::{
     planted::{self, Bug},
     record::{Record, RecordAt, partition_of},
     replica::{
-        changes::Changes,
+        changes::{Changes, SAVED_LOGS},
         expiring::Expiring,
         garbage::Garbage,
         trees::{
@@ -54,8 +54,8 @@ pub(crate) type OfPartition = (u32, Option<Arc<Tree>>);
 pub(crate) struct TreeChange {
     trees: Arc<Trees>,
     place: TreePosition,
-    /// The key of the record. `None` only with a planted bug.
-    record: Option<Bytes>,
+    /// The key of the record.
+    record: Bytes,
     committed: bool,
 }
 
@@ -68,10 +68,9 @@ impl TreeChange {
 
 impl Drop for TreeChange {
     fn drop(&mut self) {
+        // In this order, because the logs are saved when no change is under way.
+        self.trees.changes.note(&self.record, self.committed);
         self.trees.ended(self.place, self.committed);
-        if let Some(record) = &self.record {
-            self.trees.changes.note(record, self.committed);
-        }
     }
 }
 
@@ -175,7 +174,7 @@ impl Trees {
     ) -> TreeChange {
         let place = place_of(at);
         self.put_entry(tx, place, at, new);
-        self.changed(tx, place, Some(at.record.clone()), old, Some(new.digest))
+        self.changed(tx, place, at.record.clone(), old, Some(new.digest))
     }
 
     /// Writes a record whose bytes were freed, or only its exact index entry. The digest must be
@@ -218,15 +217,14 @@ impl Trees {
         let place = place_of(at);
         tx.delete(Space::Digests, index_key(place, &at.record));
         let told = if planted::is(Bug::TreeNotTold) { None } else { Some(old) };
-        let record = (!planted::is(Bug::RemovalNotLogged)).then(|| at.record.clone());
-        self.changed(tx, place, record, told, None)
+        self.changed(tx, place, at.record.clone(), told, None)
     }
 
     fn changed(
         self: &Arc<Self>,
         tx: &mut Transaction<'_>,
         place: TreePosition,
-        record: Option<Bytes>,
+        record: Bytes,
         old: Option<Digest>,
         new: Option<Digest>,
     ) -> TreeChange {
@@ -235,6 +233,9 @@ impl Trees {
         if book.saved.remove(&partition) {
             book.loaded.remove(&partition);
             tx.delete(Space::Meta, saved_key(partition));
+        }
+        if std::mem::take(&mut book.has_saved_logs) && !planted::is(Bug::WatchLogOfEarlierRun) {
+            tx.delete(Space::Meta, SAVED_LOGS.into());
         }
         if let Some(held) = book.partitions.get_mut(&partition) {
             held.update(place, old, new);

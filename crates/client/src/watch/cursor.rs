@@ -10,8 +10,8 @@ use thiserror::Error;
 /// How far a [`Watch`](crate::Watch) has come. Give it to [`Watch::cursor`](crate::Watch::cursor)
 /// of a later watch of the same bucket and prefix, in any client.
 ///
-/// Its text (`Display` and `FromStr`) is base64url: 28 characters, and some 26 more for each node
-/// that the watch follows.
+/// Its text (`Display` and `FromStr`) is base64url: 28 characters, and some 26 more for each member
+/// of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor(pub(crate) CursorToken);
 

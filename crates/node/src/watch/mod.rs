@@ -2,6 +2,9 @@
 //!
 //! See `docs/protocols/watch.md`.
 
+mod expiries;
+mod saved;
+
 use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -15,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, Semaphore},
     task::yield_now,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use crate::{
@@ -28,6 +31,7 @@ use crate::{
     },
     storage::{Space, StorageError},
     tasks,
+    watch::expiries::Expiries,
 };
 
 /// The polls that a node holds at once.
@@ -49,7 +53,7 @@ const READS_AT_ONCE: usize = 2;
 const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
 const ROOM_PAUSE: Duration = Duration::from_millis(10);
 
-/// How often a watched node checks its [`Standing`].
+/// How often a watched node checks its [`Standing`], and logs the values that have expired.
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// What decides whether a client should follow this node.
@@ -68,32 +72,49 @@ pub(crate) struct Watches {
     started: Notify,
     polls: Arc<Semaphore>,
     reads: Semaphore,
+    expiries: Expiries,
 }
 
 impl Watches {
     pub(crate) fn new(core: Arc<Core>) -> Watches {
         let (polls, reads) = (Arc::new(Semaphore::new(POLLS_MAX)), Semaphore::new(READS_AT_ONCE));
-        Watches { core, standing: Mutex::default(), started: Notify::new(), polls, reads }
+        let (started, expiries) = (Notify::new(), Expiries::new(core.clone()));
+        if saved::load(&core, &expiries) {
+            started.notify_one();
+        }
+        Watches { core, standing: Mutex::default(), started, polls, reads, expiries }
+    }
+
+    /// Saves the logs for the next start. Called at the end of a clean stop.
+    pub(crate) async fn save(&self) {
+        if let Err(error) = saved::save(&self.core, &self.expiries).await {
+            tracing::warn!(%error, "the logs of watches were not saved: the watches will reset");
+        }
     }
 
     fn changes(&self) -> &Changes {
         &self.core.replica.trees.changes
     }
 
-    /// Keeps the standing current and ends unused logs. Sleeps while there are none.
+    /// Keeps the standing current, logs expiries and ends unused logs. Sleeps while there are none.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             self.started.notified().await;
             while self.changes().expire() {
                 self.check_standing();
-                sleep(CHECK_PERIOD).await;
+                let next_check = Instant::now() + CHECK_PERIOD;
+                while self.expiries.advance().await && Instant::now() < next_check {
+                    yield_now().await;
+                }
+                sleep_until(next_check).await;
             }
+            self.expiries.advance().await;
         }
     }
 
     /// Renews the standing. If it has changed, wakes the polls, so that their clients hear of it.
     fn check_standing(&self) -> Arc<Standing> {
-        let Core { cluster, configurations, peers, .. } = &*self.core;
+        let Core { cluster, configurations, peers, replica, .. } = &*self.core;
         let view = cluster.view();
         let members: Vec<_> = view.membership.members().map(|state| state.member.id).collect();
         let up = members.iter().filter(|id| **id == cluster.me.id || peers.is_up(**id)).count();
@@ -107,13 +128,23 @@ impl Watches {
                 all.filter(|partition| self.has(*partition)).collect()
             }
         };
-        let is_isolated = 2 * up <= members.len() && !planted::is(Bug::WatchOfIsolatedNode);
+        let misses_writes = 2 * up <= members.len() || replica.storage.problem().is_some();
+        let is_isolated = misses_writes && !planted::is(Bug::WatchOfIsolatedNode);
         let new = Arc::new(Standing { partitions, is_isolated });
         *self.standing.lock() = (version, new.clone());
         if new != old {
             self.changes().wake_all();
         }
         new
+    }
+
+    /// The standing, if the node serves. A node that is starting has no gap in its saved logs.
+    fn serving_standing(&self) -> Result<Arc<Standing>, Failure> {
+        if let (Some(_), standing) = &*self.standing.lock() {
+            return Ok(standing.clone());
+        }
+        self.core.cluster.serving(&self.core.cluster.view())?;
+        Ok(self.check_standing())
     }
 
     fn has(&self, partition: u32) -> bool {
@@ -134,6 +165,7 @@ impl Watches {
         let log = self.changes().start(&request.bucket, || self.core.env.random());
         let full = || self.overloaded(&format!("logs the changes of {LOGS_MAX} buckets already"));
         let (log, position) = log.ok_or_else(full)?;
+        self.expiries.begin(&request.bucket, log, position);
         self.started.notify_one();
         let Standing { partitions, is_isolated } = &*self.check_standing();
         let (partitions, is_isolated) = (partitions.clone(), *is_isolated);
@@ -157,6 +189,7 @@ impl Watches {
             return refuse(responder, self.overloaded(&format!("serves {POLLS_MAX} watches")));
         };
         responder.park();
+        self.expiries.cover(&poll.bucket, poll.log, &poll.prefix);
         let watches = self.clone();
         tasks::spawn(async move {
             watches.core.metrics.watch_polls.inc();
@@ -177,7 +210,7 @@ impl Watches {
         let wait = Duration::from_millis(poll.wait_ms.into()).min(WAIT_MAX);
         let (mut position, mut may_wait) = (poll.position, poll.list_from.is_none());
         let (changed, position, is_isolated) = loop {
-            let standing = self.standing.lock().1.clone();
+            let standing = self.serving_standing()?;
             if !poll.partitions.is_subset(&standing.partitions)
                 && !planted::is(Bug::WatchOfFormerReplica)
             {
@@ -224,11 +257,11 @@ impl Watches {
         (WatchPollReply { has_gap: true, keys, position: 0, list_from, is_isolated }, Bytes::new())
     }
 
-    /// Adds the changed and the listed keys to `reply`.
+    /// Adds the changed keys to `reply`, and the listed ones for a client of 0.1.2.
     async fn read(
         &self,
         poll: Arc<WatchPoll>,
-        changed: Vec<(u64, Bytes)>,
+        mut changed: Vec<(u64, Bytes)>,
         reply: WatchPollReply,
     ) -> Result<(WatchPollReply, Bytes), Failure> {
         let core = &self.core;
@@ -242,6 +275,13 @@ impl Watches {
             body: BytesMut::new(),
             read: BTreeSet::new(),
         };
+        if planted::is(Bug::WatchStaysAtSickNode) {
+            let ring = view.membership.ring();
+            changed.retain(|(_, key)| {
+                let partition = Position::of(&page.poll.bucket, key).partition(ring.partitions());
+                ring.homes(partition).first() == Some(&core.cluster.me.id)
+            });
+        }
         let read = core.replica.read_without_delay(move |replica| {
             page.add_changed(replica, changed)?;
             page.add_listed(replica)?;

@@ -1,7 +1,11 @@
 //! Clients that keep a copy of a bucket by watching it. In the end it must equal the replicas.
 
+pub mod old_client;
+pub mod sick_member;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt::Display,
     sync::Arc,
     time::Duration,
 };
@@ -41,6 +45,10 @@ struct Copy {
     cursor: Option<Cursor>,
     resets: u64,
     resumptions: u64,
+    changes: u64,
+    stalls: u64,
+    /// The values at the first `Synced`.
+    synced: Option<BTreeMap<Bytes, BTreeSet<PutId>>>,
 }
 
 impl Copy {
@@ -51,13 +59,16 @@ impl Copy {
                 (self.is_listing, self.resets) = (true, self.resets + 1);
             }
             WatchEvent::Change { key, fetched } => {
+                self.changes += 1;
                 self.unlisted.remove(&key);
                 self.values.insert(key, fetched.siblings.iter().map(|one| one.put_id).collect());
             }
             WatchEvent::Synced => {
                 self.values.retain(|key, _| !self.unlisted.contains(key));
                 self.is_listing = false;
+                self.synced.get_or_insert_with(|| self.values.clone());
             }
+            WatchEvent::Stalled { .. } => self.stalls += 1,
             _ => {}
         }
     }
@@ -113,6 +124,11 @@ impl Watcher {
                 sleep(Duration::from_millis(random.random_range(100..8_000))).await;
             }
         }));
+    }
+
+    /// The puts whose values the copy has for `key`.
+    fn puts(&self, key: &str) -> BTreeSet<PutId> {
+        self.copy.lock().values.get(key.as_bytes()).cloned().unwrap_or_default()
     }
 
     fn stop(&mut self) {
@@ -250,16 +266,44 @@ impl Watchers {
 /// The scenarios of watches by name.
 pub const SCENARIOS: [(&str, Scenario); 4] = [
     ("nodes restart while the watcher is away", nodes_restart_while_away),
-    ("partitions move away from the followed node", partitions_move_away),
-    ("the followed node is cut off", followed_node_is_cut_off),
-    ("expired keys are collected", expired_keys_are_collected),
+    ("partitions move away from the followed nodes", partitions_move_away),
+    ("a value is lost with its only disk", value_is_lost_with_its_disk),
+    ("two of three nodes are down", majority_is_down),
 ];
 
 const BUCKET: &str = "plain";
 
+/// Stops a node gracefully, starts it, and waits until all nodes and clients reach it.
+async fn restart(world: &mut World, index: usize) {
+    world.stop(index).await;
+    world.start(index);
+    sleep(Duration::from_secs(3)).await;
+}
+
+/// A violation of `promise`, unless it `holds`.
+fn require(holds: bool, promise: &'static str, what: impl Display) -> Result<(), Violation> {
+    if holds { Ok(()) } else { Err(Violation { promise, key: None, what: what.to_string() }) }
+}
+
+/// Starts a steady watcher of [`BUCKET`] with a client of its own.
+async fn new_watcher(world: &mut World, seed: u64) -> Watcher {
+    let client = world.client(Duration::from_secs(5)).await;
+    let mut watcher = Watcher::new(world, [&client; 2], BUCKET, "");
+    watcher.start(Manner::Steady, seed);
+    watcher
+}
+
 /// A cluster of three members, with a watcher that has listed its 16 keys.
 async fn watched(seed: u64, spares: u8) -> Result<(World, Client, Watchers), Violation> {
-    let mut world = World::new(seed, 3 + spares);
+    watched_in(World::new(seed, 3 + spares), seed, spares).await
+}
+
+/// The same with all hosts of `world` but the last `spares`.
+async fn watched_in(
+    mut world: World,
+    seed: u64,
+    spares: u8,
+) -> Result<(World, Client, Watchers), Violation> {
     world.create_cluster(8, 3, spares.into()).await;
     let client = world.client(Duration::from_secs(10)).await;
     let change = Bucket::Plain.change(false, Some(0)).to_change();
@@ -268,14 +312,12 @@ async fn watched(seed: u64, spares: u8) -> Result<(World, Client, Watchers), Vio
     for number in 0..16 {
         client.put(BUCKET, format!("k{number}"), "v").w(3).await.expect("no faults yet");
     }
-    let mut watcher = Watcher::new(&world, [&client; 2], BUCKET, "");
-    watcher.start(Manner::Steady, seed);
-    let watchers = Watchers(vec![watcher]);
-    watchers.check(&world, 3).await?;
+    let watchers = Watchers(vec![new_watcher(&mut world, seed).await]);
+    watchers.check(&world, world.hosts.len()).await?;
     Ok((world, client, watchers))
 }
 
-/// A key changes and all logs are lost, while a watcher has only its cursor.
+/// All logs are saved, a key changes, and the logs are lost, while a watcher has only its cursor.
 ///
 /// # Errors
 /// The watcher misses the change.
@@ -283,6 +325,9 @@ pub fn nodes_restart_while_away(seed: u64) -> Result<(), Violation> {
     simulate(async {
         let (mut world, client, mut watchers) = watched(seed, 0).await?;
         watchers.0[0].stop();
+        for index in 0..3 {
+            restart(&mut world, index).await;
+        }
         client.put(BUCKET, "new", "v").w(3).await.expect("no faults yet");
         for index in 0..3 {
             world.kill(index);
@@ -310,52 +355,59 @@ pub fn partitions_move_away(seed: u64) -> Result<(), Violation> {
     })
 }
 
-/// Each node in turn reaches only the watcher, while the others accept a put.
+/// A node that is cut off acknowledges a put alone, and then loses its disk.
 ///
 /// # Errors
-/// The put does not arrive during the cut.
-pub fn followed_node_is_cut_off(seed: u64) -> Result<(), Violation> {
+/// The watcher does not get the value, or keeps it.
+pub fn value_is_lost_with_its_disk(seed: u64) -> Result<(), Violation> {
     simulate(async {
         let (mut world, _client, watchers) = watched(seed, 0).await?;
         let writer = world.client(Duration::from_secs(10)).await;
-        let nodes: Vec<_> = world.hosts.iter().map(|host| host.address.ip()).collect();
-        for node in &nodes {
-            for other in nodes.iter().chain([&world.latest_client_ip()]) {
-                world.network.cut(*node, *other);
-                world.network.cut(*other, *node);
-            }
-            sleep(Duration::from_secs(5)).await;
-            let key = Bytes::from(node.to_string());
-            writer.put(BUCKET, key.clone(), "v").await.expect("two nodes are up");
-            sleep(Duration::from_secs(5)).await;
-            if !watchers.0[0].copy.lock().values.contains_key(&key) {
-                let promise = "a watch follows the nodes that reach a majority";
-                return Err(Violation { promise, key: None, what: format!("it stays at {node}") });
-            }
-            world.network.clear();
-            sleep(Duration::from_secs(10)).await;
+        let [lone, others @ ..] = [0, 1, 2].map(|index| world.hosts[index].address.ip());
+        for other in others {
+            world.network.cut(lone, other);
+            world.network.cut(world.latest_client_ip(), other);
         }
+        sleep(Duration::from_secs(5)).await;
+        writer.put(BUCKET, "lone", "v").w(1).await.expect("one node is enough");
+        sleep(Duration::from_secs(2)).await;
+        let promise = "a watch delivers the writes of a replica that is cut off";
+        require(watchers.0[0].puts("lone").len() == 1, promise, "the put is missing")?;
+        world.kill(0);
+        world.hosts[0].disk.wipe();
+        world.network.clear();
+        world.start(0);
         watchers.check(&world, 3).await
     })
 }
 
-/// A value expires without a write, and garbage collection removes it.
+/// Watches begin before and while only one node runs, which has missed writes.
 ///
 /// # Errors
-/// The watcher keeps the value.
-pub fn expired_keys_are_collected(seed: u64) -> Result<(), Violation> {
+/// A watch does not say that it stalls, calls its listing complete, or misses a write.
+pub fn majority_is_down(seed: u64) -> Result<(), Violation> {
     simulate(async {
-        let (world, client, watchers) = watched(seed, 0).await?;
-        client.put(BUCKET, "short", "v").ttl(Duration::from_secs(5)).w(3).await.expect("no faults");
-        sleep(Duration::from_secs(1)).await;
-        assert_eq!(watchers.0[0].copy.lock().values[&b"short"[..]].len(), 1);
-        (0..3).for_each(|index| world.set_skew(index, 3_600_000));
-        let is_stored = || replicas::all(&world, 3).contains_key(&(BUCKET.into(), "short".into()));
-        let begun = Instant::now();
-        while is_stored() {
-            assert!(begun.elapsed() < Duration::from_secs(300), "the key is not collected");
-            sleep(Duration::from_secs(1)).await;
+        let (mut world, client, mut watchers) = watched(seed, 0).await?;
+        world.kill(0);
+        let read = client.get(BUCKET, "k0").await.expect("two nodes are up");
+        client.delete(BUCKET, "k0").context(&read.context).await.expect("two nodes are up");
+        [1, 2].into_iter().for_each(|index| world.kill(index));
+        world.start(0);
+        sleep(Duration::from_secs(5)).await;
+        watchers.0.push(new_watcher(&mut world, seed).await);
+        sleep(Duration::from_secs(15)).await;
+        client.put(BUCKET, "new", "v").w(1).await.expect("one node is enough");
+        sleep(Duration::from_secs(2)).await;
+        for watcher in &watchers.0 {
+            let promise = "a watch continues with the last replica";
+            require(watcher.puts("new").len() == 1, promise, "the put is missing")?;
+            let stalls = watcher.copy.lock().stalls;
+            require(stalls > 0, "a watch says that it stalls", "it is silent")?;
         }
-        watchers.check(&world, 3).await
+        [1, 2].into_iter().for_each(|index| world.start(index));
+        watchers.check(&world, 3).await?;
+        let synced = watchers.0[1].copy.lock().synced.clone().unwrap_or_default();
+        let is_deleted = synced.get(&b"k0"[..]).is_none_or(BTreeSet::is_empty);
+        require(is_deleted, sick_member::SYNCED, "it has a deleted key")
     })
 }

@@ -1,0 +1,414 @@
+//! Decides which state of a key the consumer of a watch gets.
+//!
+//! Each replica reports a change with its own state, which may be old. If all replicas report the
+//! same state, it is delivered. Otherwise the key is read from a majority. A key has one read at a
+//! time, so that an older state cannot overtake a newer one.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynkv_proto::{ContextToken, CursorToken, FailureCode};
+use dynkv_ring::{NodeId, PartitionId, Position};
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep_until};
+
+use crate::error::Error;
+use crate::get::{Fetched, Get};
+use crate::watch::source::{FAILURE_PAUSE, Polled, Scope};
+use crate::watch::sources::Coverage;
+
+/// How long a report waits for those of the other replicas.
+const HOLD: Duration = Duration::from_millis(100);
+
+/// A source is not polled while so many of its keys or bytes are undecided. The listing waits
+/// likewise.
+const OPEN_KEYS_MAX: usize = 256;
+const OPEN_BYTES_MAX: usize = 256 * 1024;
+
+/// The reads of reported keys at one time; listed keys have as many. Large values leave room for
+/// fewer: as many as fit into [`READ_BYTES`].
+const READS_MIN: usize = 2;
+const READS_MAX: usize = 32;
+const READ_BYTES: usize = 512 * 1024;
+
+/// The keys whose delivered state is remembered, so that late replicas do not repeat it.
+const DELIVERED_MAX: usize = 4096;
+
+/// The state of a key on one replica, after a change there.
+struct Report {
+    node: NodeId,
+    /// The position of the poll that has brought it.
+    from: u64,
+    state: Fetched,
+    digest: u64,
+    /// The time of the cluster when the node read it; 0 if no value expires.
+    now_ms: u64,
+    /// The number of reads that had ended when the poll was sent.
+    reads_done: u64,
+}
+
+/// A key with reports that no read has begun to answer.
+struct Reported {
+    partition: PartitionId,
+    /// The latest report of each node, in the order of their arrival.
+    reports: Vec<Report>,
+    held_until: Instant,
+    /// Whether it only waits for its turn to be read.
+    is_ready: bool,
+}
+
+/// The undecided reports of one poll.
+#[derive(Default)]
+struct Open {
+    keys: usize,
+    bytes: usize,
+}
+
+/// The latest state of a key that the consumer has got.
+#[derive(Clone, Copy)]
+struct Delivered {
+    digest: u64,
+    /// The number of the latest read of the key; 0 if there was none.
+    read: u64,
+}
+
+/// A read that has ended.
+pub(super) struct Read {
+    key: Bytes,
+    /// For a listed key, the number of home replicas from which it is read.
+    listed: Option<u8>,
+    result: Result<Fetched, Error>,
+}
+
+/// The keys that a watch has yet to deliver.
+pub(super) struct Keys {
+    scope: Arc<Scope>,
+    reported: BTreeMap<Bytes, Reported>,
+    /// Reported keys with the end of their hold, in this order. Some may be decided already.
+    held: VecDeque<(Instant, Bytes)>,
+    ready: VecDeque<Bytes>,
+    listed: VecDeque<(Bytes, u8)>,
+    /// The keys that are being read, with the reports that the read answers.
+    reading: BTreeMap<Bytes, Option<Reported>>,
+    reads: FuturesUnordered<BoxFuture<'static, Read>>,
+    reads_of_listed: usize,
+    reads_at_once: usize,
+    reads_done: u64,
+    /// By node and position.
+    open: BTreeMap<(NodeId, u64), Open>,
+    /// By the hash of the key.
+    delivered: BTreeMap<u64, Delivered>,
+    /// The hashes in `delivered`, oldest first.
+    delivery_order: VecDeque<u64>,
+    changes: Vec<(Bytes, Fetched)>,
+    /// A key whose latest read has failed, and why.
+    failure: Option<(Bytes, String)>,
+}
+
+impl Keys {
+    pub(super) fn new(scope: Arc<Scope>) -> Keys {
+        Keys {
+            scope,
+            reported: BTreeMap::new(),
+            held: VecDeque::new(),
+            ready: VecDeque::new(),
+            listed: VecDeque::new(),
+            reading: BTreeMap::new(),
+            reads: FuturesUnordered::new(),
+            reads_of_listed: 0,
+            reads_at_once: READS_MIN,
+            reads_done: 0,
+            open: BTreeMap::new(),
+            delivered: BTreeMap::new(),
+            delivery_order: VecDeque::new(),
+            changes: Vec::new(),
+            failure: None,
+        }
+    }
+
+    pub(super) fn reads_done(&self) -> u64 {
+        self.reads_done
+    }
+
+    /// The states that are decided since the last call.
+    pub(super) fn take_changes(&mut self) -> Vec<(Bytes, Fetched)> {
+        std::mem::take(&mut self.changes)
+    }
+
+    /// Why a key cannot be delivered at the moment.
+    pub(super) fn problem(&self) -> Option<&str> {
+        self.failure.as_ref().map(|(_, reason)| reason.as_str())
+    }
+
+    /// Whether listed keys are still to be delivered.
+    pub(super) fn has_listed(&self) -> bool {
+        !self.listed.is_empty() || self.reads_of_listed > 0
+    }
+
+    pub(super) fn has_room_for_listed(&self) -> bool {
+        self.listed.len() < OPEN_KEYS_MAX
+    }
+
+    pub(super) fn has_room_for(&self, node: NodeId) -> bool {
+        let add = |(keys, bytes), (_, open): (_, &Open)| (keys + open.keys, bytes + open.bytes);
+        let (keys, bytes) = self.open.range((node, 0)..=(node, u64::MAX)).fold((0, 0), add);
+        keys < OPEN_KEYS_MAX && bytes < OPEN_BYTES_MAX
+    }
+
+    /// The position in the log of `node` before which all keys are delivered, if some are not.
+    pub(super) fn oldest_position(&self, node: NodeId) -> Option<u64> {
+        self.open.range((node, 0)..=(node, u64::MAX)).next().map(|((_, from), _)| *from)
+    }
+
+    pub(super) fn add_listed(&mut self, keys: Vec<Bytes>, quorum: u8) {
+        self.listed.extend(keys.into_iter().map(|key| (key, quorum)));
+    }
+
+    pub(super) fn add_reports(&mut self, polled: Polled, coverage: &Coverage) {
+        let Polled { node, from, reads_done, keys, .. } = polled;
+        let partitions = self.scope.inner.view().ring().partitions();
+        let held_until = Instant::now() + HOLD;
+        for (key, state, now_ms) in keys {
+            let open = self.open.entry((node, from)).or_default();
+            (open.keys, open.bytes) = (open.keys + 1, open.bytes + key.len() + bytes_of(&state));
+            let report =
+                Report { node, from, digest: digest_of(&state), state, now_ms, reads_done };
+            let partition = Position::of(&self.scope.bucket, &key).partition(partitions);
+            let reported =
+                Reported { partition, reports: vec![report], held_until, is_ready: false };
+            self.hold(key.clone(), reported);
+            self.decide(key, coverage);
+        }
+        // Otherwise a silent replica would limit the rate of changes.
+        if !self.has_room_for(node) {
+            self.end_holds(held_until);
+        }
+    }
+
+    /// Adds later reports to those of a key.
+    fn hold(&mut self, key: Bytes, later: Reported) {
+        let Some(mut reported) = self.reported.remove(&key) else {
+            self.held.push_back((later.held_until, key.clone()));
+            self.reported.insert(key, later);
+            return;
+        };
+        for mut report in later.reports {
+            if let Some(at) = reported.reports.iter().position(|old| old.node == report.node) {
+                // The cursor must stay before the earlier change.
+                self.release(&report);
+                report.from = reported.reports.remove(at).from;
+            }
+            reported.reports.push(report);
+        }
+        self.reported.insert(key, reported);
+    }
+
+    /// Drops the reports of a node whose log has ended. A reset is due.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.open.retain(|(of, _), _| *of != node);
+        for reported in self.reported.values_mut().chain(self.reading.values_mut().flatten()) {
+            reported.reports.retain(|report| report.node != node);
+        }
+    }
+
+    fn release(&mut self, report: &Report) {
+        let Some(open) = self.open.get_mut(&(report.node, report.from)) else { return };
+        open.keys -= 1;
+        if open.keys == 0 {
+            self.open.remove(&(report.node, report.from));
+        }
+    }
+
+    /// Delivers a reported key if it needs no read, or queues the read if waiting is of no use.
+    fn decide(&mut self, key: Bytes, coverage: &Coverage) {
+        let is_reading = self.reading.contains_key(&key);
+        let Some(reported) = self.reported.get_mut(&key).filter(|_| !is_reading) else { return };
+        let (reports, count) = (&reported.reports, coverage.of(reported.partition));
+        let delivered = self.delivered.get(&CursorToken::hash([&key[..]])).copied();
+        let all_are = |digest| reports.iter().all(|report| report.digest == digest);
+        let is_known = delivered.is_some_and(|delivered| all_are(delivered.digest));
+        // Reports that were under way during a read may be older than its result.
+        let read = delivered.map_or(0, |delivered| delivered.read);
+        let is_agreed = reports.len() >= coverage.replicas
+            && reports.first().is_some_and(|first| all_are(first.digest))
+            && reports.iter().all(|report| report.reads_done >= read);
+        if is_known || is_agreed || count.up < coverage.majority() {
+            let reported = self.reported.remove(&key);
+            self.deliver(key, reported.map(|reported| reported.reports).unwrap_or_default(), None);
+        } else if !reported.is_ready && reports.len() >= count.prompt {
+            reported.is_ready = true;
+            self.ready.push_back(key);
+        }
+    }
+
+    fn end_holds(&mut self, until: Instant) {
+        while let Some((held_until, key)) = self.held.front() {
+            let reported = self.reported.get_mut(key);
+            match reported.filter(|it| it.held_until == *held_until && !it.is_ready) {
+                Some(_) if *held_until > until => break,
+                Some(reported) => {
+                    reported.is_ready = true;
+                    self.ready.push_back(key.clone());
+                }
+                None => {}
+            }
+            self.held.pop_front();
+        }
+    }
+
+    /// Waits until a read ends. You can drop the future.
+    pub(super) async fn next(&mut self, majority: usize) -> Read {
+        loop {
+            let now = Instant::now();
+            self.end_holds(now);
+            self.begin_reads(majority as u8);
+            let held_until = self.held.front().map(|(until, _)| *until);
+            tokio::select! {
+                biased;
+                Some(read) = self.reads.next() => return read,
+                () = sleep_until(held_until.unwrap_or(now)), if held_until.is_some() => {}
+                else => pending().await,
+            }
+        }
+    }
+
+    fn begin_reads(&mut self, majority: u8) {
+        while self.reading.len() - self.reads_of_listed < self.reads_at_once
+            && let Some(key) = self.ready.pop_front()
+        {
+            // A key that is being read is queued again afterwards.
+            let is_ready = self.reported.get(&key).is_some_and(|reported| reported.is_ready);
+            if is_ready && !self.reading.contains_key(&key) {
+                self.reading.insert(key.clone(), self.reported.remove(&key));
+                self.read(key, majority, None);
+            }
+        }
+        while self.reads_of_listed < self.reads_at_once
+            && let Some(at) =
+                self.listed.iter().position(|(key, _)| !self.reading.contains_key(key))
+            && let Some((key, quorum)) = self.listed.remove(at)
+        {
+            self.reads_of_listed += 1;
+            self.reading.insert(key.clone(), None);
+            self.read(key, quorum, Some(quorum));
+        }
+    }
+
+    fn read(&mut self, key: Bytes, quorum: u8, listed: Option<u8>) {
+        let Scope { inner, bucket, .. } = &*self.scope;
+        let get = Get::new(inner.clone(), bucket.clone(), key.clone()).r(quorum).pr(quorum);
+        self.reads.push(self.scope.apart(async move {
+            let not_before = Instant::now() + FAILURE_PAUSE;
+            let result = get.await;
+            if result.is_err() {
+                sleep_until(not_before).await;
+            }
+            Read { key, listed, result }
+        }));
+    }
+
+    pub(super) fn take(&mut self, Read { key, listed, result }: Read, coverage: &Coverage) {
+        let reported = self.reading.remove(&key).flatten();
+        self.reads_of_listed -= usize::from(listed.is_some());
+        self.reads_done += 1;
+        match (result, reported) {
+            (Ok(fetched), reported) => {
+                let fitting = READ_BYTES / bytes_of(&fetched).max(1);
+                self.reads_at_once =
+                    fitting.min(self.reads_at_once + 1).clamp(READS_MIN, READS_MAX);
+                self.failure.take_if(|(failed, _)| *failed == key);
+                if reported.is_some() || !fetched.is_absent() {
+                    let reports = reported.map(|reported| reported.reports).unwrap_or_default();
+                    self.deliver(key.clone(), reports, Some(fetched));
+                }
+            }
+            // The replicas answer the watch, but not each other.
+            (Err(error), Some(reported)) if error.code() == Some(FailureCode::Quorum) => {
+                self.deliver(key.clone(), reported.reports, None);
+            }
+            (Err(error), reported) => {
+                self.failure = Some((key.clone(), format!("a key cannot be read: {error}")));
+                self.listed.extend(listed.map(|quorum| (key.clone(), quorum)));
+                if let Some(reported) = reported {
+                    let ready = Reported { is_ready: true, ..reported };
+                    if let Some(later) = self.reported.insert(key.clone(), ready) {
+                        self.hold(key.clone(), later);
+                    }
+                }
+            }
+        }
+        if self.reported.get(&key).is_some_and(|reported| reported.is_ready) {
+            self.ready.push_back(key.clone());
+        }
+        self.decide(key, coverage);
+    }
+
+    /// Answers `reports` with the result of a read, or without one with the latest of them.
+    fn deliver(&mut self, key: Bytes, reports: Vec<Report>, read: Option<Fetched>) {
+        reports.iter().for_each(|report| self.release(report));
+        self.failure.take_if(|(failed, _)| *failed == key);
+        let number = read.as_ref().map(|_| self.reads_done);
+        let Some(state) = newest(reports, read) else { return };
+        let (hash, digest) = (CursorToken::hash([&key[..]]), digest_of(&state));
+        let before = self.delivered.get(&hash).copied();
+        let read = number.or(before.map(|before| before.read)).unwrap_or(0);
+        self.delivered.insert(hash, Delivered { digest, read });
+        if before.is_none() {
+            self.delivery_order.push_back(hash);
+        }
+        if self.delivery_order.len() > DELIVERED_MAX
+            && let Some(oldest) = self.delivery_order.pop_front()
+        {
+            self.delivered.remove(&oldest);
+        }
+        if before.is_none_or(|before| before.digest != digest) {
+            self.changes.push((key, state));
+        }
+    }
+}
+
+/// The result of a read, unless a report has all its writes and further ones: a replica that is cut
+/// off can complete a quorum with fallbacks.
+fn newest(reports: Vec<Report>, read: Option<Fetched>) -> Option<Fetched> {
+    let now_ms = reports.iter().map(|report| report.now_ms).max().unwrap_or(0);
+    let mut states = reports.into_iter().rev().map(|report| report.state);
+    let first = read.or_else(|| states.next())?;
+    let context =
+        |state: &Fetched| Some(ContextToken::decode(state.context.as_bytes()).ok()?.context);
+    let mut newest =
+        states.fold(first, |newest, state| match (context(&newest), context(&state)) {
+            (Some(known), Some(other)) if other != known && other.includes(&known) => state,
+            _ => newest,
+        });
+    // The coordinator of the read may be a moment behind the node that has reported an expiry.
+    newest.siblings.retain(|sibling| sibling.expires_ms.is_none_or(|ms| ms > now_ms));
+    newest.concurrent_delete &= !newest.siblings.is_empty();
+    Some(newest)
+}
+
+fn bytes_of(state: &Fetched) -> usize {
+    state.siblings.iter().map(|sibling| sibling.value.len()).sum()
+}
+
+/// A hash of a state that does not depend on the node that has read it, or on the time left.
+///
+/// The context counts only for an absent key, where it tells two deletes apart. Beside values, it
+/// also changes when garbage collection shortens it.
+fn digest_of(state: &Fetched) -> u64 {
+    if state.is_absent() {
+        let token = ContextToken::decode(state.context.as_bytes());
+        let context = token.map(|token| ContextToken { fastest: None, ..token }.encode());
+        return CursorToken::hash(context.as_deref().ok());
+    }
+    let siblings = state.siblings.iter().flat_map(|sibling| {
+        let expiry = sibling.expires_ms.unwrap_or(0).to_be_bytes();
+        CursorToken::hash([sibling.dot.as_bytes(), &expiry, &sibling.value]).to_be_bytes()
+    });
+    let siblings: Vec<u8> = siblings.collect();
+    CursorToken::hash([&siblings[..], &[u8::from(state.concurrent_delete)]])
+}

@@ -1,0 +1,307 @@
+//! Watching the keys of a bucket. See `docs/protocols/watch.md`.
+//!
+//! `sources` follows the logs of all replicas, `listing` names the existing keys, and `keys`
+//! decides which state of a key the consumer gets.
+
+mod cursor;
+mod keys;
+mod listing;
+mod source;
+mod sources;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use dynkv_proto::{CursorToken, FailureCode, Feature, KEY_BYTES_MAX};
+use tokio::time::Instant;
+
+pub use self::cursor::{Cursor, ParseCursorError};
+use self::keys::Keys;
+use self::listing::{Listed, Listing};
+use self::source::Scope;
+use self::sources::{Sources, Step};
+use crate::error::Error;
+use crate::get::Fetched;
+use crate::inner::Inner;
+use crate::key::check_bucket;
+
+/// The changes of a bucket, without end. Created by [`Client::watch`](crate::Client::watch).
+///
+/// The latest state of each key arrives at least once, through restarts and moves of partitions.
+/// States in between may be left out, and different keys come in no particular order. A watch that
+/// cannot continue, for example because [`next`](Watch::next) was not called for long, lists all
+/// keys again.
+///
+/// ```no_run
+/// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
+/// use std::collections::{BTreeMap, BTreeSet};
+///
+/// use dynkv_client::WatchEvent;
+///
+/// let (mut copy, mut unlisted) = (BTreeMap::new(), BTreeSet::new());
+/// let mut watch = client.watch("devices").prefix("lamp-");
+/// loop {
+///     match watch.next().await? {
+///         WatchEvent::Reset => unlisted = copy.keys().cloned().collect(),
+///         WatchEvent::Change { key, fetched } => {
+///             unlisted.remove(&key);
+///             if fetched.is_absent() { copy.remove(&key) } else { copy.insert(key, fetched) };
+///         }
+///         WatchEvent::Synced => copy.retain(|key, _| !unlisted.contains(key)),
+///         _ => {}
+///     }
+/// }
+/// # }
+/// ```
+#[must_use = "a watch does nothing until its events are asked for"]
+pub struct Watch {
+    inner: Arc<Inner>,
+    bucket: String,
+    prefix: Bytes,
+    skips_existing: bool,
+    /// Covers the events that were returned.
+    cursor: Option<Cursor>,
+    /// `None` before the start.
+    run: Option<Run>,
+}
+
+/// What a [`Watch`] reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WatchEvent {
+    /// The present state of a key, as a get shows it. It may equal the previous one.
+    Change {
+        /// The key.
+        key: Bytes,
+        /// Its values; [absent](Fetched::is_absent) if it is deleted or has expired.
+        fetched: Fetched,
+    },
+    /// Changes may have been missed, so all keys that have a value follow.
+    Reset,
+    /// All keys are listed, with all writes that were acknowledged before the latest
+    /// [`Reset`](Self::Reset). A key without a change since then is gone.
+    Synced,
+    /// The watch continues from its cursor or after a stall, or has passed changes of other keys.
+    Progress,
+    /// Some changes cannot arrive at the moment. The watch keeps trying.
+    Stalled {
+        /// The reason, for people.
+        reason: String,
+    },
+}
+
+impl Watch {
+    pub(crate) fn new(inner: Arc<Inner>, bucket: String) -> Watch {
+        Watch {
+            inner,
+            bucket,
+            prefix: Bytes::new(),
+            skips_existing: false,
+            cursor: None,
+            run: None,
+        }
+    }
+
+    /// Watches only keys that start with these bytes. Default: all keys.
+    ///
+    /// Like all settings, it must be set before the first call of [`next`](Watch::next).
+    pub fn prefix(mut self, prefix: impl Into<Bytes>) -> Watch {
+        self.prefix = prefix.into();
+        self
+    }
+
+    /// Continues where an earlier watch was. If that is no longer possible, it begins with a reset.
+    pub fn cursor(mut self, cursor: Cursor) -> Watch {
+        self.cursor = Some(cursor);
+        self
+    }
+
+    /// Begins with [`WatchEvent::Synced`] instead of a listing, unless there is a cursor. A later
+    /// reset still lists all keys.
+    pub fn skip_existing(mut self) -> Watch {
+        self.skips_existing = true;
+        self
+    }
+
+    /// The cursor after the events returned so far. Save it once you have handled them.
+    ///
+    /// An older cursor only repeats changes. But save the cursor of a [reset](WatchEvent::Reset) at
+    /// once: the keys that follow may be older than those that an earlier cursor covers.
+    pub fn position(&self) -> Option<&Cursor> {
+        self.cursor.as_ref()
+    }
+
+    /// Waits for the next event. You can drop the future without losing one.
+    ///
+    /// # Errors
+    /// [`Error`] if the watch cannot start, and later only if the client is closed, may no longer
+    /// read the bucket, or has a revoked or expired certificate. The next call tries again.
+    pub async fn next(&mut self) -> Result<WatchEvent, Error> {
+        loop {
+            if let Some((event, cursor)) = self.run.as_mut().and_then(|run| run.events.pop_front())
+            {
+                self.cursor = cursor.or(self.cursor.take());
+                return Ok(event);
+            }
+            if self.inner.is_closed.load(Ordering::Relaxed) {
+                let message = "the client is closed: continue from the cursor with another one";
+                return Err(Error::Connect { message: message.into() });
+            }
+            match &mut self.run {
+                Some(run) => run.step().await?,
+                None => self.run = Some(self.start().await?),
+            }
+        }
+    }
+
+    async fn start(&mut self) -> Result<Run, Error> {
+        self.check()?;
+        let deadline = Instant::now() + self.inner.options.timeout;
+        self.inner.ensure_founded(deadline).await?;
+        self.inner.ensure_enabled(Feature::Data, deadline).await?;
+        let (inner, bucket, prefix) =
+            (self.inner.clone(), self.bucket.clone(), self.prefix.clone());
+        let scope = Arc::new(Scope { inner, bucket, prefix });
+        let cursor = self.cursor.as_ref().map(|cursor| &cursor.0);
+        let (sources, is_resumed) = Sources::start(scope.clone(), cursor).await?;
+        let skips = self.skips_existing && cursor.is_none() && sources.coverage().is_unbroken();
+        let mut run = Run {
+            keys: Keys::new(scope.clone()),
+            scope,
+            sources,
+            listing: None,
+            is_stalled: false,
+            events: VecDeque::new(),
+            queued: CursorToken { scope: self.scope(), assignment: 0, logs: Vec::new() },
+        };
+        match (is_resumed, skips) {
+            (true, _) => run.push(WatchEvent::Progress),
+            (false, true) => run.push(WatchEvent::Synced),
+            (false, false) => run.reset(),
+        }
+        run.report();
+        Ok(run)
+    }
+
+    fn scope(&self) -> u64 {
+        CursorToken::hash([self.bucket.as_bytes(), &self.prefix])
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        check_bucket(&self.bucket)?;
+        if self.prefix.len() > KEY_BYTES_MAX as usize {
+            let message = format!("the prefix is longer than any key ({KEY_BYTES_MAX} bytes)");
+            return Err(Error::refused(FailureCode::TooLarge, message));
+        }
+        if self.cursor.as_ref().is_some_and(|cursor| cursor.0.scope != self.scope()) {
+            let message = "the cursor is of another bucket or prefix: give the same ones as before, or watch without a cursor";
+            return Err(Error::refused(FailureCode::Invalid, message));
+        }
+        Ok(())
+    }
+}
+
+/// A watch that has started.
+struct Run {
+    scope: Arc<Scope>,
+    sources: Sources,
+    keys: Keys,
+    /// From a reset until its keys are delivered.
+    listing: Option<Listing>,
+    is_stalled: bool,
+    /// Events, some with the cursor that holds after them.
+    events: VecDeque<(WatchEvent, Option<Cursor>)>,
+    /// The latest cursor that was queued.
+    queued: CursorToken,
+}
+
+impl Run {
+    /// Waits until something happens, and queues the events that follow from it.
+    async fn step(&mut self) -> Result<(), Error> {
+        let Run { sources, keys, listing, .. } = self;
+        sources.begin_polls(keys.reads_done(), |node| keys.has_room_for(node));
+        let (wants_keys, majority) = (keys.has_room_for_listed(), sources.coverage().majority());
+        tokio::select! {
+            biased;
+            read = keys.next(majority) => keys.take(read, sources.coverage()),
+            step = sources.next() => match step? {
+                Step::Polled(polled) => keys.add_reports(polled, sources.coverage()),
+                Step::Broken(node) => keys.forget(node),
+                Step::ResetIsDue => sources.begin_reset(|node| keys.oldest_position(node)),
+                Step::Reset => self.reset(),
+                Step::Other => {}
+            },
+            Some(listed) = async { Some(listing.as_mut()?.next().await) }, if wants_keys => {
+                match listed {
+                    Listed::Keys(listed, quorum) => keys.add_listed(listed, quorum),
+                    Listed::CanBeComplete => sources.reset_soon(),
+                }
+            }
+        }
+        self.report();
+        Ok(())
+    }
+
+    fn reset(&mut self) {
+        self.keys = Keys::new(self.scope.clone());
+        self.listing = Some(Listing::new(self.scope.clone()));
+        self.push(WatchEvent::Reset);
+    }
+
+    /// Queues the changes that are decided, and the events about the watch itself.
+    fn report(&mut self) {
+        let mut changes = self.keys.take_changes().into_iter();
+        let change = |(key, fetched)| WatchEvent::Change { key, fetched };
+        let last = changes.next_back();
+        self.events.extend(changes.map(|earlier| (change(earlier), None)));
+        if let Some(last) = last {
+            self.push(change(last));
+        }
+        if self.listing.as_ref().is_some_and(Listing::is_complete)
+            && !self.keys.has_listed()
+            && self.sources.coverage().is_unbroken()
+        {
+            self.listing = None;
+            self.push(WatchEvent::Synced);
+        }
+        let of_listing = self.listing.as_ref().and_then(Listing::problem);
+        match self.sources.problem().or(of_listing).or(self.keys.problem()) {
+            Some(_) if self.is_stalled => {}
+            Some(reason) => {
+                self.is_stalled = true;
+                self.events.push_back((WatchEvent::Stalled { reason: reason.into() }, None));
+            }
+            None if std::mem::take(&mut self.is_stalled) || self.cursor() != self.queued => {
+                self.push(WatchEvent::Progress);
+            }
+            None => {}
+        }
+    }
+
+    /// The cursor after all queued events. A listing cannot be continued.
+    fn cursor(&self) -> CursorToken {
+        let mut cursor = CursorToken { scope: self.queued.scope, assignment: 0, logs: Vec::new() };
+        if self.listing.is_none() {
+            self.sources.add_to(&mut cursor, |node| self.keys.oldest_position(node));
+        }
+        cursor
+    }
+
+    fn push(&mut self, event: WatchEvent) {
+        self.queued = self.cursor();
+        self.events.push_back((event, Some(Cursor(self.queued.clone()))));
+    }
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch")
+            .field("bucket", &self.bucket)
+            .field("prefix", &self.prefix)
+            .field("sources", &self.run.as_ref().map(|run| run.sources.nodes()))
+            .finish_non_exhaustive()
+    }
+}
