@@ -1,7 +1,7 @@
 //! What conditional writes promise, what they leave possible, and why each rule is needed.
 
 use dynkv_models::{
-    conditions::{Bug, OVERLOOKED, PLAIN_BESIDE, Plain, TWO_WINNERS, UNKNOWN, World},
+    conditions::{Bug, OVERLOOKED, PLAIN_BESIDE, Plain, TWO_WINNERS, UNKNOWN, World, promises},
     engine::{search::search, shrink::shrink},
 };
 
@@ -56,6 +56,43 @@ fn simpler_rules_break_a_promise() {
         (Bug::NoLookup, two_leaders, refused),
         (Bug::SilenceMeansNo, two_leaders, refused),
         (Bug::LateAttemptAccepted, World { plain: Plain::Deletes, ..AGREED }, refused),
+    ] {
+        let failed = search(&World { bug: Some(bug), ..world }, 200, STATES_MAX).failed;
+        let broken = failed.map(|failure| failure.violation.promise);
+        assert!(broken.is_some_and(|broken| broken.starts_with(promise)), "{bug:?}: {broken:?}");
+    }
+}
+
+const PROMISED: promises::World =
+    promises::World { restarts: 1, is_lww: false, retries: true, replaces: false, bug: None };
+
+#[test]
+fn one_writer_wins_under_promises_in_every_schedule() {
+    let replaced = promises::World { retries: false, replaces: true, ..PROMISED };
+    for (world, is_lww) in [PROMISED, replaced].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let world = promises::World { is_lww, ..world };
+        let search = search(&world, 200, STATES_MAX);
+        if let Some(failure) = search.failed {
+            panic!("{}", shrink(&world, failure).show(&world));
+        }
+        assert!(search.complete, "{} states were not enough", search.states);
+        assert!(search.coverage.count(promises::LOSER_STORED) > 0);
+        assert_eq!(search.coverage.count(promises::RETRY_WINS) > 0, world.retries);
+    }
+}
+
+#[test]
+fn simpler_promises_let_two_writers_win() {
+    use promises::{Bug, World};
+    let (once, lww) = (World { retries: false, ..PROMISED }, World { is_lww: true, ..PROMISED });
+    for (bug, world, promise) in [
+        (Bug::PromiseBroken, once, "one conditional"),
+        (Bug::OnlyLowerRefused, once, "one conditional"),
+        (Bug::UnreadAcknowledges, once, "one conditional"),
+        (Bug::RetryAlwaysWins, PROMISED, "one conditional"),
+        (Bug::SurvivorWins, lww, "one conditional"),
+        (Bug::TimeAfterBallot, World { restarts: 0, retries: false, ..lww }, "a loser"),
     ] {
         let failed = search(&World { bug: Some(bug), ..world }, 200, STATES_MAX).failed;
         let broken = failed.map(|failure| failure.violation.promise);
