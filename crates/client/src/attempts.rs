@@ -30,6 +30,8 @@ pub(crate) enum RetryPolicy {
     Put,
     /// Like `Put`, but one attempt at a time: a node can then tell whether all have failed.
     Conditional,
+    /// Like `Conditional`, in a cluster where any home replica can lead: it leaves a silent node.
+    Promised,
     /// Only if no earlier attempt can have been carried out.
     Once,
     /// Like `Once`, but for requests of applications: it goes on after refusals, and gives up on a
@@ -109,6 +111,14 @@ struct NodeError {
 /// not asked after others have failed: the answer would come too late.
 pub(crate) const ATTEMPT_LIMIT_MIN: Duration = Duration::from_millis(20);
 
+/// A request that cannot be repeated gives up on a node after so much silence. Less would turn
+/// each lost datagram into an unknown outcome.
+const SILENCE_MAX: Duration = Duration::from_millis(140);
+
+/// The same for a conditional write, whose retry has to wait for that node once more. The first
+/// check of a node comes later than this, unless the request is large.
+const LEADER_SILENCE_MAX: Duration = Duration::from_millis(50);
+
 impl Attempts {
     pub(crate) fn new(policy: RetryPolicy) -> Attempts {
         Attempts {
@@ -154,9 +164,13 @@ impl Attempts {
         matches!(self.policy, RetryPolicy::Read | RetryPolicy::Put)
     }
 
-    /// Whether the request ends with an unknown outcome if its node is silent.
-    pub(crate) fn gives_up_on_silence(&self) -> bool {
-        self.policy == RetryPolicy::AtMostOnce
+    /// The silence after which an attempt ends with an unknown outcome, if there is such a limit.
+    pub(crate) fn silence_max(&self) -> Option<Duration> {
+        match self.policy {
+            RetryPolicy::AtMostOnce => Some(SILENCE_MAX),
+            RetryPolicy::Promised => Some(LEADER_SILENCE_MAX),
+            _ => None,
+        }
     }
 
     /// The nodes that may have carried out an earlier attempt.
@@ -180,7 +194,7 @@ impl Attempts {
         let share = match self.policy {
             RetryPolicy::Read => 2 << 2u32.saturating_sub(self.count),
             RetryPolicy::Put if self.asks_same_node => 4,
-            RetryPolicy::Put | RetryPolicy::Conditional => 2,
+            RetryPolicy::Put | RetryPolicy::Conditional | RetryPolicy::Promised => 2,
             RetryPolicy::Once | RetryPolicy::AtMostOnce => 1,
         };
         (left / share).max(ATTEMPT_LIMIT_MIN).min(left)
@@ -208,7 +222,7 @@ impl Attempts {
                         self.silent = Some(error);
                         NextStep::NextNode
                     }
-                    RetryPolicy::Put | RetryPolicy::Conditional => {
+                    RetryPolicy::Put | RetryPolicy::Conditional | RetryPolicy::Promised => {
                         self.note_unknown(error);
                         NextStep::NextNode
                     }
@@ -252,8 +266,11 @@ impl Attempts {
     }
 
     fn record_unknown(&mut self, error: NodeError, was_second: bool) -> NextStep {
+        // A node that has only forwarded the write will choose another leader.
+        let has_led = error.code != Some(FailureCode::NoAnswer);
         self.note_unknown(error);
         match self.policy {
+            RetryPolicy::Promised if has_led => NextStep::NextNode,
             RetryPolicy::Once | RetryPolicy::AtMostOnce => NextStep::GiveUp,
             _ if was_second => NextStep::NextNode,
             _ => {

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use dynkv_net::{Class, Connection, SilenceWatch};
-use dynkv_proto::{Clock, FailureCode, Frame};
+use dynkv_net::{Connection, SilenceWatch};
+use dynkv_proto::{FailureCode, Frame};
 use dynkv_ring::NodeId;
 use tokio::time::{Instant, sleep_until};
 
@@ -24,10 +23,6 @@ const ANSWER_SHARE: u32 = 10;
 
 /// A request may take this much longer for each of its bytes.
 const TIME_PER_BYTE: Duration = Duration::from_nanos(500);
-
-/// A request that cannot be repeated gives up on a node after so much silence. Less would turn
-/// each lost datagram into an unknown outcome.
-const SILENCE_MAX: Duration = Duration::from_millis(140);
 
 /// An answer, and whether another node got the request later, and may still act on it.
 type Answered<T> = (T, bool);
@@ -192,41 +187,43 @@ where
     async fn wait(&mut self, mut asked: Asked) -> Result<Answered<T>, NextStep> {
         let may_overtake =
             self.attempts.may_overtake() && !matches!(self.routing.target, Target::Node(_));
-        let gives_up = self.attempts.gives_up_on_silence();
+        let silence_max = self.attempts.silence_max();
         loop {
             tokio::select! {
-                biased;
-                Some(ended) = self.open.next() => {
-                    let is_overtaken = ended.is_overtaken;
-                    match self.judge(ended) {
-                        // The latest attempt may still succeed.
-                        Err(step) if is_overtaken && step != NextStep::GiveUp => {}
-                        outcome => return outcome,
-                    }
-                }
-                is_silent = asked.watch.check(), if may_overtake || gives_up => {
-                    let waited = asked.watch.elapsed();
-                    if gives_up {
-                        if !is_silent {
-                            asked.probe();
-                        } else if waited >= SILENCE_MAX + asked.transfer {
-                            let silence = format!("no answer for {} ms", waited.as_millis());
-                            return Err(self.failed(asked.node, AttemptError::NoAnswer(silence)));
+                            biased;
+                            Some(ended) = self.open.next() => {
+                                let is_overtaken = ended.is_overtaken;
+                                match self.judge(ended) {
+                                    // The latest attempt may still succeed.
+                                    Err(step) if is_overtaken && step != NextStep::GiveUp => {}
+                                    outcome => return outcome,
+                                }
+                            }
+                            is_silent = asked.watch.check(), if may_overtake || silence_max.is_some() => {
+                                let waited = asked.watch.elapsed();
+                                if let Some(silence_max) = silence_max {
+                                    if !is_silent {
+                                        asked.watch.probe();
+                                    } else if waited >= silence_max + asked.transfer {
+            // A late answer must not be taken for the outcome of the next attempt.
+            self.open = OpenAttempts::default();
+                                        let silence = format!("no answer for {} ms", waited.as_millis());
+                                        return Err(self.failed(asked.node, AttemptError::NoAnswer(silence)));
+                                    }
+                                    continue;
+                                }
+                                let may_overtake = || {
+                                    self.inner.health.lock().may_overtake(asked.node, waited, asked.transfer)
+                                };
+                                if is_silent || may_overtake() {
+                                    tracing::debug!(node = %asked.node, ?waited, "another node is asked as well");
+                                    self.inner.note_problem(asked.node);
+                                    self.trace(|trace| trace.overtaken(asked.node, waited));
+                                    self.attempts.overtake(asked.node, waited);
+                                    return Err(NextStep::NextNode);
+                                }
+                            }
                         }
-                        continue;
-                    }
-                    let may_overtake = || {
-                        self.inner.health.lock().may_overtake(asked.node, waited, asked.transfer)
-                    };
-                    if is_silent || may_overtake() {
-                        tracing::debug!(node = %asked.node, ?waited, "another node is asked as well");
-                        self.inner.note_problem(asked.node);
-                        self.trace(|trace| trace.overtaken(asked.node, waited));
-                        self.attempts.overtake(asked.node, waited);
-                        return Err(NextStep::NextNode);
-                    }
-                }
-            }
         }
     }
 
@@ -262,7 +259,6 @@ where
 /// The latest attempt of a request.
 struct Asked {
     node: NodeId,
-    connection: Connection,
     watch: SilenceWatch,
     /// The extra time for the length of the request.
     transfer: Duration,
@@ -272,17 +268,7 @@ impl Asked {
     /// To be called before the request is sent.
     fn new(node: NodeId, connection: &Connection, frame: &Frame) -> Asked {
         let bytes = u32::try_from(frame.wire_len()).unwrap_or(u32::MAX);
-        let (connection, watch) = (connection.clone(), SilenceWatch::new(connection));
-        Asked { node, connection, watch, transfer: TIME_PER_BYTE * bytes }
-    }
-
-    /// Watches anew, and gives the node a reason to send something: it may have failed after it
-    /// has acknowledged the request.
-    fn probe(&mut self) {
-        self.watch = SilenceWatch::new(&self.connection);
-        let (connection, probe) = (self.connection.clone(), Clock { partition: 0 });
-        let frame = Frame::new(&probe, Bytes::new());
-        tokio::spawn(async move { connection.call(Class::Foreground, frame, PAUSE_MAX).await });
+        Asked { node, watch: SilenceWatch::new(connection), transfer: TIME_PER_BYTE * bytes }
     }
 }
 

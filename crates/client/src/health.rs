@@ -130,7 +130,7 @@ impl Health {
     }
 
     /// Whether `node` has failed recently.
-    fn is_suspect(&self, node: NodeId, now: Instant) -> bool {
+    pub(crate) fn is_suspect(&self, node: NodeId, now: Instant) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.penalty(now) >= PENALTY_MIN)
     }
 

@@ -113,6 +113,9 @@ impl Write {
         };
         let partition = position.partition(inner.view().ring().partitions());
         let (preferred, retry) = match if_tag {
+            Some(_) if inner.view().features().is_enabled(Feature::Resilience) => {
+                (inner.leader(partition), RetryPolicy::Promised)
+            }
             // Other nodes would forward the write to this one.
             Some(_) => {
                 (inner.view().ring().homes(partition).first().copied(), RetryPolicy::Conditional)
@@ -221,8 +224,7 @@ macro_rules! write_settings {
             ///
             /// Otherwise the write fails with
             /// [`FailureCode::Condition`](dynkv_proto::FailureCode::Condition). Of several racing
-            /// writers one wins, as long as the nodes agree which of them are up. While a node
-            /// fails or the network is cut, several can win.
+            /// writers one wins. With sloppy quorums, each side of a cut network can have a winner.
             pub fn if_unchanged(self, read: &Fetched) -> $type {
                 self.context(&read.context).if_tag(read.tag())
             }

@@ -119,6 +119,16 @@ impl Inner {
         }
     }
 
+    /// The home replica that should lead conditional writes: the first one in good health. All
+    /// clients choose alike, because two leaders of a key delay each other.
+    pub(crate) fn leader(&self, partition: PartitionId) -> Option<NodeId> {
+        let is_well = |home: &NodeId| {
+            self.pool.reach(*home) != Reach::Down
+                && !self.health.lock().is_suspect(*home, Instant::now())
+        };
+        self.view().ring().homes(partition).iter().copied().find(is_well)
+    }
+
     fn rank(&self, nodes: Vec<NodeId>, preferred: Option<NodeId>) -> Vec<NodeId> {
         let mut nodes: Vec<_> =
             nodes.into_iter().map(|node| (node, self.pool.reach(node))).collect();

@@ -2,9 +2,14 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use bytes::Bytes;
+use dynkv_proto::{Clock, Frame};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep_until},
+};
 
-use crate::connection::Connection;
+use crate::{Class, connection::Connection};
 
 /// The shortest time between a request and its first check. QUIC delays acknowledgements by up to
 /// 25 ms.
@@ -14,6 +19,9 @@ const CHECK_RTTS: u32 = 4;
 /// The longest time for a node that is near. A stall enters QUIC's estimate of the round trip, and
 /// a quiet connection keeps it: without this limit, the next stall would be noticed seconds late.
 const CHECK_MAX: Duration = Duration::from_millis(120);
+
+/// The time limit of a probe.
+const PROBE_LIMIT: Duration = Duration::from_secs(1);
 
 /// Watches whether a node reacts to a request at all.
 ///
@@ -25,6 +33,8 @@ pub struct SilenceWatch {
     /// The number of datagrams from the node before the request.
     heard: u64,
     check_at: Instant,
+    /// Ends when the node has answered the probe.
+    probe: Option<JoinHandle<()>>,
 }
 
 impl SilenceWatch {
@@ -33,7 +43,7 @@ impl SilenceWatch {
         let (connection, begun_at) = (connection.clone(), Instant::now());
         let heard = connection.datagrams_received();
         let check_at = begun_at + interval(&connection);
-        SilenceWatch { connection, begun_at, heard, check_at }
+        SilenceWatch { connection, begun_at, heard, check_at, probe: None }
     }
 
     /// Waits for the next check. Returns whether the node has been silent since the request.
@@ -45,7 +55,8 @@ impl SilenceWatch {
             self.check_at = now + interval;
             // If this process was busy or paused, datagrams may have arrived that it has not read.
             if !was_late {
-                return self.connection.datagrams_received() == self.heard;
+                return self.connection.datagrams_received() == self.heard
+                    || self.probe.as_ref().is_some_and(|probe| !probe.is_finished());
             }
         }
     }
@@ -54,6 +65,26 @@ impl SilenceWatch {
     pub async fn silent(&mut self) -> Duration {
         while !self.check().await {}
         self.elapsed()
+    }
+
+    /// Like [`silent`](SilenceWatch::silent), but [probes](SilenceWatch::probe) the node after each
+    /// check. Returns the time since the request, or since the latest probe.
+    pub async fn falls_silent(&mut self) -> Duration {
+        while !self.check().await {
+            self.probe();
+        }
+        self.elapsed()
+    }
+
+    /// Watches anew, and sends a request that a node answers at once. Until it does, it counts as
+    /// silent: it may have failed after it has acknowledged the request, or be unable to receive.
+    pub fn probe(&mut self) {
+        let connection = self.connection.clone();
+        *self = SilenceWatch::new(&connection);
+        let frame = Frame::new(&Clock { partition: 0 }, Bytes::new());
+        let call =
+            async move { drop(connection.call(Class::Foreground, frame, PROBE_LIMIT).await) };
+        self.probe = Some(tokio::spawn(call));
     }
 
     /// The time since the request.

@@ -178,8 +178,22 @@ bugs! {
     ConditionAlwaysCertain,
     /// A node that has refused the retry of a conditional write still accepts an earlier attempt.
     ConditionOfLateAttempt,
-    /// The retry of a conditional write does not ask nodes that were home replicas before.
+    /// The retry of a conditional write does not ask the nodes to which it was forwarded.
     ConditionForgetsFormerLeader,
+    /// A node forwards the first attempt of a conditional write after its retry has asked.
+    ForwardedAfterRetry,
+    /// Conditional writes go to the first home replica although its disk is nearly full.
+    FullLeaderKept,
+    /// A replica acknowledges a conditional write after it has promised a higher ballot.
+    PromiseBroken,
+    /// A replica whose state the leader has not merged acknowledges a conditional write unchecked.
+    UnreadReplicaAcknowledges,
+    /// A leader needs no promise but its own.
+    PromiseOfLeaderAlone,
+    /// A retry succeeds because its version exists, although another write has won against it.
+    RetryWinsBesideRival,
+    /// A conditional write gets its timestamp when it is written, not from its ballot.
+    TimeAfterBallot,
     /// The elements of a map get dots of the coordinator.
     ElementsOfCoordinator,
     /// A touch writes the versions again, under new dots.

@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Conflict, FailureCode, Frame, Marks, ReplicaGet, ReplicaGetReply, ReplicaPut, ReplicaPutReply,
-    Stamp,
+    Conflict, FailureCode, Frame, Marks, PromisedPut, ReplicaGet, ReplicaGetReply, ReplicaPut,
+    ReplicaPutReply, Stamp,
 };
 use dynkv_ring::NodeId;
 use thiserror::Error;
@@ -20,10 +20,10 @@ use tokio::time::Instant;
 
 use crate::{
     core::Core,
-    peers::PeerError,
+    peers::{Patience, PeerError},
     planted::{self, Bug},
     record::{Key, Place},
-    replica::marks::MergeError,
+    replica::{marks::MergeError, promises::Claim},
     storage::StorageError,
 };
 
@@ -102,8 +102,21 @@ pub(crate) async fn send(
     to: NodeId,
     key: &Key,
     source: &Source,
+    stamped: StampedState,
+    options: SendOptions,
+) -> Result<(ReplicaPutReply, Bytes), SendError> {
+    send_claiming(core, to, key, source, stamped, options, None).await
+}
+
+/// Like [`send`]. With a claim, the state is that of a conditional write.
+pub(crate) async fn send_claiming(
+    core: &Core,
+    to: NodeId,
+    key: &Key,
+    source: &Source,
     mut stamped: StampedState,
     options: SendOptions,
+    claim: Option<Box<Claim>>,
 ) -> Result<(ReplicaPutReply, Bytes), SendError> {
     let deadline = Instant::now() + options.timeout;
     let mut attempts = 0;
@@ -117,18 +130,24 @@ pub(crate) async fn send(
             durable: options.durable,
             hint_for: options.hint_for,
         };
-        let frame = Frame::new(&request, stamped.state.clone());
+        let (frame, patience) = match claim.as_deref().cloned() {
+            None => (Frame::new(&request, stamped.state.clone()), Patience::Full),
+            // A leader that is cut off must say so soon, because its client asks no other node.
+            Some(Claim { ballot, written, seen }) => {
+                let request = PromisedPut::new(request, ballot, written, seen);
+                (Frame::new(&request, stamped.state.clone()), Patience::WhileHeard)
+            }
+        };
         let left = deadline.saturating_duration_since(Instant::now());
-        let failure =
-            match core.peers.request::<ReplicaPutReply>(to, options.class, frame, left).await {
-                Ok((reply, _)) => return Ok((reply, stamped.state)),
-                Err(PeerError::Refused(failure))
-                    if failure.code == FailureCode::Behind && attempts < ATTEMPTS =>
-                {
-                    failure
-                }
-                Err(error) => return Err(error.into()),
-            };
+        let failure = match core.peers.call_with(to, options.class, frame, left, patience).await {
+            Ok(reply) => return Ok((reply.message().map_err(PeerError::from)?, stamped.state)),
+            Err(PeerError::Refused(failure))
+                if failure.code == FailureCode::Behind && attempts < ATTEMPTS =>
+            {
+                failure
+            }
+            Err(error) => return Err(error.into()),
+        };
         stamped = read_again(core, key, source, stamped, failure.marks).await?;
     }
 }

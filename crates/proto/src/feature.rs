@@ -116,6 +116,7 @@ impl Feature {
     pub const fn of_kind(kind: u16) -> Option<Feature> {
         match kind {
             kinds::RECONFIG_PREPARE..=kinds::RECONFIG_READY => Some(Feature::Moving),
+            kinds::PROMISE | kinds::PROMISED_PUT => Some(Feature::Resilience),
             kinds::PUT_WITH | kinds::CHANGE_MAP | kinds::CLOCK => Some(Feature::Data),
             kinds::LIST_ALL | kinds::RESTORE => Some(Feature::Data),
             kinds::GC_CLOCK | kinds::GC_DROP_BEFORE => Some(Feature::Data),

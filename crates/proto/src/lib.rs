@@ -44,6 +44,7 @@ mod backup;
 mod blob;
 mod bucket;
 mod compat;
+mod condition;
 mod context;
 mod copy;
 mod counters;
@@ -88,6 +89,7 @@ pub use bucket::{
 };
 #[doc(hidden)]
 pub use compat::*;
+pub use condition::{Ballot, FullPutLookupReply, Promise, PromiseReply, PromisedPut};
 pub use context::{CONTEXT_BYTES_MAX, ContextError, ContextToken};
 pub use copy::{CopyRecords, CopyRecordsReply, put_copied, take_copied};
 pub use counters::{COUNTER_FIELD, Delivery, EditMap, EditMapReply, Touch};

@@ -81,6 +81,8 @@ pub mod kinds {
     pub const RECONFIG_JOIN: u16 = 132;
     pub const RECONFIG_EXCHANGE: u16 = 133;
     pub const RECONFIG_READY: u16 = 134;
+    pub const PROMISE: u16 = 140;
+    pub const PROMISED_PUT: u16 = 141;
 
     pub const REPLY: u16 = 0x8000;
     pub const GET_REPLY: u16 = REPLY | GET;
@@ -140,6 +142,7 @@ pub mod kinds {
     pub const RECONFIG_JOIN_REPLY: u16 = REPLY | RECONFIG_JOIN;
     pub const RECONFIG_EXCHANGE_REPLY: u16 = REPLY | RECONFIG_EXCHANGE;
     pub const RECONFIG_READY_REPLY: u16 = REPLY | RECONFIG_READY;
+    pub const PROMISE_REPLY: u16 = REPLY | PROMISE;
     pub const FAILURE: u16 = 0xffff;
 
     #[doc(hidden)]

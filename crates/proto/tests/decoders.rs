@@ -77,6 +77,10 @@ fn decode_all(kind: u16, bytes: &Bytes) {
     one::<ReplicaListReply>(bytes);
     one::<PutLookup>(bytes);
     one::<PutLookupReply>(bytes);
+    one::<dynkv_proto::FullPutLookupReply>(bytes);
+    one::<dynkv_proto::Promise>(bytes);
+    one::<dynkv_proto::PromiseReply>(bytes);
+    one::<dynkv_proto::PromisedPut>(bytes);
     one::<Gossip>(bytes);
     one::<GossipReply>(bytes);
     one::<Hints>(bytes);

@@ -41,6 +41,13 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::ConditionAlwaysCertain
         | Bug::ConditionForgetsFormerLeader
         | Bug::ConditionOfLateAttempt
+        | Bug::ForwardedAfterRetry
+        | Bug::FullLeaderKept
+        | Bug::PromiseBroken
+        | Bug::UnreadReplicaAcknowledges
+        | Bug::PromiseOfLeaderAlone
+        | Bug::RetryWinsBesideRival
+        | Bug::TimeAfterBallot
         | Bug::ElementsOfCoordinator
         | Bug::TouchWritesVersions
         | Bug::OneExpiryForKey
@@ -99,7 +106,6 @@ fn known_seed(bug: Bug) -> Option<u64> {
         Bug::DecidedAfterOne => Some(23),
         Bug::HintToOneSuccessor => Some(63),
         Bug::AdoptedBeforeDecided => Some(9),
-        Bug::ConditionOfLateAttempt => Some(3),
         Bug::GcRestamps => Some(43),
         Bug::FreedByOwnClock => Some(3),
         Bug::RetryWithoutLookup => Some(23),
@@ -144,8 +150,6 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
         Bug::OwnClockIsSampled => data::wrong_clock_is_its_own_seed(seed),
         Bug::ClockOfEachNode => data::wrong_machine_restarts_alone(seed),
         Bug::ConditionAtAnyReplica => data::writers_race_through_all_nodes(seed),
-        Bug::ConditionOfLateAttempt => data::first_attempt_arrives_last(seed),
-        Bug::ConditionForgetsFormerLeader => data::leader_leaves_before_the_retry(seed),
         Bug::ConditionWithoutRead => data::two_nodes_lead(seed),
         Bug::ConditionAlwaysCertain => data::winner_is_forgotten_before_its_retry(seed),
         Bug::ElementsOfCoordinator | Bug::ChangeBelowFloor | Bug::YoungChangesForgotten => {
@@ -244,6 +248,15 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::LifeBelowFloor | Bug::EditOutlivesCollectedDelete => {
             Some(crate::data::delete_wins_for_ever)
         }
+        Bug::ForwardedAfterRetry => Some(crate::data::asked_node_forwards_nothing),
+        Bug::ConditionOfLateAttempt => Some(crate::data::refused_write_stays_refused),
+        Bug::ConditionForgetsFormerLeader => Some(crate::data::forwarded_write_stays_unknown),
+        Bug::FullLeaderKept => Some(crate::data::leader_is_nearly_full),
+        Bug::PromiseBroken
+        | Bug::UnreadReplicaAcknowledges
+        | Bug::PromiseOfLeaderAlone
+        | Bug::RetryWinsBesideRival
+        | Bug::TimeAfterBallot => Some(crate::data::overtaken_leader_continues),
         Bug::ChangeCoversOtherFields => Some(crate::data::change_touches_only_its_fields),
         Bug::RemovalDoesNotTrim
         | Bug::ResetAddsNegative

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dynkv_net::Responder;
-use dynkv_proto::{Failure, Frame, Message, Outcome};
-use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use dynkv_proto::{Failure, FailureCode, Frame, Message, Outcome};
+use tokio::{
+    sync::{OwnedMutexGuard, OwnedSemaphorePermit},
+    time::Instant,
+};
 
 use crate::{
     coordinator::trace::Trace,
@@ -23,6 +26,7 @@ pub(crate) struct Answer {
     core: Arc<Core>,
     trace: Trace,
     _in_flight: InFlight,
+    lock: Option<OwnedMutexGuard<Option<Instant>>>,
 }
 
 /// Counts a request as in progress until it is dropped.
@@ -49,14 +53,23 @@ impl Answer {
             core: core.clone(),
             trace,
             _in_flight: in_flight,
+            lock: None,
         }
+    }
+
+    /// Keeps `lock` until the answer is sent, and notes in it when a quorum is missed.
+    pub(super) fn hold(&mut self, lock: OwnedMutexGuard<Option<Instant>>) {
+        self.lock = Some(lock);
     }
 
     pub(super) fn done<M: Message>(self, message: &M, body: Bytes) {
         self.end(RequestOutcome::Done, Frame::new(message, body));
     }
 
-    pub(super) fn failed(self, failure: &Failure) {
+    pub(super) fn failed(mut self, failure: &Failure) {
+        if let Some(lock) = self.lock.as_mut().filter(|_| failure.code == FailureCode::Quorum) {
+            **lock = Some(Instant::now());
+        }
         let outcome = match failure.outcome {
             Outcome::NotDone => RequestOutcome::NotDone,
             Outcome::Unknown => RequestOutcome::Unknown,

@@ -5,6 +5,7 @@ use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use crate::{
     coordinator::{
         get::read_quorum,
+        merged_read::MergedRead,
         read::{Missed, Read},
         request::{Context, cluster_time, effective_properties, failure, wait_for_next_members},
         retry::merge_here,
@@ -35,6 +36,16 @@ pub(super) async fn catch_up(
             }
         }
     };
+    store_read(core, context, key, merged).await
+}
+
+/// Merges the result of a read into this node's copy.
+pub(super) async fn store_read(
+    core: &Core,
+    context: &Context,
+    key: &Key,
+    merged: MergedRead,
+) -> Result<(), Failure> {
     if merged.state.has_expiry() {
         cluster_time(core, &context.view)?;
     }

@@ -13,6 +13,7 @@ use crate::{
         answer::Answer,
         condition,
         request::{Context, Coordinated, failure, unknown, wait_for_next_members},
+        retry::refusal,
     },
     core::Core,
     metrics::RequestOutcome,
@@ -48,9 +49,18 @@ pub(super) async fn forward<R: Coordinated>(
         *request.timeout_and_hops().0 = left.as_millis() as u32;
         let frame = Frame::new(&request, body.clone());
         context.trace.add(me, || format!("forwards the request to {home}"));
-        let answered = match request.is_conditional() {
-            true => condition::ask_leader(&core, home, frame, left).await,
-            false => {
+        let answered = match request.conditional() {
+            Some((put_id, attempt)) => {
+                if let Err(superseded) = core.replica.forwards.begin(put_id, attempt, home) {
+                    return answer.failed(&refusal(&core, &context, &superseded.into()));
+                }
+                let answered = condition::ask_leader(&core, &context, home, frame).await;
+                if answered.as_ref().is_err_and(PeerError::is_not_done) {
+                    core.replica.forwards.undo(put_id, home);
+                }
+                answered
+            }
+            None => {
                 let patience = Patience::WhileAlive;
                 core.peers.call_with(home, Class::Foreground, frame, left, patience).await
             }
@@ -68,6 +78,10 @@ pub(super) async fn forward<R: Coordinated>(
                 }
                 errors.push(format!("{home}: {refusal}"));
             }
+            Err(PeerError::Refused(refusal))
+                if request.conditional().is_some()
+                    && !homes.is_empty()
+                    && condition::passes_over(&context, &refusal) => {}
             Err(PeerError::Refused(refusal)) if refusal.code != FailureCode::NotServing => {
                 return answer.failed(&refusal);
             }
@@ -97,8 +111,8 @@ pub(super) async fn forward<R: Coordinated>(
 /// If this node can coordinate the request itself, unreachable replicas are left out. Waiting for
 /// them could take all the time that the request has.
 fn in_order<R: Coordinated>(core: &Core, context: &Context, request: &R) -> VecDeque<NodeId> {
-    if request.is_conditional() {
-        return condition::ahead_of_me(core, context).collect();
+    if request.conditional().is_some() {
+        return condition::ahead_of_me(core, context).into();
     }
     let mut homes: Vec<NodeId> = (context.members.homes.iter().copied())
         .filter(|home| {

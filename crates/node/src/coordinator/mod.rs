@@ -10,9 +10,11 @@ mod catch_up;
 mod condition;
 mod forward;
 mod get;
+mod lead;
 mod list;
 mod map;
 mod merged_read;
+mod promises;
 mod put;
 mod put_check;
 mod quorum;
@@ -40,7 +42,7 @@ use bytes::Bytes;
 use dynkv_net::Responder;
 use dynkv_proto::{
     ChangeMap, EditMap, Failure, FailureCode, Frame, FullClockReply, Get, Hops, Lifetime, List,
-    ListAll, Put, PutWith, Restore, Touch, check_bucket_name,
+    ListAll, Put, PutId, PutWith, Restore, Touch, check_bucket_name,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::sync::Semaphore;
@@ -56,7 +58,7 @@ use crate::{
     },
     core::Core,
     metrics::Operation,
-    replica::put_ids::RETRY_WINDOW,
+    replica::put_ids::{Attempt, RETRY_WINDOW},
     tasks,
 };
 
@@ -141,7 +143,8 @@ impl Coordinator {
         let core = core.clone();
         let is_home = context.members.homes.contains(&core.cluster.me.id);
         let span = request.span();
-        let yields = !forwarded && request.is_conditional() && !condition::leads(&core, &context);
+        let yields =
+            !forwarded && request.conditional().is_some() && !condition::leads(&core, &context);
         if is_home && !yields {
             if let Some(key) = request.key() {
                 core.unusual_keys.note_request(request.bucket(), key);
@@ -256,8 +259,8 @@ impl Coordinated for PutWith {
     fn is_traced(&self) -> bool {
         self.put.trace
     }
-    fn is_conditional(&self) -> bool {
-        self.if_tag.is_some()
+    fn conditional(&self) -> Option<(PutId, Attempt)> {
+        self.if_tag.map(|_| (self.put.put_id, put::attempt_of(&self.put)))
     }
     async fn run(self, core: Arc<Core>, context: Context, body: Bytes, answer: Answer) {
         put::put(core, context, self, body, answer).await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dynkv_proto::{
-    BucketProperties, ContextToken, Failure, FailureCode, Feature, Frame, Lifetime, PutReply,
+    BucketProperties, ContextToken, Failure, FailureCode, Feature, Frame, Lifetime, Put, PutReply,
     PutWith,
 };
 use tokio::sync::{SemaphorePermit, oneshot};
@@ -13,9 +13,11 @@ use crate::{
     coordinator::{
         answer::Answer,
         catch_up::{catch_up, majority, try_catch_up},
+        condition::has_promises,
+        lead::Leader,
         put_check::{check, expiry},
         quorum::Need,
-        replicate::{LocalVersion, replicate},
+        replicate::{Claims, LocalVersion, replicate},
         request::{Context, failure, unknown},
         retry::{find_earlier_attempts, refusal},
     },
@@ -47,43 +49,14 @@ pub(super) async fn put(
         Err(failure) => return answer.failed(&failure),
     };
     let PutWith { put: request, if_tag, .. } = request;
-    let write_queue = context.write_queue.clone();
-    let Some(permit) = write_queue.enter(value.len(), context.deadline).await else {
-        return answer.failed(&overloaded(&core, &context));
-    };
-    // Taken before the read: a value that expires meanwhile may be prolonged meanwhile.
-    let now_ms = core.passed_ms();
-    // Boxed, so that the task of a plain put stays small.
-    if if_tag.is_some()
-        && !planted::is(Bug::ConditionWithoutRead)
-        && let Err(failure) = Box::pin(catch_up(&core, &mut context, &key, 1)).await
-    {
-        return answer.failed(&failure);
-    }
-    let place = Place::of(&context.members.homes, &core.cluster.me.id);
-    let attempt = Attempt { number: request.attempt, is_first: !request.retry };
-    let applied_before = match may_have_earlier_attempts(attempt) {
-        false => Ok(false),
-        true => {
-            context.trace.add(me, || "asks the others what became of earlier attempts".into());
-            // A node that the client has tried may have forwarded a conditional write to a leader
-            // that is no home replica any more. So all members are asked.
-            let is_enough = if_tag.is_none() || planted::is(Bug::ConditionForgetsFormerLeader);
-            let (put_id, tried) = (request.put_id, request.tried.as_deref().filter(|_| is_enough));
-            find_earlier_attempts(&core, &context, &key, &place, put_id, attempt, tried).await
-        }
-    };
-    let applied_before = match applied_before {
-        Ok(applied_before) => applied_before,
-        Err(failure) => return answer.failed(&failure),
-    };
+    let attempt = attempt_of(&request);
     let buckets = &context.view.buckets;
     let delete_rule = DeleteRule {
         has_lives: buckets.has_lives(&request.bucket),
         wins: buckets.delete_wins(&request.bucket),
         is_blind: request.context.is_empty() && if_tag.is_none(),
     };
-    let new = VersionToWrite {
+    let mut new = VersionToWrite {
         context: token,
         put_id: request.put_id,
         attempt,
@@ -96,22 +69,50 @@ pub(super) async fn put(
         siblings_max: properties.siblings_max,
         expires_ms,
         if_tag,
-        now_ms: if now_ms == 0 { core.passed_ms() } else { now_ms },
+        permit: None,
+        now_ms: 0,
         delete_rule,
         has_read: if_tag.is_some(),
         keeps_touches: matches!(lifetime, Lifetime::KeptMs(_)),
         may_be_touched: context.view.features.is_enabled(Feature::Counters),
     };
-    let write = Write {
-        key,
-        place,
-        new: ToWrite::Version(new),
-        durability: local_durability(&properties),
-        quorum: quorum_of_attempt(attempt, properties),
-        applied_before,
+    let (quorum, tried) = (quorum_of_attempt(attempt, properties), request.tried.as_deref());
+    // Boxed, so that the task of a plain put stays small.
+    if if_tag.is_some() && has_promises(&context) {
+        return match Box::pin(find_earlier_attempts(&core, &context, &key, &new, tried)).await {
+            Ok(earlier) => {
+                let leader = Leader { core: &core, context, key, new, quorum, earlier };
+                Box::pin(leader.run(answer)).await;
+            }
+            Err(failure) => answer.failed(&failure),
+        };
+    }
+    let write_queue = context.write_queue.clone();
+    let Some(permit) = write_queue.enter(new.value.len(), context.deadline).await else {
+        return answer.failed(&overloaded(&core, &context));
     };
+    // Taken before the read: a value that expires meanwhile may be prolonged meanwhile.
+    let now_ms = core.passed_ms();
+    if if_tag.is_some()
+        && !planted::is(Bug::ConditionWithoutRead)
+        && let Err(failure) = Box::pin(catch_up(&core, &mut context, &key, 1)).await
+    {
+        return answer.failed(&failure);
+    }
+    let place = Place::of(&context.members.homes, &me);
+    let applied_before = match find_earlier_attempts(&core, &context, &key, &new, tried).await {
+        Ok(earlier) => earlier.is_uncertain,
+        Err(failure) => return answer.failed(&failure),
+    };
+    new.now_ms = if now_ms == 0 { core.passed_ms() } else { now_ms };
+    let (new, durability) = (ToWrite::Version(new), local_durability(&quorum));
+    let write = Write { key, place, new, durability, quorum, applied_before };
     let reply = |reply: PutReply, _| Frame::new(&reply, Bytes::new());
     write_and_replicate(&core, context, write, answer, permit, reply).await;
+}
+
+pub(super) fn attempt_of(request: &Put) -> Attempt {
+    Attempt { number: request.attempt, is_first: !request.retry }
 }
 
 /// A write that has passed all checks.
@@ -145,7 +146,7 @@ pub(super) async fn write_and_replicate(
 ) {
     let me = core.cluster.me.id;
     context.trace.add(me, || "hands the new version to its disk".into());
-    let (version, written) = match write_locally(
+    let (version, outcome) = match write_locally(
         core,
         &mut context,
         &key,
@@ -159,6 +160,35 @@ pub(super) async fn write_and_replicate(
         Ok(written) => written,
         Err(failure) => return answer.failed(&failure),
     };
+    let written = Written { version, outcome, place, applied_before, claims: None };
+    acknowledge(core, context, &key, written, &quorum, answer, permit, frame).await;
+}
+
+/// A version that this node has added to its copy.
+pub(super) struct Written {
+    pub(super) version: WrittenVersion,
+    /// Gets the outcome of the local write.
+    pub(super) outcome: oneshot::Receiver<Result<(), StorageError>>,
+    pub(super) place: Place,
+    /// See [`Write::applied_before`].
+    pub(super) applied_before: bool,
+    /// The promises on which a conditional write relies.
+    pub(super) claims: Option<Box<Claims>>,
+}
+
+/// Replicates a version, and answers when enough replicas have it.
+#[expect(clippy::too_many_arguments, reason = "each is a different part of one put")]
+pub(super) async fn acknowledge(
+    core: &Core,
+    context: Context,
+    key: &Key,
+    Written { version, outcome, place, applied_before, claims }: Written,
+    quorum: &BucketProperties,
+    answer: Answer,
+    permit: SemaphorePermit<'_>,
+    frame: impl FnOnce(PutReply, Counted) -> Frame,
+) {
+    let me = core.cluster.me.id;
     context.trace.add(me, || "has the new version in memory".into());
     let possible_duplicate = may_be_duplicate(applied_before, &version);
     if possible_duplicate {
@@ -180,14 +210,10 @@ pub(super) async fn write_and_replicate(
         coordinator: forwarded.then_some(me),
         trace: trace.steps(),
     };
-    let local = LocalVersion::new(core, (state, stamp, dot), place, written);
+    let local =
+        LocalVersion { claims, ..LocalVersion::new(core, (state, stamp, dot), place, outcome) };
     let reply = |got| frame(put_reply(got), counted);
-    replicate(core, context, &key, local, &quorum, answer, reply, permit).await;
-}
-
-/// A retry has to find out what became of earlier attempts.
-fn may_have_earlier_attempts(attempt: Attempt) -> bool {
-    !attempt.is_first && !planted::is(Bug::RetryWithoutLookup)
+    replicate(core, context, key, local, quorum, answer, reply, permit).await;
 }
 
 /// The coordinator writes to disk if at least one acknowledgement must be durable.

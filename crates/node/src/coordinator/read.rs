@@ -17,6 +17,7 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::{
     coordinator::{
         merged_read::{MergedRead, ReplicaState},
+        promises::PromiseRound,
         quorum::{Contact, Need, Quorum, Verdict},
         request::{Context, failure, fallbacks},
     },
@@ -90,11 +91,24 @@ pub(super) struct Read<'a> {
     pub(super) merged: MergedRead,
     /// The first home replica to answer.
     pub(super) fastest: Option<NodeId>,
+    /// The ballot for which the home replicas are asked for promises, too.
+    pub(super) round: Option<&'a PromiseRound>,
 }
 
 impl<'a> Read<'a> {
     /// Reads this node's copy, and asks as many other replicas as the quorum needs.
     pub(super) fn new(core: &'a Core, context: &'a Context, key: &'a Key, need: Need) -> Read<'a> {
+        Read::with_round(core, context, key, need, None)
+    }
+
+    /// Like [`new`](Read::new). With a round, it asks all home replicas at once.
+    pub(super) fn with_round(
+        core: &'a Core,
+        context: &'a Context,
+        key: &'a Key,
+        need: Need,
+        round: Option<&'a PromiseRound>,
+    ) -> Read<'a> {
         let me = core.cluster.me.id;
         let homes = &context.members.homes;
         let mut unasked: Vec<NodeId> = homes.iter().copied().filter(|home| *home != me).collect();
@@ -116,6 +130,7 @@ impl<'a> Read<'a> {
             without_data: BTreeSet::new(),
             merged: MergedRead::new(context.properties.conflict),
             fastest: None,
+            round,
         };
         let place = Place::of(homes, &me);
         // Checked before the state is read: the node may be sealed in between.
@@ -145,8 +160,18 @@ impl<'a> Read<'a> {
                 Err(error) => read.failed(own, error.to_string()),
             }
         }
+        while let Some(home) =
+            read.unasked.pop_if(|it| round.is_some() && core.peers.is_reachable(*it))
+        {
+            read.ask(Contact { node: home, slot: home, durable: false });
+        }
         while read.verdict() == Verdict::Missed && read.ask_next(false) {}
         read
+    }
+
+    /// Ends the read.
+    pub(super) fn into_merged(self) -> MergedRead {
+        self.merged
     }
 
     /// Reads this node's copy. Returns the marks under which it was read.
@@ -234,12 +259,16 @@ impl<'a> Read<'a> {
             promise: false,
         };
         let (core, timeout) = (self.core, self.context.time_left());
+        let round = self.round.filter(|_| contact.node == contact.slot);
         let answer = async move {
-            let frame = Frame::new(&request, Bytes::new());
-            let answer = core
-                .peers
-                .request::<ReplicaGetReply>(contact.node, Class::Foreground, frame, timeout)
-                .await;
+            let answer: Result<(ReplicaGetReply, _), _> = match round {
+                // Boxed, so that the future of a plain get stays small.
+                Some(round) => Box::pin(round.ask(core, contact.node, request, timeout)).await,
+                None => {
+                    let frame = Frame::new(&request, Bytes::new());
+                    core.peers.request(contact.node, Class::Foreground, frame, timeout).await
+                }
+            };
             let answered = answer.map_err(|error| error.to_string()).and_then(|(reply, state)| {
                 let Stamp(epoch, marks) = reply.stamp;
                 let answered = match (reply.same, state.is_empty()) {
@@ -268,7 +297,11 @@ impl<'a> Read<'a> {
         let mut hedge_at = Instant::now() + self.hedge_after();
         let mut may_hedge = true;
         loop {
+            if let Some(refusal) = self.promises_out_of_reach() {
+                return Err(Missed::Failed(refusal));
+            }
             match self.verdict() {
+                Verdict::Met if self.awaits_promises() => may_hedge = false,
                 Verdict::Met => return Ok(()),
                 Verdict::Missed if self.ask_next(false) => {
                     self.core.metrics.hedged_reads.inc();

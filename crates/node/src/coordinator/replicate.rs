@@ -3,13 +3,18 @@
 //! Invariant: every home replica gets the version, directly or through a hint, whatever the client
 //! was answered. No acknowledgement counts twice ([`quorum`](super::quorum)).
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Actor, BucketProperties, Failure, FailureCode, Frame, Stamp};
+use dynkv_proto::{
+    Actor, Ballot, BucketProperties, Digest, Failure, FailureCode, Frame, PromisedPut, Stamp,
+};
 use dynkv_ring::NodeId;
-use dynkv_vclock::Dot;
+use dynkv_vclock::{CausalContext, Dot};
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
     sync::{SemaphorePermit, oneshot},
@@ -29,6 +34,7 @@ use crate::{
     planted::{self, Bug},
     record::{Key, Place},
     remote::{SendOptions, Source, StampedState},
+    replica::promises::Claim,
     storage::{Durability, StorageError},
 };
 
@@ -54,6 +60,25 @@ pub(super) struct LocalVersion {
     pub(super) place: Place,
     /// The coordinator's own copy.
     pub(super) own: OwnCopy,
+    /// If it is a conditional write, only replicas that keep their promise acknowledge it.
+    pub(super) claims: Option<Box<Claims>>,
+}
+
+/// What the leader of a conditional write has read and written.
+pub(super) struct Claims {
+    pub(super) ballot: Ballot,
+    /// The digest and the context of the written state.
+    pub(super) written: Digest,
+    pub(super) seen: CausalContext<Actor>,
+    /// The home replicas that have promised at this epoch, and whose states were merged.
+    pub(super) promisers: BTreeSet<NodeId>,
+}
+
+impl Claims {
+    fn of(&self, home: NodeId) -> Box<Claim> {
+        let seen = (!self.promisers.contains(&home)).then(|| self.seen.clone());
+        Box::new(Claim { ballot: self.ballot, written: self.written, seen })
+    }
 }
 
 impl LocalVersion {
@@ -74,7 +99,8 @@ impl LocalVersion {
             }
         };
         let own = OwnCopy::Pending { slot, epoch: stamp.0, outcome };
-        LocalVersion { stamped: StampedState { state, marks: stamp.1 }, dot, place, own }
+        let stamped = StampedState { state, marks: stamp.1 };
+        LocalVersion { stamped, dot, place, own, claims: None }
     }
 }
 
@@ -160,8 +186,8 @@ fn need_in_next_epoch(need: Need, got: Need) -> Need {
 /// The answer of one node.
 struct Ack {
     contact: Contact,
-    /// Whether the node counts as a home replica at the epoch of the request.
-    result: Result<bool, String>,
+    /// The epoch at which the node has stored the version as a home replica.
+    result: Result<u64, String>,
 }
 
 /// A version that is being sent to replicas.
@@ -171,6 +197,7 @@ struct Replication<'a> {
     key: &'a Key,
     version: NewVersion<'a>,
     place: Place,
+    claims: Option<Box<Claims>>,
     need: Need,
     quorum: Quorum,
     acks: FuturesUnordered<BoxFuture<'a, Ack>>,
@@ -191,7 +218,7 @@ impl<'a> Replication<'a> {
         need: Need,
     ) -> Replication<'a> {
         let me = core.cluster.me.id;
-        let Members { epoch, homes, .. } = &*context.members;
+        let Members { homes, .. } = &*context.members;
         let own = match local.own {
             OwnCopy::Pending { slot, .. } => Some(slot),
             OwnCopy::Rewrite => homes.contains(&me).then_some(me),
@@ -209,6 +236,7 @@ impl<'a> Replication<'a> {
                 source: Source::At(local.place.clone(), context.properties.conflict),
             },
             place: local.place,
+            claims: local.claims,
             need,
             quorum: Quorum::new(need),
             acks: FuturesUnordered::new(),
@@ -222,8 +250,19 @@ impl<'a> Replication<'a> {
             let contact = Contact { node: me, slot, durable: need.durable > 0 || slot != me };
             replication.quorum.asked(contact);
             replication.acks.push(match local.own {
-                OwnCopy::Pending { epoch: at, outcome, .. } => {
-                    own_ack(contact, at == *epoch, outcome).boxed()
+                OwnCopy::Pending { epoch, outcome, .. } => {
+                    let claim = replication.claim(me);
+                    async move {
+                        let written = outcome.await.unwrap_or(Err(StorageError::Closed));
+                        let result = written.map(|()| match claim {
+                            Some(claim) => {
+                                core.replica.promises.end(key.position, &claim, true, epoch)
+                            }
+                            None => epoch,
+                        });
+                        Ack { contact, result: result.map_err(|error| error.to_string()) }
+                    }
+                    .boxed()
                 }
                 OwnCopy::Rewrite => replication.write_again(contact),
             });
@@ -243,20 +282,34 @@ impl<'a> Replication<'a> {
         replication
     }
 
+    fn claim(&self, home: NodeId) -> Option<Box<Claim>> {
+        self.claims.as_ref().map(|claims| claims.of(home))
+    }
+
     /// Writes this node's copy again.
     fn write_again(&self, contact: Contact) -> BoxFuture<'a, Ack> {
-        let (version, epoch) = (self.version.clone(), self.context.members.epoch);
+        let (version, claim) = (self.version.clone(), self.claim(contact.node));
         let durability = if contact.durable { Durability::Disk } else { Durability::Memory };
         async move {
-            let written = version.write_here(durability).await;
-            Ack { contact, result: written.map(|at| at == epoch) }
+            let (replica, key) = (&version.core.replica, version.key);
+            let write = version.write_here(durability);
+            let result = match claim {
+                Some(claim) => replica.under_promise(key, &claim, write).await,
+                None => write.await,
+            };
+            Ack { contact, result }
         }
         .boxed()
     }
 
     /// The version, for the next attempt.
-    fn restart(self) -> LocalVersion {
+    fn restart(mut self) -> LocalVersion {
+        if let Some(claims) = &mut self.claims {
+            // A promise says nothing about the writes that other replicas of the next epoch have.
+            claims.promisers.clear();
+        }
         LocalVersion {
+            claims: self.claims,
             stamped: self.version.stamped,
             dot: self.version.dot,
             place: self.place,
@@ -290,11 +343,10 @@ impl<'a> Replication<'a> {
         let hint_for = (contact.slot != contact.node).then_some(contact.slot);
         let class = if self.answered { Class::Background } else { Class::Foreground };
         let options = SendOptions { class, durable: contact.durable, hint_for, timeout };
-        let (version, epoch) = (self.version.clone(), self.context.members.epoch);
+        let claim = hint_for.map_or_else(|| self.claim(contact.node), |_| None);
+        let version = self.version.clone();
         let ack = async move {
-            let taken = version.send(contact.node, options).await;
-            // A replica of another epoch has stored it, but does not count as a home of this one.
-            Ack { contact, result: taken.map(|at| is_same_epoch(at, epoch)) }
+            Ack { contact, result: version.send(contact.node, options, claim).await }
         };
         self.acks.push(ack.boxed());
     }
@@ -340,7 +392,7 @@ impl<'a> Replication<'a> {
         let version = self.version.clone();
         let kept = async move {
             let kept = version.keep_hint_here(home).await;
-            Ack { contact, result: kept.map(|()| false) }
+            Ack { contact, result: kept.map(|()| Stamp::NO_EPOCH) }
         };
         self.acks.push(kept.boxed());
     }
@@ -360,7 +412,8 @@ impl<'a> Replication<'a> {
     /// Waits until the quorum is met or missed, or the deadline has passed. Replaces late home
     /// replicas.
     async fn until_decided(&mut self) -> Need {
-        let late_at = Instant::now() + self.late_after();
+        let late_at =
+            Instant::now() + late_after(self.core, self.context, self.version.stamped.state.len());
         let mut late = false;
         while self.quorum.verdict() == Verdict::Waiting || !late && self.awaits_other_host() {
             tokio::select! {
@@ -392,21 +445,6 @@ impl<'a> Replication<'a> {
         };
         answers.clone().any(|contact| contact.node != contact.slot && has_copy(contact.node))
             && self.quorum.outstanding().any(|contact| !has_copy(contact.node))
-    }
-
-    fn late_after(&self) -> Duration {
-        let usual = self
-            .context
-            .members
-            .homes
-            .iter()
-            .map(|home| self.core.peers.write_latency(*home))
-            .max()
-            .unwrap_or_default();
-        let transfer = LATE_PER_BYTE * self.version.stamped.state.len() as u32;
-        // Leave the fallbacks enough time to answer before the deadline.
-        ((usual * LATE_FACTOR).clamp(LATE_MIN, LATE_MAX) + transfer)
-            .min(self.context.time_left() / 3)
     }
 
     fn replace_late(&mut self) {
@@ -446,8 +484,16 @@ impl<'a> Replication<'a> {
         });
         match result {
             Ok(_) if !self.counts(&contact) => {}
-            Ok(true) => self.quorum.answered(contact),
-            Ok(false) => self.quorum.answered_uncounted(contact),
+            Ok(PromisedPut::OVERTAKEN) => {
+                self.quorum.failed(contact);
+                self.errors
+                    .push(format!("{}: another conditional write came between", contact.node));
+            }
+            Ok(epoch) if is_same_epoch(epoch, self.context.members.epoch) => {
+                self.quorum.answered(contact)
+            }
+            // A replica of another epoch has stored it, but does not count as a home of this one.
+            Ok(_) => self.quorum.answered_uncounted(contact),
             Err(error) => {
                 self.quorum.failed(contact);
                 self.errors.push(format!("{}: {error}", contact.node));
@@ -474,11 +520,10 @@ impl<'a> Replication<'a> {
     }
 }
 
-async fn own_ack(
-    contact: Contact,
-    counts: bool,
-    outcome: oneshot::Receiver<Result<(), StorageError>>,
-) -> Ack {
-    let result = outcome.await.unwrap_or(Err(StorageError::Closed));
-    Ack { contact, result: result.map(|()| counts).map_err(|error| error.to_string()) }
+/// The time after which a home replica is late with a write of `bytes`.
+pub(super) fn late_after(core: &Core, context: &Context, bytes: usize) -> Duration {
+    let usual = context.members.homes.iter().map(|home| core.peers.write_latency(*home)).max();
+    let usual = (usual.unwrap_or_default() * LATE_FACTOR).clamp(LATE_MIN, LATE_MAX);
+    // Leave the fallbacks enough time to answer before the deadline.
+    (usual + LATE_PER_BYTE * bytes as u32).min(context.time_left() / 3)
 }

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dynkv_proto::{BucketProperties, Failure, FailureCode, Hops, Request};
+use dynkv_proto::{BucketProperties, Failure, FailureCode, Hops, PutId, Request};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -17,6 +17,7 @@ use crate::{
     metrics::Operation,
     placement::exchange,
     record::Key,
+    replica::put_ids::Attempt,
 };
 
 /// A client request that a node can coordinate or forward.
@@ -43,9 +44,9 @@ pub(crate) trait Coordinated: Request {
         false
     }
 
-    /// Whether only the first reachable home replica may coordinate the request.
-    fn is_conditional(&self) -> bool {
-        false
+    /// The id and the attempt, if the request is a conditional write.
+    fn conditional(&self) -> Option<(PutId, Attempt)> {
+        None
     }
 
     /// Whether the request changes nothing, and can be repeated at any time.

@@ -4,17 +4,21 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Failure, FailureCode, Frame, PutId, PutLookup, PutLookupReply, PutOutcome};
+use dynkv_proto::{Failure, FailureCode, Frame, FullPutLookupReply, PutId, PutLookup, PutOutcome};
 use dynkv_ring::NodeId;
 use dynkv_vclock::Dot;
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 
 use crate::{
-    coordinator::request::{Context, failure},
+    coordinator::{
+        condition::has_promises,
+        request::{Context, failure},
+    },
     core::Core,
     peers::{Patience, PeerError},
+    planted::{self, Bug},
     record::{Incoming, Key, Place},
-    replica::{MapError, Replica, WriteError, hints::HintError, put_ids::Attempt},
+    replica::{MapError, Replica, VersionToWrite, WriteError, hints::HintError},
     storage::{Durability, StorageError},
 };
 
@@ -24,21 +28,36 @@ const TRIED_MAX: usize = 64;
 /// Looking up earlier attempts may take this fraction (one third) of the time left.
 const LOOKUP_FRACTION: u32 = 3;
 
-/// Asks all nodes that may have coordinated an earlier attempt whether it was applied: the home
-/// replicas, and the nodes that the client has tried, which may have been fallbacks.
+/// What became of the earlier attempts of a put.
+#[derive(Default)]
+pub(super) struct Earlier {
+    /// Whether the client must expect a duplicate: the put was applied twice, or a node could not
+    /// tell.
+    pub(super) is_uncertain: bool,
+    /// Whether a node knows that the put has won against all other conditional writes.
+    pub(super) has_won: bool,
+}
+
+/// Asks all nodes that may have coordinated an earlier attempt whether it was applied.
 ///
-/// States that contain the put are merged here, so that the local write finds it. Returns whether
-/// the client must expect a duplicate: the put was applied twice, or a node could not tell.
+/// For a plain put, these are the home replicas and the nodes that the client has tried, which may
+/// have been fallbacks. For a conditional one, they are the tried nodes and the nodes to which
+/// these have forwarded it. States that contain the put are merged here, so that the local write
+/// finds it.
 pub(super) async fn find_earlier_attempts(
     core: &Core,
     context: &Context,
     key: &Key,
-    place: &Place,
-    put_id: PutId,
-    attempt: Attempt,
+    new: &VersionToWrite,
     tried: Option<&[NodeId]>,
-) -> Result<bool, Failure> {
-    let conflict = context.properties.conflict;
+) -> Result<Earlier, Failure> {
+    let &VersionToWrite { put_id, attempt, conflict, .. } = new;
+    if attempt.is_first || planted::is(Bug::RetryWithoutLookup) {
+        return Ok(Earlier::default());
+    }
+    let (me, homes) = (core.cluster.me.id, &context.members.homes);
+    context.trace.add(me, || "asks the others what became of earlier attempts".into());
+    let place = Place::of(homes, &me);
     // This node may have coordinated an earlier attempt as well. After a restart or a failed write
     // it does not know.
     let (own_key, own_place) = (key.clone(), place.clone());
@@ -52,6 +71,7 @@ pub(super) async fn find_earlier_attempts(
         }
         Err(_) => PutOutcome::Unknown,
     };
+    tracing::debug!(outcome = ?mine, "what this node knows of earlier attempts");
     let question = PutLookup {
         bucket: key.bucket.clone(),
         key: key.key.clone().into(),
@@ -59,36 +79,59 @@ pub(super) async fn find_earlier_attempts(
         attempt: attempt.number,
         stamp: core.replica.stamp(key),
     };
-    let frame = Frame::new(&question, Bytes::new());
-    let timeout = context.time_left() / LOOKUP_FRACTION;
-    let mut answers: FuturesUnordered<_> = coordinators(context, tried)
-        .into_iter()
-        .filter(|id| *id != core.cluster.me.id)
-        .map(|id| lookup(core, id, frame.clone(), timeout))
-        .collect();
+    let (frame, timeout) =
+        (Frame::new(&question, Bytes::new()), context.time_left() / LOOKUP_FRACTION);
+    let tried = tried.filter(|tried| tried.len() <= TRIED_MAX);
+    // These nodes must name the receivers of a conditional put.
+    let forwarders = tried.filter(|_| new.if_tag.is_some() && has_promises(context));
+    // The nodes whose answers must be certain.
+    let mut writers: BTreeSet<NodeId> = match (tried, forwarders) {
+        (_, Some(forwarders)) => forwarders.iter().copied().collect(),
+        (Some(tried), _) if new.if_tag.is_none() => {
+            homes.iter().chain(tried).copied().chain([me]).collect()
+        }
+        _ => context.view.membership.members().map(|it| it.member.id).chain([me]).collect(),
+    };
     let is_certain = |seen| matches!(seen, PutOutcome::Applied | PutOutcome::NotApplied);
-    let mut certain = is_certain(mine);
-    let mut dots = BTreeSet::new();
-    tracing::debug!(outcome = ?mine, "what this node knows of earlier attempts");
-    while let Some(answer) = answers.next().await {
+    let mut asked = BTreeSet::from([me]);
+    let mut certain = BTreeSet::from_iter(is_certain(mine).then_some(me));
+    let mut follow = |node, receivers: Option<Vec<NodeId>>, certain: &mut BTreeSet<NodeId>| {
+        if forwarders.is_some_and(|forwarders| forwarders.contains(&node)) {
+            match receivers {
+                Some(_) if planted::is(Bug::ConditionForgetsFormerLeader) => {}
+                Some(receivers) => writers.extend(receivers),
+                None => drop(certain.remove(&node)),
+            }
+        }
+        writers.clone()
+    };
+    let mut needed =
+        follow(me, core.replica.forwards.receivers(put_id, attempt.number), &mut certain);
+    // Other home replicas may know more of the put than a writer that is silent.
+    let is_well = |home: &NodeId| core.peers.is_reachable(*home) && !core.peers.is_failing(*home);
+    let mut witnesses: Vec<NodeId> = homes.iter().copied().filter(is_well).collect();
+    let (mut answers, mut dots, mut has_won) = (FuturesUnordered::new(), BTreeSet::new(), false);
+    let patience = if forwarders.is_some() { Patience::Suspicious } else { Patience::WhileAlive };
+    loop {
+        for node in witnesses.drain(..).chain(needed.iter().copied()).filter(|it| asked.insert(*it))
+        {
+            answers.push(
+                lookup(core, node, frame.clone(), timeout, patience).map(move |it| (node, it)),
+            );
+        }
+        let Some((node, answer)) = answers.next().await else { break };
         let outcome = answer.as_ref().map(|(reply, _)| (reply.outcome, reply.actor, reply.counter));
         tracing::debug!(?outcome, "what another node knows of earlier attempts");
-        match answer {
-            Ok((reply, state))
-                if matches!(
-                    reply.outcome,
-                    PutOutcome::Applied | PutOutcome::AppliedPerhapsTwice
-                ) =>
-            {
-                certain &= is_certain(reply.outcome);
-                adopt(core, context, key, place, put_id, &reply, state).await?;
-                dots.insert(Dot { actor: reply.actor, counter: reply.counter });
-            }
-            Ok((reply, _)) => certain &= is_certain(reply.outcome),
-            Err(_) => certain = false,
+        let Ok((reply, state)) = answer else { continue };
+        if matches!(reply.outcome, PutOutcome::Applied | PutOutcome::AppliedPerhapsTwice) {
+            adopt(core, context, key, &place, put_id, &reply, state).await?;
+            dots.insert(Dot { actor: reply.actor, counter: reply.counter });
         }
+        has_won |= reply.has_won;
+        certain.extend(is_certain(reply.outcome).then_some(node));
+        needed = follow(node, reply.forwarded_to, &mut certain);
     }
-    Ok(!certain || dots.len() > 1)
+    Ok(Earlier { is_uncertain: !certain.is_superset(&needed) || dots.len() > 1, has_won })
 }
 
 /// Asks one node. A client waits, so a node that is down or paused counts as unable to answer soon.
@@ -97,20 +140,10 @@ async fn lookup(
     node: NodeId,
     frame: Frame,
     timeout: Duration,
-) -> Result<(PutLookupReply, Bytes), PeerError> {
-    let patience = Patience::WhileAlive;
+    patience: Patience,
+) -> Result<(FullPutLookupReply, Bytes), PeerError> {
     let answer = core.peers.call_with(node, Class::Foreground, frame, timeout, patience).await?;
     Ok((answer.message()?, answer.body))
-}
-
-/// The nodes that may have coordinated earlier attempts: all members, if the client does not know
-/// which ones it has tried.
-fn coordinators(context: &Context, tried: Option<&[NodeId]>) -> BTreeSet<NodeId> {
-    let homes = context.members.homes.iter().copied();
-    match tried {
-        Some(tried) if tried.len() <= TRIED_MAX => homes.chain(tried.iter().copied()).collect(),
-        _ => context.view.membership.members().map(|state| state.member.id).collect(),
-    }
 }
 
 /// Merges the state of a node that has applied the put.
@@ -120,7 +153,7 @@ async fn adopt(
     key: &Key,
     place: &Place,
     put_id: PutId,
-    reply: &PutLookupReply,
+    reply: &FullPutLookupReply,
     state: Bytes,
 ) -> Result<(), Failure> {
     let refuse = |message: String| failure(&context.view, FailureCode::Storage, message);
@@ -166,6 +199,7 @@ pub(super) fn refusal(core: &Core, context: &Context, error: &WriteError) -> Fai
         }
         WriteError::Forgotten => FailureCode::Context,
         WriteError::Unread { .. } | WriteError::Map(MapError::NoTime) => FailureCode::Stale,
+        WriteError::Unpromised => FailureCode::Stale,
         WriteError::Condition { .. } => FailureCode::Condition,
         WriteError::Map(MapError::BelowFloor { .. }) => FailureCode::ChangeTime,
         WriteError::Map(MapError::Busy) => FailureCode::MapBusy,

@@ -15,7 +15,7 @@ use crate::{
     peers::PeerError,
     record::{Incoming, Key},
     remote::{self, SendError, SendOptions, Source, StampedState},
-    replica::{hints::HintError, marks::MergeError},
+    replica::{hints::HintError, marks::MergeError, promises::Claim},
     storage::{Durability, StorageError},
 };
 
@@ -71,7 +71,12 @@ impl NewVersion<'_> {
 
     /// Sends the state to another node. Returns the epoch at which that node counts as a home
     /// replica.
-    pub(super) async fn send(self, to: NodeId, options: SendOptions) -> Result<u64, String> {
+    pub(super) async fn send(
+        self,
+        to: NodeId,
+        options: SendOptions,
+        claim: Option<Box<Claim>>,
+    ) -> Result<u64, String> {
         let NewVersion { core, key, dot, stamped, source, .. } = self;
         let _permit = match options.class {
             Class::Foreground => None,
@@ -82,7 +87,7 @@ impl NewVersion<'_> {
             },
         };
         let sent = stamped.state.clone();
-        match remote::send(core, to, key, &source, stamped, options).await {
+        match remote::send_claiming(core, to, key, &source, stamped, options, claim).await {
             // The pointers differ only if the state was read again. Comparing the bytes would take
             // long.
             Ok((reply, taken)) if taken.as_ptr() == sent.as_ptr() || contains(&taken, dot) => {

@@ -67,6 +67,7 @@ metrics! {
     timestamps_ahead: Counter = Counter::default(), "Puts that replaced a version with a timestamp far ahead of this node's clock";
     puts_refused_context_entries: Counter = Counter::default(), "Puts refused at the limit of context entries";
     puts_refused_condition: Counter = Counter::default(), "Conditional writes refused because the key had changed";
+    ballots_repeated: Counter = Counter::default(), "Times that the leader of a conditional write had to ask for promises again";
     map_changes: Counter = Counter::default(), "Changes of maps and sets applied by this node as coordinator";
     map_changes_refused_full: Counter = Counter::default(), "Changes of maps and sets refused at a limit of their key";
     puts_repeated: Counter = Counter::default(), "Retries of puts that had been applied already";

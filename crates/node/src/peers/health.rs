@@ -154,12 +154,16 @@ impl Peers {
         self.peer(node).write_latency.get()
     }
 
+    /// Whether the latest call to `node` got no answer.
+    pub(crate) fn is_failing(&self, node: NodeId) -> bool {
+        self.peer(node).failing.load(Ordering::Relaxed)
+    }
+
     /// Sorts `nodes`: reachable ones before the others, then those that have answered the latest
     /// call before the others, then by the duration of their reads.
     pub(crate) fn sort_by_latency(&self, nodes: &mut [NodeId]) {
-        let is_failing = |node| self.peer(node).failing.load(Ordering::Relaxed);
         nodes.sort_by_cached_key(|&node| {
-            (!self.is_reachable(node), is_failing(node), self.read_latency(node))
+            (!self.is_reachable(node), self.is_failing(node), self.read_latency(node))
         });
     }
 

@@ -73,7 +73,9 @@ impl Peer {
     /// Adjusts the usual duration of reads or writes by an answer that took `sample`.
     pub(super) fn observe_latency(&self, kind: u16, sample: Duration, now: Instant) {
         match kind {
-            kinds::PUT | kinds::REPLICA_PUT => self.write_latency.observe(sample, now),
+            kinds::PUT | kinds::REPLICA_PUT | kinds::PROMISED_PUT => {
+                self.write_latency.observe(sample, now)
+            }
             _ => self.read_latency.observe(sample, now),
         }
     }

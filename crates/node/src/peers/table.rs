@@ -34,19 +34,32 @@ pub(crate) enum Patience {
     Full,
     /// Until the timeout, or until the peer is found silent: down, paused or cut off.
     WhileAlive,
+    /// The same, also if the peer falls silent after it has acknowledged the request.
+    WhileHeard,
+    /// Like `WhileHeard`, for a peer that has probably failed: it is probed at once.
+    Suspicious,
 }
 
 async fn call_while_alive(
     connection: &Connection,
     class: Class,
     frame: Frame,
-    timeout: Duration,
+    (timeout, patience): (Duration, Patience),
 ) -> Result<Frame, CallError> {
     let mut watch = SilenceWatch::new(connection);
+    if patience == Patience::Suspicious {
+        watch.probe();
+    }
+    let silent = async {
+        match patience {
+            Patience::WhileAlive => watch.silent().await,
+            _ => watch.falls_silent().await,
+        }
+    };
     tokio::select! {
         biased;
         answer = connection.call(class, frame, timeout) => answer,
-        silent = watch.silent() => Err(CallError::TimedOut {
+        silent = silent => Err(CallError::TimedOut {
             remote: connection.remote_address(),
             timeout_ms: silent.as_millis() as u64,
         }),
@@ -164,7 +177,7 @@ impl Peers {
         let allowed = deadline.saturating_duration_since(started);
         let answer = match patience {
             Patience::Full => connection.call(class, frame, allowed).await,
-            Patience::WhileAlive => call_while_alive(&connection, class, frame, allowed).await,
+            _ => call_while_alive(&connection, class, frame, (allowed, patience)).await,
         };
         let ended = Instant::now();
         match &answer {

@@ -120,6 +120,7 @@ mod tests {
             siblings_max: 100,
             expires_ms: None,
             if_tag: None,
+            permit: None,
             now_ms: 0,
             delete_rule: DeleteRule { has_lives: true, wins: true, is_blind: false },
             has_read: true,

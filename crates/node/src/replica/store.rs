@@ -15,8 +15,8 @@ use crate::{
     planted::{self, Bug},
     record::{Key, Place, Record},
     replica::{
-        actor::Actors, crowded::Crowded, damaged::Damaged, hints::Hints, marks::MarksBook,
-        put_ids::PutIds, trees::Trees,
+        actor::Actors, crowded::Crowded, damaged::Damaged, forwards::Forwards, hints::Hints,
+        marks::MarksBook, promises::Promises, put_ids::PutIds, trees::Trees,
     },
     storage::{ReadFor, Space, Storage, StorageError, read_apart},
 };
@@ -30,6 +30,8 @@ pub(crate) struct Replica {
     pub(crate) configurations: Arc<Configurations>,
     pub(crate) damaged: Damaged,
     pub(crate) crowded: Crowded,
+    pub(crate) promises: Promises,
+    pub(crate) forwards: Forwards,
     pub(crate) env: Arc<Env>,
     pub(super) actors: Actors,
     pub(super) clock: Mutex<HybridClock>,
@@ -55,6 +57,8 @@ impl Replica {
             configurations,
             damaged: Damaged::new(metrics.clone()),
             crowded: Crowded::default(),
+            promises: Promises::new(),
+            forwards: Forwards::new(),
             actors: Actors::new(env.clone()),
             clock: Mutex::new(HybridClock::new()),
             put_ids: Mutex::new(PutIds::new(Instant::now())),

@@ -3,9 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use dynkv_proto::{
-    Actor, Conflict, ContextToken, Digest, Lives, PutId, Stamp, State, Version, tag_of,
-};
+use dynkv_proto::{Actor, Conflict, ContextToken, Digest, Lives, PutId, Stamp, State, Version};
 use dynkv_vclock::{CausalContext, Dot, HybridTime};
 use thiserror::Error;
 use tokio::{sync::oneshot, time::Instant};
@@ -20,6 +18,7 @@ use crate::{
         lives::{self, DeleteRule},
         map::{ChangeToWrite, Counted},
         map_limits::MapError,
+        promises::{WritePermit, tag_at},
         put_ids::{Attempt, Superseded},
         store::{Replica, damaged_value},
         touch::TouchToWrite,
@@ -62,6 +61,8 @@ pub(crate) struct VersionToWrite {
     pub(crate) expires_ms: Option<u64>,
     /// The tag that the visible values must have.
     pub(crate) if_tag: Option<Digest>,
+    /// Allows a conditional write that needs promises.
+    pub(crate) permit: Option<Arc<WritePermit>>,
     /// A time that has certainly passed.
     pub(crate) now_ms: u64,
     pub(crate) delete_rule: DeleteRule,
@@ -144,6 +145,9 @@ pub(crate) enum WriteError {
         /// Whether an earlier attempt was applied, of which nothing is left.
         was_applied: bool,
     },
+    /// The leader asks for promises, and tries again.
+    #[error("another node leads a conditional write of this key: try again")]
+    Unpromised,
     /// The coordinator asks other replicas for their copies, and tries again.
     #[error("this node lacks what other replicas may have: try again")]
     Unread {
@@ -320,15 +324,19 @@ impl Replica {
         {
             return Err(damaged_value().into());
         }
+        let (permit, found) = (request.permit.take(), before.as_ref().map(|it| &it.state));
+        let take_permit =
+            || permit.as_ref().map_or(Ok(()), |it| it.take(&self.promises, found.cloned()));
         let remembered = self.put_ids().dot(put_id).filter(|dot| state.context().contains(dot));
         let earlier = state.find_put(put_id).copied().or(remembered);
-        if let (Some(dot), Some(record)) = (earlier, before) {
+        if let (Some(dot), Some(record)) = (earlier, &before) {
             let is_other = |version: &Version| {
                 version.hash != request.hash || version.tombstone != request.tombstone
             };
             if state.siblings().get(&dot).is_some_and(is_other) {
                 return Err(WriteError::IdReused);
             }
+            take_permit()?;
             self.metrics.puts_repeated.inc();
             // The writer knows its own value, so its context also covers duplicates that earlier
             // attempts have left.
@@ -348,7 +356,7 @@ impl Replica {
                 .map_or(token.time, |version| version.time.max(token.time));
             return Ok((
                 WrittenVersion {
-                    state: record.state,
+                    state: record.state.clone(),
                     stamp,
                     dot,
                     context,
@@ -363,8 +371,7 @@ impl Replica {
         // collected. It is written again, and the writer is told of the possible duplicate.
         let twins = self.put_ids().dot(put_id).is_some();
         if let Some(tag) = request.if_tag {
-            let put_ids = state.visible_at(now_ms).map(|(_, version)| version.put_id);
-            if tag != tag_of(put_ids, state.has_concurrent_delete(now_ms)) {
+            if tag != tag_at(&state, now_ms) {
                 self.metrics.puts_refused_condition.inc();
                 if !planted::is(Bug::ConditionOfLateAttempt) {
                     self.put_ids().refuse_earlier(put_id, request.attempt);
@@ -400,10 +407,16 @@ impl Replica {
         if twins || request.if_tag.is_some() {
             self.put_ids().write_again(put_id, request.attempt)?;
         }
+        take_permit()?;
         if request.attempt.is_first {
             self.put_ids().begin(put_id, request.attempt, Instant::now())?;
         }
-        let time = self.time_after(latest_known(token.time, &state));
+        let latest = latest_known(token.time, &state);
+        let time = match permit.map(|permit| permit.ballot.0) {
+            // So a write that has lost its promises cannot discard the winner in an lww bucket.
+            Some(time) if time > latest && !planted::is(Bug::TimeAfterBallot) => time,
+            _ => self.time_after(latest),
+        };
         // Expired values do not count towards the limits. Their dots stay in the context.
         state.drop_expired(now_ms);
         let entries_max =
@@ -481,7 +494,7 @@ impl Replica {
     }
 
     /// A timestamp later than `past`.
-    pub(super) fn time_after(&self, past: HybridTime) -> HybridTime {
+    pub(crate) fn time_after(&self, past: HybridTime) -> HybridTime {
         let wall_ms = self.env.wall_ms();
         let mut clock = self.clock.lock();
         if clock.observe(past, wall_ms, CLOCK_ERROR_MS_MAX).is_err() {

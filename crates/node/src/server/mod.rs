@@ -117,6 +117,13 @@ impl Handler for Server {
 
             kinds::REPLICA_GET => replica::replica_get(core, frame, responder),
             kinds::REPLICA_PUT => replica::replica_put(core, frame, responder),
+            kinds::PROMISE => spawned(core, frame, responder, replica::promise_and_read),
+            kinds::PROMISED_PUT => {
+                let state = frame.body.clone();
+                spawned(core, frame, responder, |core, request| {
+                    replica::promised_put(core, request, state)
+                });
+            }
             kinds::REPLICA_LIST => {
                 inline(frame, responder, |request| replica::replica_list(core, &request));
             }

@@ -5,8 +5,9 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_net::{Class, Responder};
 use dynkv_proto::{
-    Conflict, Digest, Failure, FailureCode, Frame, ListBuckets, ListBucketsReply, PutLookup,
-    ReplicaGet, ReplicaGetReply, ReplicaList, ReplicaListReply, ReplicaPut, ReplicaPutReply, Stamp,
+    Conflict, Digest, Failure, FailureCode, Frame, FullPutLookupReply, ListBuckets,
+    ListBucketsReply, Promise, PromiseReply, PromisedPut, PutLookup, ReplicaGet, ReplicaGetReply,
+    ReplicaList, ReplicaListReply, ReplicaPut, ReplicaPutReply, Stamp,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::time::{Instant, sleep};
@@ -14,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     core::Core,
     record::{Incoming, Key, Place},
-    replica::{Replica, hints::HintError, marks::MergeError},
+    replica::{Replica, hints::HintError, marks::MergeError, promises::Claim},
     server::answer::{decode, send},
     storage::{Durability, ReadFor, StorageError},
     tasks,
@@ -194,6 +195,43 @@ pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) 
     }
 }
 
+/// Answers the leader of a conditional write. The state is read after the promise.
+pub(super) async fn promise_and_read(
+    core: Arc<Core>,
+    Promise { get, ballot, if_tag, tombstone, .. }: Promise,
+) -> Result<(PromiseReply, Bytes), Failure> {
+    let (key, ..) = key(&core, get.bucket.clone(), get.key.0.clone())?;
+    let failed = |error| storage_failure(&core, &error);
+    let mut promised = None;
+    if core.replica.check_writable(tombstone).is_ok() {
+        let promise = core.replica.promise(&key, ballot, (if_tag, core.passed_ms()));
+        promised = Some(promise.await.map_err(failed)?);
+    }
+    let reader = core.clone();
+    let read = core.replica.read_without_delay(move |_| Ok(read_replica(&reader, get)));
+    let (reply, state) = read.await.map_err(failed)??;
+    Ok((PromiseReply::new(reply, promised), state))
+}
+
+/// Merges the state of a conditional write.
+pub(super) async fn promised_put(
+    core: Arc<Core>,
+    PromisedPut { put, ballot, written, seen, .. }: PromisedPut,
+    state: Bytes,
+) -> Result<(ReplicaPutReply, Bytes), Failure> {
+    core.metrics.replica_writes.inc();
+    core.background.note_request();
+    let (key, _, conflict) = key(&core, put.bucket, put.key.0)?;
+    let incoming = Incoming::verify(state, put.stamp.1)
+        .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
+    let durability = if put.durable { Durability::Disk } else { Durability::Memory };
+    let merge = core.replica.merge(&key, incoming, conflict, durability);
+    let epoch = core.replica.under_promise(&key, &Claim { ballot, written, seen }, merge).await;
+    let epoch = epoch.map_err(|error| take_failure(&core, &error))?;
+    let stamp = Stamp(epoch, core.replica.marks.durable(key.partition.0));
+    Ok((ReplicaPutReply { stamp }, Bytes::new()))
+}
+
 fn hint_failure(core: &Core, error: &HintError) -> Failure {
     match error {
         HintError::Full { .. } | HintError::Leaving => Failure::not_done(
@@ -264,7 +302,7 @@ const PUT_END_POLL: Duration = Duration::from_millis(5);
 pub(super) async fn put_lookup(
     core: &Core,
     request: PutLookup,
-) -> Result<(dynkv_proto::PutLookupReply, Bytes), Failure> {
+) -> Result<(FullPutLookupReply, Bytes), Failure> {
     promise(core, &request.bucket, &request.key, request.stamp).await?;
     let (key, place, conflict) = key(core, request.bucket, request.key.0)?;
     // If this node still writes the put, its answer is certain a moment later.
@@ -275,5 +313,10 @@ pub(super) async fn put_lookup(
     let PutLookup { put_id, attempt, .. } = request;
     let answer =
         move |replica: &Replica| replica.answer_put_seen(&key, &place, conflict, put_id, attempt);
-    core.replica.read_without_delay(answer).await.map_err(|error| storage_failure(core, &error))
+    let answered = core.replica.read_without_delay(answer).await;
+    let (reply, state) = answered.map_err(|error| storage_failure(core, &error))?;
+    let mut reply = FullPutLookupReply::from(reply);
+    reply.forwarded_to = core.replica.forwards.receivers(put_id, attempt);
+    reply.has_won = core.replica.forwards.has_won(put_id);
+    Ok((reply, state))
 }

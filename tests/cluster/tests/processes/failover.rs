@@ -35,6 +35,11 @@ struct Waits {
 
 /// Sends requests all the time, and lets `fault` happen meanwhile.
 fn watch(file: PathBuf, fault: impl FnOnce()) -> Waits {
+    watch_puts(file, false, fault)
+}
+
+/// Like [`watch`]. The puts may have the condition that their key is unchanged.
+fn watch_puts(file: PathBuf, is_conditional: bool, fault: impl FnOnce()) -> Waits {
     let stop = Arc::new(AtomicBool::new(false));
     let sessions = thread::spawn({
         let stop = stop.clone();
@@ -59,7 +64,11 @@ fn watch(file: PathBuf, fault: impl FnOnce()) -> Waits {
                                 continue;
                             };
                             let began = Instant::now();
-                            let stored = client.put("b", key, "v").context(&fetched.context).await;
+                            let put = client.put("b", key, "v");
+                            let stored = match is_conditional {
+                                true => put.if_unchanged(&fetched).await,
+                                false => put.context(&fetched.context).await,
+                            };
                             waits.puts.push(began.elapsed());
                             waits.failed += usize::from(stored.is_err());
                         }
@@ -123,4 +132,14 @@ fn failing_node_delays_no_client() {
         fleet.kill(0);
     })
     .check("two of five killed");
+}
+
+/// Each node leads a third of the keys.
+#[test]
+fn failing_leader_delays_no_conditional_write() {
+    let mut fleet = Fleet::start();
+    let file = fleet.cluster_file();
+    watch_puts(file.clone(), true, || fleet.process(0).signal("STOP")).check("leader paused");
+    watch_puts(file.clone(), true, || fleet.process(0).signal("CONT")).check("leader resumed");
+    watch_puts(file, true, || fleet.kill(1)).check("leader killed");
 }

@@ -357,6 +357,15 @@ fn messages_keep_their_numbers_and_bytes() {
     let mut touch = Touch::new(Sample::sample(source), Lifetime::ForMs(1));
     touch.w = Some(2);
     message(&mut pins, "Touch", touch);
+    let (promised, ballot) = (&mut Source::default(), (HybridTime::from_u64(1), id("n1")));
+    message(&mut pins, "Promise", Promise::new(Sample::sample(promised), ballot, Digest(2), true));
+    message(&mut pins, "PromiseReply", PromiseReply::new(Sample::sample(promised), Some(ballot)));
+    let put = PromisedPut::new(Sample::sample(promised), ballot, Digest(2), Some(context()));
+    message(&mut pins, "PromisedPut", put);
+    pins.text("PromisedPut::OVERTAKEN", PromisedPut::OVERTAKEN);
+    let mut lookup = FullPutLookupReply::from(PutLookupReply::sample(promised));
+    (lookup.forwarded_to, lookup.has_won) = (Some(vec![id("n1")]), true);
+    message(&mut pins, "FullPutLookupReply", lookup);
     let dot = dynkv_vclock::Dot::new(Actor(1, 2).tally(3), TALLY_START + 1);
     let tally = element(None).to_tally(&dot, HybridTime::from_u64(4));
     part(&mut pins, "tally", VersionHeader::new(&dot, &tally));

@@ -84,16 +84,21 @@ pub(crate) fn check(
 ) -> Result<(), Violation> {
     let (slack, views_agree) = (Slack::of(plan), views_agree(plan));
     for (key, requests) in &journal.of_key {
+        // Strict quorums order conditional writes under every fault that spares the disks.
+        let Circumstances { disks_lost, disk_replaced, .. } = circumstances;
+        let is_ordered =
+            views_agree || key.bucket.quorums_meet() && disks_lost == 0 && !disk_replaced;
         let verdict = match requests.counts.is_empty() {
-            true => Checker::new(key, requests, circumstances, slack, clock).check(views_agree),
-            false => counter(requests, views_agree),
+            true => Checker::new(key, requests, circumstances, slack, clock)
+                .check(is_ordered, views_agree),
+            false => counter(requests, is_ordered),
         };
         verdict.map_err(|(promise, what)| Violation { promise, key: Some(key.clone()), what })?;
     }
     Ok(())
 }
 
-fn counter(requests: &OfKey, views_agree: bool) -> Verdict {
+fn counter(requests: &OfKey, is_ordered: bool) -> Verdict {
     let last = requests.reads.iter().filter(|read| read.is_last).flat_map(|read| &read.seen);
     let count: usize = last.filter_map(|seen| seen.name.parse().ok()).max().unwrap_or(0);
     let done = requests.counts.iter().filter(|answer| answer.done_at().is_some()).count();
@@ -101,7 +106,7 @@ fn counter(requests: &OfKey, views_agree: bool) -> Verdict {
     let what = format!("the counter is {count} after {done} to {possible} updates");
     match count {
         _ if count > possible => Err(("an update counts once", what)),
-        _ if count < done && views_agree => Err(("no update is lost while the views agree", what)),
+        _ if count < done && is_ordered => Err(("no update is lost", what)),
         _ => Ok(()),
     }
 }
@@ -152,7 +157,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    fn check(&self, views_agree: bool) -> Verdict {
+    fn check(&self, is_ordered: bool, views_agree: bool) -> Verdict {
         for read in &self.requests.reads {
             self.shows_whole_writes_once(read)?;
             read.seen.iter().try_for_each(|seen| self.expires_on_time(read, seen))?;
@@ -170,8 +175,9 @@ impl<'a> Checker<'a> {
                     .map_err(|what| ("a condition sees every write acknowledged before", what))?;
             }
         }
-        if views_agree {
-            self.one_wins().map_err(|what| ("one racing conditional writer wins", what))?;
+        if is_ordered {
+            self.one_wins(views_agree)
+                .map_err(|what| ("one racing conditional writer wins", what))?;
         }
         Ok(())
     }
@@ -329,7 +335,8 @@ impl<'a> Checker<'a> {
     }
 
     /// Applies if the key takes only conditional puts that never expire, so that no state repeats.
-    fn one_wins(&self) -> Result<(), String> {
+    /// Unless the views agree, a write with an unknown outcome may lie beside the winner.
+    fn one_wins(&self, views_agree: bool) -> Result<(), String> {
         let writes = &self.requests.writes;
         if !writes.iter().all(|write| write.is_conditional && write.ttl_ms.is_none()) {
             return Ok(());
@@ -343,7 +350,7 @@ impl<'a> Checker<'a> {
             let winners = answers.iter().filter(|answer| answer.done_at().is_some()).count();
             let all_lost = answers.iter().all(|answer| answer.is_refusal())
                 && answers.contains(&Answer::NotDone(Some(FailureCode::Condition)));
-            if winners > 1 || all_lost || expected.len() > 1 {
+            if winners > 1 || views_agree && (all_lost || expected.len() > 1) {
                 return Err(format!("{winners} of {} replaced {expected:?}", answers.len()));
             }
         }

@@ -9,8 +9,10 @@ mod draw;
 mod fields;
 mod hollow;
 mod journal;
+mod leaders;
 mod lifetimes;
 mod logout;
+mod rivals;
 mod stage;
 mod tallies;
 mod worker;
@@ -31,7 +33,13 @@ pub use self::{
         touch_leaves_hollow_copies_alone, touched_copy_fills_hollow_ones,
     },
     journal::Journal,
+    leaders::{LeaderFault, leader_fails, leader_is_nearly_full},
     logout::{delete_wins_for_ever, logout_outlasts_its_edits},
+    rivals::{
+        asked_node_forwards_nothing, first_home_leads_without_promises,
+        forwarded_write_stays_unknown, full_leader_deletes, overtaken_leader_continues,
+        refused_write_stays_refused, retry_needs_only_possible_writers,
+    },
     tallies::{
         old_client_removes_one_field, reset_takes_what_it_has_read, tally_ends_with_its_process,
         tally_ends_with_its_round, tally_is_used_for_another_field,

@@ -89,8 +89,8 @@ fn first_attempt_is_refused_after_its_retry() {
 }
 
 #[test]
-fn retry_asks_a_former_leader() {
-    assert_some(&check(1, |_| leader_leaves_before_the_retry(1)), "conditional puts unknown");
+fn one_claim_wins_although_its_leader_leaves() {
+    assert_eq!(check(1, |_| leader_leaves_before_the_retry(1))["conditional puts done"], 6);
 }
 
 #[test]

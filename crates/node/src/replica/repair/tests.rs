@@ -133,6 +133,7 @@ fn write_version(
         siblings_max: 100,
         expires_ms: None,
         if_tag: None,
+        permit: None,
         now_ms: 0,
         delete_rule: Default::default(),
         has_read: false,

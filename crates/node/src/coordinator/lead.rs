@@ -1,0 +1,285 @@
+//! Leads a conditional write under the promises of a majority (`docs/protocols/conditions.md`).
+//!
+//! Any home replica that can write may lead, so no node has to decide whether another has failed.
+//! The leader collects promises and states, checks the condition in the transaction that writes,
+//! and counts only the acknowledgements of replicas that have kept their promise.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use bytes::Bytes;
+use dynkv_proto::{
+    Ballot, BucketProperties, Conflict, Failure, FailureCode, Frame, PutReply, State,
+};
+use dynkv_ring::NodeId;
+use dynkv_vclock::HybridTime;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::{
+    coordinator::{
+        answer::Answer,
+        catch_up::store_read,
+        get::read_quorum,
+        promises::PromiseRound,
+        put::{Written, acknowledge, local_durability, overloaded, write_locally},
+        read::{Missed, Read},
+        replicate::{Claims, late_after},
+        request::{Context, effective_properties, failure, unknown, wait_for_next_members},
+        retry::{Earlier, refusal},
+    },
+    core::Core,
+    planted::{self, Bug},
+    record::{Key, Place},
+    replica::{
+        ToWrite, VersionToWrite, WriteError,
+        promises::{PermitState, WritePermit},
+    },
+    storage::StorageError,
+};
+
+/// For this time after its disk was late, a node leaves first attempts to the other replicas.
+const DISK_LATE_FOR: Duration = Duration::from_secs(1);
+
+/// With sloppy quorums, a write waits this long for replicas that answer but do not serve.
+const SEAL_PATIENCE: Duration = Duration::from_millis(200);
+
+/// A conditional write that has passed all checks.
+pub(super) struct Leader<'a> {
+    pub(super) core: &'a Core,
+    pub(super) context: Context,
+    pub(super) key: Key,
+    pub(super) new: VersionToWrite,
+    pub(super) quorum: BucketProperties,
+    pub(super) earlier: Earlier,
+}
+
+/// What a leader has learned from its earlier ballots.
+struct Lessons {
+    began_at: Instant,
+    /// The next ballot must be later.
+    floor: HybridTime,
+    /// The home replicas without which a sloppy write goes on.
+    unable: BTreeSet<NodeId>,
+}
+
+/// A version in this node's copy, and the promises under which it was written.
+struct Proposal {
+    written: Written,
+    ballot: Ballot,
+    promisers: BTreeSet<NodeId>,
+    needed: u8,
+    /// The state that the transaction found.
+    before: Option<Bytes>,
+}
+
+impl Leader<'_> {
+    /// Decides the write, and answers.
+    pub(super) async fn run(mut self, mut answer: Answer) {
+        let (core, write_queue) = (self.core, self.context.write_queue.clone());
+        let queue = core.replica.promises.queue(self.key.position);
+        let Ok(lock) = timeout(self.context.time_left() / 2, queue.lock_owned()).await else {
+            return answer.failed(&overloaded(core, &self.context));
+        };
+        // Otherwise each waiting write would find out in turn that this node is cut off.
+        if lock.is_some_and(|missed_at| missed_at > answer.arrived) {
+            let message = format!(
+                "node {} has just missed the quorum of this key: nothing was written; see `dyn status`",
+                core.cluster.me.id
+            );
+            return answer.failed(&failure(&self.context.view, FailureCode::Quorum, message));
+        }
+        answer.hold(lock);
+        let Some(permit) = write_queue.enter(self.new.value.len(), self.context.deadline).await
+        else {
+            return answer.failed(&overloaded(core, &self.context));
+        };
+        let Proposal { mut written, ballot, promisers, needed, before } = match self.propose().await
+        {
+            Ok(proposal) => proposal,
+            Err(failure) => return answer.failed(&failure),
+        };
+        let Leader { context, key, new, mut quorum, earlier, .. } = self;
+        let discards = new.conflict == Conflict::Lww || new.delete_rule.has_lives;
+        let sole_writer = |state| core.replica.promises.sole_writer(key.position, state, discards);
+        let (predecessor, state) = (before.as_ref().and_then(sole_writer), &written.version.state);
+        let is_repeated = before.as_ref() == Some(state);
+        let has_won = earlier.has_won || core.replica.forwards.has_won(new.put_id);
+        if is_repeated
+            && !has_won
+            && predecessor != Some(new.put_id)
+            && !planted::is(Bug::RetryWinsBesideRival)
+        {
+            let message = "an earlier attempt of this write was stored, but another write of the key may have won against it: get the key";
+            return answer.failed(&unknown(&context.view, FailureCode::Condition, message.into()));
+        }
+        if !(is_repeated && has_won) {
+            let (Ok(decoded), Ok(digest)) = (State::decode(state.clone()), State::digest(state))
+            else {
+                let message = "this node cannot read the state that it has written".into();
+                return answer.failed(&unknown(&context.view, FailureCode::Storage, message));
+            };
+            let seen = decoded.context().clone();
+            written.claims = Some(Box::new(Claims { ballot, written: digest, seen, promisers }));
+            (quorum.w, quorum.pw) = (quorum.w.max(needed), quorum.pw.max(needed));
+            // A power loss must not take an acknowledgement back.
+            quorum.dw = if quorum.dw > 0 { quorum.dw.max(needed) } else { 0 };
+        }
+        let reply = |reply: PutReply, _| {
+            // A majority has now confirmed the version that was replaced, too.
+            let winners = predecessor.into_iter().chain([new.put_id]);
+            winners.for_each(|id| core.replica.forwards.note_winner(id));
+            Frame::new(&reply, Bytes::new())
+        };
+        acknowledge(core, context, &key, written, &quorum, answer, permit, reply).await;
+    }
+
+    /// Tries ballots until the version is in this node's copy, or the write is refused.
+    async fn propose(&mut self) -> Result<Proposal, Failure> {
+        let mut lessons = Lessons {
+            began_at: Instant::now(),
+            floor: self.new.context.time,
+            unable: BTreeSet::new(),
+        };
+        while !self.context.time_left().is_zero() {
+            self.check_disk()?;
+            if let Some(proposal) = self.try_ballot(&mut lessons).await? {
+                return Ok(proposal);
+            }
+            self.core.metrics.ballots_repeated.inc();
+        }
+        let message = "other nodes kept leading writes of this key: try again".into();
+        Err(failure(&self.context.view, FailureCode::Timeout, message))
+    }
+
+    /// `None`: nothing was written, and another ballot may succeed.
+    async fn try_ballot(&mut self, lessons: &mut Lessons) -> Result<Option<Proposal>, Failure> {
+        let (core, me) = (self.core, self.core.cluster.me.id);
+        let ballot = (core.replica.time_after(lessons.floor), me);
+        let promised = core.replica.promises.promise(self.key.position, ballot).await;
+        lessons.floor = promised.0;
+        if promised != ballot {
+            return Ok(None);
+        }
+        // Taken before the read: a value that expires meanwhile may be prolonged meanwhile.
+        self.new.now_ms = core.passed_ms();
+        let homes = self.context.members.homes.clone();
+        let properties = effective_properties(&self.context, homes.len(), |_| {})?;
+        let is_strict = usize::from(properties.pr + self.quorum.pw) > homes.len();
+        let round = PromiseRound {
+            ballot,
+            if_tag: self.new.if_tag.unwrap_or_default(),
+            tombstone: self.new.tombstone,
+            needed: self.promises_needed(is_strict, lessons),
+            epoch: self.context.members.epoch,
+            replies: Default::default(),
+        };
+        if homes.contains(&me) {
+            round.note(me, Some(ballot), core.configurations.serving(self.key.partition.0));
+        }
+        let mut read = Read::with_round(
+            core,
+            &self.context,
+            &self.key,
+            read_quorum(&properties),
+            Some(&round),
+        );
+        let met = read.until_met().await;
+        let (promisers, sealed) = (read.promisers(), read.quorum.uncounted().collect::<Vec<_>>());
+        let is_promised = promisers.len() >= round.needed.into();
+        let shortfall = (!is_promised).then(|| read.without_promises(round.needed));
+        let merged = read.into_merged();
+        let replies = std::mem::take(&mut *round.replies.lock());
+        lessons.unable.extend(replies.unable);
+        if let Err(Missed::Failed(failure)) = met {
+            let needs_fewer = self.promises_needed(is_strict, lessons) < round.needed;
+            return if needs_fewer { Ok(None) } else { Err(failure) };
+        }
+        if met.is_err() || !is_promised && replies.rival.is_none() {
+            if lessons.began_at.elapsed() >= SEAL_PATIENCE {
+                lessons.unable.extend(&sealed);
+            }
+            if met.is_err() || self.promises_needed(is_strict, lessons) >= round.needed {
+                if let Some(shortfall) = shortfall.filter(|_| sealed.is_empty()) {
+                    return Err(shortfall);
+                }
+                wait_for_next_members(core, &mut self.context, self.key.partition, sealed).await;
+            }
+            return Ok(None);
+        }
+        // In an lww bucket, the ballot must be able to serve as the timestamp.
+        let latest = merged.state.latest_time().max(self.new.context.time);
+        let is_latest = self.new.conflict != Conflict::Lww || latest < ballot.0;
+        lessons.floor = replies.rival.map_or(ballot.0, |rival| rival.0).max(latest);
+
+        let permit = WritePermit::new(self.key.position, ballot, is_promised && is_latest);
+        let new =
+            ToWrite::Version(VersionToWrite { permit: Some(permit.clone()), ..self.new.clone() });
+        let (place, patience) = (Place::of(&homes, &me), self.patience());
+        let Leader { context, key, quorum, earlier, .. } = self;
+        let until = patience.map_or(context.deadline, |patience| Instant::now() + patience);
+        let write = async {
+            store_read(core, context, key, merged).await?;
+            let how = (local_durability(quorum), &*quorum);
+            write_locally(core, context, key, &place, new, how, earlier.is_uncertain).await
+        };
+        match (timeout_at(until, write).await, permit.revoke()) {
+            (Ok(Ok((version, outcome))), PermitState::Used(before)) => {
+                let applied_before = earlier.is_uncertain;
+                let written = Written { version, outcome, place, applied_before, claims: None };
+                Ok(Some(Proposal { written, ballot, promisers, needed: round.needed, before }))
+            }
+            (Ok(_), PermitState::Missed) => Ok(None),
+            (Ok(Err(failure)), _) => Err(failure),
+            (_, state) => {
+                *core.replica.promises.disk_late_at.lock() = Some(Instant::now());
+                Err(self.disk_is_late(matches!(state, PermitState::Used(_))))
+            }
+        }
+    }
+
+    /// A majority of the home replicas. With sloppy quorums, it is at most the number of those that
+    /// can take part. A silent replica can, until it counts as down: it may be leading, too.
+    fn promises_needed(&self, is_strict: bool, lessons: &Lessons) -> u8 {
+        let (core, homes) = (self.core, &self.context.members.homes);
+        let is_up = |home: NodeId| home == core.cluster.me.id || core.peers.is_reachable(home);
+        let able = homes.iter().filter(|home| is_up(**home) && !lessons.unable.contains(home));
+        let majority = homes.len() / 2 + 1;
+        match is_strict {
+            _ if planted::is(Bug::PromiseOfLeaderAlone) => 1,
+            true => majority as u8,
+            false => majority.min(able.count()) as u8,
+        }
+    }
+
+    /// How long the write waits for this node's disk before another replica should lead it. Later
+    /// attempts wait until their deadline, because all disks may be slow.
+    fn patience(&self) -> Option<Duration> {
+        let (core, homes) = (self.core, &self.context.members.homes);
+        let is_other =
+            |home: &NodeId| *home != core.cluster.me.id && core.peers.is_reachable(*home);
+        (self.new.attempt.number == 0 && homes.iter().any(is_other))
+            .then(|| late_after(core, &self.context, self.new.value.len()))
+    }
+
+    fn check_disk(&self) -> Result<(), Failure> {
+        let (core, replica) = (self.core, &self.core.replica);
+        let refused = |problem| WriteError::Storage(StorageError::Refused(problem));
+        (replica.check_writable(self.new.tombstone))
+            .map_err(|problem| refusal(core, &self.context, &refused(problem)))?;
+        let late_at = *replica.promises.disk_late_at.lock();
+        match late_at.is_some_and(|at| at.elapsed() < DISK_LATE_FOR) && self.patience().is_some() {
+            true => Err(self.disk_is_late(false)),
+            false => Ok(()),
+        }
+    }
+
+    fn disk_is_late(&self, may_have_written: bool) -> Failure {
+        let message = format!(
+            "the disk of node {} takes too long: ask another node",
+            self.core.cluster.me.id
+        );
+        match may_have_written {
+            true => unknown(&self.context.view, FailureCode::Timeout, message),
+            false => failure(&self.context.view, FailureCode::Timeout, message),
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The read of a conditional write, which also collects the promises of the home replicas.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use bytes::Bytes;
+use dynkv_net::Class;
+use dynkv_proto::{
+    Ballot, Digest, Failure, FailureCode, Frame, Promise, PromiseReply, ReplicaGet,
+    ReplicaGetReply, Stamp,
+};
+use dynkv_ring::NodeId;
+use parking_lot::Mutex;
+
+use crate::{
+    coordinator::{read::Read, request::failure},
+    core::Core,
+    peers::{Patience, PeerError},
+};
+
+/// One ballot of a leader.
+pub(super) struct PromiseRound {
+    pub(super) ballot: Ballot,
+    pub(super) if_tag: Digest,
+    pub(super) tombstone: bool,
+    /// The number of home replicas whose promises the write needs.
+    pub(super) needed: u8,
+    pub(super) epoch: u64,
+    pub(super) replies: Mutex<Replies>,
+}
+
+/// What the home replicas have answered.
+#[derive(Default)]
+pub(super) struct Replies {
+    promised: BTreeSet<NodeId>,
+    /// The replicas that cannot store the write, or have no copy of the partition yet.
+    pub(super) unable: BTreeSet<NodeId>,
+    /// The highest ballot that has a promise in place of this one.
+    pub(super) rival: Option<Ballot>,
+}
+
+impl PromiseRound {
+    /// Notes the ballot that `home` has promised while it served at `epoch`.
+    pub(super) fn note(&self, home: NodeId, promised: Option<Ballot>, epoch: u64) {
+        let mut replies = self.replies.lock();
+        match promised.filter(|_| epoch != Stamp::LACKS_DATA) {
+            None => drop(replies.unable.insert(home)),
+            Some(ballot) if ballot != self.ballot => replies.rival = replies.rival.max(promised),
+            Some(_) if epoch == self.epoch => drop(replies.promised.insert(home)),
+            Some(_) => {}
+        }
+    }
+
+    /// Asks `home` for its promise and its state.
+    pub(super) async fn ask(
+        &self,
+        core: &Core,
+        home: NodeId,
+        get: ReplicaGet,
+        timeout: Duration,
+    ) -> Result<(ReplicaGetReply, Bytes), PeerError> {
+        let request = Promise::new(get, self.ballot, self.if_tag, self.tombstone);
+        let (frame, patience) = (Frame::new(&request, Bytes::new()), Patience::WhileHeard);
+        let answer = core.peers.call_with(home, Class::Foreground, frame, timeout, patience).await;
+        if let Err(PeerError::Refused(refusal)) = &answer
+            && matches!(refusal.code, FailureCode::NotServing | FailureCode::Storage)
+        {
+            self.note(home, None, Stamp::NO_EPOCH);
+        }
+        let answer = answer?;
+        let reply: PromiseReply = answer.message()?;
+        self.note(home, reply.promised, reply.get.stamp.0);
+        Ok((reply.get, answer.body))
+    }
+}
+
+impl Read<'_> {
+    /// The home replicas that have promised, and whose states are merged.
+    pub(super) fn promisers(&self) -> BTreeSet<NodeId> {
+        let Some(round) = self.round else { return BTreeSet::new() };
+        let promised = &round.replies.lock().promised;
+        promised.iter().copied().filter(|home| self.held.contains_key(home)).collect()
+    }
+
+    /// The refusal of a write that has too few promises.
+    pub(super) fn without_promises(&self, needed: u8) -> Failure {
+        let round = self.round.map(|round| round.replies.lock().unable.clone());
+        let unable =
+            round.iter().flatten().map(|home| format!("{home}: it cannot store the write"));
+        let why: Vec<String> = self.errors.iter().cloned().chain(unable).collect();
+        let message = format!(
+            "only {} of the {needed} home replicas that must agree to a conditional write did ({}): nothing was written; see `dyn status`",
+            self.promisers().len(),
+            why.join("; ")
+        );
+        failure(&self.context.view, FailureCode::Quorum, message)
+    }
+
+    /// The refusal of a write if too few home replicas have answered, and no more will. Fallbacks
+    /// cannot help then.
+    pub(super) fn promises_out_of_reach(&self) -> Option<Failure> {
+        let needed = self.round?.needed;
+        (self.held.len() < needed.into() && !self.awaits_home())
+            .then(|| self.without_promises(needed))
+    }
+
+    fn awaits_home(&self) -> bool {
+        self.quorum.outstanding().any(|contact| contact.node == contact.slot)
+    }
+
+    /// Whether promises are missing that may still come.
+    pub(super) fn awaits_promises(&self) -> bool {
+        let Some(round) = self.round else { return false };
+        let has_rival = round.replies.lock().rival.is_some();
+        !has_rival && self.promisers().len() < round.needed.into() && self.awaits_home()
+    }
+}

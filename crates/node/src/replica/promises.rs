@@ -1,0 +1,259 @@
+//! The promises of a replica to the leaders of conditional writes (`docs/protocols/conditions.md`).
+//!
+//! Invariant: if a replica acknowledges two conditional writes of a key, the leader of the second
+//! one had merged the first one before it checked its condition.
+//!
+//! A write holds the replica's promise from before the record is read until its own version is
+//! committed. Promises are only in memory. A replica that has forgotten one acknowledges less.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use dynkv_proto::{Actor, Ballot, Digest, PromisedPut, PutId, State, tag_of};
+use dynkv_ring::Position;
+use dynkv_vclock::CausalContext;
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
+
+use crate::{
+    planted::{self, Bug},
+    record::Key,
+    replica::{recent::Recent, store::Replica, write::WriteError},
+    storage::{DiskProblem, Purpose, StorageError},
+};
+
+/// For this time, other leaders wait for a write that has a promise. Safety does not depend on it:
+/// it only keeps two living leaders from spoiling each other's writes.
+const COURTESY: Duration = Duration::from_millis(50);
+
+/// The promises of this node, by key.
+pub(crate) struct Promises {
+    keys: Mutex<Recent<Position, OfKey>>,
+    /// Wakes the leaders that wait for a write.
+    ended: Notify,
+    /// When the disk last kept a leader on this node waiting for too long.
+    pub(crate) disk_late_at: Mutex<Option<Instant>>,
+}
+
+#[derive(Default)]
+struct OfKey {
+    promised: Option<Ballot>,
+    /// Until when the write of that ballot is expected.
+    expected_until: Option<Instant>,
+    /// The digest of the state that the latest conditional write has left at its leader.
+    written: Option<Digest>,
+    /// The conditional writes that this node leads wait here.
+    queue: Arc<Queue>,
+}
+
+/// A lock, and the time at which one of its holders last missed its quorum.
+pub(crate) type Queue = tokio::sync::Mutex<Option<Instant>>;
+
+/// What a replica needs to decide whether it acknowledges a conditional write. The fields are those
+/// of [`PromisedPut`].
+#[derive(Clone)]
+pub(crate) struct Claim {
+    pub(crate) ballot: Ballot,
+    pub(crate) written: Digest,
+    pub(crate) seen: Option<CausalContext<Actor>>,
+}
+
+impl Promises {
+    pub(super) fn new() -> Promises {
+        let keys = Mutex::new(Recent::new());
+        Promises { keys, ended: Notify::new(), disk_late_at: Mutex::new(None) }
+    }
+
+    fn with<T>(&self, position: Position, change: impl FnOnce(&mut OfKey) -> T) -> T {
+        change(self.keys.lock().entry(position))
+    }
+
+    /// The lock under which this node leads one write of the key at a time.
+    pub(crate) fn queue(&self, position: Position) -> Arc<Queue> {
+        self.with(position, |key| key.queue.clone())
+    }
+
+    /// Waits while the write of another leader than that of `ballot` is expected.
+    async fn wait_for_rival(&self, position: Position, ballot: Ballot) {
+        let limit = Instant::now() + COURTESY;
+        loop {
+            let ended = self.ended.notified();
+            let until = self.with(position, |key| {
+                key.expected_until.filter(|_| key.promised.is_some_and(|it| it.1 != ballot.1))
+            });
+            let Some(until) = until else { return };
+            if timeout_at(until.min(limit), ended).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Promises `ballot` unless a higher one has the promise. Returns the ballot that has it.
+    pub(crate) async fn promise(&self, position: Position, ballot: Ballot) -> Ballot {
+        self.wait_for_rival(position, ballot).await;
+        self.with(position, |key| match key.promised {
+            Some(promised) if promised >= ballot => promised,
+            _ => {
+                key.expected_until = None;
+                *key.promised.insert(ballot)
+            }
+        })
+    }
+
+    /// Lets other leaders wait for the write of `ballot`. Returns whether it has the promise.
+    fn expect(&self, position: Position, ballot: Ballot) -> bool {
+        self.with(position, |key| {
+            let is_kept = key.promised == Some(ballot);
+            if is_kept {
+                key.expected_until = Some(Instant::now() + COURTESY);
+            }
+            is_kept
+        })
+    }
+
+    /// Ends the wait for the write of `ballot`. Returns whether it still has the promise.
+    fn release(&self, position: Position, ballot: Ballot) -> bool {
+        let is_kept = self.with(position, |key| {
+            key.expected_until.take_if(|_| key.promised == Some(ballot));
+            key.promised == Some(ballot)
+        });
+        self.ended.notify_waiters();
+        is_kept
+    }
+
+    /// To be called when the write of `claim` is committed at `epoch`. Returns that epoch, or
+    /// [`PromisedPut::OVERTAKEN`] if the write is not acknowledged.
+    pub(crate) fn end(&self, position: Position, claim: &Claim, holds: bool, epoch: u64) -> u64 {
+        self.with(position, |key| key.written = Some(claim.written));
+        match self.release(position, claim.ballot) && holds || planted::is(Bug::PromiseBroken) {
+            true => epoch,
+            false => PromisedPut::OVERTAKEN,
+        }
+    }
+
+    /// The put that has written `encoded`, if no other write lies beside it. If merges can discard
+    /// versions, only the digest of the state shows that.
+    pub(crate) fn sole_writer(
+        &self,
+        position: Position,
+        encoded: &Bytes,
+        discards: bool,
+    ) -> Option<PutId> {
+        let state = State::decode(encoded.clone()).ok()?;
+        let mut ids = state.siblings().values().map(|version| version.put_id);
+        let first = ids.next()?;
+        let is_as_written =
+            || self.with(position, |key| key.written) == State::digest(encoded).ok();
+        (ids.all(|id| id == first) && (!discards || is_as_written())).then_some(first)
+    }
+}
+
+impl Replica {
+    /// Checks that the disk would store a value, or a tombstone.
+    pub(crate) fn check_writable(&self, tombstone: bool) -> Result<(), DiskProblem> {
+        match self.storage.problem() {
+            None | Some(DiskProblem::NearlyFull { .. } | DiskProblem::MemoryFull { .. }) => {}
+            Some(problem) => return Err(problem),
+        }
+        if tombstone { Ok(()) } else { self.storage.check_space(Purpose::NewValue) }
+    }
+
+    /// Answers another leader. Other leaders wait for its write only if the condition holds here.
+    pub(crate) async fn promise(
+        self: &Arc<Self>,
+        key: &Key,
+        ballot: Ballot,
+        (if_tag, now_ms): (Digest, u64),
+    ) -> Result<Ballot, StorageError> {
+        let promised = self.promises.promise(key.position, ballot).await;
+        if self.promises.expect(key.position, ballot)
+            && tag_at(&self.read_state(key).await?, now_ms) != if_tag
+        {
+            self.promises.release(key.position, ballot);
+        }
+        Ok(promised)
+    }
+
+    /// Runs `merge`, which stores a conditional write and returns its epoch. The write is
+    /// acknowledged only if its leader has missed no write of this replica.
+    pub(crate) async fn under_promise<E>(
+        self: &Arc<Self>,
+        key: &Key,
+        claim: &Claim,
+        merge: impl Future<Output = Result<u64, E>>,
+    ) -> Result<u64, E> {
+        let mut holds = true;
+        if let Some(seen) = &claim.seen {
+            let ballot = Some(claim.ballot);
+            self.promises.with(key.position, |key| key.promised = key.promised.max(ballot));
+            holds = self.read_state(key).await.is_ok_and(|state| seen.includes(state.context()))
+                || planted::is(Bug::UnreadReplicaAcknowledges);
+        }
+        merge.await.map(|epoch| self.promises.end(key.position, claim, holds, epoch))
+    }
+
+    async fn read_state(self: &Arc<Self>, key: &Key) -> Result<State, StorageError> {
+        let key = key.clone();
+        let read = move |replica: &Replica| {
+            let record = replica.read(&key)?;
+            record.map_or(Ok(State::default()), |record| record.decode_state())
+        };
+        self.read_without_delay(read).await
+    }
+}
+
+/// The tag that a reader of `state` gets at `now_ms`.
+pub(super) fn tag_at(state: &State, now_ms: u64) -> Digest {
+    let put_ids = state.visible_at(now_ms).map(|(_, version)| version.put_id);
+    tag_of(put_ids, state.has_concurrent_delete(now_ms))
+}
+
+/// The permission of one ballot to write. The leader and its transaction share it.
+pub(crate) struct WritePermit {
+    position: Position,
+    pub(crate) ballot: Ballot,
+    state: Mutex<PermitState>,
+}
+
+/// What has become of a [`WritePermit`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum PermitState {
+    /// The transaction may write.
+    Valid,
+    /// The transaction may only check the condition.
+    Void,
+    /// The transaction would have written, but was not allowed to.
+    Missed,
+    /// The transaction has gone ahead, and had found this state.
+    Used(Option<Bytes>),
+}
+
+impl WritePermit {
+    pub(crate) fn new(position: Position, ballot: Ballot, is_valid: bool) -> Arc<WritePermit> {
+        let state = Mutex::new(if is_valid { PermitState::Valid } else { PermitState::Void });
+        Arc::new(WritePermit { position, ballot, state })
+    }
+
+    /// Called by the transaction before it writes over `before`.
+    pub(super) fn take(
+        &self,
+        promises: &Promises,
+        before: Option<Bytes>,
+    ) -> Result<(), WriteError> {
+        let mut state = self.state.lock();
+        if *state == PermitState::Valid && promises.expect(self.position, self.ballot) {
+            *state = PermitState::Used(before);
+            return Ok(());
+        }
+        *state = PermitState::Missed;
+        Err(WriteError::Unpromised)
+    }
+
+    /// Keeps the transaction from writing, unless it has begun to. Returns the state before.
+    pub(crate) fn revoke(&self) -> PermitState {
+        std::mem::replace(&mut self.state.lock(), PermitState::Void)
+    }
+}

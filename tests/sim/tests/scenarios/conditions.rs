@@ -1,0 +1,70 @@
+//! Conditional writes while a leader is sick, or competes with another one.
+
+use dynkv_sim::{
+    data::{self, LeaderFault},
+    disk::Sickness,
+};
+
+/// Returns the number of unknown outcomes. With `--nocapture`, prints the longest waits.
+fn outlast(faults: &[LeaderFault]) -> usize {
+    let runs = faults.iter().flat_map(|fault| (0..2).map(move |seed| (seed, *fault)));
+    let unknown = runs.map(|(seed, fault)| {
+        let (longest, unknown) = data::leader_fails(seed, fault).unwrap();
+        eprintln!("{fault:?}: at most {longest:?}, {unknown} unknown");
+        unknown
+    });
+    unknown.sum()
+}
+
+#[test]
+fn leader_that_cannot_write_is_passed_over() {
+    assert_eq!(outlast(&[LeaderFault::Sick(Sickness::NearlyFull)]), 0);
+    outlast(&[LeaderFault::Sick(Sickness::Hanging), LeaderFault::DiskFailed]);
+}
+
+#[test]
+fn silent_leader_is_passed_over() {
+    outlast(&[LeaderFault::Killed, LeaderFault::Paused, LeaderFault::PausedOften]);
+}
+
+#[test]
+fn leader_that_is_cut_off_is_passed_over() {
+    use LeaderFault::{CutFromAll, CutFromOne, Deaf, Mute};
+    outlast(&[CutFromAll, CutFromOne, Deaf, Mute]);
+}
+
+#[test]
+fn restarting_leader_delays_no_write() {
+    outlast(&[LeaderFault::Restarting, LeaderFault::Wiped]);
+}
+
+#[test]
+fn overtaken_leader_is_not_acknowledged() {
+    (0..2).try_for_each(data::overtaken_leader_continues).unwrap();
+}
+
+#[test]
+fn deletes_of_a_full_leader_keep_the_order() {
+    (0..2).try_for_each(data::full_leader_deletes).unwrap();
+}
+
+#[test]
+fn retry_needs_only_possible_writers() {
+    (0..2).try_for_each(data::retry_needs_only_possible_writers).unwrap();
+}
+
+#[test]
+fn retry_asks_the_receiver_of_a_forwarded_write() {
+    data::forwarded_write_stays_unknown(1).unwrap();
+}
+
+#[test]
+fn late_first_attempt_is_neither_forwarded_nor_written() {
+    data::asked_node_forwards_nothing(1).unwrap();
+    data::refused_write_stays_refused(1).unwrap();
+}
+
+#[test]
+fn first_home_leads_without_the_feature() {
+    data::first_home_leads_without_promises(1).unwrap();
+}
