@@ -28,6 +28,8 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     ReconfigPrepare ReconfigPrepareReply ReconfigReady ReconfigReadyReply Repair RepairReply
     RepairStatus RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList ReplicaListReply
     Redundancy RedundancyReply DiskUse DiskUseReply
+    Refill GcOffer GcOfferReply
+    GcAskBatch GcAskBatchReply GcDecideBatch GcDropBatch GcPrepareBatch GcVotes
     ReplicaPut ReplicaPutReply SetBackgroundShare SetBackgroundShareReply Snapshots SnapshotsReply
     States StatesReply Status StatusReply StopRepair StopRepairReply StopVerify StopVerifyReply
     Transfers TransfersReply TreeCompare TreeCompareReply TreeRoots TreeRootsReply Trees TreesReply

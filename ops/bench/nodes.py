@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 START_S = 300
+SEEDS_MAX = 5
 
 
 class Nodes:
@@ -42,8 +43,9 @@ class Nodes:
         return json.loads(self.run(f"bench --json --warm-up 0 {words}", (0, 3, 5)))["phases"][0]
 
     def seeds(self) -> str:
-        """The options that name the nodes."""
-        return " ".join(f"--seed {address}" for address in self.addresses.values())
+        """The options that name the first nodes."""
+        seeds = list(self.addresses.values())[:SEEDS_MAX]
+        return " ".join(f"--seed {address}" for address in seeds)
 
     def start(self, node: str, more: str = "") -> None:
         """Starts a node, at the address of its last run."""
@@ -76,8 +78,10 @@ class Nodes:
 
 
 @contextmanager
-def cluster(dyn: Path, count: int, options: str = "--data-dir {node}") -> Iterator[Nodes]:
-    """A temporary cluster with up to three replicas."""
+def cluster(
+    dyn: Path, count: int, options: str = "--data-dir {node}", founding: str = ""
+) -> Iterator[Nodes]:
+    """A temporary cluster with up to three replicas. `founding` goes to `dyn cluster create`."""
     with tempfile.TemporaryDirectory(prefix="dyn-bench-") as folder:
         nodes = Nodes(dyn, Path(folder), options)
         try:
@@ -86,7 +90,7 @@ def cluster(dyn: Path, count: int, options: str = "--data-dir {node}") -> Iterat
                 nodes.start(f"n{number}")
             nodes.run(f"cert client ops --role admin --ca ca --out admin.toml {nodes.seeds()}")
             members = " ".join(f"--member {n}={address}" for n, address in nodes.addresses.items())
-            nodes.run(f"cluster create --replicas {min(count, 3)} {members}")
+            nodes.run(f"cluster create --replicas {min(count, 3)} {founding} {members}")
             for node in nodes.processes:
                 nodes.event(node, "serving")
             yield nodes

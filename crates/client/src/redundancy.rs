@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use dynkv_proto::{DiskUse, DiskUseReply, Holder, RecoveryChange, Redundancy, RedundancyReply};
+use dynkv_proto::{
+    DiskUse, DiskUseReply, Holder, RecoveryChange, Redundancy, RedundancyReply, WarningKind,
+};
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 
@@ -44,14 +46,20 @@ impl Client {
     }
 
     /// Why an orchestrator must still wait for a node: it does not serve, or its disk is new and
-    /// being refilled. `None` if it is ready, for which a node with its old disk needs no other.
+    /// being refilled. The reason names the members for which a refill waits. `None` if the node is
+    /// ready, for which a node with its old disk needs no other.
     pub async fn why_unready(&self, node: NodeId, timeout: Duration) -> Option<String> {
         let asked = async {
             let status = self.status(node).timeout(timeout).await?;
             if !status.serving {
                 return Ok(Some(status.reason));
             }
-            Ok(self.redundancy(node, timeout).await?.is_refilling.then(|| REFILLING.into()))
+            if !self.redundancy(node, timeout).await?.is_refilling {
+                return Ok(None);
+            }
+            let warnings = self.health(node).timeout(timeout).await?.warnings;
+            let wait = warnings.iter().find(|warning| warning.kind == WarningKind::Refill);
+            Ok(Some(wait.map_or(REFILLING.into(), |wait| format!("{REFILLING}: {}", wait.text))))
         };
         asked.await.unwrap_or_else(|error: Error| Some(error.to_string()))
     }

@@ -95,6 +95,8 @@ struct Inner {
     /// The configuration of the server side, if the endpoint can serve.
     server: Option<quinn::ServerConfig>,
     options: Arc<Options>,
+    /// For new connections: see [`Endpoint::set_keep_alive`].
+    keep_alive: Mutex<Duration>,
     local_addr: SocketAddr,
     /// The socket that quinn owns. Shows when quinn has released it.
     socket: Weak<dyn AsyncUdpSocket>,
@@ -204,6 +206,7 @@ impl Endpoint {
             identity: Mutex::new(identity),
             server,
             options,
+            keep_alive: Mutex::default(),
             local_addr,
             socket: weak_socket,
             gate,
@@ -276,6 +279,13 @@ impl Endpoint {
         self.0.founding.for_nodes.get_or_init(|| for_nodes);
     }
 
+    /// Lets the connections that this endpoint opens from now on ping less often than
+    /// [`keep_alive_ms`](Options::keep_alive_ms), but at least every 10 s. Their idle timeout grows
+    /// by the same time. Nodes before 0.1.3 close such a connection when it is idle.
+    pub fn set_keep_alive(&self, interval: Duration) {
+        *self.0.keep_alive.lock() = interval;
+    }
+
     /// The number of open connections, in both directions.
     pub fn open_connections(&self) -> usize {
         self.0.quinn.open_connections()
@@ -298,7 +308,8 @@ impl Endpoint {
         addr: SocketAddr,
         expect: Expect,
     ) -> Result<Connection, ConnectError> {
-        let Inner { quinn, options, revocations, .. } = &*self.0;
+        let Inner { quinn, options, keep_alive, revocations, .. } = &*self.0;
+        let options = &options.with_keep_alive(*keep_alive.lock());
         let verdict = Arc::new(OnceLock::new());
         let crypto = tls::client_config(&self.identity(), expect, verdict.clone())
             .map_err(|error| ConnectError::Tls { reason: error.to_string() })?;

@@ -23,6 +23,10 @@ const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
 /// The shortest time between two stateless resets. After a restart, each peer needs one.
 const RESET_INTERVAL: Duration = Duration::from_millis(1);
 
+/// Limit for [`Endpoint::set_keep_alive`](crate::Endpoint::set_keep_alive). Firewalls commonly
+/// forget a UDP flow after 30 s.
+const KEEP_ALIVE_MAX: Duration = Duration::from_secs(10);
+
 /// The number of streams of a connection.
 const STREAMS: u32 = Lane::ALL.len() as u32;
 
@@ -134,6 +138,14 @@ impl Options {
         config
     }
 
+    /// These options with rarer pings, and an idle timeout that is longer by the same time.
+    pub(crate) fn with_keep_alive(&self, interval: Duration) -> Options {
+        let keep_alive_ms = self.keep_alive_ms.max(interval.min(KEEP_ALIVE_MAX).as_millis() as u32);
+        let idle_timeout_ms =
+            self.idle_timeout_ms.saturating_add(keep_alive_ms - self.keep_alive_ms);
+        Options { keep_alive_ms, idle_timeout_ms, ..self.clone() }
+    }
+
     pub(crate) fn connect_timeout(&self) -> Duration {
         Duration::from_millis(self.connect_timeout_ms.into())
     }
@@ -150,6 +162,9 @@ impl Options {
     pub(crate) fn server_transport(&self) -> Arc<TransportConfig> {
         let mut transport = self.transport();
         transport.max_concurrent_bidi_streams(STREAMS.into());
+        // QUIC takes the shorter timeout of the two sides, so the connecting side decides.
+        let longest = self.with_keep_alive(KEEP_ALIVE_MAX).idle_timeout_ms;
+        transport.max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(longest))));
         Arc::new(transport)
     }
 

@@ -1,6 +1,6 @@
 //! What all subsystems of a node use.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dynkv_proto::{Feature, Recoveries, Warning, WarningKind};
 use dynkv_ring::FoundingId;
@@ -32,6 +32,9 @@ pub(crate) struct Core {
     pub(crate) peers: Peers,
     /// The records of this node.
     pub(crate) replica: Arc<Replica>,
+    /// Partitions whose records are all deleted, unless this node holds them again. It starts
+    /// empty, because an earlier process may have been stopped while it deleted some.
+    pub(crate) swept: Mutex<BTreeSet<u32>>,
     /// Limits the work that no client waits for.
     pub(crate) background: Background,
     pub(crate) metrics: Arc<Metrics>,

@@ -156,6 +156,8 @@ bugs! {
     RefilledDespiteHints,
     /// A node with a new disk is ready before the others have sent each other what they lack.
     RefilledWithoutSpreading,
+    /// A refill does not wait for members that it cannot reach.
+    RefillSkipsAbsent,
     /// Garbage is collected while a missing disk is still a replica.
     GcWithoutMissingDisk,
     /// A node stamps and hides expiring values by its own clock.
@@ -266,6 +268,8 @@ bugs! {
     GcCopyUnmarked,
     /// The hints of a member are not checked.
     GcIgnoresHints,
+    /// A member agrees to a round without seeing its keys, although it keeps hints.
+    GcKeylessDespiteHints,
     /// A member answers an issuer with another view.
     GcAnyView,
     /// Records are removed right after the agreement, without a recorded decision.

@@ -25,6 +25,8 @@ pub enum WarningKind {
     Journals,
     /// A map has many tallies.
     Tallies,
+    /// The refill of its new disk waits for other members.
+    Refill,
     /// Any other subject, including those of newer versions.
     #[serde(other)]
     Other,

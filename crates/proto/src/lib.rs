@@ -58,6 +58,7 @@ mod feature;
 mod founding;
 mod frame;
 mod gc;
+mod gc_batch;
 mod health;
 mod hints;
 mod hollow;
@@ -117,6 +118,10 @@ pub use gc::{
     Admit, AdmitReply, GcDecide, GcDecideReply, GcDrop, GcDropReply, GcKey, GcMarks, GcMarksReply,
     GcPrepare, GcPrepareReply, PartitionMarks,
 };
+pub use gc_batch::{
+    GcAskBatch, GcAskBatchReply, GcDecideBatch, GcDropBatch, GcOffer, GcOfferReply, GcPrepareBatch,
+    GcVotes,
+};
 pub use health::{Health, HealthReply, Warning, WarningKind};
 pub use hints::{DrainHints, DrainHintsReply, HintEntry, HintTotals, Hints, HintsReply};
 pub use ids::{Actor, Digest, Marks, PutId, Round, Stamp, TreePosition, display_dot, parse_dot};
@@ -140,7 +145,9 @@ pub use reconfig::{
     ReconfigExchangeReply, ReconfigJoin, ReconfigJoinReply, ReconfigPrepare, ReconfigPrepareReply,
     ReconfigReady, ReconfigReadyReply, Vote,
 };
-pub use recovery::{RECOVERY_CHANGE_KIND, Recoveries, RecoveryChange, Redundancy, RedundancyReply};
+pub use recovery::{
+    RECOVERY_CHANGE_KIND, Recoveries, RecoveryChange, Redundancy, RedundancyReply, Refill,
+};
 pub use restore::Restore;
 pub use revocation::{REVOCATION_CHANGE_KIND, Revocation, Revocations};
 pub use runs::{

@@ -83,6 +83,12 @@ pub mod kinds {
     pub const RECONFIG_READY: u16 = 134;
     pub const PROMISE: u16 = 140;
     pub const PROMISED_PUT: u16 = 141;
+    pub const REFILL: u16 = 160;
+    pub const GC_ASK_BATCH: u16 = 161;
+    pub const GC_PREPARE_BATCH: u16 = 162;
+    pub const GC_DECIDE_BATCH: u16 = 163;
+    pub const GC_DROP_BATCH: u16 = 164;
+    pub const GC_OFFER: u16 = 165;
 
     pub const REPLY: u16 = 0x8000;
     pub const GET_REPLY: u16 = REPLY | GET;
@@ -137,6 +143,9 @@ pub mod kinds {
     pub const ADMIT_REPLY: u16 = REPLY | ADMIT;
     pub const GC_MARKS_REPLY: u16 = REPLY | GC_MARKS;
     pub const GC_CLOCK_REPLY: u16 = REPLY | GC_CLOCK;
+    pub const GC_ASK_BATCH_REPLY: u16 = REPLY | GC_ASK_BATCH;
+    pub const GC_OFFER_REPLY: u16 = REPLY | GC_OFFER;
+    pub const GC_VOTES_REPLY: u16 = REPLY | GC_PREPARE_BATCH;
     pub const RECONFIG_PREPARE_REPLY: u16 = REPLY | RECONFIG_PREPARE;
     pub const RECONFIG_ACCEPT_REPLY: u16 = REPLY | RECONFIG_ACCEPT;
     pub const RECONFIG_JOIN_REPLY: u16 = REPLY | RECONFIG_JOIN;

@@ -109,7 +109,7 @@ impl Recoveries {
 message! {
     /// Asks a node whether any data that it knows of lacks copies.
     REDUNDANCY, Redundancy => RedundancyReply {
-        /// Only from nodes: the id of the sender's new disk. The receiver sends the other replicas
+        /// Only from nodes: the id of the sender's refill. The receiver sends the other replicas
         /// what they lack, once for each id, because the lost disk may have had the second copy.
         spread_for: Option<u64>,
     }
@@ -130,6 +130,25 @@ message! {
         awaited: Vec<Holder>,
         /// The paths of its stores that were set aside.
         set_aside: Vec<String>,
+    }
+}
+
+message! {
+    /// A question of a node with a new disk. The member passes it if its reply has no obstacles.
+    #[non_exhaustive]
+    REFILL, Refill => RedundancyReply {
+        /// Identifies the refill. The member does its part once for each id.
+        id: u64,
+        /// `false`: has the member delivered the hints that it had when it was first asked?
+        /// `true`: has it sent the other replicas of its partitions what they lack?
+        spreads: bool,
+    }
+}
+
+impl Refill {
+    /// The first question of a refill, or with `spreads` the second.
+    pub fn new(id: u64, spreads: bool) -> Refill {
+        Refill { id, spreads }
     }
 }
 

@@ -30,6 +30,7 @@
 //! - [`planted`]: bugs that the checker must catch
 //! - [`report`], [`log`], [`node_log`]: what happened
 //! - [`scale`]: cost of membership in clusters of growing sizes
+//! - [`members`]: a large cluster in which some members are always down
 
 mod ballast;
 pub mod batch;
@@ -50,6 +51,7 @@ pub mod gc_rounds;
 mod heal;
 pub mod history;
 pub mod log;
+pub mod members;
 pub mod network;
 pub mod node_log;
 pub mod operators;

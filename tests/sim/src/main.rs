@@ -12,7 +12,9 @@ use dynkv_sim::{
     batch::{Batch, cores, run_all},
     cart::Cart,
     cost::Cost,
-    data, node_log, operators,
+    data,
+    members::Members,
+    node_log, operators,
     plan::Plan,
     plan_file,
     planted::{Caught, HOW_TO_BUILD, fault_at, hunt_all, plan},
@@ -68,6 +70,7 @@ struct Arguments {
 enum Command {
     Cart(Cart),
     Cost(Cost),
+    Members(Members),
     Scale(Scale),
     /// Run the scenarios with mistakes of operators.
     Operators {
@@ -99,6 +102,7 @@ fn main() -> ExitCode {
                 return if life.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
             }
             Command::Cost(cost) => cost.run(),
+            Command::Members(members) => println!("{}", members.run()),
             Command::Scale(scale) => scale.run(),
             Command::Operators { start, seeds, only, log } => {
                 let run = || run_operators(start..start.saturating_add(seeds), &only);

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use dynkv_client::{Client, Fetched};
 use dynkv_node::NotServing;
+use dynkv_proto::Feature;
 use futures_util::future::join_all;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use tokio::time::{Instant, sleep};
@@ -24,11 +25,13 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const SETTLED_WITHIN: Duration = Duration::from_secs(120);
 
 /// All scenarios, with their names.
-pub const SCENARIOS: [(&str, Scenario); 4] = [
+pub const SCENARIOS: [(&str, Scenario); 6] = [
     ("volumes are missing", volumes_are_missing),
     ("a loss is accepted", loss_is_accepted),
     ("a restore is partial", restore_is_partial),
     ("disks are replaced in turn", disks_are_replaced_in_turn),
+    ("members are down in turn", members_are_down_in_turn),
+    ("the only other copy is absent", only_other_copy_is_absent),
 ];
 
 /// Gives up the disks for which partitions wait.
@@ -60,7 +63,19 @@ struct Site {
 
 impl Site {
     async fn new(seed: u64, nodes: u8, zones: usize) -> Site {
+        Site::of(World::new(seed, nodes), seed, zones).await
+    }
+
+    /// With an odd seed, the last node is of a release without the feature `resilience`.
+    async fn of_two_releases(seed: u64, nodes: u8, zones: usize) -> Site {
         let mut world = World::new(seed, nodes);
+        let known =
+            Feature::known().filter(|it| seed.is_multiple_of(2) || *it != Feature::Resilience);
+        world.hosts[usize::from(nodes) - 1].features = known.collect();
+        Site::of(world, seed, zones).await
+    }
+
+    async fn of(mut world: World, seed: u64, zones: usize) -> Site {
         // It would hide missing copies.
         world.anti_entropy = seed.is_multiple_of(4);
         world.zones = zones;
@@ -70,7 +85,7 @@ impl Site {
         client.propose(change, Vec::new()).await.expect("no faults yet");
         sleep(Duration::from_secs(6)).await;
         let mut random = StdRng::seed_from_u64(seed);
-        let mut order: Vec<usize> = (0..nodes.into()).collect();
+        let mut order: Vec<usize> = (0..world.hosts.len()).collect();
         order.shuffle(&mut random);
         Site { world, client, random, order, expected: BTreeMap::new(), keys: 0 }
     }
@@ -110,6 +125,22 @@ impl Site {
         let content = self.world.hosts[node].disk.snapshot();
         self.world.hosts[node].disk.wipe();
         content
+    }
+
+    async fn why_unready(&self, node: usize) -> Option<String> {
+        self.client.why_unready(self.world.hosts[node].id, TIMEOUT).await
+    }
+
+    /// Destroys one more disk, as an orchestrator may once a node is ready, and checks all keys.
+    async fn lose_next_disk(&mut self, node: usize) -> Result<(), Violation> {
+        self.unmount(node);
+        for node in 0..self.order.len() {
+            if !self.world.is_up(node) {
+                self.world.start(node);
+            }
+        }
+        self.settle(&[]).await?;
+        self.compare().await
     }
 
     fn start_on(&mut self, node: usize, content: &Snapshot) {
@@ -288,8 +319,8 @@ pub fn disks_are_replaced_in_turn(seed: u64) -> Result<(), Violation> {
         for node in order {
             site.unmount(node);
             site.world.start(node);
-            let (id, until) = (site.world.hosts[node].id, Instant::now() + SETTLED_WITHIN);
-            while let Some(reason) = site.client.why_unready(id, TIMEOUT).await {
+            let until = Instant::now() + SETTLED_WITHIN;
+            while let Some(reason) = site.why_unready(node).await {
                 ensure(Instant::now() < until, "a refill ends", reason)?;
                 site.work(1..2).await;
                 if Instant::now() >= mended_at {
@@ -304,7 +335,66 @@ pub fn disks_are_replaced_in_turn(seed: u64) -> Result<(), Violation> {
         site.order.iter().for_each(|node| site.world.kill(*node));
         site.world.start(0);
         sleep(30 * TIMEOUT).await;
-        let reason = site.client.why_unready(site.world.hosts[0].id, TIMEOUT).await;
+        let reason = site.why_unready(0).await;
         ensure(reason.is_none(), "an intact node is ready alone", format!("{reason:?}"))
+    })
+}
+
+/// A disk is refilled while one of the other members is down at every moment. With the feature
+/// `resilience`, steady writes leave hints for that member all the time.
+///
+/// # Errors
+/// The broken promise.
+pub fn members_are_down_in_turn(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut site = Site::of_two_releases(seed, 5, 0).await;
+        let (refilled, others) = (site.order[0], site.order[1..].to_vec());
+        site.world.kill(others[0]);
+        site.write(48, 0).await;
+        site.unmount(refilled);
+        site.world.start(refilled);
+        let until = Instant::now() + 2 * SETTLED_WITHIN;
+        let mut turn = 0;
+        while let Some(reason) = site.why_unready(refilled).await {
+            ensure(Instant::now() < until, "a refill ends", reason)?;
+            match seed.is_multiple_of(2) {
+                true => site.work(6_000..9_000).await,
+                false => sleep(8 * TIMEOUT).await,
+            }
+            site.world.kill(others[(turn + 1) % others.len()]);
+            site.world.start(others[turn % others.len()]);
+            turn += 1;
+        }
+        site.lose_next_disk(others[turn % others.len()]).await
+    })
+}
+
+/// Writes are on two nodes without a common partition. One loses its disk while the other is down,
+/// so the refill copies its partitions, and must still wait.
+///
+/// # Errors
+/// The broken promise.
+pub fn only_other_copy_is_absent(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut site = Site::of_two_releases(seed, 4, 3).await;
+        let (refilled, absent) = (0, 3);
+        [1, 2].into_iter().for_each(|node| site.world.kill(node));
+        site.work(3_000..4_000).await;
+        site.write(48, 0).await;
+        site.world.kill(absent);
+        site.unmount(refilled);
+        (0..absent).for_each(|node| site.world.start(node));
+        sleep(30 * TIMEOUT).await;
+        if let Some(reason) = site.why_unready(refilled).await {
+            let is_named = reason.contains("waits for n4 (it cannot be reached)");
+            ensure(is_named, "a refill names the member that it waits for", reason)?;
+            site.world.start(absent);
+            let until = Instant::now() + SETTLED_WITHIN;
+            while let Some(reason) = site.why_unready(refilled).await {
+                ensure(Instant::now() < until, "a refill ends", reason)?;
+                sleep(TIMEOUT).await;
+            }
+        }
+        site.lose_next_disk(absent).await
     })
 }

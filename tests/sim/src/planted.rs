@@ -108,6 +108,7 @@ fn known_seed(bug: Bug) -> Option<u64> {
         Bug::AdoptedBeforeDecided => Some(9),
         Bug::GcRestamps => Some(43),
         Bug::FreedByOwnClock => Some(3),
+        Bug::GcKeylessDespiteHints => Some(34),
         Bug::RetryWithoutLookup => Some(23),
         Bug::SealForgotten | Bug::SealTimesOut => Some(59),
         _ => None,
@@ -126,7 +127,8 @@ fn kinds(bug: Bug) -> &'static [FaultKind] {
         | Bug::GcHomesOnly
         | Bug::GcSomeHomes
         | Bug::GcReachableOnly
-        | Bug::GcIgnoresHints => {
+        | Bug::GcIgnoresHints
+        | Bug::GcKeylessDespiteHints => {
             &[FaultKind::Cut, FaultKind::Kill, FaultKind::Pause, FaultKind::Split]
         }
         Bug::GcRestamps => {
@@ -243,6 +245,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::RefilledDespiteHints | Bug::RefilledWithoutSpreading => {
             Some(operators::disks_are_replaced_in_turn)
         }
+        Bug::RefillSkipsAbsent => Some(operators::only_other_copy_is_absent),
         Bug::FoundingsMixed => Some(founding::two_foundings_meet),
         Bug::ConcurrentDeleteForgotten => Some(crate::data::logout_outlasts_its_edits),
         Bug::LifeBelowFloor | Bug::EditOutlivesCollectedDelete => {

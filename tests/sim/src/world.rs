@@ -108,14 +108,20 @@ pub struct World {
 impl World {
     /// Creates `nodes` hosts with empty disks and no processes.
     pub fn new(seed: u64, nodes: u8) -> World {
+        World::large(seed, nodes.into())
+    }
+
+    /// Like [`World::new`], for more hosts.
+    pub fn large(seed: u64, nodes: u16) -> World {
         let mut random = StdRng::seed_from_u64(seed);
         let authority = CertificateAuthority::create_ed25519(CLUSTER).expect("a good name");
         let hosts = (1..=nodes).map(|number| {
             let id: NodeId = format!("n{number}").parse().expect("a good id");
             let name = PeerName::node(CLUSTER, id).expect("good names");
+            let [high, low] = number.to_be_bytes();
             Host {
                 id,
-                address: SocketAddr::from(([10, 0, 0, number], 7400)),
+                address: SocketAddr::from(([10, high, 0, low], 7400)),
                 disk: Disk::new(random.next_u64()),
                 features: FeatureSet::known(),
                 seeds: None,

@@ -147,6 +147,10 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
                 "each restart of a node adds a tally to the fields that it counts afterwards. Read the map, and assign each field its quantity with the context of that read: see `dyn map get {key} --json` and `dyn map assign --help`"
             ),
         ),
+        WarningKind::Refill => (
+            "refill",
+            "the members that it names may have the last copies of writes. Start those that are down, or repair the network: they need not all be up at once. Take no other disk away meanwhile".into(),
+        ),
         WarningKind::ClocksWereAhead => (
             "clocks_were_ahead",
             "check that the clocks are right now, with `timedatectl` on each host. Values that were due until the wrong time have expired, and the rest ends by itself. If the wait is too long, move the data into a new cluster with `dyn export` and `dyn import`".into(),

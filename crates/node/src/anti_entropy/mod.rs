@@ -89,7 +89,9 @@ impl AntiEntropy {
         if core.cluster.serving(&view).is_err() {
             return next;
         }
-        for &peer in self.shares(&view).keys() {
+        let shares = self.shares(&view);
+        self.schedule.set_peers(shares.len());
+        for &peer in shares.keys() {
             let due = self.schedule.due_at(&peer).unwrap_or(now);
             if due > now {
                 next = next.min(due);

@@ -8,8 +8,13 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::env::Env;
 
-/// The time between two comparisons of a pair of nodes, plus or minus a fifth.
+/// The shortest time between two comparisons of a pair of nodes, plus or minus a second.
 pub(super) const PERIOD: Duration = Duration::from_secs(5);
+
+/// The time grows with the number of peers, up to a limit. So an idle node of a large cluster
+/// compares hardly more often than that of a small one.
+const PERIOD_PER_PEER: Duration = Duration::from_millis(625);
+const PERIOD_MAX: Duration = Duration::from_secs(30);
 
 const JITTER_MS: u64 = 2000;
 
@@ -19,6 +24,7 @@ pub(super) struct Schedule {
     /// When the latest complete comparison ended.
     completed: Mutex<BTreeMap<NodeId, Instant>>,
     created: Instant,
+    period: Mutex<Duration>,
     /// Wakes the loop when all comparisons were made due.
     wake: Notify,
 }
@@ -29,6 +35,7 @@ impl Schedule {
             due: Mutex::default(),
             completed: Mutex::default(),
             created: Instant::now(),
+            period: Mutex::new(PERIOD),
             wake: Notify::new(),
         }
     }
@@ -36,6 +43,11 @@ impl Schedule {
     fn due(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
         // Each change is a single insertion or removal: a panic leaves no partial one.
         self.due.lock()
+    }
+
+    /// Adapts the period to the number of peers with shared partitions.
+    pub(super) fn set_peers(&self, peers: usize) {
+        *self.period.lock() = (PERIOD_PER_PEER * peers as u32).clamp(PERIOD, PERIOD_MAX);
     }
 
     /// When the next comparison with `peer` is due; `None`: now.
@@ -57,7 +69,8 @@ impl Schedule {
     /// Records that a comparison with `peer` has begun on either side: the next one is due a period
     /// later.
     pub(super) fn compared(&self, peer: NodeId, env: &Env) {
-        self.delay(peer, PERIOD, env);
+        let period = *self.period.lock();
+        self.delay(peer, period, env);
     }
 
     /// Records that a comparison with `peer` has reached its end, on either side.
@@ -78,7 +91,8 @@ impl Schedule {
 
     /// Lets `peer` begin the next comparison, by waiting for two periods.
     pub(super) fn leave_to(&self, peer: NodeId, env: &Env) {
-        self.delay(peer, 2 * PERIOD, env);
+        let period = *self.period.lock();
+        self.delay(peer, 2 * period, env);
     }
 
     fn delay(&self, peer: NodeId, period: Duration, env: &Env) {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use dynkv_proto::{
-    Digest, Failure, FailureCode, GcDecide, GcDecideReply, GcDrop, GcDropReply, GcKey, GcPrepare,
-    GcPrepareReply, Marks, Round,
+    Digest, Failure, FailureCode, GcAskBatchReply, GcDecide, GcDecideReply, GcDrop, GcDropReply,
+    GcKey, GcPrepare, GcPrepareReply, GcVotes, Marks, Round,
 };
 use dynkv_ring::NodeId;
+use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use crate::{
@@ -24,8 +25,11 @@ use crate::{
     storage::{Apply, Done, Durability, Space, StorageError, Transaction},
 };
 
-/// Limit for the keys of a round.
+/// Limit for the keys of a round, and for the rounds of a batch.
 pub(super) const KEYS_MAX: usize = 512;
+
+/// A batch has at most this many times the keys of a round.
+pub(super) const PIECES_MAX: usize = 4;
 
 /// Why a member refuses a round.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -59,52 +63,116 @@ pub(super) struct Changes {
     compacted: u64,
 }
 
-/// Answers phase 1: promises the round and agrees to the keys.
-pub(crate) async fn prepare(
-    core: &Arc<Core>,
-    request: GcPrepare,
-) -> Result<GcPrepareReply, Refusal> {
-    let keys = candidates(core, request.partition, request.keys.clone())?;
-    let (sender, answered) = oneshot::channel();
-    let shared = core.clone();
-    let GcPrepare { partition, round, view, decided, .. } = request;
-    let apply: Apply = Box::new(move |tx| {
-        match prepare_within(&shared, tx, (partition, round, decided), view, &keys) {
-            Ok((no, written)) => Box::new(move |outcome: Result<(), StorageError>| {
-                let answer = outcome.map(|()| {
-                    written.synced();
-                    GcPrepareReply { differing: no }
-                });
-                drop(sender.send(answer.map_err(Refusal::from)));
-            }) as Done,
-            Err(refusal) => Box::new(move |_| drop(sender.send(Err(refusal)))),
-        }
-    });
-    core.replica.storage.submit(agreement_durability(), apply)?;
-    answered.await.unwrap_or(Err(Refusal::Storage(StorageError::Closed)))
+/// A member's vote on one round: the positions of the keys that it does not agree to, and the marks
+/// that it has written. `None` refuses the round.
+type Vote = Option<(Vec<u32>, Written)>;
+
+/// Answers the question before a batch of rounds.
+pub(crate) fn marks(core: &Core, partitions: &[u32]) -> Result<GcAskBatchReply, Refusal> {
+    check_size(partitions.len(), 0)?;
+    let marks = partitions.iter().map(|partition| core.replica.marks.announced(*partition));
+    let targets = hint_targets(&core.replica)?;
+    let empty = partitions.iter().filter(|partition| is_empty(core, **partition, &targets));
+    Ok(GcAskBatchReply::new(marks.collect(), core.env.wall_ms(), empty.copied().collect()))
 }
 
-/// Promises the round, and finds the keys that this member cannot agree to.
+/// Whether this node has neither a record nor a hint of a partition. Any hint counts, because hints
+/// are not ordered by partition, and are rare while all members are up.
+fn is_empty(core: &Core, partition: u32, targets: &[NodeId]) -> bool {
+    (targets.is_empty() || planted::is(Bug::GcKeylessDespiteHints))
+        && !core.configurations.holds(partition)
+        && core.swept.lock().contains(&partition)
+}
+
+pub(super) fn check_size(rounds: usize, keys: usize) -> Result<(), Refusal> {
+    if rounds <= KEYS_MAX && keys <= PIECES_MAX * KEYS_MAX { Ok(()) } else { Err(Refusal::Keys) }
+}
+
+/// Answers phase 1: promises the rounds and agrees to their keys. A round without keys stands for
+/// all keys of its partition.
+pub(crate) async fn prepare(core: &Arc<Core>, rounds: Vec<GcPrepare>) -> Result<GcVotes, Refusal> {
+    check_size(rounds.len(), rounds.iter().map(|round| round.keys.len()).sum())?;
+    let rounds = rounds.into_iter().map(|mut round| {
+        let keys = candidates(core, round.partition, std::mem::take(&mut round.keys))?;
+        Ok((round, keys))
+    });
+    let rounds = rounds.collect::<Result<Vec<_>, Refusal>>()?;
+    vote(core, agreement_durability(), move |core, tx| prepare_within(core, tx, &rounds)).await
+}
+
+/// Promises the rounds, and finds the keys that this member cannot agree to.
 fn prepare_within(
     core: &Core,
     tx: &mut Transaction<'_>,
-    (partition, round, decided): (u32, Round, Round),
-    view: Digest,
-    keys: &[Candidate],
-) -> Result<(Vec<u32>, Written), Refusal> {
+    rounds: &[(GcPrepare, Vec<Candidate>)],
+) -> Result<Vec<Vote>, Refusal> {
     let replica = &core.replica;
     // Checked within the transaction. Requests for the admission of a disk are also answered from a
     // transaction, so each comes either before this one or after it.
-    check_view(core, view)?;
+    rounds.iter().try_for_each(|(round, _)| check_view(core, round.view))?;
     // The issuer may know fewer configurations.
     if disk_that_may_return(core, &core.cluster.view()).is_some() {
         return Err(Refusal::View);
     }
     let targets = hint_targets(replica)?;
-    let written = replica.marks.agree(tx, partition, round, decided).map_err(Refusal::Promised)?;
-    let differs = |(_, candidate): &(u32, &Candidate)| !replica.has_only(tx, candidate, &targets);
-    let no = (0..).zip(keys).filter(differs).map(|(at, _)| at).collect();
-    Ok((no, written))
+    let votes = rounds.iter().map(|&(GcPrepare { partition, round, decided, .. }, ref keys)| {
+        // A hint or a record may have arrived since the issuer has asked.
+        if keys.is_empty() && !is_empty(core, partition, &targets) {
+            return None;
+        }
+        let written = replica.marks.agree(tx, partition, round, decided).ok()?;
+        let differs = |(_, key): &(u32, &Candidate)| !replica.has_only(tx, key, &targets);
+        Some(((0..).zip(keys).filter(differs).map(|(at, _)| at).collect(), written))
+    });
+    Ok(votes.collect())
+}
+
+/// Casts votes in one transaction, and returns them when it is on disk.
+async fn vote(
+    core: &Arc<Core>,
+    durability: Durability,
+    cast: impl FnOnce(&Core, &mut Transaction<'_>) -> Result<Vec<Vote>, Refusal> + Send + 'static,
+) -> Result<GcVotes, Refusal> {
+    let (sender, answered) = oneshot::channel();
+    let shared = core.clone();
+    let apply: Apply = Box::new(move |tx| {
+        let votes = cast(&shared, tx);
+        Box::new(move |outcome: Result<(), StorageError>| {
+            let synced = |(differing, written): (Vec<u32>, Written)| {
+                written.synced();
+                differing
+            };
+            let answer = votes.and_then(|votes| {
+                outcome?;
+                Ok(GcVotes::new(votes.into_iter().map(|vote| vote.map(synced)).collect()))
+            });
+            drop(sender.send(answer));
+        }) as Done
+    });
+    core.replica.storage.submit(durability, apply)?;
+    answered.await.unwrap_or(Err(Refusal::Storage(StorageError::Closed)))
+}
+
+/// Answers phase 1 of a single round, for issuers without the feature `resilience`.
+pub(crate) async fn prepare_one(
+    core: Arc<Core>,
+    round: GcPrepare,
+) -> Result<GcPrepareReply, Refusal> {
+    let partition = round.partition;
+    let differing = only_vote(&core, partition, prepare(&core, vec![round]).await?)?;
+    Ok(GcPrepareReply { differing })
+}
+
+/// Answers phase 2 of a single round, for issuers without the feature `resilience`.
+pub(crate) async fn decide_one(core: Arc<Core>, round: GcDecide) -> Result<GcDecideReply, Refusal> {
+    let partition = round.partition;
+    only_vote(&core, partition, decide(&core, vec![round]).await?)?;
+    Ok(GcDecideReply { reserved: 0 })
+}
+
+fn only_vote(core: &Core, partition: u32, mut votes: GcVotes) -> Result<Vec<u32>, Refusal> {
+    let refusal = || Refusal::Promised(core.replica.marks.announced(partition));
+    votes.votes.pop().flatten().ok_or_else(refusal)
 }
 
 /// An agreement is on disk before the round continues.
@@ -135,29 +203,42 @@ fn check_view(core: &Core, view: Digest) -> Result<(), Refusal> {
     if same { Ok(()) } else { Err(Refusal::View) }
 }
 
-/// Answers phase 2: records that the round is decided.
-pub(crate) async fn decide(core: &Arc<Core>, request: GcDecide) -> Result<GcDecideReply, Refusal> {
-    let (sender, answered) = oneshot::channel();
-    let shared = core.clone();
-    let apply: Apply = Box::new(move |tx| {
-        let GcDecide { partition, round, view } = request;
-        let decided = check_view(&shared, view).and_then(|()| {
-            shared.replica.marks.decide(tx, partition, round).map_err(Refusal::Promised)
-        });
-        Box::new(move |outcome: Result<(), StorageError>| {
-            let answer = decided.and_then(|written| {
-                outcome?;
-                written.synced();
-                Ok(GcDecideReply { reserved: 0 })
-            });
-            drop(sender.send(answer));
-        }) as Done
-    });
-    core.replica.storage.submit(Durability::Disk, apply)?;
-    answered.await.unwrap_or(Err(Refusal::Storage(StorageError::Closed)))
+/// Answers phase 2: records that the rounds are decided.
+pub(crate) async fn decide(core: &Arc<Core>, rounds: Vec<GcDecide>) -> Result<GcVotes, Refusal> {
+    check_size(rounds.len(), 0)?;
+    vote(core, Durability::Disk, move |core, tx| {
+        rounds.iter().try_for_each(|round| check_view(core, round.view))?;
+        let decide = |&GcDecide { partition, round, .. }: &GcDecide| {
+            Some((Vec::new(), core.replica.marks.decide(tx, partition, round).ok()?))
+        };
+        Ok(rounds.iter().map(decide).collect())
+    })
+    .await
 }
 
-/// Answers phase 3: removes the garbage. Without keys, it ends an abandoned round.
+/// Answers phase 3 of a batch, one piece of keys after the other, so that writes of clients pass.
+pub(crate) async fn drop_all(
+    core: &Core,
+    rounds: Vec<GcDrop>,
+    cutoff_ms: u64,
+) -> Result<GcDropReply, Refusal> {
+    check_size(rounds.len(), rounds.iter().map(|round| round.keys.len()).sum())?;
+    let (mut rounds, mut outcomes) = (rounds.into_iter(), Vec::new());
+    while rounds.len() > 0 {
+        let (mut piece, mut keys) = (Vec::new(), 0);
+        while keys < core.background.piece(KEYS_MAX)
+            && let Some(round) = rounds.next()
+        {
+            keys += round.keys.len();
+            piece.push(drop_garbage(core, round, cutoff_ms));
+        }
+        outcomes.extend(join_all(piece).await);
+    }
+    let dropped = outcomes.into_iter().map(|outcome| outcome.map(|reply| reply.dropped));
+    Ok(GcDropReply { dropped: dropped.sum::<Result<u32, Refusal>>()? })
+}
+
+/// Answers phase 3 of one round: removes the garbage. Without keys, it ends an abandoned round.
 pub(crate) async fn drop_garbage(
     core: &Core,
     request: GcDrop,
@@ -192,6 +273,9 @@ fn candidates(core: &Core, partition: u32, keys: Vec<GcKey>) -> Result<Vec<Candi
         return Err(Refusal::Keys);
     }
     let partitions = core.cluster.view().membership.partitions();
+    if partition >= partitions.get() {
+        return Err(Refusal::Keys);
+    }
     let candidate = keys.into_iter().map(|GcKey { bucket, key, digest }| {
         dynkv_proto::check_bucket_name(&bucket).ok()?;
         let key = Key::new(bucket, key.0, partitions);

@@ -26,8 +26,8 @@ const PAGE: usize = 512;
 /// A page has a backlog if more than this fraction (one eighth) of it has expired.
 const BACKLOG_FRACTION: usize = 8;
 
-/// Limit for the bytes of key names in a round.
-const BYTES_MAX: usize = 256 * 1024;
+/// A page or a batch takes no more keys once their names have this many bytes.
+pub(super) const BYTES_MAX: usize = 256 * 1024;
 
 /// A walk through the index of one partition.
 pub(super) struct Walk {

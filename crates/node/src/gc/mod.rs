@@ -2,8 +2,10 @@
 //! older version exists. `docs/protocols/garbage-collection.md` has the argument, and the
 //! interleavings that break simpler rules.
 //!
-//! `candidates` finds keys with garbage, `issue` runs rounds for them, and `answer` is a member's
-//! part in a round. `replica::marks` stores what a member has promised, agreed to and seen decided,
+//! `issue` decides when to collect. `candidates` finds keys with garbage, `batch` gathers them, and
+//! `pool` joins the small batches of several nodes. `rounds` runs rounds for them through `member`,
+//! and `answer` is a member's part in a round.
+//! `replica::marks` stores what a member has promised, agreed to and seen decided,
 //! `replica::garbage` removes garbage from a state, and `admission` admits new disks.
 //!
 //! # Invariants
@@ -19,8 +21,12 @@
 //! this promise since.
 
 pub(crate) mod answer;
+mod batch;
 mod candidates;
 mod issue;
+mod member;
+mod pool;
+mod rounds;
 mod service;
 #[cfg(test)]
 mod tests;

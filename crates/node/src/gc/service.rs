@@ -4,17 +4,19 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::core::Core;
+use crate::{core::Core, gc::batch::Batch};
 
 /// Removes tombstones and old context entries.
 pub(crate) struct GarbageCollector {
     pub(super) core: Arc<Core>,
     pub(super) paused: Paused,
+    /// Keys that other nodes have offered. They are at most one batch.
+    pub(super) pool: Mutex<Batch>,
 }
 
 impl GarbageCollector {
     pub(crate) fn new(core: Arc<Core>) -> GarbageCollector {
-        GarbageCollector { core, paused: Paused::default() }
+        GarbageCollector { core, paused: Paused::default(), pool: Mutex::default() }
     }
 
     /// Why no garbage can be collected now. Empty if it can.

@@ -1,7 +1,7 @@
 //! Keeps all members connected, even without requests. So a node that has recovered is used again
 //! without an operator.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::sleep;
 
@@ -16,6 +16,10 @@ use crate::{
 
 /// How often connections are checked if nothing happens before.
 const PERIOD: Duration = Duration::from_millis(250);
+
+/// While all peers are connected, the period grows with their number, up to this limit.
+const PERIOD_PER_PEER: Duration = Duration::from_millis(25);
+const PERIOD_MAX: Duration = Duration::from_secs(1);
 
 impl Gossip {
     /// Adopts the configurations that gossip receives, until the node stops.
@@ -38,9 +42,11 @@ impl Gossip {
     pub(crate) async fn keep_connected(self: Arc<Self>) {
         let core = &self.core;
         let mut changes = core.cluster.subscribe();
+        let mut boots = BTreeMap::new();
         while !core.gossip.is_silent() {
             changes.mark_unchanged();
             let others = others(&core.cluster);
+            let mut period = (PERIOD_PER_PEER * others.len() as u32).clamp(PERIOD, PERIOD_MAX);
             for info in &others {
                 if let Some(old) = core.peers.leave_old_address(info) {
                     // If a process still runs at the old address, it must learn that its node runs
@@ -52,7 +58,10 @@ impl Gossip {
                         }
                     });
                 }
+                let has_restarted =
+                    boots.insert(info.id, info.boot).is_some_and(|boot| boot != info.boot);
                 if !core.peers.is_connected(info.id) {
+                    period = PERIOD;
                     let (core, id) = (core.clone(), info.id);
                     tasks::spawn(async move {
                         if core.peers.ensure_connected(id).await {
@@ -60,6 +69,10 @@ impl Gossip {
                             spawn_exchange(&core, id);
                         }
                     });
+                } else if has_restarted {
+                    // The connection may lead to the former process. A message reveals that, and
+                    // the next ping may be seconds away.
+                    spawn_exchange(core, info.id);
                 }
             }
             core.peers.review(others.iter().map(|info| info.id));
@@ -67,7 +80,7 @@ impl Gossip {
                 biased;
                 () = changes.changed() => {}
                 () = core.peers.trouble() => {}
-                () = sleep(PERIOD) => {}
+                () = sleep(period) => {}
             }
         }
     }

@@ -101,6 +101,7 @@ async fn deliver_all(core: &Core, target: NodeId) {
     let hints = &core.replica.hints;
     let mut after = None;
     let mut refused: Option<String> = None;
+    let (begun, mut has_gap) = (hints.now(), false);
     while !core.cluster.outdated.initialized() && may_deliver(core, target) {
         let read = move |replica: &Arc<Replica>| {
             replica.hints.page(&target, after, IN_FLIGHT_MAX, BYTES_IN_FLIGHT_MAX)
@@ -119,12 +120,16 @@ async fn deliver_all(core: &Core, target: NodeId) {
         while let Some(outcome) = under_way.next().await {
             match outcome {
                 Ok(()) => {}
+                Err(Undelivered::Changed) => has_gap = true,
                 Err(Undelivered::Refused(reason)) => refused = Some(reason),
                 Err(Undelivered::NoAnswer(reason)) => lost = Some(reason),
             }
         }
         if let Some(reason) = lost {
             return hints.note_outcome(target, Some(reason));
+        }
+        if let (Some(through), None, false) = (after, &refused, has_gap) {
+            hints.note_delivered(target, begun, through);
         }
         if !more {
             break;
@@ -139,6 +144,8 @@ enum Undelivered {
     Refused(String),
     /// The target, or this node's store, does not answer.
     NoAnswer(String),
+    /// The hint has changed before all successors of its target had it. The next pass repeats it.
+    Changed,
 }
 
 /// Delivers one hint, and removes it once its target has it on disk.
@@ -194,10 +201,8 @@ async fn deliver(core: &Core, target: NodeId, queued: &QueuedHint) -> Result<(),
     } else {
         // The target is no longer a home replica. The hint goes to all current ones, because it is
         // not known which of them have the write.
-        match give_to_members(core, &homes, target, &key, &source, stamped).await? {
-            Some(given) => given,
-            None => return Ok(()),
-        }
+        let given = give_to_members(core, &homes, target, &key, &source, stamped).await?;
+        given.ok_or(Undelivered::Changed)?
     };
     if remove(core, target, queued, Some(state)).await? {
         core.metrics.hints_delivered.inc();

@@ -124,6 +124,7 @@ metrics! {
     background_dropped: Family<WorkLabel, Counter> = Family::default(), "Pieces of background work dropped because too many were waiting";
     gc_rounds: Counter = Counter::default(), "Rounds of garbage collection started by this node";
     gc_decided: Counter = Counter::default(), "Rounds in which all members agreed on some keys";
+    gc_batches: Counter = Counter::default(), "Batches of garbage collection rounds that this node has begun";
     gc_abandoned: Family<AbandonedLabel, Counter> = Family::default(), "Rounds that were abandoned, by reason";
     gc_paused: Gauge = Gauge::default(), "Partitions without garbage collection because a member is unreachable";
     tombstones_dropped: Counter = Counter::default(), "Deleted keys whose last record or hint was removed here";

@@ -110,6 +110,7 @@ fn load_core(
         metrics,
         unusual_keys: UnusualKeys::default(),
         env,
+        swept: Mutex::default(),
         renewal_failed: Mutex::new(false),
         data_dir: Mutex::new(data_dir),
     }))

@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::{CertificateError, Class, ConnectError, Connection, Expect, Refusal};
-use dynkv_proto::{Failure, FoundingTell, Frame, NodeInfo, Recoveries, kinds};
+use dynkv_proto::{Failure, Feature, FoundingTell, Frame, NodeInfo, Recoveries, kinds};
 use dynkv_ring::{FoundingId, NodeId};
 use tokio::time::Instant;
 
@@ -20,6 +20,9 @@ use crate::{
 
 /// The pause after a failed attempt to connect. Calls fail at once until an attempt succeeds.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// About so many pings a second go to all peers together.
+const PINGS_PER_S: u64 = 5;
 
 /// How long a node may take to store the founding that it is told.
 const TELL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -185,8 +188,19 @@ impl Peers {
         Ok((id, Some(connection)))
     }
 
+    /// The time between two pings of an idle connection. Each node is connected to all others, so
+    /// it grows with their number. Requests notice a silent peer without pings.
+    fn keep_alive(&self) -> Duration {
+        let view = self.cluster.view();
+        match view.features.is_enabled(Feature::Resilience) {
+            true => Duration::from_secs(view.membership.members().len() as u64 / PINGS_PER_S),
+            false => Duration::ZERO,
+        }
+    }
+
     /// Connects to an address, whatever founding its node belongs to.
     pub(crate) async fn dial(&self, address: &str, expect: Expect) -> Result<Connection, String> {
+        self.endpoint.set_keep_alive(self.keep_alive());
         let connected = self.endpoint.connect_to(address, expect).await;
         if let Expect::Node(id) = expect {
             self.peer(id).state().certificate_expired = matches!(

@@ -12,7 +12,7 @@
 //!   its own transaction whether the partition is held.
 //! - The members change and rely on this node again. So the transaction checks the epoch.
 
-use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_merkle::Span;
@@ -53,9 +53,6 @@ impl Reconfiguration {
     /// Hands over partitions until the node stops.
     pub(crate) async fn run_hand_over(self: Arc<Self>) {
         let core = &self.core;
-        // Partitions without records. It starts empty, because an earlier process may have been
-        // stopped while it deleted some.
-        let mut swept = BTreeSet::new();
         loop {
             let view = core.cluster.view();
             let partitions =
@@ -70,8 +67,8 @@ impl Reconfiguration {
             });
             let unneeded: Vec<PartitionId> = unneeded.collect();
             // A partition that is held again may get new records, so it needs another sweep later.
-            // Note this before partitions are given up below.
-            swept.retain(|partition| !core.configurations.holds(*partition));
+            // Note this before partitions are given up below: garbage collection relies on it.
+            core.swept.lock().retain(|partition| !core.configurations.holds(*partition));
             stream::iter(unneeded)
                 .for_each_concurrent(HAND_OVERS_MAX, |partition| self.give_up(partition))
                 .await;
@@ -79,14 +76,16 @@ impl Reconfiguration {
             // be given up.
             let until = Instant::now() + PERIOD;
             for partition in partitions() {
-                if core.configurations.holds(partition.0) || swept.contains(&partition.0) {
+                if core.configurations.holds(partition.0)
+                    || core.swept.lock().contains(&partition.0)
+                {
                     continue;
                 }
                 if Instant::now() >= until {
                     break;
                 }
                 match sweep(core, partition).await {
-                    Ok(()) => drop(swept.insert(partition.0)),
+                    Ok(()) => drop(core.swept.lock().insert(partition.0)),
                     Err(error) => {
                         tracing::warn!(%error, "the records of a partition could not be deleted yet");
                     }

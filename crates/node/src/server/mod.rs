@@ -12,12 +12,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynkv_net::{Handler, PeerName, Responder, Right};
 use dynkv_proto::{
-    ChangeMap, Clock, DrainHints, Failure, FailureCode, Frame, GcClock, GcClockReply, GcDecide,
-    GcDrop, GcDropBefore, GcMarks, GcMarksReply, GcPrepare, Get, Gossip as GossipRequest, Health,
-    InspectKey, LimitTransfers, List, Message, Metrics, MetricsReply, Progress, Propose, Put,
-    PutWith, Redundancy, Repair, RepairStatus, SetBackgroundShare, SetBackgroundShareReply,
-    Snapshots, Status, StopRepair, StopVerify, Transfers as TransfersRequest, TreeCompare,
-    TreeRoots, Verify, VerifyStatus, View, WatchPoll, WatchStart, kinds,
+    ChangeMap, Clock, DrainHints, Failure, FailureCode, Frame, GcAskBatch, GcClock, GcClockReply,
+    GcDecideBatch, GcDrop, GcDropBatch, GcDropBefore, GcMarks, GcMarksReply, GcPrepareBatch, Get,
+    Gossip as GossipRequest, Health, InspectKey, LimitTransfers, List, Message, Metrics,
+    MetricsReply, Progress, Propose, Put, PutWith, Redundancy, Refill, Repair, RepairStatus,
+    SetBackgroundShare, SetBackgroundShareReply, Snapshots, Status, StopRepair, StopVerify,
+    Transfers as TransfersRequest, TreeCompare, TreeRoots, Verify, VerifyStatus, View, WatchPoll,
+    WatchStart, kinds,
 };
 use tokio::time::Instant;
 use tracing::Span;
@@ -138,6 +139,7 @@ impl Handler for Server {
             }
             kinds::STATUS => inline(frame, responder, |_: Status| {
                 let mut status = status::status(core, self.started, self.gc.paused());
+                status.warnings.extend(self.redundancy.warning().map(|warning| warning.text));
                 // Clients of single buckets must not learn the keys of others.
                 if check_right(peer, Right::Inspect).is_ok() {
                     let warnings = core.unusual_keys.warnings().into_iter();
@@ -145,7 +147,11 @@ impl Handler for Server {
                 }
                 Ok(bare(status))
             }),
-            kinds::HEALTH => inline(frame, responder, |_: Health| Ok(bare(status::health(core)))),
+            kinds::HEALTH => inline(frame, responder, |_: Health| {
+                let mut health = status::health(core);
+                health.warnings.extend(self.redundancy.warning());
+                Ok(bare(health))
+            }),
             kinds::DISK_USE => {
                 let answer = |report: Arc<DiskReport>, _: dynkv_proto::DiskUse| async move {
                     report.reply().await.map(bare)
@@ -276,16 +282,36 @@ impl Handler for Server {
                 });
             }
 
-            kinds::GC_PREPARE => {
-                self.collect(frame, responder, |core, request: GcPrepare| async move {
-                    gc::answer::prepare(&core, request).await
+            kinds::GC_ASK_BATCH => inline(frame, responder, |request: GcAskBatch| {
+                core.cluster.serving(&core.cluster.view())?;
+                let marks = gc::answer::marks(core, &request.partitions);
+                marks.map(bare).map_err(|refusal| gc::answer::failure(core, refusal))
+            }),
+            kinds::GC_PREPARE_BATCH => {
+                self.collect(frame, responder, |core, request: GcPrepareBatch| async move {
+                    gc::answer::prepare(&core, request.rounds).await
                 });
             }
-            kinds::GC_DECIDE => {
-                self.collect(frame, responder, |core, request: GcDecide| async move {
-                    gc::answer::decide(&core, request).await
+            kinds::GC_DECIDE_BATCH => {
+                self.collect(frame, responder, |core, request: GcDecideBatch| async move {
+                    gc::answer::decide(&core, request.rounds).await
                 });
             }
+            kinds::GC_DROP_BATCH => {
+                self.collect(frame, responder, |core, request: GcDropBatch| async move {
+                    gc::answer::drop_all(&core, request.rounds, request.cutoff_ms).await
+                });
+            }
+            kinds::GC_OFFER => {
+                let gc = self.gc.clone();
+                self.collect(
+                    frame,
+                    responder,
+                    |_, offer| async move { gc.take_offer(offer).await },
+                );
+            }
+            kinds::GC_PREPARE => self.collect(frame, responder, gc::answer::prepare_one),
+            kinds::GC_DECIDE => self.collect(frame, responder, gc::answer::decide_one),
             kinds::GC_DROP => self.collect(frame, responder, |core, request: GcDrop| async move {
                 gc::answer::drop_garbage(&core, request, 0).await
             }),
@@ -329,6 +355,12 @@ impl Handler for Server {
                 let new_disk = spread_for.map(|disk| sender().map(|node| (node, disk)));
                 Ok(bare(self.redundancy.answer(new_disk.transpose()?)))
             }),
+            kinds::REFILL => {
+                let from = sender();
+                spawned(&self.redundancy, frame, responder, |watch, request: Refill| async move {
+                    Ok(bare(watch.answer_refill(from?, &request).await))
+                });
+            }
             kinds::FREEZE => {
                 spawned(&self.snapshots, frame, responder, |snapshots, request| async move {
                     snapshots.freeze(request).await.map(bare)

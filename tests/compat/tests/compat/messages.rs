@@ -135,7 +135,8 @@ enums! {
     RunState { Running Done Stopped Failed }
     TransferState { Receiving Received Serving HandingOver }
     VerifyPhase { Records Index Hints Healing }
-    WarningKind { Certificate Ca Clock HotKey Siblings Other ClocksWereAhead Journals Tallies }
+    WarningKind { Certificate Ca Clock HotKey Siblings Other ClocksWereAhead Journals Tallies
+        Refill }
 }
 
 structs! {
@@ -379,6 +380,16 @@ fn messages_keep_their_numbers_and_bytes() {
     let (_, mut version) = change.siblings().clone().into_iter().next().unwrap();
     version.set_life(2);
     part(&mut pins, "lives", (context, version.meta));
+    let source = &mut Source::default();
+    message(&mut pins, "Refill", Refill::new(1, true));
+    message(&mut pins, "GcAskBatch", GcAskBatch::new(vec![1, 2]));
+    message(&mut pins, "GcAskBatchReply", GcAskBatchReply::new(Sample::sample(source), 1, vec![2]));
+    message(&mut pins, "GcPrepareBatch", GcPrepareBatch::new(Sample::sample(source)));
+    message(&mut pins, "GcDecideBatch", GcDecideBatch::new(Sample::sample(source)));
+    message(&mut pins, "GcVotes", GcVotes::new(vec![None, Some(vec![1])]));
+    message(&mut pins, "GcDropBatch", GcDropBatch::new(Sample::sample(source), 1));
+    message(&mut pins, "GcOffer", GcOffer::new(vec![(1, Sample::sample(source))]));
+    message(&mut pins, "GcOfferReply", GcOfferReply::default());
     pins.text("BUCKET_DELETE_WINS_KIND", BUCKET_DELETE_WINS_KIND);
     pins.text("BUCKET_TTL_KIND", BUCKET_TTL_KIND);
     pins.text("BUCKET_CHANGE_KIND", BUCKET_CHANGE_KIND);

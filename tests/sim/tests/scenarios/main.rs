@@ -15,6 +15,7 @@ mod garbage_collection;
 mod gossip;
 mod hints;
 mod hollow;
+mod large;
 mod membership;
 mod network;
 mod processes;

@@ -19,6 +19,6 @@ mod tests;
 
 pub(crate) use self::{
     layout::Hint,
-    queue::{QueueRange, QueuedHint},
+    queue::{Moment, QueueRange, QueuedHint},
     store::{HintChange, HintError, Hints},
 };

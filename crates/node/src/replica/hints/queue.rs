@@ -1,6 +1,9 @@
 //! The queue of hints for each target, oldest first.
 
-use std::{ops::ControlFlow, sync::Arc};
+use std::{
+    ops::ControlFlow,
+    sync::{Arc, atomic::Ordering},
+};
 
 use bytes::Bytes;
 use dynkv_ring::NodeId;
@@ -42,7 +45,33 @@ impl QueueRange {
     }
 }
 
+/// A point in the sequence of hints. It orders hints, deliveries and the questions of refills.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Moment(u64);
+
 impl Hints {
+    /// A moment after all hints and moments so far.
+    pub(crate) fn now(&self) -> Moment {
+        Moment(self.next_sequence.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Notes that the delivery that has `begun` then has brought all hints for `target` up to the
+    /// sequence `through` to a disk.
+    pub(crate) fn note_delivered(&self, target: NodeId, begun: Moment, through: u64) {
+        self.delivered.lock().insert(target, (begun, through));
+    }
+
+    /// Whether `target` may still lack a write that a hint held at the moment `asked`.
+    ///
+    /// The hint of a busy key may never be removed, because later writes are merged into it. So a
+    /// hint also counts as delivered if a delivery that began later has passed it.
+    pub(crate) fn owes(&self, target: &NodeId, asked: Moment) -> Result<bool, StorageError> {
+        let delivered = self.delivered.lock().get(target).copied();
+        let after = delivered.filter(|(begun, _)| *begun > asked).map(|(_, through)| through);
+        let (next, _) = self.page(target, after, 1, u64::MAX)?;
+        Ok(next.first().is_some_and(|queued| Moment(queued.sequence) < asked))
+    }
+
     /// A page of the hints for `target` after the sequence `after`, oldest first. Ends after
     /// `limit` hints, or with the hint that reaches `bytes_max`. Returns whether there are more.
     pub(crate) fn page(

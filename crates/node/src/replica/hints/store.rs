@@ -22,7 +22,7 @@ use crate::{
         expiring::{Expiring, first_freeable_ms},
         hints::{
             layout::{Hint, QUEUE, QueueEntry, hint_key, parse_queue_key, queue_key},
-            queue::QueueRange,
+            queue::{Moment, QueueRange},
         },
         marks::MergeError,
     },
@@ -112,7 +112,9 @@ pub(crate) struct Hints {
     writes_under_way: AtomicU64,
     /// Writes with a known outcome.
     writes: AtomicU64,
-    next_sequence: AtomicU64,
+    pub(super) next_sequence: AtomicU64,
+    /// For each target: when the latest delivery began, and up to which sequence it has succeeded.
+    pub(super) delivered: Mutex<BTreeMap<NodeId, (Moment, u64)>>,
     /// Hints whose queue entry cannot be read, so that their target is unknown.
     unreadable: AtomicU64,
     /// Whether new hints are refused.
@@ -141,6 +143,7 @@ impl Hints {
             writes_under_way: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             next_sequence: AtomicU64::new(1),
+            delivered: Mutex::default(),
             unreadable: AtomicU64::new(0),
             closed: AtomicBool::new(false),
             limit_bytes,

@@ -1,0 +1,197 @@
+//! Gathers the keys of several partitions, so that their rounds share messages and syncs.
+
+use std::{collections::VecDeque, time::Duration};
+
+use dynkv_proto::{Feature, GcKey};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    background::{Permit, Work},
+    cluster::View,
+    core::Core,
+    gc::{
+        answer::{KEYS_MAX, PIECES_MAX},
+        candidates::{BYTES_MAX, Walk},
+    },
+    planted::{self, Bug},
+    storage::StorageError,
+};
+
+/// The pause after a page of the index: this many times as long as reading it took, and at least
+/// the minimum.
+const PAGE_PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAGE_PAUSE_FACTOR: u32 = 20;
+
+/// How long a batch waits for more keys.
+const GATHER_MAX: Duration = Duration::from_secs(5);
+
+/// A batch costs every member three messages. So it has one piece of keys for so many members.
+const MEMBERS_PER_PIECE: usize = 8;
+
+/// The keys for one round in each of some partitions.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) rounds: Vec<(u32, Vec<GcKey>)>,
+    pub(super) is_backlog: bool,
+}
+
+impl Batch {
+    pub(super) fn keys(&self) -> usize {
+        self.rounds.iter().map(|(_, keys)| keys.len()).sum()
+    }
+
+    fn bytes(&self) -> usize {
+        self.rounds.iter().map(|(_, keys)| name_bytes(keys)).sum()
+    }
+
+    fn has(&self, partition: u32) -> bool {
+        self.rounds.iter().any(|(other, _)| *other == partition)
+    }
+}
+
+/// The present limits of a batch. A member looks up its keys in one transaction.
+pub(super) struct Limits {
+    keys_of_round: usize,
+    keys: usize,
+    rounds: usize,
+}
+
+impl Limits {
+    pub(super) fn of(core: &Core, view: &View) -> Limits {
+        let piece = core.background.piece(KEYS_MAX);
+        if !may_share(view) {
+            return Limits { keys_of_round: piece, keys: piece, rounds: 1 };
+        }
+        let pieces = (view.membership.members().len() / MEMBERS_PER_PIECE).clamp(1, PIECES_MAX);
+        Limits { keys_of_round: piece, keys: piece * pieces, rounds: piece }
+    }
+
+    /// Whether the cluster is large, and two such batches would fit into one. A backlog cannot wait
+    /// for other batches.
+    pub(super) fn is_worth_pooling(&self, batch: &Batch) -> bool {
+        self.keys > self.keys_of_round && !batch.is_backlog && self.have_room(batch, batch)
+    }
+
+    /// Whether two batches may be run as one.
+    pub(super) fn may_join(&self, one: &Batch, other: &Batch) -> bool {
+        self.have_room(one, other) && !other.rounds.iter().any(|(partition, _)| one.has(*partition))
+    }
+
+    fn have_room(&self, one: &Batch, other: &Batch) -> bool {
+        one.keys() + other.keys() <= self.keys
+            && one.rounds.len() + other.rounds.len() <= self.rounds
+            && one.bytes() + other.bytes() <= BYTES_MAX
+    }
+}
+
+/// A partition whose index is being read.
+struct Source {
+    walk: Walk,
+    /// Keys that were read, and are in no batch yet.
+    found: Vec<GcKey>,
+    is_read: bool,
+}
+
+/// The partitions that a pass has yet to finish.
+pub(super) struct Batches {
+    sources: VecDeque<Source>,
+    /// One error for each partition whose index cannot be read.
+    pub(super) unreadable: Vec<StorageError>,
+}
+
+impl Batches {
+    pub(super) fn new(walks: impl Iterator<Item = Walk>) -> Batches {
+        let sources = walks.map(|walk| Source { walk, found: Vec::new(), is_read: false });
+        Batches { sources: sources.collect(), unreadable: Vec::new() }
+    }
+
+    /// The next batch, which may be empty. `None` at the end of the pass.
+    pub(super) async fn next(&mut self, core: &Core, view: &View) -> Option<Batch> {
+        self.sources.front()?;
+        let limits = Limits::of(core, view);
+        let (mut room, mut bytes) = (limits.keys, 0);
+        let (mut batch, mut unfinished) = (Batch::default(), Vec::new());
+        let until = Instant::now() + GATHER_MAX;
+        while room > 0
+            && bytes < BYTES_MAX
+            && batch.rounds.len() < limits.rounds
+            && Instant::now() < until
+            && let Some(mut source) = self.sources.pop_front()
+        {
+            let partition = source.walk.partition();
+            match source.take(core, view, room.min(limits.keys_of_round), until).await {
+                Ok(keys) if keys.is_empty() => {}
+                Ok(keys) => {
+                    room -= keys.len();
+                    bytes += name_bytes(&keys);
+                    batch.is_backlog |= source.walk.is_backlog();
+                    batch.rounds.push((partition, keys));
+                }
+                Err(error) => {
+                    tracing::warn!(partition, %error, "the digest index cannot be read: no garbage is collected in this partition");
+                    self.unreadable.push(error);
+                    continue;
+                }
+            }
+            if !source.is_read || !source.found.is_empty() {
+                unfinished.push(source);
+            }
+        }
+        // They come first, so that only a few partitions keep keys in memory.
+        unfinished.into_iter().rev().for_each(|source| self.sources.push_front(source));
+        Some(batch)
+    }
+
+    /// Leaves the rest of the partitions of `batch` to the next pass.
+    pub(super) fn skip(&mut self, batch: &Batch) {
+        while self.sources.front().is_some_and(|source| batch.has(source.walk.partition())) {
+            self.sources.pop_front();
+        }
+    }
+}
+
+impl Source {
+    /// Reads the index until it has found `max` keys, or until the time is up.
+    async fn take(
+        &mut self,
+        core: &Core,
+        view: &View,
+        max: usize,
+        until: Instant,
+    ) -> Result<Vec<GcKey>, StorageError> {
+        while !self.is_read
+            && self.found.len() < max
+            && name_bytes(&self.found) < BYTES_MAX
+            && Instant::now() < until
+        {
+            let _permit = permit(core, self.walk.is_backlog()).await;
+            let began = Instant::now();
+            let (keys, more) = self.walk.page(core, view).await?;
+            self.found.extend(keys);
+            self.is_read = !more;
+            if more && !self.walk.is_backlog() {
+                sleep((began.elapsed() * PAGE_PAUSE_FACTOR).max(PAGE_PAUSE_MIN)).await;
+            }
+        }
+        Ok(self.found.drain(..max.min(self.found.len())).collect())
+    }
+}
+
+/// A backlog does not wait: expired values must go at the rate at which clients write them.
+pub(super) async fn permit(core: &Core, is_backlog: bool) -> Option<Permit<'_>> {
+    match is_backlog {
+        true => Some(core.background.permit_now(Work::GarbageCollection)),
+        false => core.background.permit(Work::GarbageCollection).await,
+    }
+}
+
+/// Whether a batch may have several rounds. The planted bugs ask the homes of one partition.
+fn may_share(view: &View) -> bool {
+    view.features.is_enabled(Feature::Resilience)
+        && !planted::is(Bug::GcHomesOnly)
+        && !planted::is(Bug::GcSomeHomes)
+}
+
+fn name_bytes(keys: &[GcKey]) -> usize {
+    keys.iter().map(|key| key.bucket.len() + key.key.0.len()).sum()
+}

@@ -1,0 +1,134 @@
+//! Sends the phases of a batch of rounds to one member.
+//!
+//! Without the feature `resilience` a batch has one round, and travels in the older messages.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use dynkv_net::Class;
+use dynkv_proto::{
+    Feature, Frame, GcAskBatch, GcAskBatchReply, GcClock, GcDecide, GcDecideBatch, GcDrop,
+    GcDropBatch, GcDropBefore, GcKey, GcMarks, GcPrepare, GcPrepareBatch, Message, Request,
+};
+use dynkv_ring::NodeId;
+
+use crate::{
+    cluster::View,
+    core::Core,
+    gc::answer::{self, Refusal},
+    metrics::Abandoned,
+    peers::PeerError,
+};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// See [`dynkv_proto::GcVotes`].
+pub(super) type Votes = Vec<Option<Vec<u32>>>;
+
+/// A member, which may be this node, during one batch.
+pub(super) struct Member<'a> {
+    core: &'a Arc<Core>,
+    view: &'a View,
+    id: NodeId,
+    /// The partitions of which it has reported neither records nor hints.
+    empty: BTreeSet<u32>,
+}
+
+impl<'a> Member<'a> {
+    pub(super) fn new(core: &'a Arc<Core>, view: &'a View, id: NodeId) -> Member<'a> {
+        Member { core, view, id, empty: BTreeSet::new() }
+    }
+
+    pub(super) fn is_me(&self) -> bool {
+        self.id == self.core.cluster.me.id
+    }
+
+    /// Whether the member gets the keys of a partition.
+    pub(super) fn needs_keys(&self, partition: u32) -> bool {
+        !self.empty.contains(&partition)
+    }
+
+    /// The part of `keys` that the member gets.
+    pub(super) fn keys(&self, partition: u32, keys: &[GcKey]) -> Vec<GcKey> {
+        if self.needs_keys(partition) { keys.to_vec() } else { Vec::new() }
+    }
+
+    /// Its marks and its clock. Without the feature `data`, the clock is 0.
+    pub(super) async fn ask(&mut self, partitions: &[u32]) -> Result<GcAskBatchReply, Abandoned> {
+        let reply = match *partitions {
+            _ if self.is_me() => answer::marks(self.core, partitions).map_err(refused)?,
+            [partition] if !self.has(Feature::Data) => {
+                let reply = self.call(&GcMarks { partition }).await?;
+                GcAskBatchReply::new(vec![reply.marks], 0, Vec::new())
+            }
+            [partition] if !self.has(Feature::Resilience) => {
+                let reply = self.call(&GcClock { partition }).await?;
+                GcAskBatchReply::new(vec![reply.marks], reply.wall_ms, Vec::new())
+            }
+            _ => self.call(&GcAskBatch::new(partitions.to_vec())).await?,
+        };
+        self.empty = reply.empty.iter().copied().collect();
+        (reply.marks.len() == partitions.len()).then_some(reply).ok_or(Abandoned::Refused)
+    }
+
+    pub(super) async fn prepare(&self, rounds: Vec<GcPrepare>) -> Result<Votes, Abandoned> {
+        Ok(match &rounds[..] {
+            _ if self.is_me() => answer::prepare(self.core, rounds).await.map_err(refused)?.votes,
+            [round] if !self.has(Feature::Resilience) => {
+                vec![Some(self.call(round).await?.differing)]
+            }
+            _ => self.call(&GcPrepareBatch::new(rounds)).await?.votes,
+        })
+    }
+
+    pub(super) async fn decide(&self, rounds: Vec<GcDecide>) -> Result<Votes, Abandoned> {
+        Ok(match &rounds[..] {
+            _ if self.is_me() => answer::decide(self.core, rounds).await.map_err(refused)?.votes,
+            [round] if !self.has(Feature::Resilience) => {
+                self.call(round).await?;
+                vec![Some(Vec::new())]
+            }
+            _ => self.call(&GcDecideBatch::new(rounds)).await?.votes,
+        })
+    }
+
+    /// A member that misses this keeps its garbage and gives it back to the others, and a later
+    /// round collects it again. So a failure is only logged.
+    pub(super) async fn drop_garbage(&self, rounds: Vec<GcDrop>, cutoff_ms: u64) {
+        let _logged = match &rounds[..] {
+            [] => return,
+            _ if self.is_me() => {
+                answer::drop_all(self.core, rounds, cutoff_ms).await.map_err(refused)
+            }
+            [round] if !self.has(Feature::Data) => self.call(round).await,
+            [round] if !self.has(Feature::Resilience) => {
+                self.call(&GcDropBefore { drop: round.clone(), cutoff_ms }).await
+            }
+            _ => self.call(&GcDropBatch::new(rounds, cutoff_ms)).await,
+        };
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        self.view.features.is_enabled(feature)
+    }
+
+    async fn call<R: Request>(&self, request: &R) -> Result<R::Reply, Abandoned>
+    where
+        R::Reply: Message,
+    {
+        let frame = Frame::new(request, Bytes::new());
+        let answer = self.core.peers.request(self.id, Class::Background, frame, CALL_TIMEOUT).await;
+        answer.map(|(reply, _)| reply).map_err(|error| {
+            tracing::debug!(peer = %self.id, %error, "a step of garbage collection has failed");
+            match error {
+                PeerError::Refused(_) => Abandoned::Refused,
+                _ => Abandoned::Unreachable,
+            }
+        })
+    }
+}
+
+fn refused(refusal: Refusal) -> Abandoned {
+    tracing::debug!(%refusal, "this node refused a step of its own garbage collection");
+    Abandoned::Refused
+}

@@ -1,0 +1,104 @@
+//! Tells whether data lacks copies, and decides when a new disk has made up for a lost one.
+//!
+//! Invariant: when a refill ends, each write that the lost disk held is on all home replicas, if
+//! any other disk had it. To copy the partitions is not enough: the other copy may be a hint, and
+//! the lost one may have been. See `docs/protocols/lost-disks.md`.
+//!
+//! `refill` is the part of the node with the new disk, and `duties` that of each member.
+
+mod duties;
+mod refill;
+
+use std::{sync::Arc, time::Duration};
+
+use dynkv_proto::RedundancyReply;
+use dynkv_ring::NodeId;
+use parking_lot::Mutex;
+
+use self::duties::Duties;
+use crate::{
+    anti_entropy::AntiEntropy,
+    cluster::disk::REFILLING,
+    core::Core,
+    data_dir::DataDir,
+    placement::{all_placed, losses},
+    planted::{self, Bug},
+    storage::{DiskProblem, Space},
+};
+
+/// The pause before a question or a transfer is repeated.
+const PERIOD: Duration = Duration::from_millis(500);
+
+const HINTS_UNKNOWN: &str = "it does not know its hints at the moment";
+const SPREADING: &str = "it sends other replicas what they lack";
+
+pub(crate) struct RedundancyWatch {
+    core: Arc<Core>,
+    anti_entropy: Arc<AntiEntropy>,
+    duties: Duties,
+    /// The members for which this node's refill waits, each with the reason.
+    awaited: Mutex<Vec<(NodeId, String)>>,
+}
+
+impl RedundancyWatch {
+    pub(crate) fn new(core: Arc<Core>, anti_entropy: Arc<AntiEntropy>) -> RedundancyWatch {
+        RedundancyWatch { core, anti_entropy, duties: Duties::default(), awaited: Mutex::default() }
+    }
+
+    /// Ends this node's refill, and helps those of others, until the node stops.
+    pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(self.end_refill(), self.spread_when_wanted());
+    }
+
+    /// Reports all missing copies. Begins to spread this node's data if `refill` is new to it.
+    pub(crate) fn answer(&self, refill: Option<(NodeId, u64)>) -> RedundancyReply {
+        if let Some((node, id)) = refill {
+            self.duties.spread_for(node, id);
+        }
+        let hints = match self.core.replica.hints.targets() {
+            None => Some(HINTS_UNKNOWN.into()),
+            Some(targets) => targets.first().map(keeps_hints),
+        };
+        let hints = hints.filter(|_| !planted::is(Bug::RefilledDespiteHints));
+        self.reply(hints.into_iter().chain(self.duties.is_spreading().then(|| SPREADING.into())))
+    }
+
+    /// A reply with the obstacles that concern every question, and `more`.
+    fn reply(&self, more: impl IntoIterator<Item = String>) -> RedundancyReply {
+        let core = &self.core;
+        let view = core.cluster.view();
+        let (waiting, awaited) = losses::waiting(core, &view);
+        let moves = if waiting > 0 {
+            "partitions wait for lost disks"
+        } else {
+            "partitions are being copied"
+        };
+        // A full store lacks no copy by itself, and the remedy is to replace its disk.
+        let disk_problem = core.replica.storage.problem().filter(|problem| {
+            !matches!(problem, DiskProblem::NearlyFull { .. } | DiskProblem::MemoryFull { .. })
+        });
+        let obstacles = [
+            core.cluster.serving(&view).err().map(|reason| reason.to_string()),
+            disk_problem.map(|problem| problem.to_string()),
+            (!all_placed(core)).then(|| moves.into()),
+        ];
+        let is_refilling = self.is_refilling();
+        let data_dir = core.data_dir.lock();
+        RedundancyReply {
+            view: view.digest,
+            obstacles: obstacles.into_iter().flatten().chain(more).collect(),
+            is_refilling,
+            waiting,
+            awaited,
+            set_aside: data_dir.as_ref().map(DataDir::stores_aside).unwrap_or_default(),
+        }
+    }
+
+    fn is_refilling(&self) -> bool {
+        !matches!(self.core.replica.storage.get(Space::Meta, &REFILLING), Ok(None))
+    }
+}
+
+fn keeps_hints(target: &NodeId) -> String {
+    format!("it keeps hints for {target}")
+}
