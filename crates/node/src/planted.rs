@@ -66,6 +66,8 @@ bugs! {
     EmptyDiskProvesAbsence,
     /// If a partition moves away from a replica during a read, its answer still counts.
     LateReadCounts,
+    /// A map never counts as busy, so it fills up with ids while a member is down.
+    MapKeepsEveryId,
     /// A read is answered with one replica fewer than asked for.
     ReadOneFewer,
     /// The coordinator's own durable acknowledgement comes from memory.

@@ -1,6 +1,9 @@
 //! Many runs in parallel. Each run is single-threaded.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicUsize, Ordering},
+};
 
 use parking_lot::Mutex;
 
@@ -24,6 +27,27 @@ pub struct Batch {
 /// Number of cores of this machine.
 pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Calls `work` for all items, `jobs` at once, and returns the results in the order of the items.
+pub fn in_parallel<I: Sync, T: Send>(
+    items: &[I],
+    jobs: usize,
+    work: impl Fn(&I) -> T + Sync,
+) -> Vec<T> {
+    let (next, results) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
+    std::thread::scope(|scope| {
+        for _ in 0..jobs.max(1) {
+            scope.spawn(|| {
+                loop {
+                    let at = next.fetch_add(1, Ordering::Relaxed);
+                    let Some(result) = items.get(at).map(&work) else { return };
+                    results.lock().insert(at, result);
+                }
+            });
+        }
+    });
+    results.into_inner().into_values().collect()
 }
 
 /// Runs the plans `plan(0)` to `plan(count - 1)`, and stops after the first failure.

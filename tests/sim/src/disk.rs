@@ -101,7 +101,7 @@ pub struct DiskErrors {
 pub enum Sickness {
     /// Values are refused, also those of repairs. Deletes and bookkeeping find space.
     NearlyFull,
-    /// No write completes. Reads do, as from the page cache.
+    /// No sync completes, and later writes wait behind it. Reads come from the page cache.
     Hanging,
 }
 
@@ -464,6 +464,7 @@ async fn write_batches(storage: std::sync::Weak<SimStorage>, gate: Gate) {
                 let Ok(unsynced) = strong.state().map(|state| state.unsynced.len()) else { return };
                 if unsynced > 0 {
                     tokio::time::sleep(speed.sync).await;
+                    strong.unblocked().await;
                     gate.passed().await;
                     if strong.sync(unsynced).is_err() {
                         return;
@@ -480,7 +481,6 @@ async fn write_batches(storage: std::sync::Weak<SimStorage>, gate: Gate) {
             continue;
         }
         tokio::time::sleep(speed.commit).await;
-        strong.unblocked().await;
         gate.passed().await;
         let Ok(Committing { in_memory, on_disk, result }) = strong.commit(batch) else { return };
         in_memory.into_iter().for_each(|done| done(result.clone()));
@@ -489,6 +489,7 @@ async fn write_batches(storage: std::sync::Weak<SimStorage>, gate: Gate) {
         }
         let Ok(unsynced) = strong.state().map(|state| state.unsynced.len()) else { return };
         tokio::time::sleep(speed.sync).await;
+        strong.unblocked().await;
         gate.passed().await;
         if strong.sync(unsynced).is_err() {
             return;

@@ -27,6 +27,7 @@
 //! - [`founding`]: clusters are founded at the same time, too late, or by mistake
 //! - [`operators`]: missing volumes, partial restores, and disks that are replaced in turn
 //! - [`watcher`]: clients that keep a copy of a bucket by watching it
+//! - [`sick`]: one member stays sick, and every operation is judged meanwhile
 //! - [`planted`]: bugs that the checker must catch
 //! - [`report`], [`log`], [`node_log`]: what happened
 //! - [`scale`]: cost of membership in clusters of growing sizes
@@ -64,6 +65,7 @@ pub mod report;
 pub mod run;
 pub mod scale;
 pub mod shrink;
+pub mod sick;
 pub mod watcher;
 pub mod workload;
 pub mod world;

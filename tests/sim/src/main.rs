@@ -17,11 +17,12 @@ use dynkv_sim::{
     node_log, operators,
     plan::Plan,
     plan_file,
-    planted::{Caught, HOW_TO_BUILD, fault_at, hunt_all, plan},
+    planted::{Caught, HOW_TO_BUILD, fault_at, hunt_all, named, plan},
     report::{Report, missing},
     run::run_plan,
     scale::Scale,
     shrink::shrink,
+    sick::Sick,
 };
 
 /// Simulate whole clusters with faults, and check the promises of the store.
@@ -72,6 +73,7 @@ enum Command {
     Cost(Cost),
     Members(Members),
     Scale(Scale),
+    Sick(Sick),
     /// Run the scenarios with mistakes of operators.
     Operators {
         /// First seed.
@@ -104,6 +106,15 @@ fn main() -> ExitCode {
             Command::Cost(cost) => cost.run(),
             Command::Members(members) => println!("{}", members.run()),
             Command::Scale(scale) => scale.run(),
+            Command::Sick(sick) => {
+                let table = sick.run();
+                println!("{table}");
+                return if table.failures().is_empty() {
+                    ExitCode::SUCCESS
+                } else {
+                    ExitCode::FAILURE
+                };
+            }
             Command::Operators { start, seeds, only, log } => {
                 let run = || run_operators(start..start.saturating_add(seeds), &only);
                 return node_log::with_log(&log, run)
@@ -120,12 +131,10 @@ fn main() -> ExitCode {
         return planted(jobs, &arguments.bug.unwrap_or_default());
     }
     if let Some(name) = arguments.bug {
-        let Some(&bug) = Bug::ALL.iter().find(|bug| format!("{bug:?}") == name) else {
-            return fail(&format!("there is no bug {name}: --planted lists them"));
+        let bug = match named(&name) {
+            Ok(bug) => bug,
+            Err(error) => return fail(&error),
         };
-        if !IS_POSSIBLE {
-            return fail(HOW_TO_BUILD);
-        }
         plant(Some(bug));
         match (arguments.seed, &arguments.plan) {
             (Some(seed), _) => return show_planted(bug, seed, &filter.join(",")),

@@ -1,14 +1,11 @@
 //! Bugs planted in the node. The checker must catch them, which shows what it can find.
 
-use std::{
-    sync::atomic::{AtomicUsize, Ordering},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use dynkv_node::planted::{Bug, plant};
-use parking_lot::Mutex;
+use dynkv_node::planted::{Bug, IS_POSSIBLE, plant};
 
 use crate::{
+    batch::in_parallel,
     buckets::Bucket,
     founding, gc_rounds,
     history::Key,
@@ -17,6 +14,7 @@ use crate::{
     plans::{self, data, garbage, membership, moving},
     report::Report,
     run::run_plan,
+    sick::{Fault, Layout, Operation, Row},
     watcher,
     workload::Action,
 };
@@ -36,6 +34,7 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::OwnClockIsSampled
         | Bug::ClockOfEachNode
         | Bug::ExpiredShown
+        | Bug::MapKeepsEveryId
         | Bug::ConditionAtAnyReplica
         | Bug::ConditionWithoutRead
         | Bug::ConditionAlwaysCertain
@@ -284,6 +283,9 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::ExpiryNotLogged => Some(watcher::sick_member::expiries_are_reported),
         Bug::SyncedFromOneCopy => Some(watcher::sick_member::synced_beside_a_returned_node),
         Bug::WatchStaysAtSickNode => Some(watcher::sick_member::changes_pass_a_full_disk),
+        Bug::MapKeepsEveryId => Some(|seed| {
+            Row { fault: Fault::Killed, layout: Layout::Unrelated, seed }.check(Operation::Map)
+        }),
         _ => None,
     }
 }
@@ -359,20 +361,21 @@ pub fn hunt(bug: Bug) -> Caught {
 pub fn hunt_all(jobs: usize, name: &str, ended: impl Fn(&Caught) + Sync) -> Vec<Caught> {
     let is_wanted = |bug: &Bug| format!("{bug:?}").contains(name);
     let wanted: Vec<Bug> = Bug::ALL.iter().copied().filter(is_wanted).collect();
-    let next = AtomicUsize::new(0);
-    let hunted = Mutex::new(Vec::new());
-    std::thread::scope(|scope| {
-        for _ in 0..jobs.max(1) {
-            scope.spawn(|| {
-                while let Some(&bug) = wanted.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let caught = hunt(bug);
-                    ended(&caught);
-                    hunted.lock().push(caught);
-                }
-            });
-        }
-    });
-    let mut hunted = hunted.into_inner();
-    hunted.sort_by_key(|caught| Bug::ALL.iter().position(|bug| *bug == caught.bug));
-    hunted
+    in_parallel(&wanted, jobs, |bug| {
+        let caught = hunt(*bug);
+        ended(&caught);
+        caught
+    })
+}
+
+/// The bug of this name.
+///
+/// # Errors
+/// If there is none, or this build cannot plant bugs.
+pub fn named(name: &str) -> Result<Bug, String> {
+    match Bug::ALL.iter().find(|bug| format!("{bug:?}") == name) {
+        None => Err(format!("there is no bug {name}: --planted lists them")),
+        Some(_) if !IS_POSSIBLE => Err(HOW_TO_BUILD.into()),
+        Some(bug) => Ok(*bug),
+    }
 }

@@ -102,6 +102,8 @@ pub struct World {
     random: StdRng,
     start: Instant,
     clients: u8,
+    /// The serial number of the newest client's certificate.
+    pub latest_serial: String,
     moves: u8,
 }
 
@@ -150,6 +152,7 @@ impl World {
             random,
             start,
             clients: 0,
+            latest_serial: String::new(),
             moves: 0,
         }
     }
@@ -493,16 +496,13 @@ impl World {
         self.clients += 1;
         let name = PeerName::client(CLUSTER, &format!("c{}", self.clients), Role::Admin)
             .expect("a good name");
+        let identity = identity(&self.authority, &name);
+        self.latest_serial = identity.credential().serial().into();
         let seed = self.random.random::<u64>();
         let options = Options { quic_seed: Some(seed), ..Options::default() };
         let socket = self.network.bind(SocketAddr::new(self.latest_client_ip(), 9000));
-        let endpoint = Endpoint::with_socket(
-            socket,
-            Arc::new(TokioRuntime),
-            identity(&self.authority, &name),
-            options,
-        )
-        .expect("a simulated socket binds");
+        let endpoint = Endpoint::with_socket(socket, Arc::new(TokioRuntime), identity, options)
+            .expect("a simulated socket binds");
         let options =
             dynkv_client::Options { timeout, seed: Some(seed), ..dynkv_client::Options::default() };
         Client::with_endpoint(endpoint, seeds, options).await.expect("a node answers")

@@ -1,0 +1,200 @@
+//! The columns for the requests of applications.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use dynkv_client::{Error, Fetched};
+use dynkv_proto::FailureCode;
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    Fault, Layout,
+    probe::{Judged, Probe, expect},
+    row::{CATALOG, catalog, some_item},
+};
+
+/// More changes than a map can remember while it waits for a member.
+const MANY_CHANGES: usize = 5_100;
+
+/// The values of a key as text.
+pub(super) fn values(read: &Fetched) -> Vec<String> {
+    let mut values: Vec<String> =
+        read.siblings.iter().map(|it| String::from_utf8_lossy(&it.value).into_owned()).collect();
+    // A hedged put may be stored twice.
+    values.dedup();
+    values
+}
+
+/// Reads a key, and compares its value.
+pub(super) async fn check(
+    probe: &Probe,
+    (bucket, key): &(&str, String),
+    value: Option<&str>,
+) -> Judged<Fetched> {
+    let read = probe.done("a get", probe.client().get(*bucket, key.clone())).await?;
+    probe.same(key, values(&read), value.map(str::to_owned).into_iter().collect())?;
+    Ok(read)
+}
+
+pub(super) async fn get(probe: &Probe) -> Judged {
+    let round = async |number| {
+        let (key, is_kept) = some_item(number);
+        check(probe, &(CATALOG, key.clone()), is_kept.then_some(&key)).await.map(drop)
+    };
+    probe.repeat(1, round).await
+}
+
+pub(super) async fn put(probe: &Probe) -> Judged {
+    const KEYS: usize = 6;
+    let round = async |number: usize| {
+        let at = probe.key("put", number % KEYS);
+        let before = number.checked_sub(KEYS).map(|before| before.to_string());
+        let read = check(probe, &at, before.as_deref()).await?;
+        let put = probe.client().put(at.0, at.1, number.to_string()).context(&read.context);
+        probe.done("a put", put).await.map(drop)
+    };
+    probe.repeat(1, round).await
+}
+
+pub(super) async fn delete(probe: &Probe) -> Judged {
+    let client = probe.client();
+    let round = async |number| {
+        let at = probe.key("delete", number);
+        probe.done("a put", client.put(at.0, at.1.clone(), "v")).await?;
+        let read = check(probe, &at, Some("v")).await?;
+        probe.done("a delete", client.delete(at.0, at.1.clone()).context(&read.context)).await?;
+        check(probe, &at, None).await.map(drop)
+    };
+    probe.repeat(1, round).await
+}
+
+/// Values live for 2 s. Half of them are touched after 1 s, to live for 3 s more.
+pub(super) async fn ttl(probe: &Probe) -> Judged {
+    let (client, begun) = (probe.client(), Instant::now());
+    let life = async |number: usize| {
+        // The lives begin further and further apart.
+        sleep_until(begun + Duration::from_millis(25) * (number * number) as u32).await;
+        let (at, is_touched) = (probe.key("ttl", number), number % 4 < 2);
+        let put = client.put(at.0, at.1.clone(), "v").ttl(Duration::from_secs(2));
+        probe.done("a put", put).await?;
+        let born = Instant::now();
+        sleep_until(born + Duration::from_secs(1)).await;
+        check(probe, &at, Some("v")).await?;
+        if is_touched {
+            probe.done("a touch", client.touch(at.0, at.1.clone(), Duration::from_secs(3))).await?;
+        }
+        sleep_until(born + Duration::from_secs(3)).await;
+        check(probe, &at, is_touched.then_some("v")).await?;
+        sleep_until(born + Duration::from_secs(5)).await;
+        check(probe, &at, None).await.map(drop)
+    };
+    try_join_all((0..28).map(life)).await.map(drop)
+}
+
+pub(super) async fn condition(probe: &Probe) -> Judged {
+    let round = async |number| {
+        let at = probe.key("condition", number);
+        let race = probe.clients.iter().zip(["a", "b"]).map(async |(client, value)| {
+            let put = client.put(at.0, at.1.clone(), value).if_absent();
+            match probe.at_most_once("a conditional put", put).await? {
+                Some(Ok(_)) => Ok(Some((value, true))),
+                Some(Err(error)) if error.code() == Some(FailureCode::Condition) => {
+                    Ok(Some((value, false)))
+                }
+                Some(Err(error)) => Err(format!("{}: {error}", probe.at(&at.1, Instant::now()))),
+                None => Ok(None),
+            }
+        });
+        let outcomes = try_join_all(race).await?;
+        let winners: Vec<_> = outcomes.iter().flatten().filter(|(_, has_won)| *has_won).collect();
+        if outcomes.contains(&None) {
+            return Ok(());
+        }
+        probe.same("the number of winners", winners.len(), 1)?;
+        let read = check(probe, &at, Some(winners[0].0)).await?;
+        let put = probe.client().put(at.0, at.1.clone(), "c").if_unchanged(&read);
+        match probe.at_most_once("a conditional put", put).await? {
+            Some(result) => result.map_err(|error| format!("an unchanged key: {error}"))?,
+            None => return Ok(()),
+        };
+        check(probe, &at, Some("c")).await.map(drop)
+    };
+    probe.repeat(1, round).await
+}
+
+/// Whether a change that may have been sent without an id was certainly done.
+async fn changed<T>(
+    probe: &Probe,
+    change: impl IntoFuture<Output = Result<T, Error>>,
+) -> Judged<bool> {
+    let result = probe.at_most_once("a change", change).await?.transpose();
+    let failed = |error| format!("{}: {error}", probe.at("a change", Instant::now()));
+    Ok(result.map_err(failed)?.is_some())
+}
+
+pub(super) async fn map(probe: &Probe) -> Judged {
+    const MAPS: usize = 6;
+    let client = probe.client();
+    let read = async |(bucket, key): &(&str, String)| {
+        let read = probe.done("a get", client.get(*bucket, key.clone())).await?;
+        read.map().map_err(|error| error.to_string())
+    };
+    let round = async |number: usize| {
+        let at = probe.key("map", number % MAPS);
+        let before = read(&at).await?;
+        let change = client.change(at.0, at.1.clone()).context(&before.context);
+        let change = before.fields.keys().fold(change, |change, field| change.remove(field));
+        let (assigned, counted) = (format!("a{number}"), format!("c{number}"));
+        if changed(probe, change.assign(&assigned, "5").increment(&counted, 2)).await? {
+            let fields = read(&at).await?.fields.into_iter();
+            let found = fields.map(|(name, field)| (name, field.quantity())).collect();
+            probe.same(&at.1, found, vec![(assigned, Some(5)), (counted, Some(2))])?;
+        }
+        Ok(())
+    };
+    probe.repeat(1, round).await?;
+    // These changes take long, so only two rows make them.
+    if matches!(
+        (probe.row.fault, probe.row.layout),
+        (Fault::Killed, Layout::Unrelated) | (Fault::ClockBehind, Layout::Home)
+    ) {
+        let at = probe.key("busy", 0);
+        for _ in 0..MANY_CHANGES {
+            probe.done("a change", client.change(at.0, at.1.clone()).increment("n", 1)).await?;
+        }
+        let quantity = read(&at).await?.fields.get("n").and_then(|field| field.sum());
+        probe.same(&at.1, quantity, Some(MANY_CHANGES as i128))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn counter(probe: &Probe) -> Judged {
+    const COUNTERS: usize = 6;
+    let (client, mut bounds) = (probe.client(), [(0, 0); COUNTERS]);
+    let round = async |number: usize| {
+        let (bucket, key) = probe.key("counter", number % COUNTERS);
+        let (least, most) = &mut bounds[number % COUNTERS];
+        *least += i64::from(changed(probe, client.count(bucket, key.clone(), 1)).await?);
+        *most += 1;
+        let read = probe.done("a get", client.get(bucket, key.clone())).await?;
+        let count = read.map().ok().and_then(|map| map.count());
+        expect(count.is_some_and(|count| (*least..=*most).contains(&count)), || {
+            format!("{}: {count:?}, not {least} to {most}", probe.at(&key, Instant::now()))
+        })
+    };
+    probe.repeat(1, round).await
+}
+
+/// Lists the catalog, which must be complete.
+pub(super) async fn list_catalog(probe: &Probe) -> Judged {
+    let (mut list, mut keys) = (probe.client().list(CATALOG), BTreeSet::new());
+    while let Some(page) = probe.done("a page", async { list.next().await.transpose() }).await? {
+        keys.extend(page.keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()));
+    }
+    probe.same("the listing is complete", list.is_complete(), true)?;
+    probe.same("wrong keys in the listing", keys.symmetric_difference(&catalog()).count(), 0)
+}
+
+pub(super) async fn list(probe: &Probe) -> Judged {
+    probe.repeat(3, async |_| list_catalog(probe).await).await
+}
