@@ -21,7 +21,7 @@ use dynkv_proto::{
     Admit, AdmitReply, Failure, FailureCode, Frame, Marks, PartitionMarks, RecoveryChange,
 };
 use dynkv_ring::{Change, History, NodeId};
-use futures_util::future::join_all;
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::{
     sync::oneshot,
     time::{sleep, timeout},
@@ -229,7 +229,10 @@ async fn confirm(core: &Core) {
                 .await;
             answer.ok().filter(|(reply, _)| !reply.is_newcomer).map(|_| other)
         });
-        for other in join_all(asked).await.into_iter().flatten() {
+        // Each answer counts at once, because a silent member takes seconds to fail.
+        let mut asked: FuturesUnordered<_> = asked.collect();
+        while let Some(answer) = asked.next().await {
+            let Some(other) = answer else { continue };
             core.configurations.confirmed_by(other);
             confirmed.insert(other);
         }

@@ -159,7 +159,10 @@ impl AntiEntropy {
                 }
             }
             drop(permit);
-            moved += self.push_keys(peer, lacking).await;
+            // Clients must not wait until `peer` has stored states: its disk may be full.
+            if !urgent {
+                moved += self.push_keys(peer, lacking).await;
+            }
             asked.drain(..(reply.through as usize).min(asked.len()));
         }
         Ok(moved)

@@ -2,18 +2,27 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use dynkv_net::CallError;
-use dynkv_proto::PeerStatus;
+use bytes::Bytes;
+use dynkv_net::{CallError, Class};
+use dynkv_proto::{Clock, Frame, PeerStatus};
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
 use crate::{
     notify::ChangeListener,
-    peers::{gossip::Opinion, peer::Peer, table::Peers},
+    peers::{
+        error::PeerError,
+        gossip::Opinion,
+        peer::Peer,
+        table::{Patience, Peers},
+    },
 };
 
 /// A call with a shorter timeout does not count as failed when it times out.
 const SILENCE_MIN: Duration = Duration::from_millis(500);
+
+/// The pause before a node whose answer is awaited is asked whether it still reacts.
+const ASK_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long a node gets no hints after it has refused one because it has no room.
 const HINTS_FULL_FOR: Duration = Duration::from_secs(5);
@@ -118,6 +127,30 @@ impl Peers {
     /// Whether `node` is connected, and the failure detector does not suspect it.
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
         self.peer(node).is_up()
+    }
+
+    /// Whether an answer of `node` has arrived within `time`. It may say no although one has.
+    pub(crate) fn has_answered_within(&self, node: NodeId, time: Duration) -> bool {
+        let at = Duration::from_micros(self.peer(node).answered_us.load(Ordering::Relaxed));
+        !at.is_zero() && self.gossip.time_of(Instant::now()) < at + time
+    }
+
+    /// Whether `node` answers a request that costs it nothing, before it counts as silent.
+    pub(crate) async fn reacts(&self, node: NodeId) -> bool {
+        let frame = Frame::new(&Clock { partition: 0 }, Bytes::new());
+        let asked =
+            self.call_with(node, Class::Foreground, frame, SILENCE_MIN, Patience::WhileAlive);
+        matches!(asked.await, Ok(_) | Err(PeerError::Refused(_)))
+    }
+
+    /// Returns when `node` has not reacted to two requests in a row. One may have been lost.
+    pub(crate) async fn until_silent(&self, node: NodeId) {
+        loop {
+            tokio::time::sleep(ASK_PAUSE).await;
+            if !self.reacts(node).await && !self.reacts(node).await {
+                return;
+            }
+        }
     }
 
     /// Whether the failure detector suspects `node` to be down.

@@ -14,7 +14,8 @@ use dynkv_proto::{
     ReconfigJoin, ReconfigPrepare, ReconfigPrepareReply, Request, Round, Vote,
 };
 use dynkv_ring::{NodeId, PartitionId};
-use futures_util::future::join_all;
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
+use tokio::time::timeout;
 
 use crate::{
     cluster::{View, configurations::Members},
@@ -29,6 +30,9 @@ use crate::{
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The wait for further votes after enough have arrived.
+const STRAGGLER_WAIT: Duration = Duration::from_millis(30);
 
 /// The time for a new member to copy the latest writes, while the partition is sealed.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -177,7 +181,15 @@ impl Proposal<'_> {
         // This node promises as well, even if it is not a replica. A later promise of its own then
         // invalidates this proposal.
         let own = core.configurations.prepare(partition, members.epoch, ballot, true);
-        let votes = self.ask(&request, own, |reply: ReconfigPrepareReply| reply.vote).await;
+        let freshness = Freshness::of(view, members.holders.len());
+        let suffices = |voted: &[NodeId]| {
+            let is_replica =
+                |node: &&NodeId| members.homes.contains(node) && !gone.nodes.contains(node);
+            let sealed = voted.iter().filter(is_replica).count();
+            all_members.is_none() && freshness.may_choose(sealed, gone.nodes.len())
+        };
+        let votes =
+            self.ask(&request, own, |reply: ReconfigPrepareReply| reply.vote, suffices).await;
         let mut promises = Promises { sealed: Vec::new(), accepted: None };
         let me = core.cluster.me.id;
         let mut promised = Vec::new();
@@ -203,7 +215,6 @@ impl Proposal<'_> {
             }
         }
         let gone = gone.nodes.iter().filter(|home| !promises.sealed.contains(home));
-        let freshness = Freshness::of(view, members.holders.len());
         let enough = match promises.accepted {
             _ if !promised.contains(&me) => false,
             _ if all_members.is_some() => promised.len() == voters,
@@ -230,7 +241,12 @@ impl Proposal<'_> {
             }
             let request = ReconfigJoin { partition: self.partition, epoch: self.members.epoch, sources };
             let frame = Frame::new(&request, Bytes::new());
-            let answer = self.reconfig.core.peers.request::<dynkv_proto::ReconfigJoinReply>(reader, Class::Foreground, frame, JOIN_TIMEOUT).await;
+            let peers = &self.reconfig.core.peers;
+            let answer = tokio::select! {
+                biased;
+                answer = peers.call(reader, Class::Foreground, frame, JOIN_TIMEOUT) => answer,
+                () = peers.until_silent(reader) => return false,
+            };
             if let Err(error) = &answer {
                 tracing::debug!(partition = self.partition, %reader, %error, "a new member has not copied everything");
             }
@@ -282,7 +298,11 @@ impl Proposal<'_> {
             all_members,
         };
         let own = core.configurations.accept(partition, members.epoch, accepted, all_members);
-        let votes = self.ask(&request, own, |reply: ReconfigAcceptReply| reply.vote).await;
+        let suffices = |voted: &[NodeId]| {
+            !all_members && voted.iter().filter(|it| members.homes.contains(it)).count() >= needed
+        };
+        let votes =
+            self.ask(&request, own, |reply: ReconfigAcceptReply| reply.vote, suffices).await;
         let is_mine = |vote: &Vote| {
             vote.configuration.epoch == members.epoch
                 && vote.accepted.first().is_some_and(|accepted| accepted.ballot == ballot)
@@ -301,12 +321,14 @@ impl Proposal<'_> {
         true
     }
 
-    /// Asks all voters and this node. Adopts later configurations that they know.
+    /// Asks all voters and this node. Adopts later configurations that they know. Once the nodes
+    /// that have voted suffice, the others get only a moment, because the partition is sealed.
     async fn ask<R: Request + Clone>(
         &self,
         request: &R,
         own: impl Future<Output = Result<Vote, crate::storage::StorageError>>,
         vote: impl Fn(R::Reply) -> Vote,
+        suffices: impl Fn(&[NodeId]) -> bool,
     ) -> Vec<(NodeId, Vote)>
     where
         R::Reply: Message,
@@ -327,7 +349,19 @@ impl Proposal<'_> {
                 .await;
             (*voter, answer)
         });
-        let (own, others) = tokio::join!(own, join_all(asked));
+        let others = async {
+            let mut asked: FuturesUnordered<_> = asked.collect();
+            let (mut answers, mut voted) = (Vec::new(), vec![me]);
+            loop {
+                let limit = if suffices(&voted) { STRAGGLER_WAIT } else { CALL_TIMEOUT * 2 };
+                let Ok(Some((voter, answer))) = timeout(limit, asked.next()).await else {
+                    return answers;
+                };
+                voted.extend(answer.is_ok().then_some(voter));
+                answers.push((voter, answer));
+            }
+        };
+        let (own, others) = tokio::join!(own, others);
         let mut votes: Vec<(NodeId, Vote)> = own.ok().map(|own| (me, own)).into_iter().collect();
         for (voter, answer) in others {
             match answer {

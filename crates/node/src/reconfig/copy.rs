@@ -18,7 +18,7 @@ use crate::{
     placement::{all_placed, holder},
     planted::{self, Bug},
     reconfig::service::Reconfiguration,
-    storage::StorageError,
+    storage::{Purpose, StorageError},
     transfers::copied::sources,
 };
 
@@ -192,9 +192,14 @@ impl Reconfiguration {
         };
         record_join().await?;
         if must_copy_before_joining() {
-            let read =
-                join_all(sources.iter().map(|source| self.copy_from(*source, partition))).await;
-            for outcome in read {
+            let read = sources.iter().map(async |source| {
+                tokio::select! {
+                    biased;
+                    copied = self.copy_from(*source, partition) => copied,
+                    () = core.peers.until_silent(*source) => Err(JoinError::Unread(*source)),
+                }
+            });
+            for outcome in join_all(read).await {
                 outcome?;
             }
         }
@@ -217,6 +222,7 @@ impl Reconfiguration {
             if Instant::now() >= until {
                 return Err(JoinError::Unread(source));
             }
+            self.core.replica.storage.check_space(Purpose::Repair).map_err(StorageError::from)?;
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }

@@ -116,6 +116,10 @@ impl Reconfiguration {
         if core.cluster.serving(&view).is_err() || !view.features.is_enabled(Feature::Moving) {
             return;
         }
+        // Without its own promise on disk, this node would seal the others in vain.
+        if core.replica.storage.problem().is_some_and(|problem| problem.stops_all_writes()) {
+            return;
+        }
         let overdue = self.overdue(&view, pace);
         let proposals = proposals(core, &view, pace, &overdue);
         if proposals.is_empty() {

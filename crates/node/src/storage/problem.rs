@@ -60,6 +60,13 @@ pub enum DiskProblem {
     },
 }
 
+impl DiskProblem {
+    /// Whether even deletes and the node's own bookkeeping are refused.
+    pub(crate) fn stops_all_writes(&self) -> bool {
+        !matches!(self, DiskProblem::NearlyFull { .. } | DiskProblem::MemoryFull { .. })
+    }
+}
+
 /// What a write is for. Decides how much free space it must leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {

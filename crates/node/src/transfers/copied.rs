@@ -13,6 +13,7 @@ use crate::{
         target,
     },
     planted::{self, Bug},
+    storage::Purpose,
 };
 
 /// The members from which each partition was copied: this node has everything they held then.
@@ -42,7 +43,12 @@ impl CopiedPartitions {
     /// needed, unless all members have lost their disks. Later writes may be missing.
     pub(crate) fn complete(&self, core: &Core, partitions: &[u32]) -> Vec<u32> {
         let view = core.cluster.view();
-        if core.cluster.serving(&view).is_err() {
+        // A node that cannot store the latest writes would keep the partitions sealed in vain.
+        let storage = &core.replica.storage;
+        if core.cluster.serving(&view).is_err()
+            || storage.check_space(Purpose::Repair).is_err()
+            || storage.problem().is_some_and(|problem| problem.stops_all_writes())
+        {
             return Vec::new();
         }
         let copied = self.lock();
