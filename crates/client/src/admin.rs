@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Blob, Create, CreateReply, Digest, DrainHintsReply, FailureCode, Frame, HintsReply, Message,
-    MetricsReply, NodeInfo, ProposeReply, StatusReply,
+    Blob, ContextToken, Create, CreateReply, Digest, DrainHintsReply, FailureCode, Frame,
+    HintsReply, Message, MetricsReply, NodeInfo, ProposeReply, StatusReply,
 };
 use dynkv_ring::{Change, Entry, History, NodeId, Plan};
 use tokio::time::{Instant, timeout_at};
@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::Error;
 use crate::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::client::deadline;
+use crate::get::Get;
 use crate::inner::Inner;
 use crate::request::{Answer, Routing, Target, attempt_error, read_reply};
 
@@ -72,8 +73,12 @@ pub(crate) async fn ask<M: Message, T>(
             );
         }
     };
+    let preferred = match (target, retry) {
+        (Target::Any, RetryPolicy::Once) => node_with_peer(inner, deadline).await,
+        _ => None,
+    };
     let routing =
-        Routing { target, preferred: None, retry, class: Class::Foreground, deadline, trace: None };
+        Routing { target, preferred, retry, class: Class::Foreground, deadline, trace: None };
     let answer = inner.call(routing, |_, _| frame.clone(), read).await;
     if let (Err(Error::Connect { .. }), Target::Node(node)) = (&answer, target)
         && let Some(problem) = inner.pool.refusal(node)
@@ -86,6 +91,19 @@ pub(crate) async fn ask<M: Message, T>(
         });
     }
     answer
+}
+
+/// A member that has just reached another one. A member that is cut off would accept a change, too,
+/// but could not pass it on.
+async fn node_with_peer(inner: &Arc<Inner>, deadline: Instant) -> Option<NodeId> {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    let view = inner.view();
+    if view.membership().members().len() < 3 || view.membership().replicas() < 2 {
+        return None;
+    }
+    let limit = TIMEOUT.min(deadline.saturating_duration_since(Instant::now()) / 4);
+    let get = Get::new(inner.clone(), "dynkv".into(), "probe".into()).r(2).pr(2).timeout(limit);
+    ContextToken::decode(get.await.ok()?.context.as_bytes()).ok()?.fastest
 }
 
 /// Implements `IntoFuture`, `timeout` and `Debug` for a request builder with a `run` method.

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use dynkv_proto::{Blob, CreateSnapshotReply, FailureCode, FreezeReply, SnapshotsReply};
 use dynkv_ring::NodeId;
+use futures_util::future::join_all;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 
 use crate::admin::{Recipient, into_future};
 use crate::attempts::RetryPolicy;
@@ -34,6 +36,9 @@ pub struct ListBuckets {
     inner: Arc<Inner>,
     timeout: Option<Duration>,
 }
+
+/// A member that has not answered for so long is asked whether it answers at all.
+const LATE: Duration = Duration::from_millis(75);
 
 /// The buckets that contain keys.
 #[derive(Clone, Debug, Default)]
@@ -72,20 +77,35 @@ impl ListBuckets {
             asked.spawn_on(answer, &runtime);
         }
         let mut names = BucketNames::default();
-        while let Some(joined) = asked.join_next().await {
-            match joined {
-                Ok((_, Ok(buckets))) => names.buckets.extend(buckets),
-                Ok((node, Err(error))) => names.unanswered.push((node, error)),
-                Err(error) => {
-                    let message =
-                        format!("an answer was lost ({error}): keep the client's runtime running");
-                    return Err(Error::refused(FailureCode::NoAnswer, message));
+        let mut missing: Vec<NodeId> = view.membership().members().map(|it| it.member.id).collect();
+        let mut open = missing.clone();
+        loop {
+            let joined = tokio::select! {
+                biased;
+                joined = asked.join_next() => joined,
+                () = until_silent(&inner, &open), if suffices(&view, &missing) => {
+                    let silent = || Error::refused(FailureCode::NoAnswer, "no answer in time");
+                    names.unanswered.extend(open.iter().map(|node| (*node, silent())));
+                    None
                 }
+            };
+            let Some(joined) = joined else { break };
+            let (node, answer) = joined.map_err(|error| {
+                let message =
+                    format!("an answer was lost ({error}): keep the client's runtime running");
+                Error::refused(FailureCode::NoAnswer, message)
+            })?;
+            open.retain(|other| *other != node);
+            match answer {
+                Ok(buckets) => {
+                    missing.retain(|other| *other != node);
+                    names.buckets.extend(buckets);
+                }
+                Err(error) => names.unanswered.push((node, error)),
             }
         }
         names.unanswered.sort_by_key(|(node, _)| *node);
-        // Each acknowledged write is on `w` members, so one of them has answered.
-        names.complete = names.unanswered.len() < smallest_w(&view);
+        names.complete = suffices(&view, &missing);
         Ok(names)
     }
 }
@@ -103,6 +123,35 @@ impl fmt::Debug for ListBuckets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ListBuckets").finish_non_exhaustive()
     }
+}
+
+/// Returns when none of `nodes` answers even for an empty page: they are not merely slow.
+async fn until_silent(inner: &Arc<Inner>, nodes: &[NodeId]) {
+    let request = dynkv_proto::ListBuckets { after: Some(vec![u8::MAX; 8].into()) };
+    loop {
+        sleep(LATE).await;
+        let until = Instant::now() + LATE * 2;
+        let answers = nodes.iter().map(async |node| {
+            ask_node(inner, &Recipient::Node(*node), until, RetryPolicy::Once, &request).await
+        });
+        if join_all(answers).await.iter().all(Result::is_err) {
+            return;
+        }
+    }
+}
+
+/// Whether each acknowledged write is on a member other than the `missing` ones. It is on `w` home
+/// replicas, and the nodes of one host are seldom replicas of the same partition.
+fn suffices(view: &ClusterView, missing: &[NodeId]) -> bool {
+    let (ring, w) = (view.ring(), smallest_w(view));
+    let member = |node| ring.member(node);
+    let is_one_host = missing.iter().skip(1).all(|node| {
+        member(node)
+            .zip(member(&missing[0]))
+            .is_some_and(|(one, other)| one.shares_host_with(other))
+    });
+    let lacks = |partition| ring.homes(partition).iter().filter(|it| missing.contains(it)).count();
+    missing.len() < w || is_one_host && ring.partitions().ids().all(|it| lacks(it) < w)
 }
 
 /// The smallest `w` of any bucket, also of those that were never set.

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::attempts::{ATTEMPT_LIMIT_MIN, AttemptError, Attempts, NextStep, RetryPolicy};
 use crate::inner::Inner;
 use crate::open_attempts::{Ended, OpenAttempts};
+use crate::reaction::reacts;
 use crate::request::{Answer, Routing, Target, Tier};
 use crate::view::ClusterView;
 use crate::{Error, Trace};
@@ -164,7 +165,7 @@ where
             return Err(NextStep::GiveUp);
         }
         let limit = self.attempts.limit(left);
-        let connection = match inner.connect(view, node, routing, limit).await {
+        let connection = match self.connect(view, node, limit).await {
             Ok(connection) => connection,
             Err(error) => {
                 self.attempts.begin();
@@ -180,6 +181,25 @@ where
         let asked = Asked::new(node, &connection, &frame);
         self.open.push(node, inner.ask(connection, node, routing, limit, frame));
         self.wait(asked).await
+    }
+
+    /// Connects to a node. A request that cannot be repeated goes only to a node that has just
+    /// reacted, because the node may have failed since its latest answer.
+    async fn connect(
+        &mut self,
+        view: &ClusterView,
+        node: NodeId,
+        limit: Duration,
+    ) -> Result<Connection, AttemptError> {
+        let (inner, routing) = (self.inner, self.routing);
+        let connection = inner.connect(view, node, routing, limit).await?;
+        let is_doubtful = matches!(routing.retry, RetryPolicy::Once | RetryPolicy::AtMostOnce)
+            && !matches!(routing.target, Target::Node(_))
+            && !inner.health.lock().has_just_answered(node, Instant::now());
+        match is_doubtful && !reacts(&connection).await {
+            true => Err(AttemptError::NotSent("it does not react".into())),
+            false => Ok(connection),
+        }
     }
 
     /// Waits until an attempt succeeds, or it is time for the next step: the latest attempt has

@@ -219,6 +219,7 @@ pub(crate) fn fetched(
         concurrent_delete: reply.concurrent_delete,
     };
     Ok(Answer {
+        is_partial: false,
         value: fetched,
         view: reply.view,
         coordinator: reply.coordinator,

@@ -14,6 +14,8 @@ const TRIAL_PAUSE: Duration = Duration::from_secs(1);
 /// How often a latency counts. A node that was blocked for a moment gives many answers at once, all
 /// of them slow. Together they count as one.
 const SAMPLE_PERIOD: Duration = Duration::from_millis(10);
+/// An answer of at most this age shows that its node is alive.
+const JUST: Duration = Duration::from_millis(40);
 /// The time that a failure adds to a node's latency. It doubles with each further failure, up to
 /// the maximum, and halves in each half-life without one.
 const PENALTY_FIRST: Duration = Duration::from_millis(500);
@@ -31,6 +33,8 @@ const SLOW_MIN: Duration = Duration::from_millis(100);
 /// answers, and how many at once. So they never multiply the load of a cluster that is overloaded.
 const EXTRA_PERCENT: u32 = 10;
 const EXTRA_MAX: u32 = 20;
+/// A new client has this many, because its first request may meet a node that is cut off.
+const EXTRA_FIRST: u32 = 3;
 
 /// Whether the client is connected to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,11 +81,17 @@ impl NodeHealth {
 }
 
 /// The latencies and failures of all nodes.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Health {
     nodes: BTreeMap<NodeId, NodeHealth>,
     /// The requests that may go to another node because the first one is slow, in percent of one.
     extra_percent: u32,
+}
+
+impl Default for Health {
+    fn default() -> Health {
+        Health { nodes: BTreeMap::new(), extra_percent: 100 * EXTRA_FIRST }
+    }
 }
 
 impl Health {
@@ -127,6 +137,12 @@ impl Health {
     pub(crate) fn latency(&self, node: NodeId) -> Option<Duration> {
         let node = self.nodes.get(&node).filter(|node| node.measured_at.is_some())?;
         Some(node.latency)
+    }
+
+    /// Whether `node` has answered so recently that it has hardly failed since.
+    pub(crate) fn has_just_answered(&self, node: NodeId, now: Instant) -> bool {
+        let at = self.nodes.get(&node).and_then(|node| node.measured_at);
+        at.is_some_and(|at| now.saturating_duration_since(at) < JUST)
     }
 
     /// Whether `node` has failed recently.
@@ -247,7 +263,8 @@ mod tests {
         let now = Instant::now();
         let mut health = Health::default();
         let may = |health: &mut Health, waited, extra| health.may_overtake(node(1), waited, extra);
-        assert!(!may(&mut health, ms(9000), ms(0)), "a new client knows no latency");
+        (0..EXTRA_FIRST).for_each(|_| assert!(may(&mut health, SLOW_MIN, ms(0))));
+        assert!(!may(&mut health, ms(9000), ms(0)), "a new client has few extra requests");
         (0..50).for_each(|_| health.answered(node(1), ms(20), now));
         assert!(!may(&mut health, ms(159), ms(0)));
         assert!(!may(&mut health, ms(160), ms(1)));

@@ -41,6 +41,7 @@ mod open_attempts;
 mod options;
 mod pool;
 mod put;
+mod reaction;
 mod redirects;
 mod redundancy;
 mod refresh;

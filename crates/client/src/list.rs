@@ -23,8 +23,11 @@ use crate::request::{Answer, Routing, Target, read_reply};
 const CONCURRENCY_DEFAULT: usize = 8;
 const PAGE_KEYS_DEFAULT: u32 = 1000;
 
-/// The pauses before an incomplete page is requested again.
-const INCOMPLETE_PAUSES: [Duration; 4] = [
+/// The pauses before an incomplete page is requested again. The first node may merely be cut off,
+/// so the next one is asked at once.
+const INCOMPLETE_PAUSES: [Duration; 6] = [
+    Duration::ZERO,
+    Duration::ZERO,
     Duration::from_millis(100),
     Duration::from_millis(300),
     Duration::from_millis(800),
@@ -284,8 +287,8 @@ pub(crate) async fn page(
         };
         let read = |frame: &Frame| {
             let reply: ListReply = read_reply(frame)?;
-            let view = reply.view;
-            Ok(Answer::new(reply, view))
+            let (view, is_partial) = (reply.view, !reply.complete);
+            Ok(Answer { is_partial, ..Answer::new(reply, view) })
         };
         let reply = inner.call(routing, request, read).await?;
         if reply.complete || !is_patient.load(Ordering::Relaxed) {

@@ -207,7 +207,7 @@ pub(crate) fn stored(reply: PutReply) -> Answer<Stored> {
         possible_duplicate: reply.possible_duplicate,
         quantities: BTreeMap::new(),
     };
-    Answer { value: stored, view: reply.view, coordinator: reply.coordinator, trace: reply.trace }
+    Answer { coordinator: reply.coordinator, trace: reply.trace, ..Answer::new(stored, reply.view) }
 }
 
 macro_rules! write_settings {

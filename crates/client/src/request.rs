@@ -61,12 +61,14 @@ pub(crate) struct Answer<T> {
     pub(crate) coordinator: Option<NodeId>,
     /// The steps of the request, if it asked for them.
     pub(crate) trace: Vec<TraceStep>,
+    /// Whether the node has reached too few replicas, so that another node may do better.
+    pub(crate) is_partial: bool,
 }
 
 impl<T> Answer<T> {
     /// An answer of the node that was asked.
     pub(crate) fn new(value: T, view: Digest) -> Answer<T> {
-        Answer { value, view, coordinator: None, trace: Vec::new() }
+        Answer { value, view, coordinator: None, trace: Vec::new(), is_partial: false }
     }
 }
 
@@ -229,6 +231,9 @@ impl Inner {
     /// Records what an answer of `node` says about the view and about forwarding.
     pub(crate) fn note_answer<T>(&self, node: NodeId, routing: &Routing, answer: &Answer<T>) {
         self.note_digest(node, answer.view);
+        if answer.is_partial {
+            return self.note_problem(node);
+        }
         if let Target::Partition(partition) = routing.target {
             let now = Instant::now();
             self.redirects.lock().answered(partition, node, answer.coordinator, now);

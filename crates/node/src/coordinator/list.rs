@@ -22,6 +22,7 @@ use crate::{
         request::{Context, effective_properties, failure},
     },
     core::Core,
+    peers::Patience,
     placement::losses,
     planted::{self, Bug},
     record::Key,
@@ -95,9 +96,13 @@ async fn page(
         if batch.is_empty() {
             break;
         }
+        let patience = match homes.as_slice().iter().any(|spare| core.peers.is_reachable(*spare)) {
+            true => Patience::WhileAlive,
+            false => Patience::Full,
+        };
         let mut asked: FuturesUnordered<_> = batch
             .into_iter()
-            .map(|home| remote_page(core, context, request, limit, home))
+            .map(|home| remote_page(core, context, request, limit, (home, patience)))
             .collect();
         while let Some(answer) = asked.next().await {
             match answer {
@@ -138,7 +143,7 @@ async fn remote_page(
     context: &Context,
     request: &List,
     limit: u32,
-    home: NodeId,
+    (home, patience): (NodeId, Patience),
 ) -> Result<Page, String> {
     let question = ReplicaList {
         bucket: request.bucket.clone(),
@@ -150,9 +155,9 @@ async fn remote_page(
     let frame = Frame::new(&question, Bytes::new());
     // Half of the time left: the other half is for another home replica.
     let timeout = context.time_left() / 2;
-    let answer =
-        core.peers.request::<ReplicaListReply>(home, Class::Foreground, frame, timeout).await;
-    let (reply, _) = answer.map_err(|error| format!("{home}: {error}"))?;
+    let answer = core.peers.call_with(home, Class::Foreground, frame, timeout, patience).await;
+    let answer = answer.and_then(|frame| Ok(frame.message::<ReplicaListReply>()?));
+    let reply = answer.map_err(|error| format!("{home}: {error}"))?;
     Ok(Page { keys: reply.keys, more: reply.more })
 }
 

@@ -16,6 +16,7 @@ use crate::{
     coordinator::{
         answer::Answer,
         catch_up::try_catch_up,
+        once,
         put::{Write, local_durability, overloaded, write_and_replicate},
         put_check::{META_BYTES_MAX, expiry, writable_key, write_quorum},
         request::{Context, failure},
@@ -157,6 +158,12 @@ async fn write(
     (id, edit, bytes): (ChangeId, Edit, usize),
     answer: Answer,
 ) {
+    context.is_once = edit.is_once();
+    if context.is_once
+        && let Err(failure) = once::check_partners(core, &context, &key, &quorum).await
+    {
+        return answer.failed(&failure);
+    }
     let write_queue = context.write_queue.clone();
     let Some(permit) = write_queue.enter(bytes, context.deadline).await else {
         return answer.failed(&overloaded(core, &context));

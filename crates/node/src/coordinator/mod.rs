@@ -15,6 +15,7 @@ mod list;
 mod map;
 mod merged_read;
 mod promises;
+mod once;
 mod put;
 mod put_check;
 mod quorum;
@@ -137,6 +138,7 @@ impl Coordinator {
             view,
             members,
             forwarded,
+            is_once: false,
             write_queue: self.write_queue.clone(),
             trace,
         };

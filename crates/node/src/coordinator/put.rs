@@ -15,6 +15,7 @@ use crate::{
         catch_up::{catch_up, majority, try_catch_up},
         condition::has_promises,
         lead::Leader,
+        once,
         put_check::{check, expiry},
         quorum::Need,
         replicate::{Claims, LocalVersion, replicate},
@@ -251,7 +252,11 @@ pub(super) async fn write_locally(
     let (version, written) = loop {
         let pending = core.replica.write_version(key, place.clone(), request, durability);
         let pending = pending.map_err(|error| refusal(core, context, &error.into()))?;
-        let version = tokio::time::timeout_at(context.deadline, pending.version).await;
+        let version = tokio::select! {
+            biased;
+            version = tokio::time::timeout_at(context.deadline, pending.version) => version,
+            failure = once::withdraw(core, context, pending.claim) => return Err(failure),
+        };
         match (version, second_try.take()) {
             (Ok(Ok(Err(WriteError::Unread { is_needed }))), Some(second_try)) => {
                 request = second_try;

@@ -117,6 +117,16 @@ impl Quorum {
         self.outstanding.iter()
     }
 
+    /// The reasons for a missed quorum: `errors`, and the nodes that have not answered.
+    pub(crate) fn why_missed(&self, errors: impl Iterator<Item = String>) -> String {
+        let silent = self.outstanding.iter().map(|it| format!("{}: no answer in time", it.node));
+        let reasons: Vec<String> = errors.chain(silent).collect();
+        match reasons.is_empty() {
+            true => "the other nodes did not answer in time".into(),
+            false => reasons.join("; "),
+        }
+    }
+
     /// Home replicas that have answered, but serve no request at this epoch.
     pub(crate) fn uncounted(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.uncounted.iter().copied()
@@ -171,9 +181,12 @@ pub(super) fn is_same_epoch(answered: u64, epoch: u64) -> bool {
 
 /// The size of the greatest matching of nodes and slots among `answers`, by augmenting paths.
 fn matching<'a>(answers: impl Iterator<Item = &'a Contact> + Clone) -> u8 {
-    // The usual case: each home replica fills its own slot.
+    // The usual case: each home replica fills its own slot. It answers twice if it is asked to sync.
     if answers.clone().all(Contact::is_home) {
-        return answers.count() as u8;
+        let is_first = |(at, contact): &(usize, &Contact)| {
+            answers.clone().take(*at).all(|earlier| earlier.node != contact.node)
+        };
+        return answers.clone().enumerate().filter(is_first).count() as u8;
     }
     let answers: Vec<&Contact> = answers.collect();
     let mut nodes: Vec<NodeId> = answers.iter().map(|contact| contact.node).collect();
@@ -279,6 +292,9 @@ mod tests {
 
     #[test]
     fn nodes_and_slots_count_once() {
+        // A replica that is asked again, to sync.
+        check((2, 1, 0), "b b!", "++", "XXX");
+        check((2, 1, 0), "b c b!", "+++", "...M");
         // A hint and its target's own copy.
         check((2, 0, 0), "b d/b", "++", "XXX");
         // Two hints on one node; a hint beside the coordinator's own copy.

@@ -33,6 +33,10 @@ const HEDGE_FACTOR: u32 = 4;
 const HEDGE_MIN: Duration = Duration::from_millis(5);
 const HEDGE_MAX: Duration = Duration::from_millis(500);
 
+/// A fallback replaces a late home replica only so much later. It seldom holds the key, so a read of
+/// one fallback and one replica that is far behind would be stale.
+const FALLBACK_DELAY: Duration = Duration::from_millis(70);
+
 /// Why a read did not meet its quorum.
 pub(super) enum Missed {
     /// These home replicas are sealed: the read must start over with the next members of the
@@ -295,7 +299,7 @@ impl<'a> Read<'a> {
     /// Waits for the quorum, and asks further nodes when answers fail or are late.
     pub(super) async fn until_met(&mut self) -> Result<(), Missed> {
         let mut hedge_at = Instant::now() + self.hedge_after();
-        let mut may_hedge = true;
+        let (fallbacks_at, mut may_hedge) = (hedge_at + FALLBACK_DELAY, true);
         loop {
             if let Some(refusal) = self.promises_out_of_reach() {
                 return Err(Missed::Failed(refusal));
@@ -321,6 +325,10 @@ impl<'a> Read<'a> {
                 Some((contact, answered)) = self.answers.next() => self.take(contact, answered),
                 () = tokio::time::sleep_until(self.context.deadline) => return Err(Missed::Failed(self.missed(FailureCode::Timeout))),
                 () = tokio::time::sleep_until(hedge_at), if may_hedge => {
+                    if self.unasked.is_empty() && Instant::now() < fallbacks_at {
+                        hedge_at = fallbacks_at;
+                        continue;
+                    }
                     may_hedge = self.ask_next(true);
                     if may_hedge {
                         self.core.metrics.hedged_reads.inc();
@@ -409,11 +417,7 @@ impl<'a> Read<'a> {
         }
         let empty = self.without_data.iter();
         let empty = empty.map(|home| format!("{home}: its disk is new and has no copy yet"));
-        let why: Vec<String> = self.errors.iter().cloned().chain(empty).collect();
-        let why = match why.is_empty() {
-            true => "the other nodes did not answer in time".into(),
-            false => why.join("; "),
-        };
+        let why = self.quorum.why_missed(self.errors.iter().cloned().chain(empty));
         let (need, mut got) = (self.need, self.quorum.got());
         if !self.without_data.is_empty() {
             got.replicas = got.replicas.min(self.proofs_of_absence() as u8);
@@ -425,7 +429,8 @@ impl<'a> Read<'a> {
             (got.replicas, need.replicas, "replicas", "-r")
         };
         let message = format!(
-            "only {got} of the {need} {what} that must answer did: {why}. See `dyn status`, or read with a smaller {option}"
+            "only {got} of the {need} {what} that must answer did: {why}. Node {} has asked them: see `dyn status`, or read with a smaller {option}",
+            self.core.cluster.me.id
         );
         failure(&self.context.view, code, message)
     }

@@ -15,7 +15,7 @@ use dynkv_proto::{
 };
 use dynkv_ring::NodeId;
 use dynkv_vclock::{CausalContext, Dot};
-use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{FutureExt, StreamExt, future::{BoxFuture, OptionFuture}, stream::FuturesUnordered};
 use tokio::{
     sync::{SemaphorePermit, oneshot},
     time::Instant,
@@ -25,6 +25,7 @@ use crate::{
     cluster::configurations::Members,
     coordinator::{
         answer::Answer,
+        once,
         quorum::{Contact, Need, Quorum, Verdict, is_same_epoch},
         request::{Context, fallbacks, share_host, unknown, wait_for_next_members},
         write::NewVersion,
@@ -415,10 +416,15 @@ impl<'a> Replication<'a> {
         let late_at =
             Instant::now() + late_after(self.core, self.context, self.version.stamped.state.len());
         let mut late = false;
+        let (core, context, key) = (self.core, self.context, self.key);
+        // Boxed, so that the task of a plain put stays small.
+        let cut_off = context.is_once.then(|| Box::pin(once::until_cut_off(core, context, key)));
+        let mut cut_off = OptionFuture::from(cut_off);
         while self.quorum.verdict() == Verdict::Waiting || !late && self.awaits_other_host() {
             tokio::select! {
                 biased;
                 Some(ack) = self.acks.next() => self.take(ack),
+                Some(()) = &mut cut_off => break,
                 // One timer is enough: `late_at` comes before the deadline.
                 () = tokio::time::sleep_until(if late { self.context.deadline } else { late_at }) => {
                     if late {
@@ -448,6 +454,11 @@ impl<'a> Replication<'a> {
     }
 
     fn replace_late(&mut self) {
+        // The own disk may hang. A replica that has the version in memory can be the durable one.
+        let in_memory = self.quorum.answers().find(|contact| !contact.durable).copied();
+        if let Some(contact) = in_memory.filter(|_| self.quorum.got().durable < self.need.durable) {
+            self.ask(Contact { durable: true, ..contact }, self.context.time_left());
+        }
         for &home in self.context.members.homes.iter() {
             let late =
                 !self.quorum.is_filled(&home) && self.quorum.candidate_for(&home) == Some(home);
@@ -507,11 +518,7 @@ impl<'a> Replication<'a> {
     /// The outcome is unknown: the version exists, but on fewer replicas than requested.
     fn missed(&self, code: FailureCode) -> Failure {
         let (need, got) = (self.need, self.quorum.got());
-        let why = if self.errors.is_empty() {
-            "the other nodes did not answer in time".to_owned()
-        } else {
-            self.errors.join("; ")
-        };
+        let why = self.quorum.why_missed(self.errors.iter().cloned());
         let message = format!(
             "written to {} of {} replicas ({} of {} on disk, {} of {} home replicas) before the deadline: it may survive or not; {why}. See `dyn status`",
             got.replicas, need.replicas, got.durable, need.durable, got.homes, need.homes

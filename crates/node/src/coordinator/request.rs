@@ -75,6 +75,8 @@ pub(crate) struct Context {
     pub(crate) deadline: Instant,
     /// Whether another node has forwarded it.
     pub(crate) forwarded: bool,
+    /// Whether it is a write that the client cannot repeat: see [`once`](super::once).
+    pub(crate) is_once: bool,
     /// Where puts wait until this node has time for them.
     pub(crate) write_queue: Arc<WriteQueue>,
     /// The steps of the request, if the client wants to see them.
@@ -214,10 +216,19 @@ pub(super) fn share_host(view: &View, one: &NodeId, other: &NodeId) -> bool {
 
 /// The preference list after the home replicas, without this node. Nodes on the host of a
 /// reachable home replica come last.
+///
+/// A home replica that the client has asked leaves out the nodes of its own host. Otherwise a host
+/// that is cut off would form quorums by itself, although the client reaches the other replicas. If
+/// the client reaches none of them, it asks one of these nodes, which forwards the request.
 pub(super) fn fallbacks(core: &Core, context: &Context, key: &Key) -> VecDeque<NodeId> {
     let list = context.view.membership.ring().preference_list(key.partition).into_iter();
     let (me, homes) = (core.cluster.me.id, &context.members.homes);
     let mut list: Vec<NodeId> = list.filter(|id| *id != me && !homes.contains(id)).collect();
+    let is_here = |id: &NodeId| share_host(&context.view, id, &me);
+    if !context.forwarded && homes.contains(&me) && homes.iter().any(|id| *id != me && !is_here(id))
+    {
+        list.retain(|id| !is_here(id));
+    }
     let is_up = |home: &NodeId| *home == me || core.peers.is_reachable(*home);
     list.sort_by_cached_key(|id| {
         homes.iter().any(|home| share_host(&context.view, id, home) && is_up(home))

@@ -2,12 +2,12 @@
 //!
 //! A node that is not a member yet also begins exchanges. Members answer it, but do not ask it.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::{Class, Connection};
 use dynkv_proto::{Failure, FailureCode, Frame, Gossip as GossipRequest, GossipReply, NodeInfo};
-use dynkv_ring::NodeId;
+use dynkv_ring::{History, NodeId};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -125,14 +125,33 @@ async fn store(core: &Core) {
     let mut has_failed = false;
     loop {
         core.gossip.grown.notified().await;
-        let entries = core.gossip.entries_missing_in(&core.cluster.view().history);
-        let stored = core.cluster.merge_history(&entries).await;
+        let entries = received(core);
+        let mut merge = pin!(core.cluster.merge_history(&entries));
+        let mut has_grown = false;
+        let stored = loop {
+            tokio::select! {
+                biased;
+                stored = &mut merge => break stored,
+                () = core.gossip.grown.notified() => has_grown |= received(core) != entries,
+            }
+        };
+        if has_grown {
+            core.gossip.grown.notify_one();
+        }
         // The next round tries again. One line in the log is enough.
         if let (Err(error), false) = (&stored, has_failed) {
             tracing::warn!(%error, "entries of the membership history were not stored");
         }
         has_failed = stored.is_err();
     }
+}
+
+/// The entries that gossip has received, and the history lacks. Their revocations hold at once,
+/// because the disk may hang or fail.
+fn received(core: &Core) -> History {
+    let entries = core.gossip.entries_missing_in(&core.cluster.view().history);
+    core.peers.revocations().learn(&entries);
+    entries
 }
 
 /// Logs when this node's clock begins to differ from those of the others, and when that ends.

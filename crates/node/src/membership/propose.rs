@@ -1,7 +1,8 @@
 //! Adds changes to the membership history.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
+use bytes::Bytes;
 use dynkv_net::Expect;
 use dynkv_proto::{
     BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_TTL_KIND, Blob, BucketChange,
@@ -21,10 +22,17 @@ use crate::{
         service::MembershipChanges,
     },
     placement::losses::{Fate, fate},
+    storage::{DiskProblem, Space, write_durably},
 };
 
 /// Shorter than the time for which a joining node waits for the answer.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How often a proposal that waits for the disk looks whether the disk has stalled.
+const DISK_POLL: Duration = Duration::from_millis(100);
+
+/// A key that is never stored. Deleting it is a write without effect.
+const NO_KEY: Bytes = Bytes::from_static(b"none");
 
 impl MembershipChanges {
     /// Adds proposed changes to the history, all or none.
@@ -53,6 +61,7 @@ impl MembershipChanges {
         {
             check_address(core, node).await?;
         }
+        check_disk(core).await?;
         let added = self.commit(&changes, |view| {
             check_expected(view, expect)?;
             check(core, view, &changes)?;
@@ -153,6 +162,22 @@ async fn check_address(
             "{id} cannot be reached at its address {address} ({error}): correct `advertise`, or open this UDP port"
         ))
     })
+}
+
+/// Makes sure that the disk completes writes. A proposal cannot be repeated, so a node with a
+/// hanging disk must leave it to another node before it has begun.
+async fn check_disk(core: &Core) -> Result<(), Failure> {
+    let storage = &*core.replica.storage;
+    let mut written = pin!(write_durably(storage, vec![(Space::Meta, NO_KEY, None)]));
+    let problem = loop {
+        match (timeout(DISK_POLL, &mut written).await, storage.problem()) {
+            (Ok(Ok(())), _) => return Ok(()),
+            (Ok(Err(error)), _) => break error.to_string(),
+            (Err(_), Some(problem @ DiskProblem::Stalled { .. })) => break problem.to_string(),
+            (Err(_), _) => {}
+        }
+    };
+    Err(Failure::not_done(FailureCode::Storage, format!("node {}: {problem}", core.cluster.me.id)))
 }
 
 fn check_expected(view: &View, expect: Option<Digest>) -> Result<(), Failure> {

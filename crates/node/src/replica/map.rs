@@ -58,6 +58,11 @@ pub(crate) struct MapEdit {
 }
 
 impl Edit {
+    /// Whether the change has no id, so that a second attempt would count twice.
+    pub(crate) fn is_once(&self) -> bool {
+        matches!(self, Edit::Map(MapEdit { delivery: Delivery::Once, .. }))
+    }
+
     pub(super) fn takes_space(&self) -> bool {
         !matches!(self, Edit::Map(edit) if edit.elements.is_empty())
     }
@@ -132,7 +137,11 @@ impl Replica {
         let has_id = edit.delivery != Delivery::Once;
         let is_known = has_id && self.knows(target, id, elements.len())?;
         let state = &mut target.state;
-        if !is_known && edit.delivery == Delivery::WithIdUnlessBusy && map_limits::is_busy(state) {
+        if !is_known
+            && edit.delivery == Delivery::WithIdUnlessBusy
+            && map_limits::is_busy(state)
+            && !planted::is(Bug::MapKeepsEveryId)
+        {
             return Err(MapError::Busy.into());
         }
         let now = match request.now {

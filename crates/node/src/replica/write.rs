@@ -1,6 +1,12 @@
 //! Writes new versions: gives each a dot and a timestamp, and checks the limits of its key.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use bytes::Bytes;
 use dynkv_proto::{Actor, Conflict, ContextToken, Digest, Lives, PutId, Stamp, State, Version};
@@ -192,6 +198,8 @@ impl From<HintError> for WriteError {
 pub(crate) struct PendingWrite {
     pub(crate) version: oneshot::Receiver<Result<WrittenVersion, WriteError>>,
     pub(crate) written: oneshot::Receiver<Result<(), StorageError>>,
+    /// For a write that cannot be repeated. It is carried out only if the store sets this first.
+    pub(crate) claim: Option<Arc<AtomicBool>>,
 }
 
 impl Replica {
@@ -215,8 +223,13 @@ impl Replica {
         let (version_sender, version) = oneshot::channel();
         let (written_sender, written) = oneshot::channel();
         let (replica, at) = (self.clone(), key.at());
+        let is_once = matches!(&request, ToWrite::Change(change) if change.edit.is_once());
+        let claim = is_once.then(Arc::<AtomicBool>::default);
+        let claimed = claim.clone();
         let apply: Apply = Box::new(move |tx| {
-            if version_sender.is_closed() {
+            if version_sender.is_closed()
+                || claimed.is_some_and(|claim| claim.swap(true, Ordering::SeqCst))
+            {
                 // The coordinator has given up: do not write what no client waits for.
                 return Box::new(|_| {}) as Done;
             }
@@ -254,7 +267,7 @@ impl Replica {
             })
         });
         self.storage.submit(durability, apply)?;
-        Ok(PendingWrite { version, written })
+        Ok(PendingWrite { version, written, claim })
     }
 
     fn write_within(
