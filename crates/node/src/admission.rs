@@ -31,6 +31,7 @@ use crate::{
     cluster::{NotServing, View, disk},
     core::Core,
     membership::MembershipChanges,
+    peers::PeerError,
     placement::losses,
     planted::{self, Bug},
     replica::marks::{MergeError, Written},
@@ -271,7 +272,12 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<Vec<PartitionMarks>,
     let mut holders = others.len();
     let asked = others.into_iter().map(|other| async move {
         let frame = Frame::new(&Admit { node: me, disk }, Bytes::new());
-        core.peers.request::<AdmitReply>(other, Class::Background, frame, CALL_TIMEOUT).await
+        let asked = core.peers.request::<AdmitReply>(other, Class::Background, frame, CALL_TIMEOUT);
+        tokio::select! {
+            biased;
+            answer = asked => answer,
+            () = core.peers.until_silent(other) => Err(PeerError::Unreachable(format!("{other} is silent"))),
+        }
     });
     let (mut got, mut greatest) = (0, std::collections::BTreeMap::<u32, Marks>::new());
     for answer in join_all(asked).await {

@@ -68,6 +68,8 @@ bugs! {
     LateReadCounts,
     /// A map never counts as busy, so it fills up with ids while a member is down.
     MapKeepsEveryId,
+    /// A store carries out a change that its coordinator has taken back.
+    WithdrawnChangeWritten,
     /// A read is answered with one replica fewer than asked for.
     ReadOneFewer,
     /// The coordinator's own durable acknowledgement comes from memory.

@@ -283,6 +283,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::ExpiryNotLogged => Some(watcher::sick_member::expiries_are_reported),
         Bug::SyncedFromOneCopy => Some(watcher::sick_member::synced_beside_a_returned_node),
         Bug::WatchStaysAtSickNode => Some(watcher::sick_member::changes_pass_a_full_disk),
+        Bug::WithdrawnChangeWritten => Some(crate::data::withdrawn_change_is_not_written),
         Bug::MapKeepsEveryId => Some(|seed| {
             Row { fault: Fault::Killed, layout: Layout::Unrelated, seed }.check(Operation::Map)
         }),

@@ -75,19 +75,19 @@ pub(super) async fn until_cut_off(core: &Core, context: &Context, key: &Key) {
 }
 
 /// Takes back a write that the disk is late to begin, if another home replica can take it. Never
-/// returns otherwise. The first party to set `claim` decides whether the write is carried out.
+/// returns otherwise. The first party to set `decided` decides whether the write is carried out.
 pub(super) async fn withdraw(
     core: &Core,
     context: &Context,
-    claim: Option<Arc<AtomicBool>>,
+    decided: Option<Arc<AtomicBool>>,
 ) -> Failure {
     let me = core.cluster.me.id;
-    if let Some(claim) = claim {
+    if let Some(decided) = decided {
         let others = context.members.homes.iter().filter(|home| **home != me);
         let others = others.filter(|home| core.peers.is_reachable(**home));
         if let Some(usual) = others.map(|home| core.peers.write_latency(*home)).max() {
             sleep(LATE_MIN.max(usual * LATE_FACTOR)).await;
-            if !claim.swap(true, Ordering::SeqCst) {
+            if !decided.swap(true, Ordering::SeqCst) {
                 let message = format!(
                     "the disk of node {me} is slow, so nothing was written: see `dyn diag`"
                 );

@@ -255,7 +255,7 @@ pub(super) async fn write_locally(
         let version = tokio::select! {
             biased;
             version = tokio::time::timeout_at(context.deadline, pending.version) => version,
-            failure = once::withdraw(core, context, pending.claim) => return Err(failure),
+            failure = once::withdraw(core, context, pending.decided) => return Err(failure),
         };
         match (version, second_try.take()) {
             (Ok(Ok(Err(WriteError::Unread { is_needed }))), Some(second_try)) => {

@@ -15,7 +15,11 @@ use dynkv_proto::{
 };
 use dynkv_ring::NodeId;
 use dynkv_vclock::{CausalContext, Dot};
-use futures_util::{FutureExt, StreamExt, future::{BoxFuture, OptionFuture}, stream::FuturesUnordered};
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, OptionFuture},
+    stream::FuturesUnordered,
+};
 use tokio::{
     sync::{SemaphorePermit, oneshot},
     time::Instant,

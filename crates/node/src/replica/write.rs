@@ -199,7 +199,7 @@ pub(crate) struct PendingWrite {
     pub(crate) version: oneshot::Receiver<Result<WrittenVersion, WriteError>>,
     pub(crate) written: oneshot::Receiver<Result<(), StorageError>>,
     /// For a write that cannot be repeated. It is carried out only if the store sets this first.
-    pub(crate) claim: Option<Arc<AtomicBool>>,
+    pub(crate) decided: Option<Arc<AtomicBool>>,
 }
 
 impl Replica {
@@ -224,12 +224,12 @@ impl Replica {
         let (written_sender, written) = oneshot::channel();
         let (replica, at) = (self.clone(), key.at());
         let is_once = matches!(&request, ToWrite::Change(change) if change.edit.is_once());
-        let claim = is_once.then(Arc::<AtomicBool>::default);
-        let claimed = claim.clone();
+        let decided = is_once.then(Arc::<AtomicBool>::default);
+        let decided_here = decided.clone();
         let apply: Apply = Box::new(move |tx| {
-            if version_sender.is_closed()
-                || claimed.is_some_and(|claim| claim.swap(true, Ordering::SeqCst))
-            {
+            let is_withdrawn = version_sender.is_closed()
+                || decided_here.is_some_and(|decided| decided.swap(true, Ordering::SeqCst));
+            if is_withdrawn && !planted::is(Bug::WithdrawnChangeWritten) {
                 // The coordinator has given up: do not write what no client waits for.
                 return Box::new(|_| {}) as Done;
             }
@@ -267,7 +267,7 @@ impl Replica {
             })
         });
         self.storage.submit(durability, apply)?;
-        Ok(PendingWrite { version, written, claim })
+        Ok(PendingWrite { version, written, decided })
     }
 
     fn write_within(

@@ -12,6 +12,7 @@ mod journal;
 mod leaders;
 mod lifetimes;
 mod logout;
+mod once;
 mod rivals;
 mod stage;
 mod tallies;
@@ -53,6 +54,7 @@ use crate::{
     workload,
     world::World,
 };
+pub use once::{cut_leaves_one_change_unknown, withdrawn_change_is_not_written};
 
 /// Random plans have these requests from this seed on.
 pub const FIRST_SEED: u64 = 6_000_000;

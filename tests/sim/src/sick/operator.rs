@@ -17,6 +17,9 @@ use crate::{disk::Disk, world::World};
 /// The longest wait for a proposal. A node needs 2 s to be sure that its disk hangs.
 const PROPOSAL_MAX: Duration = Duration::from_millis(2_500);
 
+/// The longest wait for the names of all buckets. It also includes that for a joining node.
+const BUCKETS_MAX: Duration = Duration::from_secs(1);
+
 /// The longest time until the members that are well act on a change of a bucket or a revocation.
 const SPREAD_MAX: Duration = Duration::from_secs(1);
 
@@ -50,7 +53,9 @@ impl Site {
 
 pub(super) async fn export(probe: &Probe) -> Judged {
     let round = async |number: usize| {
-        let found = probe.done("the list of buckets", probe.client().list_buckets()).await?;
+        let sent = Instant::now();
+        let found = probe.client().list_buckets().await.map_err(|error| error.to_string())?;
+        probe.waited("the list of buckets", sent, BUCKETS_MAX)?;
         let has_all = found.complete && found.buckets.contains(CATALOG);
         probe.same("the list of buckets is complete", has_all, true)?;
         list_catalog(probe).await?;

@@ -22,6 +22,7 @@ mod processes;
 mod repair;
 mod replay;
 mod seeds;
+mod sick;
 mod upgrade;
 mod watch;
 
