@@ -173,6 +173,13 @@ impl Attempts {
         }
     }
 
+    /// Whether `node` must show that it is alive, because its silence could leave the request
+    /// unknown. A node that has failed to show it gets the request next time: it may only be busy.
+    pub(crate) fn needs_live_node(&self, node: NodeId) -> bool {
+        matches!(self.policy, RetryPolicy::Once | RetryPolicy::AtMostOnce | RetryPolicy::Promised)
+            && self.unsent.iter().all(|error| error.node != node)
+    }
+
     /// The nodes that may have carried out an earlier attempt.
     pub(crate) fn tried(&self) -> &[NodeId] {
         &self.tried

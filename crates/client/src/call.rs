@@ -183,8 +183,8 @@ where
         self.wait(asked).await
     }
 
-    /// Connects to a node. A request that cannot be repeated goes only to a node that has just
-    /// reacted, because the node may have failed since its latest answer.
+    /// Connects to a node. If silence would leave the request unknown, it goes only to a node that
+    /// has just reacted, because the node may have failed since its latest answer.
     async fn connect(
         &mut self,
         view: &ClusterView,
@@ -193,7 +193,7 @@ where
     ) -> Result<Connection, AttemptError> {
         let (inner, routing) = (self.inner, self.routing);
         let connection = inner.connect(view, node, routing, limit).await?;
-        let is_doubtful = matches!(routing.retry, RetryPolicy::Once | RetryPolicy::AtMostOnce)
+        let is_doubtful = self.attempts.needs_live_node(node)
             && !matches!(routing.target, Target::Node(_))
             && !inner.health.lock().has_just_answered(node, Instant::now());
         match is_doubtful && !reacts(&connection).await {

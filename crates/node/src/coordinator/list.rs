@@ -97,7 +97,7 @@ async fn page(
             break;
         }
         let patience = match homes.as_slice().iter().any(|spare| core.peers.is_reachable(*spare)) {
-            true => Patience::WhileAlive,
+            true => Patience::WhileHeard,
             false => Patience::Full,
         };
         let mut asked: FuturesUnordered<_> = batch

@@ -111,13 +111,10 @@ pub(super) async fn find_earlier_attempts(
     let is_well = |home: &NodeId| core.peers.is_reachable(*home) && !core.peers.is_failing(*home);
     let mut witnesses: Vec<NodeId> = homes.iter().copied().filter(is_well).collect();
     let (mut answers, mut dots, mut has_won) = (FuturesUnordered::new(), BTreeSet::new(), false);
-    let patience = if forwarders.is_some() { Patience::Suspicious } else { Patience::WhileAlive };
     loop {
         for node in witnesses.drain(..).chain(needed.iter().copied()).filter(|it| asked.insert(*it))
         {
-            answers.push(
-                lookup(core, node, frame.clone(), timeout, patience).map(move |it| (node, it)),
-            );
+            answers.push(lookup(core, node, frame.clone(), timeout).map(move |it| (node, it)));
         }
         let Some((node, answer)) = answers.next().await else { break };
         let outcome = answer.as_ref().map(|(reply, _)| (reply.outcome, reply.actor, reply.counter));
@@ -140,8 +137,8 @@ async fn lookup(
     node: NodeId,
     frame: Frame,
     timeout: Duration,
-    patience: Patience,
 ) -> Result<(FullPutLookupReply, Bytes), PeerError> {
+    let patience = Patience::Suspicious;
     let answer = core.peers.call_with(node, Class::Foreground, frame, timeout, patience).await?;
     Ok((answer.message()?, answer.body))
 }

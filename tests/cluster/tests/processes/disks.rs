@@ -9,6 +9,7 @@ use crate::{
     fleet::Fleet,
     membership::fill_up,
     namespaces::{self, Isolation},
+    sick,
     survival::runtime,
 };
 
@@ -51,6 +52,7 @@ fn full_disk_accepts_deletes_and_recovers() {
     // With `pw=3`, a write succeeds only if the third node accepts it.
     fleet.run(&["bucket", "set", "strict", "w=3", "pw=3"]).ok();
     fleet.run(&["put", "strict/old", "value"]).ok();
+    let watch = sick::watch(&fleet, "full");
     let ballast = fleet.path("data-n3/ballast");
     fill_up(&ballast, 1024 * 1024);
     wait_for_problem(&fleet, |problem| problem.contains("nearly full"));
@@ -63,6 +65,7 @@ fn full_disk_accepts_deletes_and_recovers() {
     let snapshot = fleet.run(&["snapshot", "create", "s"]);
     assert!(snapshot.code == Some(3) && snapshot.stderr.contains("n3 "), "{snapshot:?}");
     assert!(String::from_utf8_lossy(&snapshot.stdout).contains("nearly full"), "{snapshot:?}");
+    sick::check_commands(&fleet, "full", watch);
 
     std::fs::remove_file(ballast).unwrap();
     wait_for_problem(&fleet, str::is_empty);
@@ -107,6 +110,7 @@ fn hanging_disk_is_reported_and_avoided() {
     let fleet = with_mount(|data| {
         run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(data)).ok();
     });
+    let watch = sick::watch(&fleet, "hanging");
     let frozen = Frozen::new(fleet.path("data-n3"));
     fleet.run(&["put", "a", "1"]).ok();
     wait_for_problem(&fleet, |problem| problem.contains("has not completed a write"));
@@ -114,6 +118,7 @@ fn hanging_disk_is_reported_and_avoided() {
         let put = fleet.run(&["put", &format!("k{key}"), "value", "--timeout", "2s"]);
         assert!(!put.ok().contains("twice"));
     }
+    sick::check_commands(&fleet, "hanging", watch);
     drop(frozen);
     wait_for_problem(&fleet, str::is_empty);
     std::thread::sleep(Duration::from_millis(100));

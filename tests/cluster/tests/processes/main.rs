@@ -37,6 +37,7 @@ mod refusals;
 mod releases;
 mod rollouts;
 mod round_trip;
+mod sick;
 mod signals;
 mod surface;
 mod survival;
