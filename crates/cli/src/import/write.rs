@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use dynkv_client::proto::{
     Conflict, ContextToken, FailureCode, Feature, FeatureDisabled, Lifetime, Lives,
 };
-use dynkv_client::{ChangeMap, Client, Context, Error, Fetched};
+use dynkv_client::{ChangeMap, Client, Context, Error, Fetched, Get};
 
 use super::restore::restore;
 use super::room::Room;
@@ -13,6 +13,9 @@ use super::rule::{Decision, Known, decide, holds};
 use super::tally::{Imported, LeftOut, Written};
 use super::{Entry, Version};
 use crate::address::Address;
+
+/// The wait for a home replica that is down.
+const DOWN_WAIT: Duration = Duration::from_secs(1);
 
 /// Writes the entries of one import.
 pub(crate) struct Writer<'a> {
@@ -55,8 +58,10 @@ impl Writer<'_> {
         // An earlier import may have left the map on a single home replica. If this one missed it,
         // each increment would count twice.
         let has_increments = entry.elements().any(|element| element.value.is_none());
-        let n = client.view().membership().replicas();
-        let mut current = if has_increments { get.clone().r(n).pr(n) } else { get.clone() }.await?;
+        let mut current = match has_increments {
+            true => self.read_all_replicas(get.clone()).await?,
+            false => get.clone().await?,
+        };
         match decide(&entry, &self.known(bucket, &current), replace_newer) {
             Decision::Unchanged => return Ok(Written::Unchanged),
             Decision::Touch(until_ms) if counts => {
@@ -91,6 +96,17 @@ impl Writer<'_> {
         }
         self.store(entry, &current).await.map_err(failed)?;
         Ok(stored)
+    }
+
+    /// Reads from all home replicas. It waits long for one that is slow, but not for one that is
+    /// down: that would hold up every such key.
+    async fn read_all_replicas(&self, get: Get) -> Result<Fetched, Error> {
+        let n = self.client.view().membership().replicas();
+        let get = get.r(n).pr(n);
+        match get.clone().timeout(self.timeout.min(DOWN_WAIT)).await {
+            Err(error) if error.code() != Some(FailureCode::Quorum) => get.await,
+            read => read,
+        }
     }
 
     /// Writes a map, or all values, in place of the versions in `current`.
