@@ -42,6 +42,8 @@ pub(crate) struct Inner {
     pub(crate) busy_maps: Mutex<BusyMaps>,
     /// Whether `Client::close` was called. Ends watches, which would otherwise keep trying.
     pub(crate) is_closed: AtomicBool,
+    /// Each watch that is listing holds a clone, so the count tells how many there are.
+    pub(crate) listings: Arc<()>,
     random: Mutex<StdRng>,
     /// Aborts the task that refreshes the view periodically.
     pub(crate) refresher: OnceLock<AbortHandle>,
@@ -74,6 +76,7 @@ impl Inner {
             told: Mutex::default(),
             busy_maps: Mutex::default(),
             is_closed: AtomicBool::new(false),
+            listings: Arc::default(),
             random: Mutex::new(random),
             refresher: OnceLock::new(),
         })

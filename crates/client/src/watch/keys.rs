@@ -30,8 +30,8 @@ const HOLD: Duration = Duration::from_millis(100);
 const OPEN_KEYS_MAX: usize = 256;
 const OPEN_BYTES_MAX: usize = 256 * 1024;
 
-/// The reads of reported keys at one time; listed keys have as many. Large values leave room for
-/// fewer: as many as fit into [`READ_BYTES`].
+/// The reads of reported keys at one time; the listed keys of all watches share as many. Large
+/// values leave room for fewer: as many as fit into [`READ_BYTES`].
 const READS_MIN: usize = 2;
 const READS_MAX: usize = 32;
 const READ_BYTES: usize = 512 * 1024;
@@ -278,7 +278,8 @@ impl Keys {
     }
 
     fn begin_reads(&mut self, majority: u8) {
-        while self.reading.len() - self.reads_of_listed < self.reads_at_once
+        while self.reading.len() - self.reads_of_listed
+            < self.reads_at_once.min(self.scope.share_of(READS_MAX))
             && let Some(key) = self.ready.pop_front()
         {
             // A key that is being read is queued again afterwards.

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::error::Error;
 use crate::list::page;
 use crate::watch::source::{FAILURE_PAUSE, Scope};
+use crate::watch::sources::Coverage;
 
 const PAGES_AT_ONCE: usize = 8;
 const PAGE_KEYS: u32 = 128;
@@ -29,19 +30,26 @@ struct Part {
     has_failed: bool,
 }
 
-/// The outcome of [`Listing::next`].
+/// A request for a page that has ended.
+pub(super) struct Paged {
+    part: Part,
+    reply: Result<ListReply, Error>,
+}
+
+/// The outcome of [`Listing::take`].
 pub(super) enum Listed {
     /// Keys, and the number of home replicas from which they must be read.
     Keys(Vec<Bytes>, u8),
     /// Replicas were missing, and are back. Only a new listing corrects the keys that have come.
     CanBeComplete,
+    Nothing,
 }
 
 /// The pages that a watch still needs.
 pub(super) struct Listing {
     scope: Arc<Scope>,
     waiting: VecDeque<Part>,
-    pages: FuturesUnordered<BoxFuture<'static, (Part, Result<ListReply, Error>)>>,
+    pages: FuturesUnordered<BoxFuture<'static, Paged>>,
     is_patient: Arc<AtomicBool>,
     /// The number of parts whose latest request has failed.
     failed: usize,
@@ -50,6 +58,7 @@ pub(super) struct Listing {
     /// Whether all keys have come, and the requests only look for the missing replicas.
     is_probing: bool,
     problem: String,
+    _counted: Arc<()>,
 }
 
 impl Listing {
@@ -57,6 +66,7 @@ impl Listing {
         let partitions = scope.inner.view().ring().partitions().ids();
         let part = |partition| Part { partition, after: None, has_failed: false };
         Listing {
+            _counted: scope.inner.listings.clone(),
             scope,
             waiting: partitions.map(part).collect(),
             pages: FuturesUnordered::new(),
@@ -79,8 +89,8 @@ impl Listing {
     }
 
     /// Waits for the next page; for ever after the last one. You can drop the future.
-    pub(super) async fn next(&mut self) -> Listed {
-        while self.pages.len() < PAGES_AT_ONCE
+    pub(super) async fn next(&mut self) -> Paged {
+        while self.pages.len() < self.scope.share_of(PAGES_AT_ONCE)
             && let Some(part) = self.waiting.pop_front()
         {
             let pause = if part.has_failed { FAILURE_PAUSE } else { Duration::ZERO };
@@ -90,38 +100,43 @@ impl Listing {
             (self.is_probing, self.is_patient) = (true, Arc::new(AtomicBool::new(true)));
             self.request(Part { partition, after: None, has_failed: false }, FAILURE_PAUSE, 1);
         }
-        let Some((part, reply)) = self.pages.next().await else { return pending().await };
-        self.failed -= usize::from(part.has_failed);
-        match reply {
-            Ok(reply) if self.is_probing && reply.complete => return Listed::CanBeComplete,
-            _ if self.is_probing => {}
-            Ok(reply) => return self.take(part.partition, reply),
-            Err(error) => {
-                self.failed += 1;
-                self.problem = format!("partition {} cannot be listed: {error}", part.partition);
-                self.waiting.push_back(Part { has_failed: true, ..part });
-            }
-        }
-        Listed::Keys(Vec::new(), 0)
+        let Some(paged) = self.pages.next().await else { return pending().await };
+        paged
     }
 
-    fn take(&mut self, partition: PartitionId, reply: ListReply) -> Listed {
+    pub(super) fn take(&mut self, Paged { part, reply }: Paged, coverage: &Coverage) -> Listed {
+        self.failed -= usize::from(part.has_failed);
+        let (partition, n) = (part.partition, coverage.replicas as u8);
+        let view = self.scope.inner.view();
+        let properties = view.buckets().get(&self.scope.bucket);
+        // Any n - w + 1 home replicas include each acknowledged write.
+        let enough = (n + 1).saturating_sub(properties.w).clamp(1, n.max(1));
+        let is_short = coverage.of(partition).prompt < enough.max(properties.r.min(n)).into();
+        let missing =
+            || format!("too few replicas of partition {partition} answer: see `dyn status`");
+        let (reply, quorum) = match reply {
+            Ok(reply) if self.is_probing && reply.complete => return Listed::CanBeComplete,
+            _ if self.is_probing => return Listed::Nothing,
+            Ok(reply) if reply.complete => (reply, enough.max(coverage.majority() as u8)),
+            // An incomplete page costs a reset later, so it is taken only if replicas are down.
+            Ok(reply) if is_short => {
+                (self.incomplete, self.problem) = (Some(partition), missing());
+                (reply, 1)
+            }
+            failed => {
+                let refused = |error| format!("partition {partition} cannot be listed: {error}");
+                self.problem = failed.map_or_else(refused, |_| missing());
+                self.failed += 1;
+                self.waiting.push_back(Part { has_failed: true, ..part });
+                // The next request must try the other coordinators again.
+                self.is_patient = Arc::new(AtomicBool::new(true));
+                return Listed::Nothing;
+            }
+        };
         if reply.next.is_some() {
             self.waiting.push_front(Part { partition, after: reply.next, has_failed: false });
         }
-        let keys = reply.keys.into_iter().map(|key| key.0).collect();
-        if !reply.complete {
-            self.incomplete = Some(partition);
-            self.problem = format!(
-                "too few replicas of partition {partition} answer, so keys may be missing: see `dyn status`"
-            );
-            return Listed::Keys(keys, 1);
-        }
-        // Any n - w + 1 home replicas include each acknowledged write.
-        let view = self.scope.inner.view();
-        let n = view.ring().homes(partition).len() as u8;
-        let w = view.buckets().get(&self.scope.bucket).w.clamp(1, n.max(1));
-        Listed::Keys(keys, (n + 1 - w).max(n / 2 + 1))
+        Listed::Keys(reply.keys.into_iter().map(|key| key.0).collect(), quorum)
     }
 
     fn request(&mut self, part: Part, pause: Duration, limit: u32) {
@@ -140,7 +155,7 @@ impl Listing {
                 sleep(pause).await;
             }
             let deadline = Instant::now() + inner.options.timeout;
-            (part, page(&inner, message, false, deadline, &is_patient).await)
+            Paged { part, reply: page(&inner, message, false, deadline, &is_patient).await }
         }));
     }
 }

@@ -234,10 +234,11 @@ impl Run {
                 Step::Reset => self.reset(),
                 Step::Other => {}
             },
-            Some(listed) = async { Some(listing.as_mut()?.next().await) }, if wants_keys => {
-                match listed {
-                    Listed::Keys(listed, quorum) => keys.add_listed(listed, quorum),
-                    Listed::CanBeComplete => sources.reset_soon(),
+            Some(paged) = async { Some(listing.as_mut()?.next().await) }, if wants_keys => {
+                match listing.as_mut().map(|listing| listing.take(paged, sources.coverage())) {
+                    Some(Listed::Keys(listed, quorum)) => keys.add_listed(listed, quorum),
+                    Some(Listed::CanBeComplete) => sources.reset_soon(),
+                    Some(Listed::Nothing) | None => {}
                 }
             }
         }

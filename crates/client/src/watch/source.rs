@@ -46,6 +46,13 @@ pub(super) struct Scope {
 }
 
 impl Scope {
+    /// The part of `requests` that one listing may have under way. After a crash of a node, all
+    /// watches of a gateway list at the same time.
+    pub(super) fn share_of(&self, requests: usize) -> usize {
+        let listings = Arc::strong_count(&self.inner.listings) - 1;
+        (requests / listings.max(1)).max(1)
+    }
+
     /// Runs a request in a task, which ends if the result is dropped. Otherwise its deadline would
     /// pass while the consumer of the watch is busy.
     pub(super) fn apart<T: Send + 'static>(
