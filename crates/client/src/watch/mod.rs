@@ -224,9 +224,9 @@ impl Run {
         let Run { sources, keys, listing, .. } = self;
         sources.begin_polls(keys.reads_done(), |node| keys.has_room_for(node));
         let (wants_keys, majority) = (keys.has_room_for_listed(), sources.coverage().majority());
+        // Changes come before listed keys. They starve nothing, because their room is limited.
         tokio::select! {
             biased;
-            read = keys.next(majority) => keys.take(read, sources.coverage()),
             step = sources.next() => match step? {
                 Step::Polled(polled) => keys.add_reports(polled, sources.coverage()),
                 Step::Broken(node) => keys.forget(node),
@@ -234,6 +234,7 @@ impl Run {
                 Step::Reset => self.reset(),
                 Step::Other => {}
             },
+            read = keys.next(majority) => keys.take(read, sources.coverage()),
             Some(paged) = async { Some(listing.as_mut()?.next().await) }, if wants_keys => {
                 match listing.as_mut().map(|listing| listing.take(paged, sources.coverage())) {
                     Some(Listed::Keys(listed, quorum)) => keys.add_listed(listed, quorum),
