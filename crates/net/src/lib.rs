@@ -63,7 +63,8 @@
 //!
 //! A silent peer is noticed after [`idle_timeout_ms`](Options::idle_timeout_ms), and with a
 //! [`SilenceWatch`] much sooner. Connections to a node that has restarted end at once. Connecting
-//! takes at most [`connect_timeout_ms`](Options::connect_timeout_ms).
+//! takes at most [`connect_timeout_ms`](Options::connect_timeout_ms). An endpoint with many idle
+//! connections can ping them less often, with [`Endpoint::set_keep_alive`].
 //!
 //! # Limits
 //!

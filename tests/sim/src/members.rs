@@ -30,6 +30,9 @@ const STEP: Duration = Duration::from_millis(100);
 
 const COLLECTED_WITHIN: Duration = Duration::from_secs(180);
 
+/// Limit for the errors that are printed.
+const SHOWN_MAX: usize = 10;
+
 /// Run a large cluster in which some members are always down, and print what it costs.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Members {
@@ -45,7 +48,7 @@ pub struct Members {
 }
 
 /// The results of a run. Times are simulated.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Figures {
     /// Datagrams of one node in a second, without clients and faults.
     pub idle_per_s: f64,
@@ -53,8 +56,8 @@ pub struct Figures {
     pub busy_per_s: f64,
     /// Requests during the turns.
     pub requests: u64,
-    /// Those that have failed, or have read something else than the written value.
-    pub failed: u64,
+    /// The errors of those that have failed, or have not found the written key.
+    pub failures: Vec<String>,
     /// The duration of the slowest one.
     pub slowest: Duration,
     /// Keys that were deleted during the turns.
@@ -69,13 +72,14 @@ pub struct Figures {
 
 impl fmt::Display for Figures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Figures { idle_per_s, busy_per_s, requests, failed, .. } = self;
+        let Figures { idle_per_s, busy_per_s, requests, failures, .. } = self;
         writeln!(
             f,
             "datagrams of a node in a second: {idle_per_s:.0} idle, {busy_per_s:.0} during the turns"
         )?;
-        let slowest_ms = self.slowest.as_millis();
+        let (failed, slowest_ms) = (failures.len(), self.slowest.as_millis());
         writeln!(f, "requests: {failed} of {requests} failed, the slowest took {slowest_ms} ms")?;
+        failures.iter().take(SHOWN_MAX).try_for_each(|error| writeln!(f, "  {error}"))?;
         let Figures { deleted, collected_meanwhile, batches, .. } = self;
         write!(
             f,
@@ -100,7 +104,7 @@ impl Members {
             // The turns begin with the last members, so the seeds stay up.
             let seeds = world.addresses()[..3].to_vec();
             world.hosts.iter_mut().for_each(|host| host.seeds = Some(seeds.clone()));
-            world.create_cluster((u32::from(self.nodes) * 8).next_power_of_two(), 3, 0).await;
+            world.create_cluster((u32::from(self.nodes) * 4).next_power_of_two(), 3, 0).await;
             let client = world.client_of(seeds, TIMEOUT).await;
             let change = Bucket::Plain.change(true, Some(1_000)).to_change();
             client.propose(change, Vec::new()).await.expect("no faults yet");
@@ -137,10 +141,10 @@ impl Members {
                 let keys = (next_key..next_key + KEYS_PER_STEP).map(|key| use_key(client, key));
                 next_key += KEYS_PER_STEP;
                 for requests in tokio::join!(join_all(keys), sleep(STEP)).0 {
-                    figures.deleted += u64::from(matches!(requests[..], [_, _, (true, _)]));
-                    for (is_done, took) in requests {
+                    figures.deleted += u64::from(matches!(requests[..], [_, _, (None, _)]));
+                    for (error, took) in requests {
                         figures.requests += 1;
-                        figures.failed += u64::from(!is_done);
+                        figures.failures.extend(error);
                         figures.slowest = figures.slowest.max(took);
                     }
                 }
@@ -151,21 +155,26 @@ impl Members {
     }
 }
 
-/// Writes, reads and deletes a key, up to the first failure. Returns whether each request has
-/// succeeded, and its duration.
-async fn use_key(client: &Client, number: u64) -> Vec<(bool, Duration)> {
+/// Writes, reads and deletes a key, up to the first failure. Returns the error and the duration of
+/// each request.
+async fn use_key(client: &Client, number: u64) -> Vec<(Option<String>, Duration)> {
     let (key, mut requests) = (format!("k{number}"), Vec::new());
     let mut begun = Instant::now();
-    let mut note = |is_done: bool| {
-        requests.push((is_done, std::mem::replace(&mut begun, Instant::now()).elapsed()));
+    let mut note = |error: Option<String>| {
+        let is_done = error.is_none();
+        requests.push((error, std::mem::replace(&mut begun, Instant::now()).elapsed()));
         is_done
     };
-    if note(client.put(BUCKET, key.clone(), "v").await.is_ok()) {
-        let read = client.get(BUCKET, key.clone()).await.ok().filter(|read| !read.is_absent());
-        note(read.is_some());
-        if let Some(read) = read {
-            note(client.delete(BUCKET, key).context(&read.context).await.is_ok());
-        }
+    if note(client.put(BUCKET, key.clone(), "v").await.err().map(|error| format!("put: {error}"))) {
+        match client.get(BUCKET, key.clone()).await {
+            Err(error) => note(Some(format!("get: {error}"))),
+            Ok(read) if read.is_absent() => note(Some(format!("get: {key} was not found"))),
+            Ok(read) => {
+                note(None);
+                let deleted = client.delete(BUCKET, key).context(&read.context).await;
+                note(deleted.err().map(|error| format!("delete: {error}")))
+            }
+        };
     }
     requests
 }
