@@ -176,7 +176,7 @@ impl AsyncUdpSocket for Socket {
 struct World {
     network: Arc<Network>,
     _node: Node,
-    _client: Endpoint,
+    client: Endpoint,
     connection: Connection,
 }
 
@@ -192,7 +192,7 @@ async fn world(delay_ms: u64, lost_percent: u64) -> World {
         Node::serving(network.endpoint(&cluster, &node_name("n1"), addr(1), options.clone()), echo);
     let client = network.endpoint(&cluster, &client_name(Role::Writer), addr(2), options);
     let connection = client.connect(addr(1), Expect::AnyNode).await.unwrap();
-    World { network, _node: node, _client: client, connection }
+    World { network, _node: node, client, connection }
 }
 
 async fn ask(connection: &Connection, timeout: Duration) -> Result<(), CallError> {
@@ -243,6 +243,24 @@ async fn dead_peer_is_noticed_within_the_idle_timeout() {
     let taken = begun.elapsed();
     assert!((Duration::from_secs(2)..Duration::from_millis(4500)).contains(&taken), "{taken:?}");
     assert!(ask(&world.connection, Duration::from_secs(60)).await.unwrap_err().is_not_sent());
+}
+
+#[tokio::test(start_paused = true)]
+async fn rare_pings_keep_a_connection_open() {
+    let world = world(1, 0).await;
+    world.connection.close();
+    world.client.set_keep_alive(Duration::from_secs(60));
+    let connection = world.client.connect(addr(1), Expect::AnyNode).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let sent = || world.network.traffic.lock().unwrap().sent.len();
+    let before = sent();
+    tokio::time::sleep(Duration::from_secs(100)).await;
+    // The interval is limited to 10 s, and each ping has an acknowledgement.
+    assert!((18..=40).contains(&(sent() - before)), "{}", sent() - before);
+    ask(&connection, Duration::from_secs(5)).await.unwrap();
+    world.network.partition();
+    tokio::time::sleep(Duration::from_secs(25)).await;
+    assert!(connection.is_closed());
 }
 
 #[tokio::test(start_paused = true)]

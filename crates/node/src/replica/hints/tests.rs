@@ -85,6 +85,21 @@ fn totals(hints: &Hints) -> (u64, u64) {
 }
 
 #[test]
+fn hint_is_owed_until_a_later_delivery() {
+    let hints = store(&Arc::default());
+    put(&hints, "busy", state("one")).expect("there is room");
+    let (before, asked) = (hints.now(), hints.now());
+    put(&hints, "later", state("two")).expect("there is room");
+    let owes = || hints.owes(&target(), asked).expect("the store can be read");
+    let busy = queue(&hints)[0].sequence;
+    assert!(owes());
+    hints.note_delivered(target(), before, busy);
+    assert!(owes(), "this delivery may have read the hint before its last change");
+    hints.note_delivered(target(), hints.now(), busy);
+    assert!(!owes(), "both hints are still stored, and neither counts");
+}
+
+#[test]
 fn changed_hint_stays_after_delivery() {
     let hints = store(&Arc::default());
     put(&hints, "k", state("one")).expect("there is room");
