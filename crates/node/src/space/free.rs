@@ -148,7 +148,9 @@ impl Pass<'_> {
             *reading += took;
             let (page, is_complete) = page?;
             next = page.last().filter(|_| !is_complete).and_then(|it| it.place.0.checked_add(1));
-            let (entries, mut due) = (page.len(), Vec::new());
+            // Hollow records do not count: during a long absence they would hide any backlog.
+            let entries = page.iter().filter(|entry| entry.summary.garbage.hollow == 0).count();
+            let mut due = Vec::new();
             for entry in page {
                 let at_ms = entry.summary.garbage.freeable_ms;
                 if !(1..=self.cutoff_ms).contains(&at_ms) {

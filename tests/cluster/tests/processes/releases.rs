@@ -148,6 +148,15 @@ fn use_counters(fleet: &Fleet, name: &str) {
     }
 }
 
+/// Checks that `dyn diag` finds the hollow versions that wait for n2.
+fn check_hollow_versions(fleet: &Fleet) {
+    runtime().block_on(eventually("hollow versions wait for n2", async || {
+        let waiting = report(fleet, &["diag"])["waiting"].as_array()?.clone();
+        let has_hollow = |kept: &Value| kept["hollow_versions"].as_u64() > Some(0);
+        waiting.iter().any(|kept| kept["absent"] == json!(["n2"]) && has_hollow(kept)).then_some(())
+    }));
+}
+
 /// Checks that the client which the fixture has revoked is still refused.
 fn check_revocation(fleet: &Fleet) {
     let seeds = ClusterFile::load(fleet.cluster_file()).unwrap().seeds;
@@ -175,6 +184,9 @@ fn data_directories_open_whole() {
         let hints = file(&fleet, "hints.json")["hints"].clone();
         assert!(hints.as_u64() > Some(0));
         assert_eq!(report(&fleet, &["hints", "list"])["hints"], hints);
+        if format >= 5 {
+            check_hollow_versions(&fleet);
+        }
 
         start(&mut fleet, &[HINTED]);
         settle(&fleet);
