@@ -22,7 +22,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// The free space that is kept for deletes, repairs and compactions: this part of the disk, and at
 /// most this many bytes. The unflushed memtables are added, because their files are yet to be
-/// written.
+/// written. Up to the limit, so are the files of hints: the engine compacts those without looking at
+/// the free space, and fails for good if that runs out.
 const RESERVE_PART: u64 = 10;
 const RESERVE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
@@ -131,10 +132,11 @@ impl Health {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// Takes note of the free space. `unflushed_bytes` is the size of all memtables.
-    pub(super) fn measure(&self, directory: &Path, unflushed_bytes: u64) {
+    /// Takes note of the free space. `unflushed_bytes` is the size of all memtables, and
+    /// `hint_bytes` that of the files of hints.
+    pub(super) fn measure(&self, directory: &Path, unflushed_bytes: u64, hint_bytes: u64) {
         if let Some((free, total)) = space(directory) {
-            let reserve = (total / RESERVE_PART).min(RESERVE_BYTES_MAX) + unflushed_bytes;
+            let reserve = reserve_bytes(total, hint_bytes) + unflushed_bytes;
             self.free_bytes.store(free, Ordering::Relaxed);
             self.reserve_bytes.store(reserve, Ordering::Relaxed);
         }
@@ -161,6 +163,10 @@ impl Health {
         self.set_failed(DiskProblem::Failed { reason: reason.clone(), can_reopen: false });
         Err(StorageError::Failed { reason })
     }
+}
+
+fn reserve_bytes(disk_bytes: u64, hint_bytes: u64) -> u64 {
+    (disk_bytes / RESERVE_PART + hint_bytes).min(RESERVE_BYTES_MAX)
 }
 
 /// Writes a file into `directory`, syncs it and deletes it.
@@ -203,6 +209,12 @@ mod tests {
             assert_eq!(health.check_space(Purpose::Repair).is_ok(), repair);
             assert_eq!(health.refuses_all(), None, "deletes are accepted");
         }
+    }
+
+    #[test]
+    fn small_disk_keeps_room_to_compact_its_hints() {
+        assert_eq!([0, 100].map(|hints| reserve_bytes(400 << 20, hints << 20) >> 20), [40, 140]);
+        assert_eq!(reserve_bytes(100 << 30, 4 << 30), RESERVE_BYTES_MAX);
     }
 
     #[test]

@@ -50,7 +50,7 @@ impl Monitor {
         options: &FjallOptions,
     ) -> Result<Monitor, StorageError> {
         let Levels { engine, directory, health, .. } = &**levels;
-        health.measure(directory, unflushed_bytes(engine));
+        health.measure(directory, unflushed_bytes(engine), engine.hints.disk_space());
         let (stop, stopped) = channel();
         let mut observer = Observer {
             engine: engine.clone(),
@@ -134,7 +134,11 @@ struct Observer {
 
 impl Observer {
     fn observe(&mut self, directory: &Path) {
-        self.health.measure(directory, unflushed_bytes(&self.engine));
+        self.health.measure(
+            directory,
+            unflushed_bytes(&self.engine),
+            self.engine.hints.disk_space(),
+        );
         self.report();
         if !self.health.has_failed() {
             return;

@@ -150,21 +150,24 @@ impl Store {
         engine.keyspaces().try_for_each(|keyspace| engine.seal(keyspace))?;
         levels.wait_for_flushes(&Space::ALL, FLUSH_TIMEOUT);
         release_oldest(levels, ONE_JOURNAL_BYTES)?;
-        for space in Space::ALL.into_iter().take_while(|_| !levels.has_ended()) {
-            let bytes = engine.keyspace(space).disk_space();
-            if engine.has_blobs() && LARGE.contains(&space) {
+        for space in LARGE.into_iter().take_while(|_| !levels.has_ended()) {
+            if engine.has_blobs() {
                 for level in (0..LAST).filter(|level| levels.bytes(space, *level) > 0) {
                     levels.sink(space, level, BTreeSet::new(), |all| all.min(self.live.get()));
                 }
-            } else if bytes <= FILE_BYTES_MAX
-                && bytes.min(self.live.get()) <= levels.room()
-                && (space != Space::Hints || self.has_stale_hints(bytes))
-            {
+            } else if self.can_compact(space) {
                 engine.keyspace(space).major_compact()?;
             }
         }
         if engine.has_blobs() {
             self.rewrite_blobs()?;
+        }
+        if self.can_compact(Space::Meta) {
+            engine.meta.major_compact()?;
+        }
+        // Last, because they may need the room that the records have given back.
+        if self.can_compact(Space::Hints) && self.has_stale_hints() {
+            engine.hints.major_compact()?;
         }
         engine.release_old_versions()?;
         levels.wait_for_flushes(&Space::ALL, FLUSH_TIMEOUT);
@@ -174,10 +177,17 @@ impl Store {
         Ok(())
     }
 
+    fn can_compact(&self, space: Space) -> bool {
+        let bytes = self.levels.engine.keyspace(space).disk_space();
+        let fits = bytes <= FILE_BYTES_MAX && bytes.min(self.live.get()) <= self.levels.room();
+        fits && !self.levels.has_ended()
+    }
+
     /// Whether hints were delivered, or many were overwritten or made hollow. Otherwise a
     /// compaction would write all of them again.
-    fn has_stale_hints(&self, file_bytes: u64) -> bool {
-        let are_delivered = self.levels.engine.hints.tree.tombstone_count() > 0;
+    fn has_stale_hints(&self) -> bool {
+        let hints = &self.levels.engine.hints;
+        let (are_delivered, file_bytes) = (hints.tree.tombstone_count() > 0, hints.disk_space());
         self.live.take_stale_hints(if are_delivered { 0 } else { file_bytes * STALE_PERCENT / 100 })
     }
 
@@ -190,6 +200,8 @@ impl Store {
             let version = levels.engine.records.tree.current_version();
             stale.retain(move |file| version.blob_files.contains_key(file.number));
             let room = levels.room().saturating_sub(levels.bytes(Space::Records, LAST));
+            // The engine may begin to compact the hints at any time.
+            let room = room - levels.engine.hints.disk_space().min(room / 4 * 3);
             let bytes_max = (self.live.get() / PASSES).max(128 * MIB).min(room / 2);
             let (mut emptied, mut bytes) = (BTreeSet::new(), 0);
             while let Some(file) = stale.pop_if(|file| bytes + file.live_bytes <= bytes_max) {
