@@ -34,6 +34,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     States StatesReply Status StatusReply StopRepair StopRepairReply StopVerify StopVerifyReply
     Transfers TransfersReply TreeCompare TreeCompareReply TreeRoots TreeRootsReply Trees TreesReply
     Verify VerifyReply VerifyStatus VerifyStatusReply View ViewReply
+    FullPutLookupReply Promise PromiseReply PromisedPut
     EditMap EditMapReply FullClockReply Touch
 );
 

@@ -95,6 +95,8 @@ pub(crate) struct Attempts {
     tried: Vec<NodeId>,
     /// Whether the next attempt is the second one in a row at the same node.
     asks_same_node: bool,
+    /// The number of attempts that may have written.
+    doubts: u32,
     /// The number of attempts begun.
     count: u32,
 }
@@ -130,6 +132,7 @@ impl Attempts {
             unsent: Vec::new(),
             tried: Vec::new(),
             asks_same_node: false,
+            doubts: 0,
             count: 0,
         }
     }
@@ -244,6 +247,7 @@ impl Attempts {
                 if is_final(code) {
                     if is_unknown {
                         self.unknown = Some(error);
+                        self.clear_doubts();
                     } else {
                         // The node has made sure that no earlier attempt was or will be applied.
                         if code == FailureCode::Condition {
@@ -265,7 +269,31 @@ impl Attempts {
         }
     }
 
+    /// Whether the condition has failed, and only earlier attempts may have written.
+    pub(crate) fn depends_on_earlier(&self) -> bool {
+        let code = self.unknown.as_ref().and_then(|error| error.code);
+        self.policy == RetryPolicy::Promised && code == Some(FailureCode::Condition)
+    }
+
+    /// Records the late failure of a conditional attempt that was left because of its silence.
+    pub(crate) fn record_earlier(&mut self, error: &AttemptError) {
+        if matches!(error, AttemptError::Failure(it) if it.outcome == Outcome::NotDone) {
+            self.doubts = self.doubts.saturating_sub(1);
+            self.clear_doubts();
+        }
+    }
+
+    /// Makes a failed condition certain if all earlier attempts have been refused since.
+    fn clear_doubts(&mut self) {
+        if self.depends_on_earlier() && self.doubts == 0 && !self.tried.is_empty() {
+            let message = "the key has changed since it was read, or exists already: get it again";
+            let error = self.unknown.take().map(|it| NodeError { message: message.into(), ..it });
+            self.refused = error.map(|error| (FailureCode::Condition, error));
+        }
+    }
+
     fn note_unknown(&mut self, error: NodeError) {
+        self.doubts += 1;
         if !self.tried.contains(&error.node) {
             self.tried.push(error.node);
         }
@@ -480,6 +508,19 @@ mod tests {
         attempts.overtake(node(1), Duration::from_millis(75));
         assert_eq!(attempts.into_error().outcome(), Outcome::NotDone);
         assert!(!Attempts::new(RetryPolicy::Once).may_overtake());
+    }
+
+    #[test]
+    fn late_refusal_makes_failed_condition_certain() {
+        let late = [(no(FailureCode::NoAnswer), Outcome::NotDone), (silence(), Outcome::Unknown)];
+        for (late, outcome) in late {
+            let mut attempts = Attempts::new(RetryPolicy::Promised);
+            assert_eq!(attempts.record(node(1), silence()), NextNode);
+            assert_eq!(attempts.record(node(2), perhaps(FailureCode::Condition)), GiveUp);
+            assert!(attempts.depends_on_earlier());
+            attempts.record_earlier(&late);
+            assert_eq!(attempts.into_error().outcome(), outcome);
+        }
     }
 
     #[test]

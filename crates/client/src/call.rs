@@ -5,7 +5,7 @@ use std::time::Duration;
 use dynkv_net::{Connection, SilenceWatch};
 use dynkv_proto::{FailureCode, Frame};
 use dynkv_ring::NodeId;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::attempts::{ATTEMPT_LIMIT_MIN, AttemptError, Attempts, NextStep, RetryPolicy};
 use crate::inner::Inner;
@@ -25,6 +25,10 @@ const ANSWER_SHARE: u32 = 10;
 /// A request may take this much longer for each of its bytes.
 const TIME_PER_BYTE: Duration = Duration::from_nanos(500);
 
+/// A conditional write waits this long from its beginning for the answer of a silent node, before
+/// its outcome is unknown.
+const EARLIER_WAIT_MAX: Duration = Duration::from_millis(250);
+
 /// An answer, and whether another node got the request later, and may still act on it.
 type Answered<T> = (T, bool);
 
@@ -39,6 +43,9 @@ struct Call<'a, Q, R> {
     read: R,
     attempts: Attempts,
     open: OpenAttempts<'a>,
+    began_at: Instant,
+    /// Watches the node that the request last left because of its silence.
+    left: Option<SilenceWatch>,
 }
 
 impl Inner {
@@ -65,7 +72,10 @@ impl Inner {
         read: impl Fn(&Frame) -> Result<Answer<T>, AttemptError>,
     ) -> Result<Answered<T>, Error> {
         let (attempts, open) = (Attempts::new(routing.retry), OpenAttempts::default());
-        Call { inner: self, routing: &routing, request, read, attempts, open }.run().await
+        let (routing, began_at) = (&routing, Instant::now());
+        Call { inner: self, routing, request, read, attempts, open, began_at, left: None }
+            .run()
+            .await
     }
 }
 
@@ -102,6 +112,9 @@ where
                 break;
             }
             pause = (pause * 2).min(PAUSE_MAX);
+        }
+        if let Some(answered) = self.await_earlier().await {
+            return Ok(answered);
         }
         let error = self.attempts.into_error();
         let is_silence = matches!(
@@ -210,41 +223,58 @@ where
         let silence_max = self.attempts.silence_max();
         loop {
             tokio::select! {
-                            biased;
-                            Some(ended) = self.open.next() => {
-                                let is_overtaken = ended.is_overtaken;
-                                match self.judge(ended) {
-                                    // The latest attempt may still succeed.
-                                    Err(step) if is_overtaken && step != NextStep::GiveUp => {}
-                                    outcome => return outcome,
-                                }
-                            }
-                            is_silent = asked.watch.check(), if may_overtake || silence_max.is_some() => {
-                                let waited = asked.watch.elapsed();
-                                if let Some(silence_max) = silence_max {
-                                    if !is_silent {
-                                        asked.watch.probe();
-                                    } else if waited >= silence_max + asked.transfer {
-            // A late answer must not be taken for the outcome of the next attempt.
-            self.open = OpenAttempts::default();
-                                        let silence = format!("no answer for {} ms", waited.as_millis());
-                                        return Err(self.failed(asked.node, AttemptError::NoAnswer(silence)));
-                                    }
-                                    continue;
-                                }
-                                let may_overtake = || {
-                                    self.inner.health.lock().may_overtake(asked.node, waited, asked.transfer)
-                                };
-                                if is_silent || may_overtake() {
-                                    tracing::debug!(node = %asked.node, ?waited, "another node is asked as well");
-                                    self.inner.note_problem(asked.node);
-                                    self.trace(|trace| trace.overtaken(asked.node, waited));
-                                    self.attempts.overtake(asked.node, waited);
-                                    return Err(NextStep::NextNode);
-                                }
-                            }
+                biased;
+                Some(ended) = self.open.next() => {
+                    let is_overtaken = ended.is_overtaken;
+                    match self.judge(ended) {
+                        // The latest attempt may still succeed.
+                        Err(step) if is_overtaken && step != NextStep::GiveUp => {}
+                        outcome => return outcome,
+                    }
+                }
+                is_silent = asked.watch.check(), if may_overtake || silence_max.is_some() => {
+                    let waited = asked.watch.elapsed();
+                    if let Some(silence_max) = silence_max {
+                        if !is_silent {
+                            asked.watch.probe();
+                        } else if waited >= silence_max + asked.transfer {
+                            let silence = format!("no answer for {} ms", waited.as_millis());
+                            self.left = Some(asked.watch);
+                            return Err(self.failed(asked.node, AttemptError::NoAnswer(silence)));
                         }
+                        continue;
+                    }
+                    let may_overtake = || {
+                        self.inner.health.lock().may_overtake(asked.node, waited, asked.transfer)
+                    };
+                    if is_silent || may_overtake() {
+                        tracing::debug!(node = %asked.node, ?waited, "another node is asked as well");
+                        self.inner.note_problem(asked.node);
+                        self.trace(|trace| trace.overtaken(asked.node, waited));
+                        self.attempts.overtake(asked.node, waited);
+                        return Err(NextStep::NextNode);
+                    }
+                }
+            }
         }
+    }
+
+    /// Waits for earlier attempts of a conditional write, if only they keep its outcome unknown.
+    /// Their node may have been slow. One that is still silent gets little time.
+    async fn await_earlier(&mut self) -> Option<Answered<T>> {
+        let mut until = self.began_at + EARLIER_WAIT_MAX;
+        while self.attempts.depends_on_earlier() {
+            match timeout_at(until.min(self.routing.deadline), self.open.next()).await {
+                Ok(ended) => {
+                    if let Ok(answered) = self.judge(ended?) {
+                        return Some(answered);
+                    }
+                }
+                Err(_) if self.left.take()?.is_silent() => break,
+                Err(_) => until = self.routing.deadline,
+            }
+        }
+        None
     }
 
     /// Decodes and records the answer or the error of an attempt.
@@ -257,6 +287,12 @@ where
                 self.inner.note_answer(node, self.routing, &answer);
                 self.trace(|trace| trace.answered(node, answer.trace));
                 Ok((answer.value, is_overtaken))
+            }
+            // The node has not asked about the later attempts, so its answer is not final.
+            Err(error) if is_overtaken && self.routing.retry == RetryPolicy::Promised => {
+                self.trace(|trace| trace.failed(node, &error));
+                self.attempts.record_earlier(&error);
+                Err(NextStep::NextNode)
             }
             Err(error) => {
                 tracing::debug!(%node, ?error, "attempt failed");

@@ -55,10 +55,15 @@ impl SilenceWatch {
             self.check_at = now + interval;
             // If this process was busy or paused, datagrams may have arrived that it has not read.
             if !was_late {
-                return self.connection.datagrams_received() == self.heard
-                    || self.probe.as_ref().is_some_and(|probe| !probe.is_finished());
+                return self.is_silent();
             }
         }
+    }
+
+    /// Whether nothing has arrived since the request, or the latest probe has no answer yet.
+    pub fn is_silent(&self) -> bool {
+        self.connection.datagrams_received() == self.heard
+            || self.probe.as_ref().is_some_and(|probe| !probe.is_finished())
     }
 
     /// Waits until the node is found silent. Returns for how long.

@@ -1,13 +1,14 @@
 //! Which node leads a conditional write (`docs/protocols/conditions.md`).
 //!
-//! With the feature `resilience`, any home replica [leads](super::lead) under promises. Without it,
-//! only the first home replica that is up leads, and nodes that disagree about it can let one
-//! writer each pass.
+//! The first home replica that is up leads. With the feature `resilience`, that is only a
+//! preference: any home replica may [lead](super::lead) under promises. Without it, nodes that
+//! disagree about the leader can let one writer each pass.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Failure, FailureCode, Feature, Frame};
+use dynkv_proto::{Clock, Failure, FailureCode, Feature, Frame};
 use dynkv_ring::NodeId;
 
 use crate::{
@@ -15,6 +16,7 @@ use crate::{
     core::Core,
     peers::{Patience, PeerError},
     planted::{self, Bug},
+    replica::put_ids::Attempt,
 };
 
 /// How often a node that waits for the leader looks whether it is still up.
@@ -33,13 +35,17 @@ pub(super) fn ahead_of_me(core: &Core, context: &Context) -> Vec<NodeId> {
     let mut ahead: Vec<NodeId> = ahead.filter(|home| core.peers.is_reachable(*home)).collect();
     if has_promises(context) {
         ahead.sort_by_key(|home| core.peers.is_failing(*home));
+        if context.members.homes.contains(&core.cluster.me.id) {
+            ahead.retain(|home| !core.peers.is_failing(*home));
+        }
     }
     ahead
 }
 
-/// Whether this node leads if it is a home replica.
-pub(super) fn leads(core: &Core, context: &Context) -> bool {
-    has_promises(context)
+/// Whether this node leads `attempt` if it is a home replica. With promises it leads all but first
+/// attempts, because the client has come from the preferred leader.
+pub(super) fn leads(core: &Core, context: &Context, attempt: Attempt) -> bool {
+    has_promises(context) && attempt.number > 0
         || planted::is(Bug::ConditionAtAnyReplica)
         || ahead_of_me(core, context).is_empty()
 }
@@ -62,6 +68,12 @@ pub(super) async fn ask_leader(
 ) -> Result<Frame, PeerError> {
     let timeout = context.time_left();
     if has_promises(context) {
+        // A leader that is already silent must not get the write, whose outcome would be unknown.
+        let (probe, patience) =
+            (Frame::new(&Clock { partition: 0 }, Bytes::new()), Patience::Suspicious);
+        let probed =
+            core.peers.call_with(leader, Class::Foreground, probe, timeout, patience).await;
+        probed.map_err(|error| PeerError::Unreachable(error.to_string()))?;
         let patience = Patience::WhileHeard;
         return core.peers.call_with(leader, Class::Foreground, frame, timeout, patience).await;
     }

@@ -24,7 +24,7 @@ use crate::{
         read::{Missed, Read},
         replicate::{Claims, late_after},
         request::{Context, effective_properties, failure, unknown, wait_for_next_members},
-        retry::{Earlier, refusal},
+        retry::{Earlier, find_earlier_attempts, refusal},
     },
     core::Core,
     planted::{self, Bug},
@@ -102,12 +102,17 @@ impl Leader<'_> {
         let sole_writer = |state| core.replica.promises.sole_writer(key.position, state, discards);
         let (predecessor, state) = (before.as_ref().and_then(sole_writer), &written.version.state);
         let is_repeated = before.as_ref() == Some(state);
-        let has_won = earlier.has_won || core.replica.forwards.has_won(new.put_id);
-        if is_repeated
-            && !has_won
-            && predecessor != Some(new.put_id)
-            && !planted::is(Bug::RetryWinsBesideRival)
-        {
+        let mut has_won = earlier.has_won || core.replica.forwards.has_won(new.put_id);
+        let has_rival = is_repeated && predecessor != Some(new.put_id);
+        if is_repeated && (has_won || has_rival) {
+            core.replica.promises.release(key.position, ballot);
+        }
+        if has_rival && !has_won {
+            // Another leader may have confirmed the write while this one waited for its promises.
+            let again = find_earlier_attempts(core, &context, &key, &new, Some(&[])).await;
+            has_won = again.is_ok_and(|earlier| earlier.has_won);
+        }
+        if has_rival && !has_won && !planted::is(Bug::RetryWinsBesideRival) {
             let message = "an earlier attempt of this write was stored, but another write of the key may have won against it: get the key";
             return answer.failed(&unknown(&context.view, FailureCode::Condition, message.into()));
         }
@@ -123,9 +128,10 @@ impl Leader<'_> {
             // A power loss must not take an acknowledgement back.
             quorum.dw = if quorum.dw > 0 { quorum.dw.max(needed) } else { 0 };
         }
+        // The majority that acknowledges the write also confirms the version that it replaces.
+        let confirmed = predecessor.filter(|_| written.claims.is_some());
         let reply = |reply: PutReply, _| {
-            // A majority has now confirmed the version that was replaced, too.
-            let winners = predecessor.into_iter().chain([new.put_id]);
+            let winners = confirmed.into_iter().chain([new.put_id]);
             winners.for_each(|id| core.replica.forwards.note_winner(id));
             Frame::new(&reply, Bytes::new())
         };
@@ -154,7 +160,10 @@ impl Leader<'_> {
     async fn try_ballot(&mut self, lessons: &mut Lessons) -> Result<Option<Proposal>, Failure> {
         let (core, me) = (self.core, self.core.cluster.me.id);
         let ballot = (core.replica.time_after(lessons.floor), me);
-        let promised = core.replica.promises.promise(self.key.position, ballot).await;
+        let promise = core.replica.promises.promise(self.key.position, ballot);
+        // The write of another leader may be waiting for this node's disk.
+        let patience = self.patience().map_or(self.context.time_left(), |patience| 2 * patience);
+        let promised = timeout(patience, promise).await.map_err(|_| self.disk_is_late(false))?;
         lessons.floor = promised.0;
         if promised != ballot {
             return Ok(None);
@@ -228,7 +237,10 @@ impl Leader<'_> {
                 Ok(Some(Proposal { written, ballot, promisers, needed: round.needed, before }))
             }
             (Ok(_), PermitState::Missed) => Ok(None),
-            (Ok(Err(failure)), _) => Err(failure),
+            (Ok(Err(failure)), _) => {
+                core.replica.promises.release(key.position, ballot);
+                Err(failure)
+            }
             (_, state) => {
                 *core.replica.promises.disk_late_at.lock() = Some(Instant::now());
                 Err(self.disk_is_late(matches!(state, PermitState::Used(_))))

@@ -145,8 +145,8 @@ impl Coordinator {
         let core = core.clone();
         let is_home = context.members.homes.contains(&core.cluster.me.id);
         let span = request.span();
-        let yields =
-            !forwarded && request.conditional().is_some() && !condition::leads(&core, &context);
+        let leads = |(_, attempt)| condition::leads(&core, &context, attempt);
+        let yields = !forwarded && !request.conditional().is_none_or(leads);
         if is_home && !yields {
             if let Some(key) = request.key() {
                 core.unusual_keys.note_request(request.bucket(), key);

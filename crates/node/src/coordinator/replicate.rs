@@ -259,6 +259,9 @@ impl<'a> Replication<'a> {
                     let claim = replication.claim(me);
                     async move {
                         let written = outcome.await.unwrap_or(Err(StorageError::Closed));
+                        if let (Err(_), Some(claim)) = (&written, &claim) {
+                            core.replica.promises.release(key.position, claim.ballot);
+                        }
                         let result = written.map(|()| match claim {
                             Some(claim) => {
                                 core.replica.promises.end(key.position, &claim, true, epoch)

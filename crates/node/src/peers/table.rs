@@ -182,6 +182,11 @@ impl Peers {
         let ended = Instant::now();
         match &answer {
             Ok(_) => self.answered(&peer, ended),
+            // A short silence must not make the peer count as down: a conditional write with sloppy
+            // quorums would go on without its promise.
+            Err(error) if matches!(patience, Patience::WhileHeard | Patience::Suspicious) => {
+                self.unanswered(&peer, error, Duration::ZERO);
+            }
             Err(error) => self.unanswered(&peer, error, allowed),
         }
         match answer {

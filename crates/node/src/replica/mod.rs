@@ -10,6 +10,7 @@ pub(crate) mod copied;
 mod crowded;
 mod damaged;
 pub(crate) mod expiring;
+mod follow;
 mod forwards;
 pub(crate) mod garbage;
 pub(crate) mod hints;

@@ -20,14 +20,15 @@ use tokio::{
 
 use crate::{
     planted::{self, Bug},
-    record::Key,
-    replica::{recent::Recent, store::Replica, write::WriteError},
-    storage::{DiskProblem, Purpose, StorageError},
+    replica::recent::Recent,
 };
 
 /// For this time, other leaders wait for a write that has a promise. Safety does not depend on it:
 /// it only keeps two living leaders from spoiling each other's writes.
-const COURTESY: Duration = Duration::from_millis(50);
+pub(super) const COURTESY: Duration = Duration::from_millis(100);
+
+/// The same for a write that has arrived, and only waits for this node's disk.
+pub(super) const COMMIT_COURTESY: Duration = Duration::from_secs(1);
 
 /// The promises of this node, by key.
 pub(crate) struct Promises {
@@ -78,16 +79,18 @@ impl Promises {
 
     /// Waits while the write of another leader than that of `ballot` is expected.
     async fn wait_for_rival(&self, position: Position, ballot: Ballot) {
-        let limit = Instant::now() + COURTESY;
+        let limit = Instant::now() + COMMIT_COURTESY;
         loop {
             let ended = self.ended.notified();
             let until = self.with(position, |key| {
                 key.expected_until.filter(|_| key.promised.is_some_and(|it| it.1 != ballot.1))
             });
             let Some(until) = until else { return };
-            if timeout_at(until.min(limit), ended).await.is_err() {
+            if until.min(limit) <= Instant::now() {
                 return;
             }
+            // The wait may have been prolonged meanwhile.
+            drop(timeout_at(until.min(limit), ended).await);
         }
     }
 
@@ -103,19 +106,24 @@ impl Promises {
         })
     }
 
+    /// Gives `ballot` the promise at once, unless a higher one has it.
+    pub(super) fn raise(&self, position: Position, ballot: Ballot) {
+        self.with(position, |key| key.promised = key.promised.max(Some(ballot)));
+    }
+
     /// Lets other leaders wait for the write of `ballot`. Returns whether it has the promise.
-    fn expect(&self, position: Position, ballot: Ballot) -> bool {
+    pub(super) fn expect(&self, position: Position, ballot: Ballot, within: Duration) -> bool {
         self.with(position, |key| {
             let is_kept = key.promised == Some(ballot);
             if is_kept {
-                key.expected_until = Some(Instant::now() + COURTESY);
+                key.expected_until = Some(Instant::now() + within);
             }
             is_kept
         })
     }
 
     /// Ends the wait for the write of `ballot`. Returns whether it still has the promise.
-    fn release(&self, position: Position, ballot: Ballot) -> bool {
+    pub(crate) fn release(&self, position: Position, ballot: Ballot) -> bool {
         let is_kept = self.with(position, |key| {
             key.expected_until.take_if(|_| key.promised == Some(ballot));
             key.promised == Some(ballot)
@@ -151,60 +159,6 @@ impl Promises {
     }
 }
 
-impl Replica {
-    /// Checks that the disk would store a value, or a tombstone.
-    pub(crate) fn check_writable(&self, tombstone: bool) -> Result<(), DiskProblem> {
-        match self.storage.problem() {
-            None | Some(DiskProblem::NearlyFull { .. } | DiskProblem::MemoryFull { .. }) => {}
-            Some(problem) => return Err(problem),
-        }
-        if tombstone { Ok(()) } else { self.storage.check_space(Purpose::NewValue) }
-    }
-
-    /// Answers another leader. Other leaders wait for its write only if the condition holds here.
-    pub(crate) async fn promise(
-        self: &Arc<Self>,
-        key: &Key,
-        ballot: Ballot,
-        (if_tag, now_ms): (Digest, u64),
-    ) -> Result<Ballot, StorageError> {
-        let promised = self.promises.promise(key.position, ballot).await;
-        if self.promises.expect(key.position, ballot)
-            && tag_at(&self.read_state(key).await?, now_ms) != if_tag
-        {
-            self.promises.release(key.position, ballot);
-        }
-        Ok(promised)
-    }
-
-    /// Runs `merge`, which stores a conditional write and returns its epoch. The write is
-    /// acknowledged only if its leader has missed no write of this replica.
-    pub(crate) async fn under_promise<E>(
-        self: &Arc<Self>,
-        key: &Key,
-        claim: &Claim,
-        merge: impl Future<Output = Result<u64, E>>,
-    ) -> Result<u64, E> {
-        let mut holds = true;
-        if let Some(seen) = &claim.seen {
-            let ballot = Some(claim.ballot);
-            self.promises.with(key.position, |key| key.promised = key.promised.max(ballot));
-            holds = self.read_state(key).await.is_ok_and(|state| seen.includes(state.context()))
-                || planted::is(Bug::UnreadReplicaAcknowledges);
-        }
-        merge.await.map(|epoch| self.promises.end(key.position, claim, holds, epoch))
-    }
-
-    async fn read_state(self: &Arc<Self>, key: &Key) -> Result<State, StorageError> {
-        let key = key.clone();
-        let read = move |replica: &Replica| {
-            let record = replica.read(&key)?;
-            record.map_or(Ok(State::default()), |record| record.decode_state())
-        };
-        self.read_without_delay(read).await
-    }
-}
-
 /// The tag that a reader of `state` gets at `now_ms`.
 pub(super) fn tag_at(state: &State, now_ms: u64) -> Digest {
     let put_ids = state.visible_at(now_ms).map(|(_, version)| version.put_id);
@@ -237,19 +191,17 @@ impl WritePermit {
         Arc::new(WritePermit { position, ballot, state })
     }
 
-    /// Called by the transaction before it writes over `before`.
-    pub(super) fn take(
-        &self,
-        promises: &Promises,
-        before: Option<Bytes>,
-    ) -> Result<(), WriteError> {
+    /// Called by the transaction before it writes over `before`. Returns whether it may.
+    pub(super) fn take(&self, promises: &Promises, before: Option<Bytes>) -> bool {
         let mut state = self.state.lock();
-        if *state == PermitState::Valid && promises.expect(self.position, self.ballot) {
+        if *state == PermitState::Valid
+            && promises.expect(self.position, self.ballot, COMMIT_COURTESY)
+        {
             *state = PermitState::Used(before);
-            return Ok(());
+            return true;
         }
         *state = PermitState::Missed;
-        Err(WriteError::Unpromised)
+        false
     }
 
     /// Keeps the transaction from writing, unless it has begun to. Returns the state before.

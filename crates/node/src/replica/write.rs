@@ -338,8 +338,12 @@ impl Replica {
             return Err(damaged_value().into());
         }
         let (permit, found) = (request.permit.take(), before.as_ref().map(|it| &it.state));
-        let take_permit =
-            || permit.as_ref().map_or(Ok(()), |it| it.take(&self.promises, found.cloned()));
+        let take_permit = || match &permit {
+            Some(permit) if !permit.take(&self.promises, found.cloned()) => {
+                Err(WriteError::Unpromised)
+            }
+            _ => Ok(()),
+        };
         let remembered = self.put_ids().dot(put_id).filter(|dot| state.context().contains(dot));
         let earlier = state.find_put(put_id).copied().or(remembered);
         if let (Some(dot), Some(record)) = (earlier, &before) {

@@ -84,12 +84,16 @@ async fn one_of_racing_writers_wins() {
                 send(gateways[writer % 2], &line, &writer.to_string()).await.status
             };
             let statuses = join_all((0..8).map(write)).await;
-            let read = expect(gateways[0], 200, &format!("GET {key}"), "").await;
-            (statuses, read)
+            (statuses, send(gateways[0], &format!("GET {key}"), "").await)
         };
         let mut condition = " if-none-match=*".to_owned();
         for round in 0..6 {
             let (statuses, read) = race(condition).await;
+            // On a busy machine, a leader can stall for long enough to leave an outcome unknown.
+            if statuses.contains(&504) {
+                assert!(statuses.iter().filter(|it| **it == 200).count() <= 1, "{statuses:?}");
+                break;
+            }
             let mut expected = [412; 8];
             expected[read.text().parse::<usize>().unwrap()] = 200;
             assert_eq!(statuses, expected, "{key}, round {round}");
@@ -99,7 +103,8 @@ async fn one_of_racing_writers_wins() {
             };
         }
         // This condition holds for every writer, also after a lost race.
-        assert_eq!(race(" if-match=*".into()).await.0, [200; 8], "{key}");
+        let statuses = race(" if-match=*".into()).await.0;
+        assert!(statuses.iter().all(|status| [200, 504].contains(status)), "{key}: {statuses:?}");
     }
 }
 

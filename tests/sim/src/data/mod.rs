@@ -37,9 +37,9 @@ pub use self::{
     leaders::{LeaderFault, leader_fails, leader_is_nearly_full},
     logout::{delete_wins_for_ever, logout_outlasts_its_edits},
     rivals::{
-        asked_node_forwards_nothing, first_home_leads_without_promises,
-        forwarded_write_stays_unknown, full_leader_deletes, overtaken_leader_continues,
-        refused_write_stays_refused, retry_needs_only_possible_writers,
+        asked_node_forwards_nothing, failed_condition_stays_certain,
+        first_home_leads_without_promises, forwarded_write_stays_unknown, full_leader_deletes,
+        overtaken_leader_continues, refused_write_stays_refused, retry_needs_only_possible_writers,
     },
     tallies::{
         old_client_removes_one_field, reset_takes_what_it_has_read, tally_ends_with_its_process,

@@ -49,13 +49,18 @@ pub fn overtaken_leader_continues(seed: u64) -> Result<(), Violation> {
             client.put(bucket.name(), "k", value).if_absent().timeout(60 * SECOND)
         };
         world.hosts[slow].disk.set_sickness(Some(Sickness::Hanging));
-        // A first attempt would not wait for the disk.
+        drop(clients[slow].put(Bucket::One.name(), "jams the disk", "").timeout(SECOND).await);
+        // First attempts would be forwarded, and would not wait for the disk.
         let late = buckets.map(|bucket| {
             claim(&clients[slow], bucket, "late").retry_of(PutId(bucket as u128)).into_future()
         });
         let (late, early) = join(join_all(late), async {
             sleep(SECOND).await;
-            let early = buckets.map(|bucket| claim(&clients[quick], bucket, "early").into_future());
+            let early = buckets.map(|bucket| {
+                claim(&clients[quick], bucket, "early")
+                    .retry_of(PutId(100 + bucket as u128))
+                    .into_future()
+            });
             let early = join_all(early).await;
             world.kill(quick);
             world.start(quick);
@@ -122,12 +127,41 @@ pub fn retry_needs_only_possible_writers(seed: u64) -> Result<(), Violation> {
         let (mut world, client) = old_cluster(seed).await;
         let (bucket, client_ip) = (Bucket::Strict, world.latest_client_ip());
         let homes = homes(&world, bucket, "k");
-        client.put(bucket.name(), "k", "first").w(3).await.expect("no faults");
+        client.put(bucket.name(), "k", "first").if_absent().w(3).await.expect("no faults");
         let unrelated = (0..4).find(|host| !homes.contains(host)).expect("three of four");
         world.kill(if seed.is_multiple_of(2) { unrelated } else { homes[2] });
+        // The client has just heard the leader, so it sends the write without a probe.
         world.network.cut(world.hosts[homes[0]].address.ip(), client_ip);
         let stored = client.put(bucket.name(), "k", "second").if_absent().await;
         expect("a retry asks only nodes that may have written", outcome(&stored), "NotDone")
+    })
+}
+
+/// A leader is killed, or is paused for a moment, just before a write whose condition fails.
+///
+/// # Errors
+/// The outcome is unknown, although the killed leader never got the write, and the paused one has
+/// refused it.
+pub fn failed_condition_stays_certain(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut world = World::new(seed, 4);
+        world.create_cluster(8, 3, 0).await;
+        let (client, bucket) = (world.client(5 * SECOND).await, Bucket::Plain);
+        sleep(5 * SECOND).await;
+        let (leader, claim) = (homes(&world, bucket, "k")[0], client.put(bucket.name(), "k", "v"));
+        let claim = || claim.clone().if_absent().into_future();
+        claim().await.expect("no faults");
+        world.set_paused(leader, true);
+        let (paused, ()) = join(claim(), async {
+            sleep(SECOND / 5).await;
+            world.set_paused(leader, false);
+        })
+        .await;
+        // By then the client prefers the leader again.
+        sleep(10 * SECOND).await;
+        world.kill(leader);
+        let outcomes = format!("{} {}", outcome(&paused), outcome(&claim().await));
+        expect("a failed condition is certain where it can be", outcomes, "NotDone NotDone")
     })
 }
 
@@ -177,12 +211,13 @@ struct Wire {
 }
 
 impl Wire {
-    /// Connects to a home replica of the key "k" in a new cluster, or to another node.
+    /// Connects to the leader of the key "k" in a new cluster, or to a node that is no replica.
     async fn to(world: &mut World, is_home: bool) -> Wire {
         world.create_cluster(8, 3, 0).await;
         sleep(5 * SECOND).await;
         let (homes, endpoint) = (homes(world, Bucket::Plain, "k"), world.non_member());
-        let host = (0..4).find(|host| homes.contains(host) == is_home).expect("three of four");
+        let other = (0..4).find(|host| !homes.contains(host)).expect("three of four");
+        let host = if is_home { homes[0] } else { other };
         let Host { id: node, address, .. } = world.hosts[host];
         let connection = endpoint.connect(address, Expect::Node(node)).await.expect("it listens");
         Wire { connection, node, _endpoint: endpoint }

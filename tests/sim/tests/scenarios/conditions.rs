@@ -54,6 +54,11 @@ fn retry_needs_only_possible_writers() {
 }
 
 #[test]
+fn failed_condition_stays_certain() {
+    (0..2).try_for_each(data::failed_condition_stays_certain).unwrap();
+}
+
+#[test]
 fn retry_asks_the_receiver_of_a_forwarded_write() {
     data::forwarded_write_stays_unknown(1).unwrap();
 }

@@ -1,0 +1,75 @@
+//! Answers the leader of a conditional write, from the record and the [promises](super::promises).
+
+use std::sync::Arc;
+
+use dynkv_proto::{Ballot, Digest, State};
+
+use crate::{
+    planted::{self, Bug},
+    record::Key,
+    replica::{
+        promises::{COMMIT_COURTESY, COURTESY, Claim, tag_at},
+        store::Replica,
+    },
+    storage::{DiskProblem, Purpose, StorageError},
+};
+
+impl Replica {
+    /// Checks that the disk would store a value, or a tombstone.
+    pub(crate) fn check_writable(&self, tombstone: bool) -> Result<(), DiskProblem> {
+        match self.storage.problem() {
+            None | Some(DiskProblem::NearlyFull { .. } | DiskProblem::MemoryFull { .. }) => {}
+            Some(problem) => return Err(problem),
+        }
+        if tombstone { Ok(()) } else { self.storage.check_space(Purpose::NewValue) }
+    }
+
+    /// Answers another leader. Other leaders wait for its write only if the condition holds here.
+    pub(crate) async fn promise(
+        self: &Arc<Self>,
+        key: &Key,
+        ballot: Ballot,
+        (if_tag, now_ms): (Digest, u64),
+    ) -> Result<Ballot, StorageError> {
+        let promised = self.promises.promise(key.position, ballot).await;
+        if self.promises.expect(key.position, ballot, COURTESY)
+            && tag_at(&self.read_state(key).await?, now_ms) != if_tag
+        {
+            self.promises.release(key.position, ballot);
+        }
+        Ok(promised)
+    }
+
+    /// Runs `merge`, which stores a conditional write and returns its epoch. The write is
+    /// acknowledged only if its leader has missed no write of this replica.
+    pub(crate) async fn under_promise<E>(
+        self: &Arc<Self>,
+        key: &Key,
+        claim: &Claim,
+        merge: impl Future<Output = Result<u64, E>>,
+    ) -> Result<u64, E> {
+        let mut holds = true;
+        if let Some(seen) = &claim.seen {
+            self.promises.raise(key.position, claim.ballot);
+            holds = self.read_state(key).await.is_ok_and(|state| seen.includes(state.context()))
+                || planted::is(Bug::UnreadReplicaAcknowledges);
+        }
+        self.promises.expect(key.position, claim.ballot, COMMIT_COURTESY);
+        match merge.await {
+            Ok(epoch) => Ok(self.promises.end(key.position, claim, holds, epoch)),
+            Err(error) => {
+                self.promises.release(key.position, claim.ballot);
+                Err(error)
+            }
+        }
+    }
+
+    async fn read_state(self: &Arc<Self>, key: &Key) -> Result<State, StorageError> {
+        let key = key.clone();
+        let read = move |replica: &Replica| {
+            let record = replica.read(&key)?;
+            record.map_or(Ok(State::default()), |record| record.decode_state())
+        };
+        self.read_without_delay(read).await
+    }
+}
