@@ -181,7 +181,7 @@ pub(super) fn is_same_epoch(answered: u64, epoch: u64) -> bool {
 
 /// The size of the greatest matching of nodes and slots among `answers`, by augmenting paths.
 fn matching<'a>(answers: impl Iterator<Item = &'a Contact> + Clone) -> u8 {
-    // The usual case: each home replica fills its own slot. It answers twice if it is asked to sync.
+    // The usual case: each home replica fills its own slot. It may answer again after a sync.
     if answers.clone().all(Contact::is_home) {
         let is_first = |(at, contact): &(usize, &Contact)| {
             answers.clone().take(*at).all(|earlier| earlier.node != contact.node)

@@ -33,8 +33,8 @@ const HEDGE_FACTOR: u32 = 4;
 const HEDGE_MIN: Duration = Duration::from_millis(5);
 const HEDGE_MAX: Duration = Duration::from_millis(500);
 
-/// A fallback replaces a late home replica only so much later. It seldom holds the key, so a read of
-/// one fallback and one replica that is far behind would be stale.
+/// A fallback replaces a late home replica only so much later. It seldom holds the key, so a read
+/// of one fallback and one replica that is far behind would be stale.
 const FALLBACK_DELAY: Duration = Duration::from_millis(70);
 
 /// Why a read did not meet its quorum.

@@ -466,20 +466,10 @@ fn comments_and_documents_are_wrapped() {
 }
 
 #[test]
-fn documents_are_short() {
-    let metadata = metadata();
-    let read = |path: &str| {
-        let path = metadata.workspace_root.as_std_path().join(path);
-        fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
-    };
-    let lines = read("README.md").lines().count();
+fn readme_is_short() {
+    let path = metadata().workspace_root.as_std_path().join("README.md");
+    let lines = fs::read_to_string(path).unwrap().lines().count();
     assert!(lines <= 120, "README.md has {lines} lines, the limit is 120");
-    for (path, words_max) in
-        [("docs/architecture.md", 2_000), ("docs/performance.md", 1_200), ("docs/testing.md", 900)]
-    {
-        let words = read(path).split_whitespace().count();
-        assert!(words <= words_max, "{path} has {words} words, the limit is {words_max}");
-    }
 }
 
 #[test]

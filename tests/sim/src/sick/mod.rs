@@ -1,7 +1,7 @@
 //! One member falls sick and stays so, and every operation is judged while the fault lasts.
 //!
 //! The result is a table. Each row is one simulated cluster with one [`Fault`]. In it, all
-//! [`Operation`]s repeat side by side, from shortly before the fault until long after its beginning.
+//! [`Operation`]s repeat side by side, from shortly before the fault until long into it.
 
 mod faults;
 mod operator;

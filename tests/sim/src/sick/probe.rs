@@ -91,7 +91,7 @@ impl Probe {
         (bucket, keys.find(fits).expect("each layout has such partitions"))
     }
 
-    /// Repeats `round` until the fault has lasted long enough. The pauses are multiplied by `rarity`.
+    /// Repeats `round` until the fault has lasted long enough. `rarity` multiplies the pauses.
     pub(super) async fn repeat(
         &self,
         rarity: u32,
