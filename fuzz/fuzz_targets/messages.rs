@@ -29,7 +29,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     RepairStatus RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList ReplicaListReply
     Redundancy RedundancyReply DiskUse DiskUseReply
     Refill GcOffer GcOfferReply
-    GcAskBatch GcAskBatchReply GcDecideBatch GcDropBatch GcPrepareBatch GcVotes
+    GcAskBatch GcAskBatchReply GcDecideBatch GcDropBatch GcPrepareBatch GcVotesReply
     ReplicaPut ReplicaPutReply SetBackgroundShare SetBackgroundShareReply Snapshots SnapshotsReply
     States StatesReply Status StatusReply StopRepair StopRepairReply StopVerify StopVerifyReply
     Transfers TransfersReply TreeCompare TreeCompareReply TreeRoots TreeRootsReply Trees TreesReply

@@ -43,7 +43,7 @@ impl GcAskBatchReply {
 message! {
     /// Phase 1 of several rounds.
     #[non_exhaustive]
-    GC_PREPARE_BATCH, GcPrepareBatch => GcVotes {
+    GC_PREPARE_BATCH, GcPrepareBatch => GcVotesReply {
         /// The rounds. The member refuses a round without keys unless it has neither records nor
         /// hints of the partition.
         rounds: Vec<GcPrepare>,
@@ -60,7 +60,7 @@ impl GcPrepareBatch {
 message! {
     /// Phase 2 of several rounds.
     #[non_exhaustive]
-    GC_DECIDE_BATCH, GcDecideBatch => GcVotes {
+    GC_DECIDE_BATCH, GcDecideBatch => GcVotesReply {
         /// The rounds to which all members have agreed.
         rounds: Vec<GcDecide>,
     }
@@ -76,17 +76,17 @@ impl GcDecideBatch {
 message! {
     /// The member has recorded its agreements, or the decisions, on disk.
     #[non_exhaustive]
-    GC_VOTES_REPLY, GcVotes {
+    GC_VOTES_REPLY, GcVotesReply {
         /// One vote for each round of the request. `None` refuses the round. Otherwise the vote has
         /// the positions of the keys for which the member holds anything but the given state.
         votes: Vec<Option<Vec<u32>>>,
     }
 }
 
-impl GcVotes {
+impl GcVotesReply {
     /// The reply with these votes.
-    pub fn new(votes: Vec<Option<Vec<u32>>>) -> GcVotes {
-        GcVotes { votes }
+    pub fn new(votes: Vec<Option<Vec<u32>>>) -> GcVotesReply {
+        GcVotesReply { votes }
     }
 }
 

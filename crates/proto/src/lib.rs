@@ -120,7 +120,7 @@ pub use gc::{
 };
 pub use gc_batch::{
     GcAskBatch, GcAskBatchReply, GcDecideBatch, GcDropBatch, GcOffer, GcOfferReply, GcPrepareBatch,
-    GcVotes,
+    GcVotesReply,
 };
 pub use health::{Health, HealthReply, Warning, WarningKind};
 pub use hints::{DrainHints, DrainHintsReply, HintEntry, HintTotals, Hints, HintsReply};

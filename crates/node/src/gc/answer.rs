@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dynkv_proto::{
     Digest, Failure, FailureCode, GcAskBatchReply, GcDecide, GcDecideReply, GcDrop, GcDropReply,
-    GcKey, GcPrepare, GcPrepareReply, GcVotes, Marks, Round,
+    GcKey, GcPrepare, GcPrepareReply, GcVotesReply, Marks, Round,
 };
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
@@ -90,7 +90,10 @@ pub(super) fn check_size(rounds: usize, keys: usize) -> Result<(), Refusal> {
 
 /// Answers phase 1: promises the rounds and agrees to their keys. A round without keys stands for
 /// all keys of its partition.
-pub(crate) async fn prepare(core: &Arc<Core>, rounds: Vec<GcPrepare>) -> Result<GcVotes, Refusal> {
+pub(crate) async fn prepare(
+    core: &Arc<Core>,
+    rounds: Vec<GcPrepare>,
+) -> Result<GcVotesReply, Refusal> {
     check_size(rounds.len(), rounds.iter().map(|round| round.keys.len()).sum())?;
     let rounds = rounds.into_iter().map(|mut round| {
         let keys = candidates(core, round.partition, std::mem::take(&mut round.keys))?;
@@ -132,7 +135,7 @@ async fn vote(
     core: &Arc<Core>,
     durability: Durability,
     cast: impl FnOnce(&Core, &mut Transaction<'_>) -> Result<Vec<Vote>, Refusal> + Send + 'static,
-) -> Result<GcVotes, Refusal> {
+) -> Result<GcVotesReply, Refusal> {
     let (sender, answered) = oneshot::channel();
     let shared = core.clone();
     let apply: Apply = Box::new(move |tx| {
@@ -144,7 +147,7 @@ async fn vote(
             };
             let answer = votes.and_then(|votes| {
                 outcome?;
-                Ok(GcVotes::new(votes.into_iter().map(|vote| vote.map(synced)).collect()))
+                Ok(GcVotesReply::new(votes.into_iter().map(|vote| vote.map(synced)).collect()))
             });
             drop(sender.send(answer));
         }) as Done
@@ -170,7 +173,7 @@ pub(crate) async fn decide_one(core: Arc<Core>, round: GcDecide) -> Result<GcDec
     Ok(GcDecideReply { reserved: 0 })
 }
 
-fn only_vote(core: &Core, partition: u32, mut votes: GcVotes) -> Result<Vec<u32>, Refusal> {
+fn only_vote(core: &Core, partition: u32, mut votes: GcVotesReply) -> Result<Vec<u32>, Refusal> {
     let refusal = || Refusal::Promised(core.replica.marks.announced(partition));
     votes.votes.pop().flatten().ok_or_else(refusal)
 }
@@ -204,7 +207,10 @@ fn check_view(core: &Core, view: Digest) -> Result<(), Refusal> {
 }
 
 /// Answers phase 2: records that the rounds are decided.
-pub(crate) async fn decide(core: &Arc<Core>, rounds: Vec<GcDecide>) -> Result<GcVotes, Refusal> {
+pub(crate) async fn decide(
+    core: &Arc<Core>,
+    rounds: Vec<GcDecide>,
+) -> Result<GcVotesReply, Refusal> {
     check_size(rounds.len(), 0)?;
     vote(core, Durability::Disk, move |core, tx| {
         rounds.iter().try_for_each(|round| check_view(core, round.view))?;

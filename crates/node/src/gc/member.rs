@@ -22,7 +22,7 @@ use crate::{
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// See [`dynkv_proto::GcVotes`].
+/// See [`dynkv_proto::GcVotesReply`].
 pub(super) type Votes = Vec<Option<Vec<u32>>>;
 
 /// A member, which may be this node, during one batch.

@@ -386,7 +386,7 @@ fn messages_keep_their_numbers_and_bytes() {
     message(&mut pins, "GcAskBatchReply", GcAskBatchReply::new(Sample::sample(source), 1, vec![2]));
     message(&mut pins, "GcPrepareBatch", GcPrepareBatch::new(Sample::sample(source)));
     message(&mut pins, "GcDecideBatch", GcDecideBatch::new(Sample::sample(source)));
-    message(&mut pins, "GcVotes", GcVotes::new(vec![None, Some(vec![1])]));
+    message(&mut pins, "GcVotesReply", GcVotesReply::new(vec![None, Some(vec![1])]));
     message(&mut pins, "GcDropBatch", GcDropBatch::new(Sample::sample(source), 1));
     message(&mut pins, "GcOffer", GcOffer::new(vec![(1, Sample::sample(source))]));
     message(&mut pins, "GcOfferReply", GcOfferReply::default());

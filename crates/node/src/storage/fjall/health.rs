@@ -22,8 +22,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// The free space that is kept for deletes, repairs and compactions: this part of the disk, and at
 /// most this many bytes. The unflushed memtables are added, because their files are yet to be
-/// written. Up to the limit, so are the files of hints: the engine compacts those without looking at
-/// the free space, and fails for good if that runs out.
+/// written. Up to the limit, so are the files of hints: the engine compacts those without looking
+/// at the free space, and fails for good if that runs out.
 const RESERVE_PART: u64 = 10;
 const RESERVE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
