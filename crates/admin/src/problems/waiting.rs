@@ -61,8 +61,14 @@ impl fmt::Display for Waiting {
             Some(bytes) => text::bytes(bytes),
         };
         write!(f, "its data grows by {rate} a second")?;
-        match self.full_in_s.map(|seconds| text::duration(seconds.saturating_mul(1000))) {
-            Some(time) => write!(f, ", which fills its disk in {time}"),
+        const DAY_S: u64 = 86_400;
+        match self.full_in_s {
+            Some(seconds) if seconds >= 7 * DAY_S => {
+                write!(f, ", which fills its disk in {} days", seconds / DAY_S)
+            }
+            Some(seconds) => {
+                write!(f, ", which fills its disk in {}", text::duration(seconds * 1000))
+            }
             None => Ok(()),
         }
     }

@@ -32,6 +32,7 @@ use crate::{
     replica::{
         ToWrite, VersionToWrite, WriteError,
         promises::{PermitState, WritePermit},
+        put_ids::RETRY_WINDOW,
     },
     storage::StorageError,
 };
@@ -98,12 +99,17 @@ impl Leader<'_> {
             Err(failure) => return answer.failed(&failure),
         };
         let Leader { context, key, new, mut quorum, earlier, .. } = self;
-        let discards = new.conflict == Conflict::Lww || new.delete_rule.has_lives;
+        let is_lww = new.conflict == Conflict::Lww;
+        // Garbage collection, too, can remove a rival while the write may still be retried.
+        let is_collected_soon = Duration::from_millis(quorum.grace_ms) < 2 * RETRY_WINDOW;
+        let discards = is_lww || new.delete_rule.has_lives || is_collected_soon;
         let sole_writer = |state| core.replica.promises.sole_writer(key.position, state, discards);
         let (predecessor, state) = (before.as_ref().and_then(sole_writer), &written.version.state);
         let is_repeated = before.as_ref() == Some(state);
         let mut has_won = earlier.has_won || core.replica.forwards.has_won(new.put_id);
-        let has_rival = is_repeated && predecessor != Some(new.put_id);
+        // In an lww bucket, the version has the time of its first ballot. A loser with a
+        // later ballot, which no replica here has seen yet, would discard it.
+        let has_rival = is_repeated && (is_lww || predecessor != Some(new.put_id));
         if is_repeated && (has_won || has_rival) {
             core.replica.promises.release(key.position, ballot);
         }
@@ -192,6 +198,10 @@ impl Leader<'_> {
             Some(&round),
         );
         let met = read.until_met().await;
+        // A node that has just started may have learned the time only during the read.
+        if self.new.now_ms == 0 {
+            self.new.now_ms = core.passed_ms();
+        }
         let (promisers, sealed) = (read.promisers(), read.quorum.uncounted().collect::<Vec<_>>());
         let is_promised = promisers.len() >= round.needed.into();
         let shortfall = (!is_promised).then(|| read.without_promises(round.needed));

@@ -33,6 +33,9 @@ const HEDGE_FACTOR: u32 = 4;
 const HEDGE_MIN: Duration = Duration::from_millis(5);
 const HEDGE_MAX: Duration = Duration::from_millis(500);
 
+/// Another replica is asked after this time at the latest, if the first one answers nothing else.
+const SILENT_AFTER: Duration = Duration::from_millis(70);
+
 /// A fallback replaces a late home replica only so much later. It seldom holds the key, so a read
 /// of one fallback and one replica that is far behind would be stale.
 const FALLBACK_DELAY: Duration = Duration::from_millis(70);
@@ -298,7 +301,8 @@ impl<'a> Read<'a> {
 
     /// Waits for the quorum, and asks further nodes when answers fail or are late.
     pub(super) async fn until_met(&mut self) -> Result<(), Missed> {
-        let mut hedge_at = Instant::now() + self.hedge_after();
+        let (begun, late) = (Instant::now(), self.hedge_after());
+        let (late_at, mut hedge_at) = (begun + late, begun + late.min(SILENT_AFTER));
         let (fallbacks_at, mut may_hedge) = (hedge_at + FALLBACK_DELAY, true);
         loop {
             if let Some(refusal) = self.promises_out_of_reach() {
@@ -325,8 +329,13 @@ impl<'a> Read<'a> {
                 Some((contact, answered)) = self.answers.next() => self.take(contact, answered),
                 () = tokio::time::sleep_until(self.context.deadline) => return Err(Missed::Failed(self.missed(FailureCode::Timeout))),
                 () = tokio::time::sleep_until(hedge_at), if may_hedge => {
-                    if self.unasked.is_empty() && Instant::now() < fallbacks_at {
-                        hedge_at = fallbacks_at;
+                    let earliest = match self.unasked.is_empty() {
+                        true => fallbacks_at.max(late_at),
+                        false if self.awaits_silent_node() => begun,
+                        false => late_at,
+                    };
+                    if Instant::now() < earliest {
+                        hedge_at = earliest;
                         continue;
                     }
                     may_hedge = self.ask_next(true);
@@ -337,6 +346,12 @@ impl<'a> Read<'a> {
                 }
             }
         }
+    }
+
+    /// Whether a node that was asked has answered no request at all for a while.
+    fn awaits_silent_node(&self) -> bool {
+        let mut others = self.quorum.outstanding().filter(|it| it.node != self.core.cluster.me.id);
+        others.any(|contact| !self.core.peers.has_answered_within(contact.node, SILENT_AFTER))
     }
 
     fn hedge_after(&self) -> Duration {

@@ -508,7 +508,7 @@ impl<'a> Replication<'a> {
                     .push(format!("{}: another conditional write came between", contact.node));
             }
             Ok(epoch) if is_same_epoch(epoch, self.context.members.epoch) => {
-                self.quorum.answered(contact)
+                self.quorum.answered(contact);
             }
             // A replica of another epoch has stored it, but does not count as a home of this one.
             Ok(_) => self.quorum.answered_uncounted(contact),

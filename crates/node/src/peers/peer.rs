@@ -74,7 +74,7 @@ impl Peer {
     pub(super) fn observe_latency(&self, kind: u16, sample: Duration, now: Instant) {
         match kind {
             kinds::PUT | kinds::REPLICA_PUT | kinds::PROMISED_PUT => {
-                self.write_latency.observe(sample, now)
+                self.write_latency.observe(sample, now);
             }
             _ => self.read_latency.observe(sample, now),
         }

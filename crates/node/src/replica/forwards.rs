@@ -72,9 +72,10 @@ impl Forwards {
     /// Names the receivers of the put to a retry. `None` if some may be forgotten.
     pub(crate) fn receivers(&self, id: PutId, attempt: u32) -> Option<Vec<NodeId>> {
         let mut fates = self.0.lock();
-        let is_complete = fates.is_complete();
         let fate = fates.entry(id);
         fate.asked_by = fate.asked_by.max(Some(attempt));
-        is_complete.then(|| fate.receivers.clone())
+        let receivers = fate.receivers.clone();
+        // Asked last, because `entry` may have dropped a generation.
+        fates.is_complete().then_some(receivers)
     }
 }

@@ -28,7 +28,7 @@ use crate::{
         hints::{HintChange, QueueRange},
         trees::index::{self, RecordSummary},
     },
-    storage::{Apply, Done, Durability, Space, StorageError, Transaction},
+    storage::{Apply, DiskProblem, Done, Durability, Purpose, Space, StorageError, Transaction},
 };
 
 /// Limits for the pause between two passes. Between them, it is this many times as long as the
@@ -190,7 +190,7 @@ impl Pass<'_> {
                             due.push(Due::Hint(target, queued.record_key));
                         }
                         at_ms => {
-                            hints.expiring.note(QueueRange::of(target, queued.sequence), at_ms)
+                            hints.expiring.note(QueueRange::of(target, queued.sequence), at_ms);
                         }
                     }
                 }
@@ -233,8 +233,15 @@ impl Pass<'_> {
         }
     }
 
-    /// Frees `piece` in one transaction. It needs no free space, because it adds no value.
+    /// Frees `piece` in one transaction. The store writes the headers again before a sweep returns
+    /// any space, so the last quarter of its reserve is left to that sweep and to deletes.
     async fn write(&self, piece: Vec<Due>) -> Result<(), StorageError> {
+        if let Err(full @ DiskProblem::NearlyFull { free_bytes, reserve_bytes }) =
+            self.core.replica.storage.check_space(Purpose::Repair)
+            && free_bytes < reserve_bytes / 4
+        {
+            return Err(full.into());
+        }
         let (sender, written) = oneshot::channel();
         let (replica, cutoff_ms) = (self.core.replica.clone(), self.cutoff_ms);
         let apply: Apply = Box::new(move |tx| {

@@ -38,6 +38,8 @@ pub enum Bug {
     RetryAlwaysWins,
     /// In an `lww` bucket, a retry succeeds if its version is the only one.
     SurvivorWins,
+    /// In an `lww` bucket, a retry succeeds if the state is exactly as its first attempt wrote it.
+    RetryKeepsItsTime,
     /// A version gets its timestamp when it is written.
     TimeAfterBallot,
 }
@@ -165,7 +167,11 @@ impl World {
         let is_latest =
             (0..ATTEMPTS).all(|it| record.context & 1 << it == 0 || state.times[it] < ballot);
         let holds = match at {
-            _ if is_repeated => is_sole || self.has(Bug::RetryAlwaysWins),
+            _ if is_repeated && self.has(Bug::RetryAlwaysWins) => true,
+            _ if is_repeated => {
+                let is_allowed = self.has(Bug::SurvivorWins) || self.has(Bug::RetryKeepsItsTime);
+                is_sole && (!self.is_lww || is_allowed)
+            }
             SUCCESSOR => is_of_first && (is_latest || !self.is_lww),
             _ => record.siblings() == 0,
         };
@@ -211,9 +217,11 @@ impl World {
         }
         let records = state.nodes.iter().map(|node| node.record);
         let all = records.fold(Record::default(), |all, one| self.merged(state, all, one));
+        let is_rival_lost = has_rival_won && all.siblings() & 1 << RIVAL == 0;
+        let is_first_lost =
+            state.winners & OF_FIRST != 0 && all.siblings() & (OF_FIRST | 1 << SUCCESSOR) == 0;
         // A replica that forgets a ballot can promise a lower one, whose timestamp then loses.
-        if has_rival_won && all.siblings() & 1 << RIVAL == 0 && !(self.is_lww && state.restarts > 0)
-        {
+        if (is_rival_lost || is_first_lost) && !(self.is_lww && state.restarts > 0) {
             return fail("a loser does not discard the winner");
         }
         if has_rival_won && all.context & OF_FIRST != 0 {

@@ -69,7 +69,9 @@ const PROMISED: promises::World =
 #[test]
 fn one_writer_wins_under_promises_in_every_schedule() {
     let replaced = promises::World { retries: false, replaces: true, ..PROMISED };
-    for (world, is_lww) in [PROMISED, replaced].into_iter().flat_map(|it| [(it, false), (it, true)])
+    let steady = promises::World { restarts: 0, ..PROMISED };
+    for (world, is_lww) in
+        [PROMISED, replaced, steady].into_iter().flat_map(|it| [(it, false), (it, true)])
     {
         let world = promises::World { is_lww, ..world };
         let search = search(&world, 200, STATES_MAX);
@@ -78,7 +80,7 @@ fn one_writer_wins_under_promises_in_every_schedule() {
         }
         assert!(search.complete, "{} states were not enough", search.states);
         assert!(search.coverage.count(promises::LOSER_STORED) > 0);
-        assert_eq!(search.coverage.count(promises::RETRY_WINS) > 0, world.retries);
+        assert_eq!(search.coverage.count(promises::RETRY_WINS) > 0, world.retries && !is_lww);
     }
 }
 
@@ -92,6 +94,7 @@ fn simpler_promises_let_two_writers_win() {
         (Bug::UnreadAcknowledges, once, "one conditional"),
         (Bug::RetryAlwaysWins, PROMISED, "one conditional"),
         (Bug::SurvivorWins, lww, "one conditional"),
+        (Bug::RetryKeepsItsTime, World { restarts: 0, ..lww }, "a loser"),
         (Bug::TimeAfterBallot, World { restarts: 0, retries: false, ..lww }, "a loser"),
     ] {
         let failed = search(&World { bug: Some(bug), ..world }, 200, STATES_MAX).failed;
