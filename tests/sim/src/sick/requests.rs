@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use dynkv_client::{Error, Fetched};
-use dynkv_proto::FailureCode;
+use dynkv_client::{ChangeMap, Error, Fetched};
+use dynkv_proto::{FailureCode, Field};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep_until};
 
@@ -143,7 +143,7 @@ pub(super) async fn map(probe: &Probe) -> Judged {
         let at = probe.key("map", number % MAPS);
         let before = read(&at).await?;
         let change = client.change(at.0, at.1.clone()).context(&before.context);
-        let change = before.fields.keys().fold(change, |change, field| change.remove(field));
+        let change = before.fields.keys().fold(change, ChangeMap::remove);
         let (assigned, counted) = (format!("a{number}"), format!("c{number}"));
         if changed(probe, change.assign(&assigned, "5").increment(&counted, 2)).await? {
             let fields = read(&at).await?.fields.into_iter();
@@ -162,7 +162,7 @@ pub(super) async fn map(probe: &Probe) -> Judged {
         for _ in 0..MANY_CHANGES {
             probe.done("a change", client.change(at.0, at.1.clone()).increment("n", 1)).await?;
         }
-        let quantity = read(&at).await?.fields.get("n").and_then(|field| field.sum());
+        let quantity = read(&at).await?.fields.get("n").and_then(Field::sum);
         probe.same(&at.1, quantity, Some(MANY_CHANGES as i128))?;
     }
     Ok(())
