@@ -135,7 +135,7 @@ impl Watch {
             WatchEvent::Synced => ("synced", json!({})),
             WatchEvent::Stalled { reason } if self.json => ("stalled", json!({"reason": reason})),
             WatchEvent::Stalled { reason } => {
-                output::note(format_args!("dyn: changes are delayed: {}", text::one_line(&reason)));
+                output::note(format_args!("dyn: the watch stalls: {}", text::one_line(&reason)));
                 return Ok(());
             }
             _ if self.json => ("progress", json!({})),

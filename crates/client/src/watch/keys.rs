@@ -1,8 +1,8 @@
 //! Decides which state of a key the consumer of a watch gets.
 //!
-//! Each replica reports a change with its own state, which may be old. If all replicas report the
-//! same state, it is delivered. Otherwise the key is read from a majority. A key has one read at a
-//! time, so that an older state cannot overtake a newer one.
+//! Each replica reports a change with its own state, which may be old. If all prompt replicas, and
+//! at least a majority, report the same state, it is delivered. Otherwise the key is read from a
+//! majority. A key has one read at a time, so that an older state cannot overtake a newer one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
@@ -105,6 +105,10 @@ pub(super) struct Keys {
     delivered: BTreeMap<u64, Delivered>,
     /// The hashes in `delivered`, oldest first.
     delivery_order: VecDeque<u64>,
+    /// The nodes that have reported a state in `delivered`, if they are no majority.
+    minorities: BTreeMap<u64, Vec<NodeId>>,
+    /// For each node, the number of minorities that begin with it, also those of forgotten keys.
+    relied_on: BTreeMap<NodeId, usize>,
     changes: Vec<(Bytes, Fetched)>,
     /// A key whose latest read has failed, and why.
     failure: Option<(Bytes, String)>,
@@ -126,6 +130,8 @@ impl Keys {
             open: BTreeMap::new(),
             delivered: BTreeMap::new(),
             delivery_order: VecDeque::new(),
+            minorities: BTreeMap::new(),
+            relied_on: BTreeMap::new(),
             changes: Vec::new(),
             failure: None,
         }
@@ -143,6 +149,12 @@ impl Keys {
     /// Why a key cannot be delivered at the moment.
     pub(super) fn problem(&self) -> Option<&str> {
         self.failure.as_ref().map(|(_, reason)| reason.as_str())
+    }
+
+    /// Whether the consumer has a state of `node` that no majority is known to have. The other logs
+    /// may never mention that key.
+    pub(super) fn relies_on(&self, node: NodeId) -> bool {
+        self.relied_on.get(&node).is_some_and(|keys| *keys > 0)
     }
 
     /// Whether listed keys are still to be delivered.
@@ -234,12 +246,12 @@ impl Keys {
         let is_known = delivered.is_some_and(|delivered| all_are(delivered.digest));
         // Reports that were under way during a read may be older than its result.
         let read = delivered.map_or(0, |delivered| delivered.read);
-        let is_agreed = reports.len() >= coverage.replicas
+        let is_agreed = reports.len() >= count.prompt.max(coverage.majority())
             && reports.first().is_some_and(|first| all_are(first.digest))
             && reports.iter().all(|report| report.reads_done >= read);
         if is_known || is_agreed || count.up < coverage.majority() {
-            let reported = self.reported.remove(&key);
-            self.deliver(key, reported.map(|reported| reported.reports).unwrap_or_default(), None);
+            let reports = self.reported.remove(&key).map(|reported| reported.reports);
+            self.deliver(key, reports.unwrap_or_default(), None, coverage);
         } else if !reported.is_ready && reports.len() >= count.prompt {
             reported.is_ready = true;
             self.ready.push_back(key);
@@ -325,12 +337,12 @@ impl Keys {
                 self.failure.take_if(|(failed, _)| *failed == key);
                 if reported.is_some() || !fetched.is_absent() {
                     let reports = reported.map(|reported| reported.reports).unwrap_or_default();
-                    self.deliver(key.clone(), reports, Some(fetched));
+                    self.deliver(key.clone(), reports, Some(fetched), coverage);
                 }
             }
             // The replicas answer the watch, but not each other.
             (Err(error), Some(reported)) if error.code() == Some(FailureCode::Quorum) => {
-                self.deliver(key.clone(), reported.reports, None);
+                self.deliver(key.clone(), reported.reports, None, coverage);
             }
             (Err(error), reported) => {
                 self.failure = Some((key.clone(), format!("a key cannot be read: {error}")));
@@ -350,13 +362,21 @@ impl Keys {
     }
 
     /// Answers `reports` with the result of a read, or without one with the latest of them.
-    fn deliver(&mut self, key: Bytes, reports: Vec<Report>, read: Option<Fetched>) {
+    fn deliver(
+        &mut self,
+        key: Bytes,
+        reports: Vec<Report>,
+        read: Option<Fetched>,
+        coverage: &Coverage,
+    ) {
         reports.iter().for_each(|report| self.release(report));
         self.failure.take_if(|(failed, _)| *failed == key);
         let number = read.as_ref().map(|_| self.reads_done);
-        let Some(state) = newest(reports, read) else { return };
+        let Some((state, reporters)) = newest(reports, read) else { return };
         let (hash, digest) = (CursorToken::hash([&key[..]]), digest_of(&state));
         let before = self.delivered.get(&hash).copied();
+        let is_repeated = before.is_some_and(|before| before.digest == digest);
+        self.note_reporters(hash, reporters, is_repeated, coverage.majority());
         let read = number.or(before.map(|before| before.read)).unwrap_or(0);
         self.delivered.insert(hash, Delivered { digest, read });
         if before.is_none() {
@@ -366,30 +386,60 @@ impl Keys {
             && let Some(oldest) = self.delivery_order.pop_front()
         {
             self.delivered.remove(&oldest);
+            self.minorities.remove(&oldest);
         }
-        if before.is_none_or(|before| before.digest != digest) {
+        if !is_repeated {
             self.changes.push((key, state));
+        }
+    }
+
+    /// Notes the nodes that have reported a delivered state; none if it is the result of a read.
+    fn note_reporters(
+        &mut self,
+        hash: u64,
+        nodes: Vec<NodeId>,
+        is_repeated: bool,
+        majority: usize,
+    ) {
+        let earlier = self.minorities.remove(&hash);
+        if let Some(first) = earlier.iter().flatten().next() {
+            self.relied_on.entry(*first).and_modify(|keys| *keys -= 1);
+        }
+        let mut all = match earlier {
+            _ if nodes.is_empty() => return,
+            _ if !is_repeated => Vec::new(),
+            Some(earlier) => earlier,
+            None => return,
+        };
+        let further: Vec<_> = nodes.into_iter().filter(|node| !all.contains(node)).collect();
+        all.extend(further);
+        // One node is enough: as long as it answers, it reports the next change of the key.
+        if let Some(first) = all.first().filter(|_| all.len() < majority) {
+            *self.relied_on.entry(*first).or_default() += 1;
+            self.minorities.insert(hash, all);
         }
     }
 }
 
 /// The result of a read, unless a report has all its writes and further ones: a replica that is cut
-/// off can complete a quorum with fallbacks.
-fn newest(reports: Vec<Report>, read: Option<Fetched>) -> Option<Fetched> {
+/// off can complete a quorum with fallbacks. If it is a report, the nodes that have sent it follow.
+fn newest(reports: Vec<Report>, read: Option<Fetched>) -> Option<(Fetched, Vec<NodeId>)> {
     let now_ms = reports.iter().map(|report| report.now_ms).max().unwrap_or(0);
-    let mut states = reports.into_iter().rev().map(|report| report.state);
-    let first = read.or_else(|| states.next())?;
+    let digests: Vec<_> = reports.iter().map(|report| (report.node, report.digest)).collect();
+    let mut states = reports.into_iter().rev().map(|report| (report.state, Some(report.digest)));
+    let first = read.map(|read| (read, None)).or_else(|| states.next())?;
     let context =
         |state: &Fetched| Some(ContextToken::decode(state.context.as_bytes()).ok()?.context);
-    let mut newest =
-        states.fold(first, |newest, state| match (context(&newest), context(&state)) {
+    let (mut newest, reported) =
+        states.fold(first, |newest, state| match (context(&newest.0), context(&state.0)) {
             (Some(known), Some(other)) if other != known && other.includes(&known) => state,
             _ => newest,
         });
     // The coordinator of the read may be a moment behind the node that has reported an expiry.
     newest.siblings.retain(|sibling| sibling.expires_ms.is_none_or(|ms| ms > now_ms));
     newest.concurrent_delete &= !newest.siblings.is_empty();
-    Some(newest)
+    let reporters = digests.into_iter().filter(|(_, digest)| Some(*digest) == reported);
+    Some((newest, reporters.map(|(node, _)| node).collect()))
 }
 
 fn bytes_of(state: &Fetched) -> usize {

@@ -112,8 +112,24 @@ impl Listing {
         // Any n - w + 1 home replicas include each acknowledged write.
         let enough = (n + 1).saturating_sub(properties.w).clamp(1, n.max(1));
         let is_short = coverage.of(partition).prompt < enough.max(properties.r.min(n)).into();
-        let missing =
-            || format!("too few replicas of partition {partition} answer: see `dyn status`");
+        let missing = || {
+            let sick = view.ring().homes(partition).iter().filter(|it| coverage.sick.contains(it));
+            let sick: Vec<String> = sick.map(ToString::to_string).collect();
+            let who = match sick.is_empty() {
+                true => "too few replicas answer".into(),
+                false => format!("too few replicas answer (silent or sick: {})", sick.join(", ")),
+            };
+            let (w, r, majority) = (properties.w, properties.r.min(n), coverage.majority() as u8);
+            let why = match enough.max(r) {
+                needed if needed <= majority => String::new(),
+                needed if needed == enough => format!(", and with w={w} it needs {needed} of {n}"),
+                needed => format!(", and with r={r} it needs {needed} of {n}"),
+            };
+            format!(
+                "the listing of partition {partition} is incomplete, so `synced` waits: \
+                 {who}{why}: see `dyn status`"
+            )
+        };
         let (reply, quorum) = match reply {
             Ok(reply) if self.is_probing && reply.complete => return Listed::CanBeComplete,
             _ if self.is_probing => return Listed::Nothing,

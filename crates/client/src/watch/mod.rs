@@ -166,8 +166,11 @@ impl Watch {
             (self.inner.clone(), self.bucket.clone(), self.prefix.clone());
         let scope = Arc::new(Scope { inner, bucket, prefix });
         let cursor = self.cursor.as_ref().map(|cursor| &cursor.0);
-        let (sources, is_resumed) = Sources::start(scope.clone(), cursor).await?;
+        let (mut sources, is_resumed) = Sources::start(scope.clone(), cursor).await?;
         let skips = self.skips_existing && cursor.is_none() && sources.coverage().is_unbroken();
+        if skips {
+            sources.announce().await;
+        }
         let mut run = Run {
             keys: Keys::new(scope.clone()),
             scope,
@@ -255,6 +258,7 @@ impl Run {
 
     /// Queues the changes that are decided, and the events about the watch itself.
     fn report(&mut self) {
+        self.sources.check_relied_on(&self.keys);
         let mut changes = self.keys.take_changes().into_iter();
         let change = |(key, fetched)| WatchEvent::Change { key, fetched };
         let last = changes.next_back();
@@ -287,7 +291,7 @@ impl Run {
     fn cursor(&self) -> CursorToken {
         let mut cursor = CursorToken { scope: self.queued.scope, assignment: 0, logs: Vec::new() };
         if self.listing.is_none() {
-            self.sources.add_to(&mut cursor, |node| self.keys.oldest_position(node));
+            self.sources.add_to(&mut cursor, &self.keys);
         }
         cursor
     }

@@ -87,8 +87,10 @@ pub(super) struct Source {
     pub(super) needs_offer: bool,
     offering: Option<BoxFuture<'static, Result<WatchStartReply, Error>>>,
     /// One at a time, so that the states of a key arrive in the order in which they were read.
-    polling: Option<BoxFuture<'static, Result<Polled, AttemptError>>>,
+    polling: Option<Polling>,
 }
+
+type Polling = BoxFuture<'static, Result<Polled, AttemptError>>;
 
 /// A place in the log of a source.
 #[derive(Clone, Copy)]
@@ -98,6 +100,8 @@ pub(super) struct Place {
     pub(super) position: u64,
     /// Whether the watch has followed this log since its latest reset.
     pub(super) is_unbroken: bool,
+    /// Whether the watch before the cursor has delivered a state of this node that no majority had.
+    pub(super) is_relied_on: bool,
 }
 
 /// The answer to a poll.
@@ -118,9 +122,12 @@ pub(super) enum Answered {
     Poll(Result<Polled, AttemptError>),
 }
 
+/// The bit that no name has. Beside a name in a cursor, it says that the watch relies on the node.
+pub(super) const RELIED_ON: u64 = 1;
+
 /// A hash of an offer's log and partitions. A position means the same only while it is equal.
 pub(super) fn name_of(offer: &WatchStartReply) -> u64 {
-    CursorToken::hash([&offer.log.to_be_bytes()[..], offer.partitions.as_bytes()])
+    CursorToken::hash([&offer.log.to_be_bytes()[..], offer.partitions.as_bytes()]) & !RELIED_ON
 }
 
 impl Source {
@@ -155,11 +162,16 @@ impl Source {
 
     /// Sends a poll, unless one is under way or there is no log to poll.
     pub(super) fn begin_poll(&mut self, scope: &Arc<Scope>, reads_done: u64) {
-        let (Some(offer), Some(place), None, false) =
-            (&self.offer, self.place, &self.polling, self.needs_offer)
-        else {
-            return;
-        };
+        if self.polling.is_none() {
+            // Only an answer shows that the failures have ended.
+            let wait = if self.failures > 0 { Duration::ZERO } else { WAIT };
+            self.polling = self.poll(scope, wait, reads_done);
+        }
+    }
+
+    /// A poll from the present place, if there is a log to poll.
+    pub(super) fn poll(&self, scope: &Scope, wait: Duration, reads_done: u64) -> Option<Polling> {
+        let (offer, place) = self.offer.as_ref().zip(self.place).filter(|_| !self.needs_offer)?;
         let request = WatchPoll {
             bucket: scope.bucket.clone(),
             prefix: scope.prefix.clone().into(),
@@ -167,10 +179,9 @@ impl Source {
             log: offer.log,
             position: place.position,
             list_from: None,
-            // Only an answer shows that the failures have ended.
-            wait_ms: if self.failures > 0 { 0 } else { WAIT.as_millis() as u32 },
+            wait_ms: wait.as_millis() as u32,
         };
-        self.polling = Some(poll(scope.inner.clone(), self.node, request, reads_done).boxed());
+        Some(poll(scope.inner.clone(), self.node, request, reads_done).boxed())
     }
 
     /// The answer to a request, if one has ended.

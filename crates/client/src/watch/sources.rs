@@ -11,17 +11,21 @@ use std::time::Duration;
 
 use dynkv_proto::{CursorToken, Digest, FailureCode, WatchStartReply};
 use dynkv_ring::{NodeId, PartitionId};
-use futures_util::future::BoxFuture;
-use tokio::time::{Instant, sleep_until};
+use futures_util::future::{BoxFuture, join_all};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::attempts::AttemptError;
 use crate::error::Error;
+use crate::watch::keys::Keys;
 use crate::watch::source::{
-    Answered, FAILURE_PAUSE, FAILURES_MAX, Place, Polled, Scope, Source, name_of,
+    Answered, FAILURE_PAUSE, FAILURES_MAX, Place, Polled, RELIED_ON, Scope, Source, name_of,
 };
 
 /// How long a start waits for the last members, if a majority of each partition has answered.
 const START_PATIENCE: Duration = Duration::from_millis(250);
+
+/// How often a start that lacks replicas looks whether the client has learned of other members.
+const VIEW_PERIOD: Duration = Duration::from_millis(25);
 
 /// The least time between two resets.
 const RESET_PAUSE: Duration = Duration::from_secs(1);
@@ -51,6 +55,8 @@ pub(super) struct Coverage {
     /// The home replicas of each partition.
     pub(super) replicas: usize,
     counts: Vec<Count>,
+    /// The members that do not answer, or say that they miss writes.
+    pub(super) sick: Vec<NodeId>,
 }
 
 impl Coverage {
@@ -118,7 +124,9 @@ impl Sources {
     ) -> Result<(Sources, bool), Error> {
         let places = cursor.iter().flat_map(|cursor| {
             cursor.logs.iter().zip(0..).map(|(&(node, name, position), index)| {
-                (node, Place { name, position, is_unbroken: index < cursor.assignment })
+                let (is_unbroken, is_relied_on) =
+                    (index < cursor.assignment, name & RELIED_ON != 0);
+                (node, Place { name: name & !RELIED_ON, position, is_unbroken, is_relied_on })
             })
         });
         let places: Vec<_> = places.collect();
@@ -161,6 +169,15 @@ impl Sources {
                 biased;
                 answered = next_answer(&mut sources.all, 0) => answered,
                 () = sleep_until(now + START_PATIENCE), if is_enough => break,
+                // The missing replicas may be on a node that has just joined.
+                () = sleep(VIEW_PERIOD), if !is_enough => {
+                    let is_new = sources.scope.inner.view().digest() != sources.view;
+                    if is_new || sources.search_at <= Instant::now() {
+                        sources.follow_view();
+                        sources.search();
+                    }
+                    continue;
+                }
             };
             match answer {
                 Answered::Offer(Ok(offer)) => drop(sources.take_offer(node, offer)),
@@ -183,13 +200,22 @@ impl Sources {
         Ok(sources)
     }
 
+    /// Names the prefix to the nodes, which log its expiries only from then on. The answers are
+    /// dropped, so the next polls bring their keys again.
+    pub(super) async fn announce(&mut self) {
+        let polls = self.all.values().filter_map(|it| it.poll(&self.scope, Duration::ZERO, 0));
+        let answers = join_all(polls);
+        // A node that is slow to answer has the poll nevertheless.
+        drop(timeout(START_PATIENCE, answers).await);
+    }
+
     /// Counts the offered logs as unbroken, and forgets the others. A listing must follow.
     fn begin_anew(&mut self) {
         for source in self.all.values_mut() {
             source.place = source.place.zip(source.offer.as_ref()).map(|(place, offer)| {
                 let is_near = offer.position.wrapping_sub(place.position) <= BEHIND_MAX;
                 let position = if is_near { place.position } else { offer.position };
-                Place { name: place.name, position, is_unbroken: true }
+                Place { name: place.name, position, is_unbroken: true, is_relied_on: false }
             });
         }
         self.reset = None;
@@ -230,12 +256,25 @@ impl Sources {
     }
 
     /// Adds the delivered places to `cursor`, unless a reset is due.
-    pub(super) fn add_to(&self, cursor: &mut CursorToken, oldest: impl Fn(NodeId) -> Option<u64>) {
+    pub(super) fn add_to(&self, cursor: &mut CursorToken, keys: &Keys) {
+        let oldest = |node| keys.oldest_position(node);
         let mut places = if self.reset.is_none() { self.delivered(oldest) } else { Vec::new() };
         places.sort_by_key(|(_, place)| !place.is_unbroken);
         for (node, place) in places {
             cursor.assignment += u64::from(place.is_unbroken);
-            cursor.logs.push((node, place.name, place.position));
+            let mark = if place.is_relied_on || keys.relies_on(node) { RELIED_ON } else { 0 };
+            cursor.logs.push((node, place.name | mark, place.position));
+        }
+    }
+
+    /// Makes a reset due if a node is down that alone would report the next change of a key.
+    pub(super) fn check_relied_on(&mut self, keys: &Keys) {
+        let is_missed = |source: &Source| {
+            source.failures >= FAILURES_MAX
+                && (source.place.is_some_and(|it| it.is_relied_on) || keys.relies_on(source.node))
+        };
+        if self.all.values().any(is_missed) {
+            self.reset_soon();
         }
     }
 
@@ -333,7 +372,8 @@ impl Sources {
         let name = name_of(&offer);
         let is_broken = source.place.is_some_and(|place| place.name != name) && source.leave_log();
         if source.place.is_none() {
-            let place = Place { name, position: offer.position, is_unbroken: false };
+            let place =
+                Place { name, position: offer.position, is_unbroken: false, is_relied_on: false };
             source.place = offer.partitions.iter().next().map(|_| place);
         }
         if source.offer.is_none() {
@@ -377,6 +417,19 @@ impl Sources {
 
     /// Follows the view, and draws the consequences from the state of the sources.
     fn review(&mut self) {
+        self.follow_view();
+        if self.coverage.gains_by_reset() {
+            self.reset_soon();
+        }
+        match self.coverage.short() {
+            0 => self.problem = None,
+            _ if self.all.values().any(|source| source.is_awaited) => {}
+            short => self.problem = Some(self.describe(short)),
+        }
+    }
+
+    /// Makes the members the sources, and finds those that must be asked for an offer.
+    fn follow_view(&mut self) {
         let view = self.scope.inner.view();
         self.view = view.digest();
         let is_member = |node: &NodeId| view.membership().member(node).is_some();
@@ -388,9 +441,6 @@ impl Sources {
             self.all.entry(node).or_insert_with(|| Source::new(node));
         }
         self.count();
-        if self.coverage.gains_by_reset() {
-            self.reset_soon();
-        }
         let needy = self.all.values().filter(|source| source.needs_offer);
         self.wanted = needy.map(|source| source.node).collect();
         // No poll tells that a node has copied another partition.
@@ -402,11 +452,6 @@ impl Sources {
                     self.wanted.push(*home);
                 }
             }
-        }
-        match self.coverage.short() {
-            0 => self.problem = None,
-            _ if self.all.values().any(|source| source.is_awaited) => {}
-            short => self.problem = Some(self.describe(short)),
         }
     }
 
@@ -432,7 +477,11 @@ impl Sources {
                 count.prompt += usize::from(source.failures == 0 && !offer.is_isolated);
             }
         }
-        self.coverage = Coverage { replicas: view.ring().homes(PartitionId(0)).len(), counts };
+        let is_sick =
+            |it: &&Source| it.failures > 0 || it.offer.as_ref().is_none_or(|it| it.is_isolated);
+        let sick = self.all.values().filter(is_sick).map(|source| source.node).collect();
+        self.coverage =
+            Coverage { replicas: view.ring().homes(PartitionId(0)).len(), counts, sick };
     }
 }
 

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
+    background::{Permit, Work},
     core::Core,
     planted::{self, Bug},
     record::{Record, bucket_prefix, record_key},
@@ -43,6 +44,18 @@ const RESCAN_LEAD_MS: u64 = 60_000;
 
 /// A record that cannot be read is logged after this time, and so read again.
 const RETRY_MS: u64 = 1000;
+
+/// The background work that the pages of a repeated scan count as.
+pub(super) const RESCAN_WORK: Work = Work::GarbageCollection;
+
+/// The most urgent scans that are left.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Left {
+    Nothing,
+    /// Their pages need a permit for [`RESCAN_WORK`].
+    Rescans,
+    FirstScans,
+}
 
 /// The expiries of all watched buckets.
 pub(super) struct Expiries {
@@ -79,6 +92,8 @@ struct Scan {
     partition: u32,
     /// The record key at which it continues.
     from: Bytes,
+    /// Whether the prefix was scanned to its end before.
+    is_rescan: bool,
 }
 
 /// Record keys, each with its next expiry if it has one.
@@ -157,7 +172,13 @@ impl Bucket {
         }
         self.prefix_bytes += ENTRY_BYTES + prefix.len();
         self.prefixes.insert(prefix.clone());
-        self.scans.push_back(Scan { prefix, after_ms, partition: 0, from: Bytes::new() });
+        self.scans.push_back(Scan {
+            prefix,
+            after_ms,
+            partition: 0,
+            from: Bytes::new(),
+            is_rescan: false,
+        });
     }
 
     /// The time up to which all expiries are logged, also those that a scan has yet to find.
@@ -167,8 +188,15 @@ impl Bucket {
         of_scans.chain(horizon_ms).chain(self.logged_ms).min()
     }
 
+    fn left(&self) -> Left {
+        let left = |scan: &Scan| if scan.is_rescan { Left::Rescans } else { Left::FirstScans };
+        self.scans.iter().map(left).max().unwrap_or(Left::Nothing)
+    }
+
     fn rescan(&mut self, after_ms: Option<u64>) {
+        let is_rescan = self.left() != Left::FirstScans;
         let scan = |prefix: &Bytes| Scan {
+            is_rescan,
             prefix: prefix.clone(),
             after_ms,
             partition: 0,
@@ -221,20 +249,27 @@ impl Expiries {
     }
 
     /// Examines the new entries of each log and one page of its scans, and logs what has expired.
-    /// Returns whether scans are left. Only one task may call it.
-    pub(super) async fn advance(&self) -> bool {
+    /// Repeated scans advance only with a permit. Only one task may call it.
+    pub(super) async fn advance(&self, permit: Option<Permit<'_>>) -> Left {
         let logs: Vec<_> =
             self.buckets.lock().iter().map(|(name, bucket)| (name.clone(), bucket.log)).collect();
-        let (share, mut has_scans) = (BYTES_MAX / logs.len().max(1), false);
+        let (share, mut left) = (BYTES_MAX / logs.len().max(1), Left::Nothing);
         for (name, log) in logs {
-            has_scans |= self.advance_bucket(&name, log, share).await.unwrap_or(false);
+            let of_bucket = self.advance_bucket(&name, log, share, permit.is_some()).await;
+            left = left.max(of_bucket.unwrap_or(Left::Nothing));
         }
         let remembered = |bucket: &Bucket| bucket.schedule.by_time.len() as i64;
         self.core.metrics.watch_expiries.set(self.buckets.lock().values().map(remembered).sum());
-        has_scans
+        left
     }
 
-    async fn advance_bucket(&self, name: &str, log: u64, share: usize) -> Option<bool> {
+    async fn advance_bucket(
+        &self,
+        name: &str,
+        log: u64,
+        share: usize,
+        may_rescan: bool,
+    ) -> Option<Left> {
         let changes = &self.core.replica.trees.changes;
         // Before the end of the log: a poll hides the values of later entries that have expired.
         let now = self.core.now();
@@ -259,7 +294,9 @@ impl Expiries {
             }
             let watched = entries.iter().flatten().filter(|(.., key)| bucket.covers(key));
             let changed = watched.map(|(_, at, key)| record_key(PartitionId(*at), name, key));
-            (logged_ms, changed.collect::<BTreeSet<_>>(), bucket.scans.front().cloned())
+            let mut scans = bucket.scans.iter().enumerate();
+            let scan = scans.find(|(_, scan)| may_rescan || !scan.is_rescan);
+            (logged_ms, changed.collect::<BTreeSet<_>>(), scan.map(|(at, it)| (at, it.clone())))
         })?;
         let remember = |examined: Examined| {
             self.with(name, log, |bucket| {
@@ -270,18 +307,24 @@ impl Expiries {
         for records in Vec::from_iter(changed).chunks(PAGE_RECORDS).map(<[_]>::to_vec) {
             remember(self.read(move |storage| examine(storage, records, logged_ms, now_ms)).await?);
         }
-        let mut has_scans = false;
-        if let Some(scan) = scan {
-            let bucket = name.to_owned();
+        let mut has_failed = false;
+        if let Some((at, scan)) = scan {
+            let (bucket, is_rescan) = (name.to_owned(), scan.is_rescan);
             let partitions = self.core.cluster.view().membership.partitions().ids().count() as u32;
-            let page = self.read(move |storage| scan_page(storage, &bucket, partitions, scan));
+            let read = move |storage: &dyn Storage| scan_page(storage, &bucket, partitions, scan);
+            let page = match is_rescan {
+                true => {
+                    self.core.read_apart(RESCAN_WORK, move |it| read(&*it.storage)).await.ok()?
+                }
+                false => self.read(read).await?,
+            };
+            has_failed = page.is_err();
             // After an error, the next check tries again.
-            if let Ok((examined, rest)) = page.await? {
+            if let Ok((examined, rest)) = page {
                 remember(examined);
-                has_scans = self.with(name, log, |bucket| {
-                    bucket.scans.pop_front();
+                self.with(name, log, |bucket| {
+                    bucket.scans.remove(at);
                     bucket.scans.extend(rest);
-                    !bucket.scans.is_empty()
                 })?;
             }
         }
@@ -293,7 +336,7 @@ impl Expiries {
                 }
             }
             bucket.schedule.trim(share, now_ms);
-            has_scans
+            if has_failed { Left::Nothing } else { bucket.left() }
         })
     }
 

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, Semaphore},
     task::yield_now,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
 use crate::{
@@ -31,7 +31,7 @@ use crate::{
     },
     storage::{Space, StorageError},
     tasks,
-    watch::expiries::Expiries,
+    watch::expiries::{Expiries, Left, RESCAN_WORK},
 };
 
 /// The polls that a node holds at once.
@@ -103,12 +103,22 @@ impl Watches {
             while self.changes().expire() {
                 self.check_standing();
                 let next_check = Instant::now() + CHECK_PERIOD;
-                while self.expiries.advance().await && Instant::now() < next_check {
+                let mut left = self.expiries.advance(None).await;
+                while left != Left::Nothing && Instant::now() < next_check {
                     yield_now().await;
+                    let mut permit = None;
+                    // Neither a first scan nor the next check waits for the pause of a rescan.
+                    if left == Left::Rescans {
+                        let waiting =
+                            timeout_at(next_check, self.core.background.permit(RESCAN_WORK));
+                        let Ok(Some(granted)) = waiting.await else { break };
+                        permit = Some(granted);
+                    }
+                    left = self.expiries.advance(permit).await;
                 }
                 sleep_until(next_check).await;
             }
-            self.expiries.advance().await;
+            self.expiries.advance(None).await;
         }
     }
 

@@ -6,11 +6,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use dynkv_client::Client;
+use dynkv_client::{Client, WatchEvent};
 use dynkv_proto::{PutId, WatchStart};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::{
+    buckets::Bucket,
     checker::Violation,
     disk::Sickness,
     watcher::{
@@ -325,5 +326,124 @@ pub fn rolling_restart_replays_nothing(seed: u64) -> Result<(), Violation> {
         let changes: Vec<_> = watchers.0.iter().map(|it| it.copy.lock().changes).collect();
         require(changes == [24; 2], NO_REPLAY, format!("the watchers got {changes:?} changes"))?;
         undisturbed(&watchers.0)
+    })
+}
+
+/// Cuts the first node off, and lets it acknowledge a value alone, which both watchers get.
+async fn lone_value(seed: u64, ttl: Duration) -> Result<(World, Vec<Watcher>), Violation> {
+    let (mut world, _client, mut watchers) = watched(seed, 0).await?;
+    watchers.0.push(new_watcher(&mut world, seed).await);
+    let writer = world.client(seconds(10)).await;
+    Sick::CutOff.begin(&mut world, 0);
+    for other in &world.hosts[1..] {
+        world.network.cut(world.latest_client_ip(), other.address.ip());
+    }
+    sleep(seconds(5)).await;
+    let stored = writer.put(BUCKET, "lone", "v").w(1).ttl(ttl).await.expect("one node is enough");
+    arrives(&watchers.0, "lone", &[stored.put_id].into(), Instant::now() + WITHIN).await?;
+    Ok((world, watchers.0))
+}
+
+/// The only node that has a delivered value dies for good. One watcher runs meanwhile, and one
+/// resumes from its cursor afterwards.
+///
+/// # Errors
+/// A watcher keeps the value after its expiry, or resets more than once.
+pub fn lone_value_ends_with_its_node(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (mut world, mut watchers) = lone_value(seed, seconds(20)).await?;
+        let expires = Instant::now() + seconds(20);
+        watchers[1].stop();
+        world.kill(0);
+        sleep(seconds(10)).await;
+        watchers[1].start(Manner::Steady, seed);
+        arrives(&watchers, "lone", &BTreeSet::new(), expires + WITHIN).await?;
+        sleep(seconds(30)).await;
+        let resets: Vec<_> = watchers.iter().map(|it| it.copy.lock().resets).collect();
+        require(resets == [2; 2], "a dead node causes one reset", format!("{resets:?} listings"))
+    })
+}
+
+/// A value that one node had alone reaches the others. Then that node dies.
+///
+/// # Errors
+/// A watcher resets.
+pub fn spread_value_needs_no_reset(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (mut world, watchers) = lone_value(seed, seconds(600)).await?;
+        world.network.clear();
+        sleep(seconds(10)).await;
+        let reader = world.client(seconds(10)).await;
+        reader.get(BUCKET, "lone").r(3).await.expect("the cut has ended");
+        sleep(seconds(5)).await;
+        world.kill(0);
+        sleep(seconds(30)).await;
+        undisturbed(&watchers)
+    })
+}
+
+/// A watch skips the existing keys, and its consumer is busy while one of them expires.
+///
+/// # Errors
+/// The expiry never arrives.
+pub fn busy_consumer_gets_an_expiry(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (_world, client, _) = watched(seed, 0).await?;
+        client.put("unwatched", "short", "v").ttl(seconds(6)).w(3).await.expect("no faults");
+        let mut watch = client.watch("unwatched").skip_existing();
+        assert_eq!(watch.next().await.expect("no faults"), WatchEvent::Synced);
+        sleep(seconds(22)).await;
+        let gone = timeout(WITHIN, async {
+            loop {
+                if let WatchEvent::Change { fetched, .. } = watch.next().await.expect("no faults") {
+                    break fetched.is_absent();
+                }
+            }
+        });
+        require(gone.await == Ok(true), IN_TIME, "the expiry is missing")
+    })
+}
+
+/// A member is dead, and the two others report the same changes.
+///
+/// # Errors
+/// The watch reads them.
+pub fn dead_member_costs_no_gets(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (mut world, client, watchers) = watched(seed, 0).await?;
+        world.kill(0);
+        sleep(seconds(15)).await;
+        let before = world.counters()["requests"];
+        for key in (0..20).map(|number| format!("new{number}")) {
+            let stored = client.put(BUCKET, key.clone(), "v").await.expect("two nodes are up");
+            arrives(&watchers.0, &key, &[stored.put_id].into(), Instant::now() + WITHIN).await?;
+        }
+        let requests = world.counters()["requests"] - before;
+        require(requests == 20, "equal reports need no get", format!("{requests} requests"))
+    })
+}
+
+/// A watch of a bucket with `w = 1` begins while a member is dead.
+///
+/// # Errors
+/// It does not say why `synced` is missing.
+pub fn stall_names_its_cause(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (mut world, client, _) = watched(seed, 0).await?;
+        let change = Bucket::One.change(false, None).to_change();
+        client.propose(change, Vec::new()).await.expect("no faults yet");
+        sleep(seconds(3)).await;
+        world.kill(2);
+        let mut watch = client.watch(Bucket::One.name());
+        let stalled = timeout(seconds(30), async {
+            loop {
+                if let WatchEvent::Stalled { reason } = watch.next().await.expect("two are up") {
+                    break reason;
+                }
+            }
+        });
+        let reason = stalled.await.unwrap_or_default();
+        let is_named = reason.contains(world.hosts[2].id.as_str()) && reason.contains("w=1");
+        require(is_named, "a watch says why it stalls", reason)
     })
 }

@@ -2,6 +2,7 @@
 
 use dynkv_sim::{
     plan::{Fault, MemberChange, Plan},
+    sick::{self, Layout, Operation, Row},
     watcher::{SCENARIOS, old_client, sick_member},
 };
 
@@ -53,6 +54,41 @@ fn expiries_beyond_the_memory_are_reported() {
 #[test]
 fn rolling_restart_replays_nothing() {
     passes(1..3, sick_member::rolling_restart_replays_nothing);
+}
+
+#[test]
+fn lone_value_ends_with_its_node() {
+    passes(1..3, sick_member::lone_value_ends_with_its_node);
+}
+
+#[test]
+fn spread_value_needs_no_reset() {
+    passes(1..3, sick_member::spread_value_needs_no_reset);
+}
+
+#[test]
+fn busy_consumer_gets_an_expiry() {
+    passes(1..3, sick_member::busy_consumer_gets_an_expiry);
+}
+
+#[test]
+fn dead_member_costs_no_gets() {
+    passes(1..3, sick_member::dead_member_costs_no_gets);
+}
+
+#[test]
+fn stall_names_its_cause() {
+    passes(1..3, sick_member::stall_names_its_cause);
+}
+
+#[test]
+fn start_does_not_await_a_dead_member_after_a_join() {
+    let row = Row { fault: sick::Fault::Killed, layout: Layout::Unrelated, seed: 1 };
+    let cells = row.run(&[Operation::Synced, Operation::Join]);
+    assert!(
+        matches!(cells[0], sick::Cell::Right { longest, .. } if longest.as_millis() < 1000),
+        "{cells:?}"
+    );
 }
 
 #[test]
