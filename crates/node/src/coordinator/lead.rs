@@ -107,8 +107,7 @@ impl Leader<'_> {
         let (predecessor, state) = (before.as_ref().and_then(sole_writer), &written.version.state);
         let is_repeated = before.as_ref() == Some(state);
         let mut has_won = earlier.has_won || core.replica.forwards.has_won(new.put_id);
-        // In an lww bucket, the version has the time of its first ballot. A loser with a
-        // later ballot, which no replica here has seen yet, would discard it.
+        // In an lww bucket, a version without a rival has been written again.
         let has_rival = is_repeated && (is_lww || predecessor != Some(new.put_id));
         if is_repeated && (has_won || has_rival) {
             core.replica.promises.release(key.position, ballot);

@@ -167,7 +167,7 @@ pub(super) fn tag_at(state: &State, now_ms: u64) -> Digest {
 
 /// The permission of one ballot to write. The leader and its transaction share it.
 pub(crate) struct WritePermit {
-    position: Position,
+    pub(super) position: Position,
     pub(crate) ballot: Ballot,
     state: Mutex<PermitState>,
 }

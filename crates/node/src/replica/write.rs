@@ -346,13 +346,20 @@ impl Replica {
         };
         let remembered = self.put_ids().dot(put_id).filter(|dot| state.context().contains(dot));
         let earlier = state.find_put(put_id).copied().or(remembered);
-        if let (Some(dot), Some(record)) = (earlier, &before) {
-            let is_other = |version: &Version| {
-                version.hash != request.hash || version.tombstone != request.tombstone
-            };
-            if state.siblings().get(&dot).is_some_and(is_other) {
-                return Err(WriteError::IdReused);
-            }
+        let is_other = |version: &Version| {
+            version.hash != request.hash || version.tombstone != request.tombstone
+        };
+        if earlier.and_then(|dot| state.siblings().get(&dot)).is_some_and(is_other) {
+            return Err(WriteError::IdReused);
+        }
+        // With the time of its first ballot, the version would lose against a rival that no replica
+        // here has seen yet. So a conditional retry writes it again, if it is still alone.
+        let is_renewed = conflict == Conflict::Lww
+            && earlier.is_some()
+            && permit.as_ref().zip(found).is_some_and(|(permit, found)| {
+                self.promises.sole_writer(permit.position, found, true) == Some(put_id)
+            });
+        if let (Some(dot), Some(record), false) = (earlier, &before, is_renewed) {
             take_permit()?;
             self.metrics.puts_repeated.inc();
             // The writer knows its own value, so its context also covers duplicates that earlier
@@ -386,9 +393,9 @@ impl Replica {
         }
         // The put was applied, and nothing of it is left, probably because it was replaced and
         // collected. It is written again, and the writer is told of the possible duplicate.
-        let twins = self.put_ids().dot(put_id).is_some();
+        let twins = is_renewed || self.put_ids().dot(put_id).is_some();
         if let Some(tag) = request.if_tag {
-            if tag != tag_at(&state, now_ms) {
+            if !is_renewed && tag != tag_at(&state, now_ms) {
                 self.metrics.puts_refused_condition.inc();
                 if !planted::is(Bug::ConditionOfLateAttempt) {
                     self.put_ids().refuse_earlier(put_id, request.attempt);

@@ -38,7 +38,7 @@ pub enum Bug {
     RetryAlwaysWins,
     /// In an `lww` bucket, a retry succeeds if its version is the only one.
     SurvivorWins,
-    /// In an `lww` bucket, a retry succeeds if the state is exactly as its first attempt wrote it.
+    /// In an `lww` bucket, a retry succeeds with the time of its first attempt.
     RetryKeepsItsTime,
     /// A version gets its timestamp when it is written.
     TimeAfterBallot,
@@ -168,17 +168,14 @@ impl World {
             (0..ATTEMPTS).all(|it| record.context & 1 << it == 0 || state.times[it] < ballot);
         let holds = match at {
             _ if is_repeated && self.has(Bug::RetryAlwaysWins) => true,
-            _ if is_repeated => {
-                let is_allowed = self.has(Bug::SurvivorWins) || self.has(Bug::RetryKeepsItsTime);
-                is_sole && (!self.is_lww || is_allowed)
-            }
+            _ if is_repeated => is_sole && (is_latest || !self.is_lww),
             SUCCESSOR => is_of_first && (is_latest || !self.is_lww),
             _ => record.siblings() == 0,
         };
         if !holds || state.nodes[leader].promised != ballot {
             return;
         }
-        if !is_repeated {
+        if !is_repeated || self.is_lww && !self.has(Bug::RetryKeepsItsTime) {
             let now = ATTEMPTS as u8 + 1 + state.times.iter().filter(|it| **it != 0).count() as u8;
             state.times[at] = if self.has(Bug::TimeAfterBallot) { now } else { ballot };
             record = Record { context: record.context | 1 << at, gone: record.context };

@@ -16,6 +16,9 @@ use super::{
 /// More changes than a map can remember while it waits for a member.
 const MANY_CHANGES: usize = 5_100;
 
+/// A map whose context exceeds this grows with each change. It takes minutes until it refuses one.
+const CONTEXT_BYTES_MAX: usize = 8 * 1024;
+
 /// The values of a key as text.
 pub(super) fn values(read: &Fetched) -> Vec<String> {
     let mut values: Vec<String> =
@@ -159,8 +162,16 @@ pub(super) async fn map(probe: &Probe) -> Judged {
         (Fault::Killed, Layout::Unrelated) | (Fault::ClockBehind, Layout::Home)
     ) {
         let at = probe.key("busy", 0);
-        for _ in 0..MANY_CHANGES {
+        for number in 1..=MANY_CHANGES {
             probe.done("a change", client.change(at.0, at.1.clone()).increment("n", 1)).await?;
+            if number.is_multiple_of(300) {
+                let bytes = read(&at).await?.context.to_string().len();
+                expect(bytes <= CONTEXT_BYTES_MAX, || {
+                    format!(
+                        "the context has {bytes} bytes after {number} changes: the map fills up"
+                    )
+                })?;
+            }
         }
         let quantity = read(&at).await?.fields.get("n").and_then(Field::sum);
         probe.same(&at.1, quantity, Some(MANY_CHANGES as i128))?;
