@@ -25,6 +25,9 @@ const ANSWER_SHARE: u32 = 10;
 /// A request may take this much longer for each of its bytes.
 const TIME_PER_BYTE: Duration = Duration::from_nanos(500);
 
+/// An answer of at most this age shows that its node is alive.
+const JUST: Duration = Duration::from_millis(40);
+
 /// A conditional write waits this long from its beginning for the answer of a silent node, before
 /// its outcome is unknown.
 const EARLIER_WAIT_MAX: Duration = Duration::from_millis(250);
@@ -208,11 +211,15 @@ where
         let connection = inner.connect(view, node, routing, limit).await?;
         let is_doubtful = self.attempts.needs_live_node(node)
             && !matches!(routing.target, Target::Node(_))
-            && !inner.health.lock().has_just_answered(node, Instant::now());
+            && !self.has_answered_within(node, JUST);
         match is_doubtful && !reacts(&connection).await {
             true => Err(AttemptError::NotSent("it does not react".into())),
             false => Ok(connection),
         }
+    }
+
+    fn has_answered_within(&self, node: NodeId, time: Duration) -> bool {
+        self.inner.health.lock().answered_at(node).is_some_and(|at| at.elapsed() < time)
     }
 
     /// Waits until an attempt succeeds, or it is time for the next step: the latest attempt has
@@ -235,7 +242,8 @@ where
                 is_silent = asked.watch.check(), if may_overtake || silence_max.is_some() => {
                     let waited = asked.watch.elapsed();
                     if let Some(silence_max) = silence_max {
-                        if !is_silent {
+                        // A probe waits long at a busy node, which still answers other requests.
+                        if !is_silent || self.has_answered_within(asked.node, silence_max) {
                             asked.watch.probe();
                         } else if waited >= silence_max + asked.transfer {
                             let silence = format!("no answer for {} ms", waited.as_millis());

@@ -14,8 +14,6 @@ const TRIAL_PAUSE: Duration = Duration::from_secs(1);
 /// How often a latency counts. A node that was blocked for a moment gives many answers at once, all
 /// of them slow. Together they count as one.
 const SAMPLE_PERIOD: Duration = Duration::from_millis(10);
-/// An answer of at most this age shows that its node is alive.
-const JUST: Duration = Duration::from_millis(40);
 /// The time that a failure adds to a node's latency. It doubles with each further failure, up to
 /// the maximum, and halves in each half-life without one.
 const PENALTY_FIRST: Duration = Duration::from_millis(500);
@@ -139,10 +137,9 @@ impl Health {
         Some(node.latency)
     }
 
-    /// Whether `node` has answered so recently that it has hardly failed since.
-    pub(crate) fn has_just_answered(&self, node: NodeId, now: Instant) -> bool {
-        let at = self.nodes.get(&node).and_then(|node| node.measured_at);
-        at.is_some_and(|at| now.saturating_duration_since(at) < JUST)
+    /// The time of the latest answer of `node`, or up to [`SAMPLE_PERIOD`] before it.
+    pub(crate) fn answered_at(&self, node: NodeId) -> Option<Instant> {
+        self.nodes.get(&node)?.measured_at
     }
 
     /// Whether `node` has failed recently.

@@ -190,8 +190,8 @@ pub fn node_misses_touches(seed: u64) -> Plan {
     cut(plan, 0, 30_000, &[(Place::Node(one), Place::Node(other))])
 }
 
-/// A node misses the touch of a map, and gets changes after the old expiry. By then it has just
-/// lost its last link, so it cannot read another replica.
+/// A node misses the touch of a map, and gets changes after the old expiry. By then the only
+/// replica that it reaches is slow to read.
 pub fn lone_node_has_missed_a_touch(seed: u64) -> Plan {
     let [lone, other, third] = [0, 1, 2].map(|offset| (seed as usize + offset) % 3);
     let (key, add) = (&keys(Bucket::Strict)[..1], Action::Add(Life::Sliding(10_000)));
@@ -201,7 +201,7 @@ pub fn lone_node_has_missed_a_touch(seed: u64) -> Plan {
         .session(in_turn(key, &[(22_000, add)]));
     plan = tie(tie(tie(plan, 0, other), 1, lone), 2, lone);
     plan = cut(plan, 0, 30_000, &[(Place::Node(lone), Place::Node(other))]);
-    cut(plan, 21_990, 3_000, &[(Place::Node(lone), Place::Node(third))])
+    plan.fault(21_990, 3_000, Fault::SlowReads(third, 3_000))
 }
 
 /// One node misses the beginning of a window, and gets a change in the middle of it.

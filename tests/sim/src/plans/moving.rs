@@ -109,7 +109,7 @@ pub fn replaced_node_reaches_one_replica(seed: u64) -> Plan {
     }
     let plan = plan
         .session(each_after(10_000, 2, &keys, Action::Get))
-        .fault(500, 0, Fault::Change(MemberChange::Join(NEW)))
+        .fault(2_300, 0, Fault::Change(MemberChange::Join(NEW)))
         .fault(1_000, 8_000, Fault::SlowDisk(NEW, 300))
         .fault(1_000, 8_000, Fault::SlowDisk(moving.stay[0], 300))
         .fault(9_500, 2_500, Fault::Split(vec![moving.stay[0], NEW]));
