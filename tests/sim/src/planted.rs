@@ -98,16 +98,16 @@ fn seeds_max(bug: Bug) -> u64 {
 /// A seed that caught `bug` when this was written, if the hunt took long. It is tried first.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        Bug::HintRemovedThoughChanged => Some(34),
+        Bug::HintRemovedThoughChanged => Some(97),
         Bug::NodeCountsTwice => Some(225),
-        Bug::NoSealOnReads => Some(18),
+        Bug::NoSealOnReads => Some(17),
         Bug::AcceptedIgnored => Some(59),
         Bug::DecidedAfterOne => Some(74),
         Bug::HintToOneSuccessor => Some(63),
         Bug::AdoptedBeforeDecided => Some(27),
         Bug::GcRestamps => Some(43),
         Bug::FreedByOwnClock => Some(3),
-        Bug::GcKeylessDespiteHints => Some(34),
+        Bug::GcKeylessDespiteHints => Some(48),
         Bug::RetryWithoutLookup => Some(103),
         Bug::SealForgotten | Bug::SealTimesOut => Some(59),
         _ => None,
