@@ -126,8 +126,11 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     }
     problems.extend(data::of_hints(hints));
     problems.extend(data::of_losses(transfers));
+    // While a node copies, its refill waits for that and not for any member.
+    let copies = data::of_copies(transfers);
+    problems.retain(|it| it.code != "refill" || copies.iter().all(|copy| copy.node != it.node));
     // Its advice is to wait, which brings no disk back.
-    problems.extend(data::of_copies(transfers).into_iter().filter(|_| !disks_are_missing));
+    problems.extend(copies.into_iter().filter(|_| !disks_are_missing));
     problems.extend(data::of_transfers(transfers));
     for (node, health) in health.iter().filter_map(NodeAnswer::answered) {
         problems.extend(data::of_counters(node, health));
