@@ -8,7 +8,7 @@ use std::{
 
 use dynkv_client::{Client, WatchEvent};
 use futures_util::future::try_join_all;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
     probe::{BUCKETS, Judged, Probe},
@@ -113,6 +113,12 @@ pub(super) async fn synced(probe: &Probe) -> Judged {
             }
         }
     };
+    // A node that has returned catches up within moments, so many watches begin in these.
+    let early = probe.clients.iter().cycle().zip(0..12).map(async |(client, number)| {
+        sleep_until(probe.onset + Duration::from_millis(10) * number).await;
+        once(client).await
+    });
+    try_join_all(early).await?;
     let mut clients = probe.clients.iter().cycle();
     probe.repeat(2, async |_| once(clients.next().expect("a cycle has no end")).await).await
 }
