@@ -67,12 +67,17 @@ fn conflicts(homes: &[&Member]) -> (usize, usize, usize) {
 }
 
 /// No home can be replaced, without more conflicts, by a node that would still be emptier.
-fn check_balance(ring: &Ring) -> Result<(), TestCaseError> {
+///
+/// A join moves replicas only to the `joined` node if it can. With more replicas than zones, that
+/// may make room for a move between two other nodes, which the next other change then makes.
+fn check_balance(ring: &Ring, joined: Option<NodeId>) -> Result<(), TestCaseError> {
+    let only = joined.filter(|_| usize::from(ring.replica_count()) > ring.member_spread().zones);
+    let may_take = |taker: &&Member| only.is_none_or(|joined| taker.id == joined);
     for partition in ring.partitions().ids() {
         let homes: Vec<&Member> =
             ring.homes(partition).iter().map(|home| ring.member(home).unwrap()).collect();
         for (index, giver) in homes.iter().enumerate() {
-            for taker in ring.members().filter(|taker| !homes.contains(taker)) {
+            for taker in ring.members().filter(may_take).filter(|taker| !homes.contains(taker)) {
                 let mut others = homes.clone();
                 others[index] = taker;
                 let given = u64::from(load(ring, &giver.id) - 1) * u64::from(taker.weight);
@@ -131,7 +136,8 @@ proptest! {
                 continue;
             }
             check_diversity(&ring)?;
-            check_balance(&ring)?;
+            let joined = if let Step::Join(member) = &step { Some(member.id) } else { None };
+            check_balance(&ring, joined)?;
         }
     }
 
@@ -256,7 +262,7 @@ fn a_thousand_changes_cause_no_drift() {
             }
         }
         check_diversity(&ring).unwrap();
-        check_balance(&ring).unwrap();
+        check_balance(&ring, None).unwrap();
         assert!(made as f64 <= 1.06 * fewest as f64, "{zones} zones: {made} copies, {fewest}");
     }
 }
