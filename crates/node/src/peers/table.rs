@@ -27,6 +27,9 @@ use crate::{
     },
 };
 
+/// The wait for a new connection to a peer that has probably failed.
+const SUSPICIOUS_CONNECT: Duration = Duration::from_millis(75);
+
 /// How long to wait for the answer of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Patience {
@@ -170,7 +173,11 @@ impl Peers {
             Some(connection) => connection,
             // Boxed, because it is rarely needed and would make the future of each call five times
             // as large.
-            None => Box::pin(self.connect(&peer, timeout)).await?,
+            None => {
+                let is_brief = patience == Patience::Suspicious;
+                let limit = if is_brief { timeout.min(SUSPICIOUS_CONNECT) } else { timeout };
+                Box::pin(self.connect(&peer, limit)).await?
+            }
         };
         let kind = frame.kind;
         let started = Instant::now();
