@@ -2,6 +2,11 @@
 
 import dataclasses
 import inspect
+import sys
+from unittest import mock
+
+# The names do not depend on the parser, so the Rust tests need not install it.
+sys.modules["httptools"] = mock.Mock()
 
 import dynkv
 import dynkv.aio

@@ -38,7 +38,7 @@ CALLS = {
 
 
 def cancel(url, call, is_time, then=lambda: None):
-    """Cancels `call` once `is_time()`, and returns when its thread has ended."""
+    """Cancels `call` once `is_time()`, and returns when no thread of it is left."""
 
     async def run():
         async with dynkv.aio.connect(url, timeout_s=4 * PATIENCE_S) as store:

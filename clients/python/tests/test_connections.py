@@ -90,7 +90,7 @@ class Connections(unittest.TestCase):
 
     def test_interrupted_request_leaves_no_answer_behind(self):
         bucket = self.bucket(self.gateway(whole(b"first"), whole(b"second")))
-        interrupt = mock.patch("http.client.HTTPResponse.read", side_effect=KeyboardInterrupt)
+        interrupt = mock.patch("socket.socket.recv", side_effect=KeyboardInterrupt)
         with interrupt, self.assertRaises(KeyboardInterrupt):
             bucket.get("first")
         self.assertEqual(bucket.get("second"), b"second")

@@ -154,7 +154,7 @@ class Streams(unittest.TestCase):
         watch.close()
         until(lambda: not reader.is_alive(), "the end of the thread")
 
-    def test_streams_leave_no_thread_behind(self):
+    def test_streams_end_their_connections(self):
         async def cancel(stream):
             first = asyncio.Event()
 
@@ -164,17 +164,20 @@ class Streams(unittest.TestCase):
 
             task = asyncio.create_task(consume())
             await first.wait()
-            self.assertFalse(has_no_threads())
+            self.assertTrue(has_no_threads())
             task.cancel()
 
         async def leave(stream):
             async for _ in stream:
                 break
 
+        def has_no_readers():
+            return all(handler.rfile.closed for handler in self.server.connections)
+
         async def check(end, url, begin):
             async with dynkv.aio.connect(url, timeout_s=4 * PATIENCE_S) as store:
                 await end(begin(store.bucket("b")))
-                await asyncio.to_thread(until, has_no_threads, "the end of the thread")
+                await asyncio.to_thread(until, has_no_readers, "the end of the connection")
 
         for end in (cancel, leave):
             for answers in (
@@ -184,8 +187,8 @@ class Streams(unittest.TestCase):
                 [Cut(EVENTS + change("a", "1"))],
             ):
                 asyncio.run(check(end, self.gateway(*answers), lambda bucket: bucket.watch()))
-            url = self.gateway(whole(b"1"), b"")
-            asyncio.run(check(end, url, lambda bucket: bucket.changes("k")))
+        url = self.gateway(whole(b"1"), b"")
+        asyncio.run(check(cancel, url, lambda bucket: bucket.changes("k")))
 
     def test_asyncio_has_all_methods(self):
         def names(thing):

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator
-from http.client import IncompleteRead
 from typing import Any
 
 from ._errors import RequestError
-from ._http import REPEATED, Answer, Request, Transport, problem, problem_of
+from ._http import REPEATED, Request, Transport, problem, problem_of
+from ._reader import Answer
 
 # The gateway stops reading a longer batch until its answers are read.
 _OPERATIONS_MAX = 1000
@@ -65,7 +65,7 @@ class _Batch(Request):
             raise problem(answer, self)
         lines = answer.body.splitlines()
         if len(lines) != len(self.pending):
-            raise IncompleteRead(b"")
+            raise ConnectionError("the answer lacks operations of the batch")
         for operation, line in zip(self.pending, lines, strict=True):
             operation.result, operation.error = json.loads(line), None
             if error := operation.result.get("error"):
@@ -79,7 +79,7 @@ class _SomeFailed(RequestError):
     """Operations have errors of their own that a repetition may cure."""
 
 
-def run(transport: Transport, operations: Iterable[Operation]) -> None:
+async def run(transport: Transport, operations: Iterable[Operation]) -> None:
     """Carries out the operations. After a request without an answer, the rest is not sent."""
     failure: RequestError | None = None
     for part in _parts(operations):
@@ -90,7 +90,7 @@ def run(transport: Transport, operations: Iterable[Operation]) -> None:
                 operation.fail(RequestError(detail, code=failure.code, advice="Repeat it."))
             continue
         try:
-            transport.send(batch)
+            await transport.send(batch)
         except _SomeFailed:
             pass
         except RequestError as error:

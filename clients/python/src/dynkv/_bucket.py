@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+import os
 import random
 import time
-import uuid
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Generic, TypeVar
-from urllib.parse import quote
+from typing import Any, Generic, TypeVar, cast
+from urllib.parse import quote, quote_from_bytes
 
 from . import _batch
 from ._batch import Operation
+from ._blocking import operation, stream
 from ._codecs import Codec
 from ._counter import Counter
 from ._errors import BatchError, ConditionError, Error, IncompleteError, RequestError, SiblingsError
-from ._http import Answer, Request, Transport, problem
+from ._http import Request, Transport, problem
 from ._map import Fields, Map, fields_of
+from ._reader import Answer
 from ._watch import Watch, messages
 from ._wire import (
     condition,
@@ -122,7 +124,8 @@ class Bucket(Generic[T]):
         self._quoted = quote(name, safe="")
         self._path = f"/v1/kv/{self._quoted}"
 
-    def read(
+    @operation
+    async def read(
         self,
         key: str | bytes,
         *,
@@ -137,17 +140,12 @@ class Bucket(Generic[T]):
         meta: return the metadata instead of an `etag`.
         touch_s: also prolong the values, like `touch`.
         """
-        parameters = {"r": r, "pr": pr, "touch": ttl_text(touch_s, "touch_s")}
-        request = Request("GET", self._path_of(key), parameters, is_write=touch_s is not None)
         if meta:
-            # Headers cannot carry all metadata.
-            return self._of_json(self._run(self._operation("get", key, request.parameters)), "")
-        answer = self._transport.send(request)
-        if answer.status not in (200, 300, 404):
-            raise problem(answer, request)
-        return replace(self._versions(answer, request), meta=None)
+            return await self._read_with_meta(key, _read_options(r, pr, touch_s))
+        return await self._read(key, _read_options(r, pr, touch_s))
 
-    def get(
+    @operation
+    async def get(
         self,
         key: str | bytes,
         *,
@@ -159,9 +157,16 @@ class Bucket(Generic[T]):
 
         Raises SiblingsError if there are siblings and the bucket has no `merge`.
         """
-        return self._value(key, self.read(key, r=r, pr=pr, touch_s=touch_s))
+        options = _read_options(r, pr, touch_s)
+        request = Request("GET", self._path_of(key), options, is_write=touch_s is not None)
+        answer = await self._transport.send(request)
+        if answer.status == 200 and not self._delete_wins:
+            # There is one value, and no header can change the result.
+            return self._codec.decode(answer.body)
+        return await self._merged(key, self._versions(answer, request))
 
-    def touch(self, key: str | bytes, ttl_s: float | None = None) -> bool:
+    @operation
+    async def touch(self, key: str | bytes, ttl_s: float | None = None) -> bool:
         """Lets a value or a map live at least `ttl_s` from now. Returns whether it exists.
 
         It never shortens a life, brings back no deleted key, and gives no value its first expiry.
@@ -169,14 +174,15 @@ class Bucket(Generic[T]):
         """
         path = f"/v1/touch/{self._address(key)}"
         request = Request("POST", path, {"ttl": ttl_text(ttl_s)}, is_write=True)
-        answer = self._transport.send(request)
+        answer = await self._transport.send(request)
         if answer.status == 200:
             return not (self._delete_wins and answer.json().get("concurrent_delete"))
         if (error := problem(answer, request)).code != "absent":
             raise error
         return False
 
-    def put(
+    @operation
+    async def put(
         self,
         key: str | bytes,
         value: T,
@@ -206,9 +212,10 @@ class Bucket(Generic[T]):
         """
         options = {"w": w, "dw": dw, "pw": pw, "blind": blind or None, "ttl": ttl_text(ttl_s)}
         options["if_tag"] = condition(if_tag, if_absent)
-        return self._put(key, value, options, dict(meta or {}), context, put_id)
+        return await self._put(key, value, options, dict(meta or {}), context, put_id)
 
-    def delete(
+    @operation
+    async def delete(
         self,
         key: str | bytes,
         *,
@@ -224,11 +231,11 @@ class Bucket(Generic[T]):
         if self._delete_wins and context is None:
             # With a context the delete is stored even if a cut hides the value, and wins later.
             # The values are not decoded: they may be a map, or no longer fit the codec.
-            read = self._run(self._operation("get", key, {}))
+            read = await self._run(self._operation("get", key, {}))
             context = read["context"]
             existed = bool(read["siblings"]) and not read.get("concurrent_delete")
         try:
-            self._write("DELETE", key, options, {}, None, context, put_id)
+            await self._write("DELETE", key, options, {}, None, context, put_id)
         except _Absent:
             return False
         return existed
@@ -246,16 +253,27 @@ class Bucket(Generic[T]):
         changed in place, such as strings, use `update`. Without a default, it raises KeyError and
         writes nothing if it finds no value, before or after the block.
         """
-        versions = self.read(key, meta=True)
-        value = self._current(key, versions, default)
+        versions, value = self._begin_edit(key, default)
         yield value
-        if default is None and versions.tag and not self._exists(self.read(key)):
+        self._end_edit(key, default, versions, value)
+
+    @operation
+    async def _begin_edit(self, key: str | bytes, default: T | None) -> tuple[Versions[T], T]:
+        versions = await self._read_with_meta(key, {})
+        return versions, await self._current(key, versions, default)
+
+    @operation
+    async def _end_edit(
+        self, key: str | bytes, default: T | None, versions: Versions[T], value: T
+    ) -> None:
+        if default is None and versions.tag and not self._exists(await self._read(key, {})):
             # Deleted, or hidden by a failure. Either way the caller must know.
             raise KeyError(key)
         # No condition: the block cannot run again, and a sibling loses nothing.
-        self._replace(key, value, versions, None, None)
+        await self._replace(key, value, versions, None, None)
 
-    def update(
+    @operation
+    async def update(
         self,
         key: str | bytes,
         change: Callable[[T], T],
@@ -277,17 +295,18 @@ class Bucket(Generic[T]):
         deadline = time.monotonic() + self._transport.timeout_s
         conflicts = 0
         while True:
-            versions = self.read(key, meta=True)
-            value = change(self._current(key, versions, default))
+            versions = await self._read_with_meta(key, {})
+            current = await self._current(key, versions, default)
+            value = await self._transport.runtime.call(change, current)
             try:
-                self._replace(key, value, versions, versions.tag or None, ttl)
+                await self._replace(key, value, versions, versions.tag or None, ttl)
                 return value
             except ConditionError as error:
                 conflicts += 1
                 is_hopeless = conflicts >= _CONFLICTS_MIN and time.monotonic() >= deadline
                 if error.outcome == "unknown" or is_hopeless:
                     raise
-            time.sleep(random.uniform(0, pause_s))
+            await self._transport.runtime.sleep(random.uniform(0, pause_s))
             pause_s = min(2 * pause_s, _PAUSE_MAX_S)
 
     def map(
@@ -307,7 +326,10 @@ class Bucket(Generic[T]):
         """The counter at this key, with a lifetime like that of a `map`. No request is sent yet."""
         return Counter(self._transport, self._address(key), lifetime_members(ttl_s, window_s))
 
-    def keys(self, prefix: str | bytes = "", *, after: str | bytes = "") -> Iterator[str | bytes]:
+    @stream
+    async def keys(
+        self, prefix: str | bytes = "", *, after: str | bytes = ""
+    ) -> AsyncGenerator[str | bytes, None]:
         """Yields the keys with a prefix. Those that are not UTF-8 are bytes.
 
         after: continue a list behind this key.
@@ -315,26 +337,27 @@ class Bucket(Generic[T]):
         """
         parameters = {"prefix": _bytes(prefix) or None, "after": _bytes(after) or None}
         summary = None
-        for line in self._transport.lines(Request("GET", self._path, parameters)):
-            if "complete" in line:
-                summary = line
-            else:
-                yield key_of(line)
+        request = Request("GET", self._path, parameters)
+        async with contextlib.aclosing(self._transport.lines(request)) as lines:
+            async for line in lines:
+                if "complete" in line:
+                    summary = line
+                else:
+                    yield key_of(line)
         if summary is None or not summary["complete"]:
             raise IncompleteError(f"the list of {self.name} is incomplete: keys may be missing")
 
-    def changes(self, key: str | bytes) -> Iterator[T | None]:
+    @stream
+    async def changes(self, key: str | bytes) -> AsyncGenerator[T | None, None]:
         """Yields the value now and after each change, for ever. Fast changes may be skipped."""
-        versions = self.read(key)
+        versions = await self._read(key, {})
         while True:
-            yield self._value(key, versions)
+            yield await self._merged(key, versions)
             request = Request("GET", self._path_of(key), {"wait": "30s"}, waits_s=30.0)
             request.headers["If-None-Match"] = versions.etag
-            answer = self._transport.send(request)
+            answer = await self._transport.send(request)
             while answer.status == 304:
-                answer = self._transport.send(request)
-            if answer.status not in (200, 300, 404):
-                raise problem(answer, request)
+                answer = await self._transport.send(request)
             versions = self._versions(answer, request)
 
     def watch(
@@ -350,7 +373,8 @@ class Bucket(Generic[T]):
         """
         return Watch(self._events(prefix, cursor=cursor, skip_existing=skip_existing))
 
-    def empty(
+    @operation
+    async def empty(
         self,
         prefix: str | bytes | None = None,
         *,
@@ -370,23 +394,29 @@ class Bucket(Generic[T]):
         parameters = {"confirm": confirm, "prefix": prefix, "drop": drop or None}
         request = Request("DELETE", f"/v1/buckets/{self._quoted}", parameters, is_write=True)
         line: dict[str, Any] = {}
-        for line in self._transport.lines(request):
-            if progress is not None:
-                progress(line["deleted"])
+        async with contextlib.aclosing(self._transport.lines(request)) as lines:
+            async for line in lines:
+                if progress is not None:
+                    await self._transport.runtime.call(progress, line["deleted"])
         if not line.get("complete"):
             reason = line.get("reason", "the answer was cut off")
             raise IncompleteError(f"{self.name} may have keys left ({reason}): empty it again")
         return int(line["deleted"])
 
-    def get_many(self, keys: Iterable[str | bytes]) -> dict[str | bytes, T | None]:
+    @operation
+    async def get_many(self, keys: Iterable[str | bytes]) -> dict[str | bytes, T | None]:
         """Returns the values of several keys, read with few requests."""
-        return {key: self._value(key, versions) for key, versions in self.read_many(keys).items()}
+        read = await self._described(keys)
+        return {key: await self._merged(key, self._of_json(one, "")) for key, one in read.items()}
 
-    def read_many(self, keys: Iterable[str | bytes]) -> dict[str | bytes, Versions[T]]:
+    @operation
+    async def read_many(self, keys: Iterable[str | bytes]) -> dict[str | bytes, Versions[T]]:
         """Like `read` for several keys, with few requests. The results have no `etag`."""
-        return {key: self._of_json(read, "") for key, read in self._described(keys).items()}
+        read = await self._described(keys)
+        return {key: self._of_json(one, "") for key, one in read.items()}
 
-    def put_many(
+    @operation
+    async def put_many(
         self,
         values: Mapping[K, T],
         *,
@@ -406,29 +436,40 @@ class Bucket(Generic[T]):
             members = shared | self._members_of(values[key]) | {"if_tag": if_tag}
             return self._operation("put", key, members)
 
-        self._write_many({key: put(key) for key in values})
+        await self._write_many({key: put(key) for key in values})
 
-    def delete_many(self, keys: Iterable[str | bytes]) -> None:
+    @operation
+    async def delete_many(self, keys: Iterable[str | bytes]) -> None:
         """Deletes several keys with few requests. Raises BatchError: it is no transaction."""
         if isinstance(keys, str | bytes):
             raise TypeError("delete_many takes a list of keys: for one key, use delete")
         members: dict[str | bytes, dict[str, str]] = {key: {} for key in keys}
         if self._delete_wins:
             # See `delete`.
-            read = self._described(members)
+            read = await self._described(members)
             members = {key: {"context": one["context"]} for key, one in read.items()}
-        self._write_many({key: self._operation("delete", key, members[key]) for key in members})
+        deletes = {key: self._operation("delete", key, members[key]) for key in members}
+        await self._write_many(deletes)
 
-    def _described(self, keys: Iterable[str | bytes]) -> dict[str | bytes, dict[str, Any]]:
+    async def _read(self, key: str | bytes, options: dict[str, Any]) -> Versions[T]:
+        request = Request("GET", self._path_of(key), options, is_write=bool(options.get("touch")))
+        return self._versions(await self._transport.send(request), request)
+
+    async def _read_with_meta(self, key: str | bytes, options: dict[str, Any]) -> Versions[T]:
+        # Headers cannot carry all metadata.
+        _check(key)
+        return self._of_json(await self._run(self._operation("get", key, options)), "")
+
+    async def _described(self, keys: Iterable[str | bytes]) -> dict[str | bytes, dict[str, Any]]:
         operations = {key: self._operation("get", key, {}) for key in keys}
-        _batch.run(self._transport, operations.values())
-        for operation in operations.values():
-            if operation.error is not None:
-                raise operation.error
+        await _batch.run(self._transport, operations.values())
+        for one in operations.values():
+            if one.error is not None:
+                raise one.error
         return {key: one.result for key, one in operations.items()}
 
-    def _write_many(self, operations: dict[str | bytes, Operation]) -> None:
-        _batch.run(self._transport, operations.values())
+    async def _write_many(self, operations: dict[str | bytes, Operation]) -> None:
+        await _batch.run(self._transport, operations.values())
         errors = {key: one.error for key, one in operations.items() if one.error is not None}
         if errors := {key: error for key, error in errors.items() if error.code != "absent"}:
             raise BatchError(errors)
@@ -438,27 +479,30 @@ class Bucket(Generic[T]):
     ) -> Operation:
         line = {"op": op, "bucket": self.name, "key_hex": _bytes(key).hex(), **members}
         if op != "get":
-            line["put_id"] = put_id or uuid.uuid4().hex
+            line["put_id"] = put_id or os.urandom(16).hex()
         return Operation(line, is_repeated=put_id is not None)
 
     def _members_of(self, value: T) -> dict[str, Any]:
         return {"content_type": self._codec.content_type} | value_member(self._codec.encode(value))
 
-    def _events(
+    @stream
+    async def _events(
         self, prefix: str | bytes = "", *, cursor: str | None = None, skip_existing: bool = False
-    ) -> Generator[Event[T], None, None]:
+    ) -> AsyncGenerator[Event[T], None]:
         parameters = {"prefix": prefix or None, "skip_existing": skip_existing or None}
-        for one in messages(self._transport, f"/v1/watch/{self._quoted}", parameters, cursor):
-            key = key_of(one.data) if one.kind == "change" else ""
-            yield Event(one.kind, one.cursor, key, self, one.data)
+        received = messages(self._transport, f"/v1/watch/{self._quoted}", parameters, cursor)
+        async with contextlib.aclosing(received):
+            async for one in received:
+                key = key_of(one.data) if one.kind == "change" else ""
+                yield Event(one.kind, one.cursor, key, self, one.data)
 
-    def _run(self, operation: Operation) -> dict[str, Any]:
-        _batch.run(self._transport, [operation])
-        if operation.error is not None:
-            raise operation.error
-        return operation.result
+    async def _run(self, one: Operation) -> dict[str, Any]:
+        await _batch.run(self._transport, [one])
+        if one.error is not None:
+            raise one.error
+        return one.result
 
-    def _replace(
+    async def _replace(
         self, key: str | bytes, value: T, read: Versions[T], if_tag: str | None, ttl: str | None
     ) -> None:
         """Writes a changed value, with the expiry and the metadata of the one that was read."""
@@ -473,7 +517,7 @@ class Bucket(Generic[T]):
                 # Otherwise it would get the ttl of the bucket.
                 options["ttl"] = "none"
         try:
-            self._put(key, value, options, meta, read.context, None)
+            await self._put(key, value, options, meta, read.context, None)
         except RequestError as error:
             # Without the feature `data`, and at gateways of 0.1.1, a tag and "none" are invalid.
             # If anything else is invalid, the put is refused without these two as well.
@@ -482,9 +526,9 @@ class Bucket(Generic[T]):
                 raise
             put_id = error.put_id if error.outcome == "unknown" else None
             older = options | {"ttl": None} if "expires_ms" in options else {}
-            self._put(key, value, older, meta, read.context, put_id)
+            await self._put(key, value, older, meta, read.context, put_id)
 
-    def _put(
+    async def _put(
         self,
         key: str | bytes,
         value: T,
@@ -496,12 +540,12 @@ class Bucket(Generic[T]):
         if not meta:
             headers = {"Content-Type": self._codec.content_type}
             body = self._codec.encode(value)
-            return self._write("PUT", key, options, headers, body, context, put_id)
+            return await self._write("PUT", key, options, headers, body, context, put_id)
         # Headers cannot carry all metadata.
         members = options | self._members_of(value) | {"meta": meta, "context": context}
-        return _stored(self._run(self._operation("put", key, members, put_id)))
+        return _stored(await self._run(self._operation("put", key, members, put_id)))
 
-    def _write(
+    async def _write(
         self,
         method: str,
         key: str | bytes,
@@ -519,35 +563,37 @@ class Bucket(Generic[T]):
             parameters,
             headers,
             body,
-            put_id=put_id or uuid.uuid4().hex,
+            put_id=put_id or os.urandom(16).hex(),
             is_repeated=put_id is not None,
         )
-        answer = self._transport.send(request)
+        answer = await self._transport.send(request)
         if answer.status != 200:
             error = problem(answer, request)
             raise _Absent if error.code == "absent" else error
         return _stored(answer.json())
 
     def _versions(self, answer: Answer, request: Request) -> Versions[T]:
-        etag = answer.headers.get("ETag") or ""
+        if answer.status not in (200, 300, 404):
+            raise problem(answer, request)
+        headers = answer.headers()
+        etag = headers.get(b"etag", "")
         if answer.status == 200:
-            value = self._codec.decode(answer.body)
-            ttl_ms, expires_ms = answer.headers["Dynkv-Ttl-Ms"], answer.headers["Dynkv-Expires-Ms"]
+            ttl_ms, expires_ms = headers.get(b"dynkv-ttl-ms"), headers.get(b"dynkv-expires-ms")
             return Versions(
-                [value],
-                answer.headers["Dynkv-Context"],
+                [self._codec.decode(answer.body)],
+                headers.get(b"dynkv-context", ""),
                 etag,
-                answer.headers.get("Dynkv-Tag", ""),
+                headers.get(b"dynkv-tag", ""),
                 None if ttl_ms is None else int(ttl_ms) / 1000,
                 None if expires_ms is None else int(expires_ms),
                 None,
-                answer.headers["Dynkv-Concurrent-Delete"] == "true",
+                headers.get(b"dynkv-concurrent-delete") == "true",
             )
         described = answer.json()
         if "context" not in described:
             # Not from the store: the path does not exist.
             raise problem(answer, request)
-        return self._of_json(described, etag)
+        return replace(self._of_json(described, etag), meta=None)
 
     def _of_json(self, described: dict[str, Any], etag: str) -> Versions[T]:
         if "fields" in described:
@@ -570,18 +616,23 @@ class Bucket(Generic[T]):
         return bool(versions.values) and not (self._delete_wins and versions.concurrent_delete)
 
     def _value(self, key: str | bytes, versions: Versions[T]) -> T | None:
-        return self._one(key, versions) if self._exists(versions) else None
-
-    def _one(self, key: str | bytes, versions: Versions[T]) -> T:
+        if not self._exists(versions):
+            return None
         if len(versions.values) == 1:
             return versions.values[0]
         if self._merge is None:
             raise SiblingsError(f"{self.name}/{_shown(key)}", versions.values, versions.context)
         return self._merge(versions.values)
 
-    def _current(self, key: str | bytes, versions: Versions[T], default: T | None) -> T:
+    async def _merged(self, key: str | bytes, versions: Versions[T]) -> T | None:
+        """Like `_value`, but `merge` cannot block an event loop."""
+        if self._merge is not None and len(versions.values) > 1 and self._exists(versions):
+            return await self._transport.runtime.call(self._merge, versions.values)
+        return self._value(key, versions)
+
+    async def _current(self, key: str | bytes, versions: Versions[T], default: T | None) -> T:
         if self._exists(versions):
-            return self._one(key, versions)
+            return cast(T, await self._merged(key, versions))
         if default is None:
             raise KeyError(key)
         # A copy, because the caller may change it.
@@ -591,9 +642,8 @@ class Bucket(Generic[T]):
         return f"/v1/kv/{self._address(key)}"
 
     def _address(self, key: str | bytes) -> str:
-        if not key:
-            raise ValueError("the key is empty")
-        return f"{self._quoted}/{quote(_bytes(key), safe='')}"
+        _check(key)
+        return f"{self._quoted}/{quote_from_bytes(_bytes(key), '')}"
 
 
 # The longest pause after a conflict. It doubles each time, up to the maximum.
@@ -605,6 +655,17 @@ _CONFLICTS_MIN = 100
 
 class _Absent(Exception):
     """There is nothing to delete."""
+
+
+def _read_options(r: int | None, pr: int | None, touch_s: float | None) -> dict[str, Any]:
+    if r is None and pr is None and touch_s is None:
+        return {}
+    return {"r": r, "pr": pr, "touch": ttl_text(touch_s, "touch_s")}
+
+
+def _check(key: str | bytes) -> None:
+    if not key:
+        raise ValueError("the key is empty")
 
 
 def _stored(described: dict[str, Any]) -> Stored:

@@ -22,11 +22,11 @@ class Codec(Protocol[T]):
 
 class _Json:
     content_type = "application/json"
+    # Equal values get equal bytes, so that unchanged ones are recognised.
+    _encoder = json.JSONEncoder(ensure_ascii=False, sort_keys=True, separators=(",", ":"))
 
     def encode(self, value: Any) -> bytes:
-        # Equal values get equal bytes, so that unchanged ones are recognised.
-        text = json.dumps(value, ensure_ascii=False, sort_keys=True, separators=(",", ":"))
-        return text.encode()
+        return self._encoder.encode(value).encode()
 
     def decode(self, data: bytes) -> Any:
         try:

@@ -1,104 +1,119 @@
-"""Idle connections, and the reading of an answer's head."""
+"""Addresses, connections, and the pool of idle ones."""
 
 from __future__ import annotations
 
-import http.client
-import io
 import os
 import selectors
-import threading
+import socket
+import ssl
 import time
-from typing import cast
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import Protocol, TypeVar
+from urllib.parse import quote, urlsplit
 
-from ._interrupt import follow
+from ._reader import Reader
 
+A = TypeVar("A")
+T = TypeVar("T")
+
+#: The most bytes that one read of a socket returns.
+READ_BYTES = 1 << 16
 _IDLE_MAX = 32
 # Gateways close connections that are idle for longer.
 _IDLE_MAX_S = 5.0
+
+
+class Address:
+    """The URL of a gateway, in the parts that connections and requests need."""
+
+    def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
+        parts = urlsplit(url if "://" in url else f"http://{url}")
+        if parts.scheme not in ("http", "https") or not parts.hostname:
+            raise ValueError(f"{url!r} is no address: write http://HOST:PORT or https://HOST:PORT")
+        self.url = parts.geturl().rstrip("/")
+        self.prefix = quote(parts.path.rstrip("/"), safe="/%:@!$&'()*+,;=")
+        self.tls = (tls or ssl.create_default_context()) if parts.scheme == "https" else None
+        usual_port = 80 if self.tls is None else 443
+        self.host, self.port = parts.hostname, usual_port if parts.port is None else parts.port
+        name = self.host if self.host.isascii() else self.host.encode("idna").decode()
+        name = f"[{name.partition('%')[0]}]" if ":" in name else name
+        #: The value of the header `Host`.
+        self.authority = name if self.port == usual_port else f"{name}:{self.port}"
+
+
+class Connection(ABC):
+    """A connection to a gateway. Its methods raise OSError."""
+
+    def __init__(self, connected: socket.socket) -> None:
+        self.socket = connected
+        self.reader = Reader()
+
+    @abstractmethod
+    async def send(self, data: bytes, timeout_s: float) -> None:
+        """Sends a request. The time limit also applies to each `receive` of its answer."""
+
+    @abstractmethod
+    async def receive(self) -> bytes:
+        """Returns the next bytes, or none at the end of the connection."""
+
+    def close(self) -> None:
+        self.socket.close()
+
+
+class Runtime(Protocol):
+    """The ways to wait. Only these differ between the blocking client and that for asyncio."""
+
+    async def connect(self, address: Address, timeout_s: float) -> Connection:
+        """Opens a connection. Raises OSError."""
+
+    async def sleep(self, seconds: float) -> None:
+        """Pauses the call."""
+
+    async def call(self, function: Callable[[A], T], argument: A) -> T:
+        """Calls a function of the application, which may block."""
 
 
 class Pool:
     """The idle connections of one process to one gateway.
 
     Answers carry no mark of their request. So a connection belongs to one process, and returns to
-    the pool only after its answer was read to the end.
+    the pool only after its answer was read to the end. The pool has no lock, which a fork could
+    leave held: `pop` and `append` are atomic.
     """
 
     def __init__(self) -> None:
         self._pid = os.getpid()
-        self._lock = threading.Lock()
-        self._idle: list[tuple[float, http.client.HTTPConnection]] = []
+        self._idle: list[tuple[float, Connection]] = []
 
     def is_inherited(self) -> bool:
         # Servers that fork in C do not run the hooks of `os.register_at_fork`.
         return self._pid != os.getpid()
 
-    def take(self) -> http.client.HTTPConnection | None:
-        with self._lock:
-            while self._idle:
+    def take(self) -> Connection | None:
+        while True:
+            try:
                 since, connection = self._idle.pop()
-                if time.monotonic() - since < _IDLE_MAX_S:
-                    return connection
-                connection.close()
-        return None
-
-    def keep(self, connection: http.client.HTTPConnection) -> None:
-        try:
-            # An interrupt must not reach the next user of the connection.
-            follow(None)
-        except BaseException:
+            except IndexError:
+                return None
+            if time.monotonic() - since < _IDLE_MAX_S:
+                return connection
             connection.close()
-            raise
-        with self._lock:
-            if connection.sock is not None and len(self._idle) < _IDLE_MAX:
-                self._idle.append((time.monotonic(), connection))
-                return
-        connection.close()
+
+    def keep(self, connection: Connection) -> None:
+        if connection.reader.is_reusable and len(self._idle) < _IDLE_MAX:
+            self._idle.append((time.monotonic(), connection))
+        else:
+            connection.close()
 
     def close(self) -> None:
         """Closes this process's descriptors. The connections of its parent stay open."""
-        # A thread that held the lock during a fork does not exist in the child.
-        with threading.Lock() if self.is_inherited() else self._lock:
-            idle, self._idle = self._idle, []
-        for _, connection in idle:
+        while (connection := self.take()) is not None:
             connection.close()
 
 
-def has_ended(connection: http.client.HTTPConnection) -> bool:
+def has_ended(connection: Connection) -> bool:
     """Whether the gateway has closed an idle connection. An open one has nothing to read."""
     with selectors.DefaultSelector() as selector:
-        selector.register(connection.sock, selectors.EVENT_READ)
+        selector.register(connection.socket, selectors.EVENT_READ)
         return bool(selector.select(0))
-
-
-class Response(http.client.HTTPResponse):
-    """An answer whose head is complete, without the headers of metadata."""
-
-    def begin(self) -> None:
-        stream = self.fp
-        self.fp = cast(io.BufferedReader, _Head(stream))
-        try:
-            super().begin()
-        finally:
-            if not stream.closed:
-                self.fp = stream
-
-
-class _Head:
-    """The lines of a head."""
-
-    def __init__(self, stream: io.BufferedReader) -> None:
-        self._stream = stream
-
-    def readline(self, limit: int) -> bytes:
-        while True:
-            line = self._stream.readline(limit)
-            # http.client takes a head that was cut off for a whole answer with an empty body.
-            if not line.endswith(b"\n"):
-                raise http.client.RemoteDisconnected("the connection ended before the answer")
-            # It also refuses more than 100 headers, and a value can have more metadata.
-            if not line.lower().startswith(b"dynkv-meta-"):
-                return line
-
-    def close(self) -> None:
-        self._stream.close()

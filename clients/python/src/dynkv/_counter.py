@@ -6,6 +6,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from ._blocking import operation
 from ._codecs import JSON
 from ._errors import Error
 from ._http import Request, Transport
@@ -21,25 +22,28 @@ class Counter:
         self._lifetime = dict(lifetime)
         self._map = Map(transport, f"/v1/map/{address}", JSON, lifetime)
 
-    def add(self, amount: int = 1) -> int:
+    @operation
+    async def add(self, amount: int = 1) -> int:
         """Adds an amount, which may be negative, and returns the new value.
 
         The addition is sent at most once. If its outcome is unknown, a second one may count twice.
         """
         body = json.dumps({"add": amount} | self._lifetime).encode()
         request = Request("POST", self._path, body=body, is_once=True)
-        return self._value(request, "the amount was added, but ")
+        return await self._value(request, "the amount was added, but ")
 
-    def get(self) -> int:
+    @operation
+    async def get(self) -> int:
         """Returns the value: 0 if the key is absent."""
-        return self._value(Request("GET", self._path), "")
+        return await self._value(Request("GET", self._path), "")
 
-    def reset(self) -> None:
+    @operation
+    async def reset(self) -> None:
         """Sets the value to 0. Concurrent additions stay."""
-        self._map.assign(COUNTER_FIELD, 0)
+        await self._map._change(assign={COUNTER_FIELD: 0})
 
-    def _value(self, request: Request, done: str) -> int:
-        value: int | None = self._transport.json(request)["value"]
+    async def _value(self, request: Request, done: str) -> int:
+        value: int | None = (await self._transport.json(request))["value"]
         if value is None:
             raise Error(f"{done}{self._path} holds no whole number of 64 bits: reset it")
         return value

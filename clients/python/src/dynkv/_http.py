@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import http.client
 import json
 import random
 import ssl
 import time
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
 from typing import Any, TypeVar
-from urllib.parse import SplitResult, urlencode, urlsplit
+from urllib.parse import urlencode
 
 from ._busy import BusyMaps
-from ._connections import Pool, Response, has_ended
+from ._connections import Address, Connection, Pool, Runtime, has_ended
 from ._errors import ConditionError, RequestError
 from ._interrupt import follow
+from ._reader import Answer
 
 T = TypeVar("T")
 
@@ -31,39 +31,38 @@ _PAUSE_MAX_S = 1.0
 _TIMEOUT_MAX_MS = 60_000
 
 
-@dataclass
-class Answer:
-    """A complete answer."""
-
-    status: int
-    headers: http.client.HTTPMessage
-    body: bytes
-
-    def json(self) -> Any:
-        return json.loads(self.body)
-
-
-@dataclass
 class Request:
-    """What to send. `put_id` marks writes: it lets the store carry out a repetition only once."""
+    """A request, and the state that its attempts share."""
 
-    method: str
-    path: str
-    parameters: dict[str, Any] = field(default_factory=dict)
-    headers: dict[str, str] = field(default_factory=dict)
-    body: bytes | None = None
-    put_id: str | None = None
-    #: An earlier attempt may have taken effect.
-    is_repeated: bool = False
-    #: Time that the gateway may use in addition, because it waits for a change.
-    waits_s: float = 0.0
-    #: It changes something. Writes whose ids are in the body have to say so.
-    is_write: bool = False
-    #: A change without an id: it is never sent again once it may have arrived.
-    is_once: bool = False
-
-    def __post_init__(self) -> None:
-        self.is_write |= self.put_id is not None or self.is_once
+    def __init__(
+        self,
+        method: str,
+        path: str,
+        parameters: dict[str, Any] | None = None,
+        headers: dict[str, str] | None = None,
+        body: bytes | None = None,
+        put_id: str | None = None,
+        is_repeated: bool = False,
+        waits_s: float = 0.0,
+        is_write: bool = False,
+        is_once: bool = False,
+    ) -> None:
+        self.method = method
+        self.path = path
+        #: Those that are None are left out.
+        self.parameters = parameters or {}
+        self.headers = headers or {}
+        self.body = body
+        #: It lets the store carry out a repeated write only once.
+        self.put_id = put_id
+        #: An earlier attempt may have taken effect.
+        self.is_repeated = is_repeated
+        #: Time that the gateway may use in addition, because it waits for a change.
+        self.waits_s = waits_s
+        #: It changes something. Writes whose ids are in the body have to say so.
+        self.is_write = is_write or is_once or put_id is not None
+        #: A change without an id: it is never sent again once it may have arrived.
+        self.is_once = is_once
 
     def payload(self) -> bytes | None:
         """The body of the next attempt."""
@@ -74,87 +73,111 @@ class Request:
         if answer.status in REPEATED:
             raise problem(answer, self)
 
-    def target(self, prefix: str, timeout_s: float) -> str:
-        given = {name: value for name, value in self.parameters.items() if value is not None}
-        given |= {name: "true" for name, value in given.items() if value is True}
+    def encode(self, prefix: str, common_headers: str, timeout_s: float) -> bytes:
+        """The bytes of the next attempt."""
+        query = ""
+        for name, value in self.parameters.items():
+            if value is not None:
+                query += "&" + urlencode({name: "true" if value is True else value})
         if self.path.startswith(_TIMED):
-            given["timeout"] = f"{min(max(1, int(timeout_s * 900)), _TIMEOUT_MAX_MS)}ms"
-        return f"{prefix}{self.path}" + (f"?{urlencode(given)}" if given else "")
-
-    def all_headers(self) -> dict[str, str]:
-        headers = dict(self.headers)
+            query += f"&timeout={min(int(timeout_s * 900) or 1, _TIMEOUT_MAX_MS)}ms"
+        target = f"{self.path}?{query[1:]}" if query else self.path
+        head = f"{self.method} {prefix}{target} HTTP/1.1\r\n{common_headers}"
+        for name, value in self.headers.items():
+            head += _header(name, value)
+        if self.method == "GET":
+            return f"{head}\r\n".encode("latin-1")
         if self.put_id is not None:
-            headers["Idempotency-Key" if self.is_repeated else "Dynkv-Put-Id"] = self.put_id
-        return headers
+            head += _header("Idempotency-Key" if self.is_repeated else "Dynkv-Put-Id", self.put_id)
+        body = self.payload() or b""
+        return f"{head}Content-Length: {len(body)}\r\n\r\n".encode("latin-1") + body
+
+
+def _header(name: str, value: str) -> str:
+    if "\n" in value or "\r" in value:
+        # The value may be a token, so the message does not show it.
+        raise ValueError(f"the value for the header {name} has a line break: remove it")
+    return f"{name}: {value}\r\n"
 
 
 class Transport:
     """Sends requests to the first gateway that answers. Safe to use from several threads."""
 
     def __init__(
-        self, urls: list[str], token: str | None, tls: ssl.SSLContext | None, timeout_s: float
+        self, addresses: list[Address], token: str | None, timeout_s: float, runtime: Runtime
     ) -> None:
-        self._gateways = [_Gateway(url, tls) for url in urls]
-        self._headers = {"Authorization": f"Bearer {token}"} if token else {}
+        self._gateways = [_Gateway(address, token, runtime) for address in addresses]
+        self._token = token
         self.timeout_s = timeout_s
+        self.runtime = runtime
         # The gateway that answered last.
         self._preferred = 0
         self.busy_maps = BusyMaps()
 
-    def send(self, request: Request) -> Answer:
+    def on(self, runtime: Runtime) -> Transport:
+        """A transport to the same gateways, with another runtime."""
+        addresses = [gateway.address for gateway in self._gateways]
+        return Transport(addresses, self._token, self.timeout_s, runtime)
+
+    def send(self, request: Request) -> Awaitable[Answer]:
         """Returns any answer that a repetition would not change. Raises RequestError."""
-
-        def attempt(gateway: _Gateway, timeout_s: float) -> Answer:
-            answer = gateway.exchange(request, self._headers, timeout_s)
-            request.check(answer)
-            return answer
-
         # A silent gateway must leave time for another attempt.
-        return self._repeat(request, attempt, self.timeout_s / 2)
+        return self._repeat(request, _Gateway.exchange, self.timeout_s / 2)
 
-    def json(self, request: Request) -> Any:
+    async def json(self, request: Request) -> Any:
         """Returns the JSON of an answer with status 200. Raises RequestError."""
-        answer = self.send(request)
+        answer = await self.send(request)
         if answer.status != 200:
             raise problem(answer, request)
         return answer.json()
 
-    def lines(self, request: Request) -> Iterator[Any]:
+    async def lines(self, request: Request) -> AsyncGenerator[Any, None]:
         """Like `text_lines`, for lines of JSON."""
-        return (json.loads(line) for line in self.text_lines(request) if line.strip())
+        async with aclosing(self.text_lines(request)) as lines:
+            async for line in lines:
+                if line.strip():
+                    yield json.loads(line)
 
-    def text_lines(self, request: Request) -> Iterator[str]:
+    async def text_lines(self, request: Request) -> AsyncGenerator[str, None]:
         """Yields the lines of an answer while they arrive. Repeats only until the first one."""
 
-        def attempt(gateway: _Gateway, timeout_s: float) -> tuple[_Gateway, Any, Iterator[Any]]:
-            lines = gateway.lines(request, self._headers, timeout_s)
-            return gateway, next(lines, None), lines
+        async def attempt(
+            gateway: _Gateway, request: Request, timeout_s: float
+        ) -> tuple[_Gateway, str | None, AsyncGenerator[str, None]]:
+            follow(None)
+            lines = gateway.lines(request, timeout_s)
+            return gateway, await anext(lines, None), lines
 
         # The first line may take long, and a second attempt at the same gateway just as long.
         attempt_s = self.timeout_s / min(2, len(self._gateways))
-        gateway, first, rest = self._repeat(request, attempt, attempt_s)
-        if first is not None:
-            yield first
-        try:
-            yield from rest
-        except (OSError, http.client.HTTPException) as error:
-            outcome = "unknown" if request.is_write else "not_done"
-            raise _no_answer(gateway, error, request, outcome) from error
+        gateway, first, rest = await self._repeat(request, attempt, attempt_s)
+        async with aclosing(rest):
+            if first is not None:
+                yield first
+            try:
+                async for line in rest:
+                    yield line
+            except OSError as error:
+                outcome = "unknown" if request.is_write else "not_done"
+                raise _no_answer(gateway, error, request, outcome) from error
 
-    def _repeat(
-        self, request: Request, attempt: Callable[[_Gateway, float], T], attempt_s: float
+    async def _repeat(
+        self,
+        request: Request,
+        attempt: Callable[[_Gateway, Request, float], Awaitable[T]],
+        attempt_s: float,
     ) -> T:
-        deadline = time.monotonic() + self.timeout_s
+        begun = time.monotonic()
+        deadline = begun + self.timeout_s
+        timeout_s = attempt_s
         deadline_max = deadline + request.waits_s
         pause_s = _PAUSE_S
         at = self._preferred
         untrusted = set()
         while True:
-            follow(None)
-            begun = time.monotonic()
             gateway = self._gateways[at % len(self._gateways)]
             try:
-                result = attempt(gateway, min(max(0.01, deadline - begun), attempt_s))
+                result = await attempt(gateway, request, timeout_s)
                 self._preferred = at % len(self._gateways)
                 return result
             except RequestError as error:
@@ -166,7 +189,7 @@ class Transport:
                 failure = _no_answer(gateway, error, request, outcome)
                 if _is_untrusted(error):
                     untrusted.add(gateway)
-            except (OSError, http.client.HTTPException) as error:
+            except OSError as error:
                 outcome = "unknown" if request.is_write else "not_done"
                 failure = _no_answer(gateway, error, request, outcome)
             if request.is_once and failure.outcome == "unknown":
@@ -184,8 +207,10 @@ class Transport:
             at += 1
             # The next gateway is asked at once. After a whole round there is a pause.
             if (at - self._preferred) % len(self._gateways) == 0:
-                time.sleep(pause_s * random.uniform(0.5, 1.0))
+                await self.runtime.sleep(pause_s * random.uniform(0.5, 1.0))
                 pause_s = min(2 * pause_s, _PAUSE_MAX_S)
+            begun = time.monotonic()
+            timeout_s = min(max(0.01, deadline - begun), attempt_s)
 
     def close(self) -> None:
         for gateway in self._gateways:
@@ -199,90 +224,80 @@ class NotSent(Exception):
 class _Gateway:
     """One address, with its idle connections."""
 
-    def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
-        parts: SplitResult = urlsplit(url if "://" in url else f"http://{url}")
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"{url!r} is no address: write http://HOST:PORT or https://HOST:PORT")
-        self.url = parts.geturl().rstrip("/")
-        self._host, self._port = parts.hostname, parts.port
-        self._prefix = parts.path.rstrip("/")
-        self._tls = (tls or ssl.create_default_context()) if parts.scheme == "https" else None
+    def __init__(self, address: Address, token: str | None, runtime: Runtime) -> None:
+        self.address = address
+        self._headers = f"Host: {address.authority}\r\nAccept-Encoding: identity\r\n"
+        if token:
+            self._headers += _header("Authorization", f"Bearer {token}")
+        self._runtime = runtime
         self._pool = Pool()
 
-    def exchange(self, request: Request, headers: dict[str, str], timeout_s: float) -> Answer:
-        connection = self._begin(request, headers, timeout_s)
+    async def exchange(self, request: Request, timeout_s: float) -> Answer:
+        pool = self._own_pool()
+        connection = await self._begin(pool, request, timeout_s)
+        reader = connection.reader
         try:
-            response = connection.getresponse()
-            answer = Answer(response.status, response.headers, response.read())
+            while not reader.is_whole:
+                reader.feed(await connection.receive())
+            answer = reader.take_answer()
         except BaseException:
             connection.close()
             raise
-        self._own_pool().keep(connection)
+        pool.keep(connection)
+        request.check(answer)
         return answer
 
-    def lines(
-        self, request: Request, headers: dict[str, str], timeout_s: float
-    ) -> Iterator[str]:
+    async def lines(self, request: Request, timeout_s: float) -> AsyncGenerator[str, None]:
         pool = self._own_pool()
-        connection = self._begin(request, headers, timeout_s)
+        connection = await self._begin(pool, request, timeout_s)
+        reader, rest = connection.reader, b""
         try:
-            with connection.getresponse() as response:
-                if response.status != 200:
-                    answer = Answer(response.status, response.headers, response.read())
-                    raise problem(answer, request)
-                for line in response:
-                    if not line.endswith(b"\n"):
-                        raise http.client.IncompleteRead(line)
-                    yield line.decode().rstrip("\r\n")
+            follow(connection.socket)
+            while not reader.is_whole:
+                reader.feed(await connection.receive())
+                if reader.status != 200:
+                    continue
+                *lines, rest = (rest + reader.take_body()).split(b"\n")
+                for line in lines:
+                    yield line.decode().rstrip("\r")
                     if pool.is_inherited():
                         advice = "Call keys() or watch() again in this process."
                         detail = "the answer began before a fork"
                         raise RequestError(detail, code="forked", advice=advice)
+            if reader.status != 200:
+                raise problem(reader.take_answer(), request)
+            if rest:
+                raise ConnectionError("the answer ended within a line")
+            # An interrupt must not reach the next user of the connection.
+            follow(None)
         except BaseException:
             connection.close()
             raise
         pool.keep(connection)
 
-    def _begin(
-        self, request: Request, headers: dict[str, str], timeout_s: float
-    ) -> http.client.HTTPConnection:
+    async def _begin(self, pool: Pool, request: Request, timeout_s: float) -> Connection:
         """Sends the request. An idle connection that the gateway has closed is replaced."""
-        target = request.target(self._prefix, timeout_s)
-        all_headers = headers | request.all_headers()
+        data = request.encode(self.address.prefix, self._headers, timeout_s)
         while True:
-            connection, is_new = self._connection(timeout_s)
-            if request.is_once and not is_new and has_ended(connection):
+            connection = pool.take()
+            is_new = connection is None
+            if connection is None:
+                try:
+                    connection = await self._runtime.connect(self.address, timeout_s)
+                except OSError as error:
+                    raise NotSent(str(error)) from error
+            elif request.is_once and has_ended(connection):
                 connection.close()
                 continue
             try:
-                if connection.sock is None:
-                    connection.connect()
-                connection.sock.settimeout(timeout_s + request.waits_s)
-            except OSError as error:
-                connection.close()
-                raise NotSent(str(error)) from error
-            try:
-                follow(connection.sock)
-                connection.request(request.method, target, request.payload(), all_headers)
+                connection.reader.begin()
+                await connection.send(data, timeout_s + request.waits_s)
                 return connection
             except BaseException as error:
                 connection.close()
                 if is_new or request.is_once or not isinstance(error, OSError):
                     raise
                 # The gateway does not carry out requests that did not arrive completely.
-
-    def _connection(self, timeout_s: float) -> tuple[http.client.HTTPConnection, bool]:
-        connection = self._own_pool().take()
-        if connection is not None:
-            return connection, False
-        if self._tls is None:
-            connection = http.client.HTTPConnection(self._host, self._port, timeout=timeout_s)
-        else:
-            connection = http.client.HTTPSConnection(
-                self._host, self._port, timeout=timeout_s, context=self._tls
-            )
-        connection.response_class = Response
-        return connection, True
 
     def _own_pool(self) -> Pool:
         pool = self._pool
@@ -307,7 +322,7 @@ def problem(answer: Answer, request: Request) -> RequestError:
     default = "unknown" if request.is_write and answer.status >= 500 else "not_done"
     # A refusal says nothing about the attempts before it.
     outcome = "unknown" if request.is_repeated else described.get("outcome", default)
-    context = answer.headers.get("Dynkv-Context") or described.get("context")
+    context = answer.headers().get(b"dynkv-context") or described.get("context")
     return (ConditionError if answer.status == 412 else RequestError)(
         described.get("detail") or f"the gateway answered {answer.status}",
         code=described.get("code", "other"),
@@ -321,7 +336,7 @@ def problem(answer: Answer, request: Request) -> RequestError:
 
 def problem_of(described: dict[str, Any]) -> RequestError:
     """The error that a line or an event of a longer answer describes."""
-    answer = Answer(described["status"], http.client.HTTPMessage(), json.dumps(described).encode())
+    answer = Answer(described["status"], {}, json.dumps(described).encode())
     return problem(answer, Request("GET", ""))
 
 
@@ -344,7 +359,7 @@ def _no_answer(
             "to a host that the certificate names."
         )
     return RequestError(
-        f"{gateway.url} {what} ({error or type(error).__name__})",
+        f"{gateway.address.url} {what} ({error or type(error).__name__})",
         outcome=outcome,
         advice=advice,
         put_id=put_id,

@@ -1,25 +1,20 @@
-"""Ending a call or a stream from another thread than the one that waits for it."""
+"""Ending a blocking watch from another thread than the one that waits for it."""
 
 from __future__ import annotations
 
 import contextlib
-import os
 import socket
-import struct
 import threading
 from collections.abc import Iterator
 from contextvars import ContextVar
 
-# With a linger time of zero, closing a socket discards the bytes that the system has yet to send.
-_NO_LINGER = struct.pack("HH" if os.name == "nt" else "ii", 1, 0)
-
 
 class Interrupted(BaseException):
-    """The call was cancelled, or the stream closed. No retry loop catches this."""
+    """The watch was closed. No retry loop catches this."""
 
 
 class Interrupt:
-    """Wakes the thread of one call or stream, and keeps it from sending another request."""
+    """Wakes the thread of one watch, and keeps it from sending another request."""
 
     def __init__(self) -> None:
         self.is_set = False
@@ -30,9 +25,6 @@ class Interrupt:
         with self._lock:
             self.is_set = True
             if self._socket is not None:
-                # Otherwise a request that a network failure holds back would arrive after it.
-                with contextlib.suppress(OSError):
-                    self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
                 with contextlib.suppress(OSError):
                     self._socket.shutdown(socket.SHUT_RDWR)
         self.follow(None)

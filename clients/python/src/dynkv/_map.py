@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from dataclasses import field as data_field
 from typing import Any, Generic, TypeVar
 
+from ._blocking import operation
 from ._codecs import Codec
 from ._errors import RequestError
 from ._http import DO_NOT_REPEAT, NO_ID, Request, Transport
@@ -96,33 +97,39 @@ class Map(Generic[T]):
         self._codec = codec
         self._lifetime = dict(lifetime or {})
 
-    def read(self, *, touch_s: float | None = None) -> Fields[T]:
+    @operation
+    async def read(self, *, touch_s: float | None = None) -> Fields[T]:
         """Returns the fields: none if the key is absent.
 
         touch_s: also prolong the map, like `Bucket.touch`.
         """
         touch = {"touch": ttl_text(touch_s, "touch_s")}
         request = Request("GET", self._path, touch, is_write=touch_s is not None)
-        read = self._transport.json(request)
+        read = await self._transport.json(request)
         return fields_of(read["context"], read, self._codec)
 
-    def add(self, *members: str) -> None:
+    @operation
+    async def add(self, *members: str) -> None:
         """Adds members to a set."""
-        self.change(add=members)
+        await self._change(add=members)
 
-    def assign(self, field: str, value: T) -> None:
+    @operation
+    async def assign(self, field: str, value: T) -> None:
         """Replaces the value and the increments of a field."""
-        self.change(assign={field: value})
+        await self._change(assign={field: value})
 
-    def increment(self, field: str, amount: int = 1) -> int | None:
+    @operation
+    async def increment(self, field: str, amount: int = 1) -> int | None:
         """Adds to a quantity, and returns the new one, if `change` reports it."""
-        return self.change(increment={field: amount}).get(field)
+        return (await self._change(increment={field: amount})).get(field)
 
-    def remove(self, *fields: str, context: str | None = None) -> None:
+    @operation
+    async def remove(self, *fields: str, context: str | None = None) -> None:
         """Removes fields or members: as the read with `context` has seen them, or as they are."""
-        self.change(remove=fields, context=context)
+        await self._change(remove=fields, context=context)
 
-    def change(
+    @operation
+    async def change(
         self,
         *,
         clear: bool = False,
@@ -140,6 +147,18 @@ class Map(Generic[T]):
 
         put_id, context: from a RequestError whose outcome is unknown, to repeat the same edits.
         """
+        return await self._change(clear, remove, add, assign, increment, context, put_id)
+
+    async def _change(
+        self,
+        clear: bool = False,
+        remove: Iterable[str] = (),
+        add: Iterable[str] = (),
+        assign: Mapping[str, T] | None = None,
+        increment: Mapping[str, int] | None = None,
+        context: str | None = None,
+        put_id: str | None = None,
+    ) -> dict[str, int]:
         if isinstance(remove, str) or isinstance(add, str):
             raise TypeError("remove and add take lists of names: put the name in brackets")
         edits: list[dict[str, Any]] = [{"op": "clear"}] if clear else []
@@ -159,13 +178,14 @@ class Map(Generic[T]):
             )
         change = {"edits": edits, **self._lifetime} | ({"context": context} if context else {})
         if put_id is None:
-            answer = self._send_new(change, needs_context)
+            answer = await self._send_new(change, needs_context)
         else:
-            answer = self._send(_Change(self._path, change | {"id": put_id}, is_repeated=True))
+            repeated = _Change(self._path, change | {"id": put_id}, is_repeated=True)
+            answer = await self._send(repeated)
         quantities = answer.get("quantities", {})
         return {name: quantity for name, quantity in quantities.items() if quantity is not None}
 
-    def _send_new(self, change: dict[str, Any], needs_context: bool) -> Any:
+    async def _send_new(self, change: dict[str, Any], needs_context: bool) -> Any:
         """Sends a change in one way after the other, while it has certainly had no effect."""
         is_busy, is_old = self._path in self._transport.busy_maps, False
         refusals: set[str] = set()
@@ -174,7 +194,7 @@ class Map(Generic[T]):
             read = {}
             if lacks_context or not is_busy:
                 # An id begins with its time, and the clock of this host may be wrong.
-                read = self._transport.json(Request("GET", self._path))
+                read = await self._transport.json(Request("GET", self._path))
             if lacks_context:
                 change["context"] = read["context"]
             if is_busy:
@@ -184,7 +204,7 @@ class Map(Generic[T]):
                 may_offer = "ttl_ms" in read and not is_old
                 delivery = {"id": read["next_id"]} | ({"unless_busy": True} if may_offer else {})
             try:
-                return self._send(_Change(self._path, change | delivery))
+                return await self._send(_Change(self._path, change | delivery))
             except RequestError as error:
                 if error.outcome != "not_done" or error.code in refusals:
                     raise
@@ -197,9 +217,9 @@ class Map(Generic[T]):
                 elif error.code != "change_time":
                     raise
 
-    def _send(self, request: _Change) -> Any:
+    async def _send(self, request: _Change) -> Any:
         try:
-            return self._transport.json(request)
+            return await self._transport.json(request)
         except RequestError as error:
             error.put_id = request.members.get("id", error.put_id)
             error.context = request.members.get("context")

@@ -6,8 +6,10 @@ import ssl
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar, overload
 
+from ._blocking import Blocking, operation
 from ._bucket import Bucket
 from ._codecs import JSON, Codec
+from ._connections import Address
 from ._errors import IncompleteError
 from ._http import Request, Transport
 
@@ -58,19 +60,21 @@ class Store:
         """
         return Bucket(self._transport, name, merge, codec, delete_wins)
 
-    def buckets(self) -> dict[str, dict[str, Any]]:
+    @operation
+    async def buckets(self) -> dict[str, dict[str, Any]]:
         """The buckets that have keys or properties, by name, with their properties.
 
         Raises IncompleteError if nodes did not answer and buckets may be missing.
         """
-        found = self._transport.json(Request("GET", "/v1/buckets"))
+        found = await self._transport.json(Request("GET", "/v1/buckets"))
         if not found["complete"]:
             raise IncompleteError("nodes did not answer, so buckets may be missing: try again")
         return {bucket["bucket"]: bucket for bucket in found["buckets"]}
 
-    def status(self) -> Any:
+    @operation
+    async def status(self) -> Any:
         """The nodes and their state, as `dyn status --json` prints them."""
-        return self._transport.json(Request("GET", "/v1/status"))
+        return await self._transport.json(Request("GET", "/v1/status"))
 
     def close(self) -> None:
         """Closes idle connections. A later request opens new ones."""
@@ -99,5 +103,5 @@ def connect(
     """
     if timeout_s <= 0:
         raise ValueError("timeout_s must be positive")
-    return Store(Transport(list(urls) or ["http://127.0.0.1:7480"], token, tls, timeout_s))
-
+    addresses = [Address(url, tls) for url in urls or ["http://127.0.0.1:7480"]]
+    return Store(Transport(addresses, token, timeout_s, Blocking()))

@@ -5,8 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import random
-import time
-from collections.abc import Generator, Iterator
+from collections.abc import AsyncGenerator, Generator, Iterator
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
@@ -61,9 +60,9 @@ class Message:
     cursor: str | None
 
 
-def messages(
+async def messages(
     transport: Transport, path: str, parameters: dict[str, Any], cursor: str | None
-) -> Generator[Message, None, None]:
+) -> AsyncGenerator[Message, None]:
     """Yields events for ever. Only a refusal, or a failure before the first answer, is raised."""
     has_begun = False
     while True:
@@ -72,21 +71,22 @@ def messages(
             request.headers["Last-Event-ID"] = cursor
         fields: dict[str, str] = {}
         try:
-            for line in transport.text_lines(request):
-                has_begun = True
-                if line:
-                    name, _, value = line.partition(":")
-                    fields[name] = value.removeprefix(" ")
-                    continue
-                cursor = fields.get("id", cursor)
-                if "event" in fields:
-                    data = json.loads(fields.get("data") or "{}")
-                    if fields["event"] == "problem":
-                        raise problem_of(data)
-                    yield Message(fields["event"], data, cursor)
-                fields = {}
+            async with contextlib.aclosing(transport.text_lines(request)) as lines:
+                async for line in lines:
+                    has_begun = True
+                    if line:
+                        name, _, value = line.partition(":")
+                        fields[name] = value.removeprefix(" ")
+                        continue
+                    cursor = fields.get("id", cursor)
+                    if "event" in fields:
+                        data = json.loads(fields.get("data") or "{}")
+                        if fields["event"] == "problem":
+                            raise problem_of(data)
+                        yield Message(fields["event"], data, cursor)
+                    fields = {}
         except RequestError as error:
             is_passing = error.status in REPEATED or error.code == "no_answer"
             if not (has_begun and is_passing):
                 raise
-        time.sleep(random.uniform(0, _PAUSE_MAX_S))
+        await transport.runtime.sleep(random.uniform(0, _PAUSE_MAX_S))

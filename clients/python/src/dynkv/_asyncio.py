@@ -1,0 +1,199 @@
+"""Runs operations on the event loop of asyncio.
+
+Connections are plain sockets, because a transport of asyncio belongs to one loop. So a store can
+serve one `asyncio.run` after the other, and can be closed without a loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import ssl
+import struct
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, TypeVar
+
+from ._connections import READ_BYTES, Address, Connection
+
+A = TypeVar("A")
+T = TypeVar("T")
+
+# Further calls wait for their turn, so that a burst does not open a connection for each call.
+_CALLS_MAX = 32
+# A read that finds bytes does not suspend its task. After this many, other tasks get a turn.
+_READS_IN_A_ROW = 16
+# With a linger time of zero, closing a socket discards the bytes that the system has yet to send.
+_NO_LINGER = struct.pack("HH" if os.name == "nt" else "ii", 1, 0)
+
+
+class _Connection(Connection):
+    def __init__(self, connected: socket.socket, timeout_s: float) -> None:
+        super().__init__(connected)
+        self._timeout_s = timeout_s
+        self._is_late = False
+        self._reads = 0
+
+    async def send(self, data: bytes, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+        await self._write(data)
+
+    async def receive(self) -> bytes:
+        self._reads += 1
+        if self._reads % _READS_IN_A_ROW == 0:
+            await self._in_time(asyncio.sleep(0))
+        data = await self._in_time(asyncio.get_running_loop().sock_recv(self.socket, READ_BYTES))
+        if self._is_late and not data:
+            raise TimeoutError("timed out")
+        return data
+
+    async def _write(self, data: bytes) -> None:
+        try:
+            sent = self.socket.send(data)
+        except BlockingIOError:
+            sent = 0
+        if sent < len(data):
+            await self._in_time(asyncio.get_running_loop().sock_sendall(self.socket, data[sent:]))
+
+    async def _in_time(self, waiting: Coroutine[Any, Any, T]) -> T:
+        # `asyncio.wait_for` would cost a task for each read.
+        timer = asyncio.get_running_loop().call_later(self._timeout_s, self._give_up)
+        try:
+            return await waiting
+        except asyncio.CancelledError:
+            # Otherwise a request that a network failure holds back could replace later writes.
+            with contextlib.suppress(OSError):
+                self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+            raise
+        except OSError as error:
+            if self._is_late:
+                raise TimeoutError("timed out") from error
+            raise
+        finally:
+            timer.cancel()
+
+    def _give_up(self) -> None:
+        """Wakes the read or the write that waits."""
+        self._is_late = True
+        with contextlib.suppress(OSError):
+            self.socket.shutdown(socket.SHUT_RDWR)
+
+
+class _TlsConnection(_Connection):
+    def __init__(
+        self, connected: socket.socket, timeout_s: float, tls: ssl.SSLContext, host: str
+    ) -> None:
+        super().__init__(connected, timeout_s)
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = tls.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
+
+    async def shake_hands(self) -> None:
+        while True:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                return self._tls.do_handshake()
+            await self._exchange_records()
+
+    async def send(self, data: bytes, timeout_s: float) -> None:
+        self._tls.write(data)
+        await super().send(self._outgoing.read(), timeout_s)
+
+    async def receive(self) -> bytes:
+        if not self._incoming.pending and not self._tls.pending():
+            await self._exchange_records()
+        while True:
+            try:
+                return self._tls.read(READ_BYTES)
+            except ssl.SSLWantReadError:
+                pass
+            except ssl.SSLEOFError:
+                # As with a blocking socket, the reader decides whether the answer is whole.
+                return b""
+            await self._exchange_records()
+
+    async def _exchange_records(self) -> None:
+        if self._outgoing.pending:
+            await self._write(self._outgoing.read())
+        if data := await super().receive():
+            self._incoming.write(data)
+        else:
+            self._incoming.write_eof()
+
+
+class Asyncio:
+    """The `Runtime` of the client for asyncio."""
+
+    def __init__(self) -> None:
+        self._threads: ThreadPoolExecutor | None = None
+        self._local = threading.local()
+
+    def turns(self) -> asyncio.Semaphore:
+        """Limits the calls of the running loop."""
+        loop, local = asyncio.get_running_loop(), self._local
+        if getattr(local, "loop", None) is not loop:
+            local.loop, local.turns = loop, asyncio.Semaphore(_CALLS_MAX)
+        turns: asyncio.Semaphore = local.turns
+        return turns
+
+    async def connect(self, address: Address, timeout_s: float) -> Connection:
+        host, port, kind = address.host, address.port, socket.SOCK_STREAM
+        try:
+            found = socket.getaddrinfo(host, port, type=kind, flags=socket.AI_NUMERICHOST)
+        except socket.gaierror:
+            found = await self.call(lambda name: socket.getaddrinfo(name, port, type=kind), host)
+        for family, _, _, _, peer in found[:-1]:
+            with contextlib.suppress(OSError):
+                return await _connect(address, family, peer, timeout_s)
+        return await _connect(address, found[-1][0], found[-1][4], timeout_s)
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def call(self, function: Callable[[A], T], argument: A) -> T:
+        def run() -> T:
+            try:
+                return function(argument)
+            except StopIteration as error:
+                # A future cannot carry it. Coroutines replace it in the same way.
+                raise RuntimeError("a function passed to dynkv raised StopIteration") from error
+
+        threads = self._threads = self._threads or ThreadPoolExecutor(_CALLS_MAX, "dynkv")
+        return await asyncio.wrap_future(threads.submit(run))
+
+    def close(self) -> None:
+        threads, self._threads = self._threads, None
+        if threads is not None:
+            threads.shutdown(wait=False)
+
+
+async def _connect(address: Address, family: int, peer: Any, timeout_s: float) -> Connection:
+    opened = socket.socket(family)
+    try:
+        opened.setblocking(False)
+        opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        await _open(opened, peer, timeout_s)
+        if address.tls is None:
+            return _Connection(opened, timeout_s)
+        connection = _TlsConnection(opened, timeout_s, address.tls, address.host)
+        await connection.shake_hands()
+        return connection
+    except BaseException:
+        opened.close()
+        raise
+
+
+async def _open(opened: socket.socket, peer: Any, timeout_s: float) -> None:
+    # Before Python 3.12, `asyncio.wait_for` can swallow a cancellation.
+    connecting = asyncio.ensure_future(asyncio.get_running_loop().sock_connect(opened, peer))
+    try:
+        if not (await asyncio.wait([connecting], timeout=timeout_s))[0]:
+            raise TimeoutError("timed out")
+    finally:
+        # The loop must stop watching the socket before it is closed.
+        if connecting.cancel():
+            await asyncio.wait([connecting])
+        failure = None if connecting.cancelled() else connecting.exception()
+    if failure is not None:
+        raise failure

@@ -1,0 +1,223 @@
+"""HTTP, TLS and time limits of both clients, and the sharing of an event loop."""
+
+import asyncio
+import inspect
+import os
+import signal
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+import unittest
+from pathlib import Path
+
+import test_connections
+import test_delivery
+import test_transport
+from support import PATIENCE_S, dynkv, until
+from test_connections import HEAD, LIST, Cut, whole
+from test_failures import TAGGED, has_no_threads
+from test_store import binary
+
+import dynkv.aio  # isort: skip
+from dynkv._reader import Reader  # isort: skip
+
+CHUNKED = HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\nva\r\n3\r\nlue\r\n0\r\nA: b\r\n\r\n"
+HINTS = b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n"
+
+
+class Awaited:
+    """Lets a blocking test use an object of `dynkv.aio`. Each call gets a new event loop."""
+
+    def __init__(self, inner):
+        self._inner = inner
+
+    def __getattr__(self, name):
+        async def collect(items):
+            return [item async for item in items]
+
+        def call(*args, **kwargs):
+            result = getattr(self._inner, name)(*args, **kwargs)
+            if inspect.isasyncgen(result):
+                return (item for _ in [0] for item in asyncio.run(collect(result)))
+            return asyncio.run(result) if inspect.iscoroutine(result) else Awaited(result)
+
+        return call
+
+
+def awaited_bucket(test, *urls, codec=dynkv.JSON, **options):
+    store = dynkv.aio.connect(*urls, **options)
+    test.addCleanup(store.close)
+    return Awaited(store.bucket("b", codec=codec))
+
+
+class Wire(unittest.TestCase):
+    gateway = test_connections.Connections.gateway
+    bucket = test_connections.Connections.bucket
+
+    def secure(self, *answers):
+        """The URL of a gateway with TLS, and a context that trusts it."""
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        for words in ("ca --cluster t --dir ca", "node n --ca ca --out . --host localhost"):
+            command = [os.path.abspath(binary()), "cert", *words.split()]
+            subprocess.run(command, cwd=folder.name, check=True, capture_output=True)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(f"{folder.name}/n.pem", f"{folder.name}/n.key")
+        port = self.gateway(*answers).split(":")[1]
+        server, accept = self.server, self.server.get_request
+
+        def accept_securely():
+            accepted, peer = accept()
+            return context.wrap_socket(accepted, server_side=True), peer
+
+        server.get_request = accept_securely
+        trust = ssl.create_default_context(cafile=f"{folder.name}/ca.pem")
+        return f"https://localhost:{port}", trust
+
+    def test_all_framings_carry_a_value(self):
+        closing = whole(b"value", HEAD + b"Connection: close\r\n")
+        old = whole(b"value", b"HTTP/1.0 200 OK\r\n")
+        kept = [whole(b"value"), CHUNKED, HINTS + whole(b"value")]
+        for answer in [*kept, closing, old, Cut(HEAD + b"\r\nvalue")]:
+            bucket = self.bucket(self.gateway(answer, answer))
+            self.assertEqual([bucket.get("k"), bucket.get("k")], [b"value"] * 2)
+            self.assertEqual(len(set(self.server.connections)), 1 if answer in kept else 2, answer)
+
+    def test_bytes_behind_an_answer_reach_no_other_call(self):
+        for more in (whole(b"stray", b"HTTP/1.1 408 Late\r\n"), b"HTTP/1.1 2"):
+            bucket = self.bucket(self.gateway(whole(b"1") + more, whole(b"2")))
+            self.assertEqual([bucket.get("k"), bucket.get("k")], [b"1", b"2"])
+            self.assertIsNot(*self.server.connections)
+
+    def test_broken_answer_is_repeated(self):
+        upgrade = b"HTTP/1.1 101 Go\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n"
+        endless = HEAD + b"a: " + b"b" * (2 << 20)
+        for broken in (b"SSH-2.0\r\n", upgrade, endless, Cut(HINTS), Cut(CHUNKED[:-2])):
+            url = self.gateway(broken, whole(b"v"))
+            self.assertEqual(self.bucket(url, url, timeout_s=4 * PATIENCE_S).get("k"), b"v")
+
+    def test_silent_gateway_times_out(self):
+        with self.assertRaisesRegex(dynkv.RequestError, "timed out") as caught:
+            self.bucket(self.gateway(*[b""] * 9), timeout_s=0.2).counter("k").get()
+        self.assertEqual(caught.exception.outcome, "not_done")
+
+    def test_line_break_in_a_header_is_refused(self):
+        url = self.gateway()
+        self.assertRaisesRegex(ValueError, "Authorization", self.bucket, url, token="a\n")
+        self.assertRaises(ValueError, self.bucket(url).put, "k", b"", context="c\r\nA: b")
+        self.assertEqual(self.server.connections, [])
+
+    def test_tls_carries_large_values_and_lists(self):
+        large, stored = os.urandom(3 << 20), b'{"context":"c","possible_duplicate":false}'
+        url, trust = self.secure(whole(stored), whole(large), whole(LIST), Cut(HEAD + b"\r\nv"))
+        bucket = self.bucket(url, tls=trust, timeout_s=PATIENCE_S)
+        self.assertEqual(bucket.put("k", large).context, "c")
+        self.assertTrue(bucket.get("k") == large)
+        self.assertEqual((list(bucket.keys()), bucket.get("k")), (["a", "b"], b"v"))
+        self.assertEqual(len(set(self.server.connections)), 1)
+
+    def test_tls_checks_the_authority_and_the_name(self):
+        url, trust = self.secure()
+        for bucket in (self.bucket(url), self.bucket(url.replace("localhost", "127.1"), tls=trust)):
+            self.assertRaisesRegex(dynkv.RequestError, "not trusted", bucket.get, "k")
+
+
+class AwaitedWire(Wire):
+    def bucket(self, *urls, **options):
+        return awaited_bucket(self, *urls, codec=dynkv.BYTES, **options)
+
+    _shared = test_connections.Connections
+    test_part_of_an_answer_is_no_value = _shared.test_part_of_an_answer_is_no_value
+    test_part_of_a_list_is_an_error = _shared.test_part_of_a_list_is_an_error
+    test_list_asks_the_next_gateway = _shared.test_list_asks_the_next_gateway
+
+
+class AwaitedRepetition(test_transport.Repetition):
+    bucket = awaited_bucket
+    _shared = test_delivery.Delivery
+    test_change_is_never_sent_again = _shared.test_change_without_an_id_is_never_sent_again
+    test_vain_addition_is_repeated = _shared.test_addition_that_had_no_effect_is_sent_again
+
+
+class Parser(unittest.TestCase):
+    def test_answer_may_arrive_byte_by_byte(self):
+        reader = Reader()
+        for byte in HINTS + CHUNKED:
+            self.assertFalse(reader.is_whole)
+            reader.feed(bytes([byte]))
+        answer = reader.take_answer()
+        self.assertEqual((reader.is_whole, answer.status, answer.body), (True, 200, b"value"))
+        self.assertEqual(answer.headers()[b"dynkv-context"], "c")
+
+    def test_exception_of_a_signal_handler_stays_itself(self):
+        def interrupt(*_):
+            raise KeyboardInterrupt
+
+        self.addCleanup(signal.signal, signal.SIGVTALRM, signal.signal(signal.SIGVTALRM, interrupt))
+        answers = whole(b"v") * 1000
+        for _ in range(10):
+            reader = Reader()
+            with self.assertRaises(KeyboardInterrupt):
+                signal.setitimer(signal.ITIMER_VIRTUAL, 0.001)
+                for _ in range(100_000):
+                    reader.feed(answers)
+
+    def test_missing_parser_is_named(self):
+        program = "import sys; sys.modules['httptools'] = None; import dynkv"
+        sources = Path(dynkv.__file__).parents[1]
+        command = [sys.executable, "-B", "-c", program]
+        done = subprocess.run(command, cwd=sources, capture_output=True, text=True, check=False)
+        self.assertIn("pip install httptools", done.stderr)
+
+
+class Loop(unittest.TestCase):
+    gateway = test_connections.Connections.gateway
+
+    def test_burst_needs_no_thread_and_few_connections(self):
+        async def burst():
+            async with dynkv.aio.connect(url, timeout_s=PATIENCE_S) as store:
+                values = await asyncio.gather(*(store.bucket("b").get("k") for _ in range(100)))
+                return values, set(threading.enumerate()) - before
+
+        url, before = self.gateway(*[whole(b"1")] * 100), set(threading.enumerate())
+        self.server.socket.listen(128)
+        values, threads = asyncio.run(burst())
+        self.assertEqual(values, [1] * 100)
+        self.assertEqual([one for one in threads if "process_request" not in one.name], [])
+        self.assertLessEqual(len(set(self.server.connections)), 32)
+
+    def test_functions_of_the_application_may_block(self):
+        siblings = TAGGED | {"siblings": TAGGED["siblings"] * 2}
+        answers = (300, siblings), (200, siblings), (200, test_transport.STORED)
+        gateway = test_transport.Repetition.gateway(self, *answers)
+
+        async def use():
+            def wait_for_the_loop(value):
+                waiting = asyncio.run_coroutine_threadsafe(asyncio.sleep(0, [value]), loop)
+                return waiting.result(PATIENCE_S)
+
+            loop = asyncio.get_running_loop()
+            async with dynkv.aio.connect(gateway.url) as store:
+                bucket = store.bucket("b", merge=lambda many: wait_for_the_loop(len(many)))
+                return await bucket.get("k"), await bucket.update("k", wait_for_the_loop)
+
+        self.assertEqual(asyncio.run(use()), ([2], [[2]]))
+        until(has_no_threads, "the end of the threads")
+
+    def test_blocking_list_outlives_an_event_loop(self):
+        async def first():
+            return next(keys)
+
+        keys = test_connections.Connections.bucket(self, self.gateway(whole(LIST))).keys()
+        self.assertEqual([asyncio.run(first()), *keys], ["a", "b"])
+
+    def test_blocking_update_passes_on_stop_iteration(self):
+        gateway = test_transport.Repetition.gateway(self, (200, TAGGED))
+        bucket = test_transport.Repetition.bucket(self, gateway.url)
+        self.assertRaises(StopIteration, bucket.update, "k", lambda _: next(iter([])))
+
+
+if __name__ == "__main__":
+    unittest.main()
