@@ -22,6 +22,10 @@ const PENALTY_HALF_LIFE: Duration = Duration::from_secs(2);
 /// A smaller penalty no longer keeps a node from being preferred or measured.
 const PENALTY_MIN: Duration = Duration::from_millis(50);
 
+/// A node in the client's process is asked first unless it takes this many times as long as
+/// another one. Latencies vary by more than the hop that it saves.
+const DIRECT_FACTOR: u32 = 4;
+
 /// A request goes to another node as well if the first one is slow: if it takes longer than this
 /// multiple of its usual latency, and than the minimum.
 const SLOW_FACTOR: u32 = 8;
@@ -55,6 +59,8 @@ struct NodeHealth {
     /// The penalty at `failed_at`.
     penalty: Duration,
     failed_at: Option<Instant>,
+    /// Whether the node is in this process, and gets its requests in memory.
+    is_direct: bool,
 }
 
 impl NodeHealth {
@@ -66,7 +72,8 @@ impl NodeHealth {
     }
 
     fn cost(&self, now: Instant) -> Duration {
-        self.latency + self.penalty(now)
+        let latency = if self.is_direct { self.latency / DIRECT_FACTOR } else { self.latency };
+        latency + self.penalty(now)
     }
 
     fn is_stale(&self, now: Instant) -> bool {
@@ -106,6 +113,11 @@ impl Health {
         let stale = age.is_none_or(|age| age >= STALE);
         node.latency = if stale { latency } else { (node.latency * 7 + latency) / 8 };
         node.measured_at = Some(now);
+    }
+
+    /// Records that `node` is in this process.
+    pub(crate) fn set_direct(&mut self, node: NodeId) {
+        self.nodes.entry(node).or_default().is_direct = true;
     }
 
     /// Records a failure that makes other nodes the better choice for a while.
@@ -204,6 +216,20 @@ mod tests {
             health.answered(node(n), latency, now);
         }
         health
+    }
+
+    #[test]
+    fn node_in_the_process_comes_first_unless_sick() {
+        let now = Instant::now();
+        let mut health = measured(now);
+        health.set_direct(node(1));
+        assert_eq!(order(&mut health, None, now), [node(1), node(3), node(2)]);
+        health.answered(node(1), ms(500), now + SAMPLE_PERIOD);
+        assert_eq!(order(&mut health, None, now), [node(3), node(2), node(1)]);
+        let mut health = measured(now);
+        health.set_direct(node(1));
+        health.failed(node(1), now);
+        assert_eq!(order(&mut health, None, now), [node(3), node(2), node(1)]);
     }
 
     #[test]

@@ -206,7 +206,11 @@ impl Inner {
             return Err(AttemptError::Failure(failure));
         }
         let now = Instant::now();
-        self.health.lock().answered(node, now - asked_at, now);
+        let mut health = self.health.lock();
+        health.answered(node, now - asked_at, now);
+        if connection.is_direct() {
+            health.set_direct(node);
+        }
         Ok(frame)
     }
 

@@ -23,7 +23,7 @@ enum State {
     Free,
     /// Not sent yet. The caller can still withdraw the request.
     Queued(Frame, oneshot::Sender<Result<Frame, CallError>>),
-    /// Passed to QUIC, at least in part. The peer may have acted on the request.
+    /// Passed to QUIC, at least in part, or taken directly. The peer may have acted on the request.
     Sent(oneshot::Sender<Result<Frame, CallError>>),
 }
 
@@ -125,14 +125,23 @@ impl Calls {
 
     /// Moves queued requests into `batch` until it is full. They count as sent from then on.
     pub(crate) fn fill(&mut self, batch: &mut Batch) {
-        while !batch.is_full() {
-            let Some(id) = self.queue.pop_front() else { return };
+        while !batch.is_full()
+            && let Some((id, frame)) = self.next_request()
+        {
+            batch.push(id, frame);
+        }
+    }
+
+    /// Takes the oldest queued request. It counts as sent from then on.
+    pub(crate) fn next_request(&mut self) -> Option<(u64, Frame)> {
+        loop {
+            let id = self.queue.pop_front()?;
             let Some(slot) = slot_of_mut(&mut self.slots, id) else { continue };
             match std::mem::replace(&mut slot.state, State::Free) {
                 State::Queued(frame, sender) => {
                     slot.state = State::Sent(sender);
                     self.queued_bytes -= frame.wire_len();
-                    batch.push(id, frame);
+                    return Some((id, frame));
                 }
                 other => slot.state = other,
             }
@@ -141,13 +150,16 @@ impl Calls {
 
     /// Passes an answer to its caller, if the caller still waits.
     pub(crate) fn complete(&mut self, id: u64, frame: Frame) {
-        // An answer to a request that is still queued is invalid, and ignored.
-        if let Some(Slot { state: State::Sent(_), .. }) = slot_of(&self.slots, id)
-            && let Some(sender) = self.release(id)
-        {
+        if let Some(sender) = self.end(id) {
             // Fails if the caller has just left.
             let _ = sender.send(Ok(frame));
         }
+    }
+
+    /// Ends a call that has an answer. Returns the sender to its caller, if the caller still waits.
+    pub(crate) fn end(&mut self, id: u64) -> Option<oneshot::Sender<Result<Frame, CallError>>> {
+        // An answer to a request that is still queued is invalid, and ignored.
+        matches!(slot_of(&self.slots, id)?.state, State::Sent(_)).then(|| self.release(id))?
     }
 
     /// Ends a call whose caller no longer waits.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use quinn::{ConnectionError as Quic, TransportErrorCode};
 use thiserror::Error;
 
-use crate::connection::describe;
+use crate::call_stream::describe;
 use crate::options::Options;
 use crate::verify::CertificateError;
 use crate::versions::VERSION;

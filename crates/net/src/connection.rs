@@ -2,24 +2,22 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dynkv_proto::Frame;
 use dynkv_ring::FoundingId;
-use parking_lot::{Mutex, MutexGuard};
 use quinn::SendStream;
-use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::call_error::CallError;
-use crate::calls::{BeginError, CallProgress, Calls, Reply};
+use crate::call_stream::{CallStreams, describe};
 use crate::credential::{Credential, GRACE, RevocationList};
 use crate::name::PeerName;
 use crate::options::Options;
 use crate::verify::CertificateError;
-use crate::wire::{Batch, Class, FrameReader, Lane, StreamError, close_code, too_large};
+use crate::wire::{Class, FrameReader, Lane, close_code, too_large};
 
 /// A connection to a node, over which you send requests.
 ///
@@ -33,8 +31,7 @@ struct Inner {
     remote: SocketAddr,
     peer: Arc<Credential>,
     founding: Option<FoundingId>,
-    /// In the order of [`Lane::ALL`].
-    streams: [Arc<CallStream>; Lane::ALL.len()],
+    streams: CallStreams,
     frame_bytes_max: usize,
 }
 
@@ -70,7 +67,7 @@ async fn close_when_silent(connection: Weak<Inner>, idle_timeout: Duration) {
 /// Closes a connection when the node's certificate ends. Calls in progress may still be answered.
 async fn close_when_ended(
     quinn: quinn::Connection,
-    streams: [Arc<CallStream>; Lane::ALL.len()],
+    streams: CallStreams,
     peer: Arc<Credential>,
     revocations: Arc<RevocationList>,
 ) {
@@ -81,7 +78,7 @@ async fn close_when_ended(
     };
     let reason = format!("the node's certificate is not accepted any more: {problem}");
     for stream in streams {
-        stream.calls().close(&reason, || stream.not_sent(&reason));
+        stream.close(&reason);
     }
     let _ = tokio::time::timeout(GRACE, quinn.closed()).await;
     close_for(&quinn, &problem);
@@ -104,19 +101,19 @@ impl Connection {
         revocations: Arc<RevocationList>,
         founding: Option<FoundingId>,
         options: &Options,
-        streams: [(SendStream, FrameReader); Lane::ALL.len()],
+        streams: CallStreams,
+        ends: [(SendStream, FrameReader); Lane::ALL.len()],
     ) -> Connection {
         let remote = canonical(quinn.remote_address());
         // The last stream that ends closes the connection.
         let open = Arc::new(AtomicUsize::new(streams.len()));
-        let start = |(send, reader): (SendStream, FrameReader)| {
-            let calls = Mutex::new(Calls::new(options.in_flight_max, options.queue_bytes_max));
-            let stream = Arc::new(CallStream { calls, wake: Notify::new(), remote });
-            tokio::spawn(stream.clone().write(send));
+        for (stream, (send, reader)) in streams.iter().zip(ends) {
+            if !stream.is_direct() {
+                tokio::spawn(stream.clone().write(send));
+            }
+            // A direct stream brings no answers, but its end still ends the calls.
             tokio::spawn(stream.clone().read(reader, quinn.clone(), open.clone()));
-            stream
-        };
-        let streams = streams.map(start);
+        }
         let frame_bytes_max = options.frame_bytes_max;
         let peer = Arc::new(peer);
         tokio::spawn(close_when_ended(quinn.clone(), streams.clone(), peer.clone(), revocations));
@@ -145,17 +142,13 @@ impl Connection {
         if let Some((length, length_max)) = too_large(&frame, self.0.frame_bytes_max) {
             return Err(CallError::TooLarge { length, length_max });
         }
-        let stream = &*self.0.streams[usize::from(Lane::of(class, &frame).byte())];
-        let (id, reply) = stream.begin(frame)?;
-        let mut pending = PendingCall { stream, id: Some(id) };
-        match tokio::time::timeout(timeout, reply).await {
-            Ok(answer) => {
-                pending.id = None;
-                // The stream's tasks always send an answer or an error, unless their runtime ends.
-                answer.unwrap_or_else(|_| Err(stream.lost("its runtime has shut down")))
-            }
-            Err(_) => Err(pending.timed_out(timeout)),
-        }
+        self.0.streams[usize::from(Lane::of(class, &frame).byte())].call(frame, timeout).await
+    }
+
+    /// Whether the node is in this process, and gets the requests in memory. See
+    /// [`Endpoint::allow_direct`](crate::Endpoint::allow_direct).
+    pub fn is_direct(&self) -> bool {
+        self.0.streams[0].is_direct()
     }
 
     /// The name of the node, from its certificate.
@@ -189,15 +182,19 @@ impl Connection {
         self.0.quinn.stats().path.min_rtt
     }
 
-    /// The number of datagrams that have arrived from the node.
-    pub(crate) fn datagrams_received(&self) -> u64 {
-        self.0.quinn.stats().udp_rx.datagrams
+    /// A number that grows whenever the node reacts: its datagrams, or the requests that it has
+    /// taken directly and its answers to them.
+    pub(crate) fn signs_of_life(&self) -> u64 {
+        match self.is_direct() {
+            true => self.0.streams.iter().map(|stream| stream.passed()).sum(),
+            false => self.0.quinn.stats().udp_rx.datagrams,
+        }
     }
 
     /// Whether new calls will fail, because the connection is closed or the node is shutting down.
     pub fn is_closed(&self) -> bool {
         self.0.quinn.close_reason().is_some()
-            || self.0.streams.iter().any(|stream| stream.calls().is_closed())
+            || self.0.streams.iter().any(|stream| stream.is_closed())
     }
 
     /// Waits until the connection is lost or closed, and returns the reason.
@@ -227,157 +224,7 @@ impl Drop for Inner {
     }
 }
 
-/// A stream of calls, shared by its callers, its writer and its reader.
-struct CallStream {
-    calls: Mutex<Calls>,
-    /// Wakes the writer.
-    wake: Notify,
-    remote: SocketAddr,
-}
-
-impl CallStream {
-    fn calls(&self) -> MutexGuard<'_, Calls> {
-        self.calls.lock()
-    }
-
-    fn begin(&self, frame: Frame) -> Result<(u64, Reply), CallError> {
-        let begun = self.calls().begin(frame).map_err(|refused| match refused {
-            BeginError::Closed(reason) => CallError::Closed { remote: self.remote, reason },
-            BeginError::Busy => CallError::Busy { remote: self.remote },
-        })?;
-        self.wake.notify_one();
-        Ok(begun)
-    }
-
-    fn lost(&self, reason: &str) -> CallError {
-        CallError::Lost { remote: self.remote, reason: reason.to_owned() }
-    }
-
-    fn not_sent(&self, reason: &str) -> CallError {
-        CallError::Closed { remote: self.remote, reason: reason.to_owned() }
-    }
-
-    /// The writer task: writes all queued requests at once, and repeats.
-    async fn write(self: Arc<Self>, mut send: SendStream) {
-        let mut batch = Batch::default();
-        loop {
-            {
-                let mut calls = self.calls();
-                calls.fill(&mut batch);
-                if batch.is_empty() && calls.is_closed() {
-                    return;
-                }
-            }
-            if batch.is_empty() {
-                self.wake.notified().await;
-                continue;
-            }
-            if let Err(error) = send.write_all_chunks(batch.chunks()).await {
-                // Calls already sent stay open, because their answers may still arrive. The reader
-                // fails them when the stream ends.
-                let reason = write_error(&error);
-                self.calls().close(&reason, || self.not_sent(&reason));
-                return;
-            }
-            batch.clear();
-        }
-    }
-
-    /// The reader task: passes answers to their callers until the stream ends.
-    async fn read(
-        self: Arc<Self>,
-        mut reader: FrameReader,
-        quinn: quinn::Connection,
-        open: Arc<AtomicUsize>,
-    ) {
-        let error = loop {
-            match reader.next() {
-                Ok(Some((id, frame))) => self.calls().complete(id, frame),
-                Ok(None) => {
-                    if let Err(error) = reader.fill().await {
-                        break error;
-                    }
-                    tokio::task::coop::consume_budget().await;
-                }
-                Err(error) => break error,
-            }
-        };
-        let reason = match &error {
-            StreamError::Read(quinn::ReadError::ConnectionLost(error)) => describe(error),
-            StreamError::Ended => "the node is shutting down".to_owned(),
-            other => other.to_string(),
-        };
-        match error {
-            StreamError::Framing(_) | StreamError::Torn | StreamError::Lane(_) => {
-                quinn.close(close_code::PROTOCOL, reason.as_bytes());
-            }
-            StreamError::Ended | StreamError::Read(_) => {}
-        }
-        self.calls().close_and_fail(&reason, || self.not_sent(&reason), || self.lost(&reason));
-        // So that the writer sees that the calls are closed, and ends.
-        self.wake.notify_one();
-        // Closing again would replace the reason that the peer has given.
-        if open.fetch_sub(1, Ordering::AcqRel) == 1 && quinn.close_reason().is_none() {
-            quinn.close(close_code::DONE, b"all streams ended");
-        }
-    }
-}
-
-/// A call whose caller still waits. Dropping it abandons the call.
-struct PendingCall<'a> {
-    stream: &'a CallStream,
-    id: Option<u64>,
-}
-
-impl PendingCall<'_> {
-    fn abandon(&mut self) -> CallProgress {
-        self.id.take().map_or(CallProgress::Answered, |id| self.stream.calls().abandon(id))
-    }
-
-    fn timed_out(mut self, timeout: Duration) -> CallError {
-        let (remote, timeout_ms) =
-            (self.stream.remote, u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
-        match self.abandon() {
-            CallProgress::NotSent => CallError::NotSentInTime { remote, timeout_ms },
-            CallProgress::Sent | CallProgress::Answered => {
-                CallError::TimedOut { remote, timeout_ms }
-            }
-        }
-    }
-}
-
-impl Drop for PendingCall<'_> {
-    fn drop(&mut self) {
-        self.abandon();
-    }
-}
-
 /// Converts an IPv4 address that a dual-stack socket reports in IPv6 form.
 pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
-}
-
-/// The reason why a connection ended, as text.
-pub(crate) fn describe(error: &quinn::ConnectionError) -> String {
-    use quinn::ConnectionError as Quic;
-    match error {
-        Quic::TimedOut => "the peer was silent for the idle timeout".to_owned(),
-        Quic::Reset => "the peer has restarted".to_owned(),
-        Quic::LocallyClosed => "closed on this side".to_owned(),
-        Quic::ApplicationClosed(close) if !close.reason.is_empty() => {
-            format!(
-                "the peer closed it: {}",
-                crate::name::excerpt(&String::from_utf8_lossy(&close.reason))
-            )
-        }
-        other => other.to_string(),
-    }
-}
-
-fn write_error(error: &quinn::WriteError) -> String {
-    match error {
-        quinn::WriteError::ConnectionLost(error) => describe(error),
-        quinn::WriteError::Stopped(_) => "the node is shutting down".to_owned(),
-        other => other.to_string(),
-    }
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -17,10 +18,12 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::budget::ByteBudget;
+use crate::call_stream::CallStream;
 use crate::closed_socket::ClosedSocket;
 use crate::connect::{AttemptError, ConnectError};
 use crate::connection::{Connection, canonical, close_for};
 use crate::credential::{Credential, RevocationList};
+use crate::direct::Offer;
 use crate::gate::Gate;
 use crate::identity::{Identity, IdentityError};
 use crate::name::PeerName;
@@ -97,6 +100,8 @@ struct Inner {
     options: Arc<Options>,
     /// For new connections: see [`Endpoint::set_keep_alive`].
     keep_alive: Mutex<Duration>,
+    /// For new connections: see [`Endpoint::allow_direct`].
+    allows_direct: AtomicBool,
     local_addr: SocketAddr,
     /// The socket that quinn owns. Shows when quinn has released it.
     socket: Weak<dyn AsyncUdpSocket>,
@@ -207,6 +212,7 @@ impl Endpoint {
             server,
             options,
             keep_alive: Mutex::default(),
+            allows_direct: AtomicBool::new(false),
             local_addr,
             socket: weak_socket,
             gate,
@@ -286,6 +292,15 @@ impl Endpoint {
         *self.0.keep_alive.lock() = interval;
     }
 
+    /// Lets the connections that this endpoint opens from now on pass their requests and answers in
+    /// memory, if the node is in this process. That saves encryption and system calls.
+    ///
+    /// Such a connection has the same handshake, rights and limits as any other, and ends for the
+    /// same reasons. A [wrapped](Endpoint::bind_wrapped) socket does not see its requests.
+    pub fn allow_direct(&self) {
+        self.0.allows_direct.store(true, Ordering::Relaxed);
+    }
+
     /// The number of open connections, in both directions.
     pub fn open_connections(&self) -> usize {
         self.0.quinn.open_connections()
@@ -320,7 +335,11 @@ impl Endpoint {
             let connection = quinn.connect_with(config, addr, "dynkv")?.await?;
             let peer = peer_credential(&connection).map_err(AttemptError::Certificate)?;
             revocations.check(&peer).map_err(AttemptError::Certificate)?;
-            let mut streams = [
+            let remote = canonical(connection.remote_address());
+            let streams = Lane::ALL.map(|_| CallStream::new(remote, options));
+            let allows_direct = self.0.allows_direct.load(Ordering::Relaxed);
+            let _offer = allows_direct.then(|| Offer::new(&connection, &streams));
+            let mut ends = [
                 open_stream(&connection, Lane::Small, options).await?,
                 open_stream(&connection, Lane::Background, options).await?,
                 // The handshake has told how many streams the node allows, so only a surplus one
@@ -333,7 +352,7 @@ impl Endpoint {
             // accepted our certificate: in TLS 1.3 the client's handshake is complete before the
             // server has checked that.
             let mut founding = None;
-            for ((_, reader), lane) in streams.iter_mut().zip(Lane::ALL) {
+            for ((_, reader), lane) in ends.iter_mut().zip(Lane::ALL) {
                 let head = reader.node_head().await?;
                 if head.lane != lane {
                     return Err(AttemptError::Protocol(format!(
@@ -344,7 +363,8 @@ impl Endpoint {
                 // The cluster may have been founded between the two answers.
                 founding = founding.or(head.founding);
             }
-            Ok(Connection::start(connection, peer, revocations.clone(), founding, options, streams))
+            let revocations = revocations.clone();
+            Ok(Connection::start(connection, peer, revocations, founding, options, streams, ends))
         };
         match timeout(options.connect_timeout(), attempt).await {
             Ok(Ok(connection)) => Ok(connection),

@@ -56,6 +56,9 @@
 //! expired one would still be accepted, and 0-RTT data can be replayed. A connection ends when the
 //! peer's certificate expires, or appears in the endpoint's [`RevocationList`].
 //!
+//! If both ends of a connection are in one process, its requests and answers can be passed in
+//! memory: see [`Endpoint::allow_direct`].
+//!
 //! # After an error
 //!
 //! [`CallError::is_not_sent`] tells whether a request was not sent, or whether the node may have
@@ -84,12 +87,14 @@
 
 mod budget;
 mod call_error;
+mod call_stream;
 mod calls;
 pub mod certs;
 mod closed_socket;
 mod connect;
 mod connection;
 mod credential;
+mod direct;
 mod endpoint;
 mod failure;
 mod gate;

@@ -14,15 +14,18 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::budget::{ByteBudget, Reservation};
+use crate::call_stream::CallStream;
 use crate::connection::close_for;
 use crate::credential::{Credential, GRACE, RevocationList};
-use crate::failure;
 use crate::gate::Gate;
 use crate::name::PeerName;
 use crate::options::Options;
 use crate::verify::CertificateError;
 use crate::versions::{self, THIRD_LANE_WAIT, TWO_LANES};
-use crate::wire::{Batch, Class, FrameReader, Lane, NodeHead, StreamError, close_code, too_large};
+use crate::wire::{
+    BATCH_BYTES, Batch, Class, FrameReader, Lane, NodeHead, StreamError, close_code, too_large,
+};
+use crate::{direct, failure};
 
 /// After answers of this size, a client's requests wait for room in the byte budget.
 const LARGE_ANSWER_BYTES: usize = 32 * 1024;
@@ -196,7 +199,7 @@ pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service,
                 let (lane, accepted) = oneshot::channel();
                 let (quinn, reading) = (quinn.clone(), stream.clone());
                 let read = tasks.spawn(async move {
-                    let error = reading.read(reader, lane).await;
+                    let error = reading.read(&quinn, reader, lane).await;
                     if !matches!(error, StreamError::Read(_) | StreamError::Ended) {
                         quinn.close(close_code::PROTOCOL, error.to_string().as_bytes());
                     }
@@ -259,6 +262,8 @@ struct RequestStream {
     wake: Notify,
     /// Wakes the reader when the queue of answers has room.
     written: Notify,
+    /// The caller's end, if requests and answers are passed in memory.
+    direct: OnceLock<Arc<CallStream>>,
     service: Service,
 }
 
@@ -296,6 +301,7 @@ impl RequestStream {
             answers: Mutex::default(),
             wake: Notify::new(),
             written: Notify::new(),
+            direct: OnceLock::new(),
             service,
         }
     }
@@ -395,6 +401,7 @@ impl RequestStream {
     /// The reader task: passes requests to the handler until the stream ends. Returns the reason.
     async fn read(
         self: &Arc<Self>,
+        quinn: &quinn::Connection,
         mut reader: FrameReader,
         accepted: oneshot::Sender<Lane>,
     ) -> StreamError {
@@ -402,6 +409,7 @@ impl RequestStream {
             Ok(lane) => lane,
             Err(error) => return error,
         };
+        let direct = direct::take(quinn, lane).map(|caller| self.direct.get_or_init(|| caller));
         // Fails if the writer has ended with the connection. Then the next read fails, too.
         let _ = accepted.send(lane);
         let Service { revocations, credential, waits, .. } = &self.service;
@@ -410,6 +418,14 @@ impl RequestStream {
             if revocations.check(credential).is_err() {
                 return StreamError::Ended;
             }
+        }
+        if let Some(caller) = direct {
+            while let Some((id, frame)) = caller.take_request().await
+                && self.pass_on(lane, id, frame, None).await.is_ok()
+            {
+                tokio::task::coop::consume_budget().await;
+            }
+            return StreamError::Ended;
         }
         // Room for the next frame, reserved as soon as its length is known.
         let mut reserved = None;
@@ -435,42 +451,52 @@ impl RequestStream {
                 }
                 Err(error) => return error,
             };
-            let bytes = frame.wire_len();
-            let Some(reservation) = reserved.take().or_else(|| self.reserve(bytes)) else {
-                self.refuse(id);
-                continue;
-            };
-            let Ok(_turn) = self.wait_for_turn(lane, bytes).await else {
-                self.answer(id, failure::no_turn(), false);
-                continue;
-            };
-            loop {
-                match self.admit() {
-                    Admission::Handle => {
-                        let (stream, class) = (Some(self.clone()), lane.class());
-                        let reservation = Some(reservation);
-                        let responder =
-                            Responder { stream, id, class, reservation, _turn, observer: None };
-                        self.service.handler.handle(&self.service.peer, frame, responder);
-                    }
-                    Admission::Overloaded => {
-                        let in_flight_max = self.service.options.in_flight_max;
-                        self.answer(id, failure::overloaded(in_flight_max), false);
-                    }
-                    Admission::Wait => {
-                        self.written.notified().await;
-                        continue;
-                    }
-                    Admission::Defer => {
-                        // Slow requests must not hold up the stream.
-                        if tokio::time::timeout(DEFER_MAX, self.written.notified()).await.is_err() {
-                            self.answers().usual_bytes /= 2;
-                        }
-                        continue;
-                    }
-                    Admission::Closed => return StreamError::Ended,
+            if let Err(error) = self.pass_on(lane, id, frame, reserved.take()).await {
+                return error;
+            }
+        }
+    }
+
+    /// Passes a request to the handler as soon as the limits allow it, or refuses it.
+    async fn pass_on(
+        self: &Arc<Self>,
+        lane: Lane,
+        id: u64,
+        frame: Frame,
+        reserved: Option<Reservation>,
+    ) -> Result<(), StreamError> {
+        let bytes = frame.wire_len();
+        let Some(reservation) = reserved.or_else(|| self.reserve(bytes)) else {
+            self.refuse(id);
+            return Ok(());
+        };
+        let Ok(_turn) = self.wait_for_turn(lane, bytes).await else {
+            self.answer(id, failure::no_turn(), false);
+            return Ok(());
+        };
+        loop {
+            match self.admit() {
+                Admission::Handle => {
+                    let (stream, class) = (Some(self.clone()), lane.class());
+                    let reservation = Some(reservation);
+                    let responder =
+                        Responder { stream, id, class, reservation, _turn, observer: None };
+                    self.service.handler.handle(&self.service.peer, frame, responder);
+                    return Ok(());
                 }
-                break;
+                Admission::Overloaded => {
+                    let in_flight_max = self.service.options.in_flight_max;
+                    self.answer(id, failure::overloaded(in_flight_max), false);
+                    return Ok(());
+                }
+                Admission::Wait => self.written.notified().await,
+                Admission::Defer => {
+                    // Slow requests must not hold up the stream.
+                    if tokio::time::timeout(DEFER_MAX, self.written.notified()).await.is_err() {
+                        self.answers().usual_bytes /= 2;
+                    }
+                }
+                Admission::Closed => return Err(StreamError::Ended),
             }
         }
     }
@@ -497,28 +523,38 @@ impl RequestStream {
 
     async fn write_answers(&self, send: &mut SendStream) -> Result<(), quinn::WriteError> {
         let mut batch = Batch::default();
-        let mut reservations = Vec::new();
+        let (mut taken, mut reservations) = (Vec::new(), Vec::new());
         loop {
+            let mut bytes = 0;
             {
                 let mut answers = self.answers();
-                while !batch.is_full()
-                    && let Some((id, frame, reservation)) = answers.queue.pop_front()
+                while bytes < BATCH_BYTES
+                    && let Some(answer) = answers.queue.pop_front()
                 {
-                    batch.push(id, frame);
-                    reservations.extend(reservation);
+                    bytes += answer.1.wire_len();
+                    taken.push(answer);
                 }
-                if batch.is_empty() && answers.draining && answers.in_flight == 0 {
+                if taken.is_empty() && answers.draining && answers.in_flight == 0 {
                     return Ok(());
                 }
             }
-            if batch.is_empty() {
+            if taken.is_empty() {
                 self.wake.notified().await;
                 continue;
             }
-            send.write_all_chunks(batch.chunks()).await?;
+            for (id, frame, reservation) in taken.drain(..) {
+                match self.direct.get() {
+                    Some(caller) => caller.pass_answer(id, frame),
+                    None => batch.push(id, frame),
+                }
+                reservations.extend(reservation);
+            }
+            if !batch.is_empty() {
+                send.write_all_chunks(batch.chunks()).await?;
+            }
             let mut answers = self.answers();
             // It is zero if the stream was closed during the write.
-            answers.queued_bytes = answers.queued_bytes.saturating_sub(batch.bytes());
+            answers.queued_bytes = answers.queued_bytes.saturating_sub(bytes);
             let room = answers.queued_bytes <= self.service.options.queue_bytes_max;
             drop(answers);
             if room {

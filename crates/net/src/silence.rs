@@ -30,7 +30,7 @@ const PROBE_LIMIT: Duration = Duration::from_secs(1);
 pub struct SilenceWatch {
     connection: Connection,
     begun_at: Instant,
-    /// The number of datagrams from the node before the request.
+    /// The signs of life of the node before the request.
     heard: u64,
     check_at: Instant,
     /// Ends when the node has answered the probe.
@@ -41,7 +41,7 @@ impl SilenceWatch {
     /// Begins to watch. Call it before the request is sent.
     pub fn new(connection: &Connection) -> SilenceWatch {
         let (connection, begun_at) = (connection.clone(), Instant::now());
-        let heard = connection.datagrams_received();
+        let heard = connection.signs_of_life();
         let check_at = begun_at + interval(&connection);
         SilenceWatch { connection, begun_at, heard, check_at, probe: None }
     }
@@ -62,7 +62,7 @@ impl SilenceWatch {
 
     /// Whether nothing has arrived since the request, or the latest probe has no answer yet.
     pub fn is_silent(&self) -> bool {
-        self.connection.datagrams_received() == self.heard
+        self.connection.signs_of_life() == self.heard
             || self.probe.as_ref().is_some_and(|probe| !probe.is_finished())
     }
 

@@ -284,11 +284,6 @@ impl Batch {
         self.bytes == 0
     }
 
-    /// The length on the wire.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
     /// Returns the chunks to write, in order.
     pub(crate) fn chunks(&mut self) -> &mut [Bytes] {
         if !self.head.is_empty() {
@@ -355,10 +350,10 @@ mod tests {
         fn frames_survive_any_chunking(sent in prop::collection::vec(frame(), 0..8), cuts in prop::collection::vec(1..5000usize, 1..20)) {
             let mut batch = Batch::default();
             sent.iter().enumerate().for_each(|(id, frame)| batch.push(id as u64, frame.clone()));
-            prop_assert_eq!(batch.bytes(), sent.iter().map(Frame::wire_len).sum::<usize>());
+            prop_assert_eq!(batch.bytes, sent.iter().map(Frame::wire_len).sum::<usize>());
             prop_assert_eq!(batch.is_empty(), sent.is_empty());
             let mut wire = Bytes::from(batch.chunks().concat());
-            prop_assert_eq!(wire.len(), batch.bytes());
+            prop_assert_eq!(wire.len(), batch.bytes);
 
             let (mut frames, mut received) = (frames(), Vec::new());
             let mut cuts = cuts.into_iter().cycle();

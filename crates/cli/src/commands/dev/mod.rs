@@ -155,7 +155,8 @@ async fn start(cluster: &Arc<DevCluster>, options: DevHttp) -> Result<Http, CliE
     let file = cluster.start().await?;
     let nodes = cluster.state().running().collect();
     let listen = Listen::Dev(cluster.playground(), options);
-    let http = Http::start(listen, Upstream::File(file), nodes).await?;
+    let identity = file.identity().map_err(CliError::ClusterFile)?;
+    let http = Http::start(listen, Upstream::Node { identity, seeds: file.seeds }, nodes).await?;
     cluster.announce(http.address).await?;
     Ok(http)
 }

@@ -1,0 +1,245 @@
+//! One stream of a connection, on the side of its caller.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use dynkv_proto::Frame;
+use parking_lot::{Mutex, MutexGuard};
+use quinn::SendStream;
+use tokio::sync::Notify;
+
+use crate::call_error::CallError;
+use crate::calls::{BeginError, CallProgress, Calls, Reply};
+use crate::options::Options;
+use crate::wire::{Batch, FrameReader, Lane, StreamError, close_code};
+
+/// The streams of a connection, in the order of [`Lane::ALL`].
+pub(crate) type CallStreams = [Arc<CallStream>; Lane::ALL.len()];
+
+/// A stream of calls, shared by its callers, its writer and its reader.
+pub(crate) struct CallStream {
+    calls: Mutex<Calls>,
+    /// Wakes the writer, or the node that takes the requests directly.
+    wake: Notify,
+    remote: SocketAddr,
+    /// Whether the node takes the requests from the queue: see [`direct`](crate::direct).
+    is_direct: AtomicBool,
+    /// The number of requests that it has taken, and of its answers.
+    passed: AtomicU64,
+}
+
+impl CallStream {
+    pub(crate) fn new(remote: SocketAddr, options: &Options) -> Arc<CallStream> {
+        Arc::new(CallStream {
+            calls: Mutex::new(Calls::new(options.in_flight_max, options.queue_bytes_max)),
+            wake: Notify::new(),
+            remote,
+            is_direct: AtomicBool::new(false),
+            passed: AtomicU64::new(0),
+        })
+    }
+
+    /// Sends a request and waits for its answer, at most `timeout`.
+    pub(crate) async fn call(&self, frame: Frame, timeout: Duration) -> Result<Frame, CallError> {
+        let (id, reply) = self.begin(frame)?;
+        let mut pending = PendingCall { stream: self, id: Some(id) };
+        match tokio::time::timeout(timeout, reply).await {
+            Ok(answer) => {
+                pending.id = None;
+                // The stream's tasks always send an answer or an error, unless their runtime ends.
+                answer.unwrap_or_else(|_| Err(self.lost("its runtime has shut down")))
+            }
+            Err(_) => Err(pending.timed_out(timeout)),
+        }
+    }
+
+    /// Refuses new calls and queued ones. Calls already sent may still be answered.
+    pub(crate) fn close(&self, reason: &str) {
+        self.calls().close(reason, || self.not_sent(reason));
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.calls().is_closed()
+    }
+
+    pub(crate) fn set_direct(&self) {
+        self.is_direct.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_direct(&self) -> bool {
+        self.is_direct.load(Ordering::Acquire)
+    }
+
+    /// The number of requests and answers that were passed directly.
+    pub(crate) fn passed(&self) -> u64 {
+        self.passed.load(Ordering::Relaxed)
+    }
+
+    /// Waits for a request, and takes it directly. Returns `None` when no further one will come.
+    pub(crate) async fn take_request(&self) -> Option<(u64, Frame)> {
+        loop {
+            {
+                let mut calls = self.calls();
+                if let Some(request) = calls.next_request() {
+                    self.passed.fetch_add(1, Ordering::Relaxed);
+                    return Some(request);
+                }
+                if calls.is_closed() {
+                    return None;
+                }
+            }
+            self.wake.notified().await;
+        }
+    }
+
+    /// Passes an answer directly to its caller.
+    pub(crate) fn pass_answer(&self, id: u64, frame: Frame) {
+        self.passed.fetch_add(1, Ordering::Relaxed);
+        // Waking another thread takes a system call, which must not hold up the other callers.
+        let caller = self.calls().end(id);
+        if let Some(caller) = caller {
+            // Fails if the caller has just left.
+            let _ = caller.send(Ok(frame));
+        }
+    }
+
+    fn calls(&self) -> MutexGuard<'_, Calls> {
+        self.calls.lock()
+    }
+
+    fn begin(&self, frame: Frame) -> Result<(u64, Reply), CallError> {
+        let begun = self.calls().begin(frame).map_err(|refused| match refused {
+            BeginError::Closed(reason) => CallError::Closed { remote: self.remote, reason },
+            BeginError::Busy => CallError::Busy { remote: self.remote },
+        })?;
+        self.wake.notify_one();
+        Ok(begun)
+    }
+
+    fn lost(&self, reason: &str) -> CallError {
+        CallError::Lost { remote: self.remote, reason: reason.to_owned() }
+    }
+
+    fn not_sent(&self, reason: &str) -> CallError {
+        CallError::Closed { remote: self.remote, reason: reason.to_owned() }
+    }
+
+    /// The writer task: writes all queued requests at once, and repeats.
+    pub(crate) async fn write(self: Arc<Self>, mut send: SendStream) {
+        let mut batch = Batch::default();
+        loop {
+            {
+                let mut calls = self.calls();
+                calls.fill(&mut batch);
+                if batch.is_empty() && calls.is_closed() {
+                    return;
+                }
+            }
+            if batch.is_empty() {
+                self.wake.notified().await;
+                continue;
+            }
+            if let Err(error) = send.write_all_chunks(batch.chunks()).await {
+                // Calls already sent stay open, because their answers may still arrive. The reader
+                // fails them when the stream ends.
+                return self.close(&write_error(&error));
+            }
+            batch.clear();
+        }
+    }
+
+    /// The reader task: passes answers to their callers until the stream ends.
+    pub(crate) async fn read(
+        self: Arc<Self>,
+        mut reader: FrameReader,
+        quinn: quinn::Connection,
+        open: Arc<AtomicUsize>,
+    ) {
+        let error = loop {
+            match reader.next() {
+                Ok(Some((id, frame))) => self.calls().complete(id, frame),
+                Ok(None) => {
+                    if let Err(error) = reader.fill().await {
+                        break error;
+                    }
+                    tokio::task::coop::consume_budget().await;
+                }
+                Err(error) => break error,
+            }
+        };
+        let reason = match &error {
+            StreamError::Read(quinn::ReadError::ConnectionLost(error)) => describe(error),
+            StreamError::Ended => "the node is shutting down".to_owned(),
+            other => other.to_string(),
+        };
+        match error {
+            StreamError::Framing(_) | StreamError::Torn | StreamError::Lane(_) => {
+                quinn.close(close_code::PROTOCOL, reason.as_bytes());
+            }
+            StreamError::Ended | StreamError::Read(_) => {}
+        }
+        self.calls().close_and_fail(&reason, || self.not_sent(&reason), || self.lost(&reason));
+        // So that the writer sees that the calls are closed, and ends.
+        self.wake.notify_one();
+        // Closing again would replace the reason that the peer has given.
+        if open.fetch_sub(1, Ordering::AcqRel) == 1 && quinn.close_reason().is_none() {
+            quinn.close(close_code::DONE, b"all streams ended");
+        }
+    }
+}
+
+/// A call whose caller still waits. Dropping it abandons the call.
+struct PendingCall<'a> {
+    stream: &'a CallStream,
+    id: Option<u64>,
+}
+
+impl PendingCall<'_> {
+    fn abandon(&mut self) -> CallProgress {
+        self.id.take().map_or(CallProgress::Answered, |id| self.stream.calls().abandon(id))
+    }
+
+    fn timed_out(mut self, timeout: Duration) -> CallError {
+        let (remote, timeout_ms) =
+            (self.stream.remote, u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
+        match self.abandon() {
+            CallProgress::NotSent => CallError::NotSentInTime { remote, timeout_ms },
+            CallProgress::Sent | CallProgress::Answered => {
+                CallError::TimedOut { remote, timeout_ms }
+            }
+        }
+    }
+}
+
+impl Drop for PendingCall<'_> {
+    fn drop(&mut self) {
+        self.abandon();
+    }
+}
+
+/// The reason why a connection ended, as text.
+pub(crate) fn describe(error: &quinn::ConnectionError) -> String {
+    use quinn::ConnectionError as Quic;
+    match error {
+        Quic::TimedOut => "the peer was silent for the idle timeout".to_owned(),
+        Quic::Reset => "the peer has restarted".to_owned(),
+        Quic::LocallyClosed => "closed on this side".to_owned(),
+        Quic::ApplicationClosed(close) if !close.reason.is_empty() => {
+            format!(
+                "the peer closed it: {}",
+                crate::name::excerpt(&String::from_utf8_lossy(&close.reason))
+            )
+        }
+        other => other.to_string(),
+    }
+}
+
+fn write_error(error: &quinn::WriteError) -> String {
+    match error {
+        quinn::WriteError::ConnectionLost(error) => describe(error),
+        quinn::WriteError::Stopped(_) => "the node is shutting down".to_owned(),
+        other => other.to_string(),
+    }
+}
