@@ -7,6 +7,7 @@
 //! - [`changes`]: a change of a map counts once, with or without its id.
 //! - [`conditions`]: which of several conditional writers win.
 //! - [`disks`]: only an operator gives up the last copy of a write.
+//! - [`folded`]: why a put without a context needs two requests.
 //! - [`founding`]: how a cluster is created at most once.
 //! - [`reconfig`]: which replicas serve a partition while nodes join, leave, fail and are replaced.
 
@@ -14,5 +15,6 @@ pub mod changes;
 pub mod conditions;
 pub mod disks;
 pub mod engine;
+pub mod folded;
 pub mod founding;
 pub mod reconfig;

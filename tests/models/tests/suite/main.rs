@@ -3,5 +3,6 @@
 mod changes;
 mod conditions;
 mod disks;
+mod folded;
 mod founding;
 mod reconfig;
