@@ -15,7 +15,7 @@ use dynkv_client::net::{Credential, RevocationList};
 use dynkv_client::proto::Outcome;
 use futures_util::future::BoxFuture;
 use hyper::body::{Frame, SizeHint};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
 
 use crate::access::refused;
@@ -46,26 +46,31 @@ pub(crate) async fn connection_end(list: &RevocationList, certificate: &Credenti
 
 /// Awaits `answer` and passes its body on, for as long as `credential` is in force.
 pub(crate) async fn while_in_force(
-    list: Arc<RevocationList>,
+    list: &Arc<RevocationList>,
     credential: Arc<Credential>,
     is_grpc: bool,
     answer: impl Future<Output = Response<Body>>,
 ) -> Result<Response<Body>, Problem> {
-    let mut end: BoxFuture<'static, Problem> = Box::pin(async move {
-        sleep(GRACE).await;
-        let reason = list.ended(&credential).await;
-        // The request may have been a write.
-        Problem { outcome: Outcome::Unknown, ..refused(&credential, &reason) }
-    });
+    let check_at = Instant::now() + GRACE;
     let response = tokio::select! {
         biased;
         response = answer => response,
-        problem = &mut end => return Err(problem),
+        problem = request_end(list, &credential, check_at) => return Err(problem),
     };
-    Ok(match response.body().size_hint().exact() {
-        Some(_) => response,
-        None => response.map(|body| Body::new(Stream { open: Some((body, end)), is_grpc })),
-    })
+    if response.body().size_hint().exact().is_some() {
+        return Ok(response);
+    }
+    let list = list.clone();
+    let end = Box::pin(async move { request_end(&list, &credential, check_at).await });
+    Ok(response.map(|body| Body::new(Stream { open: Some((body, end)), is_grpc })))
+}
+
+/// Resolves when a request with this credential must end, but not before `check_at`.
+async fn request_end(list: &RevocationList, credential: &Credential, check_at: Instant) -> Problem {
+    sleep_until(check_at).await;
+    let reason = list.ended(credential).await;
+    // The request may have been a write.
+    Problem { outcome: Outcome::Unknown, ..refused(credential, &reason) }
 }
 
 /// A body that ends with an error when its credential does, so that it is not taken for complete.

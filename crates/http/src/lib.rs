@@ -25,6 +25,7 @@ mod problem;
 mod router;
 mod socket;
 mod spare;
+mod threads;
 mod viewers;
 mod watchers;
 

@@ -14,7 +14,6 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use parking_lot::RwLock;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -28,9 +27,10 @@ use crate::access::{Access, Caller, Tokens};
 use crate::gateway::Gateway;
 use crate::limits::{CONNECTIONS_MAX, HEAD_BYTES_MAX, HEAD_TIME};
 use crate::problem::Problem;
-use crate::router::router;
+use crate::router::Routes;
 use crate::socket::Socket;
 use crate::spare::{Spare, Spares};
+use crate::threads::Threads;
 use crate::{http2, lapse};
 
 /// The first byte of a TLS connection.
@@ -50,6 +50,7 @@ pub struct Listener {
     tcp: TcpListener,
     tls: Option<Certificates>,
     access: Access,
+    threads: usize,
 }
 
 impl std::fmt::Debug for Listener {
@@ -87,8 +88,6 @@ impl std::fmt::Debug for Certificates {
     }
 }
 
-type Router = TowerToHyperService<axum::Router>;
-
 impl Listener {
     /// Listens for HTTPS. Clients need a certificate or a token of the cluster.
     ///
@@ -108,6 +107,7 @@ impl Listener {
             tcp,
             tls: Some(Certificates { tls: Arc::new(RwLock::new(tls)), tokens }),
             access,
+            threads: 1,
         })
     }
 
@@ -131,6 +131,7 @@ impl Listener {
             tcp: TcpListener::bind(address).await?,
             tls: None,
             access: Access::default(),
+            threads: 1,
         })
     }
 
@@ -139,6 +140,14 @@ impl Listener {
     #[must_use]
     pub fn allow_origins(mut self, origins: Vec<String>) -> Listener {
         self.access.origins = origins;
+        self
+    }
+
+    /// Divides the connections among this many threads. One of them is the runtime that calls
+    /// [`serve`](Listener::serve), which starts and ends the others. Default: 1.
+    #[must_use]
+    pub fn threads(mut self, threads: usize) -> Listener {
+        self.threads = threads;
         self
     }
 
@@ -152,8 +161,9 @@ impl Listener {
 
     /// Answers requests until `stop` ends, and then those in progress, for some seconds.
     pub async fn serve(self, gateway: Gateway, stop: impl Future<Output = ()>) {
-        let router: Router = TowerToHyperService::new(router(gateway.0.clone(), self.access));
+        let routes = Arc::new(Routes::new(gateway.0.clone(), self.access));
         let (stopping, stopped) = watch::channel(());
+        let threads = Threads::start(self.threads);
         let (mut connections, mut spares) = (JoinSet::new(), Spares::new());
         let mut stop = pin!(stop);
         // Boxed, so that it can be dropped: it may hold the client's turn to refresh.
@@ -178,15 +188,17 @@ impl Listener {
                     };
                     gateway.0.metrics.connections.inc();
                     let tls = self.tls.as_ref().map(Certificates::acceptor);
-                    let serve = |spare, stopped| {
-                        serve_connection(gateway.clone(), router.clone(), tcp, tls, spare, stopped)
-                    };
+                    let (gateway, routes) = (gateway.clone(), routes.clone());
                     if has_room {
-                        connections.spawn(serve(None, stopped.clone()));
+                        let stopped = stopped.clone();
+                        threads.spawn(&mut connections, tcp, |tcp| {
+                            serve_connection(gateway, routes, tcp, tls, None, stopped)
+                        });
                     } else {
                         gateway.0.metrics.connections_over_limit.inc();
                         let (spare, closed) = Spare::new();
-                        spares.spawn(serve(Some(spare), closed));
+                        let spare = Some(spare);
+                        spares.spawn(serve_connection(gateway, routes, tcp, tls, spare, closed));
                     }
                 }
             }
@@ -217,7 +229,7 @@ impl Gateway {
 
 async fn serve_connection(
     gateway: Gateway,
-    router: Router,
+    routes: Arc<Routes>,
     tcp: TcpStream,
     tls: Option<TlsAcceptor>,
     spare: Option<Spare>,
@@ -236,7 +248,7 @@ async fn serve_connection(
             _ = stopped.changed() => return,
         };
         let caller = Caller::Local;
-        return serve_requests(gateway, router, socket, is_http2, caller, spare, stopped).await;
+        return serve_requests(gateway, routes, socket, is_http2, caller, spare, stopped).await;
     };
     let handshake = async {
         if !socket.begins_with(&[TLS_HANDSHAKE]).await? {
@@ -261,7 +273,7 @@ async fn serve_connection(
                 }
             };
             let served =
-                serve_requests(gateway.clone(), router, stream, is_http2, caller, spare, stopped);
+                serve_requests(gateway.clone(), routes, stream, is_http2, caller, spare, stopped);
             tokio::select! {
                 () = served => {}
                 () = ended => tracing::debug!("the certificate of an HTTP connection has ended"),
@@ -292,7 +304,7 @@ fn needs_tls() -> String {
 
 async fn serve_requests(
     gateway: Gateway,
-    router: Router,
+    routes: Arc<Routes>,
     stream: impl AsyncRead + AsyncWrite + Unpin,
     is_http2: bool,
     caller: Caller,
@@ -305,7 +317,9 @@ async fn serve_requests(
         if let Some(spare) = &spare {
             request.extensions_mut().insert(spare.clone());
         }
-        router.call(request)
+        let routes = routes.clone();
+        // Boxed, so that an idle connection does not keep the room for a request.
+        Box::pin(async move { Ok::<_, Infallible>(routes.answer(request).await) })
     };
     let crashes = gateway.0.metrics.crashes.clone();
     let ended = match is_http2 {

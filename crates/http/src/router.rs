@@ -1,5 +1,6 @@
 //! Which function answers which request.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -14,6 +15,9 @@ use axum::middleware::{self, Next};
 use axum::response::IntoResponse;
 use axum::routing::{any, get};
 use dynkv_client::net::{AUDIT_TARGET, Credential, RevocationList, Right};
+use futures_util::FutureExt;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
 use serde_json::json;
 use tracing::{Instrument, debug_span};
 
@@ -83,18 +87,57 @@ struct Call {
     body: Body,
 }
 
+impl Call {
+    fn new(request: Request, gateway: &Arc<Inner>) -> Call {
+        let (mut parts, body) = request.into_parts();
+        let caller = parts.extensions.remove().unwrap_or(Caller::Unknown);
+        Call { gateway: gateway.clone(), caller, parts, body }
+    }
+}
+
 impl FromRequest<Arc<Inner>> for Call {
     type Rejection = Problem;
 
     async fn from_request(request: Request, gateway: &Arc<Inner>) -> Result<Call, Problem> {
-        let (mut parts, body) = request.into_parts();
-        let caller = parts.extensions.remove().unwrap_or(Caller::Unknown);
-        Ok(Call { gateway: gateway.clone(), caller, parts, body })
+        Ok(Call::new(request, gateway))
     }
 }
 
-pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
-    let shared = (gateway.clone(), Arc::new(access));
+/// Answers the requests of a listener.
+pub(crate) struct Routes {
+    gateway: Arc<Inner>,
+    access: Arc<Access>,
+    router: TowerToHyperService<Router>,
+}
+
+impl Routes {
+    pub(crate) fn new(gateway: Arc<Inner>, access: Access) -> Routes {
+        let access = Arc::new(access);
+        let router = TowerToHyperService::new(router(gateway.clone(), access.clone()));
+        Routes { gateway, access, router }
+    }
+
+    /// Requests for keys have the same checks and handler as in the router, but go there directly:
+    /// each of the router's layers would allocate and copy.
+    pub(crate) async fn answer(&self, request: Request) -> Response<Body> {
+        let Routes { gateway, access, router } = self;
+        let is_for_key = request.uri().path().strip_prefix(KEYS).is_some_and(|it| it.contains('/'));
+        // The router removes the body from the answer to HEAD, and adds the headers of CORS.
+        if !is_for_key || request.method() == Method::HEAD || !gateway.cors_origins.is_empty() {
+            let Ok(response) = router.call(request).await;
+            return response;
+        }
+        let handler = |request| keys(Call::new(request, gateway)).map(IntoResponse::into_response);
+        guard(gateway, access, request, handler).await
+    }
+}
+
+fn router(gateway: Arc<Inner>, access: Arc<Access>) -> Router {
+    let guarded = gateway.clone();
+    let guard = move |request: Request, next: Next| {
+        let (gateway, access) = (guarded.clone(), access.clone());
+        async move { guard(&gateway, &access, request, |request| next.run(request)).await }
+    };
     let report = |report: Report| {
         get(async move |Call { gateway, caller, parts, .. }: Call| {
             caller.check(Right::Inspect)?;
@@ -150,16 +193,17 @@ pub(crate) fn router(gateway: Arc<Inner>, access: Access) -> Router {
         .route("/", get(index))
         .method_not_allowed_fallback(async || not_allowed("GET"))
         .fallback(async || no_path())
-        .layer(middleware::from_fn_with_state(shared, guard))
+        .layer(middleware::from_fn(guard))
         .with_state(gateway.clone());
     cors::add(router, &gateway.cors_origins)
 }
 
 /// Checks what all requests have in common, and counts them.
-async fn guard(
-    State((gateway, access)): State<(Arc<Inner>, Arc<Access>)>,
+async fn guard<F: Future<Output = Response<Body>>>(
+    gateway: &Inner,
+    access: &Access,
     mut request: Request,
-    next: Next,
+    next: impl FnOnce(Request) -> F,
 ) -> Response<Body> {
     let (begun, operation) = (Instant::now(), operation(request.method(), request.uri().path()));
     let is_grpc = grpc::is_request(request.headers());
@@ -170,7 +214,7 @@ async fn guard(
     let span = debug_span!("request", request_id = request_id(request.headers()), path);
     let revocations = gateway.client.revocations();
     let admitted = request.extensions().get::<Spare>().map_or(Ok(()), |spare| spare.admit(path));
-    let mut checked = admitted.and_then(|()| authenticate(&mut request, &access, revocations));
+    let mut checked = admitted.and_then(|()| authenticate(&mut request, access, revocations));
     if !is_grpc && !request.method().is_safe() {
         checked = checked.and_then(|by| check_understood(request.headers()).map(|()| by));
     }
@@ -181,13 +225,17 @@ async fn guard(
         }
         _ => None,
     };
-    let run = |request| {
-        let request = if is_grpc { grpc::limited(request, &gateway.budget) } else { request };
-        next.run(request).instrument(span.clone())
-    };
     let answered = match checked {
-        Ok(Some(by)) => lapse::while_in_force(revocations.clone(), by, is_grpc, run(request)).await,
-        Ok(None) => Ok(run(request).await),
+        Ok(by) => {
+            let request = if is_grpc { grpc::limited(request, &gateway.budget) } else { request };
+            // Pinned here, because the future is large, and each move would copy it.
+            let answer = pin!(next(request));
+            let answer = answer.instrument(span.clone());
+            match by {
+                Some(by) => lapse::while_in_force(revocations, by, is_grpc, answer).await,
+                None => Ok(answer.await),
+            }
+        }
         Err(problem) => Err(problem),
     };
     let mut response = match answered {

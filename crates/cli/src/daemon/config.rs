@@ -40,6 +40,7 @@ pub(crate) struct NodeFile {
     pub(crate) http: Option<SocketAddr>,
     pub(crate) http_certificate: Option<PathBuf>,
     pub(crate) http_key: Option<PathBuf>,
+    pub(crate) http_threads: Option<std::num::NonZeroU8>,
     #[serde(default)]
     pub(crate) join: bool,
     #[serde(default, deserialize_with = "deserialize_origins")]

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::num::{NonZero, NonZeroU8};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
@@ -28,6 +29,9 @@ const CONNECT_TIMEOUT_MS: u32 = 1000;
 /// How many ports `dyn dev` tries before it lets the system choose one.
 const DEV_PORTS: u16 = 100;
 
+/// The most threads of a gateway, unless it is told otherwise.
+const THREADS_DEFAULT_MAX: usize = 16;
+
 /// The options of a gateway with TLS.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct HttpsFiles {
@@ -43,6 +47,14 @@ pub(crate) struct HttpsFiles {
     #[arg(long, value_name = "ORIGIN", value_parser = parse_cors_origin)]
     #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
     cors_origin: Vec<String>,
+    /// The threads that answer HTTP requests, 1 to 255 [default: half of the cores, or of the nodes
+    /// in this process if these are more; at most 16]
+    #[arg(long, value_name = "N", value_parser = parse_threads)]
+    http_threads: Option<NonZeroU8>,
+}
+
+fn parse_threads(text: &str) -> Result<NonZeroU8, &'static str> {
+    text.parse().map_err(|_| "write a number from 1 to 255")
 }
 
 impl HttpsFiles {
@@ -51,6 +63,7 @@ impl HttpsFiles {
         if self.cors_origin.is_empty() {
             self.cors_origin.clone_from(&file.cors_origins);
         }
+        self.http_threads = self.http_threads.or(file.http_threads);
         match self.http_certificate {
             Some(_) => self,
             None => HttpsFiles {
@@ -116,7 +129,8 @@ fn parse_origin(text: &str) -> Result<String, &'static str> {
 pub(crate) enum Upstream {
     /// As the client of a cluster file.
     File(ClusterFile),
-    /// As the node in whose process it runs.
+    /// As a node in whose process it runs, or as the client of `dyn dev`. The nodes of the process
+    /// get its requests in memory.
     Node { identity: Identity, seeds: Vec<String> },
 }
 
@@ -129,6 +143,7 @@ impl Upstream {
             Upstream::Node { identity, seeds } => {
                 let endpoint = Endpoint::client(identity.clone(), options.net.clone())
                     .map_err(dynkv_client::ConnectError::from)?;
+                endpoint.allow_direct();
                 Ok(Client::with_endpoint(endpoint, seeds.clone(), options).await?)
             }
         }
@@ -151,6 +166,15 @@ pub(crate) enum Listen {
 }
 
 impl Listen {
+    /// The number of threads for a gateway in a process with this many nodes.
+    fn threads(&self, nodes: usize) -> usize {
+        if let Listen::Https(_, HttpsFiles { http_threads: Some(threads), .. }) = self {
+            return threads.get().into();
+        }
+        let cores = thread::available_parallelism().map_or(1, NonZero::get);
+        cores.max(nodes).div_ceil(2).min(THREADS_DEFAULT_MAX)
+    }
+
     async fn bind(&self, upstream: &Upstream) -> Result<Listener, CliError> {
         match self {
             Listen::Dev(_, DevHttp { http_port, allow_origin, .. }) => {
@@ -183,7 +207,7 @@ fn not_bound(address: SocketAddr, option: &str) -> impl FnOnce(io::Error) -> Cli
     }
 }
 
-/// A running gateway. It has its own thread, so that its work does not delay that of a node.
+/// A running gateway. It has its own threads, so that it and the nodes do not delay each other.
 pub(crate) struct Http {
     pub(crate) address: SocketAddr,
     client: Client,
@@ -211,7 +235,7 @@ impl Http {
         let (ended, stopped) = oneshot::channel();
         let run = async move {
             let bound = async {
-                let listener = listen.bind(&upstream).await?;
+                let listener = listen.bind(&upstream).await?.threads(listen.threads(nodes.len()));
                 let address = listener.local_addr().map_err(failed)?;
                 Ok::<_, CliError>((listener, address, upstream.connect().await?))
             };
@@ -234,7 +258,10 @@ impl Http {
             }
             let _ = ended.send(());
         };
-        thread::Builder::new().spawn(move || runtime.block_on(run)).map_err(failed)?;
+        thread::Builder::new()
+            .name("dynkv-http".into())
+            .spawn(move || runtime.block_on(run))
+            .map_err(failed)?;
         match started.await {
             Ok(started) => {
                 let (address, client, certificates) = started?;
