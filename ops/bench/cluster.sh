@@ -2,12 +2,13 @@
 # and on free ports of loopback.
 #
 # Environment:
-#   DYN      the binary; built here if unset
+#   DYN      the binary; built here with the profile `dist` if unset
 #   TMPDIR   the folder for the data
 
 dir=$(mktemp -d "${TMPDIR:-/tmp}/dyn-bench-XXXXXX")
 pids=() # Of nodes, by their numbers from 1.
 others=()
+node_options=() # Further options of `dyn node start`.
 
 note() { echo "$*" >&2; }
 fail() { note "$0: $*"; exit 1; }
@@ -21,9 +22,9 @@ trap clean_up EXIT
 trap 'exit 130' INT TERM
 
 if [ -z "${DYN:-}" ]; then
-    (cd "$(dirname "${BASH_SOURCE[0]}")/../.." && cargo build --release --locked -p dynkv-cli >&2)
+    (cd "$(dirname "${BASH_SOURCE[0]}")/../.." && cargo build --profile dist --locked -p dynkv-cli >&2)
     DYN=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && cargo metadata --format-version 1 --no-deps |
-        python3 -c 'import json, sys; print(json.load(sys.stdin)["target_directory"])')/release/dyn
+        python3 -c 'import json, sys; print(json.load(sys.stdin)["target_directory"])')/dist/dyn
 fi
 
 # A free UDP port of loopback. If another process takes it first, the node does not start.
@@ -34,6 +35,7 @@ now_ms() { date +%s%3N; }
 # start_node NUMBER: starts a node, for the first time or again.
 start_node() {
     "$DYN" node start --data-dir "$dir/d$1" --listen "127.0.0.1:${ports[$1]}" "${seeds[@]}" \
+        "${node_options[@]}" \
         --ca "$dir/certs/ca.pem" --certificate "$dir/certs/n$1.pem" --key "$dir/certs/n$1.key" >>"$dir/n$1.log" 2>&1 &
     pids[$1]=$!
 }
@@ -54,7 +56,7 @@ found_cluster() {
         ports[number]=$(free_port)
         seeds+=(--seed "127.0.0.1:${ports[number]}")
         members+=(--member "n$number=127.0.0.1:${ports[number]}")
-        "$DYN" cert node --ca "$dir/ca" --out "$dir/certs" "n$number" >/dev/null
+        "$DYN" cert node --ca "$dir/ca" --out "$dir/certs" --host localhost "n$number" >/dev/null
     done
     export DYN_CLUSTER="$dir/operator.toml"
     "$DYN" cert client operator --ca "$dir/ca" --out "$DYN_CLUSTER" --role admin "${seeds[@]}" >/dev/null

@@ -1,54 +1,64 @@
 #!/usr/bin/env python3
-"""Prints the results of compare.sh as Markdown: table.py FOLDER KEYS VERSIONS."""
+"""Prints the results of compare.sh as Markdown: table.py FOLDER.
+
+Each file FOLDER/*.rounds has the name of a side in its first line, and then a line for each round.
+"""
 
 import json
-import os
-import pathlib
 import sys
+from pathlib import Path
+from statistics import median
+from typing import Any
 
-STORES = [
-    ("dynkv", "dynkv, default (w 2, dw 1, r 2)", "2 of 3 nodes, 1 of them fsynced", "2 of 3 nodes; concurrent writes are kept as siblings"),
-    ("dynkv-dw2", "dynkv, dw 2", "2 of 3 nodes, both fsynced", "the same"),
-    ("etcd", "etcd, 3 nodes", "majority, fsynced (Raft)", "linearizable (leader asks a majority)"),
-    ("redis", "Redis, WAIT 1, fsync every second", "2 of 3 nodes, in memory", "primary alone; may read what a failover loses"),
-    ("redis-always", "Redis, WAIT 1, fsync always", "2 of 3 nodes, fsynced on the primary", "the same"),
-]
-PHASES = [("load", "load (puts)"), ("a", "half gets, half puts"), ("c", "gets")]
+PHASES = {"load": "load (puts)", "a": "half gets, half puts", "c": "gets"}
+NOTES = """\
+Figures are medians of the rounds. "Load busy" is the share of one core that the load generator
+uses: far below 100 %, the generator is not the limit. Memory is of all three nodes together.
+Neither etcd's nor Redis' traffic is encrypted here; dynkv's always is.
+
+| | a put is acknowledged by | a get is answered by |
+|---|---|---|
+| dynkv, default | 2 of 3 nodes, 1 of them fsynced | 2 of 3 nodes |
+| dynkv, dw 2 | 2 of 3 nodes, both fsynced | the same |
+| etcd | a majority, fsynced (Raft) | the leader, after asking a majority |
+| Redis, fsync everysec | 2 of 3 nodes, in memory | the primary alone |
+| Redis, fsync always | 2 of 3 nodes, fsynced on the primary | the same |"""
 
 
-def main():
-    folder, keys, versions = pathlib.Path(sys.argv[1]), sys.argv[2], sys.argv[3]
-    results = {}
-    for store, *_ in STORES:
-        phases = json.loads((folder / f"{store}.json").read_text())["phases"]
-        results[store] = {phase["name"]: phase for phase in phases}
+def row(name: str, rounds: list[Any], kinds: list[str], etcd_rate: float) -> str:
+    """The line of one side in the table of one phase."""
+    rates = [one["ops_per_s"] for one in rounds]
+    cpu = {of: median(one["cpu_us_per_op"][of] for one in rounds) for of in ("nodes", "client")}
+    busy = median(one["cpu_us_per_op"]["client"] * one["ops_per_s"] / 1e6 for one in rounds)
+    cells = [name, f"{median(rates):,.0f}", f"{min(rates):,.0f} to {max(rates):,.0f}"]
+    cells += [f"{median(rates) / etcd_rate:.2f}", f"{cpu['nodes']:.0f} µs"]
+    cells += [f"{cpu['client']:.1f} µs", f"{busy * 100:.0f} %"]
+    for kind in kinds:
+        for share in ("p50", "p99"):
+            cells.append(f"{median(one['latency_us'][kind][share] for one in rounds) / 1e3:.2f} ms")
+    cells.append(f"{median(one['rss_bytes'] for one in rounds) / 2**20:.0f} MiB")
+    cells.append(str(sum(one["errors"] for one in rounds)))
+    return f"| {' | '.join(cells)} |"
 
-    print(f"{keys} keys of 16 bytes, 1 KiB values, 64 requests in flight, {os.cpu_count()} cores for servers and load alike.")
-    print(f"{versions}.\n")
-    print("| | a put is acknowledged by | a get is answered by |\n|---|---|---|")
-    for _, name, put, get in STORES:
-        print(f"| {name} | {put} | {get} |")
-    print()
-    for phase, title in PHASES:
-        kinds = sorted(results["dynkv"][phase]["latency_us"])
-        columns = "".join(f" {kind} p50 | {kind} p99 |" for kind in kinds)
-        print(f"| {title} | ops/s | ratio | servers' CPU/op | load's CPU/op |{columns} memory | errors |")
-        print("|---|" + "---:|" * (6 + 2 * len(kinds)))
-        base = results["dynkv"][phase]["ops_per_s"]
-        for store, name, *_ in STORES:
-            result = results[store][phase]
-            cpu = result["cpu_us_per_op"]
-            times = "".join(
-                f" {result['latency_us'][kind][share] / 1000:.2f} ms |" for kind in kinds for share in ("p50", "p99")
-            )
-            print(
-                f"| {name} | {result['ops_per_s']:,.0f} | {result['ops_per_s'] / base:.2f} | {cpu['nodes']:.0f} us "
-                f"| {cpu['client']:.0f} us |{times} {result['rss_bytes'] / 2**20:.0f} MiB | {result['errors']} |"
-            )
+
+def main() -> None:
+    """Prints a table for each phase."""
+    sides = {}
+    for path in sorted(Path(sys.argv[1]).glob("*.rounds")):
+        name, *lines = path.read_text().splitlines()
+        sides[name] = [phase for line in lines for phase in json.loads(line)["phases"]]
+    for phase, title in PHASES.items():
+        results = {name: [it for it in of if it["name"] == phase] for name, of in sides.items()}
+        kinds = sorted(results["etcd"][0]["latency_us"])
+        columns = [title, "ops/s", "range", "to etcd", "servers' CPU", "load's CPU", "load busy"]
+        columns += [f"{kind} {share}" for kind in kinds for share in ("p50", "p99")]
+        columns += ["memory", "errors"]
+        print(f"| {' | '.join(columns)} |\n|---|" + "---:|" * (len(columns) - 1))
+        etcd_rate = median(one["ops_per_s"] for one in results["etcd"])
+        for name, rounds in results.items():
+            print(row(name, rounds, kinds, etcd_rate))
         print()
-    print("Ratio: to dynkv's default, greater is faster. The load on dynkv comes from `dyn bench`, on the others from load.py;")
-    print("what it costs it takes from the servers, which share the cores. Memory is of all three nodes together.")
-    print("Neither etcd's nor Redis' traffic is encrypted here; dynkv's always is.")
+    print(NOTES)
 
 
 if __name__ == "__main__":
