@@ -115,7 +115,7 @@ class Check:
         self.stack.enter_context(self.writer)
 
     def monitor_it(self) -> None:
-        wait("Prometheus sees three nodes", lambda: self.query("sum(dynkv_serving)") == ["3"])
+        wait("Prometheus sees six nodes", lambda: self.query("sum(dynkv_serving)") == ["6"])
         rules = self.own.run("curl -fsS http://localhost:9090/api/v1/rules")
         expect("Prometheus has the alerts", "DynkvMemberDown" in rules, True)
 
@@ -125,15 +125,13 @@ class Check:
                 "import ssl; print(ssl.get_server_certificate("
                 f"('{node}.example.com', 7480), ca_certs='shop/ca/ca.pem'))"
             )
-            issued = (self.own.home / f"shop/{node}/{node}.pem").read_text().split()
-            self.wait_for_words(
-                f"{node} presents its new certificate", f'python3 -c "{get}"', issued
-            )
+            issued = (self.own.home / f"shop/{node}/{node}.pem").read_text()
+            self.wait_for_part(f"{node} presents a new certificate", f'python3 -c "{get}"', issued)
         expect("HTTPS works with the new certificates", self.statuses("token"), {"200"})
         expect("no node was restarted", self.main_pids(), self.pids)
 
-    def wait_for_words(self, what: str, script: str, words: list[str]) -> None:
-        wait(what, lambda: self.own.run(script).split() == words)
+    def wait_for_part(self, what: str, script: str, text: str) -> None:
+        wait(what, lambda: "".join(self.own.run(script).split()) in "".join(text.split()))
         print(f"ok: {what}")
 
     def revoke_a_credential(self) -> None:
@@ -152,7 +150,13 @@ class Check:
 
     def add_a_host(self) -> None:
         self.operator.type(f"timeout {WAIT_S} dyn node removable db4 --wait")
-        wait("Prometheus sees four members", lambda: self.query("min(dynkv_members)") == ["4"])
+        wait("Prometheus sees eight members", lambda: self.query("min(dynkv_members)") == ["8"])
+        self.pids = self.main_pids()
+
+    def give_a_host_more_cores(self) -> None:
+        wait("Prometheus sees the new node", lambda: self.query("sum(dynkv_serving)") == ["7"])
+        self.operator.type(f"timeout {WAIT_S} dyn node removable db1 --wait")
+        expect("no host was restarted", self.main_pids(), self.pids)
 
     def end(self) -> None:
         assert self.writer
@@ -162,7 +166,7 @@ class Check:
             found = (client["puts"] > 0, client["failed"], client["lost"])
             expect(f"{name}: no request has failed, and no key is lost", found, (True, [], []))
 
-        db1, disk = self.hosts["db1"], "sudo grep '\"disk\"' /var/lib/dynkv/node.json"
+        db1, disk = self.hosts["db1"], "sudo grep '\"disk\"' /var/lib/dynkv/db1/node.json"
         before = db1.run(disk)
         db1.run("sudo apt-get purge -y dynkv")
         expect("a purge stops the node", db1.run("systemctl show -P MainPID dynkv"), "0")

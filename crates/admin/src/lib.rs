@@ -5,6 +5,7 @@ pub mod empty;
 mod error;
 pub mod features;
 pub mod hints;
+pub mod hosts;
 pub mod locate;
 pub mod members;
 pub mod merkle;

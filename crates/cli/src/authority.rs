@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use dynkv_client::net::certs::CertificateAuthority;
+use dynkv_client::net::certs::{CertificateAuthority, Validity};
+use dynkv_client::net::{Credential, PeerName};
+use dynkv_client::ring::NodeId;
 
 use crate::error::CliError;
 use crate::files::{self, Access};
@@ -29,4 +31,27 @@ pub(crate) fn save_ca(ca: &CertificateAuthority, dir: &Path) -> Result<(), CliEr
     let [cert, key] = ca_paths(dir);
     files::write(&key, ca.key_pem().as_bytes(), Access::Private)?;
     files::write(&cert, ca.cert_pem().as_bytes(), Access::Public)
+}
+
+/// Issues the certificates of the nodes `ids`, for the HTTPS names `hosts`. Returns the contents of
+/// the file of certificates and of the file of keys.
+pub(crate) fn issue_nodes(
+    ca: &CertificateAuthority,
+    ids: &[NodeId],
+    hosts: &[String],
+    validity: Validity,
+) -> Result<[String; 2], CliError> {
+    let (mut certificates, mut keys) = (String::new(), String::new());
+    for id in ids {
+        let issued = ca.issue_for(&PeerName::node(ca.cluster(), *id)?, hosts, validity)?;
+        certificates += &issued.cert_pem;
+        keys += &issued.key_pem;
+    }
+    Ok([certificates, keys])
+}
+
+/// The nodes in a file of certificates; none if it cannot be read.
+pub(crate) fn nodes_in(certificates: &str) -> Vec<NodeId> {
+    let all = Credential::read_all(certificates).unwrap_or_default();
+    all.iter().filter_map(|credential| credential.name().node_id().copied()).collect()
 }

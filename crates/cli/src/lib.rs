@@ -7,6 +7,7 @@ mod bench;
 mod commands;
 mod compat;
 mod connection;
+mod cores;
 mod daemon;
 mod dev;
 mod error;

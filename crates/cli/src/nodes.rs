@@ -1,10 +1,11 @@
 //! How commands show the answers of nodes.
 
+use dynkv_admin::hosts::nodes_of;
 pub(crate) use dynkv_admin::nodes::*;
 use dynkv_client::net::{CertificateError, ConnectError};
 use dynkv_client::proto::RunState;
 use dynkv_client::ring::NodeId;
-use dynkv_client::{Client, Error};
+use dynkv_client::{Client, ClusterView, Error};
 use serde_json::{Value, json};
 
 use crate::error::CliError;
@@ -15,6 +16,16 @@ use crate::{output, text};
 /// it at any of them. A node that is down learns it when it is back.
 pub(crate) async fn wait_until_known(client: &Client) {
     note_late(&late_after_change(client, client.options().timeout).await);
+}
+
+/// The nodes of the host `name`, the node `name`, or all members if the command names none.
+pub(crate) fn selected_host(
+    view: &ClusterView,
+    name: Option<NodeId>,
+) -> Result<Vec<NodeId>, CliError> {
+    let Some(name) = name else { return Ok(member_ids(view)) };
+    let nodes = nodes_of(view.membership(), name).into_iter();
+    Ok(nodes.map(|node| check_known(view, node)).collect::<Result<_, _>>()?)
 }
 
 /// Names the nodes that do not know a change yet.

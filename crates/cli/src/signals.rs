@@ -27,7 +27,7 @@ pub(crate) struct Stop {
     /// When the latest signal arrived.
     latest: Option<Instant>,
     /// Another reason to stop. It counts only if there was no signal yet.
-    other: Option<watch::Receiver<bool>>,
+    other: Option<watch::Receiver<Option<&'static str>>>,
 }
 
 impl Stop {
@@ -49,8 +49,8 @@ impl Stop {
         Ok(Stop { latest: None, other: None })
     }
 
-    /// Also returns when `other` becomes true: another node of this process has ended.
-    pub(crate) fn or_after(mut self, other: watch::Receiver<bool>) -> Stop {
+    /// Also returns when `other` has a reason for all nodes of this process to stop.
+    pub(crate) fn or_after(mut self, other: watch::Receiver<Option<&'static str>>) -> Stop {
         self.other = Some(other);
         self
     }
@@ -61,7 +61,7 @@ impl Stop {
             let other = self.other.clone().filter(|_| self.latest.is_none());
             let signal = tokio::select! {
                 signal = self.next() => signal,
-                () = becomes_true(other) => "the end of another node",
+                reason = first_reason(other) => reason,
             };
             let now = Instant::now();
             let latest = self.latest.replace(now);
@@ -88,13 +88,13 @@ impl Stop {
     }
 }
 
-async fn becomes_true(value: Option<watch::Receiver<bool>>) {
-    if let Some(mut value) = value
-        && value.wait_for(|value| *value).await.is_ok()
+async fn first_reason(other: Option<watch::Receiver<Option<&'static str>>>) -> &'static str {
+    if let Some(mut other) = other
+        && let Ok(Some(reason)) = other.wait_for(Option::is_some).await.map(|reason| *reason)
     {
-        return;
+        return reason;
     }
-    std::future::pending::<()>().await;
+    std::future::pending().await
 }
 
 /// How often watched files are read.

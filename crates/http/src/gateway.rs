@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 use dynkv_client::Client;
 use dynkv_client::ring::NodeId;
+use parking_lot::RwLock;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -103,6 +104,8 @@ pub struct Gateway(pub(crate) Arc<Inner>);
 pub(crate) struct Inner {
     pub(crate) client: Client,
     pub(crate) options: Options,
+    /// The nodes that run in this process now.
+    pub(crate) nodes: RwLock<Vec<NodeId>>,
     /// The origins whose pages may call it.
     pub(crate) cors_origins: Vec<String>,
     pub(crate) budget: Budget,
@@ -131,6 +134,7 @@ impl Gateway {
         let (events, watchers) = (Events::new(), Watchers::new());
         Gateway(Arc::new(Inner {
             client,
+            nodes: RwLock::new(options.nodes.clone()),
             options,
             cors_origins,
             budget,
@@ -140,6 +144,11 @@ impl Gateway {
             watchers,
             was_ready: AtomicBool::new(false),
         }))
+    }
+
+    /// Replaces [`Options::nodes`], when the process has got a node or lost one.
+    pub fn set_nodes(&self, nodes: Vec<NodeId>) {
+        *self.0.nodes.write() = nodes;
     }
 
     /// The client that the gateway uses.
@@ -152,7 +161,7 @@ impl fmt::Debug for Gateway {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Gateway")
             .field("client", &self.0.client)
-            .field("nodes", &self.0.options.nodes)
+            .field("nodes", &*self.0.nodes.read())
             .finish_non_exhaustive()
     }
 }

@@ -38,8 +38,9 @@ pub(crate) async fn readyz(gateway: &Inner) -> Response<Body> {
 }
 
 /// `GET /removable`: whether the nodes of this process and their disks may be taken away now.
-pub(crate) async fn removable(Inner { client, options, .. }: &Inner) -> Response<Body> {
-    verdict("removable", &client.removal_obstacles(&options.nodes, OWN_NODE_TIME).await)
+pub(crate) async fn removable(Inner { client, nodes, .. }: &Inner) -> Response<Body> {
+    let nodes = nodes.read().clone();
+    verdict("removable", &client.removal_obstacles(&nodes, OWN_NODE_TIME).await)
 }
 
 fn verdict(question: &str, reasons: &[String]) -> Response<Body> {
@@ -53,24 +54,23 @@ fn verdict(question: &str, reasons: &[String]) -> Response<Body> {
 /// Why this process is not ready: none if its nodes serve, have their data, and were connected
 /// after their start. A gateway without nodes is ready as soon as it knows its cluster.
 pub(crate) async fn not_ready(gateway: &Inner) -> Vec<String> {
-    let Inner { client, options, .. } = gateway;
+    let (client, nodes) = (&gateway.client, gateway.nodes.read().clone());
     let view = client.view();
-    if options.nodes.iter().any(|node| view.node(node).is_none()) {
+    if nodes.iter().any(|node| view.node(node).is_none()) {
         // They may have joined since the client has asked for the members. If the question fails,
         // the answer below says why.
         let _ = timeout(OWN_NODE_TIME, client.refresh()).await;
     }
-    let statuses = options.nodes.iter().map(|node| async move {
+    let statuses = nodes.iter().map(|node| async move {
         Some(format!("{node}: {}", client.why_unready(*node, OWN_NODE_TIME).await?))
     });
     let mut reasons: Vec<String> = join_all(statuses).await.into_iter().flatten().collect();
-    if options.nodes.is_empty() && !client.view().membership().is_founded() {
+    if nodes.is_empty() && !client.view().membership().is_founded() {
         reasons.push("no node that answers belongs to the cluster yet".into());
     }
     // Only until it was ready: the restart of another node must not take this one out of service.
     if reasons.is_empty() && !gateway.was_ready.load(Ordering::Relaxed) {
-        reasons =
-            join_all(options.nodes.iter().map(|node| unconnected(client, *node))).await.concat();
+        reasons = join_all(nodes.iter().map(|node| unconnected(client, *node))).await.concat();
         gateway.was_ready.fetch_or(reasons.is_empty(), Ordering::Relaxed);
     }
     reasons
@@ -109,12 +109,13 @@ async fn unconnected(client: &Client, node: NodeId) -> Vec<String> {
 
 /// `GET /metrics`: the metrics of the gateway and of the nodes in this process.
 pub(crate) async fn metrics(gateway: &Inner) -> Response<Body> {
-    let Inner { client, options, budget, metrics, waiting, events, watchers, .. } = gateway;
+    let Inner { client, budget, metrics, waiting, events, watchers, .. } = gateway;
     metrics.body_bytes.set(budget.used() as i64);
     metrics.watches.set(watchers.count() as i64);
     metrics.viewers.set(events.viewers() as i64);
     metrics.waiting.set((WAITING_MAX - waiting.available_permits()) as i64);
-    let texts = options.nodes.iter().map(|node| async move {
+    let nodes = gateway.nodes.read().clone();
+    let texts = nodes.iter().map(|node| async move {
         // A node that does not answer is missing, and an alert can see that.
         let text = client.metrics(*node).timeout(OWN_NODE_TIME).await.ok()?;
         Some((node.to_string(), text))

@@ -8,8 +8,13 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The number of nodes, at least 3. Before you lower it, let the last nodes leave.
+# The number of pods, at least 3. Before you lower it, let the last pods leave.
 nodes: 3
+
+# The processor cores of each pod, in place of resources.requests.cpu. A pod runs one node for every
+# two cores, and needs their certificates: `dyn cert node POD --cores C`. Give it at least 128Mi of
+# memory for each node. 0 leaves the request as it is.
+cores: 0
 
 # In place of `nodes`: three or more values of the label topology.kubernetes.io/zone. The pods are
 # then shop-eu-a-0 and so on. The first three zones must keep their order.
@@ -20,13 +25,14 @@ zones: []
 nodeSecret: ""
 
 founding:
-  # The job founds the cluster with three nodes, and the others join. Switch it off after one of
-  # these three has left.
+  # The job founds the cluster with the first nodes of three pods, and all others join. Switch it
+  # off after one of these three has left.
   enabled: true
   # The secret with an admin's cluster file, ops.toml. Default: RELEASE-ops.
   secret: ""
-  # These two can never be changed.
-  partitions: 256
+  # These two can never be changed. With 0, the partitions fit the pods and the cores of the first
+  # installation: 30 for each node, rounded up to a power of two, and at least 256.
+  partitions: 0
   replicas: 3
 
 storage:
@@ -35,7 +41,7 @@ storage:
   # Default: the default storage class.
   className: ""
 
-# A node divides its memory limit between requests and the store.
+# The nodes of a pod divide its memory limit.
 resources:
   requests: { cpu: "1", memory: 1Gi }
   limits: { memory: 1Gi }

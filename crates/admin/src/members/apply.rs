@@ -14,6 +14,7 @@ use super::changes::{Changes, members, values};
 use super::plan::make;
 use super::risk::Risk;
 use crate::error::AdminError;
+use crate::hosts::nodes_of;
 use crate::nodes::{ANSWER_WITHIN, ask_status, check_founded, late_after_change};
 use crate::report::reports;
 
@@ -29,7 +30,7 @@ pub struct Order {
     /// Its changes.
     #[serde(flatten)]
     pub changes: Changes,
-    /// Must name exactly the nodes that the plan removes at once.
+    /// Must name exactly the nodes that the plan removes at once, or their hosts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub yes_remove: Vec<NodeId>,
 }
@@ -75,13 +76,7 @@ pub async fn apply(client: &Client, order: &Order) -> Result<Applied, AdminError
     if !order.plan.is_of(client.view().history().digest()) {
         return Err(order.outdated());
     }
-    let plan = make(client, &order.changes)?;
-    if plan.id() != order.plan {
-        return Err(AdminError::Invalid(format!(
-            "plan {} has other changes: give them as `dyn cluster plan` printed them",
-            order.plan
-        )));
-    }
+    let plan = order.plan(client)?;
     order.check_confirmed(client, &plan).await?;
     let before = client.view().history().clone();
     let entries = order.commit(client, &plan).await?;
@@ -109,6 +104,21 @@ impl Order {
         Ok(Order { plan, yes_remove, changes: Changes::from_json(members.into())? })
     }
 
+    /// The plan with the id of this order. The id tells whether names stand for nodes or for hosts.
+    fn plan(&self, client: &Client) -> Result<Plan, AdminError> {
+        let view = client.view();
+        let mut of_hosts = self.changes.of_hosts(&view);
+        of_hosts.mark_hosts(&view);
+        match (make(client, &self.changes), make(client, &of_hosts)) {
+            (Ok(plan), _) | (_, Ok(plan)) if plan.id() == self.plan => Ok(plan),
+            (Err(error), Err(_)) => Err(error),
+            _ => Err(AdminError::Invalid(format!(
+                "plan {} has other changes: give them as `dyn cluster plan` printed them",
+                self.plan
+            ))),
+        }
+    }
+
     fn outdated(&self) -> AdminError {
         AdminError::Refused(format!(
             "nothing was done now, because the cluster has changed since plan {} was made, perhaps by this plan: see `dyn cluster history`, then plan again",
@@ -119,7 +129,11 @@ impl Order {
     /// Checks that each node that goes at once was confirmed, and no other.
     async fn check_confirmed(&self, client: &Client, plan: &Plan) -> Result<(), AdminError> {
         let dropped: BTreeSet<NodeId> = plan.removed_at_once().collect();
-        let confirmed: BTreeSet<NodeId> = self.yes_remove.iter().copied().collect();
+        let named = |name: &NodeId| match nodes_of(plan.before(), *name) {
+            nodes if nodes.iter().all(|node| dropped.contains(node)) => nodes,
+            _ => vec![*name],
+        };
+        let confirmed: BTreeSet<NodeId> = self.yes_remove.iter().flat_map(named).collect();
         if let Some(other) = confirmed.difference(&dropped).next() {
             return Err(AdminError::Invalid(format!(
                 "--yes-remove {other}: this plan does not remove node {other}"

@@ -86,6 +86,7 @@ impl Changes {
     /// Adds a host for each new node that runs at the same address as another new node, or as a
     /// member whose host is known.
     pub(super) fn mark_hosts(&mut self, view: &ClusterView) {
+        self.mark_neighbours(view);
         let new: Vec<(NodeId, String)> = self
             .newcomers()
             .filter_map(|Newcomer { node, address }| {

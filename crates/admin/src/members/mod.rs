@@ -6,6 +6,7 @@ pub mod describe;
 mod plan;
 mod risk;
 pub mod spec;
+mod whole_hosts;
 
 pub use self::apply::{Applied, Order, apply};
 pub use self::changes::{Changes, Newcomer, Replacement, Setting};

@@ -11,14 +11,15 @@ use dynkv_client::net::{PeerName, Role};
 use dynkv_client::ring::NodeId;
 use dynkv_client::typed::parse_time;
 
-use crate::authority::{ca_paths, load_ca, save_ca};
+use crate::authority::{ca_paths, issue_nodes, load_ca, nodes_in, save_ca};
 use crate::commands::revoke::Revoke;
 use crate::connection::block_on;
+use crate::cores::{Cores, node_ids, numbered};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access, refuse_existing};
-use crate::output;
 use crate::typed::place_parser;
+use crate::{output, text};
 
 /// A hundred years. Certificates cannot express much more.
 const DAYS_MAX: u32 = 36_500;
@@ -68,14 +69,18 @@ struct Ca {
 
 /// Issue a node's certificate: DIR/ID.pem, DIR/ID.key and a copy of ca.pem
 ///
-/// A node uses one to two processor cores. For a larger machine, --nodes issues the certificates of
-/// several nodes, ID-1, ID-2 and so on, into the same two files. `dyn node start` then runs them
-/// all.
+/// A node uses one to two processor cores. For a larger host, --cores issues the certificates of
+/// several nodes, ID, ID-2 and so on, into the same two files. `dyn node start` then runs them all.
+/// With --force, the nodes of the overwritten file keep their ids.
 #[derive(Debug, Args)]
 struct Node {
     /// The node's id, which can never be used again: 1 to 64 of a-z, 0-9, '.', '_' and '-'
     id: NodeId,
-    /// How many nodes the machine runs [default: 1, with the id itself]
+    /// The processor cores of the host: it runs one node for every two [default: one node, or the
+    /// nodes of the certificate that is overwritten]
+    #[arg(long, value_name = "C", conflicts_with = "nodes")]
+    cores: Option<Cores>,
+    /// How many nodes the host runs, in place of --cores. The first node of a new host is ID-1
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(2..=64))]
     nodes: Option<u8>,
     #[command(flatten)]
@@ -231,25 +236,21 @@ impl Ca {
 impl Node {
     fn run(self) -> Result<(), CliError> {
         let (ca, trusted) = self.authority.load()?;
-        let ids = match self.nodes {
-            None => vec![self.id],
-            Some(count) => (1..=count)
-                .map(|number| format!("{}-{number}", self.id).parse())
-                .collect::<Result<_, _>>()
-                .map_err(|error| CliError::Usage(format!("{error}")))?,
-        };
         let paths =
             ["pem", "key"].map(|extension| self.out.join(format!("{}.{extension}", self.id)));
         refuse_existing(&paths, self.issue.force)?;
         let [cert, key] = &paths;
-        let hosts = self.hosts.or_those_of(files::read_text(cert).ok());
-        let (mut certificates, mut keys) = (String::new(), String::new());
-        for id in &ids {
-            let name = PeerName::node(ca.cluster(), *id)?;
-            let issued = ca.issue_for(&name, &hosts, self.issue.validity(2 * 365))?;
-            certificates += &issued.cert_pem;
-            keys += &issued.key_pem;
-        }
+        let old = files::read_text(cert).ok();
+        let present = old.as_deref().map(nodes_in).unwrap_or_default();
+        let count = self.cores.map(Cores::nodes).or(self.nodes.map(usize::from));
+        let first = match present.first() {
+            Some(first) if first.as_str().starts_with(self.id.as_str()) => present.clone(),
+            _ if self.nodes.is_some() => vec![numbered(self.id, 1)?],
+            _ => vec![self.id],
+        };
+        let ids = node_ids(self.id, &first, count.unwrap_or(first.len()))?;
+        let hosts = self.hosts.or_those_of(old);
+        let [certificates, keys] = issue_nodes(&ca, &ids, &hosts, self.issue.validity(2 * 365))?;
         let ca_copy = self.out.join("ca.pem");
         let same_ca = ca_copy.exists() && files::read_text(&ca_copy)? == trusted;
         if !same_ca {
@@ -260,6 +261,12 @@ impl Node {
         files::write(key, keys.as_bytes(), Access::Private)?;
         files::write(cert, certificates.as_bytes(), Access::Public)?;
         output::line(format_args!("{}\n{}\n{}", cert.display(), key.display(), ca_copy.display()))?;
+        let dropped = text::join(present.iter().filter(|id| !ids.contains(id)));
+        if !dropped.is_empty() {
+            output::note(format_args!(
+                "the files no longer have {dropped}: let these nodes leave before you install them"
+            ));
+        }
         if hosts.is_empty() {
             output::note(
                 "the certificate has no host, so HTTPS clients will refuse it: if the node \

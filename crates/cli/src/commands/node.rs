@@ -6,21 +6,23 @@ use std::path::PathBuf;
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 use dynkv_admin::members::spec::{MemberError, check_address, split_address};
-use dynkv_client::ring::Member;
-use dynkv_node::{NodeConfig, available_memory_bytes, convert_store};
+use dynkv_client::ring::{Member, NodeId};
+use dynkv_node::{MEMORY_BYTES_MIN, NodeConfig, StartError, available_memory_bytes, convert_store};
 
 use crate::commands::removable::Removable;
 use crate::connection::block_on;
+use crate::cores::{Cores, address_of, numbered, port_of};
 use crate::daemon::config::{Engine, TEMPLATE, parse_listen};
 use crate::daemon::environment::with_variable;
-use crate::daemon::hosting::{Host, HostedNode};
+use crate::daemon::hosting::folders::{folder_of, others_in};
+use crate::daemon::hosting::{Host, HostedNode, Https};
 use crate::daemon::http::HttpsFiles;
 use crate::daemon::logging::LogOptions;
 use crate::daemon::reload::{NodeFiles, missing};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output;
 use crate::typed::{parse_size, place_parser};
+use crate::{output, text};
 
 /// Run one node of a cluster
 #[derive(Debug, Args)]
@@ -77,16 +79,21 @@ struct Config {}
 /// has left the cluster it ends with exit code 0. If it was removed, or its id had left before the
 /// start, the exit code is 3.
 ///
-/// A certificate file for several nodes (`dyn cert node ID --nodes N`) starts all of them, each on
+/// A certificate file for several nodes (`dyn cert node ID --cores C`) starts all of them, each on
 /// a thread of its own. They have consecutive ports and folders of their own below that of the
-/// data, and divide the limits on memory and hints.
+/// data, and divide the limits on memory and hints. When the file gets further nodes, the running
+/// process starts them.
 ///
 /// Each option has a variable, which counts between the option and the file.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(mut_args = with_variable)]
 struct Start {
     #[command(flatten)]
     files: NodeFiles,
+    /// The processor cores for the process: it does not start unless it has the certificates of one
+    /// node for every two
+    #[arg(long, value_name = "C")]
+    cores: Option<Cores>,
     /// The folder for the node's data
     #[arg(long, value_name = "DIR", value_parser = place_parser())]
     data_dir: Option<PathBuf>,
@@ -166,16 +173,28 @@ impl Node {
 
 impl Start {
     fn run(self) -> Result<Exit, CliError> {
-        let (json, files) = (self.json, self.files.clone());
-        let nodes = self.resolve()?;
-        let ids = nodes.iter().filter_map(|node| node.config.identity.name().node_id().copied());
-        Host { nodes: ids.collect(), files, json }.run(nodes)
+        let (nodes, https) = self.clone().resolve()?;
+        let share = nodes.first().and_then(|node| node.config.memory_bytes);
+        if let Some(share) = share.filter(|share| nodes.len() > 1 && *share < MEMORY_BYTES_MIN) {
+            let [share, least] = [share, MEMORY_BYTES_MIN].map(text::bytes);
+            tracing::warn!(
+                "each node has {share}, but may use {least}: give the process more memory"
+            );
+        }
+        let read = || Ok(self.clone().resolve()?.0);
+        Host::new(self.files.clone(), self.json, https).run(nodes, &read)
     }
 
     /// Merges the options with the configuration file.
-    fn resolve(self) -> Result<Vec<HostedNode>, CliError> {
+    fn resolve(self) -> Result<(Vec<HostedNode>, Option<Https>), CliError> {
         let (file, identities) = self.files.read()?;
-        let mut http = self.http.or(file.http).map(|address| (address, self.https.or(&file)));
+        let ids = identities.iter().map(|identity| {
+            let name = identity.name();
+            name.node_id().copied().ok_or_else(|| StartError::NotANode { name: name.to_string() })
+        });
+        let ids = ids.collect::<Result<Vec<NodeId>, _>>()?;
+        check_cores(self.cores.or(file.cores), &ids)?;
+        let https = self.http.or(file.http).map(|address| (address, self.https.or(&file)));
         let engine = self.engine.or(file.engine).unwrap_or(Engine::Disk);
         let data_dir = match (engine, self.data_dir.or(file.data_dir)) {
             (Engine::Disk, None) => return Err(missing("a folder for its data", "data-dir")),
@@ -202,11 +221,18 @@ impl Start {
         for address in seeds.iter().chain(&advertise) {
             check_address(address)?;
         }
-        let count = identities.len();
+        let (count, on_disk) = (ids.len(), engine == Engine::Disk);
+        let others = if on_disk { text::join(others_in(&data_dir, &ids)) } else { String::new() };
+        if !others.is_empty() {
+            tracing::warn!(
+                "{} has data of {others} without a certificate: unless these nodes have left, issue the certificates again with the cores of this host",
+                data_dir.display()
+            );
+        }
         let mut nodes = Vec::new();
-        for (index, identity) in identities.into_iter().enumerate() {
-            let id = identity.name().node_id().copied();
-            let mut config = NodeConfig::new(data_dir.clone(), listen, identity);
+        for (index, (identity, &id)) in identities.into_iter().zip(&ids).enumerate() {
+            let folder = if on_disk { folder_of(&data_dir, id, &ids)? } else { PathBuf::new() };
+            let mut config = NodeConfig::new(folder, listen, identity);
             config.advertise.clone_from(&advertise);
             config.seeds.clone_from(&seeds);
             config.memory_bytes = self.memory_bytes.or(file.memory_bytes);
@@ -218,48 +244,51 @@ impl Start {
                 config.background_share = percent;
             }
             if count > 1 {
-                divide(&mut config, index as u16, count as u64)?;
+                divide(&mut config, index, count as u64)?;
             }
-            let join = match id {
-                Some(id) if self.join.unwrap_or(file.join) => {
-                    let address = config.advertise.clone().unwrap_or(config.listen.to_string());
-                    // The nodes of a process are on one host, and this name is the same for all.
-                    let shared = if count > 1 { split_address(&address).0 } else { "" };
-                    let member = Member::new(id)
-                        .with_zone(&*zone)
-                        .with_host(host.as_deref().unwrap_or(shared))
-                        .with_weight(weight);
-                    let valid = member.validate();
-                    valid.map_err(|source| MemberError::Invalid { id, source })?;
-                    Some(member)
-                }
-                _ => None,
-            };
-            // One gateway serves them all.
-            nodes.push(HostedNode { config, engine, join, http: http.take() });
+            let mut join = None;
+            if self.join.unwrap_or(file.join) {
+                let address = config.advertise.clone().unwrap_or(config.listen.to_string());
+                let member = Member::new(id)
+                    .with_zone(&*zone)
+                    .with_host(host.as_deref().unwrap_or(default_host(&ids, &address)))
+                    .with_weight(weight);
+                member.validate().map_err(|source| MemberError::Invalid { id, source })?;
+                join = Some(member);
+            }
+            nodes.push(HostedNode { id, engine, config, join });
         }
-        Ok(nodes)
+        Ok((nodes, https))
+    }
+}
+
+/// Checks that the nodes `ids` are enough for `cores`.
+fn check_cores(cores: Option<Cores>, ids: &[NodeId]) -> Result<(), CliError> {
+    let Some(cores) = cores.filter(|cores| cores.nodes() > ids.len()) else { return Ok(()) };
+    Err(CliError::Usage(format!(
+        "{0} cores are for {1} nodes, but the certificate file has only {2}: issue it again with `dyn cert node ID --cores {0} --force`, or lower `cores`",
+        cores.0,
+        cores.nodes(),
+        text::join(ids)
+    )))
+}
+
+/// The host with which the nodes `ids` of one process join. It is the same for all of them.
+fn default_host<'a>(ids: &'a [NodeId], address: &'a str) -> &'a str {
+    match ids {
+        [first, second, ..] if numbered(*first, 2).is_ok_and(|id| id == *second) => first.as_str(),
+        [_, _, ..] => split_address(address).0,
+        _ => "",
     }
 }
 
 /// Turns the settings of a process into those of the node number `index` of its `count` nodes.
-fn divide(config: &mut NodeConfig, index: u16, count: u64) -> Result<(), CliError> {
-    let next = |port: u16| {
-        port.checked_add(index).ok_or_else(|| {
-            CliError::Usage(format!(
-                "{count} nodes need as many consecutive ports: choose a lower first port than {port}"
-            ))
-        })
-    };
+fn divide(config: &mut NodeConfig, index: usize, count: u64) -> Result<(), CliError> {
     if config.listen.port() != 0 {
-        config.listen.set_port(next(config.listen.port())?);
+        config.listen.set_port(port_of(config.listen.port(), index)?);
     }
     if let Some(address) = &mut config.advertise {
-        let (host, port) = split_address(address);
-        *address = format!("{host}:{}", next(port)?);
-    }
-    if let Some(id) = config.identity.name().node_id() {
-        config.data_dir.push(id.to_string());
+        *address = address_of(address, index)?;
     }
     let memory_bytes = config.memory_bytes.unwrap_or_else(available_memory_bytes);
     config.memory_bytes = Some(memory_bytes / count);

@@ -3,24 +3,25 @@
 use std::time::Duration;
 
 use clap::Args;
+use dynkv_admin::hosts::nodes_of;
 use dynkv_client::ring::NodeId;
 use serde_json::json;
 
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{answer_time, check_founded, selected};
+use crate::nodes::{answer_time, check_founded, selected_host};
 use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Say whether a node and its disk may be taken away now
+/// Say whether a host or a node, and its disk, may be taken away now
 ///
 /// The exit code is 0 for yes, and 3 for no: while partitions are copied, hints wait, or a member
-/// is silent or does not reach another. The answer reserves nothing, so take one node at a time.
+/// is silent or does not reach another. The answer reserves nothing, so take one host at a time.
 #[derive(Debug, Args)]
 pub(super) struct Removable {
-    /// The node, or all nodes of one machine
+    /// The host or the node. All nodes of a host, and all that are named, count as gone at once
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<NodeId>,
     /// Wait until the answer is yes
@@ -39,11 +40,14 @@ impl Removable {
         check_founded(&client)?;
         let view = client.view();
         for node in self.nodes.iter().filter(|node| view.membership().departure(node).is_none()) {
-            selected(&view, Some(*node))?;
+            selected_host(&view, Some(*node))?;
         }
         let mut told = Vec::new();
+        let of = |name: &NodeId| nodes_of(client.view().membership(), *name);
         let reasons = loop {
-            let reasons = client.removal_obstacles(&self.nodes, answer_time(&client)).await;
+            // Each time anew, because nodes of the host may have joined.
+            let nodes: Vec<NodeId> = self.nodes.iter().flat_map(of).collect();
+            let reasons = client.removal_obstacles(&nodes, answer_time(&client)).await;
             if reasons.is_empty() || !self.wait {
                 break reasons;
             }
@@ -63,7 +67,12 @@ impl Removable {
             )));
         }
         for node in self.nodes.iter().filter(|_| !self.json) {
-            output::line(format_args!("{node} and its disk may be taken away now"))?;
+            output::line(match of(node).len() {
+                1 => format!("{node} and its disk may be taken away now"),
+                count => {
+                    format!("{node} with its {count} nodes and its disk may be taken away now")
+                }
+            })?;
         }
         Ok(Exit::Ok)
     }

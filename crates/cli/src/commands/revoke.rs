@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{ArgGroup, Args};
+use dynkv_admin::hosts::nodes_of;
 use dynkv_client::net::{Credential, PeerName, Role};
 use dynkv_client::proto::{FailureCode, Revocation, Revocations};
 use dynkv_client::ring::NodeId;
@@ -27,7 +28,7 @@ pub(super) struct Revoke {
     /// A client: all certificates and tokens that were issued for this name so far
     #[arg(group = "what")]
     name: Option<String>,
-    /// A node: all certificates that were issued for it so far
+    /// A node, or a host with all its nodes: all certificates that were issued for it so far
     #[arg(long, value_name = "ID", group = "what")]
     node: Option<NodeId>,
     /// Only the credential in this cluster file, certificate file or file with a token; - is
@@ -84,7 +85,10 @@ impl Revoke {
             let next = UNIX_EPOCH + Duration::from_secs(now.as_secs() + 1);
             sleep(next.duration_since(SystemTime::now()).unwrap_or_default()).await;
         }
-        if let Some(id) = self.node.filter(|id| client.view().membership().member(id).is_none()) {
+        let view = client.view();
+        let is_member = |id: &NodeId| view.membership().member(id).is_some();
+        let is_known = |name: &NodeId| nodes_of(view.membership(), *name).iter().any(is_member);
+        if let Some(id) = self.node.filter(|name| !is_known(name)) {
             output::note(format_args!(
                 "{id} is no member of the cluster: if you meant a member, see `dyn status` for \
                  its id"
@@ -106,7 +110,9 @@ impl Revoke {
             return Ok(read(path, client.cluster())?.into_iter().map(serial).collect());
         }
         let of_serial = self.serial.clone().map(Revocation::Serial);
-        let of_node = self.node.map(|id| Revocation::Node { id, until_s });
+        // The keys of a host's nodes are in one file, so they leak together.
+        let nodes = self.node.iter().flat_map(|name| nodes_of(client.view().membership(), *name));
+        let of_node = nodes.map(|id| Revocation::Node { id, until_s });
         let Some(name) = &self.name else {
             return Ok(of_serial.into_iter().chain(of_node).collect());
         };

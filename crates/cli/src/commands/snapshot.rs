@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use dynkv_client::proto::{CreateSnapshotReply, FailureCode, Outcome, RunState, SnapshotInfo};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, Error};
-use dynkv_node::{restore_generation, restore_snapshot};
+use dynkv_node::{restore_generation, restore_snapshot, snapshot_node};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -15,7 +15,7 @@ use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{
-    NodeAnswer, answer_time, ask_each, check_refused, reason, run_state, selected, short_row,
+    NodeAnswer, answer_time, ask_each, check_refused, reason, run_state, selected_host, short_row,
     unanswered, unanswered_json, unanswered_names,
 };
 use crate::{output, text};
@@ -50,7 +50,7 @@ enum SnapshotCommand {
 struct Create {
     /// The name of the snapshot [default: the time, for example 20260131-120000]
     name: Option<String>,
-    /// Only this node
+    /// Only this node or host
     #[arg(long, value_name = "NODE")]
     node: Option<NodeId>,
     /// Print the result as JSON
@@ -63,7 +63,7 @@ struct Create {
 /// List the snapshots on the nodes
 #[derive(Debug, Args)]
 struct List {
-    /// Only this node
+    /// Only this node or host
     #[arg(long, value_name = "NODE")]
     node: Option<NodeId>,
     /// Print them as JSON
@@ -84,8 +84,9 @@ struct List {
 /// --whole-cluster.
 #[derive(Debug, Args)]
 struct Restore {
-    /// The snapshot
-    file: PathBuf,
+    /// The snapshot, or those of all nodes of a host: each of these gets a folder in DIR
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
     /// The new data directory
     #[arg(long, value_name = "DIR", value_parser = crate::typed::place_parser())]
     data_dir: PathBuf,
@@ -121,7 +122,7 @@ impl Create {
         let name = self.name.clone().unwrap_or_else(|| name_of(SystemTime::now()));
         block_on(async {
             let client = self.connection.client().await?;
-            let nodes = selected(&client.view(), self.node)?;
+            let nodes = selected_host(&client.view(), self.node)?;
             let limit = answer_time(&client);
             let frozen =
                 ask_each(&client, &nodes, |node| client.freeze(node, FREEZE).timeout(limit)).await;
@@ -224,7 +225,7 @@ impl List {
     fn run(self) -> Result<Exit, CliError> {
         block_on(async {
             let client = self.connection.client().await?;
-            let nodes = selected(&client.view(), self.node)?;
+            let nodes = selected_host(&client.view(), self.node)?;
             let limit = answer_time(&client);
             let answers =
                 ask_each(&client, &nodes, |node| client.snapshots(node).timeout(limit)).await;
@@ -287,20 +288,38 @@ fn info_json(info: &SnapshotInfo) -> serde_json::Value {
 
 impl Restore {
     fn run(self) -> Result<Exit, CliError> {
-        // A disk id of 0 would mean that it is not known.
-        let new_disk = (!self.whole_cluster).then(|| rand::random::<u64>().max(1));
-        let restored = match self.generation {
-            Some(generation) => restore_generation(&self.file, &self.data_dir, generation)?,
-            None => restore_snapshot(&self.file, &self.data_dir, new_disk)?,
-        };
-        output::note(format_args!(
-            "restored {} of node {} as of {} to {}: start the node on this directory",
-            text::count(restored.records, "record"),
-            restored.node,
-            text::utc(restored.time_ms),
-            self.data_dir.display()
-        ));
-        if let Some(generation) = restored.generation {
+        let mut folders = Vec::new();
+        for file in &self.files {
+            let folder = match self.files.len() {
+                1 => self.data_dir.clone(),
+                _ => self.data_dir.join(snapshot_node(file)?.as_str()),
+            };
+            if folders.contains(&folder) {
+                return Err(CliError::Usage(format!(
+                    "nothing was restored, because {} is a second snapshot of its node: give one file for each node",
+                    file.display()
+                )));
+            }
+            folders.push(folder);
+        }
+        let mut generation = None;
+        for (file, folder) in self.files.iter().zip(&folders) {
+            // A disk id of 0 would mean that it is not known.
+            let new_disk = (!self.whole_cluster).then(|| rand::random::<u64>().max(1));
+            let restored = match self.generation {
+                Some(generation) => restore_generation(file, folder, generation)?,
+                None => restore_snapshot(file, folder, new_disk)?,
+            };
+            output::note(format_args!(
+                "restored {} of node {} as of {} to {}: start the node on this directory",
+                text::count(restored.records, "record"),
+                restored.node,
+                text::utc(restored.time_ms),
+                self.data_dir.display()
+            ));
+            generation = restored.generation;
+        }
+        if let Some(generation) = generation {
             output::note(format_args!(
                 "the cluster continues as generation {generation}, and refuses disks of any other. If an earlier restore had this number, restore all nodes with a greater --generation"
             ));

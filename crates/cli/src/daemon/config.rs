@@ -8,6 +8,8 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use thiserror::Error;
 
+use crate::cores::Cores;
+
 /// The commented file that `dyn node config` prints.
 pub(crate) const TEMPLATE: &str = include_str!("node.toml");
 
@@ -36,6 +38,7 @@ pub(crate) struct NodeFile {
     pub(crate) ca: Option<PathBuf>,
     pub(crate) certificate: Option<PathBuf>,
     pub(crate) key: Option<PathBuf>,
+    pub(crate) cores: Option<Cores>,
     #[serde(default, deserialize_with = "deserialize_listen")]
     pub(crate) http: Option<SocketAddr>,
     pub(crate) http_certificate: Option<PathBuf>,
@@ -160,6 +163,7 @@ mod tests {
             ca,
             certificate,
             key,
+            cores,
             http,
             http_certificate,
             http_key,
@@ -182,6 +186,7 @@ mod tests {
         assert!(!join && zone.is_some() && host.is_some() && weight == Some(1));
         assert_eq!(cors_origins, ["https://shop.example.com"]);
         assert_eq!(hint_bytes_max, Some(dynkv_node::HINT_BYTES_MAX));
+        assert_eq!(cores.map(Cores::nodes), Some(4));
         assert_eq!(engine, Some(Engine::Disk));
         assert_eq!(memory_bytes, Some(1 << 30));
         assert_eq!(log.as_deref(), Some("info"));

@@ -210,7 +210,7 @@ fn not_bound(address: SocketAddr, option: &str) -> impl FnOnce(io::Error) -> Cli
 /// A running gateway. It has its own threads, so that it and the nodes do not delay each other.
 pub(crate) struct Http {
     pub(crate) address: SocketAddr,
-    client: Client,
+    gateway: Gateway,
     certificates: Option<Certificates>,
     stop: oneshot::Sender<()>,
     stopped: oneshot::Receiver<()>,
@@ -242,8 +242,6 @@ impl Http {
             match bound.await {
                 Err(error) => drop(ready.send(Err(error))),
                 Ok((listener, address, client)) => {
-                    // If the command has ended meanwhile, `stopping` ends the gateway at once.
-                    let _ = ready.send(Ok((address, client.clone(), listener.certificates())));
                     let (playground, cors) = match listen {
                         Listen::Dev(playground, dev) => (Some(playground), dev.cors_origin),
                         Listen::Https(_, https) => (None, https.cors_origin),
@@ -252,6 +250,8 @@ impl Http {
                     let options =
                         dynkv_http::Options { nodes, report, playground, ..Default::default() };
                     let gateway = Gateway::with_cors(client.clone(), options, cors);
+                    // If the command has ended meanwhile, `stopping` ends the gateway at once.
+                    let _ = ready.send(Ok((address, gateway.clone(), listener.certificates())));
                     listener.serve(gateway, async { drop(stopping.await) }).await;
                     client.close().await;
                 }
@@ -264,8 +264,8 @@ impl Http {
             .map_err(failed)?;
         match started.await {
             Ok(started) => {
-                let (address, client, certificates) = started?;
-                Ok(Http { address, client, certificates, stop, stopped })
+                let (address, gateway, certificates) = started?;
+                Ok(Http { address, gateway, certificates, stop, stopped })
             }
             Err(_) => Err(CliError::Refused(
                 "the HTTP gateway has stopped unexpectedly: see the log above".into(),
@@ -277,10 +277,11 @@ impl Http {
     /// be used, HTTPS stays as it is.
     pub(crate) fn reload(&self, files: &HttpsFiles, upstream: &Upstream) -> Result<(), CliError> {
         // First: the old certificate may be about to be revoked, whatever is wrong with `files`.
+        let client = self.gateway.client();
         match upstream {
-            Upstream::File(file) => self.client.renew(file).map_err(CliError::ClusterFile)?,
+            Upstream::File(file) => client.renew(file).map_err(CliError::ClusterFile)?,
             Upstream::Node { identity, .. } => {
-                let replaced = self.client.set_identity(identity.clone());
+                let replaced = client.set_identity(identity.clone());
                 replaced.map_err(|error| CliError::Refused(error.to_string()))?;
             }
         }
@@ -289,6 +290,17 @@ impl Http {
             certificates.replace(tls, tokens);
         }
         Ok(())
+    }
+
+    /// Replaces the nodes that run in this process.
+    pub(crate) fn set_nodes(&self, nodes: Vec<NodeId>) {
+        self.gateway.set_nodes(nodes);
+    }
+
+    /// Replaces the addresses at which the gateway looks for the cluster.
+    pub(crate) fn set_seeds(&self, upstream: &Upstream) {
+        let (Upstream::File(ClusterFile { seeds, .. }) | Upstream::Node { seeds, .. }) = upstream;
+        self.gateway.client().set_seeds(seeds);
     }
 
     /// Answers the requests in progress, and stops.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{FailureCode, Frame, Propose, ProposeReply};
+use dynkv_proto::{Blob, FailureCode, Frame, Propose, ProposeReply};
 use dynkv_ring::{Change, Entry, InvalidMember, Member, NodeId};
 use thiserror::Error;
 use tokio::time::{Instant, timeout};
@@ -52,8 +52,12 @@ pub enum JoinError {
 
 impl MembershipChanges {
     /// Proposes this node to members that can be reached, until it is a member itself. Returns
-    /// `false` if it was a member already.
-    pub(crate) async fn join(&self, member: Member) -> Result<bool, JoinError> {
+    /// `false` if it was a member already. `neighbours` run on the same machine.
+    pub(crate) async fn join(
+        &self,
+        member: Member,
+        neighbours: &[NodeId],
+    ) -> Result<bool, JoinError> {
         let core = &self.core;
         let me = core.cluster.me.id;
         let member = Member { id: me, ..member };
@@ -77,7 +81,13 @@ impl MembershipChanges {
                             return Err(error.clone());
                         }
                         _ if waits => {}
-                        _ => match propose_join(core, &view, &member).await {
+                        _ => match propose_join(
+                            core,
+                            &view,
+                            changes_to_join(&view, &member, neighbours),
+                        )
+                        .await
+                        {
                             Some(Ok(())) => (proposed, refused) = (Some(Instant::now()), None),
                             Some(Err(error)) => {
                                 refused.get_or_insert((Instant::now(), error));
@@ -93,23 +103,49 @@ impl MembershipChanges {
     }
 }
 
-/// Proposes this node to one member after the other. Returns `None` if none gave a definite answer.
-async fn propose_join(core: &Core, view: &View, member: &Member) -> Option<Result<(), JoinError>> {
+/// The changes that add `member` on the host and in the zone of its `neighbours`.
+///
+/// A neighbour without a host counts as a machine of its own, so it would store the same keys as
+/// the new node. It gets the host in the same proposal, which is accepted as a whole or not at all.
+fn changes_to_join(view: &View, member: &Member, neighbours: &[NodeId]) -> Vec<Change> {
+    let neighbours = neighbours.iter().filter_map(|node| view.membership.member(node));
+    let (placed, alone): (Vec<&Member>, Vec<&Member>) =
+        neighbours.map(|state| &state.member).partition(|other| !other.host.is_empty());
+    let host = &placed.first().unwrap_or(&member).host;
+    let zone = &placed.iter().chain(&alone).next().unwrap_or(&member).zone;
+    let place = |other: &&Member| Change::Place {
+        node: other.id,
+        zone: other.zone.clone(),
+        host: host.clone(),
+    };
+    let join = Change::Join(member.clone().with_zone(&**zone).with_host(&**host));
+    alone.iter().filter(|_| !host.is_empty()).map(place).chain([join]).collect()
+}
+
+/// Proposes `changes` to one member after the other. Returns `None` if none gave a definite answer.
+async fn propose_join(
+    core: &Core,
+    view: &View,
+    changes: Vec<Change>,
+) -> Option<Result<(), JoinError>> {
     let me = core.cluster.me.id;
     for state in view.membership.members().filter(|state| core.peers.is_reachable(state.member.id))
     {
         let by = state.member.id;
-        let entry = match Entry::new(0, me, Change::Join(member.clone())) {
-            Ok(entry) => entry,
+        let entries = changes.iter().map(|change| {
+            Entry::new(0, me, change.clone()).map(|entry| Blob::from(entry.to_bytes()))
+        });
+        let mut entries = match entries.collect::<Result<Vec<_>, _>>() {
+            Ok(entries) => entries.into_iter(),
             Err(error) => {
                 return Some(Err(JoinError::Refused { node: me, by, reason: error.to_string() }));
             }
         };
         let own = core.cluster.addresses.get(&me).unwrap_or_else(|| core.cluster.me.clone());
         let request = Propose {
-            entry: entry.to_bytes().into(),
+            entry: entries.next()?,
             nodes: vec![own],
-            more: Vec::new(),
+            more: entries.collect(),
             expect: None,
         };
         let frame = Frame::new(&request, Bytes::new());

@@ -55,7 +55,7 @@ impl MembershipChanges {
         let changes = std::iter::once(&entry).chain(&more).map(change);
         let changes = changes.collect::<Result<Vec<Change>, Failure>>()?;
         let core = &self.core;
-        if let ([Change::Join(member)], [node]) = (&changes[..], &nodes[..])
+        if let ([.., Change::Join(member)], [node]) = (&changes[..], &nodes[..])
             && member.id == node.id
             && Entry::from_bytes(&entry).is_ok_and(|entry| entry.issuer() == node.id)
         {

@@ -291,7 +291,20 @@ impl Node {
     /// # Errors
     /// [`JoinError`]. The cluster is unchanged.
     pub async fn join(&self, member: Member) -> Result<bool, JoinError> {
-        self.server.membership.join(member).await
+        self.join_beside(member, &[]).await
+    }
+
+    /// Like [`join`](Node::join), for a node on the machine of `neighbours`. It takes the zone and
+    /// the host of those that are members. Members without a host get that of `member`.
+    ///
+    /// # Errors
+    /// [`JoinError`]. The cluster is unchanged.
+    pub async fn join_beside(
+        &self,
+        member: Member,
+        neighbours: &[NodeId],
+    ) -> Result<bool, JoinError> {
+        self.server.membership.join(member, neighbours).await
     }
 
     /// Waits until the node serves requests: the cluster is founded, the node is a member, its disk

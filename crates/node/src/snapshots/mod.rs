@@ -9,7 +9,7 @@ mod restore;
 mod service;
 
 pub use self::restore::{
-    RestoreError, Restored, begin_generation, restore_generation, restore_snapshot,
+    RestoreError, Restored, begin_generation, restore_generation, restore_snapshot, snapshot_node,
 };
 pub(crate) use self::service::SnapshotService;
 

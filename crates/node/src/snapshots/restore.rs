@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_proto::{Recoveries, RecoveryChange};
-use dynkv_ring::{Entry, History};
+use dynkv_ring::{Entry, History, NodeId};
 use thiserror::Error;
 
 use crate::{
@@ -55,6 +55,16 @@ pub struct Restored {
     pub records: u64,
     /// The generation that begins, if the whole cluster is restored.
     pub generation: Option<u16>,
+}
+
+/// The node from which the snapshot `file` was taken.
+///
+/// # Errors
+/// [`RestoreError::File`].
+pub fn snapshot_node(file: &Path) -> Result<NodeId, RestoreError> {
+    let node = Reader::open(file)
+        .and_then(|reader| reader.header.identity.node.parse().map_err(io::Error::other));
+    node.map_err(|error| RestoreError::File { path: file.into(), error })
 }
 
 /// Makes the data directory `data_dir` from the snapshot `file`.

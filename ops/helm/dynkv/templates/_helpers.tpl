@@ -25,6 +25,45 @@ app.kubernetes.io/component: node
 {{- end }}
 {{- end }}
 
+{{- define "dynkv.pods" -}}
+{{- $pods := ternary .Values.nodes 0 (empty .Values.zones) }}
+{{- range .Values.zones }}{{ $pods = add $pods .nodes }}{{ end }}
+{{- int $pods }}
+{{- end }}
+
+{{- define "dynkv.nodesOfPod" -}}
+{{ div (.Values.cores | default 0) 2 | max 1 | min 64 }}
+{{- end }}
+
+{{/* An installed release keeps its partitions, because the founding job runs again with them. */}}
+{{- define "dynkv.partitions" -}}
+{{- $partitions := 256 }}
+{{- $installed := lookup "v1" "Service" .Release.Namespace (print .Release.Name "-nodes") }}
+{{- if .Values.founding.partitions }}
+{{- $partitions = .Values.founding.partitions }}
+{{- else if $installed }}
+{{- $partitions = dig "metadata" "annotations" "dynkv/partitions" 256 $installed }}
+{{- else if .Values.cores }}
+{{- $wanted := mul 30 (include "dynkv.pods" .) (include "dynkv.nodesOfPod" .) }}
+{{- range until 8 }}{{ if lt $partitions $wanted }}{{ $partitions = mul 2 $partitions }}{{ end }}{{ end }}
+{{- end }}
+{{- int $partitions }}
+{{- end }}
+
+{{- define "dynkv.resources" -}}
+{{- $resources := deepCopy .Values.resources }}
+{{- if .Values.cores }}
+{{- $_ := mergeOverwrite $resources (dict "requests" (dict "cpu" (toString .Values.cores))) }}
+{{- $limit := dig "limits" "memory" "" $resources | toString }}
+{{- $least := mul 128 (include "dynkv.nodesOfPod" .) }}
+{{- $mebibytes := mul (regexFind "^[0-9]+" $limit | atoi) (ternary 1024 1 (hasSuffix "Gi" $limit)) }}
+{{- if and (regexMatch "^[0-9]+[MG]i$" $limit) (lt $mebibytes $least) }}
+{{- fail (printf "the nodes of %v cores need %dMi: raise resources.limits.memory" .Values.cores $least) }}
+{{- end }}
+{{- end }}
+{{- toJson $resources }}
+{{- end }}
+
 {{- define "dynkv.pod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false

@@ -1,5 +1,3 @@
-{{- $nodes := ternary .Values.nodes 0 (empty .Values.zones) }}
-{{- range .Values.zones }}{{ $nodes = add $nodes .nodes }}{{ end }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -7,6 +5,6 @@ metadata:
   labels: {{- include "dynkv.labels" . | nindent 4 }}
 spec:
   # Not `maxUnavailable`, which overlooks a StatefulSet while none of its pods exists.
-  minAvailable: {{ sub $nodes 1 }}
+  minAvailable: {{ sub (include "dynkv.pods" .) 1 }}
   selector:
     matchLabels: {{- include "dynkv.nodeLabels" . | nindent 6 }}

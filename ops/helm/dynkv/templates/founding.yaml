@@ -15,7 +15,7 @@ template:
         args:
           - cluster
           - create
-          - --partitions={{ .Values.founding.partitions }}
+          - --partitions={{ include "dynkv.partitions" . }}
           - --replicas={{ .Values.founding.replicas }}
           {{- range include "dynkv.founders" . | fromYamlArray }}
           - --member={{ .pod }}={{ .pod }}{{ include "dynkv.suffix" $ }}{{ .options }}

@@ -72,11 +72,15 @@ spec:
               "DYN_JOIN" "true"
               "DYN_ZONE" .name
             }}
+            {{- with $.Values.cores }}{{ $_ := set $env "DYN_CORES" (toString .) }}{{ end }}
             {{- range $variable, $value := mergeOverwrite $env $.Values.env }}
             - { name: {{ quote $variable }}, value: {{ quote $value }} }
             {{- end }}
           ports:
             - { name: quic, containerPort: 7400, protocol: UDP }
+            {{- range untilStep 1 (include "dynkv.nodesOfPod" $ | int) 1 }}
+            - { name: quic-{{ add1 . }}, containerPort: {{ add 7400 . }}, protocol: UDP }
+            {{- end }}
             - { name: https, containerPort: 7480, protocol: TCP }
           # A large store may be rebuilt before the port opens: a day.
           startupProbe:
@@ -96,7 +100,7 @@ spec:
             timeoutSeconds: 5
           # The service sends requests for a moment after the pod is deleted.
           lifecycle: { preStop: { sleep: { seconds: 5 } } }
-          resources: {{ toJson $.Values.resources }}
+          resources: {{ include "dynkv.resources" $ }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/dynkv }
             - { name: certificates, mountPath: /etc/dynkv, readOnly: true }

@@ -4,6 +4,10 @@ kind: Service
 metadata:
   name: {{ .Release.Name }}-nodes
   labels: {{- include "dynkv.labels" . | nindent 4 }}
+  {{- $partitions := include "dynkv.partitions" . }}
+  {{- if ne $partitions "256" }}
+  annotations: { dynkv/partitions: {{ quote $partitions }} }
+  {{- end }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

@@ -25,8 +25,8 @@ pub(crate) struct Apply {
     plan: PlanId,
     #[command(flatten)]
     changes: ChangeOptions,
-    /// Confirm that this node is removed at once: needed for each --remove, and for the old node
-    /// of each --replace
+    /// Confirm that this node or host is removed at once: needed for each --remove, and for the
+    /// old one of each --replace
     #[arg(long, value_name = "NODE")]
     yes_remove: Vec<NodeId>,
     /// Print the changes as JSON
@@ -66,11 +66,11 @@ impl Apply {
 /// What happens after the changes, and what the operator has to do.
 fn next_steps(plan: &Plan) -> Vec<String> {
     let mut lines = Vec::new();
-    let leaving = text::join(plan.changes().iter().filter_map(|change| match change {
+    let leaving = Vec::from_iter(plan.changes().iter().filter_map(|change| match change {
         Change::Leave(node) => Some(*node),
         _ => None,
     }));
-    let dropped = text::join(plan.removed_at_once());
+    let dropped = Vec::from_iter(plan.removed_at_once());
     match plan.moves().len() {
         0 => lines.push("no data has to move".into()),
         moves => lines.push(format!(
@@ -78,16 +78,26 @@ fn next_steps(plan: &Plan) -> Vec<String> {
             text::count(moves as u64, "replica")
         )),
     }
-    if !leaving.is_empty() {
-        lines.push(format!(
-            "{leaving} hands over its data and then ends by itself: do not stop it before that"
-        ));
-    }
-    if !dropped.is_empty() {
-        lines.push(format!(
-            "{dropped} is removed permanently: do not start it again, and give a new node another id"
-        ));
-    }
+    lines.extend(match &leaving[..] {
+        [] => None,
+        [node] => Some(format!(
+            "{node} hands over its data and then ends by itself: do not stop it before that"
+        )),
+        nodes => Some(format!(
+            "{} hand over their data and then end by themselves: do not stop them before that",
+            text::join(nodes)
+        )),
+    });
+    lines.extend(match &dropped[..] {
+        [] => None,
+        [node] => Some(format!(
+            "{node} is removed permanently: do not start it again, and give a new node another id"
+        )),
+        nodes => Some(format!(
+            "{} are removed permanently: do not start them again, and give new nodes other ids",
+            text::join(nodes)
+        )),
+    });
     lines
 }
 

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
+use crate::cores::{HostSpec, PARTITIONS_OF_NODE_MIN, partitions_for};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::about;
@@ -33,8 +34,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// --role admin`).
 #[derive(Debug, Args)]
 pub(super) struct Create {
-    /// One of the first members; may be repeated
-    #[arg(long, required = true, value_name = "ID=HOST:PORT[,zone=Z][,host=H][,weight=W]")]
+    /// One of the first members; may be repeated. With cores=C, it is a host with all the nodes of
+    /// `dyn cert node ID --cores C`
+    #[arg(
+        long = "member",
+        required = true,
+        value_name = "ID=HOST:PORT[,zone=Z][,host=H][,weight=W][,cores=C]"
+    )]
+    hosts: Vec<HostSpec>,
+    /// The nodes of `hosts`.
+    #[arg(skip)]
     member: Vec<MemberSpec>,
     /// The number of partitions, a power of two, which can never be changed
     #[arg(long, value_name = "Q", default_value = "256")]
@@ -87,6 +96,16 @@ fn mark_hosts(members: &mut [MemberSpec]) {
 impl Create {
     pub(super) fn run(mut self) -> Result<Exit, CliError> {
         self.force_unreachable.warn();
+        for host in &self.hosts {
+            self.member.extend(host.members()?);
+        }
+        let (nodes, partitions) = (self.member.len(), self.partitions.get() as usize);
+        if nodes > self.hosts.len() && partitions < nodes * PARTITIONS_OF_NODE_MIN {
+            return Err(CliError::Usage(format!(
+                "{partitions} partitions are too few for {nodes} nodes, and their number can never be changed: give --partitions {}",
+                partitions_for(nodes)
+            )));
+        }
         check_distinct(&self.member)?;
         mark_hosts(&mut self.member);
         let mut file = self.connection.file()?;

@@ -1,17 +1,21 @@
 //! `dyn cluster init`
 
-use std::fmt::Write as _;
+use std::collections::BTreeMap;
+use std::fmt::{Display, Write as _};
+use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dynkv_admin::members::spec::{MemberSpec, split_address};
 use dynkv_client::ClusterFile;
-use dynkv_client::net::certs::{CertificateAuthority, Validity};
-use dynkv_client::net::{PeerName, Role};
+use dynkv_client::net::certs::{CertificateAuthority, Validity, hosts_of};
+use dynkv_client::net::{Identity, PeerName, Role};
+use dynkv_client::ring::Member;
 use toml::Value;
 
-use crate::authority::{ca_paths, load_ca, save_ca};
+use crate::authority::{ca_paths, issue_nodes, load_ca, nodes_in, save_ca};
+use crate::cores::{Cores, HostSpec, node_ids, partitions_for};
 use crate::daemon::config::{NodeFile, TEMPLATE};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -29,16 +33,20 @@ const CA_FOLDER: &str = "ca";
 /// DIR/ID has the certificate and the configuration of a host, DIR/ops.toml is an admin's cluster
 /// file, and DIR/ca the certificate authority: keep that off the hosts. No host is contacted.
 ///
-/// It is safe to repeat the command, because it overwrites nothing. Repeat it with another host to
-/// get the folder of a node that joins the cluster.
+/// It is safe to repeat the command. Repeat it with another host to get the folder of a host that
+/// joins the cluster, or with more cores to add nodes to the folder of a host.
 #[derive(Debug, Args)]
 pub(super) struct Init {
     /// The cluster's name: 1 to 32 of a-z, 0-9, '.', '_' and '-'
     name: String,
     /// The name or IP address of each host. ID is that of its node [default: the name up to its
     /// first dot; n1, n2 and so on for addresses]
-    #[arg(required = true, value_name = "[ID=]HOST[,zone=Z][,weight=W]")]
+    #[arg(required = true, value_name = "[ID=]HOST[,zone=Z][,weight=W][,cores=C]")]
     hosts: Vec<String>,
+    /// The processor cores of each host without cores=C. A host runs one node for every two cores,
+    /// all in one process [default: one node]
+    #[arg(long, value_name = "C")]
+    cores: Option<Cores>,
     /// The folder to write to [default: the cluster's name]
     #[arg(long, value_name = "DIR", value_parser = place_parser())]
     out: Option<PathBuf>,
@@ -46,7 +54,7 @@ pub(super) struct Init {
     /// be repeated
     #[arg(long, value_name = "HOST")]
     alias: Vec<String>,
-    /// The port (UDP) for nodes and `dyn`
+    /// The port (UDP) for nodes and `dyn`. Further nodes of a host take the following ports
     #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
     /// The port (TCP) for HTTPS
@@ -60,8 +68,17 @@ pub(super) struct Init {
 /// A file to write.
 type Planned = (PathBuf, String, Access);
 
+/// The hosts, by the steps that remain for them.
+#[derive(Default)]
+struct Groups<'a> {
+    founding: Vec<&'a HostSpec>,
+    joining: Vec<&'a HostSpec>,
+    /// Hosts that get more nodes.
+    growing: Vec<&'a HostSpec>,
+}
+
 /// Whether a cluster's name has a dot, or differs from all hosts only by its number.
-fn is_like_a_host(name: &str, hosts: &[MemberSpec]) -> bool {
+fn is_like_a_host(name: &str, hosts: &[HostSpec]) -> bool {
     fn stem(name: &str) -> Option<&str> {
         Some(name.trim_end_matches(|c: char| c.is_ascii_digit())).filter(|stem| *stem != name)
     }
@@ -71,7 +88,7 @@ fn is_like_a_host(name: &str, hosts: &[MemberSpec]) -> bool {
 
 impl Init {
     pub(super) fn run(self) -> Result<Exit, CliError> {
-        let hosts = parse_hosts(&self.hosts, self.port)?;
+        let mut hosts = parse_hosts(&self.hosts, self.port, self.cores)?;
         let out = self.out.clone().unwrap_or_else(|| self.name.clone().into());
         let (ca_folder, cluster_file) = (out.join(CA_FOLDER), out.join(CLUSTER_FILE));
         let earlier = cluster_file.exists().then(|| ClusterFile::load(&cluster_file));
@@ -80,7 +97,7 @@ impl Init {
         // Certificates of a new authority would not fit those that exist.
         let has_ca = joins
             || ca_paths(&ca_folder)[0].exists()
-            || hosts.iter().any(|host| out.join(host.member.id.as_str()).exists());
+            || hosts.iter().any(|host| out.join(host.first.member.id.as_str()).exists());
         if !has_ca && is_like_a_host(&self.name, &hosts) {
             return Err(CliError::Usage(format!(
                 "nothing was written, because {} looks like a host: put the cluster's name \
@@ -103,24 +120,37 @@ impl Init {
         }
         let (seeds, trusted) = match earlier {
             Some(file) => (file.seeds, file.ca),
-            None => (hosts.iter().map(|host| host.address.clone()).collect(), ca.cert_pem().into()),
+            None => (
+                hosts.iter().map(|host| host.first.address.clone()).collect(),
+                ca.cert_pem().into(),
+            ),
         };
 
         // Nothing is written until all hosts are accepted.
-        let (mut planned, mut joining, mut founding) = (Vec::new(), Vec::new(), Vec::new());
-        for host in &hosts {
-            let folder = out.join(host.member.id.as_str());
+        check_ids(&out, &hosts)?;
+        let (mut planned, mut groups) = (Vec::new(), Groups::default());
+        for host in &mut hosts {
+            let folder = out.join(host.first.member.id.as_str());
             let configuration = folder.join("node.toml");
-            let is_added = if configuration.exists() {
-                check_unchanged(&configuration, host)?
+            let group = if configuration.exists() {
+                let file = check_unchanged(&configuration, &host.first)?;
+                let added = grow(&ca, host, &folder)?;
+                host.cores = host.cores.or(file.cores);
+                let has_grown = !added.is_empty();
+                planned.extend(added);
+                match (has_grown, file.join) {
+                    (true, _) => &mut groups.growing,
+                    (false, true) => &mut groups.joining,
+                    (false, false) => &mut groups.founding,
+                }
             } else {
                 planned.extend(self.certificates(&ca, host, &folder)?);
                 planned.push((folder.join("ca.pem"), trusted.clone(), Access::Public));
                 let text = self.configuration(host, &seeds, joins);
                 planned.push((configuration, text, Access::Public));
-                joins
+                if joins { &mut groups.joining } else { &mut groups.founding }
             };
-            if is_added { &mut joining } else { &mut founding }.push(host);
+            group.push(host);
         }
         if !has_ca {
             save_ca(&ca, &ca_folder)?;
@@ -144,17 +174,17 @@ impl Init {
         if planned.is_empty() {
             output::note(format_args!("{} has all of these hosts already", out.display()));
         }
-        output::line(self.steps(&out, &founding, &joining))?;
+        output::line(self.steps(&out, &groups))?;
         Ok(Exit::Ok)
     }
 
     fn certificates(
         &self,
         ca: &CertificateAuthority,
-        host: &MemberSpec,
+        host: &HostSpec,
         folder: &Path,
     ) -> Result<[Planned; 2], CliError> {
-        let id = host.member.id;
+        let id = host.first.member.id;
         let [certificate, key] = ["pem", "key"].map(|end| folder.join(format!("{id}.{end}")));
         // A key alone is left from an interrupted run, and of no use.
         if certificate.exists() {
@@ -164,14 +194,14 @@ impl Init {
             )));
         }
         let names = [&[name_of(host).to_owned()], &self.alias[..]].concat();
-        let name = PeerName::node(ca.cluster(), id)?;
-        let issued = ca.issue_for(&name, &names, Validity::days(2 * 365))?;
-        Ok([(key, issued.key_pem, Access::Private), (certificate, issued.cert_pem, Access::Public)])
+        let ids = node_ids(id, &[], host.nodes())?;
+        let [certificates, keys] = issue_nodes(ca, &ids, &names, Validity::days(2 * 365))?;
+        Ok([(key, keys, Access::Private), (certificate, certificates, Access::Public)])
     }
 
     /// The commented configuration file, with the settings of `host`.
-    fn configuration(&self, host: &MemberSpec, seeds: &[String], joins: bool) -> String {
-        let MemberSpec { member, address } = host;
+    fn configuration(&self, host: &HostSpec, seeds: &[String], joins: bool) -> String {
+        let MemberSpec { member, address } = &host.first;
         let any: IpAddr = match address.starts_with('[') {
             true => Ipv6Addr::UNSPECIFIED.into(),
             false => Ipv4Addr::UNSPECIFIED.into(),
@@ -186,6 +216,7 @@ impl Init {
                 "seeds" => Some(seeds.to_vec().into()),
                 "certificate" => Some(format!("{}.pem", member.id).into()),
                 "key" => Some(format!("{}.key", member.id).into()),
+                "cores" => host.cores.map(|cores| i64::from(cores.0.get()).into()),
                 "http" => Some(listen(self.http_port)),
                 "join" => joins.then_some(true.into()),
                 "zone" => given(&member.zone),
@@ -202,37 +233,52 @@ impl Init {
     }
 
     /// What remains to be done.
-    fn steps(&self, out: &Path, founding: &[&MemberSpec], joining: &[&MemberSpec]) -> String {
+    fn steps(&self, out: &Path, Groups { founding, joining, growing }: &Groups) -> String {
         let path = |name: &str| quoted(&out.join(name).to_string_lossy());
+        let all = || founding.iter().chain(joining).chain(growing);
+        let ports = match all().map(|host| host.nodes()).max().unwrap_or(1) {
+            1 => self.port.to_string(),
+            most => format!("{} to {}", self.port, usize::from(self.port) + most - 1),
+        };
         let mut text = format!(
             "Keep {} off the hosts: its key gives full control over the cluster.\n\n\
-             1. Install dynkv on each host, and open the ports {} (UDP) and {} (TCP).\n\
+             1. Install dynkv on each host, and open the ports {ports} (UDP) and {} (TCP).\n\
              2. Copy the folders to their hosts:\n",
             path(CA_FOLDER),
-            self.port,
             self.http_port
         );
-        for host in founding.iter().chain(joining) {
-            let _ = writeln!(text, "     {} to {}", path(host.member.id.as_str()), name_of(host));
+        for host in all() {
+            let (folder, name) = (path(host.first.member.id.as_str()), name_of(host));
+            let _ = match host.nodes() {
+                1 => writeln!(text, "     {folder} to {name}"),
+                nodes => writeln!(text, "     {folder} to {name} ({nodes} nodes)"),
+            };
         }
-        let _ = write!(
-            text,
-            "3. On each host, in its folder:\n     \
-             sudo install -m 640 -g dynkv * /etc/dynkv/ && sudo systemctl enable --now dynkv\n   \
-             Without the package: dyn node start --config node.toml\n\
-             4. Here:\n     export DYN_CLUSTER={}\n",
-            path(CLUSTER_FILE)
-        );
-        if !joining.is_empty() {
+        text += "3. On each host, in its folder:\n     \
+                 sudo install -m 640 -g dynkv * /etc/dynkv/ && sudo systemctl enable --now dynkv\n   \
+                 Without the package: dyn node start --config node.toml\n";
+        if !growing.is_empty() {
+            text += "   A process that runs already notices the files, and starts its new nodes.\n";
+        }
+        let _ = writeln!(text, "4. Here:\n     export DYN_CLUSTER={}", path(CLUSTER_FILE));
+        if !joining.is_empty() || !growing.is_empty() {
             return text + "     dyn transfers    # added nodes join by themselves";
         }
         text += "     dyn cluster create";
-        for MemberSpec { member, address } in founding {
+        let nodes = founding.iter().map(|host| host.nodes()).sum();
+        if nodes > founding.len() {
+            let _ = write!(text, " --partitions {}", partitions_for(nodes));
+        }
+        for HostSpec { first: MemberSpec { member, address }, cores } in founding {
             let mut spec = format!("{}={address}", member.id);
             let weight = if member.weight == 1 { String::new() } else { member.weight.to_string() };
-            for (name, value) in
-                [("zone", &*member.zone), ("host", &member.host), ("weight", &weight)]
-            {
+            let cores = cores.map(|cores| cores.0.to_string()).unwrap_or_default();
+            for (name, value) in [
+                ("zone", &member.zone),
+                ("host", &member.host),
+                ("weight", &weight),
+                ("cores", &cores),
+            ] {
                 if !value.is_empty() {
                     let _ = write!(spec, ",{name}={value}");
                 }
@@ -243,26 +289,110 @@ impl Init {
     }
 }
 
-/// Checks that the configuration at `path` is that of `host`. Returns whether its node joins.
+/// The changed files of a host that gets more nodes; none if it has them all. The nodes that it has
+/// keep their certificates.
+fn grow(
+    ca: &CertificateAuthority,
+    host: &HostSpec,
+    folder: &Path,
+) -> Result<Vec<Planned>, CliError> {
+    let Some(cores) = host.cores else { return Ok(Vec::new()) };
+    let id = host.first.member.id;
+    let [certificate, key] = ["pem", "key"].map(|end| folder.join(format!("{id}.{end}")));
+    let mut certificates = files::read_text(&certificate)?;
+    let present = nodes_in(&certificates);
+    if present.len() > cores.nodes() {
+        return Err(CliError::Refused(format!(
+            "nothing was written, because host {id} has {} nodes already: give it at least {} cores",
+            present.len(),
+            2 * present.len()
+        )));
+    }
+    let ids = node_ids(id, &present, cores.nodes())?;
+    let new = &ids[present.len()..];
+    let configuration = folder.join("node.toml");
+    // An interrupted run may have written the certificates, but not the configuration.
+    let configured = NodeFile::load(&configuration)?.cores;
+    if new.is_empty() && configured.map_or(1, Cores::nodes) == cores.nodes() {
+        return Ok(Vec::new());
+    }
+    let added = issue_nodes(ca, new, &hosts_of(&certificates)?, Validity::days(2 * 365))?;
+    certificates += &added[0];
+    let keys = files::read_text(&key)? + &added[1];
+    let trusted = files::read_text(&folder.join("ca.pem"))?;
+    Identity::all_from_pem(&trusted, &certificates, &keys).map_err(|error| {
+        CliError::Refused(format!(
+            "nothing was written, because the certificates in {} cannot be extended ({error}): first issue them again with `dyn cert node {id} --force`",
+            folder.display()
+        ))
+    })?;
+    let text = with_setting(&files::read_text(&configuration)?, "cores", cores.0);
+    Ok(vec![
+        (key, keys, Access::Private),
+        (certificate, certificates, Access::Public),
+        (configuration, with_setting(&text, "join", true), Access::Public),
+    ])
+}
+
+/// The configuration `text` with this setting, in the place of its line or of its comment.
+fn with_setting(text: &str, name: &str, value: impl Display) -> String {
+    let mut lines: Vec<&str> = text.lines().collect();
+    let find = |name: &str| {
+        lines.iter().position(|line| line.split_once('=').is_some_and(|it| it.0.trim() == name))
+    };
+    let setting = format!("{name} = {value}");
+    match find(name).or_else(|| find(&format!("#{name}"))) {
+        Some(at) => lines[at] = &setting,
+        None => lines.push(&setting),
+    }
+    lines.join("\n") + "\n"
+}
+
+/// Checks that no node of `hosts` has the id of a node of another host, also of one in `out`.
+fn check_ids(out: &Path, hosts: &[HostSpec]) -> Result<(), CliError> {
+    let mut owners = BTreeMap::new();
+    for entry in fs::read_dir(out).into_iter().flatten().flatten() {
+        let host = entry.file_name().to_string_lossy().into_owned();
+        let file = fs::read_to_string(entry.path().join(format!("{host}.pem")));
+        owners.extend(nodes_in(&file.unwrap_or_default()).into_iter().map(|id| (id, host.clone())));
+    }
+    for host in hosts {
+        let name = host.first.member.id.to_string();
+        for MemberSpec { member: Member { id, .. }, .. } in host.members()? {
+            if let Some(other) = owners.insert(id, name.clone()).filter(|other| *other != name) {
+                return Err(CliError::Usage(format!(
+                    "nothing was written, because the hosts {other} and {name} would both have a node {id}: give the new host another id with ID=HOST"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the configuration at `path` is that of `host`. Returns its settings.
 fn check_unchanged(
     path: &Path,
     MemberSpec { member, address }: &MemberSpec,
-) -> Result<bool, CliError> {
+) -> Result<NodeFile, CliError> {
     let file = NodeFile::load(path)?;
-    let (zone, weight) = (file.zone.unwrap_or_default(), file.weight.unwrap_or(1));
+    let (zone, weight) = (file.zone.clone().unwrap_or_default(), file.weight.unwrap_or(1));
     if file.advertise.as_ref() == Some(address) && *zone == *member.zone && weight == member.weight
     {
-        return Ok(file.join);
+        return Ok(file);
     }
     Err(CliError::Refused(format!(
-        "nothing was written, because {} has another address, zone or weight for node {}: give a new host an unused id (ID=HOST), or begin a new cluster with another --out",
+        "nothing was written, because {} has another address, zone or weight for node {}: repeat those of an existing host, give a new host an unused id (ID=HOST), or begin a new cluster with another --out",
         path.display(),
         member.id
     )))
 }
 
-fn parse_hosts(texts: &[String], port: u16) -> Result<Vec<MemberSpec>, CliError> {
-    let mut hosts: Vec<MemberSpec> = Vec::new();
+fn parse_hosts(
+    texts: &[String],
+    port: u16,
+    cores: Option<Cores>,
+) -> Result<Vec<HostSpec>, CliError> {
+    let mut hosts: Vec<HostSpec> = Vec::new();
     for (index, text) in texts.iter().enumerate() {
         let wrong = |why: &str| CliError::Usage(format!("the host '{}' {why}", printable(text)));
         let (head, options) = text.split_at(text.find(',').unwrap_or(text.len()));
@@ -281,16 +411,17 @@ fn parse_hosts(texts: &[String], port: u16) -> Result<Vec<MemberSpec>, CliError>
             }
             _ => return Err(wrong("is no name or IP address of a host: give a port with --port")),
         };
-        let host: MemberSpec =
-            format!("{}={address}{options}", id.unwrap_or(&default_id)).parse()?;
-        let id = host.member.id;
+        let host = format!("{}={address}{options}", id.unwrap_or(&default_id));
+        let mut host: HostSpec = host.parse().map_err(CliError::Usage)?;
+        host.cores = host.cores.or(cores);
+        let id = host.first.member.id;
         if [CA_FOLDER, CLUSTER_FILE].contains(&id.as_str()) || id.as_str().starts_with('.') {
             return Err(wrong(&format!("cannot have the folder {id}: give it an id with ID=HOST")));
         }
-        if hosts.iter().any(|other| other.address == host.address) {
+        if hosts.iter().any(|other| other.first.address == host.first.address) {
             return Err(wrong("is named twice: name each host once"));
         }
-        if hosts.iter().any(|other| other.member.id == id) {
+        if hosts.iter().any(|other| other.first.member.id == id) {
             return Err(wrong(&format!("has the id {id} of another: give it one with ID=HOST")));
         }
         hosts.push(host);
@@ -299,8 +430,8 @@ fn parse_hosts(texts: &[String], port: u16) -> Result<Vec<MemberSpec>, CliError>
 }
 
 /// The name or IP address of a host, as certificates have it.
-fn name_of(host: &MemberSpec) -> &str {
-    split_address(&host.address).0.trim_matches(['[', ']'])
+fn name_of(host: &HostSpec) -> &str {
+    split_address(&host.first.address).0.trim_matches(['[', ']'])
 }
 
 /// `word` for a shell.

@@ -1,7 +1,7 @@
 //! `dyn cluster plan`
 
 use clap::Args;
-use dynkv_admin::members::plan;
+use dynkv_admin::members::{plan, plan_hosts};
 use serde_json::json;
 
 use super::changes::ChangeOptions;
@@ -19,10 +19,15 @@ use crate::text::parse_rate;
 /// of a partition would be spread over nodes, zones and hosts, and warnings. Bytes and times are
 /// estimates from the current data. A plan that leaves a partition with too few nodes or zones is
 /// refused. The last line is the command that makes exactly these changes.
+///
+/// In place of a node, each change takes a host, and then applies to all nodes of that host.
 #[derive(Debug, Args)]
 pub(crate) struct PlanCommand {
     #[command(flatten)]
     changes: ChangeOptions,
+    /// Let a name such as db1 stand for this node only, and not for its host with db1-2 and so on
+    #[arg(long)]
+    only_nodes: bool,
     /// Show each partition that changes
     #[arg(long)]
     partitions: bool,
@@ -40,7 +45,10 @@ pub(crate) struct PlanCommand {
 impl PlanCommand {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        let report = plan(&client, self.changes.into(), self.rate).await?;
+        let report = match self.only_nodes {
+            true => plan(&client, self.changes.into(), self.rate).await?,
+            false => plan_hosts(&client, self.changes.into(), self.rate).await?,
+        };
         if self.json {
             let mut value = compat::extend(Output::Plan(&report.plan), &report);
             if self.partitions {

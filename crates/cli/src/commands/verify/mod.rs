@@ -10,7 +10,7 @@ use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{NodeAnswer, answer_time, ask_each, check_refused, selected};
+use crate::nodes::{NodeAnswer, answer_time, ask_each, check_refused, selected_host};
 use crate::signals::Stop;
 use crate::text::parse_rate;
 use crate::{output, text};
@@ -24,7 +24,7 @@ use crate::{output, text};
 /// is 3 if damaged data could not be repaired, and 5 if something could not be verified.
 #[derive(Debug, Args)]
 pub(crate) struct Verify {
-    /// The node to verify [default: all nodes, at the same time]
+    /// The node or host to verify [default: all nodes, at the same time]
     #[arg(value_name = "NODE")]
     node: Option<NodeId>,
     /// The most bytes that each node reads per second, for example 8MiB [default: 32MiB]
@@ -41,7 +41,7 @@ impl Verify {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         block_on(async {
             let client = self.connection.client().await?;
-            let nodes = selected(&client.view(), self.node)?;
+            let nodes = selected_host(&client.view(), self.node)?;
             let mut stop = Stop::listen()?;
             let limit = answer_time(&client);
             let started = ask_each(&client, &nodes, |node| {

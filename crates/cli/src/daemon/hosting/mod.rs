@@ -1,102 +1,101 @@
-//! Runs the nodes of `dyn node start`: usually one, and several on a machine with many cores.
+//! Runs the nodes of `dyn node start`: usually one, and several on a host with many cores.
 
 mod events;
+pub(crate) mod folders;
+mod gateway;
 mod run;
 mod systemd;
 
-use std::net::SocketAddr;
-use std::panic::resume_unwind;
-use std::thread;
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::thread::{self, Scope};
+use std::time::Duration;
 
 use dynkv_client::ring::{Member, NodeId};
-use dynkv_node::NodeConfig;
-use tokio::sync::watch;
+use dynkv_node::{MEMORY_BYTES_MIN, NodeConfig};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
 
+pub(crate) use self::gateway::Https;
+use self::gateway::SharedGateway;
 use self::run::{End, run_once};
 use crate::connection::block_on;
 use crate::daemon::config::Engine;
-use crate::daemon::http::HttpsFiles;
 use crate::daemon::reload::NodeFiles;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output;
 use crate::signals::{Reload, Stop};
+use crate::{output, text};
 
-/// Where to answer HTTP requests, and with which certificate.
-pub(crate) type Https = (SocketAddr, HttpsFiles);
+/// The pause before a node that could not be added is started again.
+const RETRY: Duration = Duration::from_secs(30);
+
+/// The stack of a node's thread: as large as that of a main thread.
+const STACK_BYTES: usize = 8 << 20;
 
 /// A node to run.
 pub(crate) struct HostedNode {
+    pub(crate) id: NodeId,
     pub(crate) engine: Engine,
     pub(crate) config: NodeConfig,
     /// The member as which the node joins, if it is to join.
     pub(crate) join: Option<Member>,
-    /// The address of the HTTP gateway, if this node starts it.
-    pub(crate) http: Option<Https>,
 }
 
 /// What the nodes of a process share.
 pub(crate) struct Host {
-    pub(crate) nodes: Vec<NodeId>,
-    pub(crate) files: NodeFiles,
-    pub(crate) json: bool,
+    files: NodeFiles,
+    json: bool,
+    gateway: SharedGateway,
+    /// All nodes that the process has started.
+    nodes: Mutex<Vec<NodeId>>,
+    /// Why all nodes stop, once they do.
+    stopping: watch::Sender<Option<&'static str>>,
 }
 
+/// Reads the present settings of all nodes.
+pub(crate) type ReadNodes<'a> = &'a dyn Fn() -> Result<Vec<HostedNode>, CliError>;
+
 impl Host {
-    /// Runs `nodes` until they end, each on a thread of its own.
+    pub(crate) fn new(files: NodeFiles, json: bool, https: Option<Https>) -> Host {
+        let (gateway, stopping) = (SharedGateway::new(https), watch::Sender::new(None));
+        Host { files, json, gateway, nodes: Mutex::default(), stopping }
+    }
+
+    /// Runs `nodes` until they end, each on a thread of its own. When the files change, it starts
+    /// the further nodes that `read` finds.
     ///
-    /// If one fails, all stop in order, so that a service manager starts them again. A node that
-    /// leaves the cluster ends alone.
-    pub(crate) fn run(&self, mut nodes: Vec<HostedNode>) -> Result<Exit, CliError> {
-        systemd::expect(&self.nodes);
-        let stopping = &watch::Sender::new(false);
-        if nodes.len() == 1
-            && let Some(node) = nodes.pop()
-        {
-            return self.run_node(node, stopping).map(End::exit);
-        }
+    /// If a node fails, all stop in order, so that a service manager starts them again. A node
+    /// ends alone if it leaves the cluster, cannot join, or was added and has not served yet.
+    pub(crate) fn run(&self, nodes: Vec<HostedNode>, read: ReadNodes) -> Result<Exit, CliError> {
+        let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
+        systemd::expect(&ids);
+        self.gateway.expect(&ids);
         thread::scope(|scope| {
-            let start = |node: HostedNode| {
-                // Log lines name the node by it.
-                let name = node.config.identity.name().node_id().map(|id| format!("node {id}"));
-                let thread = thread::Builder::new().name(name.unwrap_or_default());
-                let started = thread.spawn_scoped(scope, || self.run_node(node, stopping));
-                started.inspect_err(|_| stopping.send_modify(|stopping| *stopping = true))
-            };
-            let started: Vec<_> = nodes.into_iter().map(start).collect();
-            let mut result = Ok(Exit::Ok);
-            for thread in started {
-                let ended = match thread.map(thread::ScopedJoinHandle::join) {
-                    Ok(Ok(ended)) => ended,
-                    Ok(Err(panic)) => resume_unwind(panic),
-                    Err(error) => Err(CliError::Refused(format!(
-                        "cannot start a thread for each node ({error}): raise the limit on processes"
-                    ))),
-                };
-                match (&result, ended) {
-                    // Only one error can be returned.
-                    (Err(_), Err(error)) => output::error(&error),
-                    (Ok(_), Err(error)) => result = Err(error),
-                    (Ok(exit), Ok(end)) => result = Ok(worse(*exit, end.exit())),
-                    (Err(_), Ok(_)) => {}
-                }
-            }
-            result
+            // The scope waits for the nodes, also after an error or a panic of this thread.
+            let _stop_all = StopAll(self);
+            let (ended, ends) = mpsc::unbounded_channel();
+            let (running, departed) = Default::default();
+            let threads = Threads { host: self, scope, ended, running, departed, retries: false };
+            block_on(threads.supervise(nodes, read, ends))
         })
     }
 
-    /// Runs one node until it ends. After that the others stop, unless it has only departed.
-    fn run_node(
-        &self,
-        mut node: HostedNode,
-        stopping: &watch::Sender<bool>,
-    ) -> Result<End, CliError> {
-        let mut stop_others = StopOthers { stopping, wanted: true };
-        let end = block_on(async {
-            // Before anything else: a signal must not end the process while the store opens.
-            let mut stop = Stop::listen()?.or_after(stopping.subscribe());
+    fn stop(&self, reason: &'static str) {
+        self.stopping.send_modify(|first| *first = first.or(Some(reason)));
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.stopping.borrow().is_some()
+    }
+
+    /// Runs one node until it ends.
+    fn run_node(&self, mut node: HostedNode) -> Result<End, CliError> {
+        block_on(async {
+            let mut stop = Stop::listen()?.or_after(self.stopping.subscribe());
             let mut reload = Reload::listen()?;
-            reload.watch(self.files.paths(node.http.as_ref().map(|(_, files)| files)));
+            reload.watch(self.files.paths(self.gateway.files()));
             loop {
                 // A disk that turned out to be an old copy is set aside by the next start.
                 match run_once(self, &mut node, &mut stop, &mut reload).await? {
@@ -104,26 +103,153 @@ impl Host {
                     end => return Ok(end),
                 }
             }
-        })?;
-        stop_others.wanted = !matches!(end, End::Departed(_));
-        Ok(end)
+        })
+    }
+}
+
+struct StopAll<'a>(&'a Host);
+
+impl Drop for StopAll<'_> {
+    fn drop(&mut self) {
+        self.0.stop("the end of another node");
+    }
+}
+
+/// How the thread of a node has ended.
+type Ended = (NodeId, thread::Result<Result<End, CliError>>);
+
+/// The threads of the nodes.
+struct Threads<'scope, 'env> {
+    host: &'env Host,
+    scope: &'scope Scope<'scope, 'env>,
+    /// Each thread sends one message.
+    ended: mpsc::UnboundedSender<Ended>,
+    running: BTreeSet<NodeId>,
+    /// The nodes that are no members any more. A reload does not start them again.
+    departed: BTreeSet<NodeId>,
+    /// Whether a node waits for its next attempt.
+    retries: bool,
+}
+
+impl Threads<'_, '_> {
+    async fn supervise(
+        mut self,
+        nodes: Vec<HostedNode>,
+        read: ReadNodes<'_>,
+        mut ends: mpsc::UnboundedReceiver<Ended>,
+    ) -> Result<Exit, CliError> {
+        let host = self.host;
+        // Before anything else: a signal must not end the process while a store opens.
+        let (mut stop, mut reload) = (Stop::listen()?, Reload::listen()?);
+        reload.watch(host.files.paths(None));
+        self.start(nodes)?;
+        let mut result = Ok(Exit::Ok);
+        while !self.running.is_empty() {
+            tokio::select! {
+                Some((node, ended)) = ends.recv() => {
+                    let ended = ended.unwrap_or_else(|panic| resume_unwind(panic));
+                    match (&result, self.note_end(node, ended)) {
+                        // Only one error can be returned.
+                        (Err(_), Err(error)) => output::error(&error),
+                        (Ok(_), Err(error)) => result = Err(error),
+                        (Ok(exit), Ok(end)) => result = Ok(worse(*exit, end)),
+                        (Err(_), Ok(_)) => {}
+                    }
+                }
+                // A thread that has just begun does not listen for signals yet.
+                signal = stop.recv() => host.stop(signal),
+                () = reload.recv() => {
+                    reload.watch(host.files.paths(None));
+                    self.grow(read);
+                }
+                () = sleep(RETRY), if self.retries => self.grow(read),
+            }
+        }
+        result
+    }
+
+    fn start(&mut self, nodes: Vec<HostedNode>) -> Result<(), CliError> {
+        let (host, mut all) = (self.host, self.host.nodes.lock());
+        let new: Vec<NodeId> =
+            nodes.iter().map(|it| it.id).filter(|id| !all.contains(id)).collect();
+        all.extend(new);
+        for node in nodes {
+            let (id, ended) = (node.id, self.ended.clone());
+            let mut thread = thread::Builder::new().stack_size(STACK_BYTES);
+            if all.len() > 1 {
+                // Log lines name the node by it.
+                thread = thread.name(format!("node {id}"));
+            }
+            let run = move || {
+                drop(ended.send((id, catch_unwind(AssertUnwindSafe(|| host.run_node(node))))));
+            };
+            thread.spawn_scoped(self.scope, run).map_err(|error| {
+                CliError::Refused(format!(
+                    "cannot start a thread for node {id} ({error}): raise the limit on processes"
+                ))
+            })?;
+            self.running.insert(id);
+        }
+        Ok(())
+    }
+
+    /// Starts the nodes of the present files that do not run.
+    fn grow(&mut self, read: ReadNodes) {
+        self.retries = false;
+        // The running nodes report files that cannot be read.
+        let Ok((_, identities)) = self.host.files.read() else { return };
+        let has = |id: &NodeId| identities.iter().any(|it| it.name().node_id() == Some(id));
+        // These are the files of another host, whose nodes must not run twice.
+        if !self.running.iter().all(has) || self.host.is_stopping() {
+            return;
+        }
+        let started = read().and_then(|mut nodes| {
+            nodes.retain(|it| !self.running.contains(&it.id) && !self.departed.contains(&it.id));
+            let Some(first) = nodes.first() else { return Ok(()) };
+            let ids = text::join(nodes.iter().map(|node| node.id));
+            if first.config.memory_bytes.is_some_and(|bytes| bytes < MEMORY_BYTES_MIN) {
+                return Err(CliError::Refused(format!(
+                    "each node needs {}, which is not left for {ids}: give the process more memory",
+                    text::bytes(MEMORY_BYTES_MIN)
+                )));
+            }
+            tracing::info!("starting {ids}; the running nodes keep their memory until a restart");
+            self.start(nodes)
+        });
+        if let Err(error) = started {
+            tracing::error!("the process adds no node: {error}");
+        }
+    }
+
+    /// Lets the other nodes stop, unless `node` ends alone. Returns its part in the exit code.
+    fn note_end(&mut self, node: NodeId, ended: Result<End, CliError>) -> Result<Exit, CliError> {
+        self.running.remove(&node);
+        let host = self.host;
+        let others_go_on = !self.running.is_empty();
+        let failure = match ended {
+            Ok(End::Departed(_)) if others_go_on => {
+                self.departed.insert(node);
+                None
+            }
+            Ok(End::NotJoined(error)) if others_go_on => Some(error),
+            Err(error) if others_go_on && !host.gateway.counts(node) => Some(error),
+            ended => {
+                host.stop("the end of another node");
+                return ended.and_then(End::exit);
+            }
+        };
+        if let Some(error) = failure {
+            let pause = RETRY.as_secs();
+            tracing::error!("node {node} is not added, and tries again in {pause} s: {error}");
+            self.retries = true;
+        }
+        if !host.is_stopping() {
+            systemd::tell(node, "left", &format!("node {node} has ended, and the others go on"));
+        }
+        Ok(Exit::Ok)
     }
 }
 
 fn worse(a: Exit, b: Exit) -> Exit {
     if b as u8 > a as u8 { b } else { a }
-}
-
-/// Lets the other nodes of the process stop when the thread of a node ends, also after a panic.
-struct StopOthers<'a> {
-    stopping: &'a watch::Sender<bool>,
-    wanted: bool,
-}
-
-impl Drop for StopOthers<'_> {
-    fn drop(&mut self) {
-        if self.wanted {
-            self.stopping.send_replace(true);
-        }
-    }
 }

@@ -1,7 +1,6 @@
 //! One node, from its start to its end.
 
 use std::convert::Infallible;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use dynkv_client::ring::{Departure, Member, NodeId};
@@ -9,9 +8,8 @@ use dynkv_node::{JoinError, Node as RunningNode, NodeConfig, NotServing, StoreEn
 use tokio::time::sleep;
 
 use super::events::Events;
-use super::{Host, HostedNode, Https};
+use super::{Host, HostedNode};
 use crate::daemon::config::Engine;
-use crate::daemon::http::{Http, Listen, Upstream};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output;
@@ -42,13 +40,16 @@ pub(super) enum End {
     Stopped(Exit),
     /// The node is no member any more. Other nodes of the process go on.
     Departed(Exit),
+    /// The cluster does not let the node join. Other nodes of the process go on.
+    NotJoined(CliError),
 }
 
 impl End {
-    pub(super) fn exit(self) -> Exit {
+    pub(super) fn exit(self) -> Result<Exit, CliError> {
         match self {
-            End::Again => Exit::Ok,
-            End::Stopped(exit) | End::Departed(exit) => exit,
+            End::Again => Ok(Exit::Ok),
+            End::Stopped(exit) | End::Departed(exit) => Ok(exit),
+            End::NotJoined(error) => Err(error),
         }
     }
 }
@@ -60,8 +61,8 @@ pub(super) async fn run_once(
     stop: &mut Stop,
     reload: &mut Reload,
 ) -> Result<End, CliError> {
-    let HostedNode { config, engine, join, http } = hosted;
-    let (join, http) = (join.as_ref(), http.as_ref());
+    let HostedNode { config, engine, join, .. } = hosted;
+    let join = join.as_ref();
     let cluster = config.identity.name().cluster().to_owned();
     let node = match engine {
         Engine::Disk => RunningNode::start(config.clone()).await?,
@@ -74,22 +75,20 @@ pub(super) async fn run_once(
     let events = Events::new(host.json, &node);
     events
         .tell("listening", &format!("node {id} of cluster {cluster} listens on {}", events.listen));
-    let gateway = match start_http(host, &node, config, http).await {
-        Ok(gateway) => gateway,
+    match host.gateway.attach(&node, config.identity.clone()).await {
+        Ok(Some(address)) => events.tell_http(address),
+        Ok(None) => {}
         Err(error) => {
             node.shutdown().await;
             return Err(error);
         }
-    };
-    if let Some(gateway) = &gateway {
-        events.tell_http(gateway.address);
     }
     let end = tokio::select! {
         signal = stop.recv() => RunEnd::Signal(signal),
         departed = node.gone() => RunEnd::Departed(departed),
         end = node.store_ended() => RunEnd::Store(end),
-        never = follow_reloads(host, &node, config, http, gateway.as_ref(), reload) => match never {},
-        end = serve(&node, join, &events) => match end {
+        never = follow_reloads(host, &node, config, reload) => match never {},
+        end = serve(host, &node, join, &events) => match end {
             // The process stays and tells clients the reason. A service manager would restart it
             // again and again, and no restart helps.
             RunEnd::Refused(
@@ -123,10 +122,10 @@ pub(super) async fn run_once(
         _ => {}
     }
     let shutdown = async {
-        // Its last requests need the node.
-        if let Some(gateway) = gateway {
-            gateway.stop().await;
+        if matches!(end, RunEnd::Departed(_)) {
+            host.gateway.count(id, false).await;
         }
+        host.gateway.detach(id, matches!(end, RunEnd::Signal(_))).await;
         node.shutdown().await;
     };
     tokio::select! {
@@ -150,7 +149,7 @@ pub(super) async fn run_once(
         }
         RunEnd::Store(end) => Err(CliError::Refused(format!("node {id} has stopped: {end}"))),
         RunEnd::Refused(reason) => Err(CliError::Refused(reason.to_string())),
-        RunEnd::NotJoined(reason) => Err(CliError::Refused(reason)),
+        RunEnd::NotJoined(reason) => Ok(End::NotJoined(CliError::Refused(reason))),
     }
 }
 
@@ -160,51 +159,24 @@ async fn follow_reloads(
     host: &Host,
     node: &RunningNode,
     config: &mut NodeConfig,
-    http: Option<&Https>,
-    gateway: Option<&Http>,
     reload: &mut Reload,
 ) -> Infallible {
     loop {
         reload.recv().await;
-        let https = http.map(|(_, files)| files);
-        reload.watch(host.files.paths(https));
+        reload.watch(host.files.paths(host.gateway.files()));
         if let Some(identity) = host.files.reload(node) {
             config.identity = identity;
         }
-        let upstream = Upstream::Node { identity: config.identity.clone(), seeds: Vec::new() };
-        if let Some((gateway, files)) = gateway.zip(https)
-            && let Err(error) = gateway.reload(files, &upstream)
-        {
-            tracing::error!("node {} keeps its HTTPS certificate: {error}", node.id());
-        }
+        host.gateway.renew(node.id(), config.identity.clone()).await;
     }
-}
-
-/// Starts the HTTP gateway if there is to be one. It is a client of this node.
-async fn start_http(
-    host: &Host,
-    node: &RunningNode,
-    config: &NodeConfig,
-    http: Option<&Https>,
-) -> Result<Option<Http>, CliError> {
-    let Some((address, files)) = http.cloned() else { return Ok(None) };
-    let mut own = node.local_addr();
-    if own.ip().is_unspecified() {
-        own.set_ip(match own.ip() {
-            IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-        });
-    }
-    let upstream =
-        Upstream::Node { identity: config.identity.clone(), seeds: vec![own.to_string()] };
-    Http::start(Listen::Https(address, files), upstream, host.nodes.clone()).await.map(Some)
 }
 
 /// Joins if asked to, and reports when the node serves. Returns when it must not serve.
-async fn serve(node: &RunningNode, join: Option<&Member>, events: &Events) -> RunEnd {
+async fn serve(host: &Host, node: &RunningNode, join: Option<&Member>, events: &Events) -> RunEnd {
     let joined = async {
         let Some(member) = join else { return Ok(()) };
-        if node.join(member.clone()).await? {
+        let neighbours = host.nodes.lock().clone();
+        if node.join_beside(member.clone(), &neighbours).await? {
             let text =
                 format!("node {} has joined: `dyn transfers` shows what moves to it", node.id());
             events.was_member.set(true);
@@ -227,6 +199,7 @@ async fn serve(node: &RunningNode, join: Option<&Member>, events: &Events) -> Ru
     match served.await {
         Ok(()) => {
             events.was_member.set(true);
+            host.gateway.count(node.id(), true).await;
             events.tell("serving", &format!("node {} serves at {}", node.id(), events.address));
             RunEnd::Refused(node.refused().await)
         }

@@ -1,5 +1,7 @@
 //! `dyn status`
 
+mod hosts;
+
 use clap::Args;
 use dynkv_admin::Survey;
 use dynkv_admin::problems::{Problem, of_copies, of_nodes};
@@ -25,11 +27,16 @@ const MATRIX_NODES_MAX: usize = 12;
 /// has reason for doubt; or down, if it has no connection. The number beside is phi, the measure of
 /// that doubt: 2 for each failed request, and 8 if the other nodes cannot reach the node either.
 /// From 8 on, the node is suspect.
+///
+/// If hosts run several nodes, there is one line for each host, with the sums of its nodes.
 #[derive(Debug, Args)]
 pub(crate) struct Status {
     /// Ask only this node, and show in detail how it sees the others
     #[arg(long, value_name = "NODE")]
     from: Option<NodeId>,
+    /// Show a line for each node, also if hosts run several
+    #[arg(long, conflicts_with = "from")]
+    nodes: bool,
     /// Print the state as JSON
     #[arg(long)]
     json: bool,
@@ -64,8 +71,13 @@ impl Status {
         let Survey { view, status: rows, health, transfers, .. } = Survey::take(client).await;
         let mut problems = of_nodes(view.digest(), view.features(), &rows, &health);
         problems.extend(of_copies(&transfers));
-        let mut text = format!("{}\n{}", summary(client), as_table(&rows, &problems));
-        if let Some(peers) = peers_summary(&rows) {
+        let hosts = dynkv_admin::hosts::all(view.membership());
+        let (table, matrix) = match hosts.iter().any(|host| host.nodes.len() > 1) && !self.nodes {
+            true => (hosts::table(&hosts, &rows, &problems), hosts::matrix(&hosts, &rows)),
+            false => (as_table(&rows, &problems), None),
+        };
+        let mut text = format!("{}\n{table}", summary(client));
+        if let Some(peers) = matrix.or_else(|| peers_summary(&rows)) {
             text += &format!("\n\n{peers}");
         }
         if !problems.is_empty() {
@@ -75,14 +87,24 @@ impl Status {
     }
 }
 
+fn state(row: &NodeStatus) -> &'static str {
+    match &row.answer {
+        Ok(status) if status.serving => "serving",
+        Ok(_) => "not serving",
+        Err(Error::Protocol { .. }) => "other version",
+        Err(error) if has_expired(error) => "expired",
+        Err(_) => "no answer",
+    }
+}
+
 fn as_table(rows: &[NodeStatus], problems: &[Problem]) -> String {
-    let rows = rows.iter().map(|NodeStatus { info, answer }| {
-        let note = note(problems, info.id);
+    let rows = rows.iter().map(|row @ NodeStatus { info, answer }| {
+        let (state, note) = (state(row), note(problems, info.id));
         match answer {
             Ok(status) => [
                 info.id.to_string(),
                 info.address.clone(),
-                if status.serving { "serving" } else { "not serving" }.into(),
+                state.into(),
                 text::duration(status.uptime_ms),
                 status.node.boot.to_string(),
                 status.records.to_string(),
@@ -92,16 +114,11 @@ fn as_table(rows: &[NodeStatus], problems: &[Problem]) -> String {
                 status.node.version.clone(),
                 note,
             ],
-            Err(error) => {
+            Err(_) => {
                 let mut row = [(); 11].map(|()| String::new());
                 row[0] = info.id.to_string();
                 row[1] = info.address.clone();
-                row[2] = match error {
-                    Error::Protocol { .. } => "other version",
-                    _ if has_expired(error) => "expired",
-                    _ => "no answer",
-                }
-                .into();
+                row[2] = state.into();
                 row[4] = info.boot.to_string();
                 row[9] = info.version.clone();
                 row[10] = note;

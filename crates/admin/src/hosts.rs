@@ -1,0 +1,128 @@
+//! The hosts of a cluster, and the nodes that a name stands for.
+//!
+//! The first node of the host `db1` has the id `db1`, and further ones are `db1-2`, `db1-3` and so
+//! on.
+
+use std::collections::BTreeMap;
+
+use dynkv_client::ClusterView;
+use dynkv_client::ring::{Member, Membership, NodeId};
+use serde::Serialize;
+
+use crate::members::spec::split_address;
+
+/// A machine, and the members that run on it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Host {
+    /// The host of the members. A member without a host is a host of its own, named by its id.
+    #[serde(rename = "host")]
+    pub name: String,
+    /// The members.
+    pub nodes: Vec<NodeId>,
+}
+
+/// All hosts, in the order of their names.
+pub fn all(membership: &Membership) -> Vec<Host> {
+    let mut hosts: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
+    for Member { id, host, .. } in members(membership) {
+        let name = if host.is_empty() { id.as_str() } else { host };
+        hosts.entry((name, host.is_empty())).or_default().push(*id);
+    }
+    hosts.into_iter().map(|((name, _), nodes)| Host { name: name.into(), nodes }).collect()
+}
+
+/// The members of the host `name`, or else only the node `name`, which may be unknown.
+///
+/// The id of a member stands for its host only if the other members there are named after it.
+pub fn nodes_of(membership: &Membership, name: NodeId) -> Vec<NodeId> {
+    let on = |host: &str| -> Vec<NodeId> {
+        let here = members(membership).filter(|member| !host.is_empty() && member.host == host);
+        here.map(|member| member.id).collect()
+    };
+    let mut nodes = Vec::new();
+    if membership.member(&name).is_none() {
+        nodes = on(name.as_str());
+    }
+    if nodes.is_empty() {
+        let named = members(membership).filter(|member| is_named_after(member.id, name));
+        let named: Vec<&Member> = named.collect();
+        nodes = named.first().map(|first| on(&first.host)).unwrap_or_default();
+        if !nodes.iter().eq(named.iter().map(|member| &member.id)) {
+            nodes.clear();
+        }
+    }
+    if nodes.is_empty() { vec![name] } else { nodes }
+}
+
+/// The nodes of the host `name` that run and have not joined yet, or else only the node `name`.
+pub(crate) fn waiting(view: &ClusterView, name: NodeId) -> Vec<NodeId> {
+    let membership = view.membership();
+    let named: Vec<_> = view.nodes().filter(|info| is_named_after(info.id, name)).collect();
+    let machine = named.first().map(|first| split_address(&first.address).0);
+    let here = named.iter().filter(|info| Some(split_address(&info.address).0) == machine);
+    let is_new =
+        |id: &NodeId| membership.member(id).is_none() && membership.departure(id).is_none();
+    let nodes: Vec<NodeId> = here.map(|info| info.id).filter(is_new).collect();
+    if nodes.is_empty() { vec![name] } else { nodes }
+}
+
+/// The id without its number: `db1` for `db1-2`.
+pub(crate) fn stem(id: &NodeId) -> Option<&str> {
+    let (stem, number) = id.as_str().rsplit_once('-')?;
+    number.parse::<u8>().is_ok().then_some(stem)
+}
+
+fn is_named_after(id: NodeId, name: NodeId) -> bool {
+    id == name || stem(&id) == Some(name.as_str())
+}
+
+fn members(membership: &Membership) -> impl Iterator<Item = &Member> {
+    membership.members().map(|state| &state.member)
+}
+
+#[cfg(test)]
+mod tests {
+    use dynkv_client::ring::{Change, Entry, Founding, FoundingId, History, PartitionCount};
+
+    use super::*;
+    use crate::fixtures::id;
+    use crate::text::join;
+
+    #[test]
+    fn names_stand_for_hosts_or_nodes() {
+        let members = [
+            ("db1", "db1"),
+            ("db1-2", "db1"),
+            ("big-1", "10.0.0.5"),
+            ("big-2", "10.0.0.5"),
+            ("n1", "n1"),
+            ("n2", "n1"),
+            ("shop-0", ""),
+            ("shop-1", ""),
+        ];
+        let founding = Founding {
+            id: FoundingId::new(7),
+            cluster: "c".into(),
+            partitions: PartitionCount::new(16).unwrap(),
+            replicas: 3,
+            members: members.map(|(node, host)| Member::new(id(node)).with_host(host)).to_vec(),
+        };
+        let mut history = History::new();
+        history.insert(Entry::new(1, id("n1"), Change::Create(founding)).unwrap()).unwrap();
+        let membership = Membership::fold(&history);
+        for (name, nodes) in [
+            ("db1", "db1, db1-2"),
+            ("db1-2", "db1-2"),
+            ("big", "big-1, big-2"),
+            ("10.0.0.5", "big-1, big-2"),
+            ("n1", "n1"),
+            ("shop", "shop"),
+            ("shop-0", "shop-0"),
+        ] {
+            assert_eq!(join(nodes_of(&membership, id(name))), nodes, "{name}");
+        }
+        let names = join(all(&membership).into_iter().map(|host| host.name));
+        assert_eq!(names, "10.0.0.5, db1, n1, shop-0, shop-1");
+    }
+}

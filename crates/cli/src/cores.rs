@@ -1,0 +1,130 @@
+//! The nodes that a host with a number of processor cores runs.
+
+use std::str::FromStr;
+
+use dynkv_admin::members::spec::{MemberSpec, split_address};
+use dynkv_client::ring::{Member, NodeId};
+
+use crate::error::CliError;
+
+/// The most nodes of one process.
+const NODES_MAX: usize = 64;
+
+/// With fewer partitions for each node, the shares of the nodes differ by more than a few percent.
+pub(crate) const PARTITIONS_OF_NODE_MIN: usize = 10;
+
+/// The number of cores of a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Cores(pub(crate) std::num::NonZeroU16);
+
+impl Cores {
+    /// One node for every two cores: a node has a thread for requests and one for its store.
+    pub(crate) fn nodes(self) -> usize {
+        usize::from(self.0.get() / 2).clamp(1, NODES_MAX)
+    }
+}
+
+impl FromStr for Cores {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Cores, Self::Err> {
+        text.parse().map(Cores).map_err(|_| "write the number of cores, as `nproc` prints it")
+    }
+}
+
+/// The partitions for a new cluster of `nodes`, which leave it room to grow threefold. The Helm
+/// chart has the same rule.
+pub(crate) fn partitions_for(nodes: usize) -> usize {
+    (nodes * 3 * PARTITIONS_OF_NODE_MIN).next_power_of_two().clamp(256, 1 << 16)
+}
+
+/// The id of the node with this number on `host`, such as `db1-2`.
+pub(crate) fn numbered(host: NodeId, number: usize) -> Result<NodeId, CliError> {
+    format!("{host}-{number}").parse().map_err(|_| {
+        CliError::Usage(format!("{host} is too long for the ids of its nodes: use a shorter id"))
+    })
+}
+
+/// The ids of `count` nodes of `host`. They begin with those that it has.
+pub(crate) fn node_ids(
+    host: NodeId,
+    present: &[NodeId],
+    count: usize,
+) -> Result<Vec<NodeId>, CliError> {
+    let mut ids = if present.is_empty() { vec![host] } else { present.to_vec() };
+    ids.truncate(count);
+    for number in ids.len() + 1..=count {
+        ids.push(numbered(host, number)?);
+    }
+    Ok(ids)
+}
+
+/// The port of the node with this index, if the first node has `first`.
+pub(crate) fn port_of(first: u16, index: usize) -> Result<u16, CliError> {
+    u16::try_from(usize::from(first) + index).map_err(|_| {
+        CliError::Usage(format!(
+            "the nodes of a host need consecutive ports: choose a lower first port than {first}"
+        ))
+    })
+}
+
+/// The address of the node with this index, if the first node has `first`.
+pub(crate) fn address_of(first: &str, index: usize) -> Result<String, CliError> {
+    let (host, port) = split_address(first);
+    Ok(format!("{host}:{}", port_of(port, index)?))
+}
+
+/// The first node of a host, and the host's cores: a [`MemberSpec`] with the option `cores=C`.
+#[derive(Clone, Debug)]
+pub(crate) struct HostSpec {
+    pub(crate) first: MemberSpec,
+    pub(crate) cores: Option<Cores>,
+}
+
+impl FromStr for HostSpec {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<HostSpec, String> {
+        let mut parts: Vec<&str> = text.split(',').collect();
+        let at = parts.iter().skip(1).position(|part| part.starts_with("cores="));
+        let cores = at.map(|at| parts.remove(at + 1)).map(|option| {
+            let number = option.trim_start_matches("cores=");
+            number.parse().map_err(|why| format!("'{}': {why}", option.escape_debug()))
+        });
+        let first = parts.join(",").parse().map_err(|error| format!("{error}"))?;
+        Ok(HostSpec { first, cores: cores.transpose()? })
+    }
+}
+
+impl HostSpec {
+    pub(crate) fn nodes(&self) -> usize {
+        self.cores.map_or(1, Cores::nodes)
+    }
+
+    /// All nodes of the host.
+    pub(crate) fn members(&self) -> Result<Vec<MemberSpec>, CliError> {
+        let mut first = self.first.member.clone();
+        if self.nodes() > 1 && first.host.is_empty() {
+            first.host = first.id.to_string();
+        }
+        let ids = node_ids(first.id, &[], self.nodes())?.into_iter().enumerate();
+        ids.map(|(index, id)| {
+            let address = address_of(&self.first.address, index)?;
+            Ok(MemberSpec { member: Member { id, ..first.clone() }, address })
+        })
+        .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cores_give_nodes_and_partitions() {
+        let nodes = ["1", "3", "4", "16", "512"].map(|text| text.parse::<Cores>().unwrap().nodes());
+        assert_eq!(nodes, [1, 1, 2, 8, 64]);
+        assert_eq!([3, 8, 12, 24, 10_000].map(partitions_for), [256, 256, 512, 1024, 65_536]);
+    }
+}

@@ -1,0 +1,76 @@
+//! Finds the folder of each node in the data directory of a process.
+//!
+//! A single node uses the directory itself, and several nodes get a folder each in it. A node that
+//! has data keeps its place when the process gets more nodes or fewer.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use dynkv_client::ring::NodeId;
+
+use crate::error::CliError;
+
+/// The folder of the node `id`. `all` are the nodes of the process.
+pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBuf, CliError> {
+    let own = dir.join(id.as_str());
+    let is_at_top = match owner(dir) {
+        Some(owner) => owner == id,
+        // The first node reports a damaged directory, instead of starting beside it as a new disk.
+        None => has_data(dir) && all.first() == Some(&id),
+    };
+    match (is_at_top, has_data(&own)) {
+        (true, true) => Err(CliError::Usage(format!(
+            "node {id} has data in both {} and {}: give it a data directory with only the current one",
+            dir.display(),
+            own.display()
+        ))),
+        (true, false) => Ok(dir.into()),
+        (false, false) if all.len() == 1 => Ok(dir.into()),
+        (false, _) => Ok(own),
+    }
+}
+
+/// The nodes that have data in `dir`, and are not among `all`.
+pub(crate) fn others_in(dir: &Path, all: &[NodeId]) -> Vec<NodeId> {
+    let folders = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    // A single node refuses the directory of another one by itself.
+    let folders = folders.chain((all.len() > 1).then(|| dir.into()));
+    folders.filter_map(|folder| owner(&folder)).filter(|id| !all.contains(id)).collect()
+}
+
+fn has_data(folder: &Path) -> bool {
+    folder.join("node.json").exists() || folder.join("store").exists()
+}
+
+fn owner(folder: &Path) -> Option<NodeId> {
+    let identity: serde_json::Value =
+        serde_json::from_slice(&fs::read(folder.join("node.json")).ok()?).ok()?;
+    identity["node"].as_str()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::nodes::tests::id;
+
+    #[test]
+    fn node_with_data_keeps_its_folder() {
+        let dir = tempfile::tempdir().unwrap();
+        let (top, [a, b]) = (dir.path(), ["a", "a-2"].map(id));
+        let fill = |folder: &Path, node: NodeId| {
+            fs::create_dir_all(folder).unwrap();
+            fs::write(folder.join("node.json"), format!(r#"{{"node": "{node}"}}"#)).unwrap();
+        };
+        assert_eq!(folder_of(top, a, &[a]).unwrap(), top);
+        assert_eq!(folder_of(top, a, &[a, b]).unwrap(), top.join("a"));
+        fill(top, a);
+        fill(&top.join("a-2"), b);
+        assert_eq!(folder_of(top, a, &[a, b]).unwrap(), top);
+        assert_eq!(folder_of(top, b, &[b]).unwrap(), top.join("a-2"));
+        assert_eq!(others_in(top, &[a]), [b]);
+        fs::write(top.join("node.json"), "damaged").unwrap();
+        assert_eq!(folder_of(top, a, &[a, b]).unwrap(), top);
+        fill(&top.join("a"), a);
+        assert!(folder_of(top, a, &[a, b]).is_err());
+    }
+}

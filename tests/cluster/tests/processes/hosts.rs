@@ -1,0 +1,213 @@
+//! Hosts with several nodes, from `dyn cluster init` on. Each has a loopback address of its own.
+
+use std::fs;
+use std::net::UdpSocket;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use dynkv_tests::process::{CommandOutput, Process, command, run};
+use dynkv_tests::wait::WAIT_MAX;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::DYN;
+
+/// Below the ports that the system hands out.
+const PORT: u16 = 17400;
+
+const KEYS: usize = 8;
+
+/// The files of the cluster `shop`, whose hosts are db1, db2 and so on.
+struct Shop {
+    dir: TempDir,
+    /// The addresses of the hosts without their last byte.
+    network: String,
+}
+
+impl Shop {
+    fn new() -> Shop {
+        let dir = tempfile::tempdir().unwrap();
+        let network = format!("127.{}.{}", rand::random_range(1..255), rand::random::<u8>());
+        Shop { dir, network }
+    }
+
+    fn run(&self, words: &str) -> CommandOutput {
+        let mut command = command(DYN, self.dir.path());
+        command.current_dir(&self.dir).env("DYN_CLUSTER", "shop/ops.toml");
+        run(command.args(words.split_whitespace().filter(|word| *word != "\\")))
+    }
+
+    fn json(&self, words: &str) -> Value {
+        serde_json::from_str(&self.run(words).ok()).unwrap()
+    }
+
+    fn init(&self, hosts: &[u8], options: &str) -> CommandOutput {
+        let host = |number| format!("db{number}={}.{number},zone=z{number} ", self.network);
+        let hosts: String = hosts.iter().map(host).collect();
+        self.run(&format!("cluster init shop {hosts} --port {PORT} {options}"))
+    }
+
+    fn start(&self, number: u8, options: &str) -> Process {
+        let address = format!("{}.{number}:{PORT}", self.network);
+        let mut start = command(DYN, self.dir.path());
+        start.current_dir(&self.dir).env("DYN_CONFIG", format!("shop/db{number}/node.toml"));
+        start.env("DYN_DATA_DIR", format!("data{number}"));
+        start.args(["node", "start", "--listen", &address, "--http", &address]);
+        Process::start(start.args(options.split_whitespace()))
+    }
+
+    /// Runs the last command that `printed` proposes, with few partitions. Then writes some keys.
+    fn create(&self, printed: &str) {
+        let create = printed.rsplit_once("dyn ").unwrap().1.replace("--partitions 256", "");
+        self.run(&format!("{create} --partitions 64")).ok();
+        for key in 0..KEYS {
+            self.run(&format!("put {key} {key} --blind -w 3 --pw 3")).ok();
+        }
+    }
+
+    fn check_keys(&self) {
+        for key in 0..KEYS {
+            assert_eq!(self.run(&format!("get {key}")).ok().trim(), key.to_string());
+        }
+    }
+
+    /// Plans the changes, and runs the printed command. `HOST` in it stands for `removed`.
+    fn change(&self, changes: &str, removed: &str) -> String {
+        let plan = self.run(&format!("cluster plan {changes}")).ok();
+        assert!(plan.contains("hosts 3,") && !plan.contains("on one host"), "{plan}");
+        self.run(&plan.rsplit_once("dyn ").unwrap().1.replace("HOST", removed)).ok()
+    }
+
+    /// Whether `/readyz` of a host succeeds.
+    fn is_ready(&self, number: u8) -> bool {
+        let url = format!("https://{}.{number}:{PORT}/readyz", self.network);
+        let mut curl = Command::new("curl");
+        curl.current_dir(&self.dir).args(["-fs", "--noproxy", "*", "--cacert", "shop/ca/ca.pem"]);
+        run(curl.arg(url)).code == Some(0)
+    }
+}
+
+fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let give_up = Instant::now() + WAIT_MAX;
+    while !holds() {
+        assert!(Instant::now() < give_up, "waited in vain: {what}");
+        sleep(Duration::from_millis(200));
+    }
+}
+
+fn wait_for(process: &mut Process, text: &str, times: usize) {
+    (0..times).for_each(|_| drop(process.wait_for(text)));
+}
+
+#[test]
+fn init_fits_nodes_and_partitions_to_the_cores() {
+    let shop = Shop::new();
+    let read = |path: &str| fs::read_to_string(shop.dir.path().join("shop").join(path)).unwrap();
+    let nodes = || read("a/a.pem").matches("BEGIN CERTIFICATE").count();
+    let init = "cluster init shop a=127.0.0.1 b=127.0.0.2 c=127.0.0.3,cores=32";
+    let steps = shop.run(&format!("{init} --cores 16")).ok();
+    for text in ["7400 to 7415 (UDP)", "--partitions 1024", "a=127.0.0.1:7400,cores=16"] {
+        assert!(steps.contains(text), "{steps}");
+    }
+    assert_eq!(shop.run(init).ok(), steps);
+    assert_eq!(nodes(), 8);
+    shop.run(&format!("{init} --cores 4")).fails(3, "8 nodes already");
+    shop.run("cluster init shop a-2=127.0.0.4").fails(2, "both have a node a-2");
+    shop.run("cluster init shop d=127.0.0.4,cores=0").fails(2, "nproc");
+    shop.run("cluster create --member c=127.0.0.3:1,cores=64").fails(2, "--partitions 1024");
+
+    let renew = "cert node a --ca shop/ca --out shop/a --force";
+    shop.run(renew).ok();
+    assert_eq!(nodes(), 8);
+    assert!(shop.run(&format!("{renew} --cores 14")).stderr.contains("no longer have a-8"));
+    shop.run("node start --config shop/a/node.toml").fails(2, "16 cores are for 8 nodes");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn host_is_shown_replaced_and_leaves_as_one() {
+    let shop = Shop::new();
+    let steps = shop.init(&[1, 2, 3], "--cores 4").ok();
+    let mut hosts = [1, 2, 3].map(|number| shop.start(number, ""));
+    hosts.iter_mut().for_each(|host| wait_for(host, "listens", 2));
+    shop.create(&steps);
+    assert!(shop.run("node removable db1 --wait").ok().contains("db1 with its 2 nodes"));
+    shop.run("node removable db1 db2").fails(3, "too few replicas elsewhere");
+    shop.run("cluster plan --leave db1").fails(3, "add a host first");
+
+    shop.run("snapshot create s --node db2").ok();
+    let files = "data2/db2/snapshots/s.db2.snapshot data2/db2-2/snapshots/s.db2-2.snapshot";
+    shop.run(&format!("snapshot restore {files} --data-dir restored")).ok();
+    assert!(shop.dir.path().join("restored/db2-2/node.json").exists());
+
+    hosts[2].kill();
+    let status = shop.run("status").ok();
+    let line = |host| status.lines().find(|line| line.starts_with(host)).unwrap();
+    assert!(line("db1").contains(":17400-17401  serving"), "{status}");
+    assert_eq!(line("db3").matches("is down").count(), 1, "{status}");
+    assert!(shop.run("status --nodes").ok().contains("\ndb3-2 "));
+    shop.run("node removable db1").fails(3, "db3-2: its state is unknown");
+    shop.check_keys();
+
+    // The new host is larger, and waits for the plan.
+    shop.init(&[4], "--cores 6").ok();
+    let configuration = shop.dir.path().join("shop/db4/node.toml");
+    let text = fs::read_to_string(&configuration).unwrap();
+    fs::write(&configuration, text.replace("join = true", "")).unwrap();
+    let _db4 = shop.start(4, "");
+    until("db4 is known", || {
+        let plan = shop.run("cluster plan --replace db3=db4").ok();
+        plan.contains("db4-3 joins (weight 1, zone z3, host db4)")
+    });
+    assert!(shop.change("--replace db3=db4", "db3").contains("db3, db3-2 are removed"));
+    let db4 = json!({"host": "db4", "nodes": ["db4", "db4-2", "db4-3"]});
+    assert_eq!(shop.json("status --json")["hosts"][2], db4);
+
+    shop.init(&[5], "").ok();
+    let mut db5 = shop.start(5, "");
+    db5.wait_for("serves");
+    assert!(shop.change("--leave db1", "").contains("db1, db1-2 hand over"));
+    assert_eq!(hosts[0].wait_for_exit().0.code(), Some(0));
+    shop.check_keys();
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn host_grows_and_shrinks_while_it_serves() {
+    if Command::new("curl").arg("--version").output().is_err() {
+        return dynkv_tests::skip("curl is not installed");
+    }
+    let shop = Shop::new();
+    let steps = shop.init(&[1, 2, 3], "").ok();
+    let mut hosts = [1, 2, 3].map(|number| shop.start(number, ""));
+    hosts.iter_mut().for_each(|host| wait_for(host, "answers HTTP", 1));
+    shop.create(&steps);
+    until("db1 is ready", || shop.is_ready(1));
+
+    // A new node that cannot start takes nothing with it.
+    let taken = UdpSocket::bind(format!("{}.1:{}", shop.network, PORT + 2)).unwrap();
+    shop.init(&[1], "--cores 6").ok();
+    hosts[0].wait_for("node db1-2 serves");
+    assert!(shop.is_ready(1));
+    drop(taken);
+    hosts[0].signal("HUP");
+    hosts[0].wait_for("node db1-3 serves");
+    let status = shop.json("status --json");
+    assert_eq!(status["hosts"][0], json!({"host": "db1", "nodes": ["db1", "db1-2", "db1-3"]}));
+    assert_eq!(status["nodes"][0]["boot"], 1, "{status}");
+
+    // The gateway has started with the node that leaves here.
+    assert!(!shop.change("--only-nodes --leave db1", "").contains("db1-2"));
+    hosts[0].wait_for("node db1 has stopped");
+    assert!(shop.is_ready(1));
+
+    hosts[0].terminate();
+    assert_eq!(hosts[0].wait_for_exit().0.code(), Some(0));
+    hosts[0] = shop.start(1, "");
+    until("db1 is ready again", || shop.is_ready(1));
+    assert!(!shop.dir.path().join("data1/db1").exists());
+    shop.check_keys();
+    hosts[0].terminate();
+    assert_eq!(hosts[0].wait_for_exit().0.code(), Some(0));
+}
