@@ -11,6 +11,7 @@ Needs redis-server, and the Python packages redis and httptools.
 
 import argparse
 import asyncio
+import inspect
 import json
 import multiprocessing
 import socket
@@ -33,7 +34,7 @@ VALUE = "v" * 1000
 CALLS_MAX, SECONDS_MAX = 400, 1.5
 KEYS = 400
 CASES = ["put", "get", "put, asyncio", "get, asyncio", "count on one key", "assign in one map"]
-LISTINGS = ["get among many keys", "list 11 keys"]
+LISTINGS = ["get among many keys", "list 11 keys", "list 11 keys in order"]
 # Ten keys of `dyn bench` have this prefix, and one more key is put.
 PREFIX = "user00000000012"
 
@@ -60,9 +61,12 @@ def call_dynkv(client: str, url: str, token: str | None, ca: Path | None) -> Non
     calls["put, asyncio"] = lambda i: awaited.put(f"a{i}", VALUE)
     calls["get, asyncio"] = lambda i: awaited.get(f"k{i % KEYS}")
     calls["count on one key"] = lambda _: bucket.update("n", lambda n: n + 1, default=0)
-    calls["assign in one map"] = lambda i: bucket.map("m").change(assign={str(i % 20): i}) == {}
+    calls["assign in one map"] = lambda i: bucket.map("m").assign(str(i % 20), i)
     calls["get among many keys"] = lambda i: many.get(f"user{i % KEYS:012}")
     calls["list 11 keys"] = lambda _: eleven(many.keys(PREFIX))
+    if "ordered" in inspect.signature(many.keys).parameters:
+        ordered: dict[str, Any] = {"ordered": True}
+        calls["list 11 keys in order"] = lambda _: eleven(many.keys(PREFIX, **ordered))
 
 
 def call_redis(port: int) -> None:
@@ -91,7 +95,7 @@ async def timed(case: str, first: int, seconds: float) -> tuple[float, float]:
         began = time.perf_counter()
         result = await call(number) if is_awaited else call(number)
         times.append(time.perf_counter() - began)
-        if not result:
+        if not result and case.startswith(("get", "list")):
             raise RuntimeError(f"{case}: the call has returned {result!r}")
         if began > deadline:
             break
@@ -103,8 +107,8 @@ run: Callable[[Awaitable[Any]], Any] = asyncio.new_event_loop().run_until_comple
 
 
 def measure(case: str, turn: int, seconds: float = SECONDS_MAX) -> Any:
-    """Runs in the process of a side."""
-    return run(timed(case, turn * CALLS_MAX, seconds))
+    """Runs in the process of a side. Returns None if its client lacks the call."""
+    return run(timed(case, turn * CALLS_MAX, seconds)) if case in calls else None
 
 
 def start(stack: ExitStack, command: list[str], out: int) -> "subprocess.Popen[bytes]":
@@ -170,6 +174,7 @@ def table(sides: dict[str, ProcessPoolExecutor], cases: list[str], rounds: int, 
         for turn in range(1, rounds + 1):
             for side, process in sides.items():
                 results[side].append(process.submit(measure, case, turn).result())
+        results = {side: of for side, of in results.items() if all(of)}
         times |= {(case, side): median(one[0] for one in of) for side, of in results.items()}
         for side, of in results.items():
             ratio = times[case, side] / times[(case, base) if base in sides else (base, side)]
