@@ -164,6 +164,13 @@ class Parser(unittest.TestCase):
                 for _ in range(100_000):
                     reader.feed(answers)
 
+    def test_json_has_all_its_forms(self):
+        for data in (b"[1]", b" [1]\n", b"\xef\xbb\xbf[1]", "[1]".encode("utf-16-le"), "[1]"):
+            self.assertEqual(dynkv.JSON.decode(data), [1])
+        self.assertEqual(dynkv.JSON.decode("12".encode("utf-16-le")), 12)
+        for data in (b"", b"[1]x", b"[1]\x0c", b"\xff"):
+            self.assertRaises(ValueError, dynkv.JSON.decode, data)
+
     def test_missing_parser_is_named(self):
         program = "import sys; sys.modules['httptools'] = None; import dynkv"
         sources = Path(dynkv.__file__).parents[1]

@@ -210,8 +210,10 @@ class Bucket(Generic[T]):
         if_tag, if_absent: raise ConditionError unless the key still has the tag of a read, or has
             no value.
         """
-        options = {"w": w, "dw": dw, "pw": pw, "blind": blind or None, "ttl": ttl_text(ttl_s)}
-        options["if_tag"] = condition(if_tag, if_absent)
+        options: dict[str, Any] = {}
+        if blind or if_absent or (w, dw, pw, ttl_s, if_tag) != (None, None, None, None, None):
+            options = {"w": w, "dw": dw, "pw": pw, "blind": blind or None, "ttl": ttl_text(ttl_s)}
+            options["if_tag"] = condition(if_tag, if_absent)
         return await self._put(key, value, options, dict(meta or {}), context, put_id)
 
     @operation

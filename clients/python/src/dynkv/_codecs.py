@@ -20,6 +20,22 @@ class Codec(Protocol[T]):
         """Returns the value. Raises ValueError if the bytes are not one."""
 
 
+_parse = json.JSONDecoder().raw_decode
+
+
+def parse_json(data: bytes) -> Any:
+    """Like `json.loads`, but faster for UTF-8 without leading space."""
+    try:
+        text = data.decode()
+        value, end = _parse(text)
+        if not text[end:].strip(" \t\r\n"):
+            return value
+    except (ValueError, AttributeError):
+        pass
+    # It reads the other forms, and words the errors.
+    return json.loads(data)
+
+
 class _Json:
     content_type = "application/json"
     # Equal values get equal bytes, so that unchanged ones are recognised.
@@ -30,7 +46,7 @@ class _Json:
 
     def decode(self, data: bytes) -> Any:
         try:
-            return json.loads(data)
+            return parse_json(data)
         except json.JSONDecodeError as error:
             advice = "the stored value is no JSON; read it with codec=dynkv.TEXT or dynkv.BYTES"
             raise json.JSONDecodeError(f"{error.msg} ({advice})", error.doc, error.pos) from None

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from functools import partial
 from types import SimpleNamespace
 from typing import Any
+
+from ._codecs import parse_json
 
 try:
     from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
@@ -34,7 +35,7 @@ class Answer:
         return {name.lower(): value.decode("latin-1").strip() for name, value in fields}
 
     def json(self) -> Any:
-        return json.loads(self.body)
+        return parse_json(self.body)
 
 
 class Reader:
