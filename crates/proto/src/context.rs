@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     Actor,
     array::array,
-    frame::{from_cbor, to_cbor},
+    cbor::{append_cbor, from_cbor},
 };
 
 /// The maximum length of a token, in bytes. It suffices for ten thousand actors, far more than a
@@ -112,8 +112,9 @@ impl ContextToken {
 
 /// Encodes a token: its format, CBOR and a checksum.
 pub(crate) fn seal<T: Serialize>(format: u8, token: &T) -> Vec<u8> {
-    let mut out = vec![format];
-    out.extend_from_slice(&to_cbor(token));
+    let mut out = Vec::with_capacity(128);
+    out.push(format);
+    append_cbor(token, &mut out);
     out.extend_from_slice(&xxh3_64(&out).to_be_bytes());
     out
 }

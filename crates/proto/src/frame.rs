@@ -13,10 +13,11 @@
 //! Numbers are big-endian. The header is one CBOR item, the body is raw bytes. The two bytes after
 //! the kind are reserved: they are written as zero and ignored when read.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::DecodeError;
+pub(crate) use crate::cbor::{from_cbor, to_cbor};
 
 /// The number of bytes before the header.
 pub const FRAME_PREFIX_BYTES: usize = 20;
@@ -102,19 +103,20 @@ impl Frame {
     pub fn write_head(&self, id: u64, out: &mut BytesMut) {
         out.reserve(FRAME_PREFIX_BYTES + self.header.len());
         // Both lengths fit into a u32, because values and headers have much lower limits.
-        out.put_u32((self.wire_len() - 4) as u32);
-        out.put_u32(self.header.len() as u32);
-        out.put_u16(self.kind);
-        out.put_u16(0);
-        out.put_u64(id);
-        out.put_slice(&self.header);
+        let mut prefix = [0; FRAME_PREFIX_BYTES];
+        prefix[..4].copy_from_slice(&((self.wire_len() - 4) as u32).to_be_bytes());
+        prefix[4..8].copy_from_slice(&(self.header.len() as u32).to_be_bytes());
+        prefix[8..10].copy_from_slice(&self.kind.to_be_bytes());
+        prefix[12..].copy_from_slice(&id.to_be_bytes());
+        out.extend_from_slice(&prefix);
+        out.extend_from_slice(&self.header);
     }
 
     /// Appends the whole frame.
     pub fn write(&self, id: u64, out: &mut BytesMut) {
         out.reserve(self.wire_len());
         self.write_head(id, out);
-        out.put_slice(&self.body);
+        out.extend_from_slice(&self.body);
     }
 
     /// Removes the first frame from `input`. Returns its request id and the frame, or `None` if it
@@ -157,26 +159,4 @@ impl Frame {
         }
         Ok(Some(length))
     }
-}
-
-/// Encodes a value as CBOR. This cannot fail, because our types always serialize.
-pub(crate) fn to_cbor<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut out = Vec::with_capacity(128);
-    ciborium::into_writer(value, &mut out)
-        .expect("our types always serialize, and writing to a Vec never fails");
-    out
-}
-
-/// Decodes a CBOR item that takes up all of `bytes`.
-pub(crate) fn from_cbor<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let mut rest = bytes;
-    // ciborium decodes short strings in a scratch buffer. Its default has 4 KiB, and clearing these
-    // for every message would take a sixth of the instructions of a put.
-    let mut scratch = [0; 64];
-    let value = ciborium::de::from_reader_with_buffer(&mut rest, &mut scratch)
-        .map_err(|error| DecodeError::Header { reason: error.to_string() })?;
-    if !rest.is_empty() {
-        return Err(DecodeError::Header { reason: format!("{} surplus bytes", rest.len()) });
-    }
-    Ok(value)
 }

@@ -43,6 +43,7 @@ mod array;
 mod backup;
 mod blob;
 mod bucket;
+mod cbor;
 mod compat;
 mod condition;
 mod context;

@@ -173,16 +173,12 @@ impl<A: Ord> CausalContext<A> {
         vector: impl IntoIterator<Item = (A, u64)>,
         isolated: impl IntoIterator<Item = Dot<A>>,
     ) -> Self {
-        let mut vector: Vec<(A, u64)> = vector.into_iter().filter(|&(_, n)| n > 0).collect();
-        vector.sort_unstable();
-        let mut entries: Vec<Entry<A>> = Vec::with_capacity(vector.len());
-        for (actor, counter) in vector {
-            match entries.last_mut() {
-                // Sorted: a later entry of the same actor is the greater one.
-                Some(last) if last.actor == actor => last.counter = counter,
-                _ => entries.push(Entry { actor, counter, isolated: BTreeSet::new() }),
-            }
-        }
+        let entry = |(actor, counter)| Entry { actor, counter, isolated: BTreeSet::new() };
+        let mut entries: Vec<_> = vector.into_iter().map(entry).collect();
+        entries.retain(|e| e.counter > 0);
+        // Of several entries of one actor, the greatest comes first and stays.
+        entries.sort_unstable_by(|a, b| a.actor.cmp(&b.actor).then(b.counter.cmp(&a.counter)));
+        entries.dedup_by(|later, first| later.actor == first.actor);
         let mut context = Self { entries };
         context.extend(isolated);
         context

@@ -4,6 +4,7 @@
 use alloc::vec::Vec;
 
 use serde::de::{Error, Unexpected};
+use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{CausalContext, ClockEntry, Dot, HybridTime, Siblings, VectorClock};
@@ -29,9 +30,23 @@ impl<'de, A: Deserialize<'de>> Deserialize<'de> for Dot<A> {
 /// `[[[actor, counter], ...], [isolated dot, ...]]`.
 impl<A: Serialize> Serialize for CausalContext<A> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let vector: Vec<_> = self.vector().collect();
-        let isolated: Vec<_> = self.isolated().collect();
-        (vector, isolated).serialize(serializer)
+        (Sequence(|| self.vector()), Sequence(|| self.isolated())).serialize(serializer)
+    }
+}
+
+/// The items of an iterator, which is run twice: a sequence begins with its length.
+struct Sequence<F>(F);
+
+impl<F, I> Serialize for Sequence<F>
+where
+    F: Fn() -> I,
+    I: Iterator,
+    I::Item: Serialize,
+{
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut sequence = serializer.serialize_seq(Some(self.0().count()))?;
+        self.0().try_for_each(|item| sequence.serialize_element(&item))?;
+        sequence.end()
     }
 }
 

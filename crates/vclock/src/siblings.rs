@@ -209,7 +209,8 @@ impl<A: Ord + Clone, V> Siblings<A, V> {
         context: CausalContext<A>,
         entries: impl IntoIterator<Item = (Dot<A>, V)>,
     ) -> Self {
-        let mut entries: Vec<_> = entries.into_iter().filter(|(dot, _)| dot.counter > 0).collect();
+        let mut entries: Vec<_> = entries.into_iter().collect();
+        entries.retain(|(dot, _)| dot.counter > 0);
         // A stable sort, so that the first of several values under one dot is kept.
         entries.sort_by(|(a, _), (b, _)| a.cmp(b));
         entries.dedup_by(|(later, _), (first, _)| later == first);
