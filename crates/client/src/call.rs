@@ -140,7 +140,7 @@ where
     async fn ask_all(&mut self) -> Result<Answered<T>, NextStep> {
         let view = self.inner.view();
         for tier in [Tier::Direct, Tier::Forwarding] {
-            for node in self.inner.candidates(&view, self.routing, tier) {
+            for (node, _) in self.inner.candidates(&view, self.routing, tier) {
                 if self.open.contains(node) {
                     continue;
                 }

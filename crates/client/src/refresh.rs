@@ -85,7 +85,7 @@ impl Inner {
         };
         let view = self.view();
         let mut attempts = Attempts::new(RetryPolicy::Read);
-        for node in self.candidates(&view, &routing, Tier::Direct) {
+        for (node, _) in self.candidates(&view, &routing, Tier::Direct) {
             let limit = view_timeout(&attempts, deadline);
             attempts.begin();
             let answered = async {

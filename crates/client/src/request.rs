@@ -81,9 +81,9 @@ impl Inner {
         view: &ClusterView,
         routing: &Routing,
         tier: Tier,
-    ) -> Vec<NodeId> {
+    ) -> Vec<(NodeId, Reach)> {
         match (routing.target, tier) {
-            (Target::Node(node), Tier::Direct) => vec![node],
+            (Target::Node(node), Tier::Direct) => vec![(node, self.pool.reach(node))],
             (Target::Any, Tier::Direct) => {
                 let mut nodes: Vec<NodeId> =
                     view.membership().members().map(|state| state.member.id).collect();
@@ -98,18 +98,21 @@ impl Inner {
             (Target::Node(_) | Target::Any, Tier::Forwarding) => Vec::new(),
             (Target::Partition(partition), Tier::Direct) => {
                 let homes = view.ring().homes(partition);
-                for home in homes {
-                    if self.pool.reach(*home) != Reach::Up
-                        && let Some(info) = view.node(home)
-                    {
-                        self.pool.connect_in_background(*home, &info.address);
-                    }
-                }
                 let Routes { direct, forwarding } =
                     self.redirects.lock().routes(partition, homes, Instant::now());
                 let preferred = routing.preferred.filter(|node| direct.contains(node));
                 let mut nodes = self.rank(direct, preferred);
-                nodes.extend(self.rank(forwarding, None));
+                if !forwarding.is_empty() {
+                    nodes.extend(self.rank(forwarding, None));
+                }
+                for (node, reach) in &nodes {
+                    if *reach != Reach::Up
+                        && homes.contains(node)
+                        && let Some(info) = view.node(node)
+                    {
+                        self.pool.connect_in_background(*node, &info.address);
+                    }
+                }
                 nodes
             }
             (Target::Partition(partition), Tier::Forwarding) => {
@@ -131,11 +134,11 @@ impl Inner {
         self.view().ring().homes(partition).iter().copied().find(is_well)
     }
 
-    fn rank(&self, nodes: Vec<NodeId>, preferred: Option<NodeId>) -> Vec<NodeId> {
+    fn rank(&self, nodes: Vec<NodeId>, preferred: Option<NodeId>) -> Vec<(NodeId, Reach)> {
         let mut nodes: Vec<_> =
             nodes.into_iter().map(|node| (node, self.pool.reach(node))).collect();
         self.health.lock().rank(&mut nodes, preferred, Instant::now());
-        nodes.into_iter().map(|(node, _)| node).collect()
+        nodes
     }
 
     /// Returns an error unless the cluster has been founded.

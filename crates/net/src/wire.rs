@@ -257,8 +257,9 @@ pub(crate) const BATCH_BYTES: usize = 256 * 1024;
 /// Frames that are written together.
 #[derive(Default)]
 pub(crate) struct Batch {
+    /// Frames with their ids. They are copied only when the length of all is known.
+    frames: Vec<(u64, Frame)>,
     chunks: Vec<Bytes>,
-    head: BytesMut,
     bytes: usize,
 }
 
@@ -266,13 +267,7 @@ impl Batch {
     /// Adds a frame.
     pub(crate) fn push(&mut self, id: u64, frame: Frame) {
         self.bytes += frame.wire_len();
-        if frame.body.len() < UNCOPIED_BODY_BYTES_MIN {
-            frame.write(id, &mut self.head);
-        } else {
-            frame.write_head(id, &mut self.head);
-            self.chunks.push(self.head.split().freeze());
-            self.chunks.push(frame.body);
-        }
+        self.frames.push((id, frame));
     }
 
     /// Whether the batch must be written before more frames are added.
@@ -286,14 +281,30 @@ impl Batch {
 
     /// Returns the chunks to write, in order.
     pub(crate) fn chunks(&mut self) -> &mut [Bytes] {
-        if !self.head.is_empty() {
-            self.chunks.push(self.head.split().freeze());
+        let is_copied = |frame: &Frame| frame.body.len() < UNCOPIED_BODY_BYTES_MIN;
+        let copied_bytes = self.frames.iter().map(|(_, frame)| match is_copied(frame) {
+            true => frame.wire_len(),
+            false => frame.wire_len() - frame.body.len(),
+        });
+        let mut copied = BytesMut::with_capacity(copied_bytes.sum());
+        for (id, frame) in self.frames.drain(..) {
+            if is_copied(&frame) {
+                frame.write(id, &mut copied);
+            } else {
+                frame.write_head(id, &mut copied);
+                self.chunks.push(copied.split().freeze());
+                self.chunks.push(frame.body);
+            }
+        }
+        if !copied.is_empty() {
+            self.chunks.push(copied.freeze());
         }
         &mut self.chunks
     }
 
     /// Empties the batch and keeps its memory for the next write.
     pub(crate) fn clear(&mut self) {
+        self.frames.clear();
         self.chunks.clear();
         self.bytes = 0;
     }

@@ -256,6 +256,9 @@ impl Background {
     /// update the slow replicas.
     pub(crate) async fn linger(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
         let kib = (bytes / 1024 + 1).min(LINGERING_KIB_MAX) as u32;
+        if let Ok(permit) = self.lingering.try_acquire_many(kib) {
+            return Some(permit);
+        }
         let room = self.lingering.acquire_many(kib);
         // The semaphore is never closed.
         let permit = tokio::time::timeout(LINGER_WAIT_MAX, room).await.ok().and_then(Result::ok);

@@ -230,9 +230,16 @@ impl Coordinated for Put {
     fn is_traced(&self) -> bool {
         self.trace
     }
-    async fn run(self, core: Arc<Core>, context: Context, body: Bytes, answer: Answer) {
+    // Not `async`, because the task would hold all arguments twice.
+    fn run(
+        self,
+        core: Arc<Core>,
+        context: Context,
+        body: Bytes,
+        answer: Answer,
+    ) -> impl Future<Output = ()> + Send {
         let request = PutWith { put: self, lifetime: Lifetime::OfBucket, if_tag: None };
-        put::put(core, context, request, body, answer).await;
+        put::put(core, context, request, body, answer)
     }
 }
 

@@ -101,10 +101,13 @@ pub(super) async fn put(
         return answer.failed(&failure);
     }
     let place = Place::of(&context.members.homes, &me);
-    let applied_before = match find_earlier_attempts(&core, &context, &key, &new, tried).await {
-        Ok(earlier) => earlier.is_uncertain,
-        Err(failure) => return answer.failed(&failure),
-    };
+    let mut applied_before = false;
+    if !attempt.is_first {
+        match Box::pin(find_earlier_attempts(&core, &context, &key, &new, tried)).await {
+            Ok(earlier) => applied_before = earlier.is_uncertain,
+            Err(failure) => return answer.failed(&failure),
+        }
+    }
     new.now_ms = if now_ms == 0 { core.passed_ms() } else { now_ms };
     let (new, durability) = (ToWrite::Version(new), local_durability(&quorum));
     let write = Write { key, place, new, durability, quorum, applied_before };

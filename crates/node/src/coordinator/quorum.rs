@@ -59,28 +59,20 @@ pub(crate) struct Quorum {
     /// Home replicas that have answered, but do not count as home replicas.
     uncounted: Vec<NodeId>,
     outstanding: Vec<Contact>,
+    /// The count of `answered`, which is needed more often than it changes.
+    got: Need,
 }
 
 impl Need {
     fn covers(&self, need: Need) -> bool {
         self.replicas >= need.replicas && self.durable >= need.durable && self.homes >= need.homes
     }
-
-    /// Counts `answers`. Those of `uncounted` do not count as home replicas.
-    fn count<'a>(answers: impl Iterator<Item = &'a Contact> + Clone, uncounted: &[NodeId]) -> Need {
-        Need {
-            replicas: matching(answers.clone()),
-            durable: matching(answers.clone().filter(|contact| contact.durable)),
-            homes: matching(
-                answers.filter(|contact| contact.is_home() && !uncounted.contains(&contact.node)),
-            ),
-        }
-    }
 }
 
 impl Quorum {
     pub(crate) fn new(need: Need) -> Quorum {
-        Quorum { need, answered: Vec::new(), uncounted: Vec::new(), outstanding: Vec::new() }
+        let got = Need { replicas: 0, durable: 0, homes: 0 };
+        Quorum { need, answered: Vec::new(), uncounted: Vec::new(), outstanding: Vec::new(), got }
     }
 
     pub(crate) fn need(&self) -> Need {
@@ -96,15 +88,16 @@ impl Quorum {
     pub(crate) fn answered(&mut self, contact: Contact) {
         self.failed(contact);
         self.answered.push(contact);
+        self.recount();
     }
 
     /// `contact` has filled its slot, but serves no request at this epoch: it does not count as a
     /// home replica.
     pub(crate) fn answered_uncounted(&mut self, contact: Contact) {
-        self.answered(contact);
         if contact.is_home() {
             self.uncounted.push(contact.node);
         }
+        self.answered(contact);
     }
 
     /// The answers so far.
@@ -142,11 +135,21 @@ impl Quorum {
     /// Removes the answer of `contact`.
     pub(crate) fn withdraw(&mut self, contact: Contact) {
         self.answered.retain(|other| *other != contact);
+        self.recount();
+    }
+
+    fn recount(&mut self) {
+        let answers = self.answered.iter();
+        self.got = Need {
+            replicas: matching(answers.clone()),
+            durable: durable(answers.clone()),
+            homes: homes(answers, &self.uncounted),
+        };
     }
 
     /// The count of the answers so far.
     pub(crate) fn got(&self) -> Need {
-        Need::count(self.answered.iter(), &self.uncounted)
+        self.got
     }
 
     /// Whether the slot of a home replica is filled.
@@ -162,21 +165,39 @@ impl Quorum {
     }
 
     pub(crate) fn verdict(&self) -> Verdict {
-        let possible =
-            || Need::count(self.answered.iter().chain(&self.outstanding), &self.uncounted);
         if self.got().covers(self.need) {
             Verdict::Met
-        } else if possible().covers(self.need) {
+        } else if self.may_be_met() {
             Verdict::Waiting
         } else {
             Verdict::Missed
         }
+    }
+
+    /// Whether the quorum is met if all outstanding answers arrive.
+    fn may_be_met(&self) -> bool {
+        let all = self.answered.iter().chain(&self.outstanding);
+        let (need, got) = (self.need, self.got);
+        // Further answers never lower a count.
+        (got.replicas >= need.replicas || matching(all.clone()) >= need.replicas)
+            && (got.durable >= need.durable || durable(all.clone()) >= need.durable)
+            && (got.homes >= need.homes || homes(all, &self.uncounted) >= need.homes)
     }
 }
 
 /// A home replica counts only if it has answered at the epoch of the request.
 pub(super) fn is_same_epoch(answered: u64, epoch: u64) -> bool {
     answered == epoch || planted::is(Bug::EpochUnchecked)
+}
+
+/// Counts the answers that are on disk.
+fn durable<'a>(answers: impl Iterator<Item = &'a Contact> + Clone) -> u8 {
+    matching(answers.filter(|contact| contact.durable))
+}
+
+/// Counts the answers of home replicas, except those of `uncounted`.
+fn homes<'a>(answers: impl Iterator<Item = &'a Contact> + Clone, uncounted: &[NodeId]) -> u8 {
+    matching(answers.filter(|contact| contact.is_home() && !uncounted.contains(&contact.node)))
 }
 
 /// The size of the greatest matching of nodes and slots among `answers`, by augmenting paths.

@@ -324,11 +324,15 @@ impl<'a> Read<'a> {
                 }
                 Verdict::Waiting => {}
             }
+            let deadline = self.context.deadline;
+            let wake_at = if may_hedge { hedge_at.min(deadline) } else { deadline };
             tokio::select! {
                 biased;
                 Some((contact, answered)) = self.answers.next() => self.take(contact, answered),
-                () = tokio::time::sleep_until(self.context.deadline) => return Err(Missed::Failed(self.missed(FailureCode::Timeout))),
-                () = tokio::time::sleep_until(hedge_at), if may_hedge => {
+                () = tokio::time::sleep_until(wake_at) => {
+                    if wake_at == deadline || Instant::now() >= deadline {
+                        return Err(Missed::Failed(self.missed(FailureCode::Timeout)));
+                    }
                     let earliest = match self.unasked.is_empty() {
                         true => fallbacks_at.max(late_at),
                         false if self.awaits_silent_node() => begun,

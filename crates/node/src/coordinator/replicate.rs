@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
+    pin::pin,
     time::Duration,
 };
 
@@ -352,11 +353,8 @@ impl<'a> Replication<'a> {
         let class = if self.answered { Class::Background } else { Class::Foreground };
         let options = SendOptions { class, durable: contact.durable, hint_for, timeout };
         let claim = hint_for.map_or_else(|| self.claim(contact.node), |_| None);
-        let version = self.version.clone();
-        let ack = async move {
-            Ack { contact, result: version.send(contact.node, options, claim).await }
-        };
-        self.acks.push(ack.boxed());
+        let sent = self.version.clone().send(contact.node, options, claim);
+        self.acks.push(sent.map(move |result| Ack { contact, result }).boxed());
     }
 
     /// Stores the state as a hint for `home`: on a fallback, or here if no other node can take it.
@@ -427,17 +425,19 @@ impl<'a> Replication<'a> {
         // Boxed, so that the task of a plain put stays small.
         let cut_off = context.is_once.then(|| Box::pin(once::until_cut_off(core, context, key)));
         let mut cut_off = OptionFuture::from(cut_off);
+        // One timer is enough: `late_at` comes before the deadline.
+        let mut timer = pin!(tokio::time::sleep_until(late_at));
         while self.quorum.verdict() == Verdict::Waiting || !late && self.awaits_other_host() {
             tokio::select! {
                 biased;
                 Some(ack) = self.acks.next() => self.take(ack),
                 Some(()) = &mut cut_off => break,
-                // One timer is enough: `late_at` comes before the deadline.
-                () = tokio::time::sleep_until(if late { self.context.deadline } else { late_at }) => {
+                () = &mut timer => {
                     if late {
                         break;
                     }
                     late = true;
+                    timer.as_mut().reset(context.deadline);
                     if self.quorum.verdict() == Verdict::Waiting {
                         self.replace_late();
                     }

@@ -35,6 +35,9 @@ impl WriteQueue {
         deadline: Instant,
     ) -> Option<SemaphorePermit<'_>> {
         let units = (bytes / UNIT_BYTES + 1).min(UNITS_MAX) as u32;
+        if let Ok(permit) = self.0.try_acquire_many(units) {
+            return Some(permit);
+        }
         let patience: Duration = deadline.saturating_duration_since(Instant::now()) / WAIT_FRACTION;
         // The semaphore is fair and never closed.
         timeout(patience, self.0.acquire_many(units)).await.ok()?.ok()

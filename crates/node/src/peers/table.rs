@@ -184,7 +184,8 @@ impl Peers {
         let allowed = deadline.saturating_duration_since(started);
         let answer = match patience {
             Patience::Full => connection.call(class, frame, allowed).await,
-            _ => call_while_alive(&connection, class, frame, (allowed, patience)).await,
+            // Boxed for the same reason.
+            _ => Box::pin(call_while_alive(&connection, class, frame, (allowed, patience))).await,
         };
         let ended = Instant::now();
         match &answer {
