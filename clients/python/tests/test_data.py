@@ -369,6 +369,16 @@ class Data(unittest.TestCase):
         bucket.delete_many(["many-map", "many-bytes"])
         self.assertEqual(list(bucket.keys()), [])
 
+    def test_keys_come_in_order_and_in_pages(self):
+        bucket = self.store.bucket("sorted")
+        keys = [f"k{number:02}" for number in range(30)]
+        bucket.put_many(dict.fromkeys(keys, 1))
+        self.assertEqual(list(bucket.keys(ordered=True)), keys)
+        self.assertEqual(list(bucket.keys(start="k10", before="k20")), keys[10:20])
+        self.assertEqual(list(bucket.keys(ordered=True, after="k04", limit=3)), keys[5:8])
+        with self.assertRaisesRegex(dynkv.RequestError, "range"):
+            list(bucket.keys(start="b", before="a"))
+
     def test_update_does_not_erase_a_delete_that_it_has_not_seen(self):
         bucket = self.store.bucket("raced", delete_wins=True)
         first = bucket.put("slow", 1).context

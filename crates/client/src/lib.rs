@@ -33,6 +33,8 @@ mod health;
 mod inner;
 mod key;
 mod list;
+mod list_many;
+mod list_page;
 mod load;
 mod maintenance;
 mod map;
@@ -63,7 +65,8 @@ pub use compat::*;
 pub use context::{Context, ParseContextError};
 pub use error::{ConnectError, Error, SeedFailure};
 pub use get::{Fetched, Get, Sibling};
-pub use list::{List, Page};
+pub use list::List;
+pub use list_page::Page;
 pub use load::{LoadSampler, NodeLoad, metric_samples};
 pub use maintenance::{
     Diff, InspectKey, NodeHealth, Repair, RepairStatus, StopRepair, StopVerify, Trees, Verify,

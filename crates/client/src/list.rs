@@ -3,42 +3,33 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_net::Class;
-use dynkv_proto::{FailureCode, Feature, Frame, Hops, ListAll, ListReply};
+use dynkv_proto::{FailureCode, Feature, Hops, ListMany, ListManyReply, ListReply};
 use dynkv_ring::{PartitionId, Position};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
 
 use crate::Error;
-use crate::attempts::{Attempts, RetryPolicy};
 use crate::client::deadline;
 use crate::inner::Inner;
 use crate::key::check_bucket;
-use crate::request::{Answer, Routing, Target, read_reply};
+use crate::list_many::{self, PARTITIONS_MAX, ordered_steps, partition_steps};
+use crate::list_page::{self, Page, Part, Step};
 
 const CONCURRENCY_DEFAULT: usize = 8;
 const PAGE_KEYS_DEFAULT: u32 = 1000;
 
-/// The pauses before an incomplete page is requested again. The first node may merely be cut off,
-/// so the next one is asked at once.
-const INCOMPLETE_PAUSES: [Duration; 6] = [
-    Duration::ZERO,
-    Duration::ZERO,
-    Duration::from_millis(100),
-    Duration::from_millis(300),
-    Duration::from_millis(800),
-    Duration::from_millis(2000),
-];
+/// Each request for many partitions covers this many times the records of the one before, up to the
+/// limit. So small pages do not take a request for every few tombstones.
+const GROWTH: u32 = 4;
 
 /// The keys of a bucket, page by page. Created by [`Client::list`](crate::Client::list).
 ///
-/// The client asks several partitions at a time. Keys are in byte order within a partition, but the
-/// partitions come in no particular order. Only the pages in transit need memory, so a bucket may
-/// be of any size.
+/// Keys are in byte order within a partition, but the partitions come in no particular order. An
+/// [`ordered`](List::ordered) list has all keys in byte order, and can be limited to a range. Only
+/// the pages in transit need memory, so a bucket may be of any size.
 ///
 /// The list is not a snapshot: a key that is written or deleted during the listing may or may not
 /// appear. Check [`is_complete`](List::is_complete) at the end.
@@ -67,33 +58,23 @@ pub struct List {
     after: Option<Bytes>,
     timeout: Option<Duration>,
     asks_all: bool,
-    /// The partitions, or rests of partitions, still to be requested. `None` before the first
-    /// page.
-    waiting: Option<VecDeque<Part>>,
-    requests: JoinSet<(Part, Result<ListReply, Error>)>,
+    is_ordered: bool,
+    from: Bytes,
+    before: Bytes,
+    /// The limit of the latest request for many partitions.
+    limit: u32,
+    /// The steps still to be taken, in the order of their keys. `None` before the first page.
+    waiting: Option<VecDeque<Step>>,
+    requests: JoinSet<Ended>,
     complete: bool,
     /// Whether to ask again for pages for which too few replicas have answered.
     is_patient: Arc<AtomicBool>,
 }
 
-/// The keys of a partition after `after`, or all its keys.
-#[derive(Clone, Debug)]
-struct Part {
-    partition: PartitionId,
-    after: Option<Bytes>,
-}
-
-/// A page of a [`List`]: some keys of one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Page {
-    /// The partition to which the keys belong.
-    pub partition: PartitionId,
-    /// The next keys of the partition, in byte order. Can be empty.
-    pub keys: Vec<Bytes>,
-    /// Whether enough home replicas answered to include every write that `w` home replicas had
-    /// acknowledged. Writes that are only kept as hints can be missing.
-    pub complete: bool,
+/// A request with its outcome.
+enum Ended {
+    One(Part, Result<ListReply, Error>),
+    Many(Part, ListMany, Result<ListManyReply, Error>),
 }
 
 impl List {
@@ -107,6 +88,10 @@ impl List {
             after: None,
             timeout: None,
             asks_all: false,
+            is_ordered: false,
+            from: Bytes::new(),
+            before: Bytes::new(),
+            limit: 0,
             waiting: None,
             requests: JoinSet::new(),
             complete: true,
@@ -122,13 +107,43 @@ impl List {
         self
     }
 
+    /// Returns the keys of all partitions in byte order. Needs [`Feature::Resilience`].
+    ///
+    /// ```no_run
+    /// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
+    /// let mut march = client.list("orders").ordered().from("2026-03").before("2026-04");
+    /// while let Some(page) = march.next().await {
+    ///     println!("{:?}", page?.keys);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn ordered(mut self) -> List {
+        self.is_ordered = true;
+        self
+    }
+
+    /// Lists only this key and greater ones. Makes the list [`ordered`](List::ordered).
+    pub fn from(mut self, key: impl Into<Bytes>) -> List {
+        self.from = key.into();
+        self.ordered()
+    }
+
+    /// Lists only keys that are less than this one, unless it is empty. Makes the list
+    /// [`ordered`](List::ordered).
+    pub fn before(mut self, key: impl Into<Bytes>) -> List {
+        self.before = key.into();
+        self.ordered()
+    }
+
     /// The approximate maximum number of keys in a page. Default: 1000.
     pub fn page_keys(mut self, page_keys: u32) -> List {
         self.page_keys = page_keys.max(1);
         self
     }
 
-    /// The number of partitions that are requested at a time. Default: 8.
+    /// The number of partitions that are requested at a time, if each has too many keys to share a
+    /// request with others. Default: 8. It has no effect on an ordered list.
     pub fn concurrency(mut self, concurrency: usize) -> List {
         self.concurrency = concurrency.max(1);
         self
@@ -136,10 +151,10 @@ impl List {
 
     /// Continues an earlier list after this key.
     ///
-    /// Both lists need a [`concurrency`](List::concurrency) of 1. The keys then come in the same
-    /// order each time.
+    /// Either both lists are [`ordered`](List::ordered), or both have a
+    /// [`concurrency`](List::concurrency) of 1. The keys then come in the same order each time.
     pub fn after(mut self, key: impl Into<Bytes>) -> List {
-        self.after = Some(key.into());
+        self.after = Some(key.into()).filter(|key| !key.is_empty());
         self
     }
 
@@ -163,7 +178,7 @@ impl List {
     /// # Errors
     /// [`Error`] if a partition cannot be listed. The rest of that partition is skipped, so the
     /// list is not [complete](List::is_complete). Continue with `next` for the other
-    /// partitions.
+    /// partitions. An ordered list ends with its first error.
     pub async fn next(&mut self) -> Option<Result<Page, Error>> {
         if self.waiting.is_none()
             && let Err(error) = self.begin().await
@@ -171,16 +186,22 @@ impl List {
             self.complete = false;
             return Some(Err(error));
         }
-        self.request_pages();
-        let page = match self.requests.join_next().await? {
-            Ok((part, reply)) => reply.map(|reply| self.take(part, reply)),
-            Err(error) => {
-                let message =
-                    format!("a page was lost ({error}): keep the client's runtime running");
-                Err(Error::refused(FailureCode::NoAnswer, message))
+        let page = loop {
+            if let Some(page) = self.take_steps() {
+                break Ok(page);
+            }
+            match self.requests.join_next().await? {
+                Ok(Ended::One(part, reply)) => break reply.map(|reply| self.take(part, reply)),
+                Ok(Ended::Many(_, _, Err(error))) if self.is_ordered => break Err(error),
+                Ok(Ended::Many(part, request, reply)) => self.take_many(part, &request, reply.ok()),
+                Err(error) => {
+                    let message =
+                        format!("a page was lost ({error}): keep the client's runtime running");
+                    break Err(Error::refused(FailureCode::NoAnswer, message));
+                }
             }
         };
-        self.complete &= page.is_ok();
+        self.complete &= page.as_ref().is_ok_and(|page| page.complete);
         Some(page)
     }
 
@@ -194,114 +215,117 @@ impl List {
     }
 
     async fn begin(&mut self) -> Result<(), Error> {
-        let deadline = deadline(&self.inner, self.timeout);
-        let mut ready = match check_bucket(&self.bucket) {
-            Ok(()) => self.inner.ensure_founded(deadline).await,
-            refused => refused,
-        };
-        if ready.is_ok() && self.asks_all {
-            ready = self.inner.ensure_enabled(Feature::Data, deadline).await;
-        }
+        let ready = self.check().await;
         // After an error the list is empty, so that the next call returns `None`.
         self.waiting = Some(VecDeque::new());
         ready?;
         let view = self.inner.view();
         let partitions = view.ring().partitions();
-        let begin = self.after.take().map(|key| {
-            let partition = Position::of(&self.bucket, &key).partition(partitions);
-            Part { partition, after: Some(key) }
+        let partition = match self.after.as_ref().filter(|_| !self.is_ordered) {
+            Some(key) => Position::of(&self.bucket, key).partition(partitions),
+            None => PartitionId(0),
+        };
+        let first = Part { partition, after: self.after.take() };
+        self.waiting = Some(match view.features().is_enabled(Feature::Resilience) {
+            false if !self.is_ordered => first.one_by_one(partitions).collect(),
+            _ => [Step::Many(first)].into(),
         });
-        let first = begin.as_ref().map_or(0, |begin| begin.partition.0 + 1);
-        let rest = partitions.ids().filter(|partition| partition.0 >= first);
-        let rest = rest.map(|partition| Part { partition, after: None });
-        self.waiting = Some(begin.into_iter().chain(rest).collect());
         Ok(())
     }
 
-    fn request_pages(&mut self) {
-        while self.requests.len() < self.concurrency
-            && let Some(part) = self.waiting.as_mut().and_then(VecDeque::pop_front)
-        {
-            let (inner, deadline) = (self.inner.clone(), deadline(&self.inner, self.timeout));
-            let message = dynkv_proto::List {
-                bucket: self.bucket.clone(),
-                partition: part.partition.0,
-                prefix: self.prefix.clone().into(),
-                after: part.after.clone().map(Into::into),
-                limit: self.page_keys,
-                timeout_ms: 0,
-                hops: Hops::default(),
-            };
-            let runtime = self.inner.pool.runtime().clone();
-            let (is_patient, asks_all) = (self.is_patient.clone(), self.asks_all);
-            let page =
-                async move { (part, page(&inner, message, asks_all, deadline, &is_patient).await) };
-            self.requests.spawn_on(page, &runtime);
+    /// Checks the settings, and that the cluster has the features that they need.
+    async fn check(&self) -> Result<(), Error> {
+        check_bucket(&self.bucket)?;
+        if !self.before.is_empty() && self.from > self.before {
+            let message = "the range ends before it begins: exchange `from` and `before`";
+            return Err(Error::refused(FailureCode::Invalid, message));
         }
+        let deadline = deadline(&self.inner, self.timeout);
+        self.inner.ensure_founded(deadline).await?;
+        if self.asks_all {
+            self.inner.ensure_enabled(Feature::Data, deadline).await?;
+        }
+        if self.is_ordered {
+            self.inner.ensure_enabled(Feature::Resilience, deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts as many requests as may run, unless the next step is to return a page.
+    fn take_steps(&mut self) -> Option<Page> {
+        while self.requests.len() < self.concurrency {
+            match self.waiting.as_mut()?.pop_front()? {
+                Step::Ready(page) => return Some(page),
+                Step::One(part) => self.request_one(part),
+                Step::Many(part) => self.request_many(part),
+            }
+        }
+        None
+    }
+
+    fn message(&self, part: &Part, limit: u32) -> dynkv_proto::List {
+        dynkv_proto::List {
+            bucket: self.bucket.clone(),
+            partition: part.partition.0,
+            prefix: self.prefix.clone().into(),
+            after: part.after.clone().map(Into::into),
+            limit,
+            timeout_ms: 0,
+            hops: Hops::default(),
+        }
+    }
+
+    fn request_one(&mut self, part: Part) {
+        let (inner, deadline) = (self.inner.clone(), deadline(&self.inner, self.timeout));
+        let message = self.message(&part, self.page_keys);
+        let (is_patient, asks_all) = (self.is_patient.clone(), self.asks_all);
+        let request = async move {
+            Ended::One(
+                part,
+                list_page::page(&inner, message, asks_all, deadline, &is_patient).await,
+            )
+        };
+        self.requests.spawn_on(request, self.inner.pool.runtime());
+    }
+
+    fn request_many(&mut self, part: Part) {
+        let (inner, deadline) = (self.inner.clone(), deadline(&self.inner, self.timeout));
+        self.limit = (self.limit * GROWTH).max(self.page_keys).min(ListMany::LIMIT_MAX);
+        let count = inner.view().ring().partitions().get();
+        let end =
+            if self.is_ordered { count } else { count.min(part.partition.0 + PARTITIONS_MAX) };
+        let mut message = ListMany::new(self.message(&part, self.limit), end);
+        (message.ordered, message.all_replicas) = (self.is_ordered, self.asks_all);
+        message.from = self.from.clone().into();
+        message.before = (!self.before.is_empty()).then(|| self.before.clone().into());
+        let is_patient = self.is_patient.clone();
+        let request = async move {
+            let reply = list_many::page(&inner, message.clone(), deadline, &is_patient).await;
+            Ended::Many(part, message, reply)
+        };
+        self.requests.spawn_on(request, self.inner.pool.runtime());
+    }
+
+    fn take_many(&mut self, part: Part, request: &ListMany, reply: Option<ListManyReply>) {
+        let partitions = self.inner.view().ring().partitions();
+        let steps = match reply {
+            Some(reply) if self.is_ordered => ordered_steps(reply, self.page_keys),
+            Some(reply) => partition_steps(request, reply, self.page_keys, partitions),
+            // Some partitions may still be listed, and each of the others gets its own error.
+            None => part.one_by_one(partitions).collect(),
+        };
+        // A request for many partitions is always the last step.
+        self.waiting.get_or_insert_default().extend(steps);
     }
 
     fn take(&mut self, part: Part, reply: ListReply) -> Page {
-        self.complete &= reply.complete;
         if let Some(next) = reply.next {
             // The partition is finished before another one begins, so the queue does not grow.
             let rest = Part { after: Some(next.0), ..part };
-            self.waiting.get_or_insert_default().push_front(rest);
+            self.waiting.get_or_insert_default().push_front(Step::One(rest));
         }
         let keys = reply.keys.into_iter().map(|key| key.0).collect();
         Page { partition: part.partition, keys, complete: reply.complete }
-    }
-}
-
-/// Requests a page. If too few replicas have answered, it tries again for a while: a replica that
-/// is busy or has just restarted answers soon.
-///
-/// If that does not help, some replicas are down. Then `is_patient` becomes `false`, so that the
-/// other pages do not wait as well.
-pub(crate) async fn page(
-    inner: &Arc<Inner>,
-    mut message: dynkv_proto::List,
-    asks_all: bool,
-    deadline: Instant,
-    is_patient: &AtomicBool,
-) -> Result<ListReply, Error> {
-    let mut pauses = INCOMPLETE_PAUSES.into_iter();
-    let partition = PartitionId(message.partition);
-    // A coordinator that is cut off answers quickly, and so would be asked each time.
-    let mut homes = inner.view().ring().homes(partition).to_vec().into_iter().cycle();
-    let mut preferred = None;
-    loop {
-        let routing = Routing {
-            target: Target::Partition(partition),
-            preferred,
-            retry: RetryPolicy::Read,
-            class: Class::Background,
-            deadline,
-            trace: None,
-        };
-        let request = |timeout_ms, _: &Attempts| {
-            message.timeout_ms = timeout_ms;
-            match asks_all {
-                true => Frame::new(&ListAll { list: message.clone() }, Bytes::new()),
-                false => Frame::new(&message, Bytes::new()),
-            }
-        };
-        let read = |frame: &Frame| {
-            let reply: ListReply = read_reply(frame)?;
-            let (view, is_partial) = (reply.view, !reply.complete);
-            Ok(Answer { is_partial, ..Answer::new(reply, view) })
-        };
-        let reply = inner.call(routing, request, read).await?;
-        if reply.complete || !is_patient.load(Ordering::Relaxed) {
-            return Ok(reply);
-        }
-        preferred = homes.next();
-        match pauses.next().filter(|pause| Instant::now() + *pause < deadline) {
-            Some(pause) => sleep(pause).await,
-            None => {
-                is_patient.store(false, Ordering::Relaxed);
-                return Ok(reply);
-            }
-        }
     }
 }
 

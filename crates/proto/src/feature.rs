@@ -121,6 +121,7 @@ impl Feature {
             kinds::LIST_ALL | kinds::RESTORE => Some(Feature::Data),
             kinds::GC_CLOCK | kinds::GC_DROP_BEFORE => Some(Feature::Data),
             kinds::REFILL..=kinds::GC_OFFER => Some(Feature::Resilience),
+            kinds::LIST_MANY | kinds::REPLICA_LIST_MANY => Some(Feature::Resilience),
             kinds::WATCH_START | kinds::WATCH_POLL => Some(Feature::Data),
             kinds::EDIT_MAP | kinds::TOUCH => Some(Feature::Counters),
             _ => None,

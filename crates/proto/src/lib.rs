@@ -66,6 +66,7 @@ mod hollow;
 mod ids;
 mod inspect;
 mod list_all;
+mod list_many;
 mod map;
 mod messages;
 mod reconfig;
@@ -132,6 +133,7 @@ pub use inspect::{
     VersionDetails,
 };
 pub use list_all::ListAll;
+pub use list_many::{ListMany, ListManyReply, ReplicaListMany, ReplicaListManyReply};
 pub use map::{
     ChangeId, ChangeIdError, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, Field, MapRead, Replaced,
 };

@@ -52,6 +52,7 @@ pub mod kinds {
     pub const LIST_ALL: u16 = 33;
     pub const EDIT_MAP: u16 = 34;
     pub const TOUCH: u16 = 35;
+    pub const LIST_MANY: u16 = 39;
     pub const WATCH_START: u16 = 40;
     pub const WATCH_POLL: u16 = 41;
     pub const DISK_USE: u16 = 50;
@@ -66,6 +67,7 @@ pub mod kinds {
     pub const TREE_COMPARE: u16 = 106;
     pub const STATES: u16 = 107;
     pub const COPY_RECORDS: u16 = 108;
+    pub const REPLICA_LIST_MANY: u16 = 109;
     pub const FOUNDING_PREPARE: u16 = 110;
     pub const FOUNDING_ACCEPT: u16 = 111;
     pub const FOUNDING_TELL: u16 = 112;
@@ -94,6 +96,7 @@ pub mod kinds {
     pub const GET_REPLY: u16 = REPLY | GET;
     pub const PUT_REPLY: u16 = REPLY | PUT;
     pub const LIST_REPLY: u16 = REPLY | LIST;
+    pub const LIST_MANY_REPLY: u16 = REPLY | LIST_MANY;
     pub const DISK_USE_REPLY: u16 = REPLY | DISK_USE;
     pub const PROGRESS_REPLY: u16 = REPLY | PROGRESS;
     pub const HEALTH_REPLY: u16 = REPLY | HEALTH;
@@ -128,6 +131,7 @@ pub mod kinds {
     pub const REPLICA_GET_REPLY: u16 = REPLY | REPLICA_GET;
     pub const REPLICA_PUT_REPLY: u16 = REPLY | REPLICA_PUT;
     pub const REPLICA_LIST_REPLY: u16 = REPLY | REPLICA_LIST;
+    pub const REPLICA_LIST_MANY_REPLY: u16 = REPLY | REPLICA_LIST_MANY;
     pub const PUT_LOOKUP_REPLY: u16 = REPLY | PUT_LOOKUP;
     pub const GOSSIP_REPLY: u16 = REPLY | GOSSIP;
     pub const TREE_ROOTS_REPLY: u16 = REPLY | TREE_ROOTS;

@@ -330,14 +330,26 @@ class Bucket(Generic[T]):
 
     @stream
     async def keys(
-        self, prefix: str | bytes = "", *, after: str | bytes = ""
+        self,
+        prefix: str | bytes = "",
+        *,
+        after: str | bytes = "",
+        ordered: bool = False,
+        start: str | bytes = "",
+        before: str | bytes = "",
+        limit: int | None = None,
     ) -> AsyncGenerator[str | bytes, None]:
         """Yields the keys with a prefix. Those that are not UTF-8 are bytes.
 
-        after: continue a list behind this key.
+        after: continue a list with the same order behind this key.
+        ordered: sort the keys by their bytes.
+        start, before: only the keys from `start` up to `before`, which is left out; in order.
+        limit: end after so many keys.
         Raises IncompleteError at the end if nodes did not answer and keys may be missing.
         """
-        parameters = {"prefix": _bytes(prefix) or None, "after": _bytes(after) or None}
+        bounds = {"prefix": prefix, "after": after, "from": start, "before": before}
+        given = {name: _bytes(bound) or None for name, bound in bounds.items()}
+        parameters = {**given, "ordered": ordered or None, "limit": limit}
         summary = None
         request = Request("GET", self._path, parameters)
         async with contextlib.aclosing(self._transport.lines(request)) as lines:

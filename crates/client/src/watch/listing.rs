@@ -15,7 +15,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
-use crate::list::page;
+use crate::list_page::page;
 use crate::watch::source::{FAILURE_PAUSE, Scope};
 use crate::watch::sources::Coverage;
 

@@ -194,19 +194,25 @@ impl store_server::Store for Store {
         request: Request<ListRequest>,
     ) -> Result<Response<Self::ListStream>, Status> {
         let caller = caller(&request);
-        let ListRequest { bucket, prefix, after, limit } = request.into_inner();
+        let ListRequest { bucket, prefix, after, limit, ordered, from, before } =
+            request.into_inner();
         let bucket = convert::bucket(bucket)?;
         caller.check(Right::Read(&bucket))?;
         let mut list = self.gateway.client.list(bucket).prefix(prefix);
         if !after.is_empty() {
             list = list.after(after);
         }
+        let ordered = ordered || !from.is_empty() || !before.is_empty();
+        if ordered {
+            list = list.ordered().from(from).before(before);
+        }
         let pieces = pieces(list, (limit > 0).then_some(limit)).await?;
-        let message = |Piece { keys, end }| {
+        let message = move |Piece { keys, end }| {
             let end = end.map(|End { is_complete, keys, has_more, error }| ListEnd {
                 complete: is_complete,
                 keys,
                 more: has_more,
+                ordered,
                 error: error.map(Into::into),
             });
             Ok(ListReply { keys, end })

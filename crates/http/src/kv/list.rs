@@ -122,13 +122,25 @@ pub(crate) async fn list(
     bucket: &str,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let query = Query::parse(&request.uri, &["prefix", "after", "limit", "timeout"])?;
+    let known = ["prefix", "ordered", "from", "before", "after", "limit", "timeout"];
+    let query = Query::parse(&request.uri, &known)?;
     let limit = query.number("limit")?;
     if limit == Some(0) {
         return Err(Problem::invalid("limit is 0: ask for one key or more"));
     }
     let bytes = |name| query.bytes(name).map(Bytes::copy_from_slice);
     let mut list = gateway.client.list(bucket).prefix(bytes("prefix").unwrap_or_default());
+    if query.flag("ordered")? {
+        list = list.ordered();
+    } else if query.bytes("ordered").and(bytes("from").or(bytes("before"))).is_some() {
+        return Err(Problem::invalid("a range is always in order: leave out ordered=false"));
+    }
+    if let Some(from) = bytes("from") {
+        list = list.from(from);
+    }
+    if let Some(before) = bytes("before") {
+        list = list.before(before);
+    }
     if let Some(after) = bytes("after") {
         list = list.after(after);
     }

@@ -1,4 +1,4 @@
-//! Coordinates one page of a listing: merges the pages of enough replicas.
+//! Coordinates one page of a listing of one partition: merges the pages of enough replicas.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -33,7 +33,7 @@ use crate::{
 const PAGE_KEYS_MAX: u32 = 1000;
 
 /// Concurrent reads of keys on which the replicas differ.
-const READS_AT_ONCE: usize = 32;
+pub(super) const READS_AT_ONCE: usize = 32;
 
 /// The home replicas that a listing needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,11 +65,7 @@ async fn page(
 ) -> Result<ListReply, Failure> {
     let partition = PartitionId(request.partition);
     let mut homes = context.members.homes.to_vec();
-    let properties = effective_properties(context, homes.len(), |_| {})?;
-    // An acknowledged write is on at least w home replicas, so any n - w + 1 of them include it.
-    let enough = usize::from(properties.r).max(homes.len() + 1 - usize::from(properties.w));
-    let wanted = if ask == Ask::All { homes.len() } else { enough };
-    let wanted = if planted::is(Bug::SyncedFromOneCopy) { 1 } else { wanted };
+    let wanted = replicas_wanted(context, homes.len(), ask)?;
     let limit = request.limit.clamp(1, PAGE_KEYS_MAX);
     let own = core.replica.list(
         partition,
@@ -138,6 +134,15 @@ async fn page(
     Ok(ListReply { keys, next, complete, view: context.view.digest })
 }
 
+/// How many of a partition's `homes` home replicas a complete page needs.
+pub(super) fn replicas_wanted(context: &Context, homes: usize, ask: Ask) -> Result<usize, Failure> {
+    let properties = effective_properties(context, homes, |_| {})?;
+    // An acknowledged write is on at least w home replicas, so any n - w + 1 of them include it.
+    let enough = usize::from(properties.r).max(homes + 1 - usize::from(properties.w));
+    let wanted = if ask == Ask::All { homes } else { enough };
+    Ok(if planted::is(Bug::SyncedFromOneCopy) { 1 } else { wanted })
+}
+
 async fn remote_page(
     core: &Core,
     context: &Context,
@@ -162,7 +167,7 @@ async fn remote_page(
 }
 
 /// Returns the key if it is live. A full read decides where the replicas differ.
-async fn is_live(
+pub(super) async fn is_live(
     core: &Core,
     context: &Context,
     bucket: &str,
@@ -205,15 +210,18 @@ fn merge(pages: Vec<Page>) -> Merged {
             keys.entry(key).or_default().push((digest, live));
         }
     }
-    let verdict = |held: &[(Digest, bool)]| {
-        let (first, _) = held[0];
-        let agree = held.len() == replicas && held.iter().all(|(digest, _)| *digest == first);
-        // Merging only removes versions: a key that is live on no replica is not live.
-        let dead = held.iter().all(|(_, live)| !live);
-        // Equal states differ only if one replica knows that the values have expired.
-        if agree { Some(held.iter().all(|(_, live)| *live)) } else { dead.then_some(false) }
-    };
-    Merged { keys: keys.into_iter().map(|(key, held)| (key, verdict(&held))).collect(), next: cut }
+    let keys = keys.into_iter().map(|(key, held)| (key, verdict(&held, replicas))).collect();
+    Merged { keys, next: cut }
+}
+
+/// Whether a key is live, by the states of those of the `replicas` that hold it. `None` if that
+/// takes a read.
+pub(super) fn verdict(held: &[(Digest, bool)], replicas: usize) -> Option<bool> {
+    let agree = held.len() == replicas && held.iter().all(|(digest, _)| *digest == held[0].0);
+    // Merging only removes versions: a key that is live on no replica is not live.
+    let dead = held.iter().all(|(_, live)| !live);
+    // Equal states differ only if one replica knows that the values have expired.
+    if agree { Some(held.iter().all(|(_, live)| *live)) } else { dead.then_some(false) }
 }
 
 #[cfg(test)]

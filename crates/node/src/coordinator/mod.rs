@@ -12,6 +12,7 @@ mod forward;
 mod get;
 mod lead;
 mod list;
+mod list_many;
 mod map;
 mod merged_read;
 mod once;
@@ -143,7 +144,7 @@ impl Coordinator {
             trace,
         };
         let core = core.clone();
-        let is_home = context.members.homes.contains(&core.cluster.me.id);
+        let is_home = !R::NEEDS_HOME || context.members.homes.contains(&core.cluster.me.id);
         let span = request.span();
         let leads = |(_, attempt)| condition::leads(&core, &context, attempt);
         let yields = !forwarded && !request.conditional().is_none_or(leads);

@@ -55,6 +55,9 @@ pub(crate) trait Coordinated: Request {
     /// Whether a fallback coordinates the request if no home replica is reachable.
     const FALLS_BACK: bool;
 
+    /// Whether the request is forwarded to a home replica. Otherwise any member coordinates it.
+    const NEEDS_HOME: bool = true;
+
     /// Coordinates the request on this node, and answers it.
     fn run(
         self,
@@ -66,6 +69,7 @@ pub(crate) trait Coordinated: Request {
 }
 
 /// The circumstances of one request.
+#[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) view: Arc<View>,
     /// The members of its partition; none if there is no such partition. Replaced when the request

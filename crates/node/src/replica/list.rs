@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, ops::ControlFlow};
 
 use bytes::Bytes;
-use dynkv_proto::{ListBucketsReply, ListedKey};
+use dynkv_proto::{KEY_BYTES_MAX, ListBucketsReply, ListedKey};
 use dynkv_ring::PartitionId;
 
 use crate::{
@@ -17,7 +17,7 @@ const BUCKET_SEEKS: usize = 128;
 
 /// Bytes of records read for one page. The store reads values together with their keys, and other
 /// requests wait meanwhile.
-const PAGE_BYTES: usize = 2 * 1024 * 1024;
+pub(crate) const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
 /// A page of a bucket's keys in one partition.
 pub(crate) struct Page {
@@ -38,7 +38,7 @@ impl Replica {
         now_ms: u64,
     ) -> Result<Page, StorageError> {
         let head = bucket_prefix(partition, bucket);
-        let whole = |tail: &[u8]| [&head[..], tail].concat();
+        let whole = |tail: &[u8]| [&head[..], bound(tail)].concat();
         let (prefix, from) = (whole(prefix), after.map(whole).unwrap_or_default());
         let mut page = Page { keys: Vec::new(), more: false };
         let (mut failed, mut bytes) = (None, 0);
@@ -50,7 +50,7 @@ impl Replica {
                 page.more = true;
                 return ControlFlow::Break(());
             }
-            bytes += value.len();
+            bytes += stored.len() + value.len();
             match list_entry(&stored.slice(head.len()..), value, now_ms) {
                 Ok(entry) => page.keys.push(entry),
                 Err(error) => {
@@ -119,7 +119,17 @@ fn next_prefix(prefix: &[u8]) -> Bytes {
     next.into()
 }
 
-fn list_entry(key: &Bytes, value: Bytes, now_ms: u64) -> Result<ListedKey, StorageError> {
+/// Shortens a prefix or a bound to a length that the store accepts. It compares with every key as
+/// before.
+pub(super) fn bound(bytes: &[u8]) -> &[u8] {
+    &bytes[..bytes.len().min(KEY_BYTES_MAX as usize + 1)]
+}
+
+pub(super) fn list_entry(
+    key: &Bytes,
+    value: Bytes,
+    now_ms: u64,
+) -> Result<ListedKey, StorageError> {
     let record = Record::decode(value)?;
     let live = record.decode_state()?.visible_at(now_ms).next().is_some();
     // Copied, so that the page does not keep whole blocks of the store in memory.

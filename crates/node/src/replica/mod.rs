@@ -15,6 +15,7 @@ mod forwards;
 pub(crate) mod garbage;
 pub(crate) mod hints;
 mod list;
+mod list_many;
 mod lives;
 mod map;
 mod map_expiry;
@@ -36,7 +37,8 @@ mod write_copy;
 mod writer_context;
 
 pub(crate) use self::{
-    list::Page,
+    list::{PAGE_BYTES, Page},
+    list_many::{ListPlace, earlier},
     lives::DeleteRule,
     map::{ChangeToWrite, Counted, Edit, MapEdit},
     map_expiry::MapExpiry,

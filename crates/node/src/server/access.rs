@@ -18,7 +18,7 @@ pub(super) fn needed(kind: u16) -> Option<Right<'static>> {
         // The bucket is known after decoding.
         kinds::GET | kinds::PUT | kinds::LIST | kinds::INSPECT_KEY => Right::Connect,
         kinds::PUT_WITH | kinds::CHANGE_MAP | kinds::LIST_ALL => Right::Connect,
-        kinds::EDIT_MAP | kinds::TOUCH => Right::Connect,
+        kinds::EDIT_MAP | kinds::TOUCH | kinds::LIST_MANY => Right::Connect,
         kinds::WATCH_START | kinds::WATCH_POLL => Right::Connect,
         kinds::VIEW | kinds::STATUS | kinds::CLOCK => Right::Connect,
         kinds::METRICS

@@ -103,6 +103,7 @@ impl Handler for Server {
             }),
             kinds::LIST => self.coordinate::<List>(peer, frame, responder),
             kinds::LIST_ALL => self.coordinate::<dynkv_proto::ListAll>(peer, frame, responder),
+            kinds::LIST_MANY => self.coordinate::<dynkv_proto::ListMany>(peer, frame, responder),
             kinds::WATCH_START => inline(frame, responder, |request: WatchStart| {
                 check_right(peer, Right::Read(&request.bucket))?;
                 self.watches.start(&request).map(bare)
@@ -128,6 +129,7 @@ impl Handler for Server {
             kinds::REPLICA_LIST => {
                 inline(frame, responder, |request| replica::replica_list(core, &request));
             }
+            kinds::REPLICA_LIST_MANY => spawned(core, frame, responder, replica::list_many),
             kinds::PUT_LOOKUP => spawned(core, frame, responder, |core, request| async move {
                 replica::put_lookup(&core, request).await
             }),

@@ -7,7 +7,8 @@ use dynkv_net::{Class, Responder};
 use dynkv_proto::{
     Conflict, Digest, Failure, FailureCode, Frame, FullPutLookupReply, ListBuckets,
     ListBucketsReply, Promise, PromiseReply, PromisedPut, PutLookup, ReplicaGet, ReplicaGetReply,
-    ReplicaList, ReplicaListReply, ReplicaPut, ReplicaPutReply, Stamp,
+    ReplicaList, ReplicaListMany, ReplicaListManyReply, ReplicaListReply, ReplicaPut,
+    ReplicaPutReply, Stamp,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::time::{Instant, sleep};
@@ -280,6 +281,16 @@ pub(super) fn replica_list(
         )
         .map_err(|error| storage_failure(core, &error))?;
     Ok((ReplicaListReply { keys: page.keys, more: page.more }, Bytes::new()))
+}
+
+pub(super) async fn list_many(
+    core: Arc<Core>,
+    request: ReplicaListMany,
+) -> Result<(ReplicaListManyReply, Bytes), Failure> {
+    dynkv_proto::check_bucket_name(&request.page.list.bucket)
+        .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
+    let page = core.replica.list_many(request, core.passed_ms()).await;
+    Ok((page.map_err(|error| storage_failure(&core, &error))?, Bytes::new()))
 }
 
 pub(super) fn list_buckets(

@@ -199,6 +199,20 @@ pub trait Storage: Send + Sync + 'static {
         visit: &mut Visit<'_>,
     ) -> Result<(), StorageError>;
 
+    /// Like [`scan`](Storage::scan), but need not read the values.
+    ///
+    /// # Errors
+    /// As [`scan`](Storage::scan).
+    fn scan_keys(
+        &self,
+        space: Space,
+        prefix: &[u8],
+        from: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> std::ops::ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        self.scan(space, prefix, from, &mut |key, _| visit(&key))
+    }
+
     /// Queues one operation. Never blocks, because the thread that serves requests calls it.
     ///
     /// # Errors

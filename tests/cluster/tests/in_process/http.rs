@@ -235,6 +235,21 @@ async fn listing_can_be_continued() {
     wanted.sort();
     assert_eq!(seen, wanted);
 
+    for (query, range, more) in [
+        ("ordered&prefix=k", 0..50, false),
+        ("from=k10&before=k20", 10..20, false),
+        ("from=k10&before=k20&after=k12&limit=3", 13..16, true),
+    ] {
+        let page = get(at, &format!("/v1/kv/b?{query}")).await.json_lines();
+        let (end, keys) = page.split_last().unwrap();
+        let keys: Vec<_> = keys.iter().map(|line| line["key"].as_str().unwrap()).collect();
+        assert_eq!(keys, wanted[range], "{query}");
+        assert_eq!((&end["complete"], &end["more"]), (&json!(true), &json!(more)), "{query}");
+    }
+    for query in ["from=b&before=a", "ordered=perhaps", "ordered=false&from=a"] {
+        assert_eq!(get(at, &format!("/v1/kv/b?{query}")).await.status, 400, "{query}");
+    }
+
     let mut cluster = cluster;
     cluster.stop(id("n1")).await;
     cluster.stop(id("n2")).await;

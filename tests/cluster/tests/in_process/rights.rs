@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dynkv_net::{PeerName, Right, Role};
 use dynkv_proto::{
     ChangeId, ChangeMap, EditMap, Failure, FailureCode, Frame, Hops, InspectKey, Lifetime, List,
-    ListAll, Message, PutWith, Touch, WatchPoll, WatchStart, kinds,
+    ListAll, ListMany, Message, PutWith, Touch, WatchPoll, WatchStart, kinds,
 };
 use dynkv_tests::{
     cluster::{CLUSTER, Cluster, client_name, id},
@@ -16,7 +16,7 @@ const BUCKET: &str = "b";
 /// The kinds of `dynkv_proto::kinds` by the right that they need.
 const RIGHTS: [(Right<'static>, &str); 6] = [
     (Right::Connect, "VIEW STATUS CLOCK"),
-    (Right::Read(BUCKET), "GET LIST LIST_ALL INSPECT_KEY WATCH_START WATCH_POLL"),
+    (Right::Read(BUCKET), "GET LIST LIST_ALL LIST_MANY INSPECT_KEY WATCH_START WATCH_POLL"),
     (Right::Write(BUCKET), "PUT PUT_WITH CHANGE_MAP EDIT_MAP TOUCH"),
     (
         Right::Inspect,
@@ -34,7 +34,7 @@ const RIGHTS: [(Right<'static>, &str); 6] = [
          COPY_RECORDS FOUNDING_PREPARE FOUNDING_ACCEPT FOUNDING_TELL ADMIT GC_PREPARE GC_DECIDE \
          GC_DROP GC_MARKS GC_CLOCK GC_DROP_BEFORE RECONFIG_PREPARE RECONFIG_ACCEPT RECONFIG_JOIN \
          RECONFIG_EXCHANGE RECONFIG_READY REFILL GC_ASK_BATCH GC_PREPARE_BATCH GC_DECIDE_BATCH \
-         GC_DROP_BATCH GC_OFFER PROMISE PROMISED_PUT",
+         GC_DROP_BATCH GC_OFFER PROMISE PROMISED_PUT REPLICA_LIST_MANY",
     ),
 ];
 
@@ -82,6 +82,7 @@ fn request(kind: u16) -> Frame {
         kinds::GET => frame(get(BUCKET, "k")),
         kinds::LIST => frame(list),
         kinds::LIST_ALL => frame(ListAll { list }),
+        kinds::LIST_MANY => frame(ListMany::new(list, 1)),
         kinds::INSPECT_KEY => frame(InspectKey { bucket, key: "k".into() }),
         kinds::WATCH_START => frame(WatchStart { bucket }),
         kinds::WATCH_POLL => frame(WatchPoll {

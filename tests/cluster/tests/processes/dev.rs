@@ -125,6 +125,10 @@ fn values_survive_a_restart_of_the_cluster() {
         "{}",
         listed.stderr
     );
+    let first = home.run(&["ls", "carts", "--ordered", "--limit", "1"]);
+    assert!(first.stderr.contains("--after='alice'"), "{first:?}");
+    assert_eq!(home.run(&["ls", "carts", "--ordered", "--after=alice"]).ok(), "bob\n");
+    assert_eq!(home.run(&["ls", "carts", "--from", "a", "--before", "bob"]).ok(), "alice\n");
     stop(dev);
 
     let dev = home.dev();

@@ -390,6 +390,16 @@ fn messages_keep_their_numbers_and_bytes() {
     message(&mut pins, "GcDropBatch", GcDropBatch::new(Sample::sample(source), 1));
     message(&mut pins, "GcOffer", GcOffer::new(vec![(1, Sample::sample(source))]));
     message(&mut pins, "GcOfferReply", GcOfferReply::default());
+    let many = &mut Source::default();
+    let mut list = ListMany::new(Sample::sample(many), 9);
+    (list.ordered, list.from, list.before) = (true, "a".into(), Some("b".into()));
+    message(&mut pins, "ListMany", list.clone());
+    message(&mut pins, "ReplicaListMany", ReplicaListMany::new(list, Sample::sample(many)));
+    let (keys, through) = (Sample::sample(many), Sample::sample(many));
+    let listed = ListManyReply::new(keys, Some(through), Sample::sample(many), Digest(1));
+    message(&mut pins, "ListManyReply", listed);
+    let held = ReplicaListManyReply::new(Sample::sample(many), Sample::sample(many), vec![1]);
+    message(&mut pins, "ReplicaListManyReply", held);
     pins.text("BUCKET_DELETE_WINS_KIND", BUCKET_DELETE_WINS_KIND);
     pins.text("BUCKET_TTL_KIND", BUCKET_TTL_KIND);
     pins.text("BUCKET_CHANGE_KIND", BUCKET_CHANGE_KIND);

@@ -198,7 +198,11 @@ pub(super) async fn counter(probe: &Probe) -> Judged {
 
 /// Lists the catalog, which must be complete.
 pub(super) async fn list_catalog(probe: &Probe) -> Judged {
-    let (mut list, mut keys) = (probe.client().list(CATALOG), BTreeSet::new());
+    list_all(probe, probe.client().list(CATALOG)).await
+}
+
+async fn list_all(probe: &Probe, mut list: dynkv_client::List) -> Judged {
+    let mut keys = BTreeSet::new();
     while let Some(page) = probe.done("a page", async { list.next().await.transpose() }).await? {
         keys.extend(page.keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()));
     }
@@ -207,5 +211,9 @@ pub(super) async fn list_catalog(probe: &Probe) -> Judged {
 }
 
 pub(super) async fn list(probe: &Probe) -> Judged {
-    probe.repeat(3, async |_| list_catalog(probe).await).await
+    let both_orders = async |_| {
+        list_all(probe, probe.client().list(CATALOG).ordered()).await?;
+        list_catalog(probe).await
+    };
+    probe.repeat(3, both_orders).await
 }

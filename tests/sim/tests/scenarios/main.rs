@@ -16,6 +16,7 @@ mod gossip;
 mod hints;
 mod hollow;
 mod large;
+mod listing;
 mod membership;
 mod network;
 mod processes;

@@ -464,10 +464,19 @@ pub struct ListRequest {
     /// The largest number of keys. 0: no limit.
     #[prost(uint64, tag = "4")]
     pub limit: u64,
+    /// Sorts the keys by their bytes. Needs the feature `resilience`.
+    #[prost(bool, tag = "5")]
+    pub ordered: bool,
+    /// Only this key and greater ones. Implies `ordered`.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub from: ::prost::bytes::Bytes,
+    /// Only keys that are less than this one. Implies `ordered`. Empty: no end.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub before: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListReply {
-    /// The next keys. The order is always the same, but not alphabetical.
+    /// The next keys. Without `ordered`, the order is always the same, but not alphabetical.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// Only in the last message.
@@ -488,6 +497,9 @@ pub struct ListEnd {
     /// Why the list is not complete.
     #[prost(message, optional, tag = "4")]
     pub error: ::core::option::Option<Error>,
+    /// Whether the list is in byte order. A gateway before 0.1.3 ignores the order and the range.
+    #[prost(bool, tag = "5")]
+    pub ordered: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BatchRequest {

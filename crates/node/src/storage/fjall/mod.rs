@@ -34,7 +34,7 @@ pub(crate) use self::remains::Remains;
 use std::{
     cell::RefCell,
     fmt,
-    ops::ControlFlow,
+    ops::{Bound, ControlFlow},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -325,6 +325,30 @@ impl Storage for FjallStorage {
                 if !key.starts_with(prefix)
                     || visit(key.into(), value.into()) == ControlFlow::Break(())
                 {
+                    break;
+                }
+            }
+            Ok(())
+        })
+        .inspect_err(|error| self.note_failed_read(space, error))
+    }
+
+    fn scan_keys(
+        &self,
+        space: Space,
+        prefix: &[u8],
+        from: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        let from = prefix.max(from);
+        if !from.starts_with(prefix) {
+            return Ok(());
+        }
+        // With an end, the engine skips other files, and the deleted keys after the prefix.
+        let (_, end) = fjall::util::prefix_to_range(prefix);
+        self.with_engine(|engine| {
+            for entry in engine.keyspace(space).range((Bound::Included(from.into()), end)) {
+                if visit(&entry.key().map_err(failed)?).is_break() {
                     break;
                 }
             }
