@@ -10,7 +10,7 @@ use crate::error::CliError;
 /// The most nodes of one process.
 const NODES_MAX: usize = 64;
 
-/// With fewer partitions for each node, the shares of the nodes differ by more than a few percent.
+/// With fewer partitions for each node, the shares of the nodes become uneven.
 pub(crate) const PARTITIONS_OF_NODE_MIN: usize = 10;
 
 /// The number of cores of a host.
@@ -44,6 +44,12 @@ pub(crate) fn numbered(host: NodeId, number: usize) -> Result<NodeId, CliError> 
     format!("{host}-{number}").parse().map_err(|_| {
         CliError::Usage(format!("{host} is too long for the ids of its nodes: use a shorter id"))
     })
+}
+
+/// The host after which the nodes `ids` are named, if they are `db1`, `db1-2` and so on.
+pub(crate) fn host_of(ids: &[NodeId]) -> Option<&NodeId> {
+    let [first, second, ..] = ids else { return None };
+    numbered(*first, 2).is_ok_and(|id| id == *second).then_some(first)
 }
 
 /// The ids of `count` nodes of `host`. They begin with those that it has.

@@ -8,7 +8,7 @@ use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::{Response, StatusCode};
 use dynkv_client::Client;
 use dynkv_client::proto::PeerStatus;
-use dynkv_client::ring::NodeId;
+use dynkv_client::ring::{NodeId, Status};
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::timeout;
@@ -54,8 +54,16 @@ fn verdict(question: &str, reasons: &[String]) -> Response<Body> {
 /// Why this process is not ready: none if its nodes serve, have their data, and were connected
 /// after their start. A gateway without nodes is ready as soon as it knows its cluster.
 pub(crate) async fn not_ready(gateway: &Inner) -> Vec<String> {
-    let (client, nodes) = (&gateway.client, gateway.nodes.read().clone());
+    let (client, mut nodes) = (&gateway.client, gateway.nodes.read().clone());
     let view = client.view();
+    // A node that leaves stops serving before it ends, and the others of its process go on.
+    let stays = |node: &NodeId| match view.membership().member(node) {
+        Some(state) => state.status == Status::Active,
+        None => view.membership().departure(node).is_none(),
+    };
+    if nodes.iter().any(stays) {
+        nodes.retain(stays);
+    }
     if nodes.iter().any(|node| view.node(node).is_none()) {
         // They may have joined since the client has asked for the members. If the question fails,
         // the answer below says why.

@@ -11,10 +11,10 @@ use dynkv_node::{MEMORY_BYTES_MIN, NodeConfig, StartError, available_memory_byte
 
 use crate::commands::removable::Removable;
 use crate::connection::block_on;
-use crate::cores::{Cores, address_of, numbered, port_of};
+use crate::cores::{Cores, address_of, host_of, port_of};
 use crate::daemon::config::{Engine, TEMPLATE, parse_listen};
 use crate::daemon::environment::with_variable;
-use crate::daemon::hosting::folders::{folder_of, others_in};
+use crate::daemon::hosting::folders::{check_others, folder_of};
 use crate::daemon::hosting::{Host, HostedNode, Https};
 use crate::daemon::http::HttpsFiles;
 use crate::daemon::logging::LogOptions;
@@ -222,12 +222,8 @@ impl Start {
             check_address(address)?;
         }
         let (count, on_disk) = (ids.len(), engine == Engine::Disk);
-        let others = if on_disk { text::join(others_in(&data_dir, &ids)) } else { String::new() };
-        if !others.is_empty() {
-            tracing::warn!(
-                "{} has data of {others} without a certificate: unless these nodes have left, issue the certificates again with the cores of this host",
-                data_dir.display()
-            );
+        if on_disk {
+            check_others(&data_dir, &ids)?;
         }
         let mut nodes = Vec::new();
         for (index, (identity, &id)) in identities.into_iter().zip(&ids).enumerate() {
@@ -275,10 +271,10 @@ fn check_cores(cores: Option<Cores>, ids: &[NodeId]) -> Result<(), CliError> {
 
 /// The host with which the nodes `ids` of one process join. It is the same for all of them.
 fn default_host<'a>(ids: &'a [NodeId], address: &'a str) -> &'a str {
-    match ids {
-        [first, second, ..] if numbered(*first, 2).is_ok_and(|id| id == *second) => first.as_str(),
-        [_, _, ..] => split_address(address).0,
-        _ => "",
+    match host_of(ids) {
+        Some(host) => host.as_str(),
+        None if ids.len() > 1 => split_address(address).0,
+        None => "",
     }
 }
 

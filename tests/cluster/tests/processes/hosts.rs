@@ -147,6 +147,7 @@ fn host_is_shown_replaced_and_leaves_as_one() {
     assert!(line("db1").contains(":17400-17401  serving"), "{status}");
     assert_eq!(line("db3").matches("is down").count(), 1, "{status}");
     assert!(shop.run("status --nodes").ok().contains("\ndb3-2 "));
+    shop.run("node start --config shop/db2/node.toml --data-dir data3").fails(3, "to db3, db3-2");
     shop.run("node removable db1").fails(3, "db3-2: its state is unknown");
     shop.check_keys();
 

@@ -3,12 +3,15 @@
 //! A single node uses the directory itself, and several nodes get a folder each in it. A node that
 //! has data keeps its place when the process gets more nodes or fewer.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use dynkv_client::ring::NodeId;
 
+use crate::cores::host_of;
 use crate::error::CliError;
+use crate::text;
 
 /// The folder of the node `id`. `all` are the nodes of the process.
 pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBuf, CliError> {
@@ -30,12 +33,30 @@ pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBu
     }
 }
 
-/// The nodes that have data in `dir`, and are not among `all`.
-pub(crate) fn others_in(dir: &Path, all: &[NodeId]) -> Vec<NodeId> {
+/// Warns of nodes that have data in `dir`, and are not among `all`.
+///
+/// Refuses the directory of another host. The nodes `all` may run elsewhere, and would count as
+/// lost disks here. A single node makes this check itself.
+pub(crate) fn check_others(dir: &Path, all: &[NodeId]) -> Result<(), CliError> {
     let folders = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    // A single node refuses the directory of another one by itself.
     let folders = folders.chain((all.len() > 1).then(|| dir.into()));
-    folders.filter_map(|folder| owner(&folder)).filter(|id| !all.contains(id)).collect()
+    let (own, others): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+        folders.filter_map(|folder| owner(&folder)).partition(|id| all.contains(id));
+    if others.is_empty() {
+        return Ok(());
+    }
+    let (dir, others) = (dir.display(), text::join(others));
+    match host_of(all) {
+        Some(host) if own.is_empty() => Err(CliError::Refused(format!(
+            "the data directory {dir} belongs to {others}, and the certificates are those of host {host}: install the files of this host, or give a new host an empty directory"
+        ))),
+        _ => {
+            tracing::warn!(
+                "{dir} has data of {others} without a certificate: unless these nodes have left, issue the certificates again with the cores of this host"
+            );
+            Ok(())
+        }
+    }
 }
 
 fn has_data(folder: &Path) -> bool {
@@ -67,7 +88,7 @@ mod tests {
         fill(&top.join("a-2"), b);
         assert_eq!(folder_of(top, a, &[a, b]).unwrap(), top);
         assert_eq!(folder_of(top, b, &[b]).unwrap(), top.join("a-2"));
-        assert_eq!(others_in(top, &[a]), [b]);
+        assert!(check_others(top, &[a]).is_ok());
         fs::write(top.join("node.json"), "damaged").unwrap();
         assert_eq!(folder_of(top, a, &[a, b]).unwrap(), top);
         fill(&top.join("a"), a);
