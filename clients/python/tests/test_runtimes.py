@@ -4,11 +4,13 @@ import asyncio
 import inspect
 import os
 import signal
+import socket
 import ssl
 import subprocess
 import sys
 import tempfile
 import threading
+import time
 import unittest
 from pathlib import Path
 
@@ -21,6 +23,7 @@ from test_failures import TAGGED, has_no_threads
 from test_store import binary
 
 import dynkv.aio  # isort: skip
+from dynkv._http import Request  # isort: skip
 from dynkv._reader import Reader  # isort: skip
 
 CHUNKED = HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\nva\r\n3\r\nlue\r\n0\r\nA: b\r\n\r\n"
@@ -102,6 +105,31 @@ class Wire(unittest.TestCase):
         with self.assertRaisesRegex(dynkv.RequestError, "timed out") as caught:
             self.bucket(self.gateway(*[b""] * 9), timeout_s=0.2).counter("k").get()
         self.assertEqual(caught.exception.outcome, "not_done")
+
+    def test_codec_may_return_text_or_a_buffer(self):
+        for body, sent in (("ab", b"ab"), (memoryview(b"abcd").cast("H"), b"abcd")):
+            encoded = Request("PUT", "/", body=body).encode("", "", 1.0)
+            self.assertTrue(encoded.endswith(b"Length: %d\r\n\r\n%s" % (len(sent), sent)))
+
+    def test_blocked_loop_keeps_an_answer_that_has_arrived(self):
+        value = b"v" * 100_000
+
+        async def get(server):
+            store = dynkv.aio.connect(f"127.0.0.1:{server.getsockname()[1]}", timeout_s=1.0)
+            self.addCleanup(store.close)
+            loop = asyncio.get_running_loop()
+            call = asyncio.create_task(store.bucket("b", codec=dynkv.BYTES).get("k"))
+            with (await loop.sock_accept(server))[0] as accepted:
+                await loop.sock_recv(accepted, 1000)
+                await loop.sock_sendall(accepted, whole(value)[:-1])
+                time.sleep(1.0)  # noqa: ASYNC251 (the point of the test)
+                await asyncio.sleep(0.01)
+                await loop.sock_sendall(accepted, b"v")
+                return await call
+
+        with socket.create_server(("127.0.0.1", 0)) as server:
+            server.setblocking(False)
+            self.assertEqual(asyncio.run(get(server)), value)
 
     def test_line_break_in_a_header_is_refused(self):
         url = self.gateway()

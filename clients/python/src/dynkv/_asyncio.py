@@ -26,11 +26,15 @@ T = TypeVar("T")
 _CALLS_MAX = 32
 # A read that finds bytes does not suspend its task. After this many, other tasks get a turn.
 _READS_IN_A_ROW = 16
+# The time after a time limit in which the loop can still wake a read.
+_GRACE_S = 0.001
 # With a linger time of zero, closing a socket discards the bytes that the system has yet to send.
 _NO_LINGER = struct.pack("HH" if os.name == "nt" else "ii", 1, 0)
 
 
 class _Connection(Connection):
+    _timer: asyncio.TimerHandle
+
     def __init__(self, connected: socket.socket, timeout_s: float) -> None:
         super().__init__(connected)
         self._timeout_s = timeout_s
@@ -60,7 +64,7 @@ class _Connection(Connection):
 
     async def _in_time(self, waiting: Coroutine[Any, Any, T]) -> T:
         # `asyncio.wait_for` would cost a task for each read.
-        timer = asyncio.get_running_loop().call_later(self._timeout_s, self._give_up)
+        self._timer = asyncio.get_running_loop().call_later(self._timeout_s, self._give_up_soon)
         try:
             return await waiting
         except asyncio.CancelledError:
@@ -73,7 +77,11 @@ class _Connection(Connection):
                 raise TimeoutError("timed out") from error
             raise
         finally:
-            timer.cancel()
+            self._timer.cancel()
+
+    def _give_up_soon(self) -> None:
+        """After the loop was blocked, bytes that have arrived meanwhile come first."""
+        self._timer = asyncio.get_running_loop().call_later(_GRACE_S, self._give_up)
 
     def _give_up(self) -> None:
         """Wakes the read or the write that waits."""
