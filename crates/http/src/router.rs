@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::{FromRequest, Path, Request, State};
-use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, Response, StatusCode};
 use axum::middleware::{self, Next};
@@ -128,7 +128,12 @@ impl Routes {
             return response;
         }
         let handler = |request| keys(Call::new(request, gateway)).map(IntoResponse::into_response);
-        guard(gateway, access, request, handler).await
+        let mut response = guard(gateway, access, request, handler).await;
+        // hyper adds all other lengths, but over HTTP/2 not this one.
+        if response.body().is_end_stream() {
+            response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+        }
+        response
     }
 }
 

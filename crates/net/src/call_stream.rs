@@ -26,8 +26,8 @@ pub(crate) struct CallStream {
     remote: SocketAddr,
     /// Whether the node takes the requests from the queue: see [`direct`](crate::direct).
     is_direct: AtomicBool,
-    /// The number of requests that it has taken, and of its answers.
-    passed: AtomicU64,
+    /// Grows whenever that node reacts.
+    signs_of_life: AtomicU64,
 }
 
 impl CallStream {
@@ -37,7 +37,7 @@ impl CallStream {
             wake: Notify::new(),
             remote,
             is_direct: AtomicBool::new(false),
-            passed: AtomicU64::new(0),
+            signs_of_life: AtomicU64::new(0),
         })
     }
 
@@ -72,9 +72,12 @@ impl CallStream {
         self.is_direct.load(Ordering::Acquire)
     }
 
-    /// The number of requests and answers that were passed directly.
-    pub(crate) fn passed(&self) -> u64 {
-        self.passed.load(Ordering::Relaxed)
+    pub(crate) fn signs_of_life(&self) -> u64 {
+        self.signs_of_life.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn show_life(&self) {
+        self.signs_of_life.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Waits for a request, and takes it directly. Returns `None` when no further one will come.
@@ -83,7 +86,7 @@ impl CallStream {
             {
                 let mut calls = self.calls();
                 if let Some(request) = calls.next_request() {
-                    self.passed.fetch_add(1, Ordering::Relaxed);
+                    self.show_life();
                     return Some(request);
                 }
                 if calls.is_closed() {
@@ -96,7 +99,7 @@ impl CallStream {
 
     /// Passes an answer directly to its caller.
     pub(crate) fn pass_answer(&self, id: u64, frame: Frame) {
-        self.passed.fetch_add(1, Ordering::Relaxed);
+        self.show_life();
         // Waking another thread takes a system call, which must not hold up the other callers.
         let caller = self.calls().end(id);
         if let Some(caller) = caller {

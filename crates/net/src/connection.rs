@@ -186,7 +186,7 @@ impl Connection {
     /// taken directly and its answers to them.
     pub(crate) fn signs_of_life(&self) -> u64 {
         match self.is_direct() {
-            true => self.0.streams.iter().map(|stream| stream.passed()).sum(),
+            true => self.0.streams.iter().map(|stream| stream.signs_of_life()).sum(),
             false => self.0.quinn.stats().udp_rx.datagrams,
         }
     }

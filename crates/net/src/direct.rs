@@ -9,11 +9,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use dynkv_proto::Frame;
 use parking_lot::Mutex;
 
 use crate::call_stream::{CallStream, CallStreams};
-use crate::wire::Lane;
+use crate::wire::{Lane, StreamError};
+
+/// How often a node shows that it is alive while a request waits for room. QUIC would acknowledge
+/// the requests behind it within this time.
+const ALIVE_PERIOD: Duration = Duration::from_millis(25);
 
 type Secret = [u8; 32];
 
@@ -46,6 +52,39 @@ pub(crate) fn take(quinn: &quinn::Connection, lane: Lane) -> Option<Arc<CallStre
     let stream = OFFERS.lock().get(&secret)?[usize::from(lane.byte())].clone();
     stream.set_direct();
     Some(stream)
+}
+
+/// Takes the requests of a stream and passes them on, until the stream ends.
+///
+/// When the future ends or is dropped, the remaining and later requests fail as not sent.
+pub(crate) async fn read<F: Future<Output = Result<(), StreamError>>>(
+    caller: &CallStream,
+    pass_on: impl Fn(u64, Frame) -> F,
+) -> StreamError {
+    let _closes = Closes(caller);
+    while let Some((id, frame)) = caller.take_request().await {
+        let show_life = async {
+            loop {
+                tokio::time::sleep(ALIVE_PERIOD).await;
+                caller.show_life();
+            }
+        };
+        tokio::select! {
+            biased;
+            passed = pass_on(id, frame) => if let Err(error) = passed { return error },
+            () = show_life => {}
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    StreamError::Ended
+}
+
+struct Closes<'a>(&'a CallStream);
+
+impl Drop for Closes<'_> {
+    fn drop(&mut self) {
+        self.0.close("the node takes no further requests");
+    }
 }
 
 fn secret(quinn: &quinn::Connection) -> Option<Secret> {

@@ -420,12 +420,7 @@ impl RequestStream {
             }
         }
         if let Some(caller) = direct {
-            while let Some((id, frame)) = caller.take_request().await
-                && self.pass_on(lane, id, frame, None).await.is_ok()
-            {
-                tokio::task::coop::consume_budget().await;
-            }
-            return StreamError::Ended;
+            return direct::read(caller, |id, frame| self.pass_on(lane, id, frame, None)).await;
         }
         // Room for the next frame, reserved as soon as its length is known.
         let mut reserved = None;

@@ -111,6 +111,9 @@ pub(crate) enum Action {
         one_way: bool,
     },
     /// Delay all that a node sends, to nodes and to clients
+    ///
+    /// The HTTP gateway is in the process of the nodes, and has no network between them and itself.
+    /// Its requests are delayed only on their way between replicas.
     Slow {
         /// The node, for example n3
         node: NodeId,

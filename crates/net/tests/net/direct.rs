@@ -82,6 +82,41 @@ async fn closing_node_answers_what_it_has_taken() {
 }
 
 #[tokio::test]
+async fn closing_node_refuses_later_calls_as_not_sent() {
+    let (handler, mut requests) = to_test();
+    let (node, _client, connection) = pair(Options::default(), handler).await;
+    let _first = begin(&connection);
+    let (frame, responder) = requests.recv().await.unwrap();
+    let later = async {
+        while !connection.is_closed() {
+            tokio::task::yield_now().await;
+        }
+        assert!(begin(&connection).await.unwrap().unwrap_err().is_not_sent());
+        responder.send(frame);
+    };
+    tokio::join!(node.endpoint.close(), later);
+}
+
+#[tokio::test]
+async fn node_is_not_silent_while_uploads_wait() {
+    let (handler, mut requests) = to_test();
+    let (_node, _client, connection) = pair(Options::default(), handler).await;
+    tokio::time::pause();
+    let upload = || connection.call(Class::Foreground, request(vec![0; 3 << 19]), LONG);
+    let watched = async {
+        let _held = requests.recv().await.unwrap();
+        // The second upload has been taken by now, and waits for its turn.
+        tokio::task::yield_now().await;
+        let mut watch = SilenceWatch::new(&connection);
+        assert!(!watch.check().await);
+    };
+    tokio::select! {
+        _ = async { tokio::join!(upload(), upload()) } => panic!("the uploads have ended"),
+        () = watched => {}
+    }
+}
+
+#[tokio::test]
 async fn taken_request_of_a_lost_node_is_unknown() {
     let (handler, mut requests) = to_test();
     let (node, _client, connection) = pair(Options::default(), handler).await;
