@@ -376,6 +376,8 @@ class Data(unittest.TestCase):
         self.assertEqual(list(bucket.keys(ordered=True)), keys)
         self.assertEqual(list(bucket.keys(start="k10", before="k20")), keys[10:20])
         self.assertEqual(list(bucket.keys(ordered=True, after="k04", limit=3)), keys[5:8])
+        self.assertEqual(list(bucket.keys(start="", limit=9)), keys[:9])
+        self.assertEqual(list(bucket.keys(before=b"")), keys)
         with self.assertRaisesRegex(dynkv.RequestError, "range"):
             list(bucket.keys(start="b", before="a"))
 

@@ -335,8 +335,8 @@ class Bucket(Generic[T]):
         *,
         after: str | bytes = "",
         ordered: bool = False,
-        start: str | bytes = "",
-        before: str | bytes = "",
+        start: str | bytes | None = None,
+        before: str | bytes | None = None,
         limit: int | None = None,
     ) -> AsyncGenerator[str | bytes, None]:
         """Yields the keys with a prefix. Those that are not UTF-8 are bytes.
@@ -344,11 +344,13 @@ class Bucket(Generic[T]):
         after: continue a list with the same order behind this key.
         ordered: sort the keys by their bytes.
         start, before: only the keys from `start` up to `before`, which is left out; in order.
+            An empty bound excludes no key.
         limit: end after so many keys.
         Raises IncompleteError at the end if nodes did not answer and keys may be missing.
         """
         bounds = {"prefix": prefix, "after": after, "from": start, "before": before}
-        given = {name: _bytes(bound) or None for name, bound in bounds.items()}
+        given = {name: _bytes(bound) for name, bound in bounds.items() if bound}
+        ordered = ordered or start is not None or before is not None
         parameters = {**given, "ordered": ordered or None, "limit": limit}
         summary = None
         request = Request("GET", self._path, parameters)
