@@ -4,6 +4,7 @@
 //! calling task.
 
 mod actor;
+mod arrivals;
 pub(crate) mod changes;
 mod clash;
 pub(crate) mod copied;

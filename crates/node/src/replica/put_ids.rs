@@ -1,13 +1,12 @@
 //! Remembers recent puts, so that a retry at another coordinator does not write them again.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use dynkv_proto::{Actor, PutId, PutOutcome};
 use dynkv_vclock::Dot;
 use tokio::time::Instant;
+
+use crate::replica::arrivals::Arrivals;
 
 /// How long a client may retry one put. The default deadline is 5 s; this is the longest one
 /// accepted.
@@ -39,12 +38,11 @@ const IDS_MAX: usize = 100_000;
 /// *Not applied*, and *applied* once, are answered only if the memory covers the whole retry
 /// window. A restart and the loss of old ids under pressure both begin that window anew.
 pub(crate) struct PutIds {
-    /// Not a hash map: each put would have to wait while a large one grows and copies its entries.
-    known: BTreeMap<PutId, Known>,
+    /// With the time at which the id was first noted.
+    known: Arrivals<PutId, (Instant, Known)>,
     /// For each put that was applied or has failed its condition, the latest attempt that relies on
     /// this node's answer.
     told: BTreeMap<PutId, u32>,
-    order: VecDeque<(Instant, PutId)>,
     complete_since: Instant,
     ids_max: usize,
 }
@@ -97,9 +95,8 @@ pub(crate) fn applied_seen(
 impl PutIds {
     pub(crate) fn new(now: Instant) -> PutIds {
         PutIds {
-            known: BTreeMap::new(),
+            known: Arrivals::new(),
             told: BTreeMap::new(),
-            order: VecDeque::new(),
             complete_since: now,
             ids_max: IDS_MAX,
         }
@@ -107,7 +104,7 @@ impl PutIds {
 
     /// Remembers that `id` was applied under `dot`.
     pub(crate) fn remember(&mut self, id: PutId, dot: Dot<Actor>, now: Instant) {
-        let known = match self.known.get(&id) {
+        let known = match self.known(id) {
             Some(Known::Applied(other)) if *other != dot => Known::Twins(dot),
             Some(Known::Twins(_)) => Known::Twins(dot),
             Some(Known::Denied { attempt }) => {
@@ -130,7 +127,7 @@ impl PutIds {
         attempt: Attempt,
         now: Instant,
     ) -> Result<PutOutcome, Superseded> {
-        if let Some(Known::Denied { attempt: denied }) = self.known.get(&id)
+        if let Some(Known::Denied { attempt: denied }) = self.known(id)
             && (attempt.is_first || attempt.number < *denied)
         {
             return Err(Superseded);
@@ -145,7 +142,7 @@ impl PutIds {
     /// Notes that a retry, which has [begun](PutIds::begin) here, has failed its condition. Its
     /// client may learn that the put is not done, and the condition may hold again later.
     pub(crate) fn refuse_earlier(&mut self, id: PutId, attempt: Attempt) {
-        if !attempt.is_first && self.known.contains_key(&id) {
+        if !attempt.is_first && self.known(id).is_some() {
             let told = self.told.entry(id).or_default();
             *told = attempt.number.max(*told);
         }
@@ -166,7 +163,7 @@ impl PutIds {
 
     /// The dot under which `id` was applied, if it is remembered.
     pub(crate) fn dot(&self, id: PutId) -> Option<Dot<Actor>> {
-        match self.known.get(&id) {
+        match self.known(id) {
             Some(Known::Applied(dot) | Known::Twins(dot)) => Some(*dot),
             _ => None,
         }
@@ -174,19 +171,19 @@ impl PutIds {
 
     /// Whether this node has begun to write `id`, and has not seen a success.
     pub(crate) fn is_begun(&self, id: PutId) -> bool {
-        matches!(self.known.get(&id), Some(Known::Begun))
+        matches!(self.known(id), Some(Known::Begun))
     }
 
     /// Whether `id` is known to have been applied more than once.
     pub(crate) fn has_twins(&self, id: PutId) -> bool {
-        matches!(self.known.get(&id), Some(Known::Twins(_)))
+        matches!(self.known(id), Some(Known::Twins(_)))
     }
 
     /// Answers the coordinator of an attempt. After the answer *not applied*, this node refuses
     /// earlier attempts.
     pub(crate) fn answer(&mut self, id: PutId, attempt: u32, now: Instant) -> PutOutcome {
         let seen = self.peek(id, now);
-        match self.known.get(&id) {
+        match self.known(id) {
             None => self.note(id, Known::Denied { attempt }, now),
             Some(Known::Denied { attempt: before }) if *before < attempt => {
                 self.note(id, Known::Denied { attempt }, now);
@@ -202,7 +199,7 @@ impl PutIds {
 
     fn peek(&self, id: PutId, now: Instant) -> PutOutcome {
         let complete = now.saturating_duration_since(self.complete_since) >= RETRY_WINDOW;
-        match self.known.get(&id) {
+        match self.known(id) {
             Some(Known::Applied(_)) if complete => PutOutcome::Applied,
             Some(Known::Applied(_) | Known::Twins(_)) => PutOutcome::AppliedPerhapsTwice,
             Some(Known::Begun) => PutOutcome::Unknown,
@@ -211,39 +208,39 @@ impl PutIds {
         }
     }
 
+    fn known(&self, id: PutId) -> Option<&Known> {
+        self.known.get(&id).map(|(_, known)| known)
+    }
+
     fn note(&mut self, id: PutId, known: Known, now: Instant) {
         self.forget_old(now);
-        if self.known.insert(id, known).is_none() {
-            self.order.push_back((now, id));
-        }
-        while self.order.len() > self.ids_max {
-            if let Some((at, id)) = self.order.pop_front() {
-                self.forget(id);
-                self.complete_since = self.complete_since.max(at);
-            }
+        self.known.get_or_push(id, (now, known)).1 = known;
+        if self.known.len() > self.ids_max
+            && let Some(at) = self.forget_oldest()
+        {
+            self.complete_since = self.complete_since.max(at);
         }
     }
 
     /// The number of ids remembered.
     pub(crate) fn len(&self) -> usize {
-        self.order.len()
+        self.known.len()
     }
 
     fn forget_old(&mut self, now: Instant) {
-        while let Some((at, id)) = self.order.front().copied() {
-            // Twice the window: a put may be applied up to one window after its first attempt, and
-            // asked about up to one window later.
-            if now.saturating_duration_since(at) < 2 * RETRY_WINDOW {
-                break;
-            }
-            self.order.pop_front();
-            self.forget(id);
+        // Twice the window: a put may be applied up to one window after its first attempt, and
+        // asked about up to one window later.
+        let is_old = |at: Instant| now.saturating_duration_since(at) >= 2 * RETRY_WINDOW;
+        while self.known.oldest().is_some_and(|(at, _)| is_old(*at)) {
+            self.forget_oldest();
         }
     }
 
-    fn forget(&mut self, id: PutId) {
-        self.known.remove(&id);
+    /// Returns when the id was first noted.
+    fn forget_oldest(&mut self) -> Option<Instant> {
+        let (id, (at, _)) = self.known.pop_oldest()?;
         self.told.remove(&id);
+        Some(at)
     }
 }
 

@@ -87,7 +87,7 @@ impl Replica {
     }
 
     /// Remembers that puts were applied, here or on another replica.
-    pub(crate) fn remember(&self, puts: Vec<(PutId, Dot<Actor>)>) {
+    pub(crate) fn remember(&self, puts: impl IntoIterator<Item = (PutId, Dot<Actor>)>) {
         let now = Instant::now();
         let mut ids = self.put_ids();
         for (id, dot) in puts {

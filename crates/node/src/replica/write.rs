@@ -258,7 +258,7 @@ impl Replica {
                             kept.committed();
                         }
                         if let Some(put_id) = put_id {
-                            replica.remember(vec![(put_id, dot)]);
+                            replica.remember([(put_id, dot)]);
                         }
                     }
                     Err(_) => replica.renew_actor(),
