@@ -28,9 +28,13 @@ const PUSHES_MAX: usize = 1024;
 /// The pause before a difference is checked again: a write in progress has ended by then.
 const RECHECK_AFTER: Duration = Duration::from_millis(500);
 
+/// The pause before differing roots are compared again, and the limit for such comparisons.
+const ROOTS_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const ROOTS_AGAIN_MAX: usize = 8;
+
 /// The partitions that were compared.
 pub(super) struct Compared {
-    /// Those with equal roots.
+    /// Those with equal roots, in ascending order.
     pub(super) equal: Vec<u32>,
     /// Those that differed, and were repaired.
     pub(super) differing: Vec<u32>,
@@ -106,7 +110,11 @@ impl AntiEntropy {
     ) -> Result<Compared, CompareError> {
         let core = &self.core;
         let mut pass = Pass::new(self, peer);
-        let RootsFound { differing, equal, .. } = pass.roots(only).await?;
+        let mut roots = pass.roots(only).await?;
+        if last == Look::Second && core.background.has_clients() {
+            keep_lasting(&pass, &mut roots).await?;
+        }
+        let RootsFound { differing, equal, .. } = roots;
         let mut compared = Compared { equal, differing: Vec::new() };
         for (partition, depth) in differing {
             let mut descent = pass.descend(partition, depth);
@@ -198,4 +206,28 @@ impl AntiEntropy {
         }
         if descent.broken_off { Err(broken_off()) } else { Ok(Some(moved)) }
     }
+}
+
+/// Compares differing roots again, as long as some of them turn out equal.
+///
+/// Under load many roots differ only by writes in progress, and a descent to such a write reads the
+/// index on both nodes. A partition whose roots are equal at any moment lacks no earlier write. One
+/// that lacks a write differs each time, and stays in `roots.differing`.
+async fn keep_lasting(pass: &Pass<'_>, roots: &mut RootsFound) -> Result<(), CompareError> {
+    for _ in 0..ROOTS_AGAIN_MAX {
+        let suspects: BTreeSet<u32> = roots.differing.iter().map(|(it, _)| *it).collect();
+        if suspects.is_empty() {
+            break;
+        }
+        tokio::time::sleep(ROOTS_AGAIN_AFTER).await;
+        let again = pass.roots(&|partition| suspects.contains(&partition)).await?;
+        roots.differing = again.differing;
+        roots.skipped.extend(again.skipped);
+        if again.equal.is_empty() {
+            break;
+        }
+        roots.equal.extend(again.equal);
+        roots.equal.sort_unstable();
+    }
+    Ok(())
 }

@@ -1,11 +1,17 @@
 //! Replicas that lack data, and repair themselves.
 
+use std::time::Duration;
+
+use dynkv_node::storage::Space;
 use dynkv_sim::{
     buckets::Bucket,
+    disk::Speed,
     history::Key,
     plan::{Fault, Plan},
     workload::{Action, Step},
+    world::{World, simulate},
 };
+use tokio::time::sleep;
 
 use crate::{assert_none, assert_some, check, check_each, final_values, plain_key, repeat};
 
@@ -97,4 +103,51 @@ fn drifted_index_is_corrected() {
     assert_some(&coverage, "nodes: tree_drifts");
     assert_none(&coverage, "repairs after the faults");
     assert_none(&coverage, "gets failed");
+}
+
+/// Writes wait for the slow disk of one replica, so some of its roots differ most of the time.
+#[test]
+fn comparisons_under_load_follow_only_lasting_differences() {
+    simulate(async {
+        let mut world = World::new(2, 3);
+        world.anti_entropy = true;
+        world.create_cluster(64, 3, 0).await;
+        let client = world.client(Duration::from_secs(5)).await;
+        for number in 0..20 {
+            client.put("b", format!("early{number}"), "v").await.expect("no faults yet");
+        }
+        sleep(Duration::from_secs(5)).await;
+        world.hosts[2].disk.set_speed(Speed { sync: Duration::from_millis(100), ..Speed::USUAL });
+        for writer in 0..4 {
+            let client = client.clone();
+            tokio::spawn(async move {
+                for number in 0..2_000 {
+                    drop(client.put("b", format!("late{writer}-{number}"), "v").await);
+                    sleep(Duration::from_millis(40)).await;
+                }
+            });
+        }
+        let before = world.counters();
+        sleep(Duration::from_secs(25)).await;
+        let after = world.counters();
+        let more = |name: &str| after.get(name).unwrap_or(&0) - before.get(name).unwrap_or(&0);
+        let unequal = more("comparisons").saturating_sub(more("comparisons_equal"));
+        // A comparison of roots takes two messages, and so does each step of a descent.
+        let steps = (more("tree_messages") / 2).saturating_sub(more("comparisons"));
+        assert!(unequal >= 3 && steps < unequal / 2, "{steps} steps, {unequal} unequal roots");
+
+        // No client touches the early keys again, so only comparisons can bring them back.
+        world.kill(2);
+        let disk = world.hosts[2].disk.clone();
+        let early = || {
+            let records = disk.content(Space::Records, &[]);
+            records.iter().filter(|(key, _)| key.windows(5).any(|it| it == b"early")).count()
+        };
+        disk.drop_entries(Space::Records, 1);
+        disk.drop_entries(Space::Digests, 1);
+        assert_eq!(early(), 0);
+        world.start(2);
+        sleep(Duration::from_secs(25)).await;
+        assert_eq!(early(), 20);
+    });
 }

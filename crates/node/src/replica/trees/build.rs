@@ -97,7 +97,7 @@ impl Trees {
         book.partitions.range_mut(from..).find_map(|(&partition, held)| {
             let wanted = match &held.tree {
                 None => Some(held.copied_depth.unwrap_or(depth)),
-                Some(tree) => tree.resize().filter(|_| held.copied_depth.is_none()),
+                Some(tree) => next_depth(tree).filter(|_| held.copied_depth.is_none()),
             };
             let under_way = held.building.as_ref().is_some_and(|building| !building.is_check);
             if let Some(depth) = wanted.filter(|_| !under_way) {
@@ -246,6 +246,13 @@ impl Trees {
             }
         }
     }
+}
+
+/// The depth of a tree that no longer suits its entries. A growing tree gets a level to spare,
+/// because each new depth costs a read of the partition's whole index.
+fn next_depth(tree: &Tree) -> Option<u8> {
+    let depth = tree.resize()?;
+    Some(if depth > tree.depth() { Tree::DEPTH_MAX.min(depth + 1) } else { depth })
 }
 
 impl Building {

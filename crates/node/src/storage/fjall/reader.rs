@@ -10,19 +10,19 @@
 //! [`Outlook`] foresees both, and other threads read meanwhile.
 
 use std::{
+    collections::VecDeque,
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
-        mpsc::{Sender, channel},
     },
     thread::JoinHandle,
     time::{Duration, Instant},
 };
 
 use fjall::AbstractTree;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 use crate::storage::{
     ReadFor, Space, StorageError,
@@ -65,20 +65,53 @@ pub(super) struct Reader {
 }
 
 struct Running {
-    for_requests: Sender<Read>,
-    for_background: Sender<Read>,
+    for_requests: Sender,
+    for_background: Sender,
     threads: Vec<JoinHandle<()>>,
+}
+
+/// The reads of several threads. Each read wakes one thread; a shared channel would wake two.
+#[derive(Default)]
+struct Queue {
+    /// With whether the queue is closed.
+    reads: Mutex<(VecDeque<Read>, bool)>,
+    changed: Condvar,
+}
+
+impl Queue {
+    /// Waits for a read. `None` once the queue is closed and empty.
+    fn next(&self) -> Option<Read> {
+        let mut reads = self.reads.lock();
+        self.changed.wait_while(&mut reads, |(reads, is_closed)| reads.is_empty() && !*is_closed);
+        reads.0.pop_front()
+    }
+}
+
+/// Closes its queue when it is dropped.
+struct Sender(Arc<Queue>);
+
+impl Sender {
+    fn send(&self, read: Read) {
+        self.0.reads.lock().0.push_back(read);
+        self.0.changed.notify_one();
+    }
+}
+
+impl Drop for Sender {
+    fn drop(&mut self) {
+        self.0.reads.lock().1 = true;
+        self.0.changed.notify_all();
+    }
 }
 
 impl Reader {
     pub(super) fn start(outlook: &Arc<Outlook>) -> Result<Reader, StorageError> {
         let mut threads = Vec::with_capacity(THREADS);
         let mut start = |name, numbers: Range<usize>| {
-            let (queue, reads) = channel::<Read>();
-            let reads = Arc::new(Mutex::new(reads));
+            let queue = Sender(Arc::default());
             for number in numbers {
-                let (reads, outlook) = (reads.clone(), outlook.clone());
-                let next = move || reads.lock().recv().ok();
+                let (reads, outlook) = (queue.0.clone(), outlook.clone());
+                let next = move || reads.next();
                 let run =
                     move || std::iter::from_fn(next).for_each(|read| outlook.run(number, read));
                 threads.push(spawn(name, run)?);
@@ -99,7 +132,7 @@ impl Reader {
                 ReadFor::Request => for_requests,
                 ReadFor::Background => for_background,
             };
-            queue.send(read).expect("the threads run until the queue is dropped");
+            queue.send(read);
         }
     }
 
