@@ -22,7 +22,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use dynkv_proto::{Actor, DecodeError, Digest, State};
 use dynkv_ring::PartitionId;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::storage::StorageError;
 
@@ -159,7 +159,7 @@ pub(crate) fn unreadable(error: DecodeError) -> StorageError {
 /// The checksum of the record's head and the state's header. A wrong bit of a hollow version needs
 /// none, because the lengths of the values then do not add up.
 fn checksum(head: &[u8], state: &[u8]) -> u64 {
-    let mut hasher = Xxh3::new();
+    let mut hasher = Xxh3Default::new();
     hasher.update(head);
     hasher.update(&state[..state.len().min(State::header_bytes(state))]);
     hasher.digest()

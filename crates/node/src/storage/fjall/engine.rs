@@ -66,8 +66,9 @@ impl Engine {
         batch.commit()
     }
 
+    /// Syncs the journal's bytes and its length, but not its times, which no start reads.
     pub(super) fn sync(&self) -> fjall::Result<()> {
-        self.database.persist(PersistMode::SyncAll)
+        self.database.persist(PersistMode::SyncData)
     }
 }
 

@@ -32,8 +32,10 @@ pub(super) struct LiveBytes {
 /// value that they replace.
 pub(super) struct Lengths<'a> {
     engine: &'a Engine,
-    read: RefCell<BTreeMap<(Space, Bytes), Option<u64>>>,
+    read: RefCell<[LengthsByKey; Space::ALL.len()]>,
 }
+
+type LengthsByKey = BTreeMap<Box<[u8]>, Option<u64>>;
 
 impl LiveBytes {
     pub(super) fn load(engine: &Engine) -> Result<LiveBytes, StorageError> {
@@ -95,7 +97,7 @@ impl LiveBytes {
 fn count(engine: &Engine) -> u64 {
     let of = |space: Space| -> u64 {
         let entries = engine.keyspace(space).iter().map_while(|entry| entry.into_inner().ok());
-        entries.map(|(key, value)| bytes(space, &key.into(), Some(value.len() as u64))).sum()
+        entries.map(|(key, value)| bytes(space, &key, Some(value.len() as u64))).sum()
     };
     Space::ALL.into_iter().filter(|space| is_counted(*space)).map(of).sum()
 }
@@ -105,7 +107,7 @@ fn is_counted(space: Space) -> bool {
     matches!(space, Space::Records | Space::Hints)
 }
 
-fn bytes(space: Space, key: &Bytes, value: Option<u64>) -> u64 {
+fn bytes(space: Space, key: &[u8], value: Option<u64>) -> u64 {
     let Some(value) = value else { return 0 };
     let key = key.len() as u64;
     if space == Space::Records { value + 2 * key + DIGEST_BYTES } else { value + key }
@@ -118,8 +120,8 @@ impl<'a> Lengths<'a> {
 
     /// The length of a committed value. `None` also for one that cannot be read: a repair may
     /// replace it.
-    fn length(&self, space: Space, key: &Bytes) -> Option<u64> {
-        if let Some(length) = self.read.borrow().get(&(space, key.clone())) {
+    fn length(&self, space: Space, key: &[u8]) -> Option<u64> {
+        if let Some(length) = self.read.borrow()[space as usize].get(key) {
             return *length;
         }
         self.engine.keyspace(space).size_of(key).ok().flatten().map(u64::from)
@@ -131,7 +133,7 @@ impl Committed for Lengths<'_> {
         let value = self.engine.get(space, key)?;
         if is_counted(space) {
             let length = value.as_ref().map(|value| value.len() as u64);
-            self.read.borrow_mut().insert((space, Bytes::copy_from_slice(key)), length);
+            self.read.borrow_mut()[space as usize].insert(key.into(), length);
         }
         Ok(value)
     }

@@ -63,6 +63,8 @@ pub(super) struct Synced {
     directory: PathBuf,
     file: File,
     committed: Position,
+    /// The journal after that of `committed`.
+    next_journal: PathBuf,
 }
 
 impl Synced {
@@ -70,7 +72,8 @@ impl Synced {
     pub(super) fn create(directory: &Path, committed: Position) -> io::Result<Synced> {
         let path = directory.join(FILE);
         let file = File::options().create(true).truncate(false).write(true).open(path)?;
-        let mut synced = Synced { directory: directory.into(), file, committed };
+        let next_journal = journal_path(directory, committed.journal + 1);
+        let mut synced = Synced { directory: directory.into(), file, committed, next_journal };
         synced.note_sync()?;
         synced.file.sync_all()?;
         File::open(directory)?.sync_all()?;
@@ -84,9 +87,12 @@ impl Synced {
         commit: impl FnOnce() -> fjall::Result<()>,
     ) -> fjall::Result<()> {
         // The engine does not report a new journal. Looking afterwards could find an empty one.
-        let next = self.committed.journal + 1;
-        let journal = if journal_path(&self.directory, next).exists() { next } else { next - 1 };
+        let is_new = self.next_journal.exists();
         commit()?;
+        let journal = self.committed.journal + u64::from(is_new);
+        if is_new {
+            self.next_journal = journal_path(&self.directory, journal + 1);
+        }
         self.committed = Position { journal, end: seqno + 1 };
         Ok(())
     }

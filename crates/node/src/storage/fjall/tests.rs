@@ -229,3 +229,33 @@ fn store_can_be_dropped_by_its_own_threads() {
         dropped.recv().unwrap();
     }
 }
+
+#[test]
+fn close_and_freeze_commit_the_writes_before_them() {
+    for freezes in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = open(dir.path()).unwrap();
+        let (go, wait) = sync_channel(1);
+        let hold: Apply = Box::new(move |_| {
+            wait.recv().unwrap();
+            Box::new(drop)
+        });
+        let write: Apply = Box::new(|tx| {
+            tx.put(Space::Records, "k".into(), "v".into());
+            Box::new(drop)
+        });
+        storage.submit(Durability::Disk, hold).unwrap();
+        storage.submit(Durability::Disk, write).unwrap();
+        let (began, frozen) = oneshot::channel();
+        match freezes {
+            true => storage.freeze(Duration::from_secs(60), began).unwrap(),
+            false => storage.queue(Submitted::Close).unwrap(),
+        }
+        go.send(()).unwrap();
+        let _frozen = freezes.then(|| frozen.blocking_recv().unwrap());
+        if !freezes {
+            join(storage.writer.lock().take().unwrap());
+        }
+        assert_eq!(storage.get(Space::Records, b"k"), Ok(Some("v".into())));
+    }
+}

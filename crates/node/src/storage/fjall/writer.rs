@@ -74,26 +74,25 @@ impl Writer<'_> {
                 Some(by) => submitted.recv_timeout(by.saturating_duration_since(Instant::now())),
                 None => submitted.recv().map_err(|_| RecvTimeoutError::Disconnected),
             };
-            let mut batch = Batch::default();
+            let mut batch = Batch::new(self);
             match next {
-                Ok(first) => batch.apply_queued(self, submitted, first),
+                Ok(first) => batch.apply_queued(submitted, first),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
             // If several operations wait for the disk, more are likely to come. Waiting for them
             // costs a part of a sync and may save a whole one. A single operation does
             // not wait.
-            if batch.on_disk.len() > 1 {
-                let until = Instant::now() + sync_took / 2;
-                while let Ok(next) =
-                    submitted.recv_timeout(until.saturating_duration_since(Instant::now()))
+            if batch.waiting() > 1 {
+                let until = Instant::now() + SYNC_DELAY.min(sync_took / 2);
+                while batch.has_room()
+                    && let Ok(next) =
+                        submitted.recv_timeout(until.saturating_duration_since(Instant::now()))
                 {
-                    batch.apply_queued(self, submitted, next);
-                    if batch.ends || batch.on_disk.len() >= BATCH_MAX {
-                        break;
-                    }
+                    batch.apply_queued(submitted, next);
                 }
             }
+            batch.commit();
             let by = batch.sync_after.map(|delay| Instant::now() + delay);
             sync_by = sync_by.into_iter().chain(by).min();
             let due = sync_by.is_some_and(|by| by <= Instant::now());
@@ -150,9 +149,11 @@ impl Writer<'_> {
     }
 }
 
-/// The operations that the writing thread handles together.
-#[derive(Default)]
-struct Batch {
+/// The operations that share one sync.
+struct Batch<'a> {
+    writer: &'a Writer<'a>,
+    /// The operations that have run since the last commit.
+    open: Option<Open<'a>>,
     /// Committed, and waiting for the sync.
     on_disk: Vec<Done>,
     /// How long the sync of the committed operations may wait. `None` if nothing was committed.
@@ -162,56 +163,81 @@ struct Batch {
     freeze: Option<(Duration, oneshot::Sender<Frozen>)>,
 }
 
-impl Batch {
-    /// Runs the queued operations and commits them as one atomic batch. Acknowledges those that do
-    /// not wait for the disk.
-    fn apply_queued(
-        &mut self,
-        writer: &Writer<'_>,
-        submitted: &Receiver<Submitted>,
-        first: Submitted,
-    ) {
-        let mut overlay = Overlay::new();
-        let read = Lengths::new(writer.engine);
-        let (mut in_memory, mut on_disk): (Vec<Done>, Vec<Done>) = (Vec::new(), Vec::new());
+/// The operations that share one atomic commit.
+struct Open<'a> {
+    overlay: Overlay,
+    read: Lengths<'a>,
+    in_memory: Vec<Done>,
+    on_disk: Vec<Done>,
+    sync_after: Duration,
+}
+
+impl<'a> Batch<'a> {
+    fn new(writer: &'a Writer<'a>) -> Batch<'a> {
+        let on_disk = Vec::new();
+        Batch { writer, open: None, on_disk, sync_after: None, ends: false, freeze: None }
+    }
+
+    /// The number of operations that have run and are not acknowledged.
+    fn waiting(&self) -> usize {
+        let open = self.open.as_ref().map_or(0, |open| open.in_memory.len() + open.on_disk.len());
+        self.on_disk.len() + open
+    }
+
+    fn has_room(&self) -> bool {
+        !self.ends && self.waiting() < BATCH_MAX
+    }
+
+    /// Runs the queued operations. Commits them only if one of them does not wait for the disk: the
+    /// others gain nothing from a commit before their sync.
+    fn apply_queued(&mut self, submitted: &Receiver<Submitted>, first: Submitted) {
         let mut next = Some(first);
-        let mut sync_after = None;
         while let Some(item) = next {
             match item {
-                Submitted::Write(durability, apply) => {
-                    let done = apply(&mut Transaction::new(&read, &mut overlay));
-                    let delay =
-                        if durability == Durability::Later { SYNC_LATER_DELAY } else { SYNC_DELAY };
-                    sync_after = sync_after.into_iter().chain([delay]).min();
-                    match durability {
-                        Durability::Memory | Durability::Later => in_memory.push(done),
-                        Durability::Disk => on_disk.push(done),
-                    }
-                }
+                Submitted::Write(durability, apply) => self.apply(durability, apply),
                 Submitted::Freeze(limit, began) => {
                     (self.ends, self.freeze) = (true, Some((limit, began)));
-                    break;
                 }
-                Submitted::Close => {
-                    self.ends = true;
-                    break;
-                }
+                Submitted::Close => self.ends = true,
             }
-            if in_memory.len() + on_disk.len() >= BATCH_MAX {
-                break;
-            }
-            next = submitted.try_recv().ok();
+            next = if self.has_room() { submitted.try_recv().ok() } else { None };
         }
-        let committed = writer.commit(overlay, &read);
-        for done in in_memory {
+        if self.open.as_ref().is_some_and(|open| !open.in_memory.is_empty()) {
+            self.commit();
+        }
+    }
+
+    fn apply(&mut self, durability: Durability, apply: Apply) {
+        let open = self.open.get_or_insert_with(|| Open {
+            overlay: Overlay::new(),
+            read: Lengths::new(self.writer.engine),
+            in_memory: Vec::new(),
+            on_disk: Vec::new(),
+            sync_after: SYNC_LATER_DELAY,
+        });
+        let done = apply(&mut Transaction::new(&open.read, &mut open.overlay));
+        if durability != Durability::Later {
+            open.sync_after = SYNC_DELAY;
+        }
+        match durability {
+            Durability::Memory | Durability::Later => open.in_memory.push(done),
+            Durability::Disk => open.on_disk.push(done),
+        }
+    }
+
+    /// Commits the open operations, and acknowledges those that do not wait for the disk.
+    fn commit(&mut self) {
+        let Some(mut open) = self.open.take() else { return };
+        let committed = self.writer.commit(open.overlay, &open.read);
+        for done in open.in_memory {
             done(committed.clone());
         }
         match committed {
             Ok(()) => {
-                self.sync_after = self.sync_after.into_iter().chain(sync_after).min();
-                self.on_disk.append(&mut on_disk);
+                self.sync_after = self.sync_after.into_iter().chain([open.sync_after]).min();
+                self.on_disk.append(&mut open.on_disk);
             }
-            Err(_) => on_disk.into_iter().for_each(|done| done(committed.clone())),
+            Err(_) => open.on_disk.into_iter().for_each(|done| done(committed.clone())),
         }
     }
 }
