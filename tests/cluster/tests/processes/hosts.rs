@@ -126,6 +126,18 @@ fn init_fits_nodes_and_partitions_to_the_cores() {
 
 #[test]
 #[cfg(target_os = "linux")]
+fn founding_on_too_few_hosts_is_noted() {
+    let shop = Shop::new();
+    let steps = shop.init(&[1, 2], "--cores 4").ok();
+    let mut hosts = [1, 2].map(|number| shop.start(number, ""));
+    hosts.iter_mut().for_each(|host| wait_for(host, "listens", 2));
+    let created = shop.run(&steps.rsplit_once("dyn ").unwrap().1.replace(" 256 ", " 64 "));
+    assert!(created.stderr.contains("3 replicas on 2 hosts share a disk"), "{}", created.stderr);
+    created.ok();
+}
+
+#[test]
+#[cfg(target_os = "linux")]
 fn host_is_shown_replaced_and_leaves_as_one() {
     let shop = Shop::new();
     let steps = shop.init(&[1, 2, 3], "--cores 4").ok();

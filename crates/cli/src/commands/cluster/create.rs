@@ -155,6 +155,14 @@ impl Create {
                     self.replicas
                 ));
             }
+            let hosts = self.hosts.len();
+            if hosts < usize::from(self.replicas).min(self.member.len()) {
+                output::note(format_args!(
+                    "{} replicas on {} share a disk, so one lost disk can lose acknowledged writes: add hosts with `dyn cluster init`",
+                    self.replicas,
+                    text::count(hosts as u64, "host")
+                ));
+            }
             if !self.json {
                 output::line(format_args!(
                     "cluster {} is founded with {members} and serves (founding {founding})",
