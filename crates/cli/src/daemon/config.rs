@@ -167,6 +167,7 @@ mod tests {
             http,
             http_certificate,
             http_key,
+            http_threads,
             join,
             cors_origins,
             zone,
@@ -187,6 +188,7 @@ mod tests {
         assert_eq!(cors_origins, ["https://shop.example.com"]);
         assert_eq!(hint_bytes_max, Some(dynkv_node::HINT_BYTES_MAX));
         assert_eq!(cores.map(Cores::nodes), Some(4));
+        assert_eq!(http_threads.map(u8::from), Some(4));
         assert_eq!(engine, Some(Engine::Disk));
         assert_eq!(memory_bytes, Some(1 << 30));
         assert_eq!(log.as_deref(), Some("info"));
