@@ -128,9 +128,18 @@ pub(super) async fn run_once(
         host.gateway.detach(id, matches!(end, RunEnd::Signal(_))).await;
         node.shutdown().await;
     };
+    // Only a second signal interrupts, also if the node has begun to stop for another reason.
+    let mut is_signalled = matches!(end, RunEnd::Signal(_));
+    let second_signal = async {
+        if !is_signalled {
+            stop.recv().await;
+            is_signalled = true;
+        }
+        stop.recv().await
+    };
     tokio::select! {
         () = shutdown => events.tell("stopped", &format!("node {id} has stopped")),
-        signal = stop.recv() => {
+        signal = second_signal => {
             output::note(format_args!(
                 "{signal} again: stopped at once; the outcome of running requests is unknown"
             ));
@@ -139,6 +148,13 @@ pub(super) async fn run_once(
     }
     match end {
         RunEnd::Signal(_) => Ok(End::Stopped(Exit::Ok)),
+        RunEnd::Departed(_)
+        | RunEnd::Refused(NotServing::OldDisk { .. })
+        | RunEnd::Store(StoreEnd::Reopen { .. })
+            if is_signalled =>
+        {
+            Ok(End::Stopped(Exit::Ok))
+        }
         RunEnd::Departed(_) if has_left => Ok(End::Departed(Exit::Ok)),
         RunEnd::Departed(reason) => {
             output::error(&CliError::Refused(reason.to_string()));
