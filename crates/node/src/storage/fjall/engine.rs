@@ -59,8 +59,8 @@ impl Engine {
             .durability(Some(PersistMode::Buffer));
         for ((space, key), value) in overlay {
             match value {
-                Some(value) => batch.insert(self.keyspace(space), key, value),
-                None => batch.remove(self.keyspace(space), key),
+                Some(value) => batch.insert(self.keyspace(space), &*key, &*value),
+                None => batch.remove(self.keyspace(space), &*key),
             }
         }
         batch.commit()
@@ -74,7 +74,7 @@ impl Engine {
 
 impl Committed for Engine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        Ok(self.keyspace(space).get(key).map_err(failed)?.map(Into::into))
+        Ok(self.keyspace(space).get(key).map_err(failed)?.map(Bytes::from_owner))
     }
 }
 

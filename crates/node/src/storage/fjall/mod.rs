@@ -173,7 +173,7 @@ impl FjallStorage {
 
     pub(crate) fn last_key(&self, space: Space) -> Result<Option<Bytes>, StorageError> {
         let last = self.with_engine(|engine| Ok(engine.keyspace(space).last_key_value()))?;
-        last.map(|entry| entry.key().map(Into::into).map_err(failed)).transpose()
+        last.map(|entry| entry.key().map(Bytes::from_owner).map_err(failed)).transpose()
     }
 
     /// Queues something for the thread that writes.
@@ -267,7 +267,8 @@ impl View for FjallView {
                     .into_inner()
                     .map_err(failed)
                     .inspect_err(|_| check::suspect(&self.directory))?;
-                if visit(key.into(), value.into()) == ControlFlow::Break(()) {
+                if visit(Bytes::from_owner(key), Bytes::from_owner(value)) == ControlFlow::Break(())
+                {
                     break;
                 }
             }
@@ -323,7 +324,8 @@ impl Storage for FjallStorage {
             for entry in engine.keyspace(space).range(prefix.max(from)..) {
                 let (key, value) = entry.into_inner().map_err(failed)?;
                 if !key.starts_with(prefix)
-                    || visit(key.into(), value.into()) == ControlFlow::Break(())
+                    || visit(Bytes::from_owner(key), Bytes::from_owner(value))
+                        == ControlFlow::Break(())
                 {
                     break;
                 }

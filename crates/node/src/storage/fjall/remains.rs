@@ -70,7 +70,7 @@ impl Remains {
     ) -> Result<Option<Bytes>, StorageError> {
         let seqno = self.loss.map_or(SeqNo::MAX, |loss| loss.seqno);
         let read = self.engine.keyspace(space).tree.get(key, seqno);
-        Ok(readable(read.map_err(failed))?.flatten().map(Into::into))
+        Ok(readable(read.map_err(failed))?.flatten().map(Bytes::from_owner))
     }
 
     /// Visits the current entries, in no order. Returns whether all could be read.
@@ -96,7 +96,7 @@ impl Remains {
                 {
                     Some(Some(current)) if current.key.seqno == entry.key.seqno => {
                         match self.get(space, &key)? {
-                            Some(value) => visit(key.into(), value)?,
+                            Some(value) => visit(Bytes::from_owner(key), value)?,
                             None => is_whole = false,
                         }
                     }
