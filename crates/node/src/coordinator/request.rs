@@ -1,9 +1,13 @@
 //! The context of a client's request, and the checks that all requests share.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use dynkv_proto::{BucketProperties, Failure, FailureCode, Hops, PutId, Request};
+use dynkv_proto::{BucketProperties, Failure, FailureCode, Feature, Hops, PutId, Request};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -218,24 +222,40 @@ pub(super) fn share_host(view: &View, one: &NodeId, other: &NodeId) -> bool {
     members.is_some_and(|(one, other)| one.member.shares_host_with(&other.member))
 }
 
-/// The preference list after the home replicas, without this node. Nodes on the host of a
-/// reachable home replica come last.
+/// The preference list after the home replicas, without this node.
 ///
-/// A home replica that the client has asked leaves out the nodes of its own host. Otherwise a host
-/// that is cut off would form quorums by itself, although the client reaches the other replicas. If
-/// the client reaches none of them, it asks one of these nodes, which forwards the request.
+/// Invariant, with enough hosts: no fallback shares a host with a home replica, with this node or
+/// with another fallback. Otherwise a host that is cut off would form quorums by itself, and two
+/// durable copies could be on one disk. With fewer hosts, those of reachable home replicas come
+/// last.
 pub(super) fn fallbacks(core: &Core, context: &Context, key: &Key) -> VecDeque<NodeId> {
-    let list = context.view.membership.ring().preference_list(key.partition).into_iter();
-    let (me, homes) = (core.cluster.me.id, &context.members.homes);
-    let mut list: Vec<NodeId> = list.filter(|id| *id != me && !homes.contains(id)).collect();
-    let is_here = |id: &NodeId| share_host(&context.view, id, &me);
-    if !context.forwarded && homes.contains(&me) && homes.iter().any(|id| *id != me && !is_here(id))
-    {
-        list.retain(|id| !is_here(id));
+    let Context { view, members, .. } = context;
+    let (me, homes) = (core.cluster.me.id, &members.homes);
+    let mut list = view.membership.ring().preference_list(key.partition);
+    let host = |id: &NodeId| {
+        let host = view.membership.member(id).map(|state| state.member.host.as_str());
+        host.filter(|host| !host.is_empty()).ok_or(*id)
+    };
+    // The first reachable node of each host stands for it.
+    let mut chosen = BTreeMap::new();
+    for id in &list {
+        let first = chosen.entry(host(id)).or_insert(*id);
+        if first != id && !core.peers.is_reachable(*first) {
+            *first = *id;
+        }
     }
-    let is_up = |home: &NodeId| *home == me || core.peers.is_reachable(*home);
-    list.sort_by_cached_key(|id| {
-        homes.iter().any(|home| share_host(&context.view, id, home) && is_up(home))
-    });
+    list.retain(|id| *id != me && !homes.contains(id));
+    let has_enough_hosts = chosen.len() >= usize::from(view.membership.replicas());
+    if has_enough_hosts && view.features.is_enabled(Feature::Resilience) {
+        for id in homes.iter().chain([&me]) {
+            chosen.remove(&host(id));
+        }
+        list.retain(|id| chosen.get(&host(id)) == Some(id));
+    } else {
+        let is_up = |home: &NodeId| *home == me || core.peers.is_reachable(*home);
+        list.sort_by_cached_key(|id| {
+            homes.iter().any(|home| share_host(view, id, home) && is_up(home))
+        });
+    }
     list.into()
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dynkv_client::{Client, Error};
 use dynkv_sim::{
     data,
     sick::{Fault, Layout, Operation, Row},
@@ -29,23 +30,63 @@ fn join_beside_a_full_disk_stops_no_request() {
     );
 }
 
-/// A replica does not use the fallbacks of its own host at first. They still make up its quorum.
+/// Starts hosts of two nodes, and kills all hosts but the first `left`.
+async fn hosts_of_two_nodes(hosts: usize, left: usize) -> (World, Client) {
+    let mut world = World::new(1, 2 * hosts as u8);
+    world.machines = hosts;
+    world.create_cluster(16, 3, 0).await;
+    let client = world.client(Duration::from_secs(5)).await;
+    sleep(Duration::from_secs(12)).await;
+    (0..2 * hosts).filter(|node| node % hosts >= left).for_each(|node| world.kill(node));
+    sleep(Duration::from_secs(12)).await;
+    (world, client)
+}
+
+fn keys() -> impl Iterator<Item = String> {
+    (0..20).map(|number| format!("k{number}"))
+}
+
+/// It would say that keys do not exist, and acknowledge `dw = 2` from one disk.
 #[test]
-fn last_host_of_two_nodes_stays_writable() {
+fn host_forms_no_quorum_by_itself() {
+    for hosts in [3, 5] {
+        simulate(async {
+            let (_world, client) = hosts_of_two_nodes(hosts, 1).await;
+            for key in keys() {
+                let put = client.put("b", key.clone(), "v").await;
+                assert!(matches!(put, Err(Error::NotDone { .. })), "{put:?}");
+                assert!(client.get("b", key.clone()).await.is_err());
+                client.put("b", key, "v").w(1).await.unwrap();
+            }
+        });
+    }
+}
+
+#[test]
+fn two_hosts_make_two_durable_copies() {
+    for hosts in [3, 5] {
+        simulate(async {
+            let (_world, client) = hosts_of_two_nodes(hosts, 2).await;
+            for key in keys() {
+                let sent = Instant::now();
+                client.put("b", key.clone(), "v").dw(2).await.unwrap();
+                client.count("views", key.clone(), 1).await.unwrap();
+                assert_eq!(client.get("b", key.clone()).await.unwrap().value().unwrap(), "v");
+                assert!(sent.elapsed() < Duration::from_secs(1), "{:?}", sent.elapsed());
+                assert!(client.put("b", key, "v").w(3).dw(3).await.is_err());
+            }
+        });
+    }
+}
+
+/// With fewer hosts than replicas, quorums count nodes.
+#[test]
+fn last_of_two_hosts_stays_writable() {
     simulate(async {
-        let mut world = World::new(1, 6);
-        world.machines = 3;
-        world.create_cluster(16, 3, 0).await;
-        let client = world.client(Duration::from_secs(5)).await;
-        sleep(Duration::from_secs(12)).await;
-        [1, 2, 4, 5].into_iter().for_each(|node| world.kill(node));
-        sleep(Duration::from_secs(12)).await;
-        for key in (0..20).map(|number| format!("k{number}")) {
-            let sent = Instant::now();
+        let (_world, client) = hosts_of_two_nodes(2, 1).await;
+        for key in keys() {
             client.put("b", key.clone(), "v").await.unwrap();
-            client.count("views", key.clone(), 1).await.unwrap();
             assert_eq!(client.get("b", key).await.unwrap().value().unwrap(), "v");
-            assert!(sent.elapsed() < Duration::from_secs(1), "{:?}", sent.elapsed());
         }
     });
 }
