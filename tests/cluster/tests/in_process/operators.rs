@@ -375,7 +375,7 @@ async fn inspection_shows_replicas_and_hints_of_a_key() {
     cluster.stop(down).await;
     cluster.wait_until_missed().await;
     let read = client.get("b", "k").await.unwrap();
-    client.delete("b", "k").context(&read.context).await.unwrap();
+    client.delete("b", "k").context(&read.context).pw(2).await.unwrap();
     let hint = eventually("another node stands in", async || {
         let reply = client.inspect_key(fallback, "b", "k").await.unwrap();
         assert!(!reply.home);
