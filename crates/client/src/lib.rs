@@ -30,6 +30,7 @@ mod credentials;
 mod error;
 mod get;
 mod health;
+mod hosts;
 mod inner;
 mod key;
 mod list;

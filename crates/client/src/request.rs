@@ -14,7 +14,7 @@ use crate::health::Reach;
 use crate::inner::Inner;
 use crate::redirects::Routes;
 use crate::view::ClusterView;
-use crate::{Error, Trace};
+use crate::{Error, Trace, hosts};
 
 /// The time to wait for a connection while other nodes can be asked.
 const CONNECT_PATIENCE: Duration = Duration::from_millis(100);
@@ -93,7 +93,7 @@ impl Inner {
                     nodes.sort_unstable();
                     nodes.dedup();
                 }
-                self.rank(nodes, routing.preferred)
+                self.rank_by_host(view, nodes, routing.preferred)
             }
             (Target::Node(_) | Target::Any, Tier::Forwarding) => Vec::new(),
             (Target::Partition(partition), Tier::Direct) => {
@@ -119,7 +119,7 @@ impl Inner {
                 let homes = view.ring().homes(partition);
                 let mut others = view.ring().preference_list(partition);
                 others.retain(|node| !homes.contains(node));
-                self.rank(others, None)
+                self.rank_by_host(view, others, None)
             }
         }
     }
@@ -138,6 +138,26 @@ impl Inner {
         let mut nodes: Vec<_> =
             nodes.into_iter().map(|node| (node, self.pool.reach(node))).collect();
         self.health.lock().rank(&mut nodes, preferred, Instant::now());
+        nodes
+    }
+
+    /// Like [`rank`](Inner::rank), for nodes that may share hosts.
+    fn rank_by_host(
+        &self,
+        view: &ClusterView,
+        nodes: Vec<NodeId>,
+        preferred: Option<NodeId>,
+    ) -> Vec<(NodeId, Reach)> {
+        let mut nodes = self.rank(nodes, preferred);
+        let first = nodes.first().map(|(first, _)| *first).filter(|it| Some(*it) == preferred);
+        let host_of = |id: &NodeId| {
+            Some(view.membership().member(id)?.member.host.as_str()).filter(|it| !it.is_empty())
+        };
+        let (health, now) = (self.health.lock(), Instant::now());
+        let is_sick =
+            |(id, reach): &(NodeId, Reach)| *reach == Reach::Down || health.is_suspect(*id, now);
+        hosts::take_in_turn(&mut nodes, host_of, is_sick);
+        nodes.sort_by_key(|(id, _)| Some(*id) != first);
         nodes
     }
 
