@@ -2,7 +2,7 @@
 # and on free ports of loopback.
 #
 # Environment:
-#   DYN      the binary; built here with the profile `dist` if unset
+#   DYN      the binary; built by ops/package/compile if unset
 #   TMPDIR   the folder for the data
 
 dir=$(mktemp -d "${TMPDIR:-/tmp}/dyn-bench-XXXXXX")
@@ -21,11 +21,7 @@ clean_up() {
 trap clean_up EXIT
 trap 'exit 130' INT TERM
 
-if [ -z "${DYN:-}" ]; then
-    (cd "$(dirname "${BASH_SOURCE[0]}")/../.." && cargo build --profile dist --locked -p dynkv-cli >&2)
-    DYN=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && cargo metadata --format-version 1 --no-deps |
-        python3 -c 'import json, sys; print(json.load(sys.stdin)["target_directory"])')/dist/dyn
-fi
+DYN=${DYN:-$("$(dirname "${BASH_SOURCE[0]}")/../package/compile")}
 
 # A free UDP port of loopback. If another process takes it first, the node does not start.
 free_port() { python3 -c 'import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'; }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Counts the instructions of a put and a get under callgrind and prints the change against the
 # accepted figures in instructions.tsv beside this script. `--accept` writes the new figures there.
-# PROFILE=dist counts those of published binaries. Needs valgrind.
+# PROFILE=dist counts them with link-time optimisation. Needs valgrind.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 cd "$here/../.."

@@ -18,12 +18,10 @@ HTTP = "--data-dir {node} --http 127.0.0.1:0"
 
 
 def binary() -> str:
-    """The program that DYN names, or else a new build with the profile `dist`."""
+    """The program that DYN names, or else a new build as in the packages."""
     if dyn := os.environ.get("DYN"):
         return dyn
-    command = "cargo build --profile dist --locked -p dynkv-cli"
-    subprocess.run(command.split(), cwd=ROOT, check=True)
-    return str(ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "dist/dyn")
+    return subprocess.check_output([ROOT / "ops/package/compile"], text=True).strip()
 
 
 class Nodes:

@@ -1,29 +1,21 @@
 #!/usr/bin/env bash
-# Measures one large node of this checkout and one of release 0.1.1, in turns:
+# Measures one large node of this checkout and one of release 0.1.2, in turns:
 #
-#   ops/bench/size.sh --keys 10000000
+#   ops/bench/size.sh --keys 2000000
 #
 # The options are those of size.py. Environment:
-#   DYN, OLD   the two binaries; built here if unset
+#   DYN, OLD   the two binaries; built here as for their packages if unset
 #   TMPDIR     the folder for the data
-#
-# At this size, the engine of 0.1.1 can stop flushing. Its memory then grows by gigabytes.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
-target=${CARGO_TARGET_DIR:-$root/target}
+old=${CARGO_TARGET_DIR:-$root/target}/size-0.1.2
 
-build() { # SOURCES TARGET
-    cargo build --release --locked --bin dyn --manifest-path "$1/Cargo.toml" --target-dir "$2"
-}
-
-if [ -z "${DYN:-}" ]; then
-    build "$root" "$target"
-    DYN=$target/release/dyn
-fi
+DYN=${DYN:-$("$root/ops/package/compile")}
 if [ -z "${OLD:-}" ]; then
-    mkdir -p "$target/size"
-    git -C "$root" archive 14acea5 | tar x -C "$target/size"
-    build "$target/size" "$target/size/target"
-    OLD=$target/size/target/release/dyn
+    mkdir -p "$old"
+    git -C "$root" archive 564d461 | tar x -C "$old"
+    cargo build --profile dist --locked -p dynkv-cli --manifest-path "$old/Cargo.toml" \
+        --target-dir "$old/target"
+    OLD=$old/target/dist/dyn
 fi
 exec python3 -uB "$root/ops/bench/size.py" "$DYN" "$OLD" "$@"
