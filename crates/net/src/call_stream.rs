@@ -45,6 +45,12 @@ impl CallStream {
     pub(crate) async fn call(&self, frame: Frame, timeout: Duration) -> Result<Frame, CallError> {
         let (id, reply) = self.begin(frame)?;
         let mut pending = PendingCall { stream: self, id: Some(id) };
+        if self.is_direct() {
+            // The other tasks of this thread queue their requests first. A node that wakes for each
+            // one would send a datagram to the replicas for each one.
+            tokio::task::yield_now().await;
+        }
+        self.wake.notify_one();
         match tokio::time::timeout(timeout, reply).await {
             Ok(answer) => {
                 pending.id = None;
@@ -113,12 +119,10 @@ impl CallStream {
     }
 
     fn begin(&self, frame: Frame) -> Result<(u64, Reply), CallError> {
-        let begun = self.calls().begin(frame).map_err(|refused| match refused {
+        self.calls().begin(frame).map_err(|refused| match refused {
             BeginError::Closed(reason) => CallError::Closed { remote: self.remote, reason },
             BeginError::Busy => CallError::Busy { remote: self.remote },
-        })?;
-        self.wake.notify_one();
-        Ok(begun)
+        })
     }
 
     fn lost(&self, reason: &str) -> CallError {
