@@ -9,6 +9,7 @@
 //! - [`disks`]: only an operator gives up the last copy of a write.
 //! - [`folded`]: why a put without a context needs two requests.
 //! - [`founding`]: how a cluster is created at most once.
+//! - [`late`]: no late attempt of a repeated write undoes a later write.
 //! - [`reconfig`]: which replicas serve a partition while nodes join, leave, fail and are replaced.
 
 pub mod changes;
@@ -17,4 +18,5 @@ pub mod disks;
 pub mod engine;
 pub mod folded;
 pub mod founding;
+pub mod late;
 pub mod reconfig;

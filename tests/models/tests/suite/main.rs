@@ -5,4 +5,5 @@ mod conditions;
 mod disks;
 mod folded;
 mod founding;
+mod late;
 mod reconfig;
