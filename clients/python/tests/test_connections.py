@@ -33,6 +33,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def answer(self):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if self.path == "/livez":
+            self.wfile.write(whole(b""))
+            return
         self.server.connections.append(self)
         answer = self.server.answers.pop(0) if self.server.answers else Cut()
         answer = answer() if callable(answer) else answer

@@ -4,6 +4,7 @@ import http.server
 import json
 import sys
 import threading
+import time
 import unittest
 from pathlib import Path
 
@@ -22,6 +23,7 @@ class Gateway(http.server.ThreadingHTTPServer):
     def __init__(self, *answers):
         super().__init__(("127.0.0.1", 0), Handler)
         self.answers, self.requests = list(answers), []
+        self.time_ms, self.probes = None, 0
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
         self.url = f"http://127.0.0.1:{self.server_port}"
 
@@ -34,8 +36,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def answer(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        self.server.requests.append((self.command, self.path, dict(self.headers), body))
-        answer = self.server.answers.pop(0)
+        if self.path == "/livez":
+            self.server.probes += 1
+            answer = 200, {}
+        else:
+            self.server.requests.append((self.command, self.path, dict(self.headers), body))
+            answer = self.server.answers.pop(0)
         if answer is None:
             self.close_connection = True
             return
@@ -43,6 +49,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         data = json.dumps(described).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(data)))
+        if self.server.time_ms is not None:
+            self.send_header("Dynkv-Time", self.server.time_ms)
         self.end_headers()
         self.wfile.write(data)
 
@@ -68,6 +76,34 @@ class Repetition(unittest.TestCase):
         self.assertEqual(first["Dynkv-Put-Id"], second["Idempotency-Key"])
         self.assertNotIn("Dynkv-Put-Id", second)
         self.assertEqual((second["Dynkv-Context"], body), ("c1", b"1"))
+
+    def test_attempts_have_times_of_the_cluster(self):
+        gateway = self.gateway(None, (200, STORED), (200, STORED))
+        gateway.time_ms = 5000
+        bucket, begun = self.bucket(gateway.url, timeout_s=200), time.monotonic()
+        bucket.put("k", 1)
+        took_ms = (time.monotonic() - begun) * 1000
+        bucket.put_many({"k": 2})
+        self.assertEqual(gateway.probes, 1)
+        first, second, batch = (
+            (int(headers["Repeat-After"]), int(headers["Attempt-Deadline"]))
+            for _, _, headers, _ in gateway.requests
+        )
+        self.assertTrue(5099 <= first[0] <= 5100 + took_ms, first)
+        self.assertAlmostEqual(first[1] - first[0], 99_900, delta=2)
+        # The repetition was sent only after the moment that the first attempt had named.
+        self.assertGreaterEqual(second[0] - first[0], 99)
+        self.assertLess(batch[0], batch[1])
+
+    def test_time_that_makes_attempts_late_is_dropped(self):
+        late = {"code": "late", "outcome": "not_done", "detail": "late"}
+        gateway = self.gateway((200, STORED), (503, late), (200, STORED))
+        gateway.time_ms, bucket = 5000, self.bucket(gateway.url)
+        bucket.put("k", 1)
+        gateway.time_ms = None
+        bucket.put("k", 2)
+        has_deadline = ["Attempt-Deadline" in headers for _, _, headers, _ in gateway.requests]
+        self.assertEqual(has_deadline, [True, True, False])
 
     def test_refused_write_is_repeated_as_a_first_one(self):
         refusal = {"code": "overloaded", "outcome": "not_done", "detail": "too much"}

@@ -51,7 +51,7 @@ pub(crate) fn exported_state(address: &Address, state: &State, now_ms: u64) -> V
         meta.retain(|name, _| !name.starts_with(RESERVED_META_PREFIX));
         let mut sibling =
             exported_sibling(value, time.wall_ms(), &display_dot(dot), content_type, &meta);
-        add_data(&mut sibling, version.expires_ms(), Element::of(version).as_ref());
+        add_data(&mut sibling, version.shown_expires_ms(), Element::of(version).as_ref());
         sibling
     });
     exported_key(address, siblings.collect(), state.has_concurrent_delete(now_ms))

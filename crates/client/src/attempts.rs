@@ -101,6 +101,8 @@ pub(crate) struct Attempts {
     count: u32,
     /// The number of attempts at nodes that are too old for the request.
     too_old: u32,
+    /// Whether a node has refused an attempt because of its deadline.
+    is_late: bool,
 }
 
 /// An error and the node at which it occurred.
@@ -137,6 +139,7 @@ impl Attempts {
             doubts: 0,
             count: 0,
             too_old: 0,
+            is_late: false,
         }
     }
 
@@ -248,7 +251,10 @@ impl Attempts {
             AttemptError::Failure(Failure { code, outcome, message, .. }) => {
                 let error = NodeError { node, code: Some(code), message };
                 let is_unknown = outcome == Outcome::Unknown && self.policy != RetryPolicy::Read;
-                if is_final(code) {
+                // The first such refusal may come from the client's own estimate of the time.
+                let was_late =
+                    code == FailureCode::Late && std::mem::replace(&mut self.is_late, true);
+                if is_final(code) || was_late {
                     if is_unknown {
                         self.unknown = Some(error);
                         self.clear_doubts();

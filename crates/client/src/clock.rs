@@ -48,8 +48,23 @@ impl Inner {
             (reply.now_ms, reply.passed_ms) = (later(reply.now_ms), reply.passed_ms.map(later));
             return Ok(reply);
         }
+        let reply = self.ask_clock(Target::Partition(partition), partition, deadline).await?;
+        // The next node may know the time.
+        if reply.passed_ms.is_some() {
+            let key = (!reply.is_for_all).then_some(partition);
+            self.told.lock().insert(key, (reply.clone(), Instant::now()));
+        }
+        Ok(reply)
+    }
+
+    pub(crate) async fn ask_clock(
+        &self,
+        target: Target,
+        partition: PartitionId,
+        deadline: Instant,
+    ) -> Result<FullClockReply, Error> {
         let routing = Routing {
-            target: Target::Partition(partition),
+            target,
             preferred: None,
             retry: RetryPolicy::Read,
             class: Class::Foreground,
@@ -60,12 +75,6 @@ impl Inner {
         let read = |frame: &Frame| {
             Ok(Answer::new(read_reply::<FullClockReply>(frame)?, Digest::default()))
         };
-        let reply = self.call(routing, |_, _: &Attempts| frame.clone(), read).await?;
-        // The next node may know the time.
-        if reply.passed_ms.is_some() {
-            let key = (!reply.is_for_all).then_some(partition);
-            self.told.lock().insert(key, (reply.clone(), Instant::now()));
-        }
-        Ok(reply)
+        self.call(routing, |_, _: &Attempts| frame.clone(), read).await
     }
 }

@@ -18,6 +18,7 @@ use crate::busy_maps::BusyMaps;
 use crate::health::Health;
 use crate::pool::Pool;
 use crate::redirects::Redirects;
+use crate::time::Sample;
 use crate::view::ClusterView;
 
 pub(crate) struct Inner {
@@ -40,6 +41,7 @@ pub(crate) struct Inner {
     pub(crate) redirects: Mutex<Redirects>,
     /// What nodes have said about the time, and when: for one partition, or under `None` for all.
     pub(crate) told: Mutex<BTreeMap<Option<PartitionId>, (FullClockReply, Instant)>>,
+    pub(crate) time: Mutex<Sample>,
     pub(crate) busy_maps: Mutex<BusyMaps>,
     /// Whether `Client::close` was called. Ends watches, which would otherwise keep trying.
     pub(crate) is_closed: AtomicBool,
@@ -75,6 +77,7 @@ impl Inner {
             health: Mutex::default(),
             redirects: Mutex::default(),
             told: Mutex::default(),
+            time: Mutex::default(),
             busy_maps: Mutex::default(),
             is_closed: AtomicBool::new(false),
             listings: Arc::default(),

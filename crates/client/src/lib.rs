@@ -53,6 +53,7 @@ mod refresh;
 mod request;
 mod sizes;
 pub mod text_file;
+mod time;
 mod trace;
 mod transfers;
 pub mod typed;

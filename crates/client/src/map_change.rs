@@ -156,7 +156,7 @@ impl ChangeMap {
     }
 
     /// Like [`ttl`](ChangeMap::ttl), for any kind of lifetime. With [`Lifetime::Unlimited`], the
-    /// new elements do not expire, and the others keep their expiry.
+    /// map does not expire.
     pub fn lifetime(mut self, lifetime: Lifetime) -> ChangeMap {
         self.lifetime = lifetime;
         self

@@ -10,17 +10,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    ContextError, ContextToken, Digest, FailureCode, Feature, Frame, Hops, Lifetime, PutId,
-    PutReply, PutWith, display_dot, value_hash,
+    AttemptTimes, Conflict, ContextError, ContextToken, Digest, FailureCode, Feature, Frame,
+    FullPutWith, Hops, Lifetime, Outcome, PutId, PutReply, PutWith, display_dot, value_hash,
 };
 use dynkv_ring::{NodeId, Position};
 use dynkv_vclock::Dot;
+use tokio::time::{Instant, sleep_until};
 use tracing::Instrument;
 
 use crate::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::inner::{Inner, deadline};
 use crate::key::check_key;
 use crate::request::{Answer, Routing, Target, read_reply};
+use crate::time::REPEAT_AFTER;
 use crate::{Context, Error, Fetched, Trace};
 
 /// The common part of puts and deletes.
@@ -42,6 +44,7 @@ struct Write {
     retry: bool,
     lifetime: Lifetime,
     if_tag: Option<Digest>,
+    times: Option<AttemptTimes>,
     trace: Option<Trace>,
 }
 
@@ -64,6 +67,7 @@ impl Write {
             retry: false,
             lifetime: Lifetime::OfBucket,
             if_tag: None,
+            times: None,
             trace: None,
         }
     }
@@ -110,7 +114,16 @@ impl Write {
             }
             lifetime => lifetime,
         };
-        let partition = position.partition(inner.view().ring().partitions());
+        let view = inner.view();
+        let partition = position.partition(view.ring().partitions());
+        // The coordinator gives such a write a timestamp or a life, or finds the key absent again.
+        let depends_on_arrival = view.buckets().get(&bucket).conflict == Conflict::Lww
+            || view.buckets().has_lives(&bucket)
+            || if_tag == Some(Digest::default());
+        if depends_on_arrival {
+            inner.learn_time().await;
+        }
+        let (mut first_sent_at, mut is_repeated) = (None, false);
         let (preferred, retry) = match if_tag {
             Some(_) if inner.view().features().is_enabled(Feature::Resilience) => {
                 (inner.leader(partition), RetryPolicy::Promised)
@@ -155,16 +168,27 @@ impl Write {
                 attempts.count().saturating_add(if self.retry { FIRST_RESUMED_ATTEMPT } else { 0 });
             // Stays `None` for a resumed write: the nodes that were asked before are not known.
             message.tried = (attempts.is_retry() && !self.retry).then(|| attempts.tried().to_vec());
-            match is_plain {
-                true => Frame::new(&message, value.clone()),
-                false => {
-                    Frame::new(&PutWith { put: message.clone(), lifetime, if_tag }, value.clone())
-                }
+            is_repeated |= attempts.is_retry();
+            let own = depends_on_arrival.then(|| {
+                inner.attempt_times(*first_sent_at.get_or_insert_with(Instant::now), deadline)
+            });
+            let times = own.into_iter().chain(self.times).reduce(AttemptTimes::earliest);
+            let times = times.filter(|_| view.features().is_enabled(Feature::Data));
+            if is_plain && times.is_none() {
+                return Frame::new(&message, value.clone());
             }
+            let request = PutWith { put: message.clone(), lifetime, if_tag };
+            Frame::new(&FullPutWith::new(request, times), value.clone())
         };
         // The nodes name the put id in their logs, too.
         let span = tracing::debug_span!("put", %put_id);
         let stored = inner.call_overtaking(routing, request, read).instrument(span).await;
+        // Until then a coordinator would carry out an abandoned attempt without any question.
+        if let Some(sent_at) = first_sent_at
+            && (is_repeated || stored.as_ref().is_err_and(|it| it.outcome() == Outcome::Unknown))
+        {
+            sleep_until(sent_at + REPEAT_AFTER).await;
+        }
         let stored = stored.map(|(stored, is_overtaken)| Stored {
             put_id,
             // The node that was asked later may write the put again, and this one does not know it.
@@ -274,6 +298,14 @@ macro_rules! write_settings {
             /// nodes would carry out only one of them.
             pub fn put_id(mut self, id: PutId) -> $type {
                 self.0.put_id = Some(id);
+                self
+            }
+
+            /// For a gateway: the write carries out an attempt of a caller that may repeat it
+            /// elsewhere. The nodes then refuse it if it is late. Needs the feature `data`, and
+            /// nodes of 0.1.4 or later. Default: only this client repeats the write.
+            pub fn attempt_times(mut self, times: AttemptTimes) -> $type {
+                self.0.times = Some(times);
                 self
             }
 

@@ -269,6 +269,9 @@ impl Inner {
     pub(crate) fn note_error(&self, node: NodeId, error: &AttemptError) {
         let has_problem = match error {
             AttemptError::NotSent(_) | AttemptError::NoAnswer(_) | AttemptError::Damaged(_) => true,
+            AttemptError::Failure(Failure { code: FailureCode::Late, .. }) => {
+                return self.forget_time();
+            }
             AttemptError::Failure(failure) => matches!(
                 failure.code,
                 FailureCode::NotServing

@@ -81,7 +81,7 @@ pub(crate) fn check_understood(headers: &HeaderMap) -> Result<(), Problem> {
             let instead = match name {
                 name if name == TAG => "the parameter if_tag",
                 name if name == TTL_MS || name == EXPIRES_MS => "the parameter ttl or expires_ms",
-                _ => "Dynkv-Context, Dynkv-Put-Id or Dynkv-Meta-NAME",
+                _ => "Dynkv-Context, Dynkv-Put-Id, Dynkv-Meta-NAME or Attempt-Deadline",
             };
             return Err(Problem::invalid(format!(
                 "there is no header {name} for a write: use {instead}"

@@ -15,6 +15,7 @@ mod http2;
 pub mod json;
 mod kv;
 mod lapse;
+mod late;
 mod limits;
 mod listener;
 mod metrics;

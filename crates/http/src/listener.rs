@@ -168,11 +168,13 @@ impl Listener {
         let mut stop = pin!(stop);
         // Boxed, so that it can be dropped: it may hold the client's turn to refresh.
         let mut follow = Box::pin(lapse::follow_revocations(gateway.client()));
+        let mut follow_time = Box::pin(crate::late::follow_time(gateway.client()));
         loop {
             let has_room = connections.len() < *CONNECTIONS_MAX;
             tokio::select! {
                 () = &mut stop => break,
                 () = &mut follow, if self.tls.is_some() => {}
+                () = &mut follow_time => {}
                 Some(ended) = connections.join_next(), if !connections.is_empty() => {
                     gateway.connection_ended(ended);
                 }
@@ -203,7 +205,7 @@ impl Listener {
                 }
             }
         }
-        drop((self.tcp, stopping, follow, spares));
+        drop((self.tcp, stopping, follow, follow_time, spares));
         gateway.0.events.end();
         gateway.0.watchers.end();
         let drained = async {

@@ -200,6 +200,9 @@ fn of_code(code: FailureCode) -> (StatusCode, &'static str, &'static str) {
         }
         FailureCode::Overflow => (S::CONFLICT, "overflow", "Assign or remove the field."),
         FailureCode::Quota => (S::CONFLICT, "quota", "Repeat it when the bucket has room."),
+        FailureCode::Late => {
+            (S::SERVICE_UNAVAILABLE, "late", "Repeat the request with a new Attempt-Deadline.")
+        }
         _ => (S::BAD_GATEWAY, "other", SEE_STATUS),
     }
 }

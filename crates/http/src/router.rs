@@ -30,7 +30,7 @@ use crate::kv::{buckets, counter, empty, lines, list, map, read, touch, watch, w
 use crate::metrics::Operation;
 use crate::problem::Problem;
 use crate::spare::Spare;
-use crate::{admin, console, cors, grpc, lapse, probes};
+use crate::{admin, console, cors, grpc, lapse, late, probes};
 
 type Answer = Result<Response<Body>, Problem>;
 
@@ -229,6 +229,9 @@ async fn guard<F: Future<Output = Response<Body>>>(
     if !is_grpc && !request.method().is_safe() {
         checked = checked.and_then(|by| check_understood(request.headers()).map(|()| by));
     }
+    // A late attempt of any kind could undo what its caller has done since, not only that of a put.
+    checked = checked
+        .and_then(|by| late::check(late::times(request.headers())?, &gateway.client).map(|()| by));
     let mut audit = match &checked {
         Ok(Some(by)) if is_administrative(&request, operation, by) => {
             let change = format!("{} {}", request.method(), request.uri().path());
@@ -260,6 +263,7 @@ async fn guard<F: Future<Output = Response<Body>>>(
     if !is_grpc {
         response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static(caching));
     }
+    late::add_time(response.headers_mut(), &gateway.client);
     let (status, took) = (grpc::http_status(&response), begun.elapsed());
     span.in_scope(|| tracing::debug!(%status, ?took, "an HTTP request is answered"));
     gateway.metrics.answered(operation, status, took);

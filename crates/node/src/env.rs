@@ -14,6 +14,13 @@ pub(crate) struct ClusterTime {
     pub(crate) latest_ms: u64,
 }
 
+impl ClusterTime {
+    /// Whether the bounds are so close that deadlines can count from the earlier one.
+    pub(crate) fn is_agreed(self) -> bool {
+        self.latest_ms.saturating_sub(self.earliest_ms) <= 250
+    }
+}
+
 /// Wall clock and randomness, passed in so that a simulated cluster can be repeated from one seed.
 ///
 /// Durations are measured with tokio's clock, which a test can pause. The wall clock is used only

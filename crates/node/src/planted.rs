@@ -222,6 +222,16 @@ bugs! {
     ChangeWithoutRead,
     /// A write with strict quorums drops expired versions although its read has failed.
     StrictChangeAfterFailedRead,
+    /// A write drops expired versions although it has not merged a majority.
+    ExpiredDroppedUnread,
+    /// New elements of a map get the lifetime of their change, although the others live longer.
+    MapExpiresInPieces,
+    /// A coordinator carries out an attempt after its deadline.
+    DeadlineIgnored,
+    /// A first attempt that arrives late asks no other replica about its id.
+    RepetitionNotSought,
+    /// A ballot takes its time from the leader's own clock.
+    BallotOfOwnClock,
     /// A removal leaves a tally whole if it has grown since the read.
     RemovalDoesNotTrim,
     /// A reset adds the negative of what it has read.

@@ -132,6 +132,10 @@ pub(crate) async fn send_claiming(
         };
         let (frame, patience) = match claim.as_deref().cloned() {
             None => (Frame::new(&request, stamped.state.clone()), Patience::Full),
+            Some(claim) if claim.is_unpromised() => {
+                let request = dynkv_proto::FullReplicaPut::unpromised(request);
+                (Frame::new(&request, stamped.state.clone()), Patience::Full)
+            }
             // A leader that is cut off must say so soon, because its client asks no other node.
             Some(Claim { ballot, written, seen }) => {
                 let request = PromisedPut::new(request, ballot, written, seen);

@@ -4,7 +4,7 @@ use dynkv_ring::NodeId;
 use dynkv_vclock::{CausalContext, HybridTime};
 
 use crate::{
-    Actor, Digest, PutLookupReply, PutOutcome, ReplicaGet, ReplicaGetReply, ReplicaPut,
+    Actor, Blob, Digest, PutLookupReply, PutOutcome, ReplicaGet, ReplicaGetReply, ReplicaPut,
     ReplicaPutReply, Stamp, array::message,
 };
 
@@ -81,6 +81,33 @@ impl PromisedPut {
         seen: Option<CausalContext<Actor>>,
     ) -> PromisedPut {
         PromisedPut { put, ballot, written, seen }
+    }
+}
+
+message! {
+    /// A [`ReplicaPut`] with further fields, which older nodes skip.
+    #[non_exhaustive]
+    REPLICA_PUT, FullReplicaPut => ReplicaPutReply {
+        /// See [`ReplicaPut::bucket`].
+        bucket: String,
+        /// See [`ReplicaPut::key`].
+        key: Blob,
+        /// See [`ReplicaPut::stamp`].
+        stamp: Stamp,
+        /// See [`ReplicaPut::durable`].
+        durable: bool,
+        /// See [`ReplicaPut::hint_for`].
+        hint_for: Option<NodeId> = None,
+        /// Whether this is a conditional write of a leader that knows no promises yet. A replica
+        /// that has given a promise answers with the epoch [`PromisedPut::OVERTAKEN`].
+        is_unpromised: bool = false,
+    }
+}
+
+impl FullReplicaPut {
+    /// The request for a conditional write without promises.
+    pub fn unpromised(ReplicaPut { bucket, key, stamp, durable, hint_for }: ReplicaPut) -> Self {
+        FullReplicaPut { bucket, key, stamp, durable, hint_for, is_unpromised: true }
     }
 }
 

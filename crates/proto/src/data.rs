@@ -111,13 +111,15 @@ message! {
         passed_ms: Option<u64> = None,
         /// Whether `now_ms` suits all partitions.
         is_for_all: bool = false,
+        /// `passed_ms`, if it is also close to the latest time that the cluster may have.
+        agreed_ms: Option<u64> = None,
     }
 }
 
 impl FullClockReply {
     /// The reply of a node that does not know the time.
     pub fn new(now_ms: u64) -> FullClockReply {
-        FullClockReply { now_ms, passed_ms: None, is_for_all: false }
+        FullClockReply { now_ms, passed_ms: None, is_for_all: false, agreed_ms: None }
     }
 }
 

@@ -17,6 +17,10 @@ pub const BUCKET_TTL_KIND: u16 = Change::FIRST_OTHER_KIND + 4;
 /// The longest lifetime, in milliseconds: 100 years.
 pub const TTL_MS_MAX: u64 = 36_525 * 24 * 60 * 60 * 1000;
 
+/// The expiry of elements that have been freed of their lifetime: the end of the year 9999. A merge
+/// cannot take an expiry away, but only raise it. Readers see no expiry in its place.
+pub const FOREVER_MS: u64 = 253_402_300_800_000;
+
 /// Names of metadata that begin with this character belong to the store.
 pub const RESERVED_META_PREFIX: char = '\0';
 
@@ -62,8 +66,8 @@ impl Lifetime {
     pub fn check(self) -> Result<(), LifetimeError> {
         /// In 1973. A lower number is a present time in seconds, and would end the value at once.
         const START_MS: u64 = 100_000_000_000;
-        /// The start of the year 10000, after which dates have no common text.
-        const END_MS: u64 = 253_402_300_800_000;
+        /// Later dates have no common text.
+        const END_MS: u64 = FOREVER_MS;
         const { assert!(END_MS < HybridTime::WALL_MS_MAX) };
         match self {
             Lifetime::ForMs(ms) if !(1..=TTL_MS_MAX).contains(&ms) => Err(LifetimeError),
@@ -79,6 +83,11 @@ impl Version {
     /// When the value expires, in milliseconds since 1970.
     pub fn expires_ms(&self) -> Option<u64> {
         self.meta.get(EXPIRES)?.parse().ok()
+    }
+
+    /// The expiry that readers see. See [`FOREVER_MS`].
+    pub fn shown_expires_ms(&self) -> Option<u64> {
+        self.expires_ms().filter(|expires_ms| *expires_ms != FOREVER_MS)
     }
 
     /// Whether the value has expired at `now_ms`. A [hollow](Version::is_hollow) one always has.

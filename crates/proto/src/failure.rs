@@ -129,6 +129,10 @@ pub enum FailureCode {
     ///
     /// Delete keys, or raise the quota with `dyn bucket set`.
     Quota,
+    /// The attempt has arrived after the deadline that its caller gave it, and was not carried out.
+    ///
+    /// Repeat the request with a new deadline, counted from the time in this answer.
+    Late,
     /// A node of a newer version sent a code that this version does not know.
     ///
     /// Read the message, and upgrade the client or the gateway.
@@ -136,7 +140,7 @@ pub enum FailureCode {
 }
 
 impl FailureCode {
-    const NUMBERS: [(FailureCode, u16); 24] = [
+    const NUMBERS: [(FailureCode, u16); 25] = [
         (FailureCode::Invalid, 1),
         (FailureCode::TooLarge, 2),
         (FailureCode::Context, 3),
@@ -161,6 +165,7 @@ impl FailureCode {
         (FailureCode::MapBusy, 23),
         (FailureCode::Overflow, 24),
         (FailureCode::Quota, 25),
+        (FailureCode::Late, 26),
     ];
 }
 

@@ -40,6 +40,7 @@
 //! to ask. No input makes a decoder panic, or allocate much more memory than the input needs.
 
 mod array;
+mod attempt;
 mod backup;
 mod blob;
 mod bucket;
@@ -85,6 +86,7 @@ mod transfers;
 mod trees;
 mod watch;
 
+pub use attempt::{AttemptTimes, FindRepetition, FindRepetitionReply, FullPutWith};
 pub use backup::{
     CreateSnapshot, CreateSnapshotReply, Freeze, FreezeReply, ListBuckets, ListBucketsReply,
     SnapshotInfo, Snapshots, SnapshotsReply,
@@ -96,7 +98,9 @@ pub use bucket::{
 };
 #[doc(hidden)]
 pub use compat::*;
-pub use condition::{Ballot, FullPutLookupReply, Promise, PromiseReply, PromisedPut};
+pub use condition::{
+    Ballot, FullPutLookupReply, FullReplicaPut, Promise, PromiseReply, PromisedPut,
+};
 pub use conflict::Conflict;
 pub use context::{CONTEXT_BYTES_MAX, ContextError, ContextToken};
 pub use copy::{CopyRecords, CopyRecordsReply, put_copied, take_copied};
@@ -109,7 +113,8 @@ pub use delete_wins::{BUCKET_DELETE_WINS_KIND, BucketDeleteWins, Lives};
 pub use disk_use::{DiskUse, DiskUseReply};
 pub use error::DecodeError;
 pub use expiry::{
-    BUCKET_TTL_KIND, BucketTtl, Lifetime, LifetimeError, RESERVED_META_PREFIX, TTL_MS_MAX,
+    BUCKET_TTL_KIND, BucketTtl, FOREVER_MS, Lifetime, LifetimeError, RESERVED_META_PREFIX,
+    TTL_MS_MAX,
 };
 pub use failure::{Failure, FailureCode, Outcome};
 pub use feature::{

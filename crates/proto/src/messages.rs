@@ -81,6 +81,7 @@ pub mod kinds {
     pub const FOUNDING_PREPARE: u16 = 110;
     pub const FOUNDING_ACCEPT: u16 = 111;
     pub const FOUNDING_TELL: u16 = 112;
+    pub const FIND_REPETITION: u16 = 113;
     pub const GC_PREPARE: u16 = 120;
     pub const GC_DECIDE: u16 = 121;
     pub const GC_DROP: u16 = 122;
@@ -159,6 +160,7 @@ pub mod kinds {
     pub const FOUNDING_PREPARE_REPLY: u16 = REPLY | FOUNDING_PREPARE;
     pub const FOUNDING_ACCEPT_REPLY: u16 = REPLY | FOUNDING_ACCEPT;
     pub const FOUNDING_TELL_REPLY: u16 = REPLY | FOUNDING_TELL;
+    pub const FIND_REPETITION_REPLY: u16 = REPLY | FIND_REPETITION;
     pub const GC_PREPARE_REPLY: u16 = REPLY | GC_PREPARE;
     pub const GC_DECIDE_REPLY: u16 = REPLY | GC_DECIDE;
     pub const GC_DROP_REPLY: u16 = REPLY | GC_DROP;

@@ -15,7 +15,7 @@
 //! If a version is [hollow](Version::is_hollow), the top bit of `H` is set, and one bit for each
 //! version stands between the header and the values. The values of hollow versions are left out.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dynkv_vclock::{CausalContext, Dot, HybridTime, PutError, Siblings, Written};
@@ -195,14 +195,18 @@ impl State {
     }
 
     /// The versions that clients see: no tombstones, and one version for each put id, because a put
-    /// may have taken effect twice. Includes expired values; see [`State::visible_at`].
+    /// may have taken effect twice. That is the copy which lives longest, so that an expired copy
+    /// hides no live one. Includes expired values; see [`State::visible_at`].
     pub fn visible(&self) -> impl Iterator<Item = (&Dot<Actor>, &Version)> {
-        self.siblings.iter().enumerate().filter_map(move |(i, (dot, version))| {
-            let is_duplicate = |(_, earlier): (_, &Version)| earlier.put_id == version.put_id;
+        let rank = |dot: &Dot<Actor>, it: &Version| {
+            (!it.is_hollow(), it.expires_ms().unwrap_or(u64::MAX), Reverse(*dot))
+        };
+        self.siblings.iter().filter(move |(dot, version)| {
+            let hides_it = |(at, copy): (&Dot<Actor>, &Version)| {
+                copy.put_id == version.put_id && at != *dot && rank(at, copy) > rank(dot, version)
+            };
             // The elements of one change share their put id.
-            let is_first =
-                || version.is_element() || !self.siblings.iter().take(i).any(is_duplicate);
-            (!version.tombstone && is_first()).then_some((dot, version))
+            !version.tombstone && (version.is_element() || !self.siblings.iter().any(hides_it))
         })
     }
 

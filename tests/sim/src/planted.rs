@@ -143,7 +143,6 @@ fn kinds(bug: Bug) -> &'static [FaultKind] {
 /// repair the effects.
 pub fn plan(bug: Bug, seed: u64) -> Plan {
     match bug {
-        Bug::TimeIgnoresContext => plans::second_coordinator_lacks_writes(seed),
         Bug::TimeOfOwnClock | Bug::CutoffOfOneClock | Bug::ExpiredShown => {
             data::one_clock_jumps_by_a_year(seed)
         }
@@ -250,6 +249,12 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::LifeBelowFloor | Bug::EditOutlivesCollectedDelete => {
             Some(crate::data::delete_wins_for_ever)
         }
+        Bug::DeadlineIgnored => Some(crate::data::attempts_arrive_after_their_deadline),
+        Bug::RepetitionNotSought => Some(crate::data::attempts_arrive_after_an_early_repetition),
+        Bug::TimeIgnoresContext => Some(crate::data::wrong_clocks_write_in_turn),
+        Bug::BallotOfOwnClock => Some(crate::data::promise_is_lost_between_ballots),
+        Bug::ExpiredDroppedUnread => Some(crate::data::writes_follow_missed_touches),
+        Bug::MapExpiresInPieces => Some(crate::data::changes_follow_longer_lives),
         Bug::ForwardedAfterRetry => Some(crate::data::asked_node_forwards_nothing),
         Bug::ConditionOfLateAttempt => Some(crate::data::refused_write_stays_refused),
         Bug::ConditionForgetsFormerLeader => Some(crate::data::forwarded_write_stays_unknown),

@@ -7,13 +7,15 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from ._errors import RequestError
-from ._http import REPEATED, Request, Transport, problem, problem_of
+from ._http import REPEAT_AFTER_S, REPEATED, Request, Transport, problem, problem_of
 from ._reader import Answer
 
 # The gateway stops reading a longer batch until its answers are read.
 _OPERATIONS_MAX = 1000
 # A request ends with the operation that exceeds this size.
 _BYTES_MAX = 4 << 20
+# The time that each operation adds to the moment from which its batch may be repeated.
+_OPERATION_S = 0.0005
 
 
 class Operation:
@@ -52,6 +54,7 @@ class _Batch(Request):
         is_write = any(one.put_id or "touch" in one.members for one in operations)
         super().__init__("POST", "/v1/batch", is_write=is_write)
         self.pending = operations
+        self.repeat_after_s = REPEAT_AFTER_S + _OPERATION_S * len(operations)
 
     def payload(self) -> bytes:
         # The answer to a whole request was lost.
@@ -72,7 +75,9 @@ class _Batch(Request):
                 operation.fail(problem_of(error))
         self.pending = [one for one in self.pending if one.error and one.error.status in REPEATED]
         if self.pending:
-            raise _SomeFailed("operations of the batch failed", status=503)
+            is_late = any(one.error and one.error.code == "late" for one in self.pending)
+            code = "late" if is_late else "no_answer"
+            raise _SomeFailed("operations of the batch failed", code=code, status=503)
 
 
 class _SomeFailed(RequestError):
@@ -90,13 +95,21 @@ async def run(transport: Transport, operations: Iterable[Operation]) -> None:
                 operation.fail(RequestError(detail, code=failure.code, advice="Repeat it."))
             continue
         try:
-            await transport.send(batch)
-        except _SomeFailed:
-            pass
+            await _send(transport, batch)
         except RequestError as error:
             failure = error
             for operation in batch.pending:
                 operation.fail(error)
+
+
+async def _send(transport: Transport, batch: _Batch) -> None:
+    """A batch that is too long for its deadline goes on for as long as it makes progress."""
+    while before := len(batch.pending):
+        try:
+            await transport.send(batch)
+        except _SomeFailed as error:
+            if error.code != "late" or len(batch.pending) == before:
+                return
 
 
 def _parts(operations: Iterable[Operation]) -> Iterator[list[Operation]]:

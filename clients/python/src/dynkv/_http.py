@@ -7,11 +7,12 @@ import random
 import ssl
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any, TypeVar
 from urllib.parse import urlencode
 
 from ._busy import BusyMaps
+from ._clock import Clock
 from ._connections import Address, Connection, Pool, Runtime, has_ended
 from ._errors import ConditionError, RequestError
 from ._interrupt import follow
@@ -25,6 +26,8 @@ REPEATED = {502, 503, 504}
 NO_ID = "none"
 DO_NOT_REPEAT = "The change has no id, so a second one could count twice: read the key instead."
 _TIMED = ("/v1/kv/", "/v1/map/", "/v1/counter/", "/v1/touch/")
+#: A write is repeated no sooner. Until then, nodes carry it out without asking each other.
+REPEAT_AFTER_S = 0.1
 _PAUSE_S = 0.05
 _PAUSE_MAX_S = 1.0
 # Gateways refuse a longer time limit.
@@ -63,6 +66,10 @@ class Request:
         self.is_write = is_write or is_once or put_id is not None
         #: A change without an id: it is never sent again once it may have arrived.
         self.is_once = is_once
+        #: How long each attempt stays the only one, if the store needs to know.
+        self.repeat_after_s = None if put_id is None else REPEAT_AFTER_S
+        #: The header lines with the times of the next attempt.
+        self.times = ""
 
     def payload(self) -> bytes | None:
         """The body of the next attempt."""
@@ -82,7 +89,7 @@ class Request:
         if self.path.startswith(_TIMED):
             query += f"&timeout={min(int(timeout_s * 900) or 1, _TIMEOUT_MAX_MS)}ms"
         target = f"{self.path}?{query[1:]}" if query else self.path
-        head = f"{self.method} {prefix}{target} HTTP/1.1\r\n{common_headers}"
+        head = f"{self.method} {prefix}{target} HTTP/1.1\r\n{common_headers}{self.times}"
         for name, value in self.headers.items():
             head += _header(name, value)
         if self.method == "GET":
@@ -114,7 +121,8 @@ class Transport:
     def __init__(
         self, addresses: list[Address], token: str | None, timeout_s: float, runtime: Runtime
     ) -> None:
-        self._gateways = [_Gateway(address, token, runtime) for address in addresses]
+        self._clock = Clock()
+        self._gateways = [_Gateway(at, token, runtime, self._clock) for at in addresses]
         self._token = token
         self.timeout_s = timeout_s
         self.runtime = runtime
@@ -184,7 +192,10 @@ class Transport:
         untrusted = set()
         while True:
             gateway = self._gateways[at % len(self._gateways)]
+            repeat_after = None
             try:
+                if request.is_write:
+                    repeat_after = await self._set_times(gateway, request, timeout_s)
                 result = await attempt(gateway, request, timeout_s)
                 self._preferred = at % len(self._gateways)
                 return result
@@ -206,8 +217,13 @@ class Transport:
                 raise failure
             if request.is_write and failure.outcome == "unknown":
                 request.is_repeated = True
+                if repeat_after is not None and (early_s := repeat_after - time.monotonic()) > 0:
+                    await self.runtime.sleep(early_s)
                 if request.put_id is not None and failure.context is not None:
                     request.headers.setdefault("Dynkv-Context", failure.context)
+            if failure.code == "late":
+                # The time of the cluster may have jumped.
+                self._clock.forget_before(begun)
             # Waiting for a change does not use up the time for the next gateway.
             deadline = min(deadline + time.monotonic() - begun, deadline_max)
             if time.monotonic() + pause_s >= deadline or len(untrusted) == len(self._gateways):
@@ -219,6 +235,21 @@ class Transport:
                 pause_s = min(2 * pause_s, _PAUSE_MAX_S)
             begun = time.monotonic()
             timeout_s = min(max(0.01, deadline - begun), attempt_s)
+
+    async def _set_times(
+        self, gateway: _Gateway, request: Request, timeout_s: float
+    ) -> float | None:
+        """Gives an attempt its deadline. Returns the monotonic time from which it may be repeated."""
+        if not self._clock.has_heard and not request.is_once:
+            try:
+                with suppress(RequestError):
+                    await gateway.exchange(Request("GET", "/livez"), timeout_s)
+            except OSError as error:
+                raise NotSent(str(error)) from error
+        now = time.monotonic()
+        repeat_after = None if request.repeat_after_s is None else now + request.repeat_after_s
+        request.times = self._clock.headers(repeat_after, now + timeout_s)
+        return repeat_after if request.times else None
 
     def close(self) -> None:
         for gateway in self._gateways:
@@ -232,8 +263,9 @@ class NotSent(Exception):
 class _Gateway:
     """One address, with its idle connections."""
 
-    def __init__(self, address: Address, token: str | None, runtime: Runtime) -> None:
+    def __init__(self, address: Address, token: str | None, runtime: Runtime, clock: Clock) -> None:
         self.address = address
+        self._clock = clock
         self._headers = f"Host: {address.authority}\r\nAccept-Encoding: identity\r\n"
         if token:
             self._headers += _header("Authorization", f"Bearer {token}")
@@ -252,6 +284,7 @@ class _Gateway:
             connection.close()
             raise
         pool.keep(connection)
+        self._clock.note(answer)
         request.check(answer)
         return answer
 

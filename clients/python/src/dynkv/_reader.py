@@ -34,6 +34,12 @@ class Answer:
         fields = self._headers.items()
         return {name.lower(): value.decode("latin-1").strip() for name, value in fields}
 
+    def header(self, name: bytes) -> bytes | None:
+        """One header, by its name in lower case. A proxy may have changed the case."""
+        if (value := self._headers.get(name)) is not None:
+            return value
+        return next((it for other, it in self._headers.items() if other.lower() == name), None)
+
     def json(self) -> Any:
         return parse_json(self.body)
 

@@ -239,7 +239,7 @@ fn write_options(
     pw: Option<u32>,
 ) -> Result<WriteOptions, Problem> {
     let (w, dw, pw) = (quorum("w", w)?, quorum("dw", dw)?, quorum("pw", pw)?);
-    Ok(WriteOptions { w, dw, pw, timeout: None })
+    Ok(WriteOptions { w, dw, pw, timeout: None, times: None })
 }
 
 impl TryFrom<message::Operation> for Operation {
@@ -370,6 +370,9 @@ fn code(status: StatusCode) -> Code {
     }
 }
 
+/// Clients refuse an answer whose metadata exceeds 8 KiB, with the message of the error.
+const ERROR_CONTEXT_BYTES_MAX: usize = 6 * 1024;
+
 impl From<Problem> for Status {
     fn from(problem: Problem) -> Status {
         let outcome = match problem.outcome {
@@ -383,6 +386,12 @@ impl From<Problem> for Status {
         // These two belong to HTTP.
         let more = problem.headers.into_iter();
         headers.extend(more.filter(|(name, _)| ![RETRY_AFTER, WWW_AUTHENTICATE].contains(name)));
+        // HTTP has the context of a map only in the body, which an error of gRPC lacks.
+        let context = problem.more.as_ref().and_then(|more| more["context"].as_str());
+        let context = context.filter(|text| text.len() <= ERROR_CONTEXT_BYTES_MAX);
+        if let Some(context) = context.and_then(|text| HeaderValue::from_str(text).ok()) {
+            headers.insert(crate::headers::CONTEXT, context);
+        }
         Status::with_metadata(code(problem.status), message, MetadataMap::from_headers(headers))
     }
 }

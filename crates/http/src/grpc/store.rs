@@ -35,6 +35,7 @@ use crate::kv::list::{End, Piece, pieces};
 use crate::kv::map::{Change, read_map};
 use crate::kv::read::{CHANGE_INTERVAL, ReadOptions, read};
 use crate::kv::write::{Write, WriteOptions};
+use crate::late;
 use crate::limits::Part;
 use crate::problem::Problem;
 
@@ -60,13 +61,14 @@ impl Store {
         Write: TryFrom<T, Error = Problem>,
     {
         let (caller, timeout) = (caller(&request), timeout(request.metadata().as_ref()));
+        let times = late::times(request.metadata().as_ref())?;
         let write = Write::try_from(request.into_inner())?;
         caller.check(Right::Write(&write.address.bucket))?;
         let bytes = write.value.as_ref().map_or(0, |value| value.bytes.len());
         let begun = Instant::now();
         let _part = self.gateway.budget.reserve(bytes).await?;
         let timeout = timeout.map(|limit| limit.saturating_sub(begun.elapsed()));
-        let options = WriteOptions { timeout, ..write.options };
+        let options = WriteOptions { timeout, times, ..write.options };
         let written = Write { options, ..write }.run(&self.gateway.client).await?;
         Ok(Response::new(written.into()))
     }
@@ -102,7 +104,9 @@ impl Store {
     {
         let (caller, timeout) = (caller(&request), timeout(request.metadata().as_ref()));
         let (begun, bytes) = (Instant::now(), request.get_ref().encoded_len());
+        let times = late::times(request.metadata().as_ref())?;
         let mut change = Change::try_from(request.into_inner())?;
+        change.options.times = times;
         caller.check(Right::Write(&change.address.bucket))?;
         let _part = self.gateway.budget.reserve(bytes).await?;
         change.options.timeout = timeout.map(|limit| limit.saturating_sub(begun.elapsed()));
@@ -227,10 +231,12 @@ impl store_server::Store for Store {
         request: Request<BatchRequest>,
     ) -> Result<Response<Self::BatchStream>, Status> {
         let (caller, deadline) = (caller(&request), deadline(request.metadata().as_ref()));
+        let times = late::times(request.metadata().as_ref())?;
         let memory = self.gateway.budget.reserve(request.get_ref().encoded_len()).await?;
         let operations = request.into_inner().operations.into_iter().map(Operation::try_from);
         let operations = stream::iter(operations).boxed();
-        let results = batch::run(self.gateway.clone(), caller, operations, Some(memory.into()));
+        let results =
+            batch::run(self.gateway.clone(), caller, operations, times, Some(memory.into()));
         // The memory of a result is in use until the client has room for the next one.
         let messages = stream::unfold((results.boxed(), None), |(mut results, _part)| async {
             let (message, part) = match results.next().await? {

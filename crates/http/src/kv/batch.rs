@@ -11,6 +11,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use dynkv_client::Fetched;
 use dynkv_client::net::Right;
+use dynkv_client::proto::AttemptTimes;
 use futures_util::stream::{self, BoxStream, FuturesOrdered, Stream};
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::OwnedSemaphorePermit;
@@ -157,13 +158,21 @@ impl Batch {
 /// Carries out `operations`, and returns their results in the same order.
 ///
 /// It reads no further operation while the results wait to be taken. `memory` is that of all
-/// operations; without it, each operation reserves its own.
+/// operations; without it, each operation reserves its own. `times` hold for all writes.
 pub(crate) fn run(
     gateway: Arc<Inner>,
     caller: Caller,
     operations: BoxStream<'static, Result<Operation, Problem>>,
+    times: Option<AttemptTimes>,
     memory: Option<Part>,
 ) -> impl Stream<Item = Ended> + Send + 'static {
+    let with_times = move |mut operation| {
+        if let Ok(Operation::Write(write)) = &mut operation {
+            write.options.times = times;
+        }
+        operation
+    };
+    let operations = operations.map(with_times).boxed();
     let (running, keys) = (FuturesOrdered::new(), VecDeque::new());
     let (is_read, next) = (false, None);
     let batch = Batch { gateway, caller, operations, memory, is_read, next, running, keys };

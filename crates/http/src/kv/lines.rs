@@ -136,7 +136,7 @@ fn parse(line: &[u8]) -> Result<Operation, Problem> {
         id,
         condition: None,
         if_tag: line.if_tag.as_deref().map(headers::parse_tag).transpose()?,
-        options: WriteOptions { w: line.w, dw: line.dw, pw: line.pw, timeout },
+        options: WriteOptions { w: line.w, dw: line.dw, pw: line.pw, timeout, times: None },
     })))
 }
 
@@ -250,7 +250,8 @@ pub(crate) fn batch(
             None => (line.and_then(|line| parse(&line)), Some((lines, false))),
         })
     });
-    let results = batch::run(gateway, caller, operations.boxed(), None);
+    let times = crate::late::times(&request.headers)?;
+    let results = batch::run(gateway, caller, operations.boxed(), times, None);
     let results = results.map(|ended| Ok::<_, Infallible>(line(ended)));
     let mut response = Response::new(Body::from_stream(results));
     response.headers_mut().insert(CONTENT_TYPE, NDJSON);

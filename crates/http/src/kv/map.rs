@@ -21,6 +21,7 @@ use crate::json::{self, Expiry, json_response};
 use crate::kv::lifetime::MapLifetime;
 use crate::kv::read::{ReadOptions, read};
 use crate::kv::write::{WriteOptions, with_options};
+use crate::late;
 use crate::limits::read_body;
 use crate::problem::Problem;
 
@@ -136,6 +137,7 @@ impl Change {
         if replaces && self.context.is_none() {
             self.read_context(client).await?;
         }
+        late::check(self.options.times, client)?;
         let Change { address, edits, id, context, lifetime, options } = self;
         let mut change = with_options!(client.change(address.bucket, address.key), options);
         for edit in edits {
@@ -285,7 +287,8 @@ pub(crate) async fn read_change<T: DeserializeOwned>(
     request: &Parts,
     body: Body,
 ) -> Result<(T, WriteOptions, OwnedSemaphorePermit), Problem> {
-    let options = WriteOptions::of(&Query::parse(&request.uri, &["w", "dw", "pw", "timeout"])?)?;
+    let query = Query::parse(&request.uri, &["w", "dw", "pw", "timeout"])?;
+    let options = WriteOptions::of(&query, &request.headers)?;
     if let Some(name) = header_of_put(&request.headers) {
         return Err(Problem::invalid(format!(
             "a change of a map or a counter takes no header {name}: its options are in the body"

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use axum::http::header::ETAG;
 use bytes::Bytes;
-use dynkv_client::proto::{ContextToken, Digest, FailureCode, Feature, Lifetime, parse_dot};
+use dynkv_client::proto::{
+    AttemptTimes, ContextToken, Digest, FailureCode, Feature, Lifetime, parse_dot,
+};
 use dynkv_client::{Client, Context, Error, Fetched, Sibling, Stored};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -16,6 +18,7 @@ use tokio::time::Instant;
 use crate::address::Address;
 use crate::headers::{ABSENT, Condition, TAG, WriteId, etag, etag_of_dot};
 use crate::kv::read::{ReadOptions, absent, read};
+use crate::late;
 use crate::problem::Problem;
 
 /// A tag that no key has. A repetition with it can find its first attempt, but cannot write.
@@ -37,6 +40,8 @@ pub(crate) struct WriteOptions {
     pub(crate) dw: Option<u8>,
     pub(crate) pw: Option<u8>,
     pub(crate) timeout: Option<Duration>,
+    /// When the caller may repeat this attempt, and when it gives it up.
+    pub(crate) times: Option<AttemptTimes>,
 }
 
 /// A put or a delete.
@@ -69,7 +74,7 @@ pub(crate) struct Written {
 /// Sets those [`WriteOptions`] of a request of the client that are given.
 macro_rules! with_options {
     ($write:expr, $options:expr) => {{
-        let (mut write, WriteOptions { w, dw, pw, timeout }) = ($write, $options);
+        let (mut write, WriteOptions { w, dw, pw, timeout, .. }) = ($write, $options);
         if let Some(w) = w {
             write = write.w(w);
         }
@@ -137,6 +142,7 @@ impl Write {
 
     async fn run_once(&self, client: &Client) -> Result<Written, Problem> {
         self.check(client)?;
+        late::check(self.options.times, client)?;
         let names_values = self.context.is_some() || self.if_tag.is_some() || self.blind;
         if names_values && self.condition.is_none() {
             let plan = Plan { context: self.context.clone(), if_tag: self.if_tag };
@@ -150,6 +156,7 @@ impl Write {
             let reading = ReadOptions { timeout: left(), ..ReadOptions::default() };
             let current =
                 read(client, &self.address, reading).await.map_err(Problem::before_write)?;
+            late::check(self.options.times, client)?;
             let plan = self.plan(client, &current)?;
             let sent = self.send(client, &plan, WriteOptions { timeout: left(), ..self.options });
             match sent.await {
@@ -222,6 +229,10 @@ impl Write {
                 }
                 if let Some(tag) = plan.if_tag {
                     write = write.if_tag(tag);
+                }
+                // A caller with an id but without times may have repeated the write at any moment.
+                if let Some(times) = options.times.or(self.id.map(|_| AttemptTimes::new(0, None))) {
+                    write = write.attempt_times(times);
                 }
                 match self.id {
                     None => write.await,

@@ -2,7 +2,7 @@
 
 use axum::body::{Body, HttpBody};
 use axum::http::Response;
-use axum::http::header::{CONTENT_TYPE, ETAG, HeaderValue};
+use axum::http::header::{CONTENT_TYPE, ETAG, HeaderMap, HeaderValue};
 use axum::http::request::Parts;
 
 use crate::address::{Address, Query};
@@ -11,6 +11,7 @@ use crate::headers::{self, CONTEXT, Condition, context_value, etag_of_dot};
 use crate::json::json_response;
 use crate::kv::lifetime;
 use crate::kv::write::{NewValue, Write, WriteOptions};
+use crate::late;
 use crate::limits::read_body;
 use crate::problem::Problem;
 
@@ -63,7 +64,7 @@ fn of_request(address: Address, request: &Parts, query: &Query) -> Result<Write,
         id: headers::write_id(&request.headers)?,
         condition: Condition::of(&request.headers)?,
         if_tag: query.text("if_tag").as_deref().map(headers::parse_tag).transpose()?,
-        options: WriteOptions::of(query)?,
+        options: WriteOptions::of(query, &request.headers)?,
     })
 }
 
@@ -88,12 +89,13 @@ async fn respond(gateway: &Inner, write: Write) -> Result<Response<Body>, Proble
 }
 
 impl WriteOptions {
-    pub(crate) fn of(query: &Query) -> Result<WriteOptions, Problem> {
+    pub(crate) fn of(query: &Query, headers: &HeaderMap) -> Result<WriteOptions, Problem> {
         Ok(WriteOptions {
             w: query.number("w")?,
             dw: query.number("dw")?,
             pw: query.number("pw")?,
             timeout: query.duration("timeout")?,
+            times: late::times(headers)?,
         })
     }
 }

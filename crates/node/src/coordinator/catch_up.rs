@@ -16,19 +16,19 @@ use crate::{
 };
 
 /// Reads the key with the bucket's quorums, but from at least `r_min` replicas, and stores the
-/// result here.
+/// result here. Returns whether a majority of the home replicas has answered.
 pub(super) async fn catch_up(
     core: &Core,
     context: &mut Context,
     key: &Key,
     r_min: u8,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     let homes = context.members.homes.len();
     let need = read_quorum(&effective_properties(context, homes, |it| it.r = it.r.max(r_min))?);
-    let merged = loop {
+    let (answered, merged) = loop {
         let mut read = Read::new(core, context, key, need);
         match read.until_met().await {
-            Ok(()) => break read.merged,
+            Ok(()) => break (read.proofs_of_absence(), read.merged),
             Err(Missed::Failed(failure)) => return Err(failure),
             Err(Missed::Sealed(sealed)) => {
                 drop(read);
@@ -36,7 +36,8 @@ pub(super) async fn catch_up(
             }
         }
     };
-    store_read(core, context, key, merged).await
+    store_read(core, context, key, merged).await?;
+    Ok(answered > context.members.homes.len() / 2)
 }
 
 /// Merges the result of a read into this node's copy.
@@ -62,23 +63,23 @@ pub(super) async fn store_read(
 }
 
 /// Like [`catch_up`] from a majority, but it fails only if the write needs that many home replicas
-/// anyway. Other writes must stay possible without them, although they may then drop versions that
-/// other replicas have prolonged.
+/// anyway. Other writes must stay possible without them.
 pub(super) async fn try_catch_up(
     core: &Core,
     context: &mut Context,
     key: &Key,
     quorum: &BucketProperties,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     if planted::is(Bug::ChangeWithoutRead) {
-        return Ok(());
+        return Ok(true);
     }
     let (limit, majority) = (context.time_left() / 3, majority(context));
-    if quorum.pw >= majority.max(quorum.r) && !planted::is(Bug::StrictChangeAfterFailedRead) {
+    let is_strict = quorum.pw >= majority.max(quorum.r);
+    if is_strict && !planted::is(Bug::StrictChangeAfterFailedRead) {
         return catch_up(core, context, key, majority).await;
     }
-    drop(tokio::time::timeout(limit, catch_up(core, context, key, majority)).await);
-    Ok(())
+    let read = tokio::time::timeout(limit, catch_up(core, context, key, majority)).await;
+    Ok(is_strict || matches!(read, Ok(Ok(true))))
 }
 
 /// More than half of the replicas.

@@ -8,7 +8,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use dynkv_proto::{
-    Ballot, BucketProperties, Conflict, Failure, FailureCode, Frame, PutReply, State,
+    AttemptTimes, Ballot, BucketProperties, Conflict, Digest, Failure, FailureCode, Frame,
+    PutReply, State,
 };
 use dynkv_ring::NodeId;
 use dynkv_vclock::HybridTime;
@@ -19,11 +20,14 @@ use crate::{
         answer::Answer,
         catch_up::store_read,
         get::read_quorum,
+        late::check_not_late,
         promises::PromiseRound,
         put::{Written, acknowledge, local_durability, overloaded, write_locally},
         read::{Missed, Read},
         replicate::{Claims, late_after},
-        request::{Context, effective_properties, failure, unknown, wait_for_next_members},
+        request::{
+            Context, cluster_time, effective_properties, failure, unknown, wait_for_next_members,
+        },
         retry::{Earlier, find_earlier_attempts, refusal},
     },
     core::Core,
@@ -51,6 +55,7 @@ pub(super) struct Leader<'a> {
     pub(super) new: VersionToWrite,
     pub(super) quorum: BucketProperties,
     pub(super) earlier: Earlier,
+    pub(super) times: Option<AttemptTimes>,
 }
 
 /// What a leader has learned from its earlier ballots.
@@ -164,7 +169,8 @@ impl Leader<'_> {
     /// `None`: nothing was written, and another ballot may succeed.
     async fn try_ballot(&mut self, lessons: &mut Lessons) -> Result<Option<Proposal>, Failure> {
         let (core, me) = (self.core, self.core.cluster.me.id);
-        let ballot = (core.replica.time_after(lessons.floor), me);
+        self.new.wall_ms = self.ballot_ms()?;
+        let ballot = (core.replica.time_after(lessons.floor, self.new.wall_ms), me);
         let promise = core.replica.promises.promise(self.key.position, ballot);
         // The write of another leader may be waiting for this node's disk.
         let patience = self.patience().map_or(self.context.time_left(), |patience| 2 * patience);
@@ -227,10 +233,18 @@ impl Leader<'_> {
         let latest = merged.state.latest_time().max(self.new.context.time);
         let is_latest = self.new.conflict != Conflict::Lww || latest < ballot.0;
         lessons.floor = replies.rival.map_or(ballot.0, |rival| rival.0).max(latest);
+        // No other tag returns, so no other condition can hold again after a repetition has won.
+        if let Some(times) = self.times.filter(|_| self.new.if_tag == Some(Digest::default()))
+            && merged.state.visible_at(self.new.now_ms).next().is_none()
+        {
+            let checked = check_not_late(core, &mut self.context, &self.new, times).await;
+            checked
+                .inspect_err(|_| _ = core.replica.promises.release(self.key.position, ballot))?;
+        }
 
         let permit = WritePermit::new(self.key.position, ballot, is_promised && is_latest);
-        let new =
-            ToWrite::Version(VersionToWrite { permit: Some(permit.clone()), ..self.new.clone() });
+        let new = VersionToWrite { permit: Some(permit.clone()), ..self.new.clone() };
+        let new = ToWrite::Version(new).after_read(promisers.len() > homes.len() / 2);
         let (place, patience) = (Place::of(&homes, &me), self.patience());
         let Leader { context, key, quorum, earlier, .. } = self;
         let until = patience.map_or(context.deadline, |patience| Instant::now() + patience);
@@ -254,6 +268,18 @@ impl Leader<'_> {
                 *core.replica.promises.disk_late_at.lock() = Some(Instant::now());
                 Err(self.disk_is_late(matches!(state, PermitState::Used(_))))
             }
+        }
+    }
+
+    /// The time for a ballot. In an lww bucket it must exceed that of every earlier ballot, also if
+    /// the replicas have forgotten their promises. So it follows the cluster, and not one clock.
+    fn ballot_ms(&self) -> Result<u64, Failure> {
+        let own_ms = self.core.env.wall_ms();
+        match cluster_time(self.core, &self.context.view) {
+            _ if planted::is(Bug::BallotOfOwnClock) => Ok(own_ms),
+            Ok(now) => Ok(own_ms.min(now.latest_ms).max(now.earliest_ms)),
+            Err(unknown) if self.new.conflict == Conflict::Lww => Err(unknown),
+            Err(_) => Ok(own_ms),
         }
     }
 

@@ -177,11 +177,17 @@ async fn write(
     };
     // Taken before the read: an element that expires meanwhile may be prolonged meanwhile.
     let now = core.now();
-    if has_read && let Err(failure) = try_catch_up(core, &mut context, &key, &quorum).await {
-        return answer.failed(&failure);
+    let mut has_majority = false;
+    if has_read {
+        match try_catch_up(core, &mut context, &key, &quorum).await {
+            Ok(read) => has_majority = read,
+            Err(failure) => return answer.failed(&failure),
+        }
     }
     let (conflict, now) = (quorum.conflict, now.or_else(|| core.now()));
-    let new = ToWrite::Change(ChangeToWrite { id, edit, conflict, now, has_read });
+    let may_be_touched = context.view.features.is_enabled(Feature::Counters);
+    let new = ToWrite::Change(ChangeToWrite { id, edit, conflict, now, has_read, may_be_touched });
+    let new = if has_read { new.after_read(has_majority) } else { new };
     let place = Place::of(&context.members.homes, &core.cluster.me.id);
     let durability = local_durability(&quorum);
     let write = Write { key, place, new, durability, quorum, applied_before: false };
@@ -203,6 +209,7 @@ pub(super) fn clock(core: &Core, partition: u32) -> FullClockReply {
     let mut reply = FullClockReply::new(now_ms.max(after(marks.promised(partition).floor_ms())));
     if let Some(now) = now {
         reply.passed_ms = Some(now.earliest_ms);
+        reply.agreed_ms = reply.passed_ms.filter(|_| now.is_agreed());
         reply.is_for_all = after(marks.latest_floor_ms()) <= now.earliest_ms;
     }
     reply

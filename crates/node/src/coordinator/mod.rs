@@ -10,6 +10,7 @@ mod catch_up;
 mod condition;
 mod forward;
 mod get;
+mod late;
 mod lead;
 mod list;
 mod list_many;
@@ -43,8 +44,8 @@ use std::{
 use bytes::Bytes;
 use dynkv_net::Responder;
 use dynkv_proto::{
-    ChangeMap, EditMap, Failure, FailureCode, Frame, FullClockReply, Get, Hops, Lifetime, List,
-    ListAll, Put, PutId, PutWith, Restore, Touch, check_bucket_name,
+    ChangeMap, EditMap, Failure, FailureCode, Frame, FullClockReply, FullPutWith, Get, Hops,
+    Lifetime, List, ListAll, Put, PutId, PutWith, Restore, Touch, check_bucket_name,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::sync::Semaphore;
@@ -239,11 +240,11 @@ impl Coordinated for Put {
         answer: Answer,
     ) -> impl Future<Output = ()> + Send {
         let request = PutWith { put: self, lifetime: Lifetime::OfBucket, if_tag: None };
-        put::put(core, context, request, body, answer)
+        put::put(core, context, FullPutWith::new(request, None), body, answer)
     }
 }
 
-impl Coordinated for PutWith {
+impl Coordinated for FullPutWith {
     const IS_READ: bool = false;
     const FALLS_BACK: bool = true;
 

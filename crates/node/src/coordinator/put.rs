@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dynkv_proto::{
-    BucketProperties, ContextToken, Failure, FailureCode, Feature, Frame, Lifetime, Put, PutReply,
-    PutWith,
+    BucketProperties, ContextToken, Failure, FailureCode, Feature, Frame, FullPutWith, Lifetime,
+    Put, PutReply,
 };
 use tokio::sync::{SemaphorePermit, oneshot};
 
@@ -14,6 +14,7 @@ use crate::{
         answer::Answer,
         catch_up::{catch_up, majority, try_catch_up},
         condition::has_promises,
+        late::check_not_late,
         lead::Leader,
         once,
         put_check::{check, expiry},
@@ -36,7 +37,7 @@ use crate::{
 pub(super) async fn put(
     core: Arc<Core>,
     mut context: Context,
-    request: PutWith,
+    request: FullPutWith,
     value: Bytes,
     answer: Answer,
 ) {
@@ -49,7 +50,7 @@ pub(super) async fn put(
         Ok(checked) => checked,
         Err(failure) => return answer.failed(&failure),
     };
-    let PutWith { put: request, if_tag, .. } = request;
+    let FullPutWith { put: request, if_tag, times, .. } = request;
     let attempt = attempt_of(&request);
     let buckets = &context.view.buckets;
     let delete_rule = DeleteRule {
@@ -72,6 +73,7 @@ pub(super) async fn put(
         if_tag,
         permit: None,
         now_ms: 0,
+        wall_ms: 0,
         delete_rule,
         has_read: if_tag.is_some(),
         keeps_touches: matches!(lifetime, Lifetime::KeptMs(_)),
@@ -80,9 +82,14 @@ pub(super) async fn put(
     let (quorum, tried) = (quorum_of_attempt(attempt, properties), request.tried.as_deref());
     // Boxed, so that the task of a plain put stays small.
     if if_tag.is_some() && has_promises(&context) {
+        if let Some(times) = times
+            && let Err(failure) = Box::pin(check_not_late(&core, &mut context, &new, times)).await
+        {
+            return answer.failed(&failure);
+        }
         return match Box::pin(find_earlier_attempts(&core, &context, &key, &new, tried)).await {
             Ok(earlier) => {
-                let leader = Leader { core: &core, context, key, new, quorum, earlier };
+                let leader = Leader { core: &core, context, key, new, quorum, earlier, times };
                 Box::pin(leader.run(answer)).await;
             }
             Err(failure) => answer.failed(&failure),
@@ -93,10 +100,17 @@ pub(super) async fn put(
         return answer.failed(&overloaded(&core, &context));
     };
     // Taken before the read: a value that expires meanwhile may be prolonged meanwhile.
-    let now_ms = core.passed_ms();
-    if if_tag.is_some()
-        && !planted::is(Bug::ConditionWithoutRead)
-        && let Err(failure) = Box::pin(catch_up(&core, &mut context, &key, 1)).await
+    let now = core.now();
+    // A clock that is ahead must not let this write beat later ones.
+    new.wall_ms = core.env.wall_ms().min(now.map_or(u64::MAX, |now| now.latest_ms));
+    if if_tag.is_some() && !planted::is(Bug::ConditionWithoutRead) {
+        match Box::pin(catch_up(&core, &mut context, &key, 1)).await {
+            Ok(has_majority) => new.may_be_touched &= !has_majority,
+            Err(failure) => return answer.failed(&failure),
+        }
+    }
+    if let Some(times) = times
+        && let Err(failure) = Box::pin(check_not_late(&core, &mut context, &new, times)).await
     {
         return answer.failed(&failure);
     }
@@ -108,7 +122,7 @@ pub(super) async fn put(
             Err(failure) => return answer.failed(&failure),
         }
     }
-    new.now_ms = if now_ms == 0 { core.passed_ms() } else { now_ms };
+    new.now_ms = now.map_or_else(|| core.passed_ms(), |now| now.earliest_ms);
     let (new, durability) = (ToWrite::Version(new), local_durability(&quorum));
     let write = Write { key, place, new, durability, quorum, applied_before };
     let reply = |reply: PutReply, _| Frame::new(&reply, Bytes::new());
@@ -149,6 +163,8 @@ pub(super) async fn write_and_replicate(
     frame: impl FnOnce(PutReply, Counted) -> Frame,
 ) {
     let me = core.cluster.me.id;
+    let is_conditional = matches!(new, ToWrite::Version(VersionToWrite { if_tag: Some(_), .. }));
+    let claims = is_conditional.then(|| Box::new(Claims::unpromised(me)));
     context.trace.add(me, || "hands the new version to its disk".into());
     let (version, outcome) = match write_locally(
         core,
@@ -164,7 +180,7 @@ pub(super) async fn write_and_replicate(
         Ok(written) => written,
         Err(failure) => return answer.failed(&failure),
     };
-    let written = Written { version, outcome, place, applied_before, claims: None };
+    let written = Written { version, outcome, place, applied_before, claims };
     acknowledge(core, context, &key, written, &quorum, answer, permit, frame).await;
 }
 
@@ -251,7 +267,7 @@ pub(super) async fn write_locally(
     (durability, quorum): (Durability, &BucketProperties),
     applied_before: bool,
 ) -> Result<(WrittenVersion, oneshot::Receiver<Result<(), StorageError>>), Failure> {
-    let mut second_try = Some(request.clone().after_read());
+    let mut second_try = Some(request.clone());
     let (version, written) = loop {
         let pending = core.replica.write_version(key, place.clone(), request, durability);
         let pending = pending.map_err(|error| refusal(core, context, &error.into()))?;
@@ -262,13 +278,12 @@ pub(super) async fn write_locally(
         };
         match (version, second_try.take()) {
             (Ok(Ok(Err(WriteError::Unread { is_needed }))), Some(second_try)) => {
-                request = second_try;
                 let r_min = majority(context);
                 // Boxed, so that the task of a plain put stays small.
-                match is_needed {
+                request = second_try.after_read(match is_needed {
                     true => Box::pin(catch_up(core, context, key, r_min)).await?,
                     false => Box::pin(try_catch_up(core, context, key, quorum)).await?,
-                }
+                });
             }
             (version, _) => break (version, pending.written),
         }

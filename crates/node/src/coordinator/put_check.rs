@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dynkv_proto::{
-    BucketProperties, ContextToken, Failure, FailureCode, KEY_BYTES_MAX, Lifetime, PutWith,
+    BucketProperties, ContextToken, Failure, FailureCode, FullPutWith, KEY_BYTES_MAX, Lifetime,
     RESERVED_META_PREFIX, value_hash,
 };
 use dynkv_ring::NodeId;
@@ -27,7 +27,7 @@ pub(super) const META_BYTES_MAX: usize = 4096;
 pub(super) fn check(
     core: &Core,
     context: &Context,
-    PutWith { put: request, if_tag, .. }: &PutWith,
+    FullPutWith { put: request, if_tag, .. }: &FullPutWith,
     value: &Bytes,
 ) -> Result<(Key, ContextToken, BucketProperties), Failure> {
     let view = &context.view;

@@ -16,7 +16,7 @@ use crate::{
     record::{Incoming, Key, Place},
     remote::{self, SendOptions, Source, StampedState},
     replica::marks::MergeError,
-    storage::Durability,
+    storage::{Durability, Purpose},
 };
 
 /// How long to wait after the answer for slower replicas, which may need repair, too.
@@ -71,7 +71,13 @@ impl Read<'_> {
                 own_behind = matches!(
                     self.core
                         .replica
-                        .merge(self.key, incoming, self.conflict, Durability::Memory)
+                        .merge(
+                            self.key,
+                            incoming,
+                            self.conflict,
+                            Durability::Memory,
+                            Purpose::NewValue
+                        )
                         .await,
                     Err(MergeError::Behind(_))
                 );
@@ -103,7 +109,9 @@ async fn ask_again(core: &Core, key: &Key, conflict: Conflict, others: Vec<NodeI
             continue;
         };
         let Ok(incoming) = Incoming::verify(state, marks) else { continue };
-        if let Err(error) = core.replica.merge(key, incoming, conflict, Durability::Memory).await {
+        if let Err(error) =
+            core.replica.merge(key, incoming, conflict, Durability::Memory, Purpose::NewValue).await
+        {
             tracing::debug!(%error, "the copy on this node was not repaired");
         }
     }

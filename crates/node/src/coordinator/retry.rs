@@ -19,14 +19,14 @@ use crate::{
     planted::{self, Bug},
     record::{Incoming, Key, Place},
     replica::{MapError, Replica, VersionToWrite, WriteError, hints::HintError},
-    storage::{Durability, StorageError},
+    storage::{Durability, Purpose, StorageError},
 };
 
 /// If a client names more nodes that it has tried, every member is asked.
 const TRIED_MAX: usize = 64;
 
 /// Looking up earlier attempts may take this fraction (one third) of the time left.
-const LOOKUP_FRACTION: u32 = 3;
+pub(super) const LOOKUP_FRACTION: u32 = 3;
 
 /// What became of the earlier attempts of a put.
 #[derive(Default)]
@@ -174,7 +174,10 @@ pub(super) async fn merge_here(
     let conflict = context.properties.conflict;
     match place {
         Place::Home => {
-            let merged = core.replica.merge(key, incoming, conflict, Durability::Memory).await;
+            let merged = core
+                .replica
+                .merge(key, incoming, conflict, Durability::Memory, Purpose::Repair)
+                .await;
             merged.map(drop).map_err(HintError::from)
         }
         Place::Fallback(homes) => {
@@ -197,6 +200,7 @@ pub(super) fn refusal(core: &Core, context: &Context, error: &WriteError) -> Fai
         WriteError::Forgotten => FailureCode::Context,
         WriteError::Unread { .. } | WriteError::Map(MapError::NoTime) => FailureCode::Stale,
         WriteError::Unpromised => FailureCode::Stale,
+        WriteError::ExpiredBytes { .. } => FailureCode::Quorum,
         WriteError::Condition { .. } => FailureCode::Condition,
         WriteError::Quota { .. } => FailureCode::Quota,
         WriteError::Map(MapError::BelowFloor { .. }) => FailureCode::ChangeTime,

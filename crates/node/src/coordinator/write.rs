@@ -16,7 +16,7 @@ use crate::{
     record::{Incoming, Key},
     remote::{self, SendError, SendOptions, Source, StampedState},
     replica::{hints::HintError, marks::MergeError, promises::Claim},
-    storage::{Durability, StorageError},
+    storage::{Durability, Purpose, StorageError},
 };
 
 /// Why a state that was read again does not count.
@@ -110,7 +110,10 @@ impl NewVersion<'_> {
         durability: Durability,
     ) -> Result<u64, MergeError> {
         let incoming = verify(stamped)?;
-        self.core.replica.merge(self.key, incoming, self.conflict, durability).await
+        self.core
+            .replica
+            .merge(self.key, incoming, self.conflict, durability, Purpose::NewValue)
+            .await
     }
 
     async fn merge_hint(&self, home: NodeId, stamped: StampedState) -> Result<(), HintError> {

@@ -18,7 +18,7 @@ use crate::{
     record::{Incoming, Key, parse_record_key, unreadable},
     remote::{self, SendError, SendOptions, Source, StampedState},
     replica::{Replica, hints::QueuedHint, marks::MergeError},
-    storage::{Durability, StorageError},
+    storage::{Durability, Purpose, StorageError},
 };
 
 /// How often delivery is attempted. It also starts when a target comes up.
@@ -301,7 +301,7 @@ async fn give_to_members(
 async fn take_here(core: &Core, key: &Key, stamped: StampedState) -> Result<(), MergeError> {
     let incoming = Incoming::verify(stamped.state, stamped.marks).map_err(unreadable)?;
     let conflict = core.cluster.view().buckets.get(&key.bucket).conflict;
-    core.replica.merge(key, incoming, conflict, Durability::Disk).await.map(drop)
+    core.replica.merge(key, incoming, conflict, Durability::Disk, Purpose::NewValue).await.map(drop)
 }
 
 /// The nodes that get a hint whose target is no longer a home replica: all current home replicas.

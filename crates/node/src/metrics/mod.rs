@@ -167,6 +167,9 @@ metrics! {
     bucket_quota_bytes: Family<BucketLabel, Gauge> = Family::default(), "The quota of each of the 64 buckets that are closest to their quotas";
     bucket_quota_used_bytes: Family<BucketLabel, Gauge> = Family::default(), "Bytes of those buckets in the whole cluster, as far as this node knows";
     writes_refused_quota: Counter = Counter::default(), "Puts and changes of maps refused at the quota of their bucket";
+    writes_refused_expired: Counter = Counter::default(), "Puts and changes of maps refused because too many expired versions wait for a majority of the replicas";
+    puts_refused_late: Counter = Counter::default(), "Attempts of puts and deletes refused after their deadline, or because another replica remembered a repetition";
+    repetitions_sought: Counter = Counter::default(), "First attempts for which this node asked other replicas whether they had been repeated";
     partitions_uncounted: Gauge = Gauge::default(), "Partitions whose records this node still has to count; the sizes of buckets lack them";
     gossip_messages: Counter = Counter::default(), "Gossip messages sent";
     gossip_bytes: Counter = Counter::default(), "Bytes of the gossip messages sent";

@@ -26,7 +26,7 @@ pub(crate) fn shown(
         }
     };
     let token = ContextToken::new(position, state.context().clone(), state.latest_time(), fastest);
-    let expiries = visible.iter().map(|(_, version)| version.expires_ms());
+    let expiries = visible.iter().map(|(_, version)| version.shown_expires_ms());
     // A client would take the expiry and the life for metadata, and could not put them back.
     let header =
         |(dot, version): &(&Dot<Actor>, &Version)| match (version.expires_ms(), version.life()) {

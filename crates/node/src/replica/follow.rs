@@ -49,7 +49,7 @@ impl Replica {
         merge: impl Future<Output = Result<u64, E>>,
     ) -> Result<u64, E> {
         let mut holds = true;
-        if let Some(seen) = &claim.seen {
+        if let Some(seen) = claim.seen.as_ref().filter(|_| !claim.is_unpromised()) {
             self.promises.raise(key.position, claim.ballot);
             holds = self.read_state(key).await.is_ok_and(|state| seen.includes(state.context()))
                 || planted::is(Bug::UnreadReplicaAcknowledges);

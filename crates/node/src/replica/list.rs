@@ -166,9 +166,16 @@ mod tests {
         let incoming = Incoming::verify(state.encode(), Marks::default()).expect("just made");
         let key = Key::new(bucket.into(), key.into(), PartitionCount::MIN);
         replica
-            .submit_merge(&key, incoming, Conflict::Siblings, Durability::Memory, |stored| {
-                assert!(stored.is_ok());
-            })
+            .submit_merge(
+                &key,
+                incoming,
+                Conflict::Siblings,
+                Durability::Memory,
+                crate::storage::Purpose::NewValue,
+                |stored| {
+                    assert!(stored.is_ok());
+                },
+            )
             .expect("a store in memory");
     }
 

@@ -122,6 +122,7 @@ mod tests {
             if_tag: None,
             permit: None,
             now_ms: 0,
+            wall_ms: 0,
             delete_rule: DeleteRule { has_lives: true, wins: true, is_blind: false },
             has_read: true,
             may_be_touched: false,

@@ -8,6 +8,7 @@ use crate::{
     planted::{self, Bug},
     record::{Record, RecordAt, partition_of},
     replica::{
+        expired::unexpired,
         garbage::CUTOFF_MARGIN_MS,
         map_expiry::MapExpiry,
         map_limits::{self, MapError, Size},
@@ -34,6 +35,8 @@ pub(crate) struct ChangeToWrite {
     pub(crate) now: Option<ClusterTime>,
     /// Whether the copies of other replicas were asked for this change.
     pub(crate) has_read: bool,
+    /// See [`VersionToWrite::may_be_touched`](super::VersionToWrite::may_be_touched).
+    pub(crate) may_be_touched: bool,
 }
 
 impl ChangeToWrite {
@@ -184,11 +187,15 @@ impl Replica {
         if !is_known && state.visible_at(now.earliest_ms).any(|(_, it)| !it.is_element()) {
             return Err(MapError::IsValue.into());
         }
-        let expires_ms = edit.expiry.apply(state, now);
-        let has_field = |name| state.siblings().values().any(|it| it.field() == Some(name));
-        let before = (Size::of(state), elements.iter().any(|it| !has_field(&it.field)));
+        let now_ms = now.earliest_ms;
+        if !request.may_be_touched {
+            state.drop_expired(now_ms);
+        }
         let mut covered =
             replaced.map_or_else(|| edit.covered.clone(), |it| it.within(&edit.covered, state));
+        let expires_ms = edit.expiry.apply(state, (&covered, replaced.is_none()), now);
+        let has_field = |name| unexpired(state, now_ms).any(|it| it.field() == Some(name));
+        let before = (Size::of(state, now_ms), elements.iter().any(|it| !has_field(&it.field)));
         let dot = if has_id {
             let change = Siblings::from(State::of_change(id, covered, elements));
             let change = change.map(|_, mut version| {
@@ -206,17 +213,20 @@ impl Replica {
                 .then(|| [elements, &simpler_rules::miscount(state, actor, &mut covered)].concat());
             let elements = miscounted.as_deref().unwrap_or(elements);
             state.merge(Siblings::from_parts(covered, []).into(), request.conflict);
-            let time = self.time_after(state.latest_time());
+            let time = self.time_after(state.latest_time(), self.env.wall_ms());
             let writer = tallies::Writer { actor, time, put_id: id.into(), expires_ms, now };
             writer.add(state, elements).ok_or(WriteError::Counter)?
         };
         if !is_known {
-            let fits = map_limits::check(state, before, edit.bytes_max, edit.delivery);
+            let fits = map_limits::check(state, now_ms, before, edit.bytes_max, edit.delivery);
             fits.map_err(|full| self.refuse_full(full))?;
+            if !elements.is_empty() {
+                self.check_expired(state, now_ms)?;
+            }
         }
         let quantities =
-            if edit.counts { quantities(state, elements, is_known)? } else { Vec::new() };
-        Ok((dot, is_known, Counted { quantities, tallies: Size::of(state).tallies }))
+            if edit.counts { quantities(state, now_ms, elements, is_known)? } else { Vec::new() };
+        Ok((dot, is_known, Counted { quantities, tallies: Size::of(state, now_ms).tallies }))
     }
 
     fn restore(
@@ -268,6 +278,7 @@ fn merge_change(state: &mut State, change: State, conflict: Conflict) -> Result<
 /// of its range, or further away from it.
 fn quantities(
     state: &State,
+    now_ms: u64,
     elements: &[Element],
     is_known: bool,
 ) -> Result<Vec<(String, Option<i64>)>, MapError> {
@@ -276,7 +287,8 @@ fn quantities(
         return Ok(Vec::new());
     }
     let is_added = |name: &String| added.contains_key(name);
-    let held = state.shown_at(0).into_iter().filter(|(_, it)| it.field().is_some_and(is_added));
+    let held =
+        state.shown_at(now_ms).into_iter().filter(|(_, it)| it.field().is_some_and(is_added));
     let held: Vec<Element> = held.filter_map(|(_, version)| Element::of(version)).collect();
     let mut fields = Field::collect(&held);
     let quantity = |(name, added): (String, Field)| {

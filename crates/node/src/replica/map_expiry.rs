@@ -1,15 +1,22 @@
 //! Decides when the elements of a map expire (`docs/protocols/counters.md`).
+//!
+//! Invariant: a map expires as a whole. No change shortens a life, so new elements never get an
+//! earlier expiry than the live ones.
 
-use dynkv_proto::{State, Version};
+use dynkv_proto::{Actor, FOREVER_MS, State, Version};
+use dynkv_vclock::CausalContext;
 
-use crate::env::ClusterTime;
+use crate::{
+    env::ClusterTime,
+    planted::{self, Bug},
+};
 
 /// What a change says about the lifetime of its map. Times are milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MapExpiry {
     /// New elements expire with the others, if those do.
     Kept,
-    /// New elements do not expire.
+    /// The map does not expire.
     Never,
     /// All elements live at least until then.
     Sliding(u64),
@@ -18,26 +25,38 @@ pub(crate) enum MapExpiry {
 }
 
 impl MapExpiry {
-    /// Drops the expired elements of `state`, and prolongs the others if the lifetime slides.
-    /// Returns the expiry of new elements.
-    pub(super) fn apply(self, state: &mut State, now: ClusterTime) -> Option<u64> {
-        state.drop_expired(now.earliest_ms);
+    /// Prolongs the live elements of `state`, and returns the expiry of new ones. `covered` names
+    /// the elements that the change removes. A change that `clears` the map begins a new life.
+    pub(super) fn apply(
+        self,
+        state: &mut State,
+        (covered, clears): (&CausalContext<Actor>, bool),
+        now: ClusterTime,
+    ) -> Option<u64> {
         let open = state.siblings().values().filter(|version| is_open(version, now));
         let latest_ms = open.filter_map(Version::expires_ms).max();
-        match self {
-            MapExpiry::Kept => latest_ms,
-            MapExpiry::Never => None,
+        let keeps_expiring = state.siblings().iter().any(|(dot, version)| {
+            version.expires_ms().is_some() && is_open(version, now) && !covered.contains(dot)
+        });
+        let until_ms = match self {
+            MapExpiry::Kept => {
+                // Concurrent changes may have left different expiries.
+                state.touch(now.latest_ms, latest_ms?, false);
+                return latest_ms;
+            }
+            MapExpiry::Never => keeps_expiring.then_some(FOREVER_MS)?,
             MapExpiry::Window(until_ms) => {
                 let end_ms = latest_ms.unwrap_or(until_ms);
                 // No expiry is raised, but elements without one end with the window.
                 state.touch(u64::MAX, end_ms, true);
-                Some(end_ms)
+                return Some(end_ms);
             }
-            MapExpiry::Sliding(until_ms) => {
-                state.touch(now.earliest_ms, until_ms, true);
-                Some(until_ms)
-            }
-        }
+            MapExpiry::Sliding(until_ms) if planted::is(Bug::MapExpiresInPieces) => until_ms,
+            MapExpiry::Sliding(until_ms) if clears && !keeps_expiring => until_ms,
+            MapExpiry::Sliding(until_ms) => until_ms.max(latest_ms.unwrap_or(0)),
+        };
+        state.touch(now.earliest_ms, until_ms, true);
+        Some(until_ms)
     }
 }
 

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use dynkv_proto::{Actor, ChangeId, Delivery, ELEMENTS_MAX, HEADER_BYTES_MAX, State, TALLIES_MAX};
 use thiserror::Error;
 
+use crate::replica::expired::unexpired;
+
 /// Limit for the changes that a key remembers.
 const CHANGES_MAX: usize = 5000;
 
@@ -74,9 +76,10 @@ pub(super) struct Size {
 }
 
 impl Size {
-    pub(super) fn of(state: &State) -> Size {
+    pub(super) fn of(state: &State, now_ms: u64) -> Size {
         let mut size = Size::default();
-        for (dot, version) in state.siblings().iter().filter(|(_, it)| it.is_element()) {
+        let live = state.siblings().iter().filter(|(_, it)| !it.expires_by(now_ms));
+        for (dot, version) in live.filter(|(_, it)| it.is_element()) {
             if dot.actor.is_tally() {
                 size.tallies += 1;
                 continue;
@@ -110,12 +113,13 @@ pub(super) fn forgettable(state: &State, cutoff_ms: u64) -> usize {
 /// Checks the state after a change. Merges can exceed the limits, so a map may always shrink.
 pub(super) fn check(
     state: &State,
+    now_ms: u64,
     (before, adds_field): (Size, bool),
     limit: usize,
     delivery: Delivery,
 ) -> Result<(), MapError> {
-    let size = Size::of(state);
-    let fields = || state.siblings().values().filter_map(|it| it.field()).collect::<BTreeSet<_>>();
+    let size = Size::of(state, now_ms);
+    let fields = || unexpired(state, now_ms).filter_map(|it| it.field()).collect::<BTreeSet<_>>();
     let has_id = delivery != Delivery::Once;
     let full = if size.bytes > limit.max(before.bytes) {
         MapError::Bytes { bytes: size.bytes, limit }

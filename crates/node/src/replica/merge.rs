@@ -28,9 +28,10 @@ impl Replica {
         incoming: Incoming,
         conflict: Conflict,
         durability: Durability,
+        purpose: Purpose,
         done: impl FnOnce(Result<u64, MergeError>) + Send + 'static,
     ) -> Result<(), StorageError> {
-        let space = self.check_space(&incoming, Purpose::NewValue);
+        let space = self.check_space(&incoming, purpose);
         let (replica, at, partition) = (self.clone(), key.at(), key.partition.0);
         let apply: Apply = Box::new(move |tx| {
             let new_puts: Vec<_> = incoming.puts().collect();
@@ -70,9 +71,10 @@ impl Replica {
         incoming: Incoming,
         conflict: Conflict,
         durability: Durability,
+        purpose: Purpose,
     ) -> Result<u64, MergeError> {
         let (sender, written) = oneshot::channel();
-        self.submit_merge(key, incoming, conflict, durability, |outcome| {
+        self.submit_merge(key, incoming, conflict, durability, purpose, |outcome| {
             drop(sender.send(outcome));
         })?;
         written.await.unwrap_or(Err(StorageError::Closed.into()))

@@ -10,6 +10,7 @@ mod clash;
 pub(crate) mod copied;
 mod crowded;
 mod damaged;
+mod expired;
 pub(crate) mod expiring;
 mod follow;
 mod forwards;

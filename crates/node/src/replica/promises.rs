@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_proto::{Actor, Ballot, Digest, PromisedPut, PutId, State, tag_of};
 use dynkv_ring::Position;
-use dynkv_vclock::CausalContext;
+use dynkv_vclock::{CausalContext, HybridTime};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -60,6 +60,14 @@ pub(crate) struct Claim {
     pub(crate) ballot: Ballot,
     pub(crate) written: Digest,
     pub(crate) seen: Option<CausalContext<Actor>>,
+}
+
+impl Claim {
+    /// Whether the leader has asked for no promises, because it has not learned of the feature
+    /// `resilience`. No real ballot has this time.
+    pub(crate) fn is_unpromised(&self) -> bool {
+        self.ballot.0 == HybridTime::MIN
+    }
 }
 
 impl Promises {
@@ -135,11 +143,21 @@ impl Promises {
     /// To be called when the write of `claim` is committed at `epoch`. Returns that epoch, or
     /// [`PromisedPut::OVERTAKEN`] if the write is not acknowledged.
     pub(crate) fn end(&self, position: Position, claim: &Claim, holds: bool, epoch: u64) -> u64 {
+        if claim.is_unpromised() {
+            return self.end_unpromised(position, epoch);
+        }
         self.with(position, |key| key.written = Some(claim.written));
         match self.release(position, claim.ballot) && holds || planted::is(Bug::PromiseBroken) {
             true => epoch,
             false => PromisedPut::OVERTAKEN,
         }
+    }
+
+    /// Like [`end`](Promises::end), for a write whose leader has asked for no promises. A leader
+    /// that has a promise of this replica may have missed that write.
+    pub(crate) fn end_unpromised(&self, position: Position, epoch: u64) -> u64 {
+        let has_promised = self.keys.lock().get(&position).is_some_and(|it| it.promised.is_some());
+        if has_promised { PromisedPut::OVERTAKEN } else { epoch }
     }
 
     /// The put that has written `encoded`, if no other write lies beside it. If merges can discard

@@ -43,6 +43,7 @@ pub(crate) struct PutIds {
     /// For each put that was applied or has failed its condition, the latest attempt that relies on
     /// this node's answer.
     told: BTreeMap<PutId, u32>,
+    started_at: Instant,
     complete_since: Instant,
     ids_max: usize,
 }
@@ -97,6 +98,7 @@ impl PutIds {
         PutIds {
             known: Arrivals::new(),
             told: BTreeMap::new(),
+            started_at: now,
             complete_since: now,
             ids_max: IDS_MAX,
         }
@@ -195,6 +197,16 @@ impl PutIds {
             Some(Known::Denied { .. } | Known::Begun) => {}
         }
         seen
+    }
+
+    /// Whether `id` was applied, or a later attempt has asked about it. `None` if this memory began
+    /// `within` the time in which that could have happened.
+    pub(crate) fn is_repeated(&self, id: PutId, within: Duration, now: Instant) -> Option<bool> {
+        match self.known(id) {
+            Some(Known::Denied { .. } | Known::Applied(_) | Known::Twins(_)) => Some(true),
+            Some(Known::Begun) => None,
+            None => (now - self.started_at >= within.min(RETRY_WINDOW)).then_some(false),
+        }
     }
 
     fn peek(&self, id: PutId, now: Instant) -> PutOutcome {

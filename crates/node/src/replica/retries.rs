@@ -1,7 +1,9 @@
 //! Answers questions about puts that clients retry.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use dynkv_proto::{Actor, Conflict, PutId, PutLookupReply, PutOutcome};
+use dynkv_proto::{Actor, Conflict, FindRepetition, PutId, PutLookupReply, PutOutcome};
 use dynkv_vclock::Dot;
 use tokio::time::Instant;
 
@@ -50,6 +52,12 @@ impl Replica {
             _ => Bytes::new(),
         };
         Ok((PutLookupReply { outcome: seen, actor: dot.actor, counter: dot.counter, stamp }, state))
+    }
+
+    /// See [`PutIds::is_repeated`].
+    pub(crate) fn find_repetition(&self, question: &FindRepetition) -> Option<bool> {
+        let within = Duration::from_millis(question.within_ms);
+        self.put_ids().is_repeated(question.put_id, within, Instant::now())
     }
 
     /// Whether this node has begun to write a put, and has not seen a success.

@@ -40,7 +40,9 @@ impl Writer {
                 continue;
             }
             // An increment by 0 has no units. It only makes the field exist.
-            let is_of_field = |version: &Version| version.field() == Some(&element.field);
+            let is_of_field = |it: &Version| {
+                it.field() == Some(&element.field) && !it.expires_by(self.now.earliest_ms)
+            };
             if element.value.is_some() || !versions.values().any(is_of_field) {
                 let mut version = element.to_version(self.time, self.put_id);
                 version.set_expires_ms(self.expires_ms);

@@ -19,6 +19,7 @@ use crate::{
     planted::{self, Bug},
     record::{Key, Place, Record, RecordAt, partition_of},
     replica::{
+        expired::unexpired,
         hints::HintError,
         lives::{self, DeleteRule},
         map::{ChangeToWrite, Counted},
@@ -72,10 +73,13 @@ pub(crate) struct VersionToWrite {
     pub(crate) permit: Option<Arc<WritePermit>>,
     /// A time that has certainly passed.
     pub(crate) now_ms: u64,
+    /// The time for its timestamp, taken before the attempt was found not to be late.
+    pub(crate) wall_ms: u64,
     pub(crate) delete_rule: DeleteRule,
-    /// Whether the copies of other replicas were merged for this write.
+    /// Whether the copies of other replicas were asked for this write.
     pub(crate) has_read: bool,
-    /// Whether another replica may have prolonged the versions that have expired here.
+    /// Whether another replica may have prolonged the versions that have expired here. The write
+    /// then keeps those that its context does not cover.
     pub(crate) may_be_touched: bool,
     /// Whether it lives at least as long as the versions that it replaces.
     pub(crate) keeps_touches: bool,
@@ -91,10 +95,13 @@ pub(crate) enum ToWrite {
 
 impl ToWrite {
     /// Notes that the copies of other replicas were asked: see [`WriteError::Unread`].
-    pub(crate) fn after_read(mut self) -> ToWrite {
+    pub(crate) fn after_read(mut self, has_majority: bool) -> ToWrite {
         match &mut self {
-            ToWrite::Version(VersionToWrite { has_read, .. })
-            | ToWrite::Change(ChangeToWrite { has_read, .. }) => *has_read = true,
+            ToWrite::Version(VersionToWrite { has_read, may_be_touched, .. })
+            | ToWrite::Change(ChangeToWrite { has_read, may_be_touched, .. }) => {
+                *has_read = true;
+                *may_be_touched &= !has_majority && !planted::is(Bug::ExpiredDroppedUnread);
+            }
             ToWrite::Touch(_) => {}
         }
         self
@@ -141,6 +148,10 @@ pub(crate) enum WriteError {
         "the key's context has {entries} entries, the limit is {limit}: get the key again and put with the context of that get"
     )]
     ContextLimit { entries: usize, limit: usize },
+    #[error(
+        "the key's expired versions have {bytes} bytes, the limit is {limit}, and too few replicas answer to drop them: see `dyn status`, or delete the key"
+    )]
+    ExpiredBytes { bytes: usize, limit: usize },
     #[error("another node carries out a later attempt of this put")]
     Superseded,
     #[error(
@@ -412,7 +423,14 @@ impl Replica {
                 return Err(WriteError::Condition { was_applied: twins });
             }
             // The writer has seen all values, so it replaces tombstones and duplicates as well.
-            token.context.merge(state.context());
+            if request.may_be_touched && unexpired(&state, now_ms).count() < state.siblings().len()
+            {
+                let seen = state.siblings().iter().filter(|(_, it)| !it.expires_by(now_ms));
+                token.context.merge(&seen.map(|(dot, _)| *dot).collect());
+                Lives::of(state.context()).add_to(&mut token.context);
+            } else {
+                token.context.merge(state.context());
+            }
         }
         // The writer's own read has shown the expired versions that it covers.
         let expired = || state.siblings().iter().filter(|(_, it)| it.expires_by(now_ms));
@@ -451,14 +469,18 @@ impl Replica {
         let latest = latest_known(token.time, &state);
         let time = match permit.map(|permit| permit.ballot.0) {
             // So a write that has lost its promises cannot discard the winner in an lww bucket.
-            Some(time) if time > latest && !planted::is(Bug::TimeAfterBallot) => time,
-            _ => self.time_after(latest),
+            Some(_) if planted::is(Bug::TimeAfterBallot) => {
+                self.time_after(latest, self.env.wall_ms())
+            }
+            Some(time) if time > latest => time,
+            _ => self.time_after(latest, request.wall_ms),
         };
-        // Expired values do not count towards the limits. Their dots stay in the context.
-        state.drop_expired(now_ms);
+        if !request.may_be_touched {
+            state.drop_expired(now_ms);
+        }
         let entries_max =
             if request.tombstone { DELETE_CONTEXT_ENTRIES_MAX } else { CONTEXT_ENTRIES_MAX };
-        self.check_limits(&state, &token.context, conflict, request.siblings_max, entries_max)?;
+        self.check_limits(&state, &token.context, &request, entries_max)?;
         let actor = self.actors.choose(local_actor, state.context(), &token.context);
         let mut version = Version {
             time,
@@ -479,7 +501,10 @@ impl Replica {
             return Err(self.refuse_growth(over, lacks_read, twins));
         }
         let encoded = state.encode();
-        self.check_bytes(state.siblings().len(), &encoded)?;
+        self.check_bytes(unexpired(&state, now_ms).count(), &encoded)?;
+        if !request.tombstone {
+            self.check_expired(&state, now_ms)?;
+        }
         self.metrics.lww_discarded.inc_by(discarded as u64);
         self.metrics.versions_written.inc();
         let record = Record { local_actor: Some(actor), state: encoded.clone() };
@@ -514,12 +539,12 @@ impl Replica {
         &self,
         state: &State,
         context: &CausalContext<Actor>,
-        conflict: Conflict,
-        siblings_max: u32,
+        &VersionToWrite { conflict, siblings_max, now_ms, .. }: &VersionToWrite,
         entries_max: usize,
     ) -> Result<(), WriteError> {
-        let siblings = state.siblings().len();
-        let stay = state.siblings().iter().filter(|(dot, _)| !context.contains(dot)).count();
+        let live = || state.siblings().iter().filter(|(_, it)| !it.expires_by(now_ms));
+        let (siblings, stay) =
+            (live().count(), live().filter(|(dot, _)| !context.contains(dot)).count());
         if conflict == Conflict::Siblings && stay == siblings && siblings >= siblings_max as usize {
             self.metrics.puts_refused_siblings.inc();
             return Err(WriteError::SiblingLimit { siblings, limit: siblings_max });
@@ -547,9 +572,8 @@ impl Replica {
         Ok(())
     }
 
-    /// A timestamp later than `past`.
-    pub(crate) fn time_after(&self, past: HybridTime) -> HybridTime {
-        let wall_ms = self.env.wall_ms();
+    /// A timestamp later than `past`, and not before `wall_ms`.
+    pub(crate) fn time_after(&self, past: HybridTime, wall_ms: u64) -> HybridTime {
         let mut clock = self.clock.lock();
         if clock.observe(past, wall_ms, CLOCK_ERROR_MS_MAX).is_err() {
             // A node with a wrong clock has written this key. Other keys keep to this clock.

@@ -16,7 +16,7 @@ use dynkv_proto::{
     ChangeMap, Clock, DrainHints, Failure, FailureCode, Frame, GcAskBatch, GcClock, GcClockReply,
     GcDecideBatch, GcDrop, GcDropBatch, GcDropBefore, GcMarks, GcMarksReply, GcPrepareBatch, Get,
     Gossip as GossipRequest, Health, InspectKey, LimitTransfers, List, Message, Metrics,
-    MetricsReply, Progress, Propose, Put, PutWith, Redundancy, Refill, Repair, RepairStatus,
+    MetricsReply, Progress, Propose, Put, Redundancy, Refill, Repair, RepairStatus,
     SetBackgroundShare, SetBackgroundShareReply, Status, StopRepair, StopVerify,
     Transfers as TransfersRequest, TreeCompare, TreeRoots, Verify, VerifyStatus, View, WatchPoll,
     WatchStart, kinds,
@@ -95,7 +95,7 @@ impl Handler for Server {
         match frame.kind {
             kinds::GET => self.coordinate::<Get>(peer, frame, responder),
             kinds::PUT => self.coordinate::<Put>(peer, frame, responder),
-            kinds::PUT_WITH => self.coordinate::<PutWith>(peer, frame, responder),
+            kinds::PUT_WITH => self.coordinate::<dynkv_proto::FullPutWith>(peer, frame, responder),
             kinds::CHANGE_MAP => self.coordinate::<ChangeMap>(peer, frame, responder),
             kinds::RESTORE => self.coordinate::<dynkv_proto::Restore>(peer, frame, responder),
             kinds::EDIT_MAP => self.coordinate::<dynkv_proto::EditMap>(peer, frame, responder),
@@ -132,6 +132,10 @@ impl Handler for Server {
                 inline(frame, responder, |request| replica::replica_list(core, &request));
             }
             kinds::REPLICA_LIST_MANY => spawned(core, frame, responder, replica::list_many),
+            kinds::FIND_REPETITION => inline(frame, responder, |request| {
+                let is_repeated = core.replica.find_repetition(&request);
+                Ok(bare(dynkv_proto::FindRepetitionReply::new(is_repeated)))
+            }),
             kinds::PUT_LOOKUP => spawned(core, frame, responder, |core, request| async move {
                 replica::put_lookup(&core, request).await
             }),

@@ -5,10 +5,9 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_net::{Class, Responder};
 use dynkv_proto::{
-    Conflict, Digest, Failure, FailureCode, Frame, FullPutLookupReply, ListBuckets,
+    Conflict, Digest, Failure, FailureCode, Frame, FullPutLookupReply, FullReplicaPut, ListBuckets,
     ListBucketsReply, Promise, PromiseReply, PromisedPut, PutLookup, ReplicaGet, ReplicaGetReply,
-    ReplicaList, ReplicaListMany, ReplicaListManyReply, ReplicaListReply, ReplicaPut,
-    ReplicaPutReply, Stamp,
+    ReplicaList, ReplicaListMany, ReplicaListManyReply, ReplicaListReply, ReplicaPutReply, Stamp,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::time::{Instant, sleep};
@@ -18,7 +17,7 @@ use crate::{
     record::{Incoming, Key, Place},
     replica::{Replica, hints::HintError, marks::MergeError, promises::Claim},
     server::answer::{decode, send},
-    storage::{Durability, ReadFor, StorageError},
+    storage::{Durability, Purpose, ReadFor, StorageError},
     tasks,
 };
 
@@ -133,15 +132,15 @@ fn read_replica(core: &Core, request: ReplicaGet) -> Result<(ReplicaGetReply, By
 pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) {
     core.metrics.replica_writes.inc();
     let class = responder.class();
-    let prepared = decode::<ReplicaPut>(&frame).and_then(|request| {
+    let prepared = decode::<FullReplicaPut>(&frame).and_then(|request| {
         let (key, _, conflict) = key(core, request.bucket, request.key.0)?;
         let incoming = Incoming::verify(frame.body, request.stamp.1)
             .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
         let durability = if request.durable { Durability::Disk } else { Durability::Memory };
         let hint_for = request.hint_for.filter(|target| *target != core.cluster.me.id);
-        Ok((key, conflict, incoming, durability, hint_for))
+        Ok((key, conflict, incoming, durability, hint_for, request.is_unpromised))
     });
-    let (key, conflict, incoming, durability, hint_for) = match prepared {
+    let (key, conflict, incoming, durability, hint_for, is_unpromised) = match prepared {
         Ok(prepared) => prepared,
         Err(failure) => return send::<Failure>(responder, Err(failure)),
     };
@@ -171,12 +170,16 @@ pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) 
         None => {
             let core = core.clone();
             let done = {
-                let core = core.clone();
-                move |result: Result<u64, MergeError>| {
+                let (core, position) = (core.clone(), key.position);
+                move |mut result: Result<u64, MergeError>| {
+                    if is_unpromised {
+                        result =
+                            result.map(|it| core.replica.promises.end_unpromised(position, it));
+                    }
                     answer(result.map_err(|error| take_failure(&core, &error)));
                 }
             };
-            core.replica.submit_merge(&key, incoming, conflict, durability, done)
+            core.replica.submit_merge(&key, incoming, conflict, durability, Purpose::NewValue, done)
         }
         Some(target) => {
             let done = {
@@ -226,7 +229,7 @@ pub(super) async fn promised_put(
     let incoming = Incoming::verify(state, put.stamp.1)
         .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
     let durability = if put.durable { Durability::Disk } else { Durability::Memory };
-    let merge = core.replica.merge(&key, incoming, conflict, durability);
+    let merge = core.replica.merge(&key, incoming, conflict, durability, Purpose::NewValue);
     let epoch = core.replica.under_promise(&key, &Claim { ballot, written, seen }, merge).await;
     let epoch = epoch.map_err(|error| take_failure(&core, &error))?;
     let stamp = Stamp(epoch, core.replica.marks.durable(key.partition.0));

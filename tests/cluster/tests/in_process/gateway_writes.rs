@@ -13,6 +13,7 @@ use dynkv_tests::{
     cluster::Cluster,
     grpc::Http2,
     http::{HttpAnswer, request, start_gateway},
+    wait::eventually,
 };
 use serde_json::json;
 use tokio::net::TcpStream;
@@ -193,4 +194,38 @@ async fn grpc_delete_says_that_a_key_is_absent() {
     let answer =
         store.grpc().await.call::<WriteReply>("/dynkv.v1.Store/Delete", &[], &delete).await;
     assert_eq!((answer.code, answer.text("dynkv-code")), (5, "absent"));
+}
+
+#[tokio::test]
+async fn write_after_its_deadline_changes_nothing() {
+    let store = Store::start().await;
+    store.put("k?w=3", &[], "later").await;
+    let time_ms: u64 = eventually("the time of the cluster", || async {
+        let answer = request(store.at, "GET", "/livez", &[], "").await;
+        answer.header("dynkv-time").parse().ok()
+    })
+    .await;
+    let [passed, far] = [time_ms - 1000, time_ms + 600_000].map(|ms| ms.to_string());
+    let late = [("attempt-deadline", &passed[..])];
+    for (method, path, body) in [
+        ("PUT", "/v1/kv/b/k", "first"),
+        ("DELETE", "/v1/kv/b/k", ""),
+        ("POST", "/v1/batch", r#"{"op":"delete","bucket":"b","key":"k"}"#),
+        ("POST", "/v1/counter/b/c", r#"{"reset":true}"#),
+        ("DELETE", "/v1/buckets/b?confirm=b", ""),
+    ] {
+        let answer = request(store.at, method, path, &late, body).await;
+        let refusal = (answer.status, &answer.json()["code"], &answer.json()["outcome"]);
+        assert_eq!(refusal, (503, &json!("late"), &json!("not_done")), "{path}");
+    }
+    let delete = DeleteRequest { bucket: "b".into(), key: "k".into(), ..Default::default() };
+    let mut grpc = store.grpc().await;
+    let refused = grpc.call::<WriteReply>("/dynkv.v1.Store/Delete", &late, &delete).await;
+    assert_eq!(refused.text("dynkv-code"), "late");
+    assert!(refused.text("dynkv-time").parse::<u64>().is_ok());
+    assert_eq!(store.send("PUT", "k", &[("attempt-deadline", "5s")], "x").await.status, 400);
+    assert_eq!(store.values("k").await, ["later"]);
+
+    store.put("k", &[("attempt-deadline", &far), ("repeat-after", &far)], "in time").await;
+    assert_eq!(store.values("k").await, ["in time"]);
 }

@@ -9,9 +9,11 @@ mod draw;
 mod fields;
 mod hollow;
 mod journal;
+mod late;
 mod leaders;
 mod lifetimes;
 mod logout;
+mod mixed;
 mod once;
 mod rivals;
 mod sizes;
@@ -35,8 +37,16 @@ pub use self::{
         touch_leaves_hollow_copies_alone, touched_copy_fills_hollow_ones,
     },
     journal::Journal,
+    late::{
+        attempts_arrive_after_an_early_repetition, attempts_arrive_after_their_deadline,
+        promise_is_lost_between_ballots, wrong_clocks_write_in_turn,
+    },
     leaders::{LeaderFault, leader_fails, leader_is_nearly_full},
     logout::{delete_wins_for_ever, logout_outlasts_its_edits},
+    mixed::{
+        changes_follow_longer_lives, expired_copy_meets_touched_one,
+        expired_values_have_their_own_limit, writes_follow_missed_touches,
+    },
     rivals::{
         asked_node_forwards_nothing, failed_condition_stays_certain,
         first_home_leads_without_promises, forwarded_write_stays_unknown, full_leader_deletes,

@@ -16,6 +16,7 @@ mod gossip;
 mod hints;
 mod hollow;
 mod large;
+mod late;
 mod listing;
 mod membership;
 mod network;

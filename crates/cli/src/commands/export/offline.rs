@@ -62,7 +62,7 @@ fn write(copy: &NodeCopy, path: &Path, chosen: &[String]) -> Result<(u64, String
     copy.scan::<Failure>(|bucket, _, state| {
         if is_chosen(&bucket) {
             let live = state.visible_at(now_ms);
-            let versions = live.map(|(_, it)| (it.is_element(), it.expires_ms().is_some()));
+            let versions = live.map(|(_, it)| (it.is_element(), it.shown_expires_ms().is_some()));
             let needed = format::of_key(versions, state.has_concurrent_delete(now_ms));
             super::raise_format(&mut header, needed);
         }

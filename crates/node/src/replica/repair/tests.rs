@@ -91,7 +91,14 @@ pub(crate) fn merge(
     incoming: Incoming,
 ) -> Result<(), MergeError> {
     outcome(|done| {
-        replica.submit_merge(key, incoming, Conflict::Siblings, Durability::Memory, done)
+        replica.submit_merge(
+            key,
+            incoming,
+            Conflict::Siblings,
+            Durability::Memory,
+            crate::storage::Purpose::NewValue,
+            done,
+        )
     })
     .map(drop)
 }

@@ -18,7 +18,8 @@ fn at(ms: u64) -> ClusterTime {
 
 fn add(state: &mut State, actor: Actor, (field, amount): (&str, i64), expiry: (MapExpiry, u64)) {
     let now = at(expiry.1);
-    let expires_ms = expiry.0.apply(state, now);
+    state.drop_expired(now.earliest_ms);
+    let expires_ms = expiry.0.apply(state, (&Default::default(), false), now);
     let writer = Writer { actor, time: HybridTime::MIN, put_id: PutId(0), expires_ms, now };
     writer.add(state, &[Element { field: field.into(), value: None, amount }]).unwrap();
 }

@@ -1,0 +1,99 @@
+//! The time of the cluster for the deadlines of attempts (`docs/protocols/late-attempts.md`).
+//!
+//! Invariant: the estimate is never ahead, because it counts from the arrival of a node's answer.
+
+use std::time::Duration;
+
+use dynkv_proto::{AttemptTimes, Feature};
+use dynkv_ring::PartitionId;
+use tokio::time::Instant;
+
+use crate::Client;
+use crate::inner::Inner;
+use crate::request::Target;
+
+/// A call whose attempt may still be on its way ends no sooner than this after it was first sent.
+pub(crate) const REPEAT_AFTER: Duration = Duration::from_millis(50);
+
+/// A slower answer is not used: deadlines that count from it would be too early.
+const DELAY_MAX: Duration = Duration::from_millis(250);
+
+/// The time is asked for again at these ages: if it is not known, and if it is.
+const ASK_AGAIN: Duration = Duration::from_secs(1);
+const REFRESH: Duration = Duration::from_secs(10);
+
+/// An older answer is not used, because clocks drift.
+const AGE_MAX: Duration = Duration::from_secs(60);
+
+/// The latest question about the time, and the latest useful answer.
+#[derive(Default)]
+pub(crate) struct Sample {
+    asked_at: Option<Instant>,
+    told: Option<(u64, Instant)>,
+}
+
+impl Client {
+    /// The time of the cluster in milliseconds since 1970, for [`AttemptTimes`]. It sends no
+    /// request, and is `None` unless [`learn_time`](Client::learn_time) has succeeded lately.
+    pub fn time_ms(&self) -> Option<u64> {
+        self.inner.time_ms_at(Instant::now())
+    }
+
+    /// Asks a node for the time, unless that was done a moment ago. Waits at most 250 ms.
+    ///
+    /// The time stays unknown without the feature `data`, with nodes before 0.1.4, and while the
+    /// clocks that the node has heard do not agree.
+    pub async fn learn_time(&self) {
+        self.inner.learn_time().await;
+    }
+}
+
+impl Inner {
+    /// The time of the cluster at `moment`.
+    pub(crate) fn time_ms_at(&self, moment: Instant) -> Option<u64> {
+        let (ms, at) = self.time.lock().told.filter(|(_, at)| at.elapsed() < AGE_MAX)?;
+        let between_ms = |from, to: Instant| to.saturating_duration_since(from).as_millis() as u64;
+        Some(ms.saturating_add(between_ms(at, moment)).saturating_sub(between_ms(moment, at)))
+    }
+
+    /// The times of a write that was first sent at `sent_at`.
+    pub(crate) fn attempt_times(&self, sent_at: Instant, deadline: Instant) -> AttemptTimes {
+        let repeat_after_ms = self.time_ms_at(sent_at + REPEAT_AFTER).unwrap_or(0);
+        AttemptTimes::new(repeat_after_ms, self.time_ms_at(deadline))
+    }
+
+    /// Discards the estimate, because a node has found an attempt late. The time may have jumped.
+    pub(crate) fn forget_time(&self) {
+        self.time.lock().told = None;
+    }
+
+    /// Waits for a node's answer only if the time is not known.
+    pub(crate) async fn learn_time(&self) {
+        let is_known = self.time_ms_at(Instant::now()).is_some();
+        {
+            let (mut sample, pause) =
+                (self.time.lock(), if is_known { REFRESH } else { ASK_AGAIN });
+            if sample.asked_at.is_some_and(|at| at.elapsed() < pause)
+                || !self.view().features().is_enabled(Feature::Data)
+            {
+                return;
+            }
+            sample.asked_at = Some(Instant::now());
+        }
+        match self.weak_self.upgrade().filter(|_| is_known) {
+            Some(inner) => drop(self.pool.runtime().spawn(async move { inner.ask_time().await })),
+            // Boxed, so that the future of a put stays small.
+            None => Box::pin(self.ask_time()).await,
+        }
+    }
+
+    async fn ask_time(&self) {
+        let deadline = Instant::now() + DELAY_MAX;
+        let reply = self.ask_clock(Target::Any, PartitionId(0), deadline).await;
+        if let Some(ms) = reply.ok().and_then(|reply| reply.agreed_ms)
+            && Instant::now() <= deadline
+        {
+            self.time.lock().told = Some((ms, Instant::now()));
+        }
+    }
+}

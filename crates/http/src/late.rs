@@ -1,0 +1,66 @@
+//! The headers with which a caller keeps its late attempts from being carried out.
+//!
+//! The names of the request headers lack `Dynkv-`, because gateways before 0.1.4 refuse unknown
+//! headers with that beginning. `docs/protocols/late-attempts.md` has the rules.
+
+use std::time::Duration;
+
+use axum::http::{HeaderMap, HeaderName};
+use dynkv_client::proto::{AttemptTimes, FailureCode};
+use dynkv_client::{Client, Error};
+use tokio::time::sleep;
+
+use crate::headers::text;
+use crate::problem::Problem;
+
+/// The time of the cluster, in each answer.
+const TIME: HeaderName = HeaderName::from_static("dynkv-time");
+
+/// The moment at which the caller gives this attempt up.
+const DEADLINE: HeaderName = HeaderName::from_static("attempt-deadline");
+
+/// The moment before which the caller does not repeat this attempt.
+const REPEAT_AFTER: HeaderName = HeaderName::from_static("repeat-after");
+
+/// How often the gateway looks whether its time needs a refresh.
+const LOOK_PERIOD: Duration = Duration::from_millis(100);
+
+/// Keeps the time of `client` up to date, so that the very first answer has it. Never returns.
+pub(crate) async fn follow_time(client: &Client) {
+    loop {
+        client.learn_time().await;
+        sleep(LOOK_PERIOD).await;
+    }
+}
+
+pub(crate) fn add_time(headers: &mut HeaderMap, client: &Client) {
+    if let Some(time_ms) = client.time_ms() {
+        headers.insert(TIME, time_ms.into());
+    }
+}
+
+/// The times that a request names.
+pub(crate) fn times(headers: &HeaderMap) -> Result<Option<AttemptTimes>, Problem> {
+    let moment = |name: HeaderName| {
+        let invalid = |_| {
+            Problem::invalid(format!(
+                "the header {name} is no whole number: add milliseconds to the Dynkv-Time of an answer"
+            ))
+        };
+        text(headers, &name)?.map(|text| text.parse().map_err(invalid)).transpose()
+    };
+    Ok(match (moment(REPEAT_AFTER)?, moment(DEADLINE)?) {
+        (None, None) => None,
+        (after_ms, deadline_ms) => Some(AttemptTimes::new(after_ms.unwrap_or(0), deadline_ms)),
+    })
+}
+
+/// Refuses an attempt that its caller has certainly given up.
+pub(crate) fn check(times: Option<AttemptTimes>, client: &Client) -> Result<(), Problem> {
+    let Some(deadline_ms) = times.and_then(|times| times.deadline_ms) else { return Ok(()) };
+    let Some(late_ms) = client.time_ms().and_then(|now_ms| now_ms.checked_sub(deadline_ms)) else {
+        return Ok(());
+    };
+    let message = format!("the Attempt-Deadline passed {late_ms} ms ago, so nothing was changed");
+    Err(Error::NotDone { code: FailureCode::Late, node: None, message }.into())
+}

@@ -1,0 +1,97 @@
+//! Stops an attempt that a repetition may have overtaken (`docs/protocols/late-attempts.md`).
+//!
+//! Invariant: everything that gives a write its meaning is read before this check passes: its
+//! context, the time for its timestamp or life, and the state against which its condition holds.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynkv_net::Class;
+use dynkv_proto::{AttemptTimes, Failure, FailureCode, FindRepetition, FindRepetitionReply, Frame};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use tokio::time::Instant;
+
+use crate::{
+    coordinator::{
+        catch_up::majority,
+        request::{Context, failure},
+        retry::{LOOKUP_FRACTION, refusal},
+    },
+    core::Core,
+    peers::Patience,
+    planted::{self, Bug},
+    replica::{VersionToWrite, WriteError},
+};
+
+/// A repetition may begin this long before the moment at which it can be acknowledged.
+const HEAD_START_MS: u64 = 1000;
+
+/// Refuses an attempt after its deadline, and a first attempt whose repetition a replica remembers.
+pub(super) async fn check_not_late(
+    core: &Core,
+    context: &mut Context,
+    new: &VersionToWrite,
+    times: AttemptTimes,
+) -> Result<(), Failure> {
+    let now = core.now();
+    if let Some((deadline_ms, now)) = times.deadline_ms.zip(now)
+        && !planted::is(Bug::DeadlineIgnored)
+    {
+        let left = Duration::from_millis(deadline_ms.saturating_sub(now.earliest_ms));
+        if left.is_zero() {
+            core.metrics.puts_refused_late.inc();
+            let message = format!(
+                "this attempt has reached node {} {} ms after its deadline, and was not carried out",
+                core.cluster.me.id,
+                now.earliest_ms - deadline_ms
+            );
+            return Err(failure(&context.view, FailureCode::Late, message));
+        }
+        context.deadline = Instant::now() + left.min(context.time_left());
+    }
+    let latest_ms = now.map_or(u64::MAX, |now| now.latest_ms);
+    // Each later attempt asks the other nodes about its id anyway.
+    if !new.attempt.is_first
+        || latest_ms < times.repeat_after_ms
+        || planted::is(Bug::RepetitionNotSought)
+    {
+        return Ok(());
+    }
+    let within_ms = (latest_ms - times.repeat_after_ms).saturating_add(HEAD_START_MS);
+    if is_repeated_elsewhere(core, context, FindRepetition::new(new.put_id, within_ms)).await {
+        core.metrics.puts_refused_late.inc();
+        return Err(refusal(core, context, &WriteError::Superseded));
+    }
+    Ok(())
+}
+
+/// Asks the home replicas, until one remembers a repetition or a majority rules it out.
+async fn is_repeated_elsewhere(core: &Core, context: &Context, question: FindRepetition) -> bool {
+    let (me, homes) = (core.cluster.me.id, &context.members.homes);
+    let mut denials = match core.replica.find_repetition(&question) {
+        // The transaction finds the version, or refuses the attempt.
+        Some(true) => return false,
+        Some(false) => u8::from(homes.contains(&me)),
+        None => 0,
+    };
+    core.metrics.repetitions_sought.inc();
+    context.trace.add(me, || "asks the others whether the write has been repeated".into());
+    let (frame, timeout) =
+        (Frame::new(&question, Bytes::new()), context.time_left() / LOOKUP_FRACTION);
+    let others = homes.iter().filter(|home| **home != me && core.peers.is_reachable(**home));
+    let ask = |home| {
+        core.peers.call_with(home, Class::Foreground, frame.clone(), timeout, Patience::Suspicious)
+    };
+    let mut answers: FuturesUnordered<_> = others.copied().map(ask).collect();
+    while denials < majority(context)
+        && let Some(answer) = answers.next().await
+    {
+        let reply = answer.ok().and_then(|frame| frame.message::<FindRepetitionReply>().ok());
+        match reply.and_then(|reply| reply.is_repeated) {
+            Some(true) => return true,
+            Some(false) => denials += 1,
+            None => {}
+        }
+    }
+    false
+}

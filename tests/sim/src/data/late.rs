@@ -1,0 +1,169 @@
+//! Attempts that arrive after their repetition and a later write, and ballots that do.
+
+use std::time::Duration;
+
+use dynkv_client::{Client, Put};
+use dynkv_proto::{AttemptTimes, BucketDeleteWins, PutId};
+use futures_util::future::join;
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    buckets::Bucket,
+    checker::Violation,
+    data::{
+        HOUR_MS,
+        stage::{Stage, expect},
+    },
+    disk::Sickness,
+    world::simulate,
+};
+
+const NO_LATE_ATTEMPT: &str = "a late attempt undoes no later write";
+
+const SECOND: Duration = Duration::from_secs(1);
+
+const SESSIONS: &str = "sessions";
+
+/// For each key: its bucket, and whether the later write is a delete.
+const KEYS: [(&str, &str, bool); 4] = [
+    ("replaced", "plain", false),
+    ("if absent", "plain", true),
+    ("timestamp", "lww", false),
+    ("login", SESSIONS, true),
+];
+
+async fn stage(seed: u64) -> Stage {
+    assert_eq!(Bucket::Lww.name(), "lww");
+    let lww = Bucket::Lww.change(false, None).to_change();
+    Stage::new(seed, [lww, BucketDeleteWins::new(SESSIONS, true).to_change()]).await
+}
+
+/// The write of a gateway that takes up its caller's request now.
+async fn attempt(gateway: &Client, bucket: &str, key: &'static str) -> Put {
+    let put = gateway.put(bucket, key, "first");
+    match key {
+        "replaced" => put.context(&gateway.get(bucket, key).await.expect("two nodes").context),
+        "if absent" => put.if_absent(),
+        _ => put,
+    }
+}
+
+async fn values(client: &Client, bucket: &str, key: &'static str) -> String {
+    let read = client.get(bucket, key).r(3).await.expect("no faults");
+    let values = read.siblings.iter().map(|it| String::from_utf8_lossy(&it.value).into_owned());
+    values.collect::<Vec<_>>().join(" ")
+}
+
+/// One node misses the repetitions and the later writes. Then its gateway gets the first attempts,
+/// whose deadlines pass after `deadline`.
+async fn deliver_late(seed: u64, deadline: Duration, restarts: bool) -> Result<(), Violation> {
+    let mut stage = stage(seed).await;
+    let [late, well] = [0, 1].map(|offset| (seed as usize + offset) % 3);
+    let [gateway, other] = [late, well].map(|at| stage.clients[at].clone());
+    other.learn_time().await;
+    let sent_ms = other.time_ms().expect("the clocks agree");
+    let times = AttemptTimes::new(sent_ms + 100, Some(sent_ms + deadline.as_millis() as u64));
+    stage.isolate(late).await;
+    for (id, (key, bucket, deletes)) in (1..).zip(KEYS) {
+        let repetition = attempt(&other, bucket, key).await.retry_of(PutId(id));
+        let context = repetition.await.expect("two nodes").context;
+        let later = match deletes {
+            true => other.delete(bucket, key).context(&context).await,
+            false => other.put(bucket, key, "later").context(&context).await,
+        };
+        later.expect("two nodes");
+    }
+    for node in (0..3).filter(|_| restarts) {
+        stage.world.stop(node).await;
+        stage.world.start(node);
+    }
+    stage.heal().await;
+    stage.separate(late, well).await;
+    for (id, (key, bucket, _)) in (1..).zip(KEYS) {
+        drop(attempt(&gateway, bucket, key).await.put_id(PutId(id)).attempt_times(times).await);
+    }
+    stage.heal().await;
+    for (key, bucket, deletes) in KEYS {
+        let found = format!("{key}: {}", values(&other, bucket, key).await);
+        expect(NO_LATE_ATTEMPT, found, &format!("{key}: {}", if deletes { "" } else { "later" }))?;
+    }
+    Ok(())
+}
+
+/// The attempts arrive after their deadline, and all nodes have restarted meanwhile.
+///
+/// # Errors
+/// One of them is carried out.
+pub fn attempts_arrive_after_their_deadline(seed: u64) -> Result<(), Violation> {
+    simulate(deliver_late(seed, 5 * SECOND, true))
+}
+
+/// The attempts were repeated early, and arrive before their deadline.
+///
+/// # Errors
+/// One of them is carried out.
+pub fn attempts_arrive_after_an_early_repetition(seed: u64) -> Result<(), Violation> {
+    simulate(deliver_late(seed, 100 * SECOND, false))
+}
+
+/// A node whose clock is ahead writes a key. Then one whose clock is behind, and which has missed
+/// that write, replaces it.
+///
+/// # Errors
+/// The first timestamp lies in the future, or the second one is not later.
+pub fn wrong_clocks_write_in_turn(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (stage, bucket) = (stage(seed).await, Bucket::Lww.name());
+        let mut read = stage.clients[0].get(bucket, "k").await.expect("no faults");
+        for (node, skew_ms) in [(0, HOUR_MS.cast_signed()), (1, -HOUR_MS.cast_signed())] {
+            stage.world.set_skew(node, skew_ms);
+            stage.isolate(node).await;
+            let (client, before) = (&stage.clients[node], read.siblings.first().map(|it| it.time));
+            client.put(bucket, "k", "v").context(&read.context).w(1).await.expect("w is 1");
+            read = client.get(bucket, "k").r(1).await.expect("r is 1");
+            let (time, now_ms) =
+                (read.siblings[0].time, stage.world.true_clock().ms_at(Instant::now()));
+            let found = format!("{} {}", Some(time) > before, time.wall_ms() <= now_ms + 1000);
+            expect("timestamps grow, but not beyond the present", found, "true true")?;
+        }
+        Ok(())
+    })
+}
+
+/// A leader whose clock is ahead has its promises, but its disk hangs. The replica that has
+/// promised restarts, and lets a rival win. Then the first leader writes.
+///
+/// # Errors
+/// The loser has discarded the winner.
+pub fn promise_is_lost_between_ballots(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut stage = stage(seed).await;
+        let [slow, quick, between] = [0, 1, 2].map(|offset| (seed as usize + offset) % 3);
+        stage.world.set_skew(slow, HOUR_MS.cast_signed());
+        stage.separate(slow, quick).await;
+        let (world, clients) = (&mut stage.world, &stage.clients);
+        let claim = |node: usize, value: &'static str| {
+            let put = clients[node].put(Bucket::Lww.name(), "k", value).if_absent();
+            // First attempts would be forwarded, and would not wait for the disk.
+            put.timeout(60 * SECOND).retry_of(PutId(node as u128)).into_future()
+        };
+        world.hosts[slow].disk.set_sickness(Some(Sickness::Hanging));
+        drop(clients[slow].put("plain", "jams the disk", "").timeout(SECOND).await);
+        let (_, won) = join(claim(slow, "loser"), async {
+            sleep(SECOND).await;
+            world.kill(between);
+            world.start(between);
+            sleep(8 * SECOND).await;
+            let won = claim(quick, "winner").await;
+            world.network.clear();
+            sleep(12 * SECOND).await;
+            world.hosts[slow].disk.set_sickness(None);
+            won
+        })
+        .await;
+        won.expect("a majority");
+        sleep(12 * SECOND).await;
+        let found = values(&clients[quick], Bucket::Lww.name(), "k").await;
+        expect("a loser does not discard the winner", found, "winner")
+    })
+}

@@ -1,0 +1,39 @@
+//! Late attempts, and keys with a mix of lifetimes.
+
+use dynkv_sim::data;
+
+#[test]
+fn attempt_after_its_deadline_is_refused() {
+    (0..2).try_for_each(data::attempts_arrive_after_their_deadline).unwrap();
+}
+
+#[test]
+fn replicas_remember_an_early_repetition() {
+    (0..2).try_for_each(data::attempts_arrive_after_an_early_repetition).unwrap();
+}
+
+#[test]
+fn winner_outlasts_a_forgotten_ballot() {
+    (0..2).try_for_each(data::promise_is_lost_between_ballots).unwrap();
+}
+
+#[test]
+fn wrong_clocks_keep_timestamps_in_order() {
+    data::wrong_clocks_write_in_turn(1).unwrap();
+}
+
+#[test]
+fn map_expires_as_a_whole() {
+    data::changes_follow_longer_lives(1).unwrap();
+}
+
+#[test]
+fn write_keeps_what_it_could_not_read() {
+    (0..2).try_for_each(data::writes_follow_missed_touches).unwrap();
+    data::expired_values_have_their_own_limit(1).unwrap();
+}
+
+#[test]
+fn expired_copy_hides_no_live_one() {
+    data::expired_copy_meets_touched_one(1).unwrap();
+}
