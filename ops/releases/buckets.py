@@ -10,7 +10,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any, Protocol
 
-from cluster import ANSWERED, EARLY, Cluster, checkout, expect, wait
+from cluster import ANSWERED, EARLY, WITHOUT_COUNTERS, Cluster, checkout, expect, wait
 
 TTL_MS = 3_600_000
 
@@ -29,10 +29,10 @@ class Bucket(Protocol):
 
 
 class DataClient(Protocol):
-    """A client that has the feature `data`."""
+    """A client that has the feature `data`. The last four methods need `counters`."""
 
-    def read(self, key: str) -> tuple[str | None, str, bool]:
-        """The value of a key, its tag, and whether it expires."""
+    def read(self, key: str) -> tuple[str | None, str, float | None]:
+        """The value of a key, its tag, and the milliseconds until it expires."""
 
     def put_if(self, key: str, value: str, tag: str | None, ttl_ms: int) -> bool:
         """Writes if the key has this tag, or without a tag if it is absent. Says whether it did."""
@@ -45,6 +45,18 @@ class DataClient(Protocol):
 
     def clear_map(self, key: str) -> None:
         """Removes all fields."""
+
+    def read_counter(self, key: str) -> int:
+        """The value of a counter."""
+
+    def add(self, key: str, amount: int) -> None:
+        """Adds to a counter."""
+
+    def reset(self, key: str) -> None:
+        """Sets a counter to 0."""
+
+    def touch(self, key: str, ttl_ms: int) -> None:
+        """Prolongs a key."""
 
 
 class Command:
@@ -66,11 +78,11 @@ class Command:
         """See `Bucket`."""
         return self.cluster.run(f"delete b/{key}", self.dyn)
 
-    def read(self, key: str) -> tuple[str | None, str, bool]:
+    def read(self, key: str) -> tuple[str | None, str, float | None]:
         """See `DataClient`."""
         read = self.cluster.get(f"b/{key}", self.dyn)
         value = " and ".join(sibling["value"] for sibling in read["siblings"]) or None
-        return value, read.get("tag", ""), any("ttl_ms" in one for one in read["siblings"])
+        return value, read.get("tag", ""), read["siblings"][0].get("ttl_ms") if value else None
 
     def put_if(self, key: str, value: str, tag: str | None, ttl_ms: int) -> bool:
         """See `DataClient`."""
@@ -98,6 +110,22 @@ class Command:
         """See `DataClient`."""
         self.cluster.run(f"map clear b/{key}", self.dyn)
 
+    def read_counter(self, key: str) -> int:
+        """See `DataClient`."""
+        return int(self.cluster.run(f"counter get b/{key}", self.dyn))
+
+    def add(self, key: str, amount: int) -> None:
+        """See `DataClient`."""
+        self.cluster.run(f"counter add b/{key} {amount}", self.dyn)
+
+    def reset(self, key: str) -> None:
+        """See `DataClient`."""
+        self.cluster.run(f"counter reset b/{key}", self.dyn)
+
+    def touch(self, key: str, ttl_ms: int) -> None:
+        """See `DataClient`."""
+        self.cluster.run(f"touch b/{key} --ttl {ttl_ms}ms", self.dyn)
+
 
 class Python:
     """The Python client of the release as a `DataClient`, with all nodes as gateways."""
@@ -112,10 +140,10 @@ class Python:
         )
         self.bucket: Any = store.bucket("b")
 
-    def read(self, key: str) -> tuple[str | None, str, bool]:
+    def read(self, key: str) -> tuple[str | None, str, float | None]:
         """See `DataClient`."""
         read = self.bucket.read(key)
-        return " and ".join(read.values) or None, read.tag, read.ttl_s is not None
+        return " and ".join(read.values) or None, read.tag, read.ttl_s and read.ttl_s * 1000
 
     def put_if(self, key: str, value: str, tag: str | None, ttl_ms: int) -> bool:
         """See `DataClient`."""
@@ -138,6 +166,22 @@ class Python:
         """See `DataClient`."""
         self.bucket.map(key).change(clear=True)
 
+    def read_counter(self, key: str) -> int:
+        """See `DataClient`."""
+        return int(self.bucket.counter(key).get())
+
+    def add(self, key: str, amount: int) -> None:
+        """See `DataClient`."""
+        self.bucket.counter(key).add(amount)
+
+    def reset(self, key: str) -> None:
+        """See `DataClient`."""
+        self.bucket.counter(key).reset()
+
+    def touch(self, key: str, ttl_ms: int) -> None:
+        """See `DataClient`."""
+        self.bucket.touch(key, ttl_ms / 1000)
+
 
 class Sessions:
     """Values that expire, and that only conditional writes change."""
@@ -147,8 +191,8 @@ class Sessions:
 
     def get(self, key: str) -> str | None:
         """Also checks that the value has kept its expiry."""
-        value, _, expires = self.client.read(key)
-        expect(f"the expiry of {key}", expires, value is not None)
+        value, _, left_ms = self.client.read(key)
+        expect(f"the expiry of {key}", left_ms is not None, value is not None)
         return value
 
     def put(self, key: str, value: str) -> None:
@@ -162,7 +206,22 @@ class Sessions:
         """Lets the value expire."""
         written = self.client.put_if(key, "ends", self.client.read(key)[1], 1)
         expect(f"the condition for the end of {key}", written, wanted=True)
-        wait(f"the expiry of {key}", lambda: self.get(key) is None)
+        wait(f"the expiry of {key}", lambda: self.client.read(key)[0] is None)
+
+
+class TouchedSessions(Sessions):
+    """Sessions that a touch prolongs after each put."""
+
+    def get(self, key: str) -> str | None:
+        """Also checks that the touch is still in effect."""
+        value, _, left_ms = self.client.read(key)
+        expect(f"the touch of {key}", (left_ms or 0) > TTL_MS, value is not None)
+        return value
+
+    def put(self, key: str, value: str) -> None:
+        """See `Bucket`."""
+        super().put(key, value)
+        self.client.touch(key, 24 * TTL_MS)
 
 
 class Maps:
@@ -189,6 +248,26 @@ class Maps:
         del self.puts[key]
 
 
+class Counters:
+    """Counters, in which the value `vN` is the count N + 1, and 0 stands for no value."""
+
+    def __init__(self, client: DataClient) -> None:
+        self.client = client
+
+    def get(self, key: str) -> str | None:
+        """See `Bucket`."""
+        count = self.client.read_counter(key)
+        return f"v{count - 1}" if count else None
+
+    def put(self, key: str, value: str) -> None:
+        """Adds the difference."""
+        self.client.add(key, int(value[1:]) + 1 - self.client.read_counter(key))
+
+    def delete(self, key: str) -> None:
+        """See `Bucket`."""
+        self.client.reset(key)
+
+
 def of_dyn(cluster: Cluster, dyn: Path) -> list[Bucket]:
     """All ways in which `dyn` can use a cluster of the release."""
     command = Command(cluster, dyn)
@@ -202,5 +281,8 @@ def of_python(cluster: Cluster) -> list[Bucket]:
 
 
 def with_data(cluster: Cluster, client: DataClient) -> list[Bucket]:
-    """The ways that need the feature `data`, if the release has it."""
-    return [] if cluster.release in EARLY else [Sessions(client), Maps(client)]
+    """The ways that need the features `data` and `counters`, if the release has them."""
+    ways: list[Bucket] = [] if cluster.release in EARLY else [Sessions(client), Maps(client)]
+    if cluster.release not in WITHOUT_COUNTERS:
+        ways += [TouchedSessions(client), Counters(client)]
+    return ways

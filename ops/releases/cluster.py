@@ -11,9 +11,11 @@ from typing import Any
 from nodes import ROOT, CommandError, Nodes
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-COMMITS = {"0.1.0": "f46f597", "0.1.1": "14acea5", "0.1.2": "564d461"}
+COMMITS = {"0.1.0": "f46f597", "0.1.1": "14acea5", "0.1.2": "564d461", "0.1.3": "830bb09"}
 # These lack expiry, conditions, maps and revocations, and their stores have the old layout.
 EARLY = ("0.1.0", "0.1.1")
+# These lack counters, touches, quotas, backup folders and hosts with several nodes.
+WITHOUT_COUNTERS = (*EARLY, "0.1.2")
 NODES = ["n1", "n2", "n3", "n4", "n5"]
 WAIT_S = 120
 # `dyn` of 0.1.1 can end with this code while a seed stops, and must be repeated: docs/upgrading.md.
@@ -70,9 +72,19 @@ class Cluster:
         self.nodes = Nodes(dyn, folder, "--data-dir data-{node}", host, keeps_logs=True)
         self.gateways = dict.fromkeys(NODES, f"{host}:0") if http else {}
         self.run("cert ca --cluster shop --dir ca --days 36500")
-        names = f"--host {host} --host 127.0.0.1" if http else ""
+        self.node_counts = dict.fromkeys(NODES, 1)
         for node in NODES:
-            self.run(f"cert node {node} --ca ca --out certs --days 36000 {names}")
+            self.certify(node)
+
+    def certify(self, node: str, more: str = "") -> None:
+        """Writes the certificate file of a process."""
+        names = f"--host {self.nodes.host} --host 127.0.0.1" if self.gateways else ""
+        self.run(f"cert node {node} --ca ca --out certs --days 36000 {names} {more}")
+
+    def add_second_node(self, node: str) -> None:
+        """Lets a process run two nodes from its next start on."""
+        self.certify(node, "--cores 4 --force")
+        self.node_counts[node] = 2
 
     def run(self, words: str, dyn: Path | None = None, codes: tuple[int, ...] = (0,)) -> str:
         """Runs a command of `dyn`, and returns its output."""
@@ -93,7 +105,7 @@ class Cluster:
     def start(self, node: str, dyn: Path, more: str = "") -> None:
         """Starts a node, at the addresses of its last run."""
         http = f"--http {self.gateways[node]}" if self.gateways else ""
-        self.nodes.start(node, f"{http} {more}", dyn=dyn)
+        self.nodes.start(node, f"{http} {more}", self.node_counts[node], dyn)
         if self.gateways:
             self.gateways[node] = self.nodes.event(node, "http")["http"]
 
@@ -106,7 +118,7 @@ class Cluster:
     def settle(self, dyn: Path | None = None) -> None:
         """Waits until all nodes serve, nothing moves and no hint waits."""
         for node in self.nodes.processes:
-            self.nodes.event(node, "serving")
+            self.nodes.events(node, "serving", self.node_counts[node])
         wait("transfers", lambda: self.run("transfers", dyn, (0, 5)).startswith("nothing moves"))
         wait("hints", lambda: self.run("hints list", dyn, (0, 5)).startswith("no hints"))
 

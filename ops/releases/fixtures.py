@@ -9,13 +9,13 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from cluster import COMMITS, EARLY, NODES, Cluster, build, checkout, wait
+from cluster import COMMITS, EARLY, NODES, WITHOUT_COUNTERS, Cluster, build, checkout, wait
 from nodes import ROOT
 
 # The stores remember their addresses. No test listens on this one.
 HOST = "127.0.0.77"
-# The fixture that the checkout writes, named after its format.
-CHECKOUT = "format-5"
+# The fixture that the checkout writes when it has raised the format.
+CHECKOUT = "format-6"
 
 
 def write(cluster: Cluster, name: str, count: int) -> list[str]:
@@ -109,7 +109,7 @@ def fill(cluster: Cluster) -> None:
         (cluster.folder / name).write_text(text)
 
     is_recent = cluster.release not in EARLY
-    has_counters = cluster.release not in (*EARLY, "0.1.2")
+    has_counters = cluster.release not in WITHOUT_COUNTERS
     cluster.create(NODES[:4])
     if is_recent:
         recover(cluster)
@@ -134,15 +134,23 @@ def fill(cluster: Cluster) -> None:
     if has_counters:
         cluster.run("bucket set logins delete_wins=true grace_ms=3153600000000")
         keys += write_counters(cluster, "first")
+        cluster.run("bucket set limited --quota 1KiB")
+        cluster.run("put limited/small fits -w 3")
+        keys.append("limited/small")
+        # The first node of n1 stays directly in the data directory. Those of n5 get folders.
+        cluster.stop("n1")
+        cluster.add_second_node("n1")
+        cluster.start("n1", cluster.dyn, "--join")
+        cluster.settle()
+        cluster.add_second_node("n5")
     cluster.start("n5", cluster.dyn, "--join")
     cluster.settle()
     keys += write(cluster, "joined", 10)
     if cluster.release != "0.1.0":
         save("keys-of-backups.json", json.dumps([cluster.get(key) for key in keys]))
         save("export.ndjson", cluster.run("export"))
-    if cluster.release not in ("0.1.0", CHECKOUT):
         save("token", cluster.run("cert token app --role reader --ca ca --days 3650"))
-        cluster.run("snapshot create s")
+        cluster.run("snapshot backup s --to backups" if has_counters else "snapshot create s")
     cluster.stop("n2")
     for key in keys[:10]:
         cluster.run(f"delete {key} -w 3")

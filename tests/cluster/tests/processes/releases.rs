@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::{DYN, fleet::Fleet, survival::runtime};
 
-const RELEASES: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
+const RELEASES: [&str; 4] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3"];
 
 /// The fixtures that a checkout has written between two releases.
 const FORMATS: [&str; 4] = ["format-2", "format-3", "format-4", "format-5"];
@@ -27,8 +27,14 @@ fn format_of(fixture: &str) -> u64 {
     match fixture {
         "0.1.0" | "0.1.1" => 1,
         "0.1.2" => 4,
+        "0.1.3" => 5,
         _ => fixture.strip_prefix("format-").expect("the format of a release").parse().unwrap(),
     }
+}
+
+/// Whether a fixture has a quota, a backup folder, and second nodes on the hosts n1 and n5.
+fn has_hosts(fixture: &str) -> bool {
+    format_of(fixture) >= 5 && fixture != "format-5"
 }
 
 /// The releases that have snapshots, exports and tokens.
@@ -50,9 +56,16 @@ fn unpack(release: &str) -> (MutexGuard<'static, ()>, Fleet) {
 }
 
 /// Starts nodes. The release's cluster file gets their addresses, and keeps its certificate.
+///
+/// The first process has no seeds, so it must have one node: a second one would stay unknown.
 fn start(fleet: &mut Fleet, nodes: &[usize]) {
     nodes.iter().for_each(|node| fleet.start_node(*node));
-    nodes.iter().for_each(|node| drop(fleet.process(*node).wait_for("serving")));
+    for node in nodes {
+        let certificates = fs::read_to_string(fleet.path(&format!("certs/n{}.pem", node + 1)));
+        for _ in certificates.unwrap().matches("BEGIN CERTIFICATE") {
+            fleet.process(*node).wait_for("serving");
+        }
+    }
     let running = (0..5).filter(|node| fleet.nodes[*node].is_some());
     let seeds = running.map(|node| fleet.address(node).to_owned()).collect();
     set_seeds(&fleet.cluster_file(), seeds);
@@ -157,6 +170,20 @@ fn check_hollow_versions(fleet: &Fleet) {
     }));
 }
 
+/// Checks that the quota is there, and refuses what would exceed it.
+fn check_quota(fleet: &Fleet) {
+    assert_eq!(report(fleet, &["bucket", "show", "limited"])["quota_bytes"], 1024);
+    fleet.run(&["put", "limited/large", &"x".repeat(2000)]).fails(3, "quota");
+}
+
+/// Checks that the second nodes are members, and still share their hosts.
+fn check_hosts(fleet: &Fleet) {
+    for host in ["n1", "n5"] {
+        let said = fleet.run(&["node", "removable", host, "--wait"]).ok();
+        assert!(said.contains(&format!("{host} with its 2 nodes")), "{said}");
+    }
+}
+
 /// Checks that the client which the fixture has revoked is still refused.
 fn check_revocation(fleet: &Fleet) {
     let seeds = ClusterFile::load(fleet.cluster_file()).unwrap().seeds;
@@ -178,7 +205,7 @@ fn data_directories_open_whole() {
             assert_eq!(said.contains("already"), format >= 3, "{said}");
             assert_eq!(file(&fleet, &format!("{name}/node.json"))["format"], format.max(3));
         }
-        start(&mut fleet, &[0, 2, 3, 4]);
+        start(&mut fleet, &[2, 0, 3, 4]);
         // Garbage collection needs all members, so even the tombstones are as they were.
         assert_eq!(compare(&fleet, &keys, 2), all.len());
         let hints = file(&fleet, "hints.json")["hints"].clone();
@@ -195,8 +222,19 @@ fn data_directories_open_whole() {
         for entry in ["as generation 1", "are given up", "has returned"] {
             assert_eq!(history.contains(entry), format >= 2, "{history}");
         }
-        let founding = |node| file(&fleet, &format!("data-n{node}/node.json"))["founding"].clone();
-        assert!(founding(1).is_string() && (2..=5).all(|node| founding(node) == founding(1)));
+        let founding = |dir| file(&fleet, &format!("data-{dir}/node.json"))["founding"].clone();
+        let mut others = vec!["n2", "n3", "n4"];
+        others.extend(if has_hosts(release) {
+            &["n1/n1-2", "n5/n5", "n5/n5-2"][..]
+        } else {
+            &["n5"]
+        });
+        assert!(founding("n1").is_string());
+        assert!(others.into_iter().all(|dir| founding(dir) == founding("n1")));
+        if has_hosts(release) {
+            check_hosts(&fleet);
+            check_quota(&fleet);
+        }
 
         if format >= 4 && release != "format-4" {
             check_revocation(&fleet);
@@ -278,24 +316,37 @@ fn folders_of_dyn_dev_open() {
 }
 
 #[test]
-fn snapshots_and_token_are_accepted() {
+fn backups_and_token_are_accepted() {
     with_backups().for_each(restore_snapshots);
 }
 
 fn restore_snapshots(release: &str) {
     let (_turn, mut fleet) = unpack(release);
     for node in 1..=5 {
-        let (data, snapshot) = (fleet.text(&format!("data-n{node}")), fleet.text("s.snapshot"));
-        let name = if release == "0.1.1" { "s".into() } else { format!("s.n{node}") };
-        fs::rename(format!("{data}/snapshots/{name}.snapshot"), &snapshot).unwrap();
+        let (host, data) = (format!("n{node}"), fleet.text(&format!("data-n{node}")));
+        let (backup, snapshot) = (fleet.text("backups/s"), fleet.text("s.snapshot"));
+        let mut restore = vec!["snapshot", "restore", "--data-dir", &data, "--whole-cluster"];
+        if has_hosts(release) {
+            restore.extend([backup.as_str(), "--node", &host]);
+        } else {
+            let name = if release == "0.1.1" { "s".into() } else { format!("s.{host}") };
+            fs::rename(format!("{data}/snapshots/{name}.snapshot"), &snapshot).unwrap();
+            restore.push(&snapshot);
+        }
         fs::remove_dir_all(&data).unwrap();
-        fleet.run(&["snapshot", "restore", &snapshot, "--data-dir", &data, "--whole-cluster"]).ok();
+        fleet.run(&restore).ok();
     }
-    start(&mut fleet, &[0, 1, 2, 3, 4]);
+    start(&mut fleet, &[2, 0, 1, 3, 4]);
     compare(&fleet, &file(&fleet, "keys-of-backups.json"), 3);
     if format_of(release) >= 4 {
         use_data(&fleet);
         check_revocation(&fleet);
+    }
+    if has_hosts(release) {
+        fleet.run(&["snapshot", "verify", &fleet.text("backups/s")]).ok();
+        use_counters(&fleet, "first");
+        check_hosts(&fleet);
+        check_quota(&fleet);
     }
 
     let identity = ClusterFile::load(fleet.cluster_file()).unwrap().identity().unwrap();
@@ -319,6 +370,9 @@ fn export_is_imported() {
             let export = fs::read(old.path("export.ndjson")).unwrap();
             assert!(export.starts_with(br#"{"dynkv_export":3,"#));
             use_counters(&fleet, "first");
+        }
+        if has_hosts(release) {
+            check_quota(&fleet);
         }
     }
 }
