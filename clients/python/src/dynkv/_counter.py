@@ -39,8 +39,9 @@ class Counter:
 
     @operation
     async def reset(self) -> None:
-        """Sets the value to 0. Concurrent additions stay."""
-        await self._map._change(assign={COUNTER_FIELD: 0})
+        """Sets the value to 0, and ends the window. Concurrent additions stay."""
+        # A stored 0 would pass its expiry on to the next window.
+        await self._map._change(remove=[COUNTER_FIELD])
 
     async def _value(self, request: Request, done: str) -> int:
         value: int | None = (await self._transport.json(request))["value"]

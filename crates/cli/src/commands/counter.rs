@@ -66,6 +66,8 @@ struct Reset {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
+    lifetime: MapLifetime,
+    #[command(flatten)]
     read_quorum: ReadQuorum,
     #[command(flatten)]
     quorum: WriteQuorum,
@@ -143,7 +145,7 @@ impl Reset {
         let client = self.target.connection.client().await?;
         let (_, map) = read_map(&client, &address, self.read_quorum, "counter reset").await?;
         let reset = client.reset_count(&address.bucket, address.key.clone()).context(&map.context);
-        let stored = with_quorum!(reset, self.quorum)
+        let stored = with_quorum!(self.lifetime.apply(reset), self.quorum)
             .await
             .map_err(failure("reset", &address, TAKES_MORE))?;
         report("reset", &address, &stored, self.target.json)

@@ -6,6 +6,7 @@ mod bench;
 mod browser_streams;
 mod busy;
 mod certificates;
+mod clients;
 mod console;
 mod counters;
 mod data;
