@@ -207,7 +207,7 @@ impl Tally {
     pub(crate) fn exit(&self) -> Exit {
         if self.unknown > 0 || self.incomplete || !self.different.is_empty() {
             Exit::Unknown
-        } else if self.refused > 0 {
+        } else if self.refused + self.siblings_dropped > 0 {
             Exit::Refused
         } else {
             Exit::Ok

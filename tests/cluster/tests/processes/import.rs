@@ -103,7 +103,7 @@ fn copy_keeps_properties_or_says_why_not() {
     let merged = import(&fleet, &export, "--bucket last --verify");
     for text in ["has ttl=none here, and 1h in", "has r=2 here", "siblings dropped 1", "verified 2"]
     {
-        says(&merged, 0, text);
+        says(&merged, 3, text);
     }
     assert_eq!(only(&fleet, "last/k")["value"], "second");
 
