@@ -18,7 +18,7 @@ use crate::import::origin::origin;
 use crate::import::pass::{self, End, Limits, Processed};
 use crate::import::room::Room;
 use crate::import::rows::options::RowOptions;
-use crate::import::rows::{Rows, exported_items};
+use crate::import::rows::{Manifests, Rows};
 use crate::import::source::{Content, Opened, Source};
 use crate::import::tally::{Imported, Tally};
 use crate::import::write::Writer;
@@ -212,7 +212,7 @@ impl Import {
         if let Some(bucket) = &self.bucket {
             opened = opened.into_bucket(bucket).map_err(read())?;
         }
-        if matches!(&source, Source::Tree(root) if exported_items(root).is_some()) {
+        if matches!(&source, Source::Tree(root) if Manifests::below(root).is_some()) {
             output::note(
                 "this folder is an export of DynamoDB, and each file becomes one value: to import its items instead, add --key ATTRIBUTE",
             );

@@ -24,6 +24,10 @@ const HEADER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// bytes, because an export writes values with many control characters in base64.
 const SIBLING_LINE_BYTES: u64 = 160 * 1024 * 1024;
 
+/// The most members and elements in a line. Parsed, each takes up to some hundred bytes. This
+/// leaves room for 50,000 exported versions of one key.
+const LINE_PARTS_MAX: usize = 500_000;
+
 /// A file consists of entries if one begins within this many lines and bytes.
 const START_LINES: usize = 50;
 const START_BYTES: u64 = 1024 * 1024;
@@ -129,18 +133,12 @@ struct Line {
     #[serde(default)]
     concurrent_delete: bool,
     // `dyn get --json` prints these as well. They describe the read.
-    #[serde(rename = "context")]
-    _context: Option<IgnoredAny>,
-    #[serde(rename = "replicas")]
-    _replicas: Option<IgnoredAny>,
-    #[serde(rename = "home_replicas")]
-    _home_replicas: Option<IgnoredAny>,
-    #[serde(rename = "homes")]
-    _homes: Option<IgnoredAny>,
-    #[serde(rename = "tag")]
-    _tag: Option<IgnoredAny>,
-    #[serde(rename = "fields")]
-    _fields: Option<IgnoredAny>,
+    context: Option<IgnoredAny>,
+    replicas: Option<IgnoredAny>,
+    home_replicas: Option<IgnoredAny>,
+    homes: Option<IgnoredAny>,
+    tag: Option<IgnoredAny>,
+    fields: Option<IgnoredAny>,
 }
 
 /// A version in a line.
@@ -209,6 +207,11 @@ impl SiblingLine {
 /// Reads an entry: `{"key": ..., "value": ...}`, or a key with siblings.
 fn parse_line(line: &[u8], target: &Target) -> Result<Entry, ItemError> {
     let line: Line = serde_json::from_slice(line).map_err(syntax)?;
+    let of_read =
+        [line.context, line.replicas, line.home_replicas, line.homes, line.tag, line.fields];
+    if line.siblings.is_none() && of_read.iter().any(Option::is_some) {
+        return Err(syntax("its context, replicas, homes, tag or fields would not be stored"));
+    }
     let address = target.address(line.bucket, key_of(line.key, line.key_hex)?)?;
     let own = SiblingLine {
         value: line.value,
@@ -241,6 +244,17 @@ fn parse_line(line: &[u8], target: &Target) -> Result<Entry, ItemError> {
         return Err(syntax("the fields of a new map must all have the same lifetime"));
     }
     Ok(entry)
+}
+
+/// Whether a line has so many commas outside of strings that it must not be parsed.
+fn has_too_many_parts(line: &[u8]) -> bool {
+    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut commas = line.iter().filter(|byte| {
+        is_in_string ^= **byte == b'"' && !is_escaped;
+        is_escaped = **byte == b'\\' && !is_escaped;
+        **byte == b',' && !is_in_string
+    });
+    line.len() > LINE_PARTS_MAX && commas.nth(LINE_PARTS_MAX).is_some()
 }
 
 /// Whether the lines belong to an export, and whether it is complete.
@@ -323,7 +337,8 @@ pub(crate) fn read_header<R: BufRead>(mut reader: R) -> io::Result<(Option<Heade
     Ok((Some(header), Cursor::new(ahead).chain(reader)))
 }
 
-/// Reads ahead to the first line that names a bucket. Returns that name, and all lines.
+/// Reads ahead to the first line that names a bucket, if that begins within [`START_BYTES`].
+/// Returns that name, and all lines.
 pub(crate) fn first_bucket<R: BufRead>(mut reader: R) -> io::Result<(Option<String>, Rest<R>)> {
     #[derive(Deserialize)]
     struct Named {
@@ -331,7 +346,10 @@ pub(crate) fn first_bucket<R: BufRead>(mut reader: R) -> io::Result<(Option<Stri
     }
     let (mut ahead, mut begin, mut bucket) = (Vec::new(), 0, None);
     let mut start = reader.by_ref().take(SIBLING_LINE_BYTES);
-    while bucket.is_none() && start.read_until(b'\n', &mut ahead)? > 0 {
+    while bucket.is_none()
+        && (begin as u64) < START_BYTES
+        && start.read_until(b'\n', &mut ahead)? > 0
+    {
         let named = serde_json::from_slice::<Named>(without_mark(&ahead[begin..]));
         (bucket, begin) = (named.ok().map(|named| named.bucket), ahead.len());
     }
@@ -376,6 +394,11 @@ impl<R: BufRead> Lines<R> {
 
     /// Reads an entry, or the last line of an export. `None` if that is complete.
     fn parse(&mut self, line: &[u8]) -> Option<Result<Entry, ItemError>> {
+        if has_too_many_parts(line) {
+            return Some(Err(syntax(format!(
+                "it has more than {LINE_PARTS_MAX} members and elements"
+            ))));
+        }
         if self.export == Export::No {
             return Some(parse_line(line, &self.target));
         }

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::{panic, pin, thread};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, mpsc};
 
 use super::{Entry, Item, ItemError};
 use crate::address::Address;
@@ -46,7 +48,7 @@ pub(crate) struct Limits {
 /// are processed one after the other, in their order. A pass that ends early still finishes the
 /// entries that it has begun.
 ///
-/// Keeps at most twice as many entries in memory as `limits` allows at a time.
+/// Keeps about twice as many entries and bytes in memory as `limits` allows at a time.
 pub(crate) async fn run<T, F>(
     items: Box<dyn Iterator<Item = Item> + Send>,
     limits: Limits,
@@ -58,10 +60,15 @@ where
     F: Future<Output = T>,
 {
     let (sender, mut receiver) = mpsc::channel(limits.entries);
+    let queued_bytes_max = limits.bytes.min(u64::from(u32::MAX >> 3));
+    let queued_bytes = Arc::new(Semaphore::new(queued_bytes_max as usize));
+    let (room, runtime) = (queued_bytes.clone(), Handle::current());
     // On a thread of its own: reading files blocks, and this thread serves the connections.
     let reader = thread::spawn(move || {
         for item in items {
-            if sender.blocking_send(item).is_err() {
+            let bytes = item.entry.as_ref().map_or(0, Entry::value_bytes).min(queued_bytes_max);
+            let permit = runtime.block_on(room.clone().acquire_many_owned(bytes as u32));
+            if permit.is_err() || sender.blocking_send((item, permit)).is_err() {
                 break;
             }
         }
@@ -98,7 +105,7 @@ where
                 busy_bytes -= value_bytes;
                 report(Processed { place, read_bytes, address, value_bytes, result: Ok(result) })
             }
-            item = receiver.recv(), if may_read => match item {
+            item = receiver.recv(), if may_read => match item.map(|(item, _permit)| item) {
                 None => {
                     end = Some(End::Finished);
                     ControlFlow::Continue(())
@@ -122,6 +129,7 @@ where
         }
     }
     drop(receiver);
+    queued_bytes.close();
     if let Err(panicked) = reader.join() {
         panic::resume_unwind(panicked);
     }
@@ -229,6 +237,21 @@ mod tests {
         let end = run(Box::new(items), limits, act, report, pending()).await;
         // The entry of 20 bytes is over the limit, and goes alone.
         assert_eq!((end, reported, most.load(Ordering::SeqCst)), (End::Finished, 8, 20));
+    }
+
+    #[tokio::test]
+    async fn large_entries_are_not_read_far_ahead() {
+        let read = Arc::new(AtomicUsize::new(0));
+        let counted = read.clone();
+        let items = (0..100).map(move |n| {
+            counted.fetch_add(1, Ordering::SeqCst);
+            Item { place: String::new(), read_bytes: 0, entry: Ok(entry(vec![n], vec![0; 10])) }
+        });
+        let act = |_| tokio::time::sleep(std::time::Duration::from_millis(100));
+        let limits = Limits { entries: 64, bytes: 10 };
+        run(Box::new(items), limits, act, |_| ControlFlow::Break(()), pending()).await;
+        // One is written, one waits for it, one is in the queue, and one waits for the queue.
+        assert!(read.load(Ordering::SeqCst) <= 4, "{read:?}");
     }
 
     #[tokio::test]

@@ -15,7 +15,7 @@ use crate::exit::Exit;
 use crate::{output, text};
 
 /// The number of entries that are shown.
-const SHOWN: usize = 10;
+const SHOWN: u64 = 10;
 /// The table shows this many characters of a value.
 const VALUE_CHARS_MAX: usize = 200;
 
@@ -23,7 +23,8 @@ const VALUE_CHARS_MAX: usize = 200;
 pub(crate) fn run(items: Items, as_json: bool) -> Result<Exit, CliError> {
     let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let has_expired = |it: &Version| matches!(it.lifetime, Lifetime::UntilMs(ms) if ms <= now_ms);
-    let (mut tally, mut first, mut value_bytes_max) = (Tally::default(), Vec::new(), 0);
+    let (mut tally, mut value_bytes_max) = (Tally::default(), 0);
+    let (mut first, mut rows) = (Vec::new(), Vec::new());
     for Item { place, read_bytes, entry } in items {
         let mut entry = match entry {
             Ok(entry) => entry,
@@ -47,8 +48,10 @@ pub(crate) fn run(items: Items, as_json: bool) -> Result<Exit, CliError> {
         value_bytes_max = value_bytes_max.max(longest as u64);
         tally.stored += 1;
         tally.stored_bytes += entry.value_bytes();
-        if first.len() < SHOWN {
-            first.push(entry);
+        match as_json {
+            _ if tally.stored > SHOWN => {}
+            true => first.push(to_json(&entry)),
+            false => rows.extend(cells(&entry)),
         }
     }
     tally.advice().into_iter().for_each(output::note);
@@ -61,13 +64,13 @@ pub(crate) fn run(items: Items, as_json: bool) -> Result<Exit, CliError> {
             "expired": tally.expired,
             "refused": tally.refused,
             "complete": !tally.incomplete,
-            "first": first.iter().map(to_json).collect::<Value>(),
+            "first": first,
         });
         output::line(text::printable_json(&report.to_string()))?;
         return Ok(tally.exit());
     }
-    if !first.is_empty() {
-        output::data(table(&first).as_bytes())?;
+    if !rows.is_empty() {
+        output::data(table(rows).as_bytes())?;
     }
     let mut line = format!(
         "dry run, nothing was written: {} ({}), the longest value has {}",
@@ -84,22 +87,23 @@ pub(crate) fn run(items: Items, as_json: bool) -> Result<Exit, CliError> {
     Ok(tally.exit())
 }
 
+/// The rows of the table for an entry.
+fn cells(Entry { address, versions, .. }: &Entry) -> impl Iterator<Item = [String; 3]> {
+    versions.iter().map(move |version| {
+        let expires = match version.lifetime {
+            Lifetime::Unlimited => "never".into(),
+            Lifetime::ForMs(ms) => format!("in {}", text::ttl(Some(ms))),
+            Lifetime::UntilMs(ms) => text::utc(ms),
+            _ => "as the bucket".into(),
+        };
+        let field = version.element.as_ref().map(|it| text::printable(&it.field) + "=");
+        [address.to_string(), expires, field.unwrap_or_default() + &shown(&version.value)]
+    })
+}
+
 /// Not an [`output::table`], which would hide repeated spaces in keys and values.
-fn table(entries: &[Entry]) -> String {
-    let mut rows = vec![["KEY", "EXPIRES", "VALUE"].map(String::from)];
-    for Entry { address, versions, .. } in entries {
-        for version in versions {
-            let expires = match version.lifetime {
-                Lifetime::Unlimited => "never".into(),
-                Lifetime::ForMs(ms) => format!("in {}", text::ttl(Some(ms))),
-                Lifetime::UntilMs(ms) => text::utc(ms),
-                _ => "as the bucket".into(),
-            };
-            let field = version.element.as_ref().map(|it| text::printable(&it.field) + "=");
-            let value = field.unwrap_or_default() + &shown(&version.value);
-            rows.push([address.to_string(), expires, value]);
-        }
-    }
+fn table(mut rows: Vec<[String; 3]>) -> String {
+    rows.insert(0, ["KEY", "EXPIRES", "VALUE"].map(String::from));
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
     let (keys, times) = (width(0).unwrap_or(0), width(1).unwrap_or(0));
     let line =

@@ -17,6 +17,8 @@ const FAILURES_IN_A_ROW_MAX: u32 = 50;
 /// The import stops when more keys than this have failed, or differ when read back: the tally keeps
 /// them in memory.
 const FAILED_KEYS_MAX: usize = 10_000;
+/// A message is cut here, because that of a parser may quote a whole line.
+const PROBLEM_CHARS_MAX: usize = 1000;
 
 /// What a successful write did.
 pub(crate) enum Written {
@@ -135,7 +137,7 @@ impl Tally {
                 self.malformed += u64::from(matches!(error, ItemError::Syntax { .. }));
                 self.failures_in_a_row +=
                     u32::from(matches!(error, ItemError::Syntax { .. } | ItemError::Line { .. }));
-                error.to_string()
+                error.to_string().chars().take(PROBLEM_CHARS_MAX).collect()
             }
         };
         Some(one_line(&format!("{place}: not imported: {problem}")))

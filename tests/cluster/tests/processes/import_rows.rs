@@ -33,6 +33,18 @@ fn first(file: impl AsRef<[u8]>, options: &str) -> Value {
     first
 }
 
+/// A dry run of a folder with these files.
+fn import_folder(files: &[(&str, &str)]) -> CommandOutput {
+    let home = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let path = home.path().join("in").join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    let arguments = "import in --bucket b --key k --dry-run".split(' ');
+    process::run(command(DYN, home.path()).current_dir(home.path()).args(arguments))
+}
+
 fn object(key: &str, value: &str) -> Value {
     json!({"key": key, "value": value, "content_type": "application/json"})
 }
@@ -167,7 +179,13 @@ fn ambiguous_files_get_one_message() {
         ("k,v\n1,2\n3", "", "line 3: the row has 1 cell, and the header in line 1 has 2"),
         ("k,v\n1,2,3", "", "line 2: the row has 3 cells"),
         ("k,v,w\n1,2,3\n4,Smith, J,", "", "line 3: the row has 4 cells"),
-        (",k\n0,a", "", "line 2: column 1 contains '0', but has no name"),
+        ("k,,v\n0,a,b", "", "line 2: column 2 contains 'a', but has no name"),
+        ("k,v\n1, \"2\"", "", "line 2: cell 2 has a space before its opening quote"),
+        ("k,v,w\n1,2,3\nV,K,x\n4,5,6", "", "line 3: the row repeats the header"),
+        ("k,v\n1,2\n\u{feff}\"k\",\"v\"", "", "line 3: the row repeats the header"),
+        ("k,v\n1,café", "--encoding gbk", "the text is UTF-8: leave out --encoding"),
+        ("k,v\n1,café", "--encoding shift_jis", "the text is UTF-8: leave out --encoding"),
+        (r#"{"k":{"$oid":"1","x":2}}"#, "", "the key 'k' is an object"),
         ("k,v\n1,2\nk,v", "", "line 3: the row repeats the header"),
         ("By,k\nk,v\n1,2", "", "line 2: this row and line 1 both name the column of the key"),
         ("k\né", "--encoding windows-1252", "the text is UTF-8: leave out --encoding"),
@@ -192,7 +210,115 @@ fn ambiguous_files_get_one_message() {
         import(file, &format!("--bucket b --key k {options}")).fails(2, message);
     }
     import(b"k\na\n\xe9\n", "--bucket b --key k").fails(2, "line 3: the text is not UTF-8");
+    let mixed = [&b"k,v\n1,\xe9\n"[..], "2,crème brûlée à emporter".as_bytes()].concat();
+    import(mixed, "--bucket b --key k --encoding latin1").fails(2, "a part of the text is UTF-8");
+    import("\n".repeat(1 << 20) + "k\n1", "--bucket b --key k").fails(2, "has no header");
     import(ETCD, "--bucket b").fails(2, "object 4: the key '/app/lock' has a lease");
+}
+
+#[test]
+fn first_of_two_joined_tables_is_no_title() {
+    for (header, rows) in [("k,v", 20), ("k,v", 1), ("k", 2), ("k,v,", 2), ("id,v", 20)] {
+        let row = |n| header.replace(['k', 'v'], &format!("{n}")) + "\n";
+        let first: String = (0..rows).map(row).collect();
+        let second: String = (20..100).map(|n| format!("{n},a,b\n")).collect();
+        import(format!("{header}\n{first}k,v,w\n{second}"), "--bucket b --key k --dry-run")
+            .fails(2, "line 1: a table seems to begin here");
+    }
+    let comments = "# one, two\n".repeat(20);
+    for title in ["Account,17\nFrom,May\nTo,June\n", &comments] {
+        assert_eq!(first(format!("{title}k,v,w\n1,a,b\n"), "--key k")[0]["key"], "1");
+    }
+}
+
+#[test]
+fn number_is_not_seconds_below_another_unit() {
+    let options = |column| format!("--key k --ttl-column {column}");
+    for column in
+        "ttl_h pttl PTTL ttlHrs TTLMS ttlhours ttl_d ttl(m) ttl_us milli_seconds Tage".split(' ')
+    {
+        import(format!("k,{column}\na,24"), &format!("--bucket b --dry-run {}", options(column)))
+            .fails(2, "would be seconds");
+        assert_eq!(first(format!("k,{column}\na,24h"), &options(column))[0]["ttl_ms"], 86_400_000);
+    }
+    for column in ["ttl", "ttl_s", "cacheTtl", "lifetime", "min_ttl_seconds"] {
+        assert_eq!(first(format!("k,{column}\na,24"), &options(column))[0]["ttl_ms"], 24_000);
+    }
+}
+
+#[test]
+fn files_of_pandas_r_and_mongoexport_are_read() {
+    for file in [",k,v\n0,a,\n1,b,2\n", "\"\",\"k\",\"v\"\n\"0\",\"a\",\n\"1\",\"b\",2\n"] {
+        let rows = [r#"{"":"0","k":"a","v":""}"#, r#"{"":"1","k":"b","v":"2"}"#];
+        assert_eq!(first(file, "--key k"), json!([object("a", rows[0]), object("b", rows[1])]));
+        assert_eq!(first(file, "--key="), json!([object("0", rows[0]), object("1", rows[1])]));
+    }
+    assert_eq!(first(",k\n,a\n", "--key k"), json!([object("a", r#"{"k":"a"}"#)]));
+
+    let row =
+        r#"{"_id":{"$oid":"65f0"},"n":{"$numberLong":"7"},"t":{"$date":"2100-01-01T00:00:00Z"}}"#;
+    let mut expected = object("65f0/7", row);
+    expected["expires_ms"] = 4_102_444_800_000_u64.into();
+    assert_eq!(first(row, "--key _id --key n --expires-column t"), json!([expected]));
+}
+
+#[test]
+fn dynamodb_tells_attributes_apart_by_case() {
+    let item = |key: &str, name: &str| {
+        json!({"Item": {"k": {"S": key}, name: {"N": "4102444800"}}}).to_string()
+    };
+    let expiring = |file: &str, name: &str| {
+        let entries = first(file, &format!("--key k --expires-column {name}"));
+        let entries = entries.as_array().unwrap().iter();
+        entries.map(|entry| entry.get("expires_ms").is_some()).collect::<Vec<_>>()
+    };
+    let file = item("a", "TTL") + &item("b", "ttl") + &item("c", "TTL");
+    assert_eq!(expiring(&file, "ttl"), [false, true, false]);
+    assert_eq!(expiring(&file, "TTL"), [true, false, true]);
+    assert_eq!(expiring(&item("a", "TTL"), "ttl"), [true]);
+}
+
+#[test]
+fn export_without_its_summary_is_incomplete() {
+    let data = ("a/data/1.json", r#"{"Item":{"k":{"S":"a"}}}"#);
+    let summary = ("a/manifest-summary.json", r#"{"itemCount":1}"#);
+    for files in [
+        &[data, ("a/_started", "")][..],
+        &[data, ("a/manifest-files.json", "{}")],
+        &[data, (summary.0, r#"{"itemCou"#)],
+        &[data, summary, ("b/_started", "")],
+    ] {
+        let ran = import_folder(files);
+        assert!(ran.code == Some(5) && ran.stderr.contains("is missing or damaged"), "{ran:?}");
+    }
+    let whole = import_folder(&[data, summary, ("a/_started", ""), (".old.csv", "k\nb")]);
+    assert!(whole.code == Some(0) && whole.stderr.contains("(first: '.old.csv')"), "{whole:?}");
+}
+
+#[test]
+fn scan_is_complete_with_all_its_pages() {
+    // A plus marks the pages which say that more rows follow.
+    for (names, code) in [
+        ("p8+ p9+ p10", 0),
+        ("p09+ p10", 0),
+        ("first+ last", 0),
+        ("s1-p1+ s1-p2 s2-p1", 0),
+        ("p1+ p2+", 5),
+        ("p1+ p3", 5),
+        ("first+ second+", 5),
+        ("s1-p1+ s2-p1+ s2-p2", 5),
+    ] {
+        let page = |name: &str| {
+            let key = json!({"k": {"S": name}});
+            let next = name.ends_with('+').then_some(&key);
+            let page = json!({"Items": [&key], "LastEvaluatedKey": next});
+            (name.replace('+', "") + ".json", page.to_string())
+        };
+        let pages: Vec<_> = names.split(' ').map(page).collect();
+        let files: Vec<_> = pages.iter().map(|(name, text)| (&**name, &**text)).collect();
+        let ran = import_folder(&files);
+        assert_eq!(ran.code, Some(code), "{names}: {ran:?}");
+    }
 }
 
 #[test]
@@ -229,6 +355,7 @@ fn doubtful_rows_get_a_remark() {
             "",
             "in 1 row, the lines inside a quoted cell look like",
         ),
+        ("k,v\n1,a\nk,w", "", "in 1 row, the key is the name of its column"),
         ("k;v\n1,23457E+12;a", "", "has rounded (first: '1,23457E+12')"),
         ("k,items\na,60\nb,1m", "--ttl-column items", "in 1 row, the lifetime has no unit"),
     ] {
@@ -243,6 +370,8 @@ fn faulty_entries_are_still_refused_line_by_line() {
         ("[INFO] started\n{\"key\":\"a\",\"value\":\"1\"}", 1),
         (r#"{"key":"a","value":1}"#, 0),
         (r#"{"key":"a","value":"1","colour":"red"}"#, 0),
+        (r#"{"key":"a","value":"1","tag":"red"}"#, 0),
+        (r#"{"key":"a","value":"1","context":"menu"}"#, 0),
         (r#"{"complete":true,"keys":0}"#, 0),
     ] {
         let ran = import(file, "--dry-run --json");

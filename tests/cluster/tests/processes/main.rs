@@ -22,6 +22,8 @@ mod founding;
 mod hosts;
 mod http;
 mod import;
+mod import_memory;
+mod import_redis;
 mod import_rows;
 mod load;
 mod lost_disks;

@@ -1,5 +1,6 @@
 //! Makes a key, a value and a lifetime of a row, as the options say.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -9,19 +10,23 @@ use dynkv_client::proto::Lifetime;
 use super::file::Format;
 use super::lifetime;
 use super::options::{Leased, RowOptions};
-use super::row::{Cell, Row, listed, shown};
+use super::row::{Cell, Row, is_like, listed, shown};
+use super::scanner::{members, parts};
 use crate::import::Version;
 use crate::text::count;
 
 const JSON: &str = "application/json";
 /// The labels that spreadsheets give to a row of sums.
 const TOTALS: [&[u8]; 3] = [b"total", b"grand total", b"sum"];
+/// The members in which mongoexport wraps an id, a number or a date, as in `{"$oid": "65f0"}`.
+const WRAPPERS: [&str; 5] = ["$oid", "$uuid", "$numberInt", "$numberLong", "$date"];
 
 /// A property of some rows that the user may not expect, although it is not ambiguous.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Remark {
     SpacedKey,
     Total,
+    ColumnName,
     RoundedKey,
     JoinedRows,
     NoUnit,
@@ -39,6 +44,9 @@ pub(super) struct Columns {
     remarks: BTreeMap<Remark, (u64, Vec<u8>)>,
     /// Whether a row had the column of the lifetime. `None` before the first row.
     has_lifetime: Option<bool>,
+    /// Whether an item of DynamoDB has the attribute of the lifetime as the user has spelled it.
+    /// Then other spellings are other attributes, because DynamoDB tells `ttl` from `TTL`.
+    pub(super) has_exact_lifetime: bool,
     /// Whether a pair of etcd had a value. `None` before the first pair.
     has_value: Option<bool>,
     /// The member that each name in the options has meant so far, by the position of the option.
@@ -53,6 +61,7 @@ impl Columns {
             now,
             remarks: BTreeMap::new(),
             has_lifetime: None,
+            has_exact_lifetime: false,
             has_value: None,
             members: BTreeMap::new(),
         }
@@ -71,6 +80,13 @@ impl Columns {
             return Err("this is not an export of etcd: leave out --leased".into());
         }
         let key = self.key(row)?;
+        if format == Format::DynamoDb
+            && !self.has_exact_lifetime
+            && self.options.lifetime_column().is_some_and(|name| row.get(name).is_some())
+        {
+            self.has_exact_lifetime = true;
+            self.remarks.remove(&Remark::IgnoredTtl);
+        }
         match format {
             Format::Table(delimiter) => self.remark_on_table(row, delimiter, &key),
             _ => self.check_members(row)?,
@@ -92,6 +108,10 @@ impl Columns {
         if TOTALS.iter().any(|it| key.eq_ignore_ascii_case(it)) {
             self.remark(Remark::Total, key);
         }
+        let is_name = |key| self.options.key.iter().any(|name| is_like(key, name));
+        if str::from_utf8(key).is_ok_and(is_name) {
+            self.remark(Remark::ColumnName, key);
+        }
         if str::from_utf8(key).is_ok_and(is_rounded) {
             self.remark(Remark::RoundedKey, key);
         }
@@ -102,7 +122,9 @@ impl Columns {
 
     /// Checks that a name such as `id` does not mean `id` in one object and `_id` in another.
     fn check_members(&mut self, row: &Row) -> Result<(), String> {
-        for (at, name) in self.options.columns().enumerate() {
+        let RowOptions { key, value, .. } = &self.options;
+        let lifetime = self.options.lifetime_column().filter(|_| !self.has_exact_lifetime);
+        for (at, name) in key.iter().chain(value).chain(lifetime).enumerate() {
             let Some((own, _)) = row.find(name)? else { continue };
             let earlier = self.members.entry(at).or_insert_with(|| own.clone());
             if earlier != own {
@@ -119,23 +141,24 @@ impl Columns {
 
     fn key(&mut self, row: &Row) -> Result<Vec<u8>, String> {
         let fix = "give it one, remove the row, or choose another --key";
-        let (mut parts, mut is_spaced) = (Vec::new(), false);
+        let (mut cells, mut is_spaced) = (Vec::new(), false);
         for name in &self.options.key {
-            let cell = required(row, name, "key", fix)?;
+            let cell = unwrapped(required(row, name, "key", fix)?);
             if cell.is_nested() {
                 let name = shown(name);
                 return Err(format!(
                     "the key {name} is an object or an array: choose another --key"
                 ));
             }
-            if let Cell::Text(text) = cell {
+            if let Cell::Text(text) = &*cell {
                 if text.trim().is_empty() {
                     return Err(format!("the key {} is empty: {fix}", shown(name)));
                 }
                 is_spaced |= text.trim() != text;
             }
-            parts.push(cell.bytes());
+            cells.push(cell);
         }
+        let parts: Vec<&[u8]> = cells.iter().map(|cell| cell.bytes()).collect();
         let key = parts.join(self.options.key_separator.as_deref().unwrap_or("/").as_bytes());
         if is_spaced {
             self.remark(Remark::SpacedKey, &key);
@@ -145,11 +168,13 @@ impl Columns {
 
     fn lifetime(&mut self, row: &Row, format: Format, key: &[u8]) -> Result<Lifetime, String> {
         let Some(name) = self.options.lifetime_column() else { return Ok(Lifetime::OfBucket) };
-        let found = row.find(name)?;
+        let is_absent = self.has_exact_lifetime && row.get(name).is_none();
+        let found = if is_absent { None } else { row.find(name)? };
         *self.has_lifetime.get_or_insert(false) |= found.is_some();
         let Some((column, cell)) = found.filter(|(_, cell)| !cell.is_null()) else {
             return Ok(Lifetime::OfBucket);
         };
+        let cell = unwrapped(cell);
         let text = String::from_utf8_lossy(cell.bytes());
         let (lifetime, remark) = match text.trim() {
             "" => (Lifetime::OfBucket, None),
@@ -158,7 +183,7 @@ impl Columns {
                 (lifetime, lacks_unit.then_some(Remark::NoUnit))
             }
             text if format == Format::DynamoDb => {
-                let is_number = matches!(cell, Cell::Json(_));
+                let is_number = matches!(*cell, Cell::Json(_));
                 match lifetime::of_dynamodb(text, self.now).filter(|_| is_number) {
                     Some(lifetime) => (lifetime, None),
                     None => (Lifetime::OfBucket, Some(Remark::IgnoredTtl)),
@@ -224,6 +249,7 @@ impl Columns {
             let what = match remark {
                 Remark::SpacedKey => "the spaces around the key are part of the key",
                 Remark::Total => "the key looks like the label of a sum, and is imported like any other",
+                Remark::ColumnName => "the key is the name of its column, and is imported like any other: remove the row if it is a header",
                 Remark::RoundedKey => "the key looks like a number that a spreadsheet has rounded",
                 Remark::JoinedRows => {
                     "the lines inside a quoted cell look like rows, and are stored as text of that cell: if they are rows, use --no-quotes"
@@ -241,6 +267,19 @@ impl Columns {
     }
 }
 
+/// The text inside one of the [`WRAPPERS`], or else the cell itself.
+fn unwrapped(cell: &Cell) -> Cow<'_, Cell> {
+    if let Cell::Json(json) = cell
+        && json.starts_with("{\"$")
+        && parts(json).count() == 2
+        && let Some((name, text @ Cell::Text(_))) = members(json).ok().and_then(|mut it| it.pop())
+        && WRAPPERS.contains(&&*name)
+    {
+        return Cow::Owned(text);
+    }
+    Cow::Borrowed(cell)
+}
+
 /// Whether `text` is like `1.23457E+12`, which a spreadsheet makes of a long number.
 fn is_rounded(text: &str) -> bool {
     text.contains("E+") && text.replace(',', ".").parse::<f64>().is_ok()
@@ -256,8 +295,8 @@ fn has_joined_rows(row: &Row, delimiter: u8) -> bool {
     }
     let text = cells().collect::<Vec<_>>().join(&delimiter);
     let is_row = |line: &[u8]| line.split(|byte| *byte == delimiter).count() == row.cells.len();
-    let lines: Vec<&[u8]> = text.split(is_break).filter(|line| !line.is_empty()).collect();
-    lines.len() > 1 && lines.into_iter().all(is_row)
+    let lines = || text.split(is_break).filter(|line| !line.is_empty());
+    lines().nth(1).is_some() && lines().all(is_row)
 }
 
 /// The cell with the `role` of key or value.

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use super::known::{START_BYTES, other_format};
 use super::row::{Place, invalid};
@@ -10,6 +10,9 @@ use super::row::{Place, invalid};
 /// The bytes at the start of the text in which its format and its header are searched.
 const HEAD_BYTES: u64 = 1024 * 1024;
 const BUFFER_BYTES: usize = 64 * 1024;
+/// Text in windows-1252 does not have this many letters in a row that are also valid UTF-8. In
+/// other encodings that happens by chance.
+const UTF_8_LETTERS: usize = 4;
 
 pub(super) type Reader = Box<dyn Read + Send>;
 
@@ -64,8 +67,10 @@ impl Text {
             file: BufReader::with_capacity(BUFFER_BYTES, Box::new(Cursor::new(start).chain(file))),
             decoder: encoding.new_decoder_with_bom_removal(),
             is_marked: marked.is_some(),
-            as_utf8: encoding.is_single_byte().then(|| UTF_8.new_decoder_without_bom_handling()),
+            as_utf8: (encoding != UTF_8 && encoding.is_ascii_compatible())
+                .then(|| UTF_8.new_decoder_without_bom_handling()),
             is_ascii: true,
+            has_utf8: false,
             text: Cursor::default(),
             lines: LineCount::default(),
             has_ended: false,
@@ -90,10 +95,12 @@ struct Decoded {
     file: BufReader<Reader>,
     decoder: Decoder,
     is_marked: bool,
-    /// Present while the bytes are also valid UTF-8. An encoding with one byte for each letter
-    /// accepts any file, and would turn `é` into `Ã©`.
+    /// Present while the bytes are also valid UTF-8. Other encodings accept much of UTF-8, and
+    /// would turn `é` into `Ã©` or `茅`.
     as_utf8: Option<Decoder>,
     is_ascii: bool,
+    /// Whether a part of a file in windows-1252 was UTF-8.
+    has_utf8: bool,
     /// Decoded, and partly read.
     text: Cursor<Vec<u8>>,
     lines: LineCount,
@@ -118,8 +125,19 @@ impl Decoded {
             if checked != DecoderResult::InputEmpty {
                 self.as_utf8 = None;
             } else if self.has_ended && !self.is_ascii {
-                return Err(invalid("the text is UTF-8: leave out --encoding"));
+                return Err(invalid(
+                    "the text is UTF-8: leave out --encoding, or if it only looks so, convert it with `iconv -t UTF-8`",
+                ));
             }
+        }
+        let is_utf8 =
+            |text: &str| text.chars().filter(|it| !it.is_ascii()).count() >= UTF_8_LETTERS;
+        self.has_utf8 |= self.decoder.encoding() == WINDOWS_1252
+            && bytes[..read].utf8_chunks().any(|chunk| is_utf8(chunk.valid()));
+        if self.has_utf8 && self.as_utf8.is_none() {
+            return Err(invalid(
+                "a part of the text is UTF-8: if files were joined, import each by itself; otherwise convert it with `iconv -f windows-1252 -t UTF-8`",
+            ));
         }
         self.file.consume(read);
         self.lines.add(text);

@@ -84,9 +84,10 @@ impl RowFile {
         table.has_title.then_some(table.header_place)
     }
 
-    /// Whether the file is one page of an answer, and lacks the following pages.
-    pub(super) fn has_more(&self) -> bool {
-        matches!(&self.parser, Parser::Objects(objects) if objects.has_more)
+    /// Whether further pages follow. `None` unless the file has pages of an answer.
+    pub(super) fn has_more(&self) -> Option<bool> {
+        let Parser::Objects(objects) = &self.parser else { return None };
+        objects.answer.map(|_| objects.has_more)
     }
 
     /// Says what the file is, and returns the options that it probably needs.

@@ -48,22 +48,28 @@ impl Input {
         Ok(Input::Pipe { unread: Mutex::new(Some(pipe)), copy })
     }
 
-    /// The files below `root`, except hidden ones and the manifests of a DynamoDB export.
-    pub(super) fn below(root: &Path) -> io::Result<Vec<Input>> {
+    /// The files below `root`, except hidden ones and the manifests of a DynamoDB export. Also
+    /// returns the first hidden path.
+    pub(super) fn below(root: &Path) -> io::Result<(Vec<Input>, Option<String>)> {
         let walk = WalkDir::new(root).min_depth(1).follow_links(true).sort_by_file_name();
-        let mut inputs = Vec::new();
+        let relative = |path: &Path| path.strip_prefix(root).unwrap_or(path).display().to_string();
+        let (mut inputs, mut hidden) = (Vec::new(), None);
         for found in walk.into_iter().filter_entry(|found| {
             let name = found.file_name().to_string_lossy();
+            if name.starts_with('.') {
+                hidden.get_or_insert_with(|| relative(found.path()));
+            }
             !name.starts_with('.') && !is_manifest(&name)
         }) {
             let found = found?;
+            let name = relative(found.path());
             if found.file_type().is_file() {
-                let name = found.path().strip_prefix(root).unwrap_or(found.path());
-                let name = Some(name.display().to_string());
-                inputs.push(Input::file(found.into_path(), name)?);
+                inputs.push(Input::file(found.into_path(), Some(name))?);
+            } else if !found.file_type().is_dir() {
+                return Err(invalid(format!("{name} is not a file: move it out of the folder")));
             }
         }
-        Ok(inputs)
+        Ok((inputs, hidden))
     }
 
     /// Opens the file at its beginning. Adds the bytes that are read to `count`.
@@ -91,12 +97,15 @@ impl Input {
         metadata.map_or(0, |metadata| metadata.len())
     }
 
+    /// Its path below the folder that is imported, if that is the source.
+    pub(super) fn name(&self) -> Option<&str> {
+        let Input::File { name, .. } = self else { return None };
+        name.as_deref()
+    }
+
     /// `text`, after the name of the file if the source has several.
     pub(super) fn named(&self, text: impl Display) -> String {
-        match self {
-            Input::File { name: Some(name), .. } => format!("{name}: {text}"),
-            _ => text.to_string(),
-        }
+        self.name().map_or_else(|| text.to_string(), |name| format!("{name}: {text}"))
     }
 }
 

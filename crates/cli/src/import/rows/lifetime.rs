@@ -16,20 +16,13 @@ const DATE_MS_MIN: u64 = 1_000_000_000_000;
 /// DynamoDB does not expire an item whose time is more than five years ago.
 const IGNORED_AFTER: Duration = Duration::from_secs(1826 * 24 * 60 * 60);
 
-/// Words that name another unit than seconds in the name of a column, as in `ttl_ms`.
-const OTHER_UNITS: [&str; 11] = [
-    "ms",
-    "millis",
-    "milliseconds",
-    "min",
-    "mins",
-    "minutes",
-    "hours",
-    "days",
-    "weeks",
-    "months",
-    "years",
-];
+/// Words that name another unit than seconds in the name of a column, as in `ttl_ms`. `PTTL` and
+/// `PEXPIRE` are the commands of Redis for milliseconds.
+const OTHER_UNITS: &str = "ns nsec nsecs us usec usecs µs ms msec msecs m min mins h hr hrs std d \
+    w wk wks mo mos y yr yrs pttl pexpire tage dias días giorni ore dagen uren";
+/// Parts of such words, which also count inside a word, as in `TTLHOURS`.
+const OTHER_STEMS: &str =
+    "nano micro milli minut hour day week month year stunde woche monat jahr heure jour horas";
 
 /// Reads a cell of `--ttl-column`. Also returns whether it is a number without a unit.
 pub(super) fn duration(text: &str, column: &str) -> Result<(Lifetime, bool), String> {
@@ -63,7 +56,16 @@ fn names_other_unit(column: &str) -> bool {
         is_small = letter.is_ascii_lowercase();
         words.push(letter.to_ascii_lowercase());
     }
-    words.split(|letter: char| !letter.is_alphabetic()).any(|word| OTHER_UNITS.contains(&word))
+    let words = || words.split(|letter: char| !letter.is_alphabetic());
+    let is_unit = |word: &str| OTHER_UNITS.split(' ').any(|unit| unit == word);
+    let is_other = |word: &str| {
+        let mut rests = ["", "ttl", "lifetime"].into_iter().filter_map(|it| word.strip_prefix(it));
+        rests.any(is_unit) || OTHER_STEMS.split(' ').any(|stem| word.contains(stem))
+    };
+    // As in `min_ttl_seconds`, but not in `milli_seconds`.
+    let is_seconds = |word| ["s", "sec", "secs", "seconds"].contains(&word);
+    let is_part = |word| ["nano", "micro", "milli", "m", "u", "n"].contains(&word);
+    words().any(is_other) && (!words().any(is_seconds) || words().any(is_part))
 }
 
 /// Reads a cell of `--expires-column`. Also returns whether it is a date without a time zone.

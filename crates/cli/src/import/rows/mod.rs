@@ -13,6 +13,8 @@ mod known;
 mod lifetime;
 mod objects;
 pub(crate) mod options;
+mod pages;
+mod records;
 mod repeats;
 mod row;
 mod scanner;
@@ -21,20 +23,21 @@ mod table;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use indicatif::ProgressBar;
 
 use self::columns::Columns;
 use self::decode::Reader;
-pub(crate) use self::dynamodb::exported_items;
+pub(crate) use self::dynamodb::Manifests;
 use self::file::{Format, RowFile};
 use self::input::{CHANGED, Input, temporary};
 use self::options::RowOptions;
+use self::pages::Pages;
 use self::repeats::{Found, Repeats};
 use self::row::{Place, invalid, shown};
 use super::{Entry, Item, ItemError, Items, Target, Version};
-use crate::text::{count, printable};
+use crate::text::printable;
 
 /// A source of rows, and the user's instructions for it.
 pub(crate) struct Rows {
@@ -43,8 +46,11 @@ pub(crate) struct Rows {
     /// The start of the command line, for messages that show the command to type.
     command: String,
     bucket: Option<String>,
-    /// The number of rows that a manifest promises.
-    promised: Option<u64>,
+    manifests: Option<Manifests>,
+    /// The first path in the folder that is skipped because it is hidden.
+    hidden: Option<String>,
+    /// What the first pass has found: see [`Columns::has_exact_lifetime`].
+    has_exact_lifetime: AtomicBool,
 }
 
 impl Rows {
@@ -55,13 +61,22 @@ impl Rows {
         bucket: Option<String>,
         options: RowOptions,
     ) -> io::Result<Arc<Rows>> {
-        let (inputs, promised) = match pipe {
-            Some(pipe) => (vec![Input::pipe(pipe)?], None),
-            None if path.is_dir() => (Input::below(path)?, exported_items(path)),
-            None => (vec![Input::file(path.into(), None)?], None),
+        let ((inputs, hidden), manifests) = match pipe {
+            Some(pipe) => ((vec![Input::pipe(pipe)?], None), None),
+            None if path.is_dir() => (Input::below(path)?, Manifests::below(path)),
+            None => ((vec![Input::file(path.into(), None)?], None), None),
         };
+        let has_exact_lifetime = AtomicBool::new(false);
         let command = format!("dyn import {}", for_shell(&path.to_string_lossy()));
-        Ok(Arc::new(Rows { inputs, options, command, bucket, promised }))
+        Ok(Arc::new(Rows {
+            inputs,
+            options,
+            command,
+            bucket,
+            manifests,
+            hidden,
+            has_exact_lifetime,
+        }))
     }
 
     /// The size of the source. That of a pipe is known after the check.
@@ -76,7 +91,7 @@ impl Rows {
             repeats.add(&keyed.key, pass.rows).map_err(temporary)?;
             bar.set_position(pass.read_bytes.load(Ordering::Relaxed));
         }
-        if !pass.has_content && self.promised.is_none() {
+        if !pass.has_content && self.manifests.is_none() {
             return Err(invalid("it is empty: check the command that has written it"));
         }
         if let Found { rows, first: Some((later, earlier)) } =
@@ -85,7 +100,14 @@ impl Rows {
             return Err(self.repeated(earlier, later, rows)?);
         }
         let remarks = pass.columns.finish().map_err(invalid)?;
-        Ok(pass.title.into_iter().chain(remarks).collect())
+        self.has_exact_lifetime.store(pass.columns.has_exact_lifetime, Ordering::Relaxed);
+        let hidden = self.hidden.iter().map(|path| {
+            format!(
+                "files and folders whose names begin with a dot are skipped (first: {})",
+                shown(path)
+            )
+        });
+        Ok(hidden.chain(pass.title).chain(remarks).collect())
     }
 
     /// The error for two rows with one key. Only their numbers are known, so they are read again.
@@ -189,22 +211,24 @@ struct Pass {
     read_bytes: Arc<AtomicU64>,
     /// Whether a file had more than empty lines.
     has_content: bool,
-    has_more: bool,
+    pages: Pages,
     /// The remark about the first skipped title.
     title: Option<String>,
 }
 
 impl Pass {
     fn new(source: &Arc<Rows>) -> Pass {
+        let mut columns = Columns::new(source.options.clone());
+        columns.has_exact_lifetime = source.has_exact_lifetime.load(Ordering::Relaxed);
         Pass {
             source: source.clone(),
             at: 0,
             file: None,
-            columns: Columns::new(source.options.clone()),
+            columns,
             rows: 0,
             read_bytes: Arc::default(),
             has_content: false,
-            has_more: false,
+            pages: Pages::default(),
             title: None,
         }
     }
@@ -230,7 +254,10 @@ impl Pass {
                         return Ok(Some(Keyed { place: row.place, key, version }));
                     }
                 }
-                self.has_more |= file.has_more();
+                if let Some(has_more) = file.has_more() {
+                    self.pages
+                        .add(self.source.inputs[self.at].name().unwrap_or_default(), has_more);
+                }
             }
             (self.file, self.at) = (None, self.at + 1);
         }
@@ -254,16 +281,8 @@ impl Pass {
 
     /// After the last row: why the source lacks rows.
     fn missing(&self) -> Option<String> {
-        match self.source.promised.filter(|promised| *promised > self.rows) {
-            Some(promised) => Some(format!(
-                "its manifest counts {}, and its files have {}: download the rest",
-                count(promised, "item"),
-                self.rows
-            )),
-            None => self.has_more.then(|| {
-                "it says that more rows follow: export again without --limit or --max-items".into()
-            }),
-        }
+        let manifests = self.source.manifests.as_ref();
+        manifests.and_then(|it| it.missing(self.rows)).or_else(|| self.pages.missing())
     }
 }
 

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use data_encoding::BASE64;
-use serde_json::Value;
 
 use crate::address::show_key;
 
 /// The longest row in a file. It leaves room for the longest value, 16 MiB, in Base64.
 pub(super) const ROW_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// The most cells or members of a row. Each takes about a hundred bytes beside its text.
+pub(super) const CELLS_MAX: usize = 100_000;
 
 /// The most columns that a message lists.
 const NAMES_SHOWN: usize = 20;
@@ -78,11 +80,12 @@ impl Cell {
         }
     }
 
-    pub(super) fn to_json(&self) -> String {
+    /// Appends it to `json`.
+    pub(super) fn write_json(&self, json: &mut String) {
         match self {
-            Cell::Text(text) => quoted(text),
-            Cell::Json(json) => json.clone(),
-            Cell::Binary(bytes) => quoted(&BASE64.encode(bytes)),
+            Cell::Text(text) => write_quoted(text, json),
+            Cell::Json(text) => json.push_str(text),
+            Cell::Binary(bytes) => write_quoted(&BASE64.encode(bytes), json),
         }
     }
 }
@@ -115,27 +118,31 @@ impl Row {
     }
 
     pub(super) fn to_json(&self) -> String {
-        object(self.cells.iter().map(|(name, cell)| (&**name, cell.to_json())))
+        let mut json = String::from("{");
+        for (at, (name, cell)) in self.cells.iter().enumerate() {
+            json.push_str(if at > 0 { "," } else { "" });
+            write_quoted(name, &mut json);
+            json.push(':');
+            cell.write_json(&mut json);
+        }
+        json + "}"
     }
 }
 
-/// A JSON object with these members, whose values are JSON already.
-pub(super) fn object<'a>(members: impl Iterator<Item = (&'a str, String)>) -> String {
-    let members: Vec<String> = members.map(|(name, json)| quoted(name) + ":" + &json).collect();
-    format!("{{{}}}", members.join(","))
-}
-
-pub(super) fn quoted(text: &str) -> String {
-    Value::from(text).to_string()
+/// Appends `text` to `json` as a string.
+pub(super) fn write_quoted(text: &str, json: &mut String) {
+    json.push_str(&serde_json::to_string(text).expect("any text is a string of JSON"));
 }
 
 /// Whether two names differ at most in letter case, spaces, hyphens and underscores.
 pub(super) fn is_like(first: &str, second: &str) -> bool {
-    fn letters(name: &str) -> impl Iterator<Item = char> {
-        let counts = |letter: &char| !letter.is_whitespace() && !matches!(letter, '-' | '_');
-        name.chars().filter(counts).flat_map(char::to_lowercase)
-    }
     letters(first).next().is_some() && letters(first).eq(letters(second)) || first == second
+}
+
+/// The letters of a name that [`is_like`] compares.
+pub(super) fn letters(name: &str) -> impl Iterator<Item = char> {
+    let counts = |letter: &char| !letter.is_whitespace() && !matches!(letter, '-' | '_');
+    name.chars().filter(counts).flat_map(char::to_lowercase)
 }
 
 /// The first name that occurs a second time.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::de::IgnoredAny;
 
 use super::decode::LineCount;
-use super::row::{Cell, Place, ROW_BYTES_MAX, quoted, repeated, shown};
+use super::row::{CELLS_MAX, Cell, Place, ROW_BYTES_MAX, repeated, shown, write_quoted};
 use crate::text::{bytes, one_line};
 
 /// Follows strings and brackets, one byte at a time.
@@ -174,34 +174,44 @@ fn compact(mut json: &str) -> String {
         let Some(end) = Nesting::default().end_in(rest.as_bytes()) else { return compact };
         let (string, rest) = rest.split_at(end);
         match string.contains('\\').then(|| serde_json::from_str::<String>(string)) {
-            Some(Ok(text)) => compact.push_str(&quoted(&text)),
+            Some(Ok(text)) => write_quoted(&text, &mut compact),
             _ => compact.push_str(string),
         }
         json = rest;
     }
 }
 
+/// The elements of a compact array, or the names and values of a compact object in turn.
+pub(super) fn parts(json: &str) -> impl Iterator<Item = &str> {
+    let mut rest = json.get(1..).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let end = Nesting::default().end_in(rest.as_bytes()).filter(|end| *end > 0)?;
+        let part = rest.get(..end)?;
+        // Also cuts off the colon, comma or bracket after the part.
+        rest = rest.get(end + 1..)?;
+        Some(part)
+    })
+}
+
 /// The members of a value that [`Scanner::value`] has returned.
 pub(super) fn members(json: &str) -> Result<Vec<(Arc<str>, Cell)>, String> {
-    let Some(mut rest) = json.strip_prefix('{') else {
+    if !json.starts_with('{') {
         return Err(format!(
             "{} is not an object: write each row as {{\"NAME\": VALUE, ...}}",
             shown(json)
         ));
-    };
+    }
     let text = |string: &str| {
         serde_json::from_str::<String>(string)
             .map_err(|_| format!("{} has half of a surrogate pair: correct it", shown(string)))
     };
-    // Also cuts off the colon, comma or brace after the value.
-    let mut cut = || {
-        let end = Nesting::default().end_in(rest.as_bytes()).filter(|end| *end > 0)?;
-        let value = rest.get(..end)?;
-        rest = rest.get(end + 1..)?;
-        Some(value)
-    };
-    let mut members: Vec<(Arc<str>, Cell)> = Vec::new();
-    while let (Some(name), Some(value)) = (cut(), cut()) {
+    let (mut parts, mut members) = (parts(json), Vec::<(Arc<str>, Cell)>::new());
+    while let (Some(name), Some(value)) = (parts.next(), parts.next()) {
+        if members.len() == CELLS_MAX {
+            return Err(format!(
+                "the object has more than {CELLS_MAX} members: if each is a row, take them out with `jq -c 'to_entries[]'`"
+            ));
+        }
         let cell = match value.starts_with('"') {
             true => Cell::Text(text(value)?),
             false => Cell::Json(value.to_owned()),

@@ -1,23 +1,24 @@
 //! Rows of CSV and TSV files, as spreadsheets save them.
 
-use std::collections::VecDeque;
-use std::io::{self, Read};
+use std::collections::BTreeSet;
+use std::io::{self, BufReader};
 use std::sync::Arc;
 
-use csv::{ByteRecord, ReaderBuilder};
-
-use super::decode::{LineCount, Reader, Text};
+use super::decode::{Reader, Text};
 use super::options::RowOptions;
-use super::row::{Cell, Place, ROW_BYTES_MAX, Row, is_like, listed, repeated, shown};
-use crate::text::{bytes, count};
+use super::records::{Record, Records, filled, is_blank, is_space};
+use super::row::{Cell, Place, Row, is_like, letters, listed, repeated, shown};
+use crate::text::count;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header is among this many first rows that are not empty.
 const HEAD_ROWS: usize = 50;
+/// With more filled cells, the lines of a title that have several are taken for a table.
+const TITLE_CELLS_MAX: usize = 20;
 
 /// The rows below the header of a table.
 pub(super) struct Table {
-    records: Records,
+    records: Records<BufReader<Reader>>,
     pub(super) delimiter: u8,
     /// The names of the columns. Empty columns have empty names.
     header: Vec<Arc<str>>,
@@ -38,30 +39,36 @@ impl Table {
         let declared = declared_delimiter(&text.head);
         let named = options.delimiter.or(declared).map(|delimiter| vec![delimiter]);
         let skipped = usize::from(declared.is_some());
+        let has_quotes = !options.no_quotes;
         let layouts = named.unwrap_or(DELIMITERS.into()).into_iter().map(|delimiter| {
-            let mut reader = dialect(delimiter, options).from_reader(&text.head[..]);
-            let records = reader.byte_records().map_while(Result::ok);
-            let rows = records.map(|record| cells(&record)).filter(|row| filled(row) > 0);
+            let mut records = Records::new(&text.head[..], delimiter, has_quotes);
+            let rows = std::iter::from_fn(|| Some(records.next(false).ok()??.cells));
             let rows: Vec<Vec<String>> = rows.skip(skipped).take(HEAD_ROWS).collect();
-            Layout::of(delimiter, &rows, &options.key)
+            Layout::of(delimiter, &rows, &options.key).ok_or(delimiter)
         });
-        // Of equally good ones, the first. A file of nothing but delimiters is empty.
-        let layouts: Option<Vec<Layout>> = layouts.rev().collect();
-        let Some(layout) = layouts.into_iter().flatten().max_by_key(|layout| layout.fit) else {
-            return Ok(None);
+        // Of equally good ones, the first. A head of nothing but delimiters has no layout.
+        let layouts: Result<Vec<Layout>, u8> = layouts.rev().collect();
+        let best = layouts.map(|all| all.into_iter().max_by_key(|layout| layout.fit));
+        let (delimiter, layout) = match best {
+            Ok(Some(layout)) => (layout.delimiter, Some(layout)),
+            Ok(None) => return Ok(None),
+            Err(delimiter) => (delimiter, None),
         };
-        let Layout { delimiter, title_rows, is_spaced, .. } = layout;
-        let tap = Tap { text: text.into_reader(), unparsed: VecDeque::new() };
-        let mut records = Records {
-            reader: dialect(delimiter, options).from_reader(tap),
-            has_quotes: !options.no_quotes,
-            lines: LineCount::default(),
-            quoted: Vec::new(),
-        };
-        for _ in 0..skipped + title_rows {
+        let mut records = Records::new(BufReader::new(text.into_reader()), delimiter, has_quotes);
+        for _ in 0..skipped {
             records.next(false)?;
         }
-        let Some((header_place, names)) = records.next(true)? else { return Ok(None) };
+        let Some(Layout { title_rows, is_spaced, .. }) = layout else {
+            let problem = "the first MiB of the file has no header: remove the empty lines above";
+            return records.next(false)?.map_or(Ok(None), |row| Err(row.place.error(problem)));
+        };
+        let mut title = Vec::new();
+        for _ in 0..title_rows {
+            title.extend(records.next(false)?);
+        }
+        let Some(Record { place: header_place, cells: names, .. }) = records.next(true)? else {
+            return Ok(None);
+        };
         let table = Table {
             records,
             delimiter,
@@ -73,7 +80,28 @@ impl Table {
             keys: options.key.clone(),
         };
         table.check_header(options).map_err(|problem| header_place.error(problem))?;
+        table.check_title(&title)?;
         Ok(Some(table))
+    }
+
+    /// Refuses to skip lines that may be a narrower table, as in two joined files.
+    fn check_title(&self, title: &[Record]) -> io::Result<()> {
+        let Some((_, above_last)) = title.split_last().filter(|_| !self.keys.is_empty()) else {
+            return Ok(());
+        };
+        // A spreadsheet fills up a title such as `ID` with empty cells.
+        let other_header = above_last.iter().find(|Record { cells, .. }| {
+            has_keys(cells, &self.keys) && (filled(cells) > 1 || cells.len() < self.header.len())
+        });
+        let is_row = |it: &&Record| filled(&it.cells) > 1 && !it.cells[0].starts_with('#');
+        let cells: usize = title.iter().filter(is_row).map(|it| filled(&it.cells)).sum();
+        let first_row = title.iter().find(is_row).filter(|_| cells > TITLE_CELLS_MAX);
+        other_header.or(first_row).map_or(Ok(()), |first| {
+            Err(first.place.error(format_args!(
+                "a table seems to begin here, and another one with more columns in {}: import each from a file of its own, or remove the lines above the header",
+                self.header_place
+            )))
+        })
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
@@ -81,7 +109,7 @@ impl Table {
     }
 
     fn check_header(&self, options: &RowOptions) -> Result<(), String> {
-        let is_unknown = |name: &&String| !self.names().any(|own| is_like(own, name));
+        let is_unknown = |name: &&String| !has_column(&self.header, name);
         if let Some(name) = options.columns().find(is_unknown) {
             return Err(format!(
                 "the header has no column {}, only {}: name one of these; if this line is not the header, add a header, or remove the lines above it",
@@ -96,27 +124,31 @@ impl Table {
     }
 
     pub(super) fn next(&mut self) -> io::Result<Option<Row>> {
-        let Some((place, mut cells)) = self.records.next(true)? else { return Ok(None) };
+        let Some(Record { place, mut cells, quoted, .. }) = self.records.next(true)? else {
+            return Ok(None);
+        };
         for (at, cell) in cells.iter_mut().enumerate() {
             let is_added = match at {
                 // The byte order mark of a file that was appended.
                 0 => cell.starts_with('\u{feff}'),
                 _ => self.is_spaced && cell.starts_with(' '),
             };
-            if is_added && self.records.quoted.get(at) != Some(&true) {
+            if is_added && !quoted[at] {
                 cell.remove(0);
             }
         }
         self.check_row(&cells).map_err(|problem| place.error(problem))?;
-        let cells = self.header.iter().cloned().zip(cells.into_iter().map(Cell::Text));
-        Ok(Some(Row { place, cells: cells.filter(|(name, _)| !name.is_empty()).collect() }))
+        let cells = self.header.iter().cloned().zip(cells);
+        let cells = cells.filter(|(name, cell)| !name.is_empty() || !is_blank(cell));
+        Ok(Some(Row { place, cells: cells.map(|(name, cell)| (name, Cell::Text(cell))).collect() }))
     }
 
     fn check_row(&mut self, cells: &[String]) -> Result<(), String> {
         let (header, line) = (&self.header, self.header_place.line);
         let named = header.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
         // The header may be a title that is as wide as the table, such as `Sorted by,id`.
-        if self.first_cells.is_none() && has_keys(cells, &self.keys) {
+        let names_keys = has_keys(cells, &self.keys);
+        if self.first_cells.is_none() && names_keys {
             return Err(format!(
                 "this row and line {line} both name the column of the key: remove the line that is not the header, or move this row further down"
             ));
@@ -125,7 +157,8 @@ impl Table {
         let is_stray = |at: &usize| {
             header.get(*at).is_none_or(|name| name.is_empty()) && !is_blank(&cells[*at])
         };
-        let stray = (0..cells.len()).find(is_stray);
+        // The first column needs no name: pandas and R write the names of the rows there.
+        let stray = (1..cells.len()).find(is_stray);
         let delimiter = shown([self.delimiter]);
         let differs = |other: String, others: usize| {
             let fix = match cells.len() > others {
@@ -152,11 +185,23 @@ impl Table {
                 shown(&cells[at])
             ));
         }
-        let is_name = |(cell, name): (&String, &Arc<str>)| name_of(cell) == &**name;
-        if named > 1 && cells.iter().zip(header).all(is_name) {
-            return Err(format!("the row repeats the header of line {line}: remove it"));
+        if names_keys && self.is_header(cells) {
+            return Err(format!(
+                "the row repeats the header of line {line}: remove it, or if its columns differ, import each table from a file of its own"
+            ));
         }
         Ok(())
+    }
+
+    /// Whether a row has several names of the header, and at least half of them, in any order.
+    fn is_header(&self, cells: &[String]) -> bool {
+        let plain = |name: &str| letters(name_of(name)).collect::<String>();
+        let cells: BTreeSet<String> = cells.iter().map(|cell| plain(cell)).collect();
+        let found =
+            self.header.iter().enumerate().filter(|(at, name)| {
+                (*at == 0 || !name.is_empty()) && cells.contains(&plain(name))
+            });
+        found.count() >= self.names().count().div_ceil(2).max(2)
     }
 }
 
@@ -209,7 +254,13 @@ impl Layout {
 }
 
 fn has_keys(row: &[String], keys: &[String]) -> bool {
-    !keys.is_empty() && keys.iter().all(|key| row.iter().any(|cell| is_like(name_of(cell), key)))
+    !keys.is_empty() && keys.iter().all(|key| has_column(row, key))
+}
+
+/// The empty name means a first column without a name.
+fn has_column(header: &[impl AsRef<str>], name: &str) -> bool {
+    let searched = if name.is_empty() { 1 } else { header.len() };
+    header.iter().take(searched).any(|cell| is_like(name_of(cell.as_ref()), name))
 }
 
 /// The delimiter that a first line such as `sep=;` declares to Excel.
@@ -223,124 +274,6 @@ fn declared_delimiter(head: &[u8]) -> Option<u8> {
     is_declared.then_some(*delimiter)
 }
 
-fn dialect(delimiter: u8, options: &RowOptions) -> ReaderBuilder {
-    let mut builder = ReaderBuilder::new();
-    builder.delimiter(delimiter).quoting(!options.no_quotes).has_headers(false).flexible(true);
-    builder
-}
-
-fn cells(record: &ByteRecord) -> Vec<String> {
-    record.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect()
-}
-
-/// Also a byte order mark in joined files, and the character with which DOS ends a file.
-fn is_space(letter: char) -> bool {
-    letter.is_whitespace() || matches!(letter, '\u{feff}' | '\u{1a}')
-}
-
 fn name_of(cell: &str) -> &str {
     cell.trim_matches(is_space)
-}
-
-fn is_blank(cell: &str) -> bool {
-    cell.chars().all(is_space)
-}
-
-fn filled(row: &[String]) -> usize {
-    row.iter().filter(|cell| !is_blank(cell)).count()
-}
-
-/// Keeps the bytes that the parser has taken. The parser accepts any quoting and any length, and
-/// counts only some ends of lines, so [`Records`] checks each record against these bytes.
-struct Tap {
-    text: Reader,
-    unparsed: VecDeque<u8>,
-}
-
-impl Read for Tap {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // An early end, which `Records` reports.
-        if self.unparsed.len() > ROW_BYTES_MAX {
-            return Ok(0);
-        }
-        let read = self.text.read(buffer)?;
-        self.unparsed.extend(&buffer[..read]);
-        Ok(read)
-    }
-}
-
-struct Records {
-    reader: csv::Reader<Tap>,
-    has_quotes: bool,
-    lines: LineCount,
-    /// Whether each cell of the last row was in quotes. Empty if the row had no quotes.
-    quoted: Vec<bool>,
-}
-
-impl Records {
-    /// The next row that is not empty, and its first line.
-    fn next(&mut self, checks_quotes: bool) -> io::Result<Option<(Place, Vec<String>)>> {
-        let mut record = ByteRecord::new();
-        loop {
-            let begin = self.reader.position().byte();
-            let is_read = self.reader.read_byte_record(&mut record).map_err(|error| match error
-                .into_kind()
-            {
-                csv::ErrorKind::Io(error) => error,
-                other => io::Error::other(format!("{other:?}")),
-            })?;
-            let length = (self.reader.position().byte() - begin) as usize;
-            let unparsed = &mut self.reader.get_mut().unparsed;
-            let raw: Vec<u8> = unparsed.drain(..length.min(unparsed.len())).collect();
-            let (gap, raw) = raw.split_at(raw.iter().take_while(|it| b"\r\n".contains(it)).count());
-            self.lines.add(gap);
-            let place = self.lines.place();
-            self.lines.add(raw);
-            if length > ROW_BYTES_MAX {
-                let limit = bytes(ROW_BYTES_MAX as u64);
-                return Err(place.error(format_args!(
-                    "the row is longer than {limit}: close the quote that it opens, or shorten it"
-                )));
-            }
-            if !is_read {
-                return Ok(None);
-            }
-            self.quoted.clear();
-            if checks_quotes && self.has_quotes && raw.contains(&b'"') {
-                self.quoted = check_quotes(&record, raw).map_err(|problem| place.error(problem))?;
-            }
-            let cells = cells(&record);
-            if filled(&cells) > 0 {
-                return Ok(Some((place, cells)));
-            }
-        }
-    }
-}
-
-/// Checks that each cell that begins with a quote in `raw` also ends with one, and has only doubled
-/// quotes in between. Returns for each cell whether it is in quotes.
-fn check_quotes(record: &ByteRecord, mut raw: &[u8]) -> Result<Vec<bool>, String> {
-    let mut quoted = Vec::new();
-    for (at, cell) in record.iter().enumerate() {
-        quoted.push(raw.starts_with(b"\""));
-        let mut written = cell.to_vec();
-        let mut problem = None;
-        if raw.starts_with(b"\"") {
-            let parts: Vec<&[u8]> = cell.split(|byte| *byte == b'"').collect();
-            written = [&b"\""[..], &parts.join(&b"\"\""[..]), b"\""].concat();
-            problem = (!raw.starts_with(&written)).then_some(
-                "opens a quote that is not closed at the end of the cell: close it, and double each quote inside",
-            );
-        } else if cell.trim_ascii_start().starts_with(b"\"") {
-            problem = Some("has a space before its opening quote: remove the space");
-        }
-        if let Some(problem) = problem {
-            return Err(format!(
-                "cell {} {problem}; or use --no-quotes if the quotes belong to the text",
-                at + 1
-            ));
-        }
-        raw = raw.get(written.len() + 1..).unwrap_or_default();
-    }
-    Ok(quoted)
 }
