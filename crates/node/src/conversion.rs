@@ -110,7 +110,8 @@ mod tests {
     fn start(path: &Path) -> Filler {
         let store = DataDir::open(path, "c", "n1".parse().unwrap(), 7).unwrap().store();
         let database = fjall::Database::builder(&store).open().unwrap();
-        database.keyspace("records", Default::default).unwrap();
+        // A store without any write would be created anew.
+        database.keyspace("records", Default::default).unwrap().remove("absent").unwrap();
         drop(database);
         Filler::new(FjallStorage::open(&store, &FjallOptions::default()).unwrap())
     }

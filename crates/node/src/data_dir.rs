@@ -12,7 +12,7 @@
 
 use std::{
     fs::{self, File, TryLockError},
-    io::{self, Write},
+    io,
     path::{Path, PathBuf},
 };
 
@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
+    durable::{create_dir_durably, replace, sync_folder},
     env::Env,
     storage::{FjallStorage, problem::explain},
 };
@@ -229,8 +230,7 @@ impl DataDir {
             }
             Err(error) => return Err(io(&identity_path, error)),
         };
-        write_atomically(path, &identity_path, &identity)
-            .map_err(|error| io(&identity_path, error))?;
+        write_identity(path, &identity)?;
         // The engine does not sync the name of its folder.
         create_private(&path.join("store")).map_err(|error| io(path, error))?;
         Ok(DataDir {
@@ -247,12 +247,10 @@ impl DataDir {
     pub(crate) fn set_aside(&mut self, new_disk: u64) -> Result<PathBuf, DataDirError> {
         let aside = self.path.join(format!("store.aside-{:016x}-{}", self.disk, self.boot));
         self.identity.disk = new_disk;
-        let identity_path = self.path.join("node.json");
         // The identity is written first. A crash before the rename leaves the old store under the
         // new id, and the next start sets it aside again. In the other order, it would leave an
         // empty store under the old id.
-        write_atomically(&self.path, &identity_path, &self.identity)
-            .map_err(|error| io(&identity_path, error))?;
+        write_identity(&self.path, &self.identity)?;
         fs::rename(self.store(), &aside).map_err(|error| io(&aside, error))?;
         create_private(&self.store()).map_err(|error| io(&self.path, error))?;
         self.disk = new_disk;
@@ -284,9 +282,7 @@ impl DataDir {
         self.disk = new_disk.unwrap_or(self.disk);
         self.identity.disk = self.disk;
         // The identity is written first: a store that lacks writes must never have the old id.
-        let identity_path = self.path.join("node.json");
-        write_atomically(&self.path, &identity_path, &self.identity)
-            .map_err(|error| io(&identity_path, error))?;
+        write_identity(&self.path, &self.identity)?;
         self.swap(rebuilt, &kept)?;
         Ok(kept)
     }
@@ -368,12 +364,7 @@ impl DataDir {
 
     /// Notes the founding to which the node belongs.
     pub(crate) fn set_founding(&mut self, founding: FoundingId) -> Result<(), DataDirError> {
-        if self.identity.founding.replace(founding) == Some(founding) {
-            return Ok(());
-        }
-        let identity_path = self.path.join("node.json");
-        write_atomically(&self.path, &identity_path, &self.identity)
-            .map_err(|error| io(&identity_path, error))
+        self.update(Identity { founding: Some(founding), ..self.identity.clone() })
     }
 
     /// Notes the present id of the store, and that its history has a recovery.
@@ -383,11 +374,14 @@ impl DataDir {
 
     pub(crate) fn raise_format(&mut self, format: u32, disk: u64) -> Result<(), DataDirError> {
         let format = format.max(self.identity.format);
-        let identity = Identity { format, disk, ..self.identity.clone() };
+        self.update(Identity { format, disk, ..self.identity.clone() })
+    }
+
+    /// Adopts `identity` only once it is on the disk, so that a failed write is repeated.
+    fn update(&mut self, identity: Identity) -> Result<(), DataDirError> {
         if identity != self.identity {
-            let file = self.path.join("node.json");
-            write_atomically(&self.path, &file, &identity).map_err(|error| io(&file, error))?;
-            (self.identity, self.disk) = (identity, disk);
+            write_identity(&self.path, &identity)?;
+            (self.disk, self.identity) = (identity.disk, identity);
         }
         Ok(())
     }
@@ -435,20 +429,7 @@ pub(crate) fn restore<E: From<DataDirError>>(
     restrict(&partial);
     fs::rename(&partial, &store).map_err(|error| io(&store, error))?;
     // The identity is written last: without it, no node starts on the store.
-    write_atomically(path, &identity_path, identity).map_err(|error| io(&identity_path, error))?;
-    Ok(())
-}
-
-/// Creates a directory and its parents, so that they survive a power failure.
-///
-/// # Errors
-/// Those of the operating system.
-#[doc(hidden)]
-pub fn create_dir_durably(path: &Path) -> io::Result<()> {
-    let path = std::path::absolute(path)?;
-    let missing = path.ancestors().take_while(|folder| !folder.exists()).count();
-    fs::create_dir_all(&path)?;
-    path.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
+    Ok(write_identity(path, identity)?)
 }
 
 /// Creates a data directory. A folder with other files keeps its mode, because it may be a home
@@ -488,7 +469,7 @@ pub(crate) fn restrict(path: &Path) {
 
 /// Renames a folder to a name in `dir`, durably.
 fn rename(dir: &Path, from: &Path, to: &Path) -> Result<(), DataDirError> {
-    fs::rename(from, to).and_then(|()| File::open(dir)?.sync_all()).map_err(|error| io(to, error))
+    fs::rename(from, to).and_then(|()| sync_folder(dir)).map_err(|error| io(to, error))
 }
 
 fn io(path: &Path, error: io::Error) -> DataDirError {
@@ -525,15 +506,9 @@ fn read_identity(
     Ok(identity)
 }
 
-/// Replaces the file so that a crash leaves either the old or the new contents.
-fn write_atomically(dir: &Path, path: &Path, identity: &Identity) -> io::Result<()> {
-    let temporary = path.with_extension("json.new");
-    let mut file = File::create(&temporary)?;
-    file.write_all(&serde_json::to_vec_pretty(identity)?)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    // The rename is durable only once the directory is synced.
-    File::open(dir)?.sync_all()
+fn write_identity(dir: &Path, identity: &Identity) -> Result<(), DataDirError> {
+    let write = || replace(dir, "node.json", &serde_json::to_vec_pretty(identity)?);
+    write().map(drop).map_err(|error| io(&dir.join("node.json"), error))
 }
 
 #[cfg(test)]
@@ -572,6 +547,19 @@ mod tests {
         drop(data_dir);
         let data_dir = DataDir::open(dir.path(), "c", id("n1"), 99).unwrap();
         assert_eq!((data_dir.disk, data_dir.founding()), (99, Some(FoundingId::new(7))));
+    }
+
+    #[test]
+    fn failed_write_of_the_founding_is_repeated() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut data_dir, founding) = (open(dir.path(), "c", "n1").unwrap(), FoundingId::new(7));
+        let obstacle = dir.path().join("node.json.new");
+        fs::create_dir(&obstacle).unwrap();
+        data_dir.set_founding(founding).unwrap_err();
+        fs::remove_dir(obstacle).unwrap();
+        data_dir.set_founding(founding).unwrap();
+        drop(data_dir);
+        assert_eq!(open(dir.path(), "c", "n1").unwrap().founding(), Some(founding));
     }
 
     #[test]

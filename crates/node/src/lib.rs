@@ -40,6 +40,7 @@
 //! cluster record memory
 //! metrics data_dir
 //! storage notify env planted tasks
+//! durable
 //! ```
 //!
 //! Each subsystem is a struct that owns its state and holds the `Core`.
@@ -59,6 +60,7 @@ mod conversion;
 mod coordinator;
 mod core;
 mod data_dir;
+mod durable;
 mod env;
 mod gc;
 mod gossip;
@@ -95,7 +97,8 @@ pub use cluster::{LoadError, NotServing, Unfounded, disk::is_old as disk_is_old}
 #[doc(hidden)]
 pub use compat::*;
 pub use conversion::{ConvertError, convert_store};
-pub use data_dir::{DataDirError, create_dir_durably};
+pub use data_dir::DataDirError;
+pub use durable::create_dir_durably;
 pub use env::Env;
 pub use membership::JoinError;
 pub use memory::{MEMORY_BYTES_MIN, available_memory_bytes};

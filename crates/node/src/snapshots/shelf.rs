@@ -5,7 +5,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Read, Seek, SeekFrom, Write},
+    io::{self, Read, Seek, SeekFrom},
     path::{Path, PathBuf},
     time::UNIX_EPOCH,
 };
@@ -17,6 +17,7 @@ use dynkv_ring::NodeId;
 
 use crate::{
     data_dir::{DELETING, SNAPSHOTS},
+    durable::replace,
     snapshots::file::{Header, Reader},
 };
 
@@ -138,13 +139,7 @@ impl Shelf {
 /// # Errors
 /// Those of the operating system.
 pub fn note_backup(data_dir: &Path, time_ms: u64) -> io::Result<()> {
-    let path = data_dir.join(LAST_BACKUP);
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
-    writeln!(file, "{time_ms}")?;
-    file.sync_all()?;
-    fs::rename(new, path)?;
-    File::open(data_dir)?.sync_all()
+    replace(data_dir, LAST_BACKUP, format!("{time_ms}\n").as_bytes()).map(drop)
 }
 
 /// The mark has the store's name, because an operator may put a fetched store back into use. When

@@ -10,14 +10,17 @@ use bytes::Buf;
 use fjall::AbstractTree;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
-use crate::storage::{
-    Space, StorageError,
-    fjall::{
-        engine::{Engine, cannot_open, io_failed, is_bad_sector, main_files},
-        journal::{Journals, hash},
-        memtables::resize,
-        options::FjallOptions,
-        synced::{self, Position},
+use crate::{
+    durable::replace,
+    storage::{
+        Space, StorageError,
+        fjall::{
+            engine::{Engine, cannot_open, io_failed, is_bad_sector, main_files},
+            journal::{Journals, hash},
+            memtables::resize,
+            options::FjallOptions,
+            synced::{self, Position},
+        },
     },
 };
 
@@ -52,20 +55,31 @@ impl Drop for Lock {
     }
 }
 
-/// Checks that no synced write is missing, applies the options, and cuts off a torn tail. Returns
-/// the journals' end.
+/// Checks that no synced write is missing, applies the options, and cuts off a torn tail. Writes
+/// again all that an earlier run may have failed to sync. Returns the journals' durable end.
 pub(super) fn prepare(directory: &Path, options: &FjallOptions) -> Result<Position, StorageError> {
-    if main_files(directory).map_err(io_failed)? == (false, false) {
-        return remove(&directory.join(synced::FILE)).map(|()| Position::default());
-    }
     let _lock = Lock::take(directory)?;
     check_structure(directory)?;
-    let journals = Journals::read(directory).map_err(io_failed)?;
+    let journals = Journals::read_from_disk(directory).map_err(io_failed)?;
     if let Some(loss) = journals.loss() {
         return damaged(format!("the journal {}.jnl lacks synced writes", loss.journal));
     }
+    rewrite_current(directory).map_err(io_failed)?;
     resize(directory, options).map_err(|error| cannot_open(error.into()))?;
-    journals.cut_tail().map_err(io_failed)
+    journals.rewrite_unsynced().and_then(|()| journals.cut_tail()).map_err(io_failed)
+}
+
+/// Replaces each file `current` by a copy. The engine syncs tables, blobs and a manifest before it
+/// renames this file, so only that rename may be visible without being durable. The engine is about
+/// to delete the files of the former manifest.
+fn rewrite_current(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory.join("keyspaces"))? {
+        let folder = entry?.path();
+        if folder.join("current").exists() {
+            replace(&folder, "current", &fs::read(folder.join("current"))?)?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks the files that list the others. The engine trusts them, and deletes what they omit.
@@ -127,9 +141,5 @@ pub(super) fn check_tables(engine: &Engine, directory: &Path) -> Result<(), Stor
             }
         }
     }
-    remove(&flag)
-}
-
-fn remove(file: &Path) -> Result<(), StorageError> {
-    if file.exists() { fs::remove_file(file).map_err(io_failed) } else { Ok(()) }
+    if flag.exists() { fs::remove_file(flag).map_err(io_failed) } else { Ok(()) }
 }

@@ -14,13 +14,16 @@ use std::{
     fs::{self, File},
     io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write},
     ops::Range,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use bytes::Buf;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::storage::fjall::synced::{Position, journal_number, journal_path};
+use crate::{
+    durable::{drop_cache, sync_folder},
+    storage::fjall::synced::{Position, journal_number, journal_path},
+};
 
 const START: u8 = 1;
 const ITEM: u8 = 2;
@@ -74,6 +77,52 @@ impl Journals<'_> {
         Ok(Journals { directory, journals, synced: Position::load(directory)? })
     }
 
+    /// Reads the journals without batches that only the cache has, because their sync has failed.
+    pub(super) fn read_from_disk(directory: &Path) -> io::Result<Journals<'_>> {
+        let cached = Journals::read(directory)?;
+        if cached.unsynced().next().is_none() {
+            return Ok(cached);
+        }
+        cached.unsynced().try_for_each(|(path, _)| drop_cache(&File::open(path)?))?;
+        Journals::read(directory)
+    }
+
+    /// The journals with batches after the last known sync, each with the bytes of these batches.
+    fn unsynced(&self) -> impl Iterator<Item = (PathBuf, Range<u64>)> {
+        let synced = self.synced.unwrap_or_default();
+        self.journals.iter().filter_map(move |Journal { number, batches, leading, .. }| {
+            let is_unsynced = |it: &&Batch| (*number, it.seqno) >= (synced.journal, synced.end);
+            let batches = &batches[..*leading];
+            let bytes = batches.iter().find(is_unsynced)?.bytes.start..batches.last()?.bytes.end;
+            Some((journal_path(self.directory, *number), bytes))
+        })
+    }
+
+    /// Writes the batches after the last known sync again, because a disk's own cache may also show
+    /// bytes that it has not stored. No byte changes, so an interruption does no harm.
+    pub(super) fn rewrite_unsynced(&self) -> io::Result<()> {
+        let mut buffer = vec![0; ZEROS.len()];
+        self.unsynced().try_for_each(|(path, bytes)| {
+            let mut file = File::options().read(true).write(true).open(path)?;
+            for at in bytes.clone().step_by(buffer.len()) {
+                let piece = &mut buffer[..ZEROS.len().min((bytes.end - at) as usize)];
+                file.seek(SeekFrom::Start(at))?;
+                file.read_exact(piece)?;
+                file.seek(SeekFrom::Start(at))?;
+                file.write_all(piece)?;
+            }
+            file.sync_all()
+        })
+    }
+
+    /// Whether there is only the first journal, and it has nothing but zeros.
+    pub(super) fn are_new(&self) -> bool {
+        matches!(
+            self.journals[..],
+            [Journal { number: 0, leading: 0, has_damage: false, is_ordered: true, .. }]
+        )
+    }
+
     /// The first damage that a power cut does not explain.
     pub(super) fn loss(&self) -> Option<Loss> {
         let (first, mut seqno) = (self.journals.first()?.number, 0);
@@ -109,7 +158,7 @@ impl Journals<'_> {
                 // If the file `synced` lagged behind, these batches may have been acknowledged.
                 let kept = path.with_extension(format!("torn-{length}"));
                 copy(&path, &last.batches[last.leading..], &kept)?;
-                File::open(self.directory)?.sync_all()?;
+                sync_folder(self.directory)?;
             }
             let file = File::options().write(true).open(&path)?;
             file.set_len(length)?;

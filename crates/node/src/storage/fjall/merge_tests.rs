@@ -27,7 +27,8 @@ async fn sweep_returns_the_space_of_deleted_values() {
         let dir = tempfile::tempdir().unwrap();
         if !has_blobs {
             let database = Database::builder(dir.path()).open().unwrap();
-            database.keyspace("records", Default::default).unwrap();
+            // A store without any write would be created anew.
+            database.keyspace("records", Default::default).unwrap().remove("absent").unwrap();
         }
         let storage = open_with(dir.path(), 1 << 20);
         let mut value = vec![0; bytes];

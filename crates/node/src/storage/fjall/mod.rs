@@ -5,6 +5,7 @@
 //! batch, and syncs once.
 
 mod check;
+mod create;
 mod engine;
 mod health;
 mod journal;
@@ -55,8 +56,8 @@ use crate::storage::{
     Storage, StorageError, StorageStats, View, Visit,
     fjall::{
         engine::{
-            Engine, cannot_open, failed, io_failed, is_current, join, main_files, name_of,
-            occupied_bytes, spawn,
+            Engine, cannot_open, failed, io_failed, is_current, join, name_of, occupied_bytes,
+            spawn,
         },
         health::Health,
         journal_limit::JournalSize,
@@ -107,7 +108,7 @@ impl fmt::Debug for FjallStorage {
 impl FjallStorage {
     /// Whether [`open`](FjallStorage::open) would create a new store in `directory`.
     pub(crate) fn is_missing(directory: &Path) -> std::io::Result<bool> {
-        Ok(main_files(directory)? == (false, false))
+        create::is_missing(directory)
     }
 
     /// Opens the store in `directory`, or creates it.
@@ -116,12 +117,12 @@ impl FjallStorage {
     /// [`StorageError::Damaged`] if the files in it cannot be read or lack synced writes, and
     /// [`StorageError::Failed`] for all other reasons.
     pub fn open(directory: &Path, options: &FjallOptions) -> Result<FjallStorage, StorageError> {
+        create::if_missing(directory, options)?;
         let end = check::prepare(directory, options)?;
         // With several workers, fjall's first one reserves itself for flushes and puts compactions
         // back into the queue, so it spins while another worker compacts.
         let engine = open_engine(Database::builder(directory).worker_threads(1), options)?;
         check::check_tables(&engine, directory)?;
-        // The engine has synced its journal while opening.
         let synced = RefCell::new(Synced::create(directory, end).map_err(io_failed)?);
         let (queue, submitted) = sync_channel(QUEUE_MAX);
         let health = Arc::new(Health::new());

@@ -11,7 +11,10 @@ use std::{
 };
 
 use bytes::Buf;
+use fjall::PersistMode;
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{durable::replace, storage::fjall::engine::Engine};
 
 pub(super) const FILE: &str = "synced";
 const FORMAT: u8 = 1;
@@ -58,26 +61,29 @@ pub(super) fn journal_number(name: &OsStr) -> Option<u64> {
     name.to_str()?.strip_suffix(".jnl")?.parse().ok()
 }
 
-/// Keeps the file up to date, for the thread that writes.
+/// Syncs the journal and keeps the file up to date, for the thread that writes.
 pub(super) struct Synced {
     directory: PathBuf,
     file: File,
     committed: Position,
     /// The journal after that of `committed`.
     next_journal: PathBuf,
+    /// The journal's number and file, opened before the first commit that is not synced yet.
+    ///
+    /// Linux reports a failed write once to each open file. The engine's worker syncs the engine's
+    /// file before a flush. If that fails, a sync that has waited for the same file succeeds.
+    unsynced: Option<(u64, File)>,
+    /// No later sync makes up for a failed one.
+    has_failed: bool,
 }
 
 impl Synced {
     /// The journals must be synced up to `committed`.
     pub(super) fn create(directory: &Path, committed: Position) -> io::Result<Synced> {
-        let path = directory.join(FILE);
-        let file = File::options().create(true).truncate(false).write(true).open(path)?;
+        let file = replace(directory, FILE, &committed.encode())?;
         let next_journal = journal_path(directory, committed.journal + 1);
-        let mut synced = Synced { directory: directory.into(), file, committed, next_journal };
-        synced.note_sync()?;
-        synced.file.sync_all()?;
-        File::open(directory)?.sync_all()?;
-        Ok(synced)
+        let directory = directory.into();
+        Ok(Synced { directory, file, committed, next_journal, unsynced: None, has_failed: false })
     }
 
     /// Runs the commit of a batch whose sequence number will be at least `seqno`.
@@ -86,10 +92,18 @@ impl Synced {
         seqno: u64,
         commit: impl FnOnce() -> fjall::Result<()>,
     ) -> fjall::Result<()> {
+        if self.has_failed {
+            return Err(fjall::Error::Poisoned);
+        }
         // The engine does not report a new journal. Looking afterwards could find an empty one.
         let is_new = self.next_journal.exists();
-        commit()?;
         let journal = self.committed.journal + u64::from(is_new);
+        if self.unsynced.is_none() {
+            let file = File::options().write(true).open(journal_path(&self.directory, journal));
+            // A lack of file descriptors must not fail the store.
+            self.unsynced = file.ok().map(|file| (journal, file));
+        }
+        commit()?;
         if is_new {
             self.next_journal = journal_path(&self.directory, journal + 1);
         }
@@ -97,10 +111,23 @@ impl Synced {
         Ok(())
     }
 
-    /// Records that all commits so far are on disk.
-    pub(super) fn note_sync(&mut self) -> io::Result<()> {
+    /// Brings all commits so far to the disk, and records that.
+    pub(super) fn sync(&mut self, engine: &Engine) -> fjall::Result<()> {
+        if self.has_failed {
+            return Err(fjall::Error::Poisoned);
+        }
+        let mut has_all = false;
+        if let Some((journal, file)) = self.unsynced.take() {
+            file.sync_data().inspect_err(|_| self.has_failed = true)?;
+            has_all = journal == self.committed.journal && !self.next_journal.exists();
+        }
+        if !has_all {
+            engine.sync()?;
+        }
+        // Fails if the engine's worker has failed meanwhile.
+        engine.database.persist(PersistMode::Buffer)?;
         self.file.rewind()?;
-        self.file.write_all(&self.committed.encode())
+        Ok(self.file.write_all(&self.committed.encode())?)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The real engine after power cuts and damage.
 
-use std::fs;
+use std::{fs, time::UNIX_EPOCH};
 
 use fjall::AbstractTree;
 
@@ -95,6 +95,49 @@ async fn any_page_after_the_sync_may_be_missing() {
         assert_eq!(has, [true, page > 2, false, true]);
     }
     assert!(dir.path().join(format!("0.torn-{}", before.len())).exists());
+}
+
+#[tokio::test]
+async fn only_unsynced_batches_are_written_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_, earlier) = append(dir.path(), 0..1, 8).await;
+    let (whole, latest) = append(dir.path(), 1..3, 100_000).await;
+    let journal = fs::File::options().write(true).open(dir.path().join("0.jnl")).unwrap();
+    for (synced, is_written) in [(latest, false), (earlier, true)] {
+        fs::write(dir.path().join("synced"), synced).unwrap();
+        journal.set_modified(UNIX_EPOCH).unwrap();
+        drop(open(dir.path()).unwrap());
+        assert_eq!(journal.metadata().unwrap().modified().unwrap() != UNIX_EPOCH, is_written);
+        assert!(fs::read(dir.path().join("0.jnl")).unwrap() == whole);
+    }
+}
+
+#[tokio::test]
+async fn store_begins_again_only_if_it_never_had_a_write() {
+    // A table or a batch shows a write, also in a store of 0.1.1, which has no file `synced`.
+    for (has_write, has_table) in [(false, false), (true, false), (true, true)] {
+        for lost in ["version", "keyspaces/0/current", "keyspaces"] {
+            let dir = tempfile::tempdir().unwrap();
+            let database = Database::builder(dir.path()).open().unwrap();
+            let records = database.keyspace("records", Default::default).unwrap();
+            if has_write {
+                records.insert("k", "v").unwrap();
+            }
+            if has_table {
+                records.rotate_memtable_and_wait().unwrap();
+            }
+            drop((records, database));
+            if has_table && lost != "keyspaces" {
+                fs::write(dir.path().join("0.jnl"), []).unwrap();
+            }
+            fs::rename(dir.path().join(lost), dir.path().join("gone")).unwrap();
+            assert_eq!(FjallStorage::is_missing(dir.path()).unwrap(), !has_write, "{lost}");
+            match open(dir.path()) {
+                Ok(storage) if !has_write => storage.put(0, b"v").await.unwrap(),
+                opened => assert!(has_write && opened.is_err(), "{lost}: {opened:?}"),
+            }
+        }
+    }
 }
 
 #[tokio::test]

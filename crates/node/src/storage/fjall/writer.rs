@@ -120,10 +120,7 @@ impl Writer<'_> {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        let synced = self.health.watch(|| {
-            self.engine.sync()?;
-            Ok(self.synced.borrow_mut().note_sync()?)
-        });
+        let synced = self.health.watch(|| self.synced.borrow_mut().sync(self.engine));
         self.health.note(self.directory, synced)
     }
 
