@@ -2,7 +2,7 @@
 //!
 //! Invariant: a file gets its final name only after each of its pieces was found equal to the
 //! node's under one ticket, and after it was synced and read back. Bytes that an earlier attempt
-//! has left are compared like new ones, so it does not matter where they came from.
+//! has left are compared like new ones, and written again because their sync may have failed.
 
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -19,7 +19,7 @@ use futures_util::{StreamExt, stream};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::folder::{create_private, private_file, sync};
+use super::folder::{create_private, open_partial, sync};
 use super::manifest::{ManifestFile, Part, inside, is_plain, target};
 use super::nodes::{disk_answer_time, explain};
 use super::progress::Progress;
@@ -79,7 +79,7 @@ impl Failure {
 /// The place for the pieces of a file.
 #[derive(Clone, Copy)]
 enum Sink<'a> {
-    /// Pieces that differ are replaced.
+    /// All pieces are written, but only those that differ cross the network.
     Partial(&'a File),
     /// The file has its final name, and is only compared.
     Final(&'a File, &'a str),
@@ -162,7 +162,7 @@ impl<'a> Download<'a> {
                     return Err(Failure::Differs(path));
                 }
                 true => File::open(&place)?,
-                false => private_file().open(&place)?,
+                false => open_partial(&place)?,
             };
             let sink = if is_final { Sink::Final(&file, &path) } else { Sink::Partial(&file) };
             let sum = self.pieces(begun.ticket, index, bytes, sink).await?;
@@ -220,22 +220,23 @@ impl<'a> Download<'a> {
             let request = FetchPiece::new(ticket, entry, piece, have);
             let limit = disk_answer_time(self.client);
             let (reply, body) = self.client.fetch_piece(self.node, &request, limit).await?;
-            if have == Some(reply.checksum) {
-                return Ok(own);
+            let differs = have != Some(reply.checksum);
+            if differs {
+                if body.len() as u64 != length || piece_checksum(&body) != reply.checksum {
+                    return Err(Failure::Changed);
+                }
+                self.received.set(self.received.get() + length);
+                own = body.into();
             }
-            if body.len() as u64 != length || piece_checksum(&body) != reply.checksum {
-                return Err(Failure::Changed);
-            }
-            self.received.set(self.received.get() + length);
             match sink {
                 Sink::Partial(mut file) => {
                     file.seek(SeekFrom::Start(offset))?;
-                    file.write_all(&body)?;
+                    file.write_all(&own)?;
                 }
-                Sink::Final(_, path) => return Err(Failure::Differs(path.into())),
-                Sink::Nowhere => {}
+                Sink::Final(_, path) if differs => return Err(Failure::Differs(path.into())),
+                Sink::Final(..) | Sink::Nowhere => {}
             }
-            Ok(body.into())
+            Ok(own)
         };
         let pieces = stream::iter(0..bytes.div_ceil(PIECE_BYTES));
         let (mut pieces, mut sum) = (pieces.map(ask).buffered(PIECES_AT_ONCE), FileSum::default());

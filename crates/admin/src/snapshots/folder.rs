@@ -31,7 +31,7 @@ pub(super) fn unusable(path: &Path) -> impl FnOnce(io::Error) -> AdminError {
 }
 
 /// Options that create a file which only its owner may read.
-pub(super) fn private_file() -> fs::OpenOptions {
+fn private_file() -> fs::OpenOptions {
     let mut options = File::options();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
@@ -52,6 +52,19 @@ pub(super) fn create_private(path: &Path) -> io::Result<()> {
 
 pub(super) fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
+}
+
+/// Opens a file that an earlier attempt may have begun, and drops its cached pages.
+///
+/// After a failed sync, Linux keeps pages that the disk lacks. On ext4, even writing them again
+/// does not store them.
+pub(super) fn open_partial(path: &Path) -> io::Result<File> {
+    let file = private_file().open(path)?;
+    // Only clean pages are dropped. If this sync fails, later reads show which pages are lost.
+    drop(file.sync_data());
+    #[cfg(target_os = "linux")]
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
+    Ok(file)
 }
 
 fn remove(folder: &Path, file: &str) -> io::Result<()> {
