@@ -1,0 +1,82 @@
+"""A real file system on a loop device that can lose power and refuse writes.
+
+The device is a file in a volume of memory. It detaches itself with its last unmount.
+"""
+
+import fcntl
+import os
+import shutil
+import struct
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+#: The ioctl with which ext4 and xfs stop all writing. Both of its modes drop the cached data.
+SHUTDOWN = 0x8004587D
+COMMIT_NAMES, COMMIT_NOTHING = 1, 2
+BYTES = 640 << 20
+REMOUNTS_MAX = 50
+
+
+def run(*words: object) -> None:
+    """Runs a program that must succeed."""
+    subprocess.run(list(map(str, words)), check=True)
+
+
+class Disk:
+    """A new file system of the type `kind`, mounted at the new folder `path`."""
+
+    def __init__(self, path: Path, kind: str) -> None:
+        self.path = path
+        self.volume = path.with_suffix(".volume")
+        self.image = self.volume / "image"
+        self.path.mkdir()
+        self.volume.mkdir()
+        run("mount", "-t", "tmpfs", "-o", f"size={BYTES}", "none", self.volume)
+        run("truncate", "-s", BYTES, self.image)
+        run(f"mkfs.{kind}", "-q", "-b", "size=4096" if kind == "xfs" else 4096, self.image)
+        run("mount", "-o", "loop", self.image, path)
+        # The image has holes only where the file system has free blocks.
+        run("fallocate", "-l", BYTES, self.image)
+        run("fstrim", path)
+
+    def cut(self, mode: int) -> None:
+        """Cuts the power: nothing reaches the disk until `remount`."""
+        folder = os.open(self.path, os.O_RDONLY)
+        try:
+            fcntl.ioctl(folder, SHUTDOWN, struct.pack("I", mode))
+        finally:
+            os.close(folder)
+
+    def remount(self) -> None:
+        """Forgets the cache, as a reboot does."""
+        run("umount", self.path)
+        run("mount", "-o", "loop", self.image, self.path)
+
+    @contextmanager
+    def failing(self) -> Iterator[None]:
+        """Fills the volume, so that each write to a block that was never used fails."""
+        device = self.path.stat().st_dev
+        limit = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/queue/max_sectors_kb")
+        usual = limit.read_text()
+        try:
+            # A loop device confirms a request of several pages if it could write the first one.
+            limit.write_text("4")
+            self.shrink_volume()
+            yield
+        finally:
+            limit.write_text(usual)
+            run("mount", "-o", f"remount,size={BYTES}", self.volume)
+
+    def shrink_volume(self) -> None:
+        """Leaves no free space in the volume. An attempt fails if a write has come in between."""
+        for _ in range(REMOUNTS_MAX):
+            size = f"remount,size={shutil.disk_usage(self.volume).used}"
+            if subprocess.call(["mount", "-o", size, self.volume], stderr=subprocess.DEVNULL) == 0:
+                return
+        raise RuntimeError(f"{self.volume} keeps growing, and cannot be filled")
+
+    def close(self) -> None:
+        """Frees the loop device and the memory."""
+        run("umount", "--lazy", self.path, self.volume)
