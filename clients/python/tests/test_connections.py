@@ -57,6 +57,7 @@ class Connections(unittest.TestCase):
     def gateway(self, *answers):
         self.server = server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         server.answers, server.connections = list(answers), []
+        server.socket.listen(64)
         # Clients hang up on purpose.
         server.handle_error = lambda *_: None
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()

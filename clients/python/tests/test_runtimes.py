@@ -13,21 +13,28 @@ import threading
 import time
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import test_connections
 import test_delivery
 import test_transport
-from support import PATIENCE_S, dynkv, until
+from support import PATIENCE_S, dynkv, together, until
 from test_connections import HEAD, LIST, Cut, whole
 from test_failures import TAGGED, has_no_threads
 from test_store import binary
 
 import dynkv.aio  # isort: skip
+from dynkv._connections import Pool, has_ended  # isort: skip
 from dynkv._http import Request  # isort: skip
 from dynkv._reader import Reader  # isort: skip
 
 CHUNKED = HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\nva\r\n3\r\nlue\r\n0\r\nA: b\r\n\r\n"
 HINTS = b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n"
+FOLDED = HEAD + b"Via: a,\r\n b,\r\n\tc\r\n"
+STORED = whole(b'{"context":"c","possible_duplicate":false}')
+TOO_LARGE = whole(b'{"code":"too_large","outcome":"not_done"}', b"HTTP/1.1 413 Large\r\n")
+# More than the buffers of a connection hold.
+HUGE = bytes(16 << 20)
 
 
 class Awaited:
@@ -82,7 +89,7 @@ class Wire(unittest.TestCase):
     def test_all_framings_carry_a_value(self):
         closing = whole(b"value", HEAD + b"Connection: close\r\n")
         old = whole(b"value", b"HTTP/1.0 200 OK\r\n")
-        kept = [whole(b"value"), CHUNKED, HINTS + whole(b"value")]
+        kept = [whole(b"value"), CHUNKED, HINTS + whole(b"value"), whole(b"value", FOLDED)]
         for answer in [*kept, closing, old, Cut(HEAD + b"\r\nvalue")]:
             bucket = self.bucket(self.gateway(answer, answer))
             self.assertEqual([bucket.get("k"), bucket.get("k")], [b"value"] * 2)
@@ -97,9 +104,64 @@ class Wire(unittest.TestCase):
     def test_broken_answer_is_repeated(self):
         upgrade = b"HTTP/1.1 101 Go\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n"
         endless = HEAD + b"a: " + b"b" * (2 << 20)
-        for broken in (b"SSH-2.0\r\n", upgrade, endless, Cut(HINTS), Cut(CHUNKED[:-2])):
+        short = Cut(HEAD + b"Content-Length : 3\r\n\r\nab")
+        for broken in (b"SSH-2.0\r\n", upgrade, endless, Cut(HINTS), Cut(CHUNKED[:-2]), short):
             url = self.gateway(broken, whole(b"v"))
             self.assertEqual(self.bucket(url, url, timeout_s=4 * PATIENCE_S).get("k"), b"v")
+
+    def with_idle_connections(self, count, answer):
+        """A bucket and its idle connections, each of which has carried `answer`."""
+        all_arrived = threading.Barrier(count, timeout=PATIENCE_S)
+
+        def when_all_have_arrived():
+            all_arrived.wait()
+            return answer
+
+        url = self.gateway(*[when_all_have_arrived] * count)
+        bucket = self.bucket(url, timeout_s=PATIENCE_S)
+        with mock.patch.object(Pool, "keep", autospec=True, side_effect=Pool.keep) as keep:
+            together(count, lambda _: bucket.get("k"))
+        return bucket, [call.args[1] for call in keep.call_args_list]
+
+    def test_closed_idle_connections_cost_no_attempt(self):
+        bucket, idle = self.with_idle_connections(20, Cut(whole(b"v")))
+        until(lambda: all(map(has_ended, idle)), "the end of the connections")
+        self.server.answers.append(STORED)
+        bucket.put("k", b"v")
+        self.assertIn("Dynkv-Put-Id", self.server.connections[-1].headers)
+
+    def test_forgotten_idle_connections_cost_one_attempt(self):
+        bucket, _ = self.with_idle_connections(5, whole(b"v"))
+        old = list(self.server.connections)
+        self.server.answers += [Cut(), whole(b"new")]
+        self.assertEqual(bucket.get("k"), b"new")
+        self.assertNotIn(self.server.connections[-1], old)
+
+    def answering_early(self, answer):
+        """Lets gateways send `answer` to a put without reading its body, and hang up."""
+
+        def do_put(handler):
+            handler.wfile.write(answer)
+            handler.close_connection = True
+
+        return mock.patch.object(test_connections.Handler, "do_PUT", do_put)
+
+    def test_refusal_of_an_unsent_value_is_read(self):
+        for url, trust in ((self.gateway(), None), self.secure()):
+            bucket = self.bucket(url, tls=trust, timeout_s=PATIENCE_S)
+            with self.answering_early(TOO_LARGE), self.assertRaises(dynkv.RequestError) as caught:
+                bucket.put("k", HUGE)
+            self.assertEqual((caught.exception.status, caught.exception.outcome), (413, "not_done"))
+
+    def test_partly_sent_write_stays_unknown(self):
+        for answer in (b"", STORED, TOO_LARGE[:-1]):
+            bucket = self.bucket(self.gateway(whole(b"v")), timeout_s=1.0)
+            bucket.get("k")
+            self.server.shutdown()
+            self.server.socket.close()
+            with self.answering_early(answer), self.assertRaises(dynkv.RequestError) as caught:
+                bucket.put("k", HUGE)
+            self.assertEqual(caught.exception.outcome, "unknown")
 
     def test_silent_gateway_times_out(self):
         with self.assertRaisesRegex(dynkv.RequestError, "timed out") as caught:
@@ -138,8 +200,8 @@ class Wire(unittest.TestCase):
         self.assertEqual(self.server.connections, [])
 
     def test_tls_carries_large_values_and_lists(self):
-        large, stored = os.urandom(3 << 20), b'{"context":"c","possible_duplicate":false}'
-        url, trust = self.secure(whole(stored), whole(large), whole(LIST), Cut(HEAD + b"\r\nv"))
+        large = os.urandom(3 << 20)
+        url, trust = self.secure(STORED, whole(large), whole(LIST), Cut(HEAD + b"\r\nv"))
         bucket = self.bucket(url, tls=trust, timeout_s=PATIENCE_S)
         self.assertEqual(bucket.put("k", large).context, "c")
         self.assertTrue(bucket.get("k") == large)

@@ -41,8 +41,10 @@ class _Connection(Connection):
         self._is_late = False
         self._reads = 0
 
-    async def send(self, data: bytes, timeout_s: float) -> None:
+    def set_timeout(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
+
+    async def send(self, data: bytes) -> None:
         await self._write(data)
 
     async def receive(self) -> bytes:
@@ -104,9 +106,9 @@ class _TlsConnection(_Connection):
                 return self._tls.do_handshake()
             await self._exchange_records()
 
-    async def send(self, data: bytes, timeout_s: float) -> None:
+    async def send(self, data: bytes) -> None:
         self._tls.write(data)
-        await super().send(self._outgoing.read(), timeout_s)
+        await super().send(self._outgoing.read())
 
     async def receive(self) -> bytes:
         if not self._incoming.pending and not self._tls.pending():

@@ -70,10 +70,12 @@ async def _step(step: Callable[[], Coroutine[Any, Any, T]]) -> T:
 
 
 class _Connection(Connection):
-    async def send(self, data: bytes, timeout_s: float) -> None:
+    def set_timeout(self, timeout_s: float) -> None:
         # Setting it is a system call.
         if timeout_s != self.socket.gettimeout():
             self.socket.settimeout(timeout_s)
+
+    async def send(self, data: bytes) -> None:
         self.socket.sendall(data)
 
     async def receive(self) -> bytes:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import selectors
 import socket
@@ -22,6 +23,10 @@ READ_BYTES = 1 << 16
 _IDLE_MAX = 32
 # Gateways close connections that are idle for longer.
 _IDLE_MAX_S = 5.0
+# The time to read an answer that has already arrived.
+_ARRIVED_S = 0.01
+# The default selector would open a descriptor for each request. Windows has no `poll`.
+_SELECTOR = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
 class Address:
@@ -49,9 +54,30 @@ class Connection(ABC):
         self.socket = connected
         self.reader = Reader()
 
-    @abstractmethod
-    async def send(self, data: bytes, timeout_s: float) -> None:
+    async def begin(self, request: bytes, timeout_s: float) -> None:
         """Sends a request. The time limit also applies to each `receive` of its answer."""
+        reader = self.reader
+        reader.begin()
+        self.set_timeout(timeout_s)
+        try:
+            await self.send(request)
+        except OSError:
+            # A gateway refuses a value that is too large without waiting for its end.
+            with contextlib.suppress(OSError):
+                self.set_timeout(_ARRIVED_S)
+                while not reader.is_whole and not 200 <= reader.status < 400:
+                    reader.feed(await self.receive())
+            if not reader.is_whole or reader.status < 400:
+                raise
+            reader.is_reusable = False
+
+    @abstractmethod
+    def set_timeout(self, timeout_s: float) -> None:
+        """Limits the time of each further `send` and `receive`."""
+
+    @abstractmethod
+    async def send(self, data: bytes) -> None:
+        """Sends all the bytes."""
 
     @abstractmethod
     async def receive(self) -> bytes:
@@ -96,7 +122,7 @@ class Pool:
                 since, connection = self._idle.pop()
             except IndexError:
                 return None
-            if time.monotonic() - since < _IDLE_MAX_S:
+            if time.monotonic() - since < _IDLE_MAX_S and not has_ended(connection):
                 return connection
             connection.close()
 
@@ -106,14 +132,22 @@ class Pool:
         else:
             connection.close()
 
+    def discard(self, connection: Connection, error: BaseException) -> None:
+        """Closes a connection whose request has ended with `error`."""
+        connection.close()
+        # A host that has restarted, or a firewall, has forgotten the idle connections as well.
+        if isinstance(error, OSError):
+            self.close()
+
     def close(self) -> None:
         """Closes this process's descriptors. The connections of its parent stay open."""
-        while (connection := self.take()) is not None:
-            connection.close()
+        with contextlib.suppress(IndexError):
+            while True:
+                self._idle.pop()[1].close()
 
 
 def has_ended(connection: Connection) -> bool:
     """Whether the gateway has closed an idle connection. An open one has nothing to read."""
-    with selectors.DefaultSelector() as selector:
+    with _SELECTOR() as selector:
         selector.register(connection.socket, selectors.EVENT_READ)
         return bool(selector.select(0))

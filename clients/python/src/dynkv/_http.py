@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from urllib.parse import urlencode
 
 from ._busy import BusyMaps
-from ._connections import Address, Connection, Pool, Runtime, has_ended
+from ._connections import Address, Connection, Pool, Runtime
 from ._errors import ConditionError, RequestError
 from ._interrupt import follow
 from ._reader import Answer
@@ -248,8 +248,8 @@ class _Gateway:
             while not reader.is_whole:
                 reader.feed(await connection.receive())
             answer = reader.take_answer()
-        except BaseException:
-            connection.close()
+        except BaseException as error:
+            pool.discard(connection, error)
             raise
         pool.keep(connection)
         request.check(answer)
@@ -278,34 +278,24 @@ class _Gateway:
                 raise ConnectionError("the answer ended within a line")
             # An interrupt must not reach the next user of the connection.
             follow(None)
-        except BaseException:
-            connection.close()
+        except BaseException as error:
+            pool.discard(connection, error)
             raise
         pool.keep(connection)
 
     async def _begin(self, pool: Pool, request: Request, timeout_s: float) -> Connection:
-        """Sends the request. An idle connection that the gateway has closed is replaced."""
+        """Sends the request, once: the gateway may carry out a part of an incomplete batch."""
         data = request.encode(self.address.prefix, self._headers, timeout_s)
-        while True:
-            connection = pool.take()
-            is_new = connection is None
-            if connection is None:
-                try:
-                    connection = await self._runtime.connect(self.address, timeout_s)
-                except OSError as error:
-                    raise NotSent(str(error)) from error
-            elif request.is_once and has_ended(connection):
-                connection.close()
-                continue
-            try:
-                connection.reader.begin()
-                await connection.send(data, timeout_s + request.waits_s)
-                return connection
-            except BaseException as error:
-                connection.close()
-                if is_new or request.is_once or not isinstance(error, OSError):
-                    raise
-                # The gateway does not carry out requests that did not arrive completely.
+        try:
+            connection = pool.take() or await self._runtime.connect(self.address, timeout_s)
+        except OSError as error:
+            raise NotSent(str(error)) from error
+        try:
+            await connection.begin(data, timeout_s + request.waits_s)
+        except BaseException as error:
+            pool.discard(connection, error)
+            raise
+        return connection
 
     def _own_pool(self) -> Pool:
         pool = self._pool

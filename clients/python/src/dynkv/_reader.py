@@ -57,6 +57,8 @@ class Reader:
             on_message_complete=partial(self._events.append, _END),
         )
         HttpResponseParser.__init__(parser, callbacks)
+        # A proxy may fold a long header into several lines (RFC 9112, section 5.2).
+        parser.set_dangerous_leniencies(lenient_headers=True)
         self.begin()
 
     def begin(self) -> None:
@@ -108,6 +110,6 @@ class Reader:
     def _end(self) -> None:
         # The parser cannot be told of the end. Only an answer without a length is whole now.
         lengths = {b"content-length", b"transfer-encoding"}
-        if self.status < 200 or any(name.lower() in lengths for name in self._headers):
+        if self.status < 200 or any(name.lower().strip() in lengths for name in self._headers):
             raise ConnectionError("the connection ended before the end of the answer")
         self.is_whole, self.is_reusable = True, False
