@@ -275,6 +275,9 @@ pub fn unanswered<T>(answers: &[NodeAnswer<T>]) -> Vec<(NodeId, &Error)> {
 /// Why a node did not answer. The addresses that were tried are left to `--json`.
 pub fn reason(error: &Error) -> String {
     match error {
+        Error::Connect { message } if is_failed_lookup(message) => {
+            "is down, or cannot be reached from here: the lookup of its name fails".into()
+        }
         Error::Connect { .. } => "is down, or cannot be reached from here".into(),
         Error::Protocol { .. } => "runs another version of dynkv: see docs/upgrading.md".into(),
         Error::Certificate { problem, .. } => match &**problem {
@@ -288,6 +291,11 @@ pub fn reason(error: &Error) -> String {
         },
         other => other.to_string(),
     }
+}
+
+/// Whether an error is about the lookup of a host name. Nodes report their errors only as text.
+pub(crate) fn is_failed_lookup(error: &str) -> bool {
+    error.contains("' cannot be resolved (")
 }
 
 /// Whether a node does not answer because its certificate is not accepted.

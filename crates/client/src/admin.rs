@@ -54,7 +54,9 @@ pub(crate) async fn ask<M: Message, T: Send>(
         }
         Recipient::Address(address) => {
             let late = || Error::Connect {
-                message: format!("{address}: no connection in time: check that the node runs"),
+                message: inner.pool.pending_lookup(address).unwrap_or_else(|| {
+                    format!("{address}: no connection in time: check that the node runs")
+                }),
             };
             let (node, connection) = timeout_at(deadline, inner.pool.connection_at(address))
                 .await

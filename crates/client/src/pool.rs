@@ -191,8 +191,15 @@ impl Pool {
         match timeout(limit, done).await {
             Ok(Ok(connected)) => connected,
             Ok(Err(_)) => Err("the client's runtime has shut down".to_owned()),
-            Err(_) => Err(format!("no connection within {} ms", limit.as_millis())),
+            Err(_) => Err(address
+                .and_then(|address| self.pending_lookup(address))
+                .unwrap_or_else(|| format!("no connection within {} ms", limit.as_millis()))),
         }
+    }
+
+    /// Why there is no connection to `address` yet, if the reason is a silent name server.
+    pub(crate) fn pending_lookup(&self, address: &str) -> Option<String> {
+        self.endpoint.pending_lookup(address).map(|error| error.to_string())
     }
 
     fn begin(self: &Arc<Self>, node: NodeId, address: Option<&str>) -> Result<Begun, String> {

@@ -124,8 +124,9 @@ impl Inner {
                 .map_err(|error| error.to_string())?;
             self.merge_view(&frame).map_err(|error| error.to_string())
         };
-        let late = || Err(format!("no answer within {} ms", limit.as_millis()));
-        timeout(limit, asked).await.unwrap_or_else(|_| late())
+        let late = || format!("no answer within {} ms", limit.as_millis());
+        let asked = timeout(limit, asked).await;
+        asked.unwrap_or_else(|_| Err(self.pool.pending_lookup(seed).unwrap_or_else(late)))
     }
 
     /// Merges the view in an answer into ours.

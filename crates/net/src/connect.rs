@@ -78,7 +78,9 @@ pub enum ConnectError {
         addr: SocketAddr,
     },
     /// The host name has no address.
-    #[error("'{address}' cannot be resolved ({reason}): write host:port, and check the name")]
+    #[error(
+        "'{address}' cannot be resolved ({reason}): write host:port, and check the name and the name server"
+    )]
     Name {
         /// The name with its port.
         address: String,

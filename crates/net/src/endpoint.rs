@@ -27,6 +27,7 @@ use crate::direct::Offer;
 use crate::gate::Gate;
 use crate::identity::{Identity, IdentityError};
 use crate::name::PeerName;
+use crate::names::Names;
 use crate::options::Options;
 use crate::serve::{Handler, Service, serve_connection};
 use crate::tls;
@@ -112,6 +113,7 @@ struct Inner {
     /// The founding that new connections are told.
     founding: Foundings,
     revocations: Arc<RevocationList>,
+    names: Names,
 }
 
 impl Endpoint {
@@ -219,7 +221,12 @@ impl Endpoint {
             budget,
             founding: Foundings::default(),
             revocations: Arc::default(),
+            names: Names::default(),
         })))
+    }
+
+    pub(crate) fn names(&self) -> &Names {
+        &self.0.names
     }
 
     /// The address of the socket, with its actual port.

@@ -101,6 +101,7 @@ mod gate;
 pub mod https;
 mod identity;
 mod name;
+mod names;
 mod options;
 mod resolve;
 mod right;

@@ -4,19 +4,23 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::connect::ConnectError;
 use crate::connection::Connection;
 use crate::endpoint::Endpoint;
 use crate::verify::Expect;
 
-/// The head start of each address of a host over the next one.
+/// The head start of each address of a host over the next one, and of a lookup over the last
+/// address of the node.
 const HEAD_START: Duration = Duration::from_millis(250);
+
+const SILENT: &str = "the name server has not answered";
 
 impl Endpoint {
     /// Connects to the node at `host:port`. The name is looked up each time, because a host may get
-    /// another address.
+    /// another address. If the lookup fails or is slow, an [expected node](Expect::Node) is tried
+    /// at the address of its last connection: its certificate proves that it is still there.
     ///
     /// A host may have several addresses, for example one for IPv6 and one for IPv4, and the node
     /// may listen on one of them only. All are tried, and the first connection is returned.
@@ -29,13 +33,51 @@ impl Endpoint {
         address: &str,
         expect: Expect,
     ) -> Result<Connection, ConnectError> {
-        if let Ok(address) = address.parse() {
-            return self.connect(address, expect).await;
+        let connection = match address.parse() {
+            Ok(address) => self.connect(address, expect).await?,
+            Err(_) => self.connect_by_name(address, expect).await?,
+        };
+        // Also after a connection by number: a seed may be the only way in which a node was dialled.
+        if let Some(node) = connection.peer().node_id() {
+            self.names().set_last_address(*node, connection.remote_address());
         }
-        let unknown = |reason: String| ConnectError::Name { address: address.to_owned(), reason };
-        let found = tokio::net::lookup_host(address).await.map_err(|e| unknown(e.to_string()))?;
-        let connected = self.connect_first(found.collect(), expect).await;
-        connected.unwrap_or_else(|| Err(unknown("it has no address".into())))
+        Ok(connection)
+    }
+
+    /// The error of an attempt to [connect](Endpoint::connect_to) to `address` that is given up
+    /// now, if it still waits for the name server.
+    pub fn pending_lookup(&self, address: &str) -> Option<ConnectError> {
+        self.names().is_pending(address).then(|| unresolved(address, SILENT))
+    }
+
+    async fn connect_by_name(
+        &self,
+        name: &str,
+        expect: Expect,
+    ) -> Result<Connection, ConnectError> {
+        let last = match expect {
+            Expect::Node(node) => self.names().last_address(node),
+            Expect::AnyNode => None,
+        };
+        let lookup = self.names().look_up(name);
+        let found = match last {
+            Some(_) => timeout(HEAD_START, lookup).await.unwrap_or_else(|_| Err(SILENT.into())),
+            None => lookup.await,
+        };
+        match (found, last) {
+            (Ok(found), _) => {
+                let connected = self.connect_first(found, expect).await;
+                connected.unwrap_or_else(|| Err(unresolved(name, "it has no address")))
+            }
+            (Err(reason), Some(last)) => {
+                let connection = self.connect(last, expect).await.map_err(|error| {
+                    unresolved(name, &format!("{reason}; the last address fails too: {error}"))
+                })?;
+                tracing::warn!(%reason, "no address for {name}: connected to its last one, {last}");
+                Ok(connection)
+            }
+            (Err(reason), None) => Err(unresolved(name, &reason)),
+        }
     }
 
     /// Connects to the first of `addresses` at which the node answers. `None` if there are none.
@@ -69,6 +111,10 @@ impl Endpoint {
         }
         outcome
     }
+}
+
+fn unresolved(name: &str, reason: &str) -> ConnectError {
+    ConnectError::Name { address: name.to_owned(), reason: reason.to_owned() }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use dynkv_client::ring::NodeId;
 
 use super::Problem;
 use super::Severity::{Advice, Critical, Warning};
-use crate::nodes::{NodeAnswer, NodeStatus};
+use crate::nodes::{NodeAnswer, NodeStatus, is_failed_lookup};
 use crate::text;
 use crate::transfers::lost_text;
 
@@ -33,7 +33,10 @@ pub(super) fn of_partitions(
     let silent =
         rows.iter().filter(|row| !matches!(row.answer, Ok(_) | Err(Error::Protocol { .. })));
     let silent = text::join(silent.map(|row| row.info.id));
+    let mut peers = rows.iter().flat_map(|row| &row.answer).flat_map(|status| &status.peers);
+    let lacks_names = peers.any(|peer| is_failed_lookup(&peer.last_error));
     let help = match (&silent[..], up.len() == rows.len()) {
+        ("", true) if lacks_names => "check the name server: nodes cannot look up each other",
         ("", true) => "repair the network: `dyn status` shows which nodes do not reach each other",
         ("", false) => "`dyn status` says why some nodes do not serve",
         (silent, _) => {

@@ -9,7 +9,9 @@ use dynkv_client::ring::NodeId;
 use super::Severity::{Advice, Warning};
 use super::{Problem, Severity};
 use crate::features::{self, NodeFeatures};
-use crate::nodes::{NodeAnswer, NodeStatus, PeerState, needs_certificate, peer_state, reason};
+use crate::nodes::{
+    NodeAnswer, NodeStatus, PeerState, is_failed_lookup, needs_certificate, peer_state, reason,
+};
 use crate::survey::from_sentence;
 use crate::text;
 
@@ -108,6 +110,12 @@ fn of_silence(node: NodeId, error: &Error) -> Problem {
             ("protocol", "keep its data, and give all nodes and `dyn` one version".into())
         }
         _ if needs_certificate(error) => ("certificate", renewal(node)),
+        Error::Connect { message } if is_failed_lookup(message) => (
+            "node_down",
+            format!(
+                "start it, or check its name and the name server of this machine; if it is gone for good: `dyn cluster plan --replace {node}=NEW`"
+            ),
+        ),
         _ => (
             "node_down",
             format!(
@@ -212,7 +220,13 @@ fn of_peers(status: &StatusReply, members: &[NodeId], worse: &[NodeId]) -> Vec<P
         let is_meant = |peer: &&PeerStatus| peer_state(peer) == state && members.contains(&peer.id);
         let peers: Vec<NodeId> = status.peers.iter().filter(is_meant).map(|peer| peer.id).collect();
         if !peers.is_empty() {
-            let help = format!("check the network between them: `dyn status --from {node}`");
+            let mut errors = status.peers.iter().filter(is_meant).map(|peer| &peer.last_error[..]);
+            let help = match errors.any(is_failed_lookup) {
+                true => format!(
+                    "the lookup of a name fails: check the name server of the host of {node}. `dyn status --from {node}` shows the name"
+                ),
+                false => format!("check the network between them: `dyn status --from {node}`"),
+            };
             problems.push(Problem {
                 // The other node has a problem of its own, which is to be solved first.
                 follows: state == PeerState::Expired
