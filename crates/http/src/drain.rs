@@ -1,28 +1,27 @@
 //! Reads the rest of an HTTP/2 request that was answered early.
 //!
 //! Otherwise its stream is reset. The standard allows that, but curl 7.88 then shows a stream error
-//! in place of the answer.
+//! in place of the answer, and the client of Java 17 waits forever.
 
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
+use futures_util::StreamExt;
 use hyper::body::{Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-/// How long the rest may take.
-const DRAIN_TIME: Duration = Duration::from_secs(1);
+use crate::activity::Activity;
+use crate::limits::{BODY_TIME, DISCARD_PAUSE};
 
 /// A body whose rest is read and discarded when it is dropped.
-pub(crate) fn drained(body: Incoming) -> Body {
-    Body::new(Drained(Body::new(body)))
+pub(crate) fn drained(body: Incoming, activity: Activity) -> Body {
+    Body::new(Drained(Body::new(body), activity))
 }
 
-struct Drained(Body);
+struct Drained(Body, Activity);
 
 impl HttpBody for Drained {
     type Data = Bytes;
@@ -49,9 +48,11 @@ impl Drop for Drained {
         if !self.0.is_end_stream()
             && let Ok(runtime) = Handle::try_current()
         {
-            let mut rest = std::mem::take(&mut self.0);
-            runtime.spawn(timeout(DRAIN_TIME, async move {
-                while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut rest).poll_frame(cx)).await {}
+            let mut rest = std::mem::take(&mut self.0).into_data_stream();
+            let in_use = self.1.begin();
+            runtime.spawn(timeout(BODY_TIME, async move {
+                while let Ok(Some(Ok(_))) = timeout(DISCARD_PAUSE, rest.next()).await {}
+                drop(in_use);
             }));
         }
     }

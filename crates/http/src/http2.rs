@@ -7,8 +7,6 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::thread;
 use std::time::Duration;
@@ -23,18 +21,20 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::metrics::counter::Counter;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::activity::{Activity, InUse};
 use crate::drain::drained;
 use crate::limits::{HEAD_BYTES_MAX, HEAD_TIME, Part, STALL_TIME};
 use crate::paced::{CANCELLED_MAX, Paced, Round};
+use crate::places::Place;
 
 /// The first bytes of a connection.
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The requests of a connection that run at the same time.
-const REQUESTS_MAX: u32 = 128;
+/// The requests of a connection that run at the same time: as many as a node accepts from one
+/// connection. The client of Java 17 sends all requests on one, and fails those beyond this limit.
+const REQUESTS_MAX: u32 = 1024;
 
 /// How often the client must show that it still exists, and how long it may take.
 const PING_TIME: Duration = Duration::from_secs(20);
@@ -54,33 +54,26 @@ tokio::task_local! {
 #[derive(Clone)]
 struct Requests {
     crashes: Counter,
-    begun: Arc<AtomicUsize>,
-    running: Arc<AtomicUsize>,
+    activity: Activity,
 }
 
 /// Counts a request until it is dropped.
-struct Running(Requests);
-
-impl Running {
-    fn new(requests: &Requests) -> Running {
-        requests.begun.fetch_add(1, Ordering::Relaxed);
-        requests.running.fetch_add(1, Ordering::Relaxed);
-        Running(requests.clone())
-    }
+struct Running {
+    crashes: Counter,
+    _in_use: InUse,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.0.running.fetch_sub(1, Ordering::Relaxed);
         if thread::panicking() {
-            self.0.crashes.inc();
+            self.crashes.inc();
         }
     }
 }
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Requests {
     fn execute(&self, request: F) {
-        let running = Running::new(self);
+        let running = Running { crashes: self.crashes.clone(), _in_use: self.activity.begin() };
         tokio::spawn(SENT.scope(Cell::new(None), async move {
             let _running = running;
             tokio::select! {
@@ -169,28 +162,29 @@ impl HttpBody for Pieces {
     }
 }
 
-/// Serves a connection until it ends, has no requests for a while, or `stopped` changes. `crashes`
+/// Serves a connection until it ends, has no requests for a while, or is to close. `crashes`
 /// counts requests that end by a bug.
 pub(crate) async fn serve<S, E>(
     crashes: Counter,
     service: S,
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    mut stopped: watch::Receiver<()>,
+    Place { activity, mut closing }: Place,
 ) -> hyper::Result<()>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = E>,
     S::Future: Send + 'static,
     E: Into<Box<dyn std::error::Error + Send + Sync>> + 'static,
 {
+    let requests = Requests { crashes, activity: activity.clone() };
+    let of_bodies = activity.clone();
     let service = service_fn(move |request: Request<Incoming>| {
-        let response = service.call(request.map(drained));
+        let response = service.call(request.map(|body| drained(body, of_bodies.clone())));
         async { response.await.map(Pieces::of) }
     });
-    let requests = Requests { crashes, begun: Arc::default(), running: Arc::default() };
     let round = Round::default();
     let stream = Paced { stream, round: round.clone() };
     let mut connection = pin!(
-        http2::Builder::new(requests.clone())
+        http2::Builder::new(requests)
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_TIME)
             .keep_alive_timeout(PING_TIME)
@@ -200,15 +194,12 @@ where
             .max_send_buf_size(PIECE_BYTES)
             .serve_connection(TokioIo::new(stream), service)
     );
-    let mut begun = 0;
     loop {
         tokio::select! {
             ended = poll_fn(|cx| round.poll(connection.as_mut(), cx)) => return ended,
-            // Ends when the sender is dropped.
-            _ = stopped.changed() => break,
+            _ = closing.changed() => break,
             () = sleep(HEAD_TIME) => {
-                let before = std::mem::replace(&mut begun, requests.begun.load(Ordering::Relaxed));
-                if before == begun && requests.running.load(Ordering::Relaxed) == 0 {
+                if activity.is_idle_for(HEAD_TIME) {
                     break;
                 }
             }
@@ -219,7 +210,7 @@ where
         match timeout(CLOSE_PERIOD, poll_fn(|cx| round.poll(connection.as_mut(), cx))).await {
             Ok(ended) => return ended,
             // The client does not confirm the end.
-            Err(_) if requests.running.load(Ordering::Relaxed) == 0 => return Ok(()),
+            Err(_) if activity.idle_since().is_some() => return Ok(()),
             Err(_) => {}
         }
     }
@@ -235,6 +226,7 @@ mod tests {
     use proptest::{collection, sample};
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
     use tokio::runtime;
+    use tokio::sync::watch;
     use tokio::task::JoinHandle;
 
     use super::*;
@@ -246,7 +238,8 @@ mod tests {
     /// Serves one connection. Reads the body of each request, and answers with a megabyte.
     fn start(budget: &Budget) -> (DuplexStream, JoinHandle<()>, watch::Sender<()>) {
         let (client, server) = duplex(1 << 16);
-        let (stopping, stopped) = watch::channel(());
+        let (stopping, closing) = watch::channel(());
+        let place = Place { activity: Activity::new(), closing };
         let budget = budget.clone();
         let service = service_fn(move |request: Request<Body>| {
             let budget = budget.clone();
@@ -259,7 +252,7 @@ mod tests {
                 Ok::<_, Infallible>(response)
             }
         });
-        let serve = async { drop(serve(Counter::default(), service, server, stopped).await) };
+        let serve = async { drop(serve(Counter::default(), service, server, place).await) };
         (client, tokio::spawn(serve), stopping)
     }
 
@@ -310,9 +303,10 @@ mod tests {
         const RST_STREAM: u8 = 3;
         for (last_frame, is_reset) in [(&b"\0\0\x01\0\x01\0\0\0\x01v"[..], false), (b"", true)] {
             let (mut client, server) = duplex(1 << 16);
-            let (_stopping, stopped) = watch::channel(());
+            let (_stopping, closing) = watch::channel(());
+            let place = Place { activity: Activity::new(), closing };
             let refuse = service_fn(|_| async { Ok::<_, Infallible>(Response::default()) });
-            tokio::spawn(serve(Counter::default(), refuse, server, stopped));
+            tokio::spawn(serve(Counter::default(), refuse, server, place));
             // Settings, and the head of a POST.
             let head = b"\0\0\0\x04\0\0\0\0\0\0\0\x06\x01\x04\0\0\0\x01\x83\x86\x84\x41\x01a";
             client.write_all(&[PREFACE, head].concat()).await.unwrap();

@@ -3,6 +3,7 @@
 #![allow(clippy::result_large_err)]
 
 mod access;
+mod activity;
 mod address;
 mod admin;
 mod console;
@@ -19,6 +20,7 @@ mod limits;
 mod listener;
 mod metrics;
 mod paced;
+mod places;
 mod playground;
 mod probes;
 mod problem;

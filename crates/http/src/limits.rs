@@ -1,7 +1,6 @@
 //! Limits for the cost of requests: their number, their time and their memory.
 
 use std::sync::Arc;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -15,15 +14,16 @@ use tokio::time::timeout;
 
 use crate::problem::Problem;
 
-/// The connections that a listener serves at once. Further ones are [spare](crate::spare).
-///
-/// They get at most a quarter of the files that the process may open, because a store in the same
-/// process fails if it cannot open one.
-pub(crate) static CONNECTIONS_MAX: LazyLock<usize> = LazyLock::new(|| {
+/// The connections that a listener serves at once, unless it is told otherwise.
+pub(crate) const CONNECTIONS_DEFAULT: usize = 1024;
+
+/// The highest limit of connections: a quarter of the files that the process may open, because a
+/// store in the same process fails if it cannot open one.
+pub(crate) fn connections_possible() -> usize {
     // Asking for no increase returns the limit, and 0 on systems without one.
     let files = rlimit::increase_nofile_limit(0).ok().filter(|files| *files > 0);
-    (files.unwrap_or(u64::MAX) / 4).min(1024) as usize
-});
+    usize::try_from(files.unwrap_or(u64::MAX) / 4).unwrap_or(usize::MAX)
+}
 
 /// The time for a request's head. A connection without a request is closed after it, too.
 pub(crate) const HEAD_TIME: Duration = Duration::from_secs(60);
@@ -33,6 +33,10 @@ pub(crate) const HEAD_BYTES_MAX: usize = 64 * 1024;
 
 /// The time for a request's body, or for the next part of a batch.
 pub(crate) const BODY_TIME: Duration = Duration::from_secs(30);
+
+/// The rest of a request that was answered early is discarded until it pauses for this time, and
+/// at most for [`BODY_TIME`]. Many clients look at the answer only after they have sent everything.
+pub(crate) const DISCARD_PAUSE: Duration = Duration::from_secs(2);
 
 /// How long a client may read nothing of an answer.
 pub(crate) const STALL_TIME: Duration = Duration::from_secs(30);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, Response, StatusCode};
 use dynkv_client::net::https::{self, TokenVerifier};
+use futures_util::{FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -17,15 +18,16 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::RwLock;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinError;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::access::{Access, Caller, Tokens};
+use crate::activity::{TrackedBody, TrackedStream};
 use crate::gateway::Gateway;
-use crate::limits::{CONNECTIONS_MAX, HEAD_BYTES_MAX, HEAD_TIME};
+use crate::limits::{CONNECTIONS_DEFAULT, HEAD_BYTES_MAX, HEAD_TIME, connections_possible};
+use crate::places::{Place, Places};
 use crate::problem::Problem;
 use crate::router::Routes;
 use crate::socket::Socket;
@@ -51,6 +53,7 @@ pub struct Listener {
     tls: Option<Certificates>,
     access: Access,
     threads: usize,
+    connections_max: usize,
 }
 
 impl std::fmt::Debug for Listener {
@@ -108,6 +111,7 @@ impl Listener {
             tls: Some(Certificates { tls: Arc::new(RwLock::new(tls)), tokens }),
             access,
             threads: 1,
+            connections_max: CONNECTIONS_DEFAULT,
         })
     }
 
@@ -132,6 +136,7 @@ impl Listener {
             tls: None,
             access: Access::default(),
             threads: 1,
+            connections_max: CONNECTIONS_DEFAULT,
         })
     }
 
@@ -151,6 +156,20 @@ impl Listener {
         self
     }
 
+    /// Serves this many connections at once, but no more than a quarter of the files that the
+    /// process may open. At the limit, a new connection replaces the longest idle one. Default: 1,024.
+    #[must_use]
+    pub fn connections_max(mut self, connections: usize) -> Listener {
+        let possible = connections_possible();
+        if connections > possible {
+            tracing::warn!(
+                "HTTP serves {possible} connections, not {connections}: raise the limit of open files"
+            );
+        }
+        self.connections_max = connections.max(1);
+        self
+    }
+
     /// The address on which it listens.
     ///
     /// # Errors
@@ -162,22 +181,22 @@ impl Listener {
     /// Answers requests until `stop` ends, and then those in progress, for some seconds.
     pub async fn serve(self, gateway: Gateway, stop: impl Future<Output = ()>) {
         let routes = Arc::new(Routes::new(gateway.0.clone(), self.access));
-        let (stopping, stopped) = watch::channel(());
+        let limit = self.connections_max.min(connections_possible());
+        gateway.0.metrics.connections_max.set(limit as i64);
+        gateway.0.watchers.fit(limit);
         let threads = Threads::start(self.threads);
-        let (mut connections, mut spares) = (JoinSet::new(), Spares::new());
+        let (mut connections, mut spares) = (Places::new(limit), Spares::new(limit));
         let mut stop = pin!(stop);
         // Boxed, so that it can be dropped: it may hold the client's turn to refresh.
         let mut follow = Box::pin(lapse::follow_revocations(gateway.client()));
         loop {
-            let has_room = connections.len() < *CONNECTIONS_MAX;
+            let can_accept = !connections.is_full() || !spares.is_full();
             tokio::select! {
                 () = &mut stop => break,
                 () = &mut follow, if self.tls.is_some() => {}
-                Some(ended) = connections.join_next(), if !connections.is_empty() => {
-                    gateway.connection_ended(ended);
-                }
+                Some(ended) = connections.join_next() => gateway.connection_ended(ended),
                 Some(ended) = spares.join_next() => gateway.connection_ended(ended),
-                accepted = self.tcp.accept(), if has_room || !spares.is_full() => {
+                accepted = self.tcp.accept(), if can_accept => {
                     let tcp = match accepted {
                         Ok((tcp, _)) => tcp,
                         Err(error) => {
@@ -189,21 +208,26 @@ impl Listener {
                     gateway.0.metrics.connections.inc();
                     let tls = self.tls.as_ref().map(Certificates::acceptor);
                     let (gateway, routes) = (gateway.clone(), routes.clone());
-                    if has_room {
-                        let stopped = stopped.clone();
-                        threads.spawn(&mut connections, tcp, |tcp| {
-                            serve_connection(gateway, routes, tcp, tls, None, stopped)
+                    if connections.is_full() && connections.close_idle() {
+                        gateway.0.metrics.connections_displaced.inc();
+                    }
+                    if !connections.is_full() {
+                        connections.take(|tasks, place| {
+                            threads.spawn(tasks, tcp, |tcp| {
+                                serve_connection(gateway, routes, tcp, tls, None, place)
+                            })
                         });
                     } else {
                         gateway.0.metrics.connections_over_limit.inc();
-                        let (spare, closed) = Spare::new();
+                        let (spare, place) = Spare::new(limit);
                         let spare = Some(spare);
-                        spares.spawn(serve_connection(gateway, routes, tcp, tls, spare, closed));
+                        spares.spawn(serve_connection(gateway, routes, tcp, tls, spare, place));
                     }
                 }
             }
         }
-        drop((self.tcp, stopping, follow, spares));
+        drop((self.tcp, follow, spares));
+        connections.close_all();
         gateway.0.events.end();
         gateway.0.watchers.end();
         let drained = async {
@@ -233,25 +257,30 @@ async fn serve_connection(
     tcp: TcpStream,
     tls: Option<TlsAcceptor>,
     spare: Option<Spare>,
-    mut stopped: watch::Receiver<()>,
+    mut place: Place,
 ) {
     // Without this an answer may wait for the client to confirm the one before. A failure costs
     // only that.
     let _ = tcp.set_nodelay(true);
     let mut socket = Socket::new(tcp);
-    let Some(tls) = tls else {
-        let is_http2 = tokio::select! {
-            begins = timeout(HEAD_TIME, socket.begins_with(http2::PREFACE)) => match begins {
-                Ok(Ok(is_http2)) => is_http2,
-                _ => return,
-            },
-            _ = stopped.changed() => return,
-        };
-        let caller = Caller::Local;
-        return serve_requests(gateway, routes, socket, is_http2, caller, spare, stopped).await;
+    let (first, limit) = match tls {
+        Some(_) => (&[TLS_HANDSHAKE][..], HANDSHAKE_TIME),
+        None => (http2::PREFACE, HEAD_TIME),
     };
-    let handshake = async {
-        if !socket.begins_with(&[TLS_HANDSHAKE]).await? {
+    let begins = tokio::select! {
+        biased;
+        begins = timeout(limit, socket.begins_with(first)) => begins,
+        _ = place.closing.changed() => return,
+    };
+    let Some(tls) = tls else {
+        let Ok(Ok(is_http2)) = begins else { return };
+        let caller = Caller::Local;
+        return serve_requests(gateway, routes, socket, is_http2, caller, spare, place).await;
+    };
+    let in_use = place.activity.begin();
+    let handshake = async move {
+        let _in_use = in_use;
+        if !begins?? {
             socket.write_all(needs_tls().as_bytes()).await?;
             socket.shutdown().await?;
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"));
@@ -273,7 +302,7 @@ async fn serve_connection(
                 }
             };
             let served =
-                serve_requests(gateway.clone(), routes, stream, is_http2, caller, spare, stopped);
+                serve_requests(gateway.clone(), routes, stream, is_http2, caller, spare, place);
             tokio::select! {
                 () = served => {}
                 () = ended => tracing::debug!("the certificate of an HTTP connection has ended"),
@@ -309,7 +338,7 @@ async fn serve_requests(
     is_http2: bool,
     caller: Caller,
     spare: Option<Spare>,
-    stopped: watch::Receiver<()>,
+    place: Place,
 ) {
     let keeps_alive = spare.is_none();
     let answer = move |mut request: Request<Body>| {
@@ -323,10 +352,10 @@ async fn serve_requests(
     };
     let crashes = gateway.0.metrics.crashes.clone();
     let ended = match is_http2 {
-        true => http2::serve(crashes, service_fn(answer), stream, stopped).await,
+        true => http2::serve(crashes, service_fn(answer), stream, place).await,
         false => {
             let service = service_fn(|request: Request<Incoming>| answer(request.map(Body::new)));
-            serve_http1(service, stream, keeps_alive, stopped).await
+            serve_http1(service, stream, keeps_alive, place).await
         }
     };
     if let Err(error) = ended {
@@ -338,11 +367,17 @@ async fn serve_http1<S>(
     service: S,
     stream: impl AsyncRead + AsyncWrite + Unpin,
     keeps_alive: bool,
-    mut stopped: watch::Receiver<()>,
+    Place { activity, mut closing }: Place,
 ) -> hyper::Result<()>
 where
     S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible>,
 {
+    let stream = TrackedStream::new(stream, activity.clone());
+    let of_answers = activity.clone();
+    let service = service_fn(move |request| {
+        let _in_use = of_answers.begin();
+        service.call(request).map_ok(|answer| answer.map(|body| TrackedBody { body, _in_use }))
+    });
     let mut connection = pin!(
         http1::Builder::new()
             .timer(TokioTimer::new())
@@ -352,10 +387,16 @@ where
             .serve_connection(TokioIo::new(stream), service)
     );
     tokio::select! {
+        // A request that has just arrived is still answered.
+        biased;
         ended = connection.as_mut() => ended,
-        // Ends when the sender is dropped.
-        _ = stopped.changed() => {
+        _ = closing.changed() => {
+            let is_idle = activity.idle_since().is_some();
             connection.as_mut().graceful_shutdown();
+            if is_idle {
+                // No answer can be lost, so do not wait for the client to close its side.
+                return connection.now_or_never().unwrap_or(Ok(()));
+            }
             connection.await
         }
     }
@@ -367,8 +408,10 @@ mod tests {
     use proptest::{collection, sample};
     use tokio::io::{AsyncReadExt, duplex};
     use tokio::runtime;
+    use tokio::sync::watch;
 
     use super::*;
+    use crate::activity::Activity;
     use crate::limits::{BODY_TIME, Budget, read_body};
 
     /// Parts of requests, which fit together or do not.
@@ -396,7 +439,8 @@ mod tests {
             runtime.enable_all().start_paused(true).build().unwrap().block_on(async {
                 let budget = &Budget::new(1 << 20);
                 let (mut client, server) = duplex(1 << 16);
-                let (_stopping, stopped) = watch::channel(());
+                let (_stopping, closing) = watch::channel(());
+                let place = Place { activity: Activity::new(), closing };
                 let service = service_fn(async move |request: Request<Incoming>| {
                     let (head, body) = request.into_parts();
                     drop(read_body(budget, &head.headers, Body::new(body), 1 << 10, "").await);
@@ -406,7 +450,7 @@ mod tests {
                 let served = timeout(BODY_TIME + 2 * HEAD_TIME, async {
                     let mut answers = Vec::new();
                     tokio::join!(
-                        serve_http1(service, server, true, stopped),
+                        serve_http1(service, server, true, place),
                         client.read_to_end(&mut answers),
                     )
                 });

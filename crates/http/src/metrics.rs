@@ -51,6 +51,8 @@ pub(crate) struct Metrics {
     requests: Family<RequestLabels, Counter>,
     seconds: Family<OperationLabel, Histogram>,
     pub(crate) connections: Gauge,
+    pub(crate) connections_max: Gauge,
+    pub(crate) connections_displaced: Counter,
     pub(crate) connections_over_limit: Counter,
     pub(crate) handshakes_failed: Counter,
     pub(crate) crashes: Counter,
@@ -70,6 +72,8 @@ impl Metrics {
             requests: Family::default(),
             seconds,
             connections: Gauge::default(),
+            connections_max: Gauge::default(),
+            connections_displaced: Counter::default(),
             connections_over_limit: Counter::default(),
             handshakes_failed: Counter::default(),
             crashes: Counter::default(),
@@ -97,6 +101,16 @@ impl Metrics {
             seconds.clone(),
         );
         registry.register("connections", "Open HTTP connections", connections.clone());
+        registry.register(
+            "connections_max",
+            "The gateway's limit of HTTP connections",
+            metrics.connections_max.clone(),
+        );
+        registry.register(
+            "connections_displaced",
+            "Idle connections that were closed at the limit, to make room for new ones",
+            metrics.connections_displaced.clone(),
+        );
         registry.register(
             "connections_over_limit",
             "Connections beyond the gateway's limit, on which only a health probe is answered",

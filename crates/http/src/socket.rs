@@ -9,19 +9,16 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
 use tokio::net::TcpStream;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
-use crate::limits::STALL_TIME;
-
-/// How long a closed connection still takes what the client is sending.
-const LINGER_TIME: Duration = Duration::from_secs(2);
+use crate::limits::{BODY_TIME, DISCARD_PAUSE, STALL_TIME};
 
 /// How often a connection that is not being read looks whether its client has left.
 const HANGUP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A connection with a limit on the time that a write may wait.
 ///
-/// After the last answer it discards what the client still sends, for a moment. Otherwise the
+/// After the last answer it discards what the client still sends. Otherwise the
 /// client's system would drop the answer, for example the refusal of a value that is too large.
 pub(crate) struct Socket {
     tcp: TcpStream,
@@ -29,7 +26,8 @@ pub(crate) struct Socket {
     first: Vec<u8>,
     /// The end of the current wait.
     stall: Option<Pin<Box<Sleep>>>,
-    linger: Option<Pin<Box<Sleep>>>,
+    /// The end of the discarding if nothing more arrives, and its latest end.
+    linger: Option<(Pin<Box<Sleep>>, Instant)>,
     /// Whether a read waits, and so will notice the end of the connection.
     is_read: bool,
     /// Otherwise, the next look for that end.
@@ -137,19 +135,22 @@ impl AsyncWrite for Socket {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.linger.is_none() {
             ready!(Pin::new(&mut self.tcp).poll_shutdown(cx))?;
-            self.linger = Some(Box::pin(sleep(LINGER_TIME)));
         }
+        let Socket { tcp, linger, .. } = &mut *self;
+        let (pause, end) = linger
+            .get_or_insert_with(|| (Box::pin(sleep(DISCARD_PAUSE)), Instant::now() + BODY_TIME));
         let mut discarded = [0; 8192];
-        loop {
-            if self.linger.as_mut().is_some_and(|linger| linger.as_mut().poll(cx).is_ready()) {
-                return Poll::Ready(Ok(()));
-            }
+        while Instant::now() < *end {
             let mut buffer = ReadBuf::new(&mut discarded);
-            match ready!(Pin::new(&mut self.tcp).poll_read(cx, &mut buffer)) {
-                Ok(()) if !buffer.filled().is_empty() => {}
+            match Pin::new(&mut *tcp).poll_read(cx, &mut buffer) {
+                Poll::Pending => return pause.as_mut().poll(cx).map(Ok),
+                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
+                    pause.as_mut().reset(Instant::now() + DISCARD_PAUSE);
+                }
                 // The client has closed its side.
-                _ => return Poll::Ready(Ok(())),
+                Poll::Ready(_) => break,
             }
         }
+        Poll::Ready(Ok(()))
     }
 }

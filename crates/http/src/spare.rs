@@ -9,7 +9,8 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::limits::CONNECTIONS_MAX;
+use crate::activity::Activity;
+use crate::places::Place;
 use crate::problem::Problem;
 
 /// The paths that a spare connection serves. Their answers are short, and wait for no change.
@@ -26,13 +27,14 @@ const CROWDED_TIME: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub(crate) struct Spare {
     close: watch::Sender<()>,
+    connections_max: usize,
 }
 
 impl Spare {
-    /// The mark, and the signal that closes the connection after its first request.
-    pub(crate) fn new() -> (Spare, watch::Receiver<()>) {
-        let (close, closed) = watch::channel(());
-        (Spare { close }, closed)
+    /// The mark, and a place that closes the connection after its first request.
+    pub(crate) fn new(connections_max: usize) -> (Spare, Place) {
+        let (close, closing) = watch::channel(());
+        (Spare { close, connections_max }, Place { activity: Activity::new(), closing })
     }
 
     /// Refuses a request that is no probe. In any case, the connection takes no further request.
@@ -41,24 +43,26 @@ impl Spare {
         if PROBES.contains(&path) {
             return Ok(());
         }
-        let limit = *CONNECTIONS_MAX;
+        let limit = self.connections_max;
         Err(Problem::overloaded(format!("this gateway serves {limit} connections already")))
     }
 }
 
 /// The spare connections of a listener.
 pub(crate) struct Spares {
+    max: usize,
     tasks: JoinSet<()>,
     is_full: watch::Sender<bool>,
 }
 
 impl Spares {
-    pub(crate) fn new() -> Spares {
-        Spares { tasks: JoinSet::new(), is_full: watch::Sender::new(false) }
+    pub(crate) fn new(connections_max: usize) -> Spares {
+        let max = connections_max.div_ceil(8);
+        Spares { max, tasks: JoinSet::new(), is_full: watch::Sender::new(false) }
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.tasks.len() >= CONNECTIONS_MAX.div_ceil(8)
+        self.tasks.len() >= self.max
     }
 
     /// Runs `connection` until it ends or its time is over.

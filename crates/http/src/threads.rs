@@ -10,7 +10,7 @@ use std::thread;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
+use tokio::task::{Id, JoinSet};
 
 /// The listener's own runtime, and further threads. These end when it is dropped.
 pub(crate) struct Threads(Vec<Thread>);
@@ -47,7 +47,7 @@ impl Threads {
         tasks: &mut JoinSet<()>,
         tcp: TcpStream,
         serve: impl FnOnce(TcpStream) -> F + Send + 'static,
-    ) {
+    ) -> Id {
         let load = |thread: &&Thread| Arc::strong_count(&thread.connections);
         let thread = self.0.iter().min_by_key(load).unwrap_or(&self.0[0]);
         // A socket belongs to the runtime that has registered it.
@@ -59,7 +59,7 @@ impl Threads {
             }
             drop(counted);
         };
-        tasks.spawn_on(connection, &thread.runtime);
+        tasks.spawn_on(connection, &thread.runtime).id()
     }
 }
 

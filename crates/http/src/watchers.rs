@@ -1,13 +1,16 @@
 //! The watches of buckets that a gateway serves.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dynkv_client::{Cursor, Watch, WatchEvent};
 use futures_util::{Stream, StreamExt, stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::limits::{Budget, CONNECTIONS_MAX};
+use crate::limits::{Budget, CONNECTIONS_DEFAULT};
 use crate::problem::Problem;
+
+const WATCHES_MAX: usize = 1000;
 
 /// Larger values do not wait for memory: all watches might hold one meanwhile, uncounted.
 const WAITING_BYTES_MAX: usize = 64 * 1024;
@@ -15,7 +18,7 @@ const WAITING_BYTES_MAX: usize = 64 * 1024;
 /// The places for watches, and the signal that ends them.
 pub(crate) struct Watchers {
     places: Arc<Semaphore>,
-    places_max: usize,
+    places_max: AtomicUsize,
     ended: watch::Sender<()>,
 }
 
@@ -24,15 +27,21 @@ pub(crate) type Watched = Result<(WatchEvent, Option<Cursor>), Problem>;
 
 impl Watchers {
     pub(crate) fn new() -> Watchers {
-        // 1,000 of 1,024: watches over HTTP/1 must leave connections to other requests.
-        let places_max = *CONNECTIONS_MAX * 125 / 128;
-        let places = Arc::new(Semaphore::new(places_max));
-        Watchers { places, places_max, ended: watch::Sender::new(()) }
+        let places = Arc::new(Semaphore::new(WATCHES_MAX));
+        Watchers { places, places_max: WATCHES_MAX.into(), ended: watch::Sender::new(()) }
+    }
+
+    /// Lowers the limit for a listener with few connections, before it serves: watches over HTTP/1
+    /// must leave connections to other requests.
+    pub(crate) fn fit(&self, connections_max: usize) {
+        let fitting = connections_max.min(CONNECTIONS_DEFAULT) * WATCHES_MAX / CONNECTIONS_DEFAULT;
+        let before = self.places_max.fetch_min(fitting, Ordering::Relaxed);
+        self.places.forget_permits(before.saturating_sub(fitting));
     }
 
     /// The number of watches.
     pub(crate) fn count(&self) -> usize {
-        self.places_max - self.places.available_permits()
+        self.places_max.load(Ordering::Relaxed).saturating_sub(self.places.available_permits())
     }
 
     /// Ends all watches. Otherwise a listener that stops would wait for them.
@@ -50,7 +59,7 @@ impl Watchers {
         budget: &Budget,
     ) -> Result<impl Stream<Item = Watched> + Send + use<>, Problem> {
         let Ok(place) = self.places.clone().try_acquire_owned() else {
-            let detail = format!("this gateway serves {} watches already", self.places_max);
+            let detail = format!("this gateway serves {} watches already", self.count());
             return Err(Problem::overloaded(detail));
         };
         let mut ended = self.ended.subscribe();

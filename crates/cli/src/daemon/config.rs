@@ -52,6 +52,7 @@ pub(crate) struct NodeFile {
     /// A reload reads the file again, but keeps its path.
     pub(crate) http_key: Option<PathBuf>,
     pub(crate) http_threads: Option<std::num::NonZeroU8>,
+    pub(crate) http_connections_max: Option<std::num::NonZeroU16>,
     #[serde(default)]
     pub(crate) join: bool,
     #[serde(default, deserialize_with = "deserialize_origins")]
@@ -177,6 +178,7 @@ mod tests {
             http_certificate,
             http_key,
             http_threads,
+            http_connections_max,
             join,
             cors_origins,
             zone,
@@ -198,6 +200,7 @@ mod tests {
         assert_eq!(hint_bytes_max, Some(dynkv_node::HINT_BYTES_MAX));
         assert_eq!(cores.map(Cores::nodes), Some(4));
         assert_eq!(http_threads.map(u8::from), Some(4));
+        assert_eq!(http_connections_max.map(u16::from), Some(1024));
         assert_eq!(engine, Some(Engine::Disk));
         assert_eq!(memory_bytes, Some(1 << 30));
         assert_eq!(log.as_deref(), Some("info"));

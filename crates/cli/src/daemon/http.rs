@@ -2,10 +2,11 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::num::{NonZero, NonZeroU8};
+use std::num::{NonZero, NonZeroU8, NonZeroU16};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use dynkv_client::net::{Endpoint, Identity, https};
@@ -25,6 +26,9 @@ const DEV_PORT: u16 = 7480;
 /// Shorter than usual, because reports about the cluster wait for nodes that are down, and people
 /// watch these reports.
 const CONNECT_TIMEOUT_MS: u32 = 1000;
+
+/// How often a gateway waits in vain for the nodes of its process before it fails.
+const OWN_NODE_ATTEMPTS: u32 = 30;
 
 /// How many ports `dyn dev` tries before it lets the system choose one.
 const DEV_PORTS: u16 = 100;
@@ -51,6 +55,15 @@ pub(crate) struct HttpsFiles {
     /// the number of nodes in this process, whichever is greater; at most 16]
     #[arg(long, value_name = "N", value_parser = parse_threads)]
     http_threads: Option<NonZeroU8>,
+    /// The HTTP connections that are served at once, 1 to 65535, and at most a quarter of the limit
+    /// of open files. At the limit, a new connection replaces the one that is idle for longest
+    /// [default: 1024]
+    #[arg(long, value_name = "N", value_parser = parse_connections)]
+    http_connections_max: Option<NonZeroU16>,
+}
+
+fn parse_connections(text: &str) -> Result<NonZeroU16, &'static str> {
+    text.parse().map_err(|_| "write a number from 1 to 65535")
 }
 
 fn parse_threads(text: &str) -> Result<NonZeroU8, &'static str> {
@@ -64,6 +77,7 @@ impl HttpsFiles {
             self.cors_origin.clone_from(&file.cors_origins);
         }
         self.http_threads = self.http_threads.or(file.http_threads);
+        self.http_connections_max = self.http_connections_max.or(file.http_connections_max);
         match self.http_certificate {
             Some(_) => self,
             None => HttpsFiles {
@@ -144,7 +158,21 @@ impl Upstream {
                 let endpoint = Endpoint::client(identity.clone(), options.net.clone())
                     .map_err(dynkv_client::ConnectError::from)?;
                 endpoint.allow_direct();
-                Ok(Client::with_endpoint(endpoint, seeds.clone(), options).await?)
+                let connect =
+                    || Client::with_endpoint(endpoint.clone(), seeds.clone(), options.clone());
+                for _ in 1..OWN_NODE_ATTEMPTS {
+                    let silent_at =
+                        Instant::now() + Duration::from_millis(CONNECT_TIMEOUT_MS.into());
+                    match connect().await {
+                        // The node runs, so its silence means that the machine is busy. An earlier
+                        // failure is a refusal, for example of the certificate, and would recur.
+                        Err(error) if Instant::now() >= silent_at => {
+                            tracing::warn!(%error, "the gateway still waits for its own node");
+                        }
+                        connected => return Ok(connected?),
+                    }
+                }
+                Ok(connect().await?)
             }
         }
     }
@@ -193,7 +221,12 @@ impl Listen {
             }
             Listen::Https(address, files) => {
                 let (tls, tokens) = files.read(upstream)?;
-                Listener::bind(*address, tls, tokens).await.map_err(not_bound(*address, "--http"))
+                let bound = Listener::bind(*address, tls, tokens).await;
+                let listener = bound.map_err(not_bound(*address, "--http"))?;
+                Ok(match files.http_connections_max {
+                    Some(max) => listener.connections_max(max.get().into()),
+                    None => listener,
+                })
             }
         }
     }

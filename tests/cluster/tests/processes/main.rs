@@ -32,6 +32,7 @@ mod monitoring;
 mod namespaces;
 mod no_lost_write;
 mod open_files;
+mod own_network;
 mod partitions;
 mod playground;
 mod proxy;

@@ -25,6 +25,8 @@ pub(crate) enum Isolation {
     Networks,
     /// A mount namespace.
     FileSystems,
+    /// Network namespaces and a mount namespace.
+    Both,
 }
 
 impl Isolation {
@@ -32,6 +34,7 @@ impl Isolation {
         match self {
             Isolation::Networks => "--net",
             Isolation::FileSystems => "--mount",
+            Isolation::Both => "-nm",
         }
     }
 
@@ -41,7 +44,7 @@ impl Isolation {
             Isolation::Networks => {
                 "ip link add bridge type bridge && ip link add port type veth peer name eth0 && nsenter --version"
             }
-            Isolation::FileSystems => "mount -t tmpfs -o size=64k tmpfs /mnt",
+            Isolation::FileSystems | Isolation::Both => "mount -t tmpfs -o size=64k tmpfs /mnt",
         }
     }
 }
@@ -175,6 +178,6 @@ impl Namespace {
 }
 
 /// Runs `ip` in the namespace of the test.
-fn ip(args: &str) {
+pub(crate) fn ip(args: &str) {
     run(Command::new("ip").args(args.split(' '))).ok();
 }
