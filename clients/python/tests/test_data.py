@@ -458,6 +458,23 @@ class Data(unittest.TestCase):
         found = bucket.get_many(["a", "taken", b"\xfe", ".."])
         self.assertEqual(found, {"a": b"\xff", "taken": b"new", b"\xfe": b"", "..": None})
 
+    def test_context_beyond_the_head_of_a_request_is_accepted(self):
+        self.dev.send("PUT", "/v1/buckets/tallied", {"delete_wins": True})
+        bucket = self.store.bucket("tallied", delete_wins=True)
+        names = [f"{number:0256}" for number in range(1000)]
+        for amount in (3 << 40, -1 << 40):
+            edits = [{"op": "increment", "field": name, "amount": amount} for name in names]
+            self.dev.send("POST", "/v1/map/tallied/k", {"edits": edits, "without_id": True})
+        counts = bucket.map("k")
+        counts.assign(names[0], 5)
+        counts.remove(names[1])
+        self.assertEqual(len(counts.read().members), 999)
+        self.assertTrue(bucket.delete("k"))
+        context = bucket.read("k").context
+        self.assertGreater(len(context), 64 << 10)
+        bucket.put("k", "plain", context=context)
+        self.assertEqual(bucket.get("k"), "plain")
+
     def test_buckets_are_listed_emptied_and_dropped(self):
         bucket, counts = self.store.bucket("doomed"), []
         self.dev.send("PUT", "/v1/buckets/doomed", {"r": 3})

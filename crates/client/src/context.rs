@@ -37,7 +37,7 @@ use thiserror::Error;
 pub struct Context(Bytes);
 
 impl Context {
-    /// The context as bytes, for programs that store it with their data. At most 512 KiB, usually
+    /// The context as bytes, for programs that store it with their data. At most 4 MiB, usually
     /// around 100 bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn huge_text_is_refused_without_decoding() {
-        let text = "A".repeat(1 << 20);
+        let text = "A".repeat(2 * CONTEXT_BYTES_MAX);
         assert!(matches!(
             text.parse::<Context>(),
             Err(ParseContextError::Token(ContextError::TooLong { .. }))

@@ -140,7 +140,7 @@ pub(crate) async fn read_body(
     if length.is_some_and(|length: usize| length > limit) {
         return Err(too_large());
     }
-    let part = budget.reserve(length.unwrap_or(limit)).await?;
+    let mut part = budget.reserve(length.unwrap_or(limit)).await?;
     let mut chunks = body.into_data_stream();
     let read = async {
         // Most bodies arrive in one piece, which is used as it is.
@@ -162,7 +162,12 @@ pub(crate) async fn read_body(
         Ok(if all.is_empty() { first } else { all.freeze() })
     };
     match timeout(BODY_TIME, read).await {
-        Ok(read) => Ok((read?, part)),
+        Ok(read) => {
+            // A body without a length has reserved the limit.
+            let read = read?;
+            let used = part.split(budget.kib_of(read.len()) as usize);
+            Ok((read, used.unwrap_or(part)))
+        }
         Err(_) => Err(Problem::new(
             StatusCode::REQUEST_TIMEOUT,
             "timeout",

@@ -7,14 +7,14 @@ use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    Actor,
+    Actor, HEADER_BYTES_MAX,
     array::array,
     cbor::{append_cbor, from_cbor},
 };
 
-/// The maximum length of a token, in bytes. It suffices for ten thousand actors, far more than a
-/// key normally has.
-pub const CONTEXT_BYTES_MAX: usize = 512 * 1024;
+/// The maximum length of a token, in bytes. A token is part of the header of a reply, and a
+/// [`MapRead`](crate::MapRead) is shorter than that header, so no read returns a longer one.
+pub const CONTEXT_BYTES_MAX: usize = HEADER_BYTES_MAX;
 
 const VERSION: u8 = 1;
 

@@ -237,7 +237,11 @@ class Bucket(Generic[T]):
             context = read["context"]
             existed = bool(read["siblings"]) and not read.get("concurrent_delete")
         try:
-            await self._write("DELETE", key, options, {}, None, context, put_id)
+            if _fits_header(context):
+                await self._write("DELETE", key, options, {}, None, context, put_id)
+            else:
+                members = options | {"context": context}
+                await self._run(self._operation("delete", key, members, put_id))
         except _Absent:
             return False
         return existed
@@ -553,11 +557,11 @@ class Bucket(Generic[T]):
         context: str | None,
         put_id: str | None,
     ) -> Stored:
-        if not meta:
+        if not meta and _fits_header(context):
             headers = {"Content-Type": self._codec.content_type}
             body = self._codec.encode(value)
             return await self._write("PUT", key, options, headers, body, context, put_id)
-        # Headers cannot carry all metadata.
+        # Headers cannot carry all metadata, nor a long context.
         members = options | self._members_of(value) | {"meta": meta, "context": context}
         return _stored(await self._run(self._operation("put", key, members, put_id)))
 
@@ -682,6 +686,11 @@ def _read_options(r: int | None, pr: int | None, touch_s: float | None) -> dict[
 def _check(key: str | bytes) -> None:
     if not key:
         raise ValueError("the key is empty")
+
+
+def _fits_header(context: str | None) -> bool:
+    """Proxies refuse a header line beyond 8 KiB, and the gateway a head beyond 64 KiB."""
+    return len(context or "") <= 8000
 
 
 def _stored(described: dict[str, Any]) -> Stored:

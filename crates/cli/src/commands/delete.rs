@@ -12,6 +12,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::quorum::{WriteQuorum, with_quorum};
 use crate::trace::{self, TraceOption};
+use crate::value::context_text;
 use crate::{json, output, text};
 
 /// Delete a key
@@ -23,8 +24,9 @@ use crate::{json, output, text};
 pub(crate) struct Delete {
     /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
     key: String,
-    /// Delete exactly what this context covers; `get --json` and `put --json` print it
-    #[arg(long, value_name = "TOKEN")]
+    /// Delete exactly what this context covers; `get --json` and `put --json` print it. @FILE
+    /// reads it from a file
+    #[arg(long, value_name = "TOKEN", value_parser = context_text)]
     context: Option<String>,
     /// Delete only if the key is unchanged since the `get --json` that printed this tag; otherwise
     /// the exit code is 3

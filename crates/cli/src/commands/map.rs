@@ -11,7 +11,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::expiry::{self, MapLifetime};
 use crate::quorum::{ReadQuorum, WriteQuorum, with_quorum};
-use crate::value::ValueSource;
+use crate::value::{ValueSource, context_text};
 use crate::{fields, json, output, text};
 
 /// Read and change maps and sets, which the store merges
@@ -111,8 +111,9 @@ impl Target {
 struct Change {
     #[command(flatten)]
     target: Target,
-    /// Replace only what this context covers; `map get --json` prints it [default: read the map]
-    #[arg(long, value_name = "TOKEN")]
+    /// Replace only what this context covers; `map get --json` prints it. @FILE reads it from a
+    /// file [default: read the map]
+    #[arg(long, value_name = "TOKEN", value_parser = context_text)]
     context: Option<String>,
     /// Repeat a change whose outcome is unknown, so that it takes effect once. Changes other than
     /// increments need the same --context

@@ -11,7 +11,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::quorum::{WriteQuorum, with_quorum};
 use crate::trace::{self, TraceOption};
-use crate::value::ValueSource;
+use crate::value::{ValueSource, context_text};
 use crate::{json, output, text};
 
 /// Write a value
@@ -31,8 +31,9 @@ pub(crate) struct Put {
     /// -- before text that begins with -)
     #[arg(allow_negative_numbers = true)]
     value: String,
-    /// Replace exactly what this context covers; `get --json` and `put --json` print it
-    #[arg(long, value_name = "TOKEN", conflicts_with = "blind")]
+    /// Replace exactly what this context covers; `get --json` and `put --json` print it. @FILE
+    /// reads it from a file
+    #[arg(long, value_name = "TOKEN", value_parser = context_text, conflicts_with = "blind")]
     context: Option<String>,
     /// Do not read the key first: the value becomes a sibling of the existing values
     #[arg(long)]

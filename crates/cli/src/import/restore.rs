@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use dynkv_client::proto::{
-    self, CONTEXT_BYTES_MAX, ELEMENTS_MAX, FailureCode, Feature, Field, HEADER_BYTES_MAX, Lifetime,
-    VALUE_BYTES_MAX, value_hash,
+    self, ELEMENTS_MAX, FailureCode, Feature, Field, HEADER_BYTES_MAX, Lifetime, VALUE_BYTES_MAX,
+    value_hash,
 };
 use dynkv_client::{Client, ClusterView, Context, Error};
 
@@ -72,7 +72,7 @@ fn excess(entry: &Entry, view: &ClusterView) -> Option<&'static str> {
             (counts && overflows(entry), "a quantity of the map exceeds 64 bits"),
             (versions.len() > ELEMENTS_MAX, "the map has too many values and increments"),
             (value_bytes > value_max, "the map exceeds value_bytes_max"),
-            (bytes > HEADER_BYTES_MAX - CONTEXT_BYTES_MAX, "the map is too large for one change"),
+            (bytes > HEADER_BYTES_MAX / 8 * 7, "the map is too large for one change"),
         ],
         false => &[
             (

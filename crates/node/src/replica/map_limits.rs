@@ -9,6 +9,10 @@ use thiserror::Error;
 /// Limit for the changes that a key remembers.
 const CHANGES_MAX: usize = 5000;
 
+/// From this many context entries on, a map gets no further tallies. The entry of an emptied tally
+/// stays until garbage collection, and the merged map of three sides of a cut must stay deletable.
+const CONTEXT_ENTRIES_MAX: usize = 40_000;
+
 /// A map is *busy* from this many ids on that only cost: those without an element, and those of
 /// increments.
 const BUSY_MIN: usize = 48;
@@ -38,6 +42,10 @@ pub(crate) enum MapError {
         "the map would have {0} tallies, the limit is {TALLIES_MAX}: read it, and assign each field its quantity"
     )]
     Tallies(usize),
+    #[error(
+        "the map remembers {0} tallies and changes, the limit is {CONTEXT_ENTRIES_MAX}: assign quantities in place of increments; tallies are forgotten only while all members are up (`dyn status`)"
+    )]
+    Entries(usize),
     #[error(
         "the values of the map would have {bytes} bytes, the limit is {limit}: remove fields, or raise value_bytes_max with `dyn bucket set`"
     )]
@@ -117,12 +125,14 @@ pub(super) fn check(
     let size = Size::of(state);
     let fields = || state.siblings().values().filter_map(|it| it.field()).collect::<BTreeSet<_>>();
     let has_id = delivery != Delivery::Once;
+    let entries = state.context().len();
+    let changes = || entries - state.context().actors().filter(|actor| actor.is_tally()).count();
+    let shrinks = size.elements() + size.tallies < before.elements() + before.tallies;
     let full = if size.bytes > limit.max(before.bytes) {
         MapError::Bytes { bytes: size.bytes, limit }
     } else if has_id && size.elements() > ELEMENTS_MAX.max(before.elements()) {
         MapError::Elements(size.elements())
-    } else if has_id && state.context().len() > CHANGES_MAX && size.elements() >= before.elements()
-    {
+    } else if has_id && entries > CHANGES_MAX && !shrinks && changes() > CHANGES_MAX {
         MapError::Changes
     } else if size.values > ELEMENTS_MAX.max(before.values) {
         MapError::Fields(size.values)
@@ -130,6 +140,8 @@ pub(super) fn check(
         MapError::Fields(fields().len())
     } else if size.tallies > TALLIES_MAX.max(before.tallies) {
         MapError::Tallies(size.tallies)
+    } else if !has_id && entries > CONTEXT_ENTRIES_MAX && size.tallies > before.tallies {
+        MapError::Entries(entries)
     } else {
         return Ok(());
     };

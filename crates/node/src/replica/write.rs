@@ -39,9 +39,9 @@ use crate::{
 /// a message header can hold.
 const CONTEXT_ENTRIES_MAX: usize = 10_000;
 
-/// The same limit for a delete. The sides of a cut can each fill a map with changes, and the merged
-/// map must remain deletable.
-const DELETE_CONTEXT_ENTRIES_MAX: usize = 50_000;
+/// The same limit for a delete: as many as fit into a header. The sides of a cut can each fill a
+/// map with changes and tallies, and the merged map must remain deletable.
+const DELETE_CONTEXT_ENTRIES_MAX: usize = 135_000;
 
 /// Limits for the bytes of all siblings of a key, and of their headers. A put that would leave
 /// several siblings beyond them is refused. Each home replica may reach the limit separately before
@@ -479,7 +479,7 @@ impl Replica {
             return Err(self.refuse_growth(over, lacks_read, twins));
         }
         let encoded = state.encode();
-        self.check_bytes(state.siblings().len(), &encoded)?;
+        self.check_bytes(plain_dots(&state).count(), &encoded)?;
         self.metrics.lww_discarded.inc_by(discarded as u64);
         self.metrics.versions_written.inc();
         let record = Record { local_actor: Some(actor), state: encoded.clone() };
@@ -518,8 +518,8 @@ impl Replica {
         siblings_max: u32,
         entries_max: usize,
     ) -> Result<(), WriteError> {
-        let siblings = state.siblings().len();
-        let stay = state.siblings().iter().filter(|(dot, _)| !context.contains(dot)).count();
+        let siblings = plain_dots(state).count();
+        let stay = plain_dots(state).filter(|dot| !context.contains(dot)).count();
         if conflict == Conflict::Siblings && stay == siblings && siblings >= siblings_max as usize {
             self.metrics.puts_refused_siblings.inc();
             return Err(WriteError::SiblingLimit { siblings, limit: siblings_max });
@@ -558,6 +558,12 @@ impl Replica {
         }
         clock.now(wall_ms)
     }
+}
+
+/// The versions that the limits of siblings count. The elements of a map have their own limits, and
+/// must not keep a delete from removing what it has read.
+fn plain_dots(state: &State) -> impl Iterator<Item = &Dot<Actor>> {
+    state.siblings().iter().filter(|(_, version)| !version.is_element()).map(|(dot, _)| dot)
 }
 
 /// The time that a new version must exceed: that of every version it replaces, here or elsewhere.

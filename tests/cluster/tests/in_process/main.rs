@@ -7,6 +7,7 @@ mod data;
 mod emptying;
 mod failures;
 mod founding;
+mod full_map;
 mod garbage_collection;
 mod gateway_counters;
 mod gateway_data;

@@ -1,6 +1,7 @@
 //! Touches, lifetimes of maps and counters: on the command line, and while nodes are killed.
 
 use std::{
+    fs,
     future::ready,
     sync::{
         Arc,
@@ -26,6 +27,32 @@ const HOUR_MS: u64 = 3_600_000;
 /// The time that a key has left in a `--json` output, to the nearest hour.
 fn hours_left(fleet: &Fleet, line: &str) -> Option<u64> {
     report(fleet, line)["ttl_ms"].as_u64().map(|ms| (ms + HOUR_MS / 2) / HOUR_MS)
+}
+
+#[test]
+fn long_context_is_read_from_a_file() {
+    let mut fleet = Fleet::start();
+    fleet.kill(2);
+    let field = |number: usize| format!("{number:0256}");
+    runtime().block_on(async {
+        let client = connect(&fleet.cluster_file()).await;
+        for amount in [3, -1] {
+            let change = client.change("b", "k").without_id().timeout(WAIT_MAX);
+            (0..900).fold(change, |change, at| change.increment(field(at), amount)).await.unwrap();
+        }
+    });
+    let run = |line: &str| run(&fleet, &format!("{line} --timeout 60s"));
+    for (name, read) in [("of-map", "map get b/k"), ("of-key", "get b/k")] {
+        fs::write(fleet.path(name), report(&fleet, read)["context"].as_str().unwrap()).unwrap();
+    }
+    assert!(fs::metadata(fleet.path("of-map")).unwrap().len() > 700_000);
+    let (of_map, of_key) = (fleet.text("of-map"), fleet.text("of-key"));
+    run(&format!("map increment b/k {} 5", field(0))).ok();
+    run(&format!("map assign b/k {} 100 --context @{of_map}", field(0))).ok();
+    run(&format!("map clear b/k --context @{of_map}")).ok();
+    run(&format!("delete b/k --context @{of_key}")).ok();
+    assert_eq!(run("map get b/k").ok(), format!("{}\t105\n", field(0)));
+    run("put b/other v --context @missing").fails(2, "cannot read missing");
 }
 
 #[test]
