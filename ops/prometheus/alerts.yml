@@ -239,6 +239,16 @@ groups:
             Writes that would exceed the quota are refused. `dyn bucket list` shows the sizes.
             Delete keys, or raise the quota with `dyn bucket set BUCKET --quota SIZE`.
 
+      - alert: DynkvHistoryFilling
+        expr: max by (job) (dynkv_history_fill) >= 0.4
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The history of {{ $labels.job }} is {{ $value | humanizePercentage }} full
+          description: >-
+            From 75% on, the properties of buckets cannot change. `dyn cluster history` shows what
+            adds entries. Use buckets again instead of creating and dropping them.
+
       - alert: DynkvGarbageCollectionPaused
         expr: dynkv_gc_paused > 0
         for: 1h

@@ -38,6 +38,7 @@ tests:
       - { series: 'dynkv_bucket_quota_bytes{job="c", bucket="full"}', values: 100x130 }
       - { series: 'dynkv_bucket_quota_used_bytes{job="c", bucket="b"}', values: 89x130 }
       - { series: 'dynkv_bucket_quota_bytes{job="c", bucket="b"}', values: 100x130 }
+      - { series: 'dynkv_history_fill{job="c", node="n1"}', values: 0.4x130 }
       - { series: 'dynkv_gc_paused{job="c", node="n1"}', values: 1x130 }
       - { series: 'dynkv_http_requests_total{job="c", instance="i", answer="Ok"}', values: 0+9x130 }
       - { series: 'dynkv_http_requests_total{job="c", instance="i", answer="Failed"}', values: 0+1x130 }
@@ -55,6 +56,7 @@ tests:
           - { labels: '{alertname="DynkvGatewayFails"}', value: 1 }
           - { labels: '{alertname="DynkvHintsOld"}', value: 1 }
           - { labels: '{alertname="DynkvHintsRefused"}', value: 1 }
+          - { labels: '{alertname="DynkvHistoryFilling"}', value: 1 }
           - { labels: '{alertname="DynkvJournalsLarge"}', value: 1 }
           - { labels: '{alertname="DynkvMemberDown"}', value: 1 }
           - { labels: '{alertname="DynkvNoMajority"}', value: 1 }

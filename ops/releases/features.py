@@ -76,8 +76,9 @@ FEATURES: dict[str, tuple[list[str], Callable[[Cluster, Path], None] | None]] = 
         ],
         check_counters,
     ),
-    # It refuses no command.
+    # These refuse no command.
     "resilience": ([], None),
+    "long_history": ([], None),
 }
 
 

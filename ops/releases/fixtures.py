@@ -15,7 +15,7 @@ from nodes import ROOT
 # The stores remember their addresses. No test listens on this one.
 HOST = "127.0.0.77"
 # The fixture that the checkout writes, named after its format.
-CHECKOUT = "format-5"
+CHECKOUT = "format-6"
 
 
 def write(cluster: Cluster, name: str, count: int) -> list[str]:

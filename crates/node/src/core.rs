@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::{
     background::{Background, Work},
     cluster::{Cluster, configurations::Configurations},
-    data_dir::{DataDir, FORMAT, FORMAT_OF_DATA},
+    data_dir::{DataDir, FORMAT, FORMAT_OF_COUNTERS, FORMAT_OF_DATA},
     env::{ClusterTime, Env},
     metrics::{Load, Metrics, UnusualKeys},
     peers::{Peers, expiry_warnings, gossip::GossipState},
@@ -94,9 +94,10 @@ impl Core {
         }
         let formats = [
             (Feature::Data, FORMAT_OF_DATA),
-            (Feature::DeleteWins, FORMAT),
-            (Feature::Counters, FORMAT),
-            (Feature::Resilience, FORMAT),
+            (Feature::DeleteWins, FORMAT_OF_COUNTERS),
+            (Feature::Counters, FORMAT_OF_COUNTERS),
+            (Feature::Resilience, FORMAT_OF_COUNTERS),
+            (Feature::LongHistory, FORMAT),
         ];
         for (feature, format) in formats {
             if view.features.is_enabled(feature) {

@@ -26,8 +26,11 @@ use crate::{
     storage::{FjallStorage, problem::explain},
 };
 
-/// The latest format: that of a store that may have lives, tallies and touched versions.
-pub(crate) const FORMAT: u32 = 5;
+/// The latest format: that of a store whose history may have parts.
+pub(crate) const FORMAT: u32 = 6;
+
+/// The format of a new store, and of one that may have lives, tallies and touched versions.
+pub(crate) const FORMAT_OF_COUNTERS: u32 = 5;
 
 /// The format of a store that may have expiring values and maps.
 pub(crate) const FORMAT_OF_DATA: u32 = 4;
@@ -218,7 +221,7 @@ impl DataDir {
                     return Err(DataDirError::Damaged { path: identity_path, reason });
                 }
                 Identity {
-                    format: FORMAT,
+                    format: FORMAT_OF_COUNTERS,
                     cluster: cluster.into(),
                     node: node.to_string(),
                     disk: new_disk,

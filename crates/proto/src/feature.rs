@@ -41,6 +41,8 @@ pub enum Feature {
     /// Conditional writes change their leader at once, each replica frees expired values, and
     /// buckets can have quotas.
     Resilience,
+    /// A node stores only the new entries of the history, instead of all of it for each change.
+    LongHistory,
 }
 
 impl Feature {
@@ -57,6 +59,7 @@ impl Feature {
             Feature::DeleteWins,
             Feature::Counters,
             Feature::Resilience,
+            Feature::LongHistory,
         ]
         .into_iter()
     }
@@ -70,6 +73,7 @@ impl Feature {
             Feature::DeleteWins => 4,
             Feature::Counters => 5,
             Feature::Resilience => 6,
+            Feature::LongHistory => 7,
         }
     }
 
@@ -82,6 +86,7 @@ impl Feature {
             Feature::DeleteWins => "delete_wins",
             Feature::Counters => "counters",
             Feature::Resilience => "resilience",
+            Feature::LongHistory => "long_history",
         }
     }
 
@@ -94,6 +99,7 @@ impl Feature {
             Feature::DeleteWins => "buckets may let a delete win over concurrent writes",
             Feature::Counters => "counters, touch, lifetimes of maps, and maps that never fill up",
             Feature::Resilience => "conditions and the freeing of space go on with a member down",
+            Feature::LongHistory => "a change of the cluster does not rewrite the stored history",
         }
     }
 
@@ -104,6 +110,7 @@ impl Feature {
             Feature::Data => "0.1.2",
             Feature::Revocation => "0.1.2",
             Feature::DeleteWins | Feature::Counters | Feature::Resilience => "0.1.3",
+            Feature::LongHistory => "0.1.4",
         }
     }
 

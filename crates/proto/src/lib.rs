@@ -64,6 +64,7 @@ mod gc;
 mod gc_batch;
 mod health;
 mod hints;
+mod history;
 mod hollow;
 mod ids;
 mod inspect;
@@ -136,6 +137,7 @@ pub use gc_batch::{
 };
 pub use health::{Health, HealthReply, Warning, WarningKind};
 pub use hints::{DrainHints, DrainHintsReply, HintEntry, HintTotals, Hints, HintsReply};
+pub use history::{HISTORY_FILL_OF_BUCKETS, history_fill};
 pub use ids::{Actor, Digest, Marks, PutId, Round, Stamp, TreePosition, display_dot, parse_dot};
 pub use inspect::{
     Diff, DiffKey, DiffReply, DiffSide, FullInspectKey, FullInspectKeyReply, InspectKey,

@@ -130,9 +130,16 @@ pub struct Snapshot(Label, Map);
 impl Snapshot {
     /// Prepares the copy of `node` for a restore of the whole cluster.
     pub fn begin_generation(&mut self, node: &str) {
-        let history = self.1.get_mut(&(Space::Meta, Bytes::from_static(b"history")));
-        dynkv_node::begin_generation(history.expect("it is founded"), node, None)
-            .expect("it is intact");
+        let mut history = dynkv_ring::History::new();
+        for ((space, key), value) in &self.1 {
+            if *space == Space::Meta && key.starts_with(b"history") {
+                let piece = dynkv_ring::History::from_bytes(value).expect("it is intact");
+                history.merge(&piece).expect("it has room");
+            }
+        }
+        let mut base = history.to_bytes().into();
+        dynkv_node::begin_generation(&mut base, node, None).expect("it is intact");
+        self.1.insert((Space::Meta, Bytes::from_static(b"history")), base);
     }
 }
 

@@ -123,6 +123,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
         problems.extend(data::of_partitions(status, health));
         problems.extend(settings::of_placement(view.ring()));
         problems.extend(settings::of_buckets(view.buckets(), view.ring()));
+        problems.extend(settings::of_history(view.history()));
     }
     problems.extend(survey.quotas.iter().flat_map(settings::of_quotas));
     problems.extend(data::of_hints(hints));

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dynkv_client::proto::Buckets;
-use dynkv_client::ring::{NodeId, Ring};
+use dynkv_client::proto::{Buckets, HISTORY_FILL_OF_BUCKETS, history_fill};
+use dynkv_client::ring::{History, NodeId, Ring};
 
 use super::Problem;
 use super::Severity::{Advice, Warning};
@@ -16,11 +16,27 @@ const DAY_S: u64 = 24 * 60 * 60;
 /// Nodes warn so many days before their certificates expire, and so does this.
 const EXPIRY_DAYS: u64 = 30;
 
+/// The alert `DynkvHistoryFilling` begins at the same fill.
+const HISTORY_FILL_WARNING: f64 = 0.4;
+
 /// Buckets that use nine tenths of their quotas.
 pub(super) fn of_quotas(usage: &Usage) -> Vec<Problem> {
     let help = "writes that would exceed the quota are refused: delete keys, or raise it with `dyn bucket set BUCKET --quota SIZE`. `dyn bucket list` shows all sizes";
     let warnings = usage.buckets.iter().filter_map(|(name, size)| size.quota_warning(name));
     warnings.map(|text| Problem::of(Warning, "quota", None, text, help)).collect()
+}
+
+/// A history that leaves little room for changes of buckets.
+pub(super) fn of_history(history: &History) -> Option<Problem> {
+    let fill = history_fill(history);
+    let text = format!(
+        "the history of the cluster is {:.0}% full; from {:.0}% on, the properties of buckets cannot change",
+        (fill * 100.0).floor(),
+        HISTORY_FILL_OF_BUCKETS * 100.0
+    );
+    let help = "entries are never removed: see what adds them with `dyn cluster history`, and use buckets again instead of creating and dropping them";
+    let problem = Problem::of(Warning, "history", None, text, help);
+    (fill >= HISTORY_FILL_WARNING).then_some(Problem { can_wait: true, ..problem })
 }
 
 /// Partitions with fewer copies than wanted, or with all copies in one place.
@@ -120,7 +136,7 @@ pub(super) fn of_client(expiry_s: u64, now_s: u64) -> Option<Problem> {
 mod tests {
     use dynkv_client::proto::{BucketChange, StatusReply};
     use dynkv_client::ring::{
-        Change, Entry, Founding, FoundingId, History, Member, Membership, PartitionCount,
+        Change, Entry, Founding, FoundingId, Member, Membership, PartitionCount,
     };
 
     use super::super::tests::names;

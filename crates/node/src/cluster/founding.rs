@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cluster::{
         serving::{OTHER_CA, Unfounded},
-        state::{Cluster, HISTORY, LoadError},
+        state::{Cluster, LoadError},
+        stored_history::HISTORY,
         view::View,
     },
     planted::{self, Bug},

@@ -7,6 +7,7 @@ pub(crate) mod disk;
 mod founding;
 mod serving;
 mod state;
+mod stored_history;
 #[cfg(test)]
 pub(crate) mod tests;
 mod view;
@@ -14,7 +15,8 @@ mod view;
 pub(crate) use self::{
     founding::{Committed, Promise},
     serving::OTHER_CA,
-    state::{Cluster, HISTORY, HistoryError, carried_over},
+    state::{Cluster, HistoryError, carried_over},
+    stored_history::{HISTORY, merge_piece},
     view::View,
 };
 pub use self::{

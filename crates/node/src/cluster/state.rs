@@ -19,10 +19,11 @@ use crate::{
         disk,
         founding::{Record, Search},
         serving::NotServing,
+        stored_history::{self, StoredHistory},
         view::View,
     },
     notify::{ChangeListener, ChangeNotifier},
-    storage::{Space, Storage, StorageError, write_durably},
+    storage::{Space, Storage, StorageError},
 };
 
 /// Why a change of the history did not take effect.
@@ -73,16 +74,10 @@ pub enum LoadError {
 pub(crate) fn carried_over(
     storage: &dyn Storage,
 ) -> Result<Vec<(Space, Bytes, Option<Bytes>)>, StorageError> {
-    let mut carried = Vec::new();
-    for key in [HISTORY, NODES] {
-        if let Some(value) = storage.get(Space::Meta, &key)? {
-            carried.push((Space::Meta, key, Some(value)));
-        }
-    }
-    Ok(carried)
+    let nodes = storage.get(Space::Meta, &NODES)?.map(|value| (NODES, value));
+    let carried = stored_history::pieces(storage)?.into_iter().chain(nodes);
+    Ok(carried.map(|(key, value)| (Space::Meta, key, Some(value))).collect())
 }
-
-pub(crate) const HISTORY: Bytes = Bytes::from_static(b"history");
 
 /// What this node knows about its cluster: the view, the addresses and the configurations.
 pub(crate) struct Cluster {
@@ -106,7 +101,7 @@ pub(crate) struct Cluster {
     admitted: AtomicBool,
     /// Held while the history or `record` is changed and stored, so that two changes at the same
     /// time cannot lose each other's entries.
-    pub(super) merging: tokio::sync::Mutex<()>,
+    pub(super) merging: tokio::sync::Mutex<StoredHistory>,
     pub(super) record: Mutex<Record>,
     pub(super) search: Mutex<Search>,
 }
@@ -123,11 +118,7 @@ impl Cluster {
             return Err(LoadError::OldDisk { disk: me.disk });
         }
         me.disk = disk::ids(&*storage, me.disk)?.pop().unwrap_or(me.disk);
-        let history = match storage.get(Space::Meta, &HISTORY)? {
-            Some(bytes) => History::from_bytes(&bytes)
-                .map_err(|error| LoadError::History { reason: error.to_string() })?,
-            None => History::new(),
-        };
+        let (stored, history) = StoredHistory::load(&*storage)?;
         let record = Record::load(&*storage)?;
         let changed = ChangeNotifier::default();
         let addresses = Addresses::load(storage.clone(), &mut me, changed.clone())?;
@@ -147,7 +138,7 @@ impl Cluster {
             revocations: OnceLock::new(),
             outdated: tokio::sync::SetOnce::new(),
             admitted,
-            merging: tokio::sync::Mutex::new(()),
+            merging: tokio::sync::Mutex::new(stored),
             record: Mutex::new(record),
             search: Mutex::default(),
             me,
@@ -243,7 +234,7 @@ impl Cluster {
         &self,
         change: impl FnOnce(&View, &mut History) -> Result<usize, E>,
     ) -> Result<bool, E> {
-        let _merging = self.merging.lock().await;
+        let mut stored = self.merging.lock().await;
         let view = self.view();
         if !view.membership.is_founded() {
             return Err(HistoryError::NotFounded.into());
@@ -252,8 +243,7 @@ impl Cluster {
         if change(&view, &mut history)? == 0 {
             return Ok(false);
         }
-        let stored = vec![(Space::Meta, HISTORY, Some(history.to_bytes().into()))];
-        write_durably(&*self.storage, stored).await.map_err(HistoryError::from)?;
+        stored.store(&*self.storage, &view, &history).await.map_err(HistoryError::from)?;
         self.publish(view.follow(history));
         Ok(true)
     }

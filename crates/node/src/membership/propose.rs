@@ -7,9 +7,9 @@ use dynkv_net::Expect;
 use dynkv_proto::{
     BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, Blob,
     BucketChange, BucketDeleteWins, BucketError, BucketQuota, BucketTtl, Conflict, Digest,
-    FEATURE_CHANGE_KIND, Failure, FailureCode, Feature, FeatureDisabled, Lifetime, NodeInfo,
-    Propose, ProposeReply, RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange,
-    Revocation, check_bucket_name,
+    FEATURE_CHANGE_KIND, Failure, FailureCode, Feature, FeatureDisabled, HISTORY_FILL_OF_BUCKETS,
+    Lifetime, NodeInfo, Propose, ProposeReply, RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND,
+    RecoveryChange, Revocation, check_bucket_name, history_fill,
 };
 use dynkv_ring::{Change, Entry, Plan};
 use dynkv_vclock::HybridTime;
@@ -198,6 +198,7 @@ fn check_expected(view: &View, expect: Option<Digest>) -> Result<(), Failure> {
 }
 
 fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
+    check_room(view, changes)?;
     match changes {
         [Change::Other { kind: BUCKET_CHANGE_KIND, payload }] => {
             let change =
@@ -223,6 +224,20 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
         }
         changes => check_members(core, view, changes),
     }
+}
+
+/// Keeps the last part of the history for members, disks, features and revocations.
+fn check_room(view: &View, changes: &[Change]) -> Result<(), Failure> {
+    const OF_BUCKETS: [u16; 4] =
+        [BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUOTA_KIND];
+    let is_of_bucket = matches!(changes, [Change::Other { kind, .. }] if OF_BUCKETS.contains(kind));
+    if is_of_bucket && history_fill(&view.history) >= HISTORY_FILL_OF_BUCKETS {
+        return Err(invalid(format!(
+            "the history of the cluster is {:.0}% full, and the rest is kept for members and disks, so buckets keep their properties: to change them, move the data to a new cluster with `dyn export` and `dyn import`",
+            HISTORY_FILL_OF_BUCKETS * 100.0
+        )));
+    }
+    Ok(())
 }
 
 fn check_ttl(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {

@@ -151,6 +151,7 @@ metrics! {
     watch_refused: Counter = Counter::default(), "Requests of watches refused at the limit of polls, logs or memory";
     put_ids: Gauge = Gauge::default(), "Put ids remembered for retries";
     history_entries: Gauge = Gauge::default(), "Entries of the membership history";
+    history_fill: Gauge<f64, AtomicU64> = Gauge::default(), "The share of its room that the history uses: from 0.75 on, changes of buckets are refused";
     store_failed: Gauge = Gauge::default(), "1 if the store has failed, and accepts no writes until it is opened again";
     store_backlog: Gauge<f64, AtomicU64> = Gauge::default(), "How far flushes and compactions are behind: above 0 writes slow down, and at 1 they wait";
     journal_bytes: Gauge = Gauge::default(), "Bytes of the store's journals on disk";

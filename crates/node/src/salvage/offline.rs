@@ -10,6 +10,7 @@ use dynkv_proto::{Buckets, State};
 use dynkv_ring::{History, Membership};
 
 use crate::{
+    cluster::{HISTORY, merge_piece},
     record::{Record, parse_record_key},
     replica::hints::layout::{HINTS, Hint, record_key_of},
     snapshots::snapshot_entries,
@@ -41,15 +42,15 @@ impl NodeCopy {
         } else {
             return Err(StorageError::Failed { reason: "it holds no store".into() });
         };
-        let mut buckets = None;
+        let (mut history, mut is_readable) = (History::new(), true);
         source.scan::<StorageError>(Space::Meta, |key, value| {
-            if key == "history"
-                && let Ok(history) = History::from_bytes(&value)
-            {
-                buckets = Some(Buckets::fold(&Membership::fold(&history)));
+            if key.starts_with(&HISTORY) {
+                is_readable &= merge_piece(&mut history, &value).is_ok();
             }
             Ok(())
         })?;
+        let buckets = (is_readable && history.founding().is_some())
+            .then(|| Buckets::fold(&Membership::fold(&history)));
         Ok(NodeCopy { source, buckets })
     }
 

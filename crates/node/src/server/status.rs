@@ -82,6 +82,7 @@ pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy) -> String {
     set_size_metrics(core);
     core.load.publish();
     metrics.history_entries.set(view.history.len() as i64);
+    metrics.history_fill.set(dynkv_proto::history_fill(&view.history));
     metrics.serving.set(core.cluster.serving(&view).is_ok().into());
     metrics.members.set(view.membership.members().count() as i64);
     metrics.partitions_without_majority.set(without_majority(core, &view));

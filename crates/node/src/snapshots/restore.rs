@@ -11,7 +11,7 @@ use dynkv_ring::{Entry, History, NodeId};
 use thiserror::Error;
 
 use crate::{
-    cluster::HISTORY,
+    cluster::{HISTORY, merge_piece},
     data_dir::{self, DataDirError},
     snapshots::file::Reader,
     storage::{Filler, FjallOptions, FjallStorage, Space, StorageError, problem::explain},
@@ -116,9 +116,6 @@ pub fn begin_generation(
     node: &str,
     generation: Option<u16>,
 ) -> Result<u16, RestoreError> {
-    fn damaged(error: impl std::fmt::Display) -> StorageError {
-        StorageError::Damaged { reason: format!("the membership history: {error}") }
-    }
     let mut history = History::from_bytes(stored).map_err(damaged)?;
     let found = Recoveries::fold(&history).generation();
     let generation = generation.unwrap_or(found.saturating_add(1));
@@ -133,6 +130,10 @@ pub fn begin_generation(
     Ok(generation)
 }
 
+fn damaged(error: impl std::fmt::Display) -> StorageError {
+    StorageError::Damaged { reason: format!("the membership history: {error}") }
+}
+
 fn restore(
     file: &Path,
     data_dir: &Path,
@@ -142,7 +143,8 @@ fn restore(
     let unreadable = |error| RestoreError::File { path: file.into(), error };
     let mut reader = Reader::open(file).map_err(unreadable)?;
     let mut identity = reader.header.identity.clone();
-    (identity.disk, identity.format) = (new_disk.unwrap_or(identity.disk), data_dir::FORMAT);
+    identity.disk = new_disk.unwrap_or(identity.disk);
+    identity.format = identity.format.max(data_dir::FORMAT_OF_COUNTERS);
     let mut restored = Restored {
         node: identity.node.clone(),
         time_ms: reader.header.time_ms,
@@ -151,13 +153,19 @@ fn restore(
     };
     data_dir::restore(data_dir, &identity, |path| {
         let mut new = Filler::new(FjallStorage::open(path, &FjallOptions::default())?);
-        while let Some((space, key, mut value)) = reader.next().map_err(unreadable)? {
-            if new_disk.is_none() && space == Space::Meta && key == HISTORY {
-                restored.generation =
-                    Some(begin_generation(&mut value, &identity.node, generation)?);
+        let mut history = History::new();
+        while let Some((space, key, value)) = reader.next().map_err(unreadable)? {
+            if new_disk.is_none() && space == Space::Meta && key.starts_with(&HISTORY) {
+                merge_piece(&mut history, &value).map_err(damaged)?;
+                continue;
             }
             restored.records += u64::from(space == Space::Records);
             new.put(space, key, value)?;
+        }
+        if !history.is_empty() {
+            let mut base = history.to_bytes().into();
+            restored.generation = Some(begin_generation(&mut base, &identity.node, generation)?);
+            new.put(Space::Meta, HISTORY, base)?;
         }
         new.write()?;
         Ok::<(), RestoreError>(())

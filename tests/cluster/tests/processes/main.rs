@@ -19,6 +19,7 @@ mod failover;
 mod faults;
 mod fleet;
 mod founding;
+mod history;
 mod hosts;
 mod http;
 mod import;

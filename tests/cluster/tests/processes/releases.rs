@@ -18,7 +18,7 @@ use crate::{DYN, fleet::Fleet, survival::runtime};
 const RELEASES: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
 
 /// The fixtures that a checkout has written between two releases.
-const FORMATS: [&str; 4] = ["format-2", "format-3", "format-4", "format-5"];
+const FORMATS: [&str; 5] = ["format-2", "format-3", "format-4", "format-5", "format-6"];
 
 /// The format of a fixture's data directories. It also tells what they contain: from 2 on the
 /// traces of recoveries, from 3 on blob files, from 4 on expiring values and maps, and from 5 on
