@@ -40,9 +40,9 @@ use crate::{
 /// a message header can hold.
 const CONTEXT_ENTRIES_MAX: usize = 10_000;
 
-/// The same limit for a delete. The sides of a cut can each fill a map with changes, and the merged
-/// map must remain deletable.
-const DELETE_CONTEXT_ENTRIES_MAX: usize = 50_000;
+/// The same limit for a delete: as many as fit into a header. The sides of a cut can each fill a
+/// map with changes and tallies, and the merged map must remain deletable.
+const DELETE_CONTEXT_ENTRIES_MAX: usize = 135_000;
 
 /// Limits for the bytes of all siblings of a key, and of their headers. A put that would leave
 /// several siblings beyond them is refused. Each home replica may reach the limit separately before
@@ -501,7 +501,7 @@ impl Replica {
             return Err(self.refuse_growth(over, lacks_read, twins));
         }
         let encoded = state.encode();
-        self.check_bytes(unexpired(&state, now_ms).count(), &encoded)?;
+        self.check_bytes(plain_dots(&state, now_ms).count(), &encoded)?;
         if !request.tombstone {
             self.check_expired(&state, now_ms)?;
         }
@@ -542,9 +542,8 @@ impl Replica {
         &VersionToWrite { conflict, siblings_max, now_ms, .. }: &VersionToWrite,
         entries_max: usize,
     ) -> Result<(), WriteError> {
-        let live = || state.siblings().iter().filter(|(_, it)| !it.expires_by(now_ms));
-        let (siblings, stay) =
-            (live().count(), live().filter(|(dot, _)| !context.contains(dot)).count());
+        let siblings = plain_dots(state, now_ms).count();
+        let stay = plain_dots(state, now_ms).filter(|dot| !context.contains(dot)).count();
         if conflict == Conflict::Siblings && stay == siblings && siblings >= siblings_max as usize {
             self.metrics.puts_refused_siblings.inc();
             return Err(WriteError::SiblingLimit { siblings, limit: siblings_max });
@@ -582,6 +581,13 @@ impl Replica {
         }
         clock.now(wall_ms)
     }
+}
+
+/// The versions that the limits of siblings count. Expired ones and the elements of a map have their
+/// own limits, and must not keep a delete from removing what it has read.
+fn plain_dots(state: &State, now_ms: u64) -> impl Iterator<Item = &Dot<Actor>> {
+    let counts = move |version: &Version| !version.is_element() && !version.expires_by(now_ms);
+    state.siblings().iter().filter(move |(_, version)| counts(version)).map(|(dot, _)| dot)
 }
 
 /// The time that a new version must exceed: that of every version it replaces, here or elsewhere.

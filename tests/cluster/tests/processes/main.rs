@@ -20,6 +20,7 @@ mod failover;
 mod faults;
 mod fleet;
 mod founding;
+mod history;
 mod hosts;
 mod http;
 mod import;
