@@ -350,10 +350,9 @@ impl ChangeMap {
         let mut body = body.map(|replaced| replaced.encode()).unwrap_or_default();
         // If all clients count at one replica, it has one tally, and its quantities are current.
         let counts = self.elements.iter().any(|element| element.value.is_none());
-        let first_home = view.ring().homes(partition).first().copied().filter(|_| counts);
         let routing = Routing {
-            target: Target::Partition(partition),
-            preferred: first_home.or(covered.as_ref().and_then(|token| token.fastest)),
+            target: if counts { Target::Leader(partition) } else { Target::Partition(partition) },
+            preferred: covered.as_ref().and_then(|token| token.fastest),
             retry: match delivery {
                 _ if self.restored.is_some() => RetryPolicy::Once,
                 Delivery::Once => RetryPolicy::AtMostOnce,

@@ -24,6 +24,9 @@ const CONNECT_PATIENCE: Duration = Duration::from_millis(100);
 pub(crate) enum Target {
     /// The home replicas of a partition. All other nodes forward to one of them.
     Partition(PartitionId),
+    /// The same nodes, but the home replicas in the order of the ring instead of by latency, and
+    /// sick ones last. So all clients choose alike, also after the first home replica has failed.
+    Leader(PartitionId),
     /// Any node.
     Any,
     /// Only this node.
@@ -96,12 +99,15 @@ impl Inner {
                 self.rank_by_host(view, nodes, routing.preferred)
             }
             (Target::Node(_) | Target::Any, Tier::Forwarding) => Vec::new(),
-            (Target::Partition(partition), Tier::Direct) => {
+            (Target::Partition(partition) | Target::Leader(partition), Tier::Direct) => {
                 let homes = view.ring().homes(partition);
                 let Routes { direct, forwarding } =
                     self.redirects.lock().routes(partition, homes, Instant::now());
                 let preferred = routing.preferred.filter(|node| direct.contains(node));
-                let mut nodes = self.rank(direct, preferred);
+                let mut nodes = match routing.target {
+                    Target::Leader(_) => self.sick_last(direct),
+                    _ => self.rank(direct, preferred),
+                };
                 if !forwarding.is_empty() {
                     nodes.extend(self.rank(forwarding, None));
                 }
@@ -115,7 +121,7 @@ impl Inner {
                 }
                 nodes
             }
-            (Target::Partition(partition), Tier::Forwarding) => {
+            (Target::Partition(partition) | Target::Leader(partition), Tier::Forwarding) => {
                 let homes = view.ring().homes(partition);
                 let mut others = view.ring().preference_list(partition);
                 others.retain(|node| !homes.contains(node));
@@ -132,6 +138,14 @@ impl Inner {
                 && !self.health.lock().is_suspect(*home, Instant::now())
         };
         self.view().ring().homes(partition).iter().copied().find(is_well)
+    }
+
+    fn sick_last(&self, nodes: Vec<NodeId>) -> Vec<(NodeId, Reach)> {
+        let mut nodes: Vec<_> =
+            nodes.into_iter().map(|node| (node, self.pool.reach(node))).collect();
+        let (health, now) = (self.health.lock(), Instant::now());
+        nodes.sort_by_key(|(node, reach)| (*reach == Reach::Down, health.is_suspect(*node, now)));
+        nodes
     }
 
     fn rank(&self, nodes: Vec<NodeId>, preferred: Option<NodeId>) -> Vec<(NodeId, Reach)> {
@@ -203,7 +217,7 @@ impl Inner {
     ) -> Result<Connection, AttemptError> {
         let limit = match routing.target {
             Target::Node(_) => limit,
-            Target::Any | Target::Partition(_) => limit.min(CONNECT_PATIENCE),
+            Target::Any | Target::Partition(_) | Target::Leader(_) => limit.min(CONNECT_PATIENCE),
         };
         let address = view.node(&node).map(|info| info.address.as_str());
         self.pool.connection(node, address, limit).await.map_err(AttemptError::NotSent)
@@ -237,7 +251,9 @@ impl Inner {
 
     /// Why a request goes to `node`, for its trace.
     pub(crate) fn reason(&self, view: &ClusterView, node: NodeId, routing: &Routing) -> String {
-        let Target::Partition(partition) = routing.target else { return "by name".into() };
+        let (Target::Partition(partition) | Target::Leader(partition)) = routing.target else {
+            return "by name".into();
+        };
         if !view.ring().homes(partition).contains(&node) {
             return "which is no home replica of the key, and forwards the request to one".into();
         }
@@ -259,7 +275,7 @@ impl Inner {
         if answer.is_partial {
             return self.note_problem(node);
         }
-        if let Target::Partition(partition) = routing.target {
+        if let Target::Partition(partition) | Target::Leader(partition) = routing.target {
             let now = Instant::now();
             self.redirects.lock().answered(partition, node, answer.coordinator, now);
         }

@@ -168,7 +168,7 @@ impl Probe {
     }
 
     /// Whether the sick member has failed shortly before `sent`, or since.
-    fn meets_failure(&self, sent: Instant) -> bool {
+    pub(super) fn meets_failure(&self, sent: Instant) -> bool {
         let period = RESTARTS.0 + RESTARTS.1;
         let restarts = match self.row.fault {
             Fault::Restarting => self.onset.elapsed().div_duration_f64(period) as u32,

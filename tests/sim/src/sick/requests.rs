@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use dynkv_client::{ChangeMap, Error, Fetched};
+use dynkv_client::{ChangeMap, Error, Fetched, Stored};
 use dynkv_proto::{FailureCode, Field};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep_until};
@@ -191,6 +191,25 @@ pub(super) async fn counter(probe: &Probe) -> Judged {
         let count = read.map().ok().and_then(|map| map.count());
         expect(count.is_some_and(|count| (*least..=*most).contains(&count)), || {
             format!("{}: {count:?}, not {least} to {most}", probe.at(&key, Instant::now()))
+        })
+    };
+    probe.repeat(1, round).await
+}
+
+/// A rate limit holds if no two requests of a user get the same number.
+pub(super) async fn limit(probe: &Probe) -> Judged {
+    let round = async |number| {
+        let ((bucket, key), sent) = (probe.key("limit", number), Instant::now());
+        let requests = probe.clients.iter().cycle().take(4).map(async |client| {
+            let add = client.count(bucket, key.clone(), 1).window(Duration::from_secs(60));
+            let stored = probe.at_most_once("an addition", add).await?.transpose();
+            stored.map_err(|error| format!("{}: {error}", probe.at(&key, sent)))
+        });
+        let stored = try_join_all(requests).await?;
+        let counts: Vec<_> = stored.iter().flatten().filter_map(Stored::count).collect();
+        let are_distinct = BTreeSet::from_iter(&counts).len() == stored.iter().flatten().count();
+        expect(are_distinct || probe.meets_failure(sent), || {
+            format!("{}: the requests got the numbers {counts:?}", probe.at(&key, sent))
         })
     };
     probe.repeat(1, round).await

@@ -67,6 +67,8 @@ pub enum Operation {
     Map,
     /// Counters.
     Counter,
+    /// Two clients add to a counter with a window at once, and no number is given twice.
+    Limit,
     /// Listings of a bucket.
     List,
     /// Watches that follow changes and expiries.
@@ -92,7 +94,7 @@ pub enum Operation {
 impl Operation {
     fn clients(self) -> usize {
         match self {
-            Operation::Condition | Operation::Bucket => 2,
+            Operation::Condition | Operation::Limit | Operation::Bucket => 2,
             Operation::Watch | Operation::Synced | Operation::Revoke => 4,
             _ => 1,
         }
@@ -107,6 +109,7 @@ impl Operation {
             Operation::Condition => requests::condition(probe).await,
             Operation::Map => requests::map(probe).await,
             Operation::Counter => requests::counter(probe).await,
+            Operation::Limit => requests::limit(probe).await,
             Operation::List => requests::list(probe).await,
             Operation::Watch => watching::changes(probe).await,
             Operation::Synced => watching::synced(probe).await,
