@@ -5,6 +5,7 @@ mod addresses;
 pub(crate) mod configurations;
 pub(crate) mod disk;
 mod founding;
+mod hosts;
 mod serving;
 mod state;
 #[cfg(test)]
@@ -13,6 +14,7 @@ mod view;
 
 pub(crate) use self::{
     founding::{Committed, Promise},
+    hosts::Hosts,
     serving::OTHER_CA,
     state::{Cluster, HISTORY, HistoryError, carried_over},
     view::View,

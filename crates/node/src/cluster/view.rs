@@ -3,6 +3,8 @@
 use dynkv_proto::{Buckets, Digest, Features, Recoveries};
 use dynkv_ring::{History, Membership};
 
+use super::Hosts;
+
 /// The history and everything folded from it. Immutable: a request works with one view from
 /// beginning to end.
 #[derive(Debug)]
@@ -11,6 +13,7 @@ pub(crate) struct View {
     pub(crate) membership: Membership,
     pub(crate) buckets: Buckets,
     pub(crate) features: Features,
+    pub(crate) hosts: Hosts,
     pub(crate) recoveries: Recoveries,
     pub(crate) digest: Digest,
 }
@@ -30,8 +33,9 @@ impl View {
     fn of(history: History, membership: Membership) -> View {
         let buckets = Buckets::fold(&membership);
         let features = Features::fold(&membership);
+        let hosts = Hosts::fold(&membership, &features);
         let digest = Digest(u128::from_be_bytes(history.digest()));
         let recoveries = Recoveries::fold(&history);
-        View { history, membership, buckets, features, recoveries, digest }
+        View { history, membership, buckets, features, hosts, recoveries, digest }
     }
 }

@@ -28,7 +28,7 @@ use crate::{
     },
     core::Core,
     planted::{self, Bug},
-    record::{Key, Place},
+    record::Key,
     replica::{
         ToWrite, VersionToWrite, WriteError,
         promises::{PermitState, WritePermit},
@@ -231,7 +231,7 @@ impl Leader<'_> {
         let permit = WritePermit::new(self.key.position, ballot, is_promised && is_latest);
         let new =
             ToWrite::Version(VersionToWrite { permit: Some(permit.clone()), ..self.new.clone() });
-        let (place, patience) = (Place::of(&homes, &me), self.patience());
+        let (place, patience) = (self.context.place(me), self.patience());
         let Leader { context, key, quorum, earlier, .. } = self;
         let until = patience.map_or(context.deadline, |patience| Instant::now() + patience);
         let write = async {

@@ -23,7 +23,7 @@ use crate::{
     },
     core::Core,
     env::CLOCK_ERROR_MS_MAX,
-    record::{Key, Place},
+    record::Key,
     replica::{ChangeToWrite, Counted, Edit, MapEdit, MapExpiry, ToWrite},
 };
 
@@ -182,7 +182,7 @@ async fn write(
     }
     let (conflict, now) = (quorum.conflict, now.or_else(|| core.now()));
     let new = ToWrite::Change(ChangeToWrite { id, edit, conflict, now, has_read });
-    let place = Place::of(&context.members.homes, &core.cluster.me.id);
+    let place = context.place(core.cluster.me.id);
     let durability = local_durability(&quorum);
     let write = Write { key, place, new, durability, quorum, applied_before: false };
     let reply = |put: PutReply, counted: Counted| match counts {

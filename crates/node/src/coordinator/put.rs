@@ -100,7 +100,7 @@ pub(super) async fn put(
     {
         return answer.failed(&failure);
     }
-    let place = Place::of(&context.members.homes, &me);
+    let place = context.place(me);
     let mut applied_before = false;
     if !attempt.is_first {
         match Box::pin(find_earlier_attempts(&core, &context, &key, &new, tried)).await {

@@ -163,7 +163,8 @@ fn check_reachable(
     } else if homes_reachable < wanted {
         // Fallbacks can count for home replicas.
         let walk = fallbacks(core, context, key);
-        let here = usize::from(!homes.contains(&core.cluster.me.id));
+        let beside = context.view.hosts.home_beside(core.cluster.me.id, homes);
+        let here = usize::from(!beside.is_some_and(|home| reachable(&home)));
         let all = homes_reachable + here + walk.iter().filter(|id| reachable(id)).count();
         if all >= wanted {
             return Ok(());

@@ -3,15 +3,19 @@
 //! A partition has one *slot* for each home replica. A home replica fills its own slot. A fallback
 //! fills the slot of the home replica that it replaces, with a hint or with its answer to a read.
 //!
-//! No node and no slot counts twice: the result is the size of the greatest matching of nodes and
-//! slots among the answers. So a hint and its target's own copy are one acknowledgement, and so are
-//! two hints on one node.
+//! No host and no slot counts twice: the result is the size of the greatest matching of [`Hosts`]
+//! and slots among the answers. So a hint and its target's own copy are one acknowledgement, and so
+//! are two hints on one host. Only home replicas always count one by one: they share a host only
+//! until their partition has moved, or if there are too few hosts.
 
 use std::collections::BTreeSet;
 
 use dynkv_ring::NodeId;
 
-use crate::planted::{self, Bug};
+use crate::{
+    cluster::Hosts,
+    planted::{self, Bug},
+};
 
 /// How many acknowledgements, and of which kind, a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,8 +57,10 @@ pub(crate) enum Verdict {
 
 /// The answers to one request, received and outstanding.
 #[derive(Clone, Debug)]
-pub(crate) struct Quorum {
+pub(crate) struct Quorum<'a> {
     need: Need,
+    homes: &'a [NodeId],
+    hosts: &'a Hosts,
     answered: Vec<Contact>,
     /// Home replicas that have answered, but do not count as home replicas.
     uncounted: Vec<NodeId>,
@@ -69,10 +75,18 @@ impl Need {
     }
 }
 
-impl Quorum {
-    pub(crate) fn new(need: Need) -> Quorum {
+impl<'a> Quorum<'a> {
+    pub(crate) fn new(need: Need, homes: &'a [NodeId], hosts: &'a Hosts) -> Quorum<'a> {
         let got = Need { replicas: 0, durable: 0, homes: 0 };
-        Quorum { need, answered: Vec::new(), uncounted: Vec::new(), outstanding: Vec::new(), got }
+        Quorum {
+            need,
+            homes,
+            hosts,
+            answered: Vec::new(),
+            uncounted: Vec::new(),
+            outstanding: Vec::new(),
+            got,
+        }
     }
 
     pub(crate) fn need(&self) -> Need {
@@ -81,14 +95,26 @@ impl Quorum {
 
     /// A request was sent to `contact`.
     pub(crate) fn asked(&mut self, contact: Contact) {
-        self.outstanding.push(contact);
+        if self.counts(&contact) {
+            self.outstanding.push(contact);
+        }
+    }
+
+    /// The host of a home replica can fill only the slot of that replica. If it filled another one,
+    /// a hint for its own could complete the quorum, and be delivered to the same disk.
+    fn counts(&self, contact: &Contact) -> bool {
+        contact.is_home()
+            || self.hosts.home_beside(contact.node, self.homes).is_none_or(|it| it == contact.slot)
+            || planted::is(Bug::NodeCountsTwice)
     }
 
     /// `contact` has filled its slot.
     pub(crate) fn answered(&mut self, contact: Contact) {
         self.failed(contact);
-        self.answered.push(contact);
-        self.recount();
+        if self.counts(&contact) {
+            self.answered.push(contact);
+            self.recount();
+        }
     }
 
     /// `contact` has filled its slot, but serves no request at this epoch: it does not count as a
@@ -141,9 +167,9 @@ impl Quorum {
     fn recount(&mut self) {
         let answers = self.answered.iter();
         self.got = Need {
-            replicas: matching(answers.clone()),
-            durable: durable(answers.clone()),
-            homes: homes(answers, &self.uncounted),
+            replicas: self.count(answers.clone()),
+            durable: self.count(answers.clone().filter(|it| it.durable)),
+            homes: self.count_homes(answers),
         };
     }
 
@@ -179,9 +205,31 @@ impl Quorum {
         let all = self.answered.iter().chain(&self.outstanding);
         let (need, got) = (self.need, self.got);
         // Further answers never lower a count.
-        (got.replicas >= need.replicas || matching(all.clone()) >= need.replicas)
-            && (got.durable >= need.durable || durable(all.clone()) >= need.durable)
-            && (got.homes >= need.homes || homes(all, &self.uncounted) >= need.homes)
+        (got.replicas >= need.replicas || self.count(all.clone()) >= need.replicas)
+            && (got.durable >= need.durable
+                || self.count(all.clone().filter(|it| it.durable)) >= need.durable)
+            && (got.homes >= need.homes || self.count_homes(all) >= need.homes)
+    }
+
+    /// Counts the answers of home replicas, except those that serve no request at this epoch.
+    fn count_homes<'c>(&self, answers: impl Iterator<Item = &'c Contact> + Clone) -> u8 {
+        self.count(answers.filter(|it| it.is_home() && !self.uncounted.contains(&it.node)))
+    }
+
+    /// The number of slots that distinct hosts fill with these answers.
+    fn count<'c>(&self, answers: impl Iterator<Item = &'c Contact> + Clone) -> u8 {
+        // The usual case: each home replica fills its own slot. It may answer again after a sync.
+        if answers.clone().all(Contact::is_home) {
+            let is_first = |(at, contact): &(usize, &Contact)| {
+                answers.clone().take(*at).all(|earlier| earlier.node != contact.node)
+            };
+            return answers.clone().enumerate().filter(is_first).count() as u8;
+        }
+        let of_host = |contact: &Contact| {
+            let home = self.hosts.home_beside(contact.node, self.homes);
+            Contact { node: home.unwrap_or_else(|| self.hosts.of(contact.node)), ..*contact }
+        };
+        matching(&answers.map(of_host).collect::<Vec<_>>())
     }
 }
 
@@ -190,26 +238,8 @@ pub(super) fn is_same_epoch(answered: u64, epoch: u64) -> bool {
     answered == epoch || planted::is(Bug::EpochUnchecked)
 }
 
-/// Counts the answers that are on disk.
-fn durable<'a>(answers: impl Iterator<Item = &'a Contact> + Clone) -> u8 {
-    matching(answers.filter(|contact| contact.durable))
-}
-
-/// Counts the answers of home replicas, except those of `uncounted`.
-fn homes<'a>(answers: impl Iterator<Item = &'a Contact> + Clone, uncounted: &[NodeId]) -> u8 {
-    matching(answers.filter(|contact| contact.is_home() && !uncounted.contains(&contact.node)))
-}
-
 /// The size of the greatest matching of nodes and slots among `answers`, by augmenting paths.
-fn matching<'a>(answers: impl Iterator<Item = &'a Contact> + Clone) -> u8 {
-    // The usual case: each home replica fills its own slot. It may answer again after a sync.
-    if answers.clone().all(Contact::is_home) {
-        let is_first = |(at, contact): &(usize, &Contact)| {
-            answers.clone().take(*at).all(|earlier| earlier.node != contact.node)
-        };
-        return answers.clone().enumerate().filter(is_first).count() as u8;
-    }
-    let answers: Vec<&Contact> = answers.collect();
+fn matching(answers: &[Contact]) -> u8 {
     let mut nodes: Vec<NodeId> = answers.iter().map(|contact| contact.node).collect();
     nodes.sort_unstable();
     nodes.dedup();
@@ -221,12 +251,12 @@ fn matching<'a>(answers: impl Iterator<Item = &'a Contact> + Clone) -> u8 {
     }
     // Pairs of a filled slot and its node.
     let mut taken: Vec<(NodeId, NodeId)> = Vec::new();
-    nodes.iter().filter(|node| augment(&answers, node, &mut taken, &mut Vec::new())).count() as u8
+    nodes.iter().filter(|node| augment(answers, node, &mut taken, &mut Vec::new())).count() as u8
 }
 
 /// Finds a slot for `node`, moving other nodes to different slots if that makes room.
 fn augment(
-    answers: &[&Contact],
+    answers: &[Contact],
     node: &NodeId,
     taken: &mut Vec<(NodeId, NodeId)>,
     tried: &mut Vec<NodeId>,
@@ -256,6 +286,7 @@ fn augment(
 
 #[cfg(test)]
 mod tests {
+    use dynkv_ring::Member;
     use proptest::prelude::*;
 
     use super::*;
@@ -272,12 +303,19 @@ mod tests {
     }
 
     /// Asks `contacts`, which then answer (`+`) or fail (`-`) in order. Compares the verdicts
-    /// before and after each answer.
+    /// before and after each answer. The home replicas are a, b and c, and the first letter of a
+    /// node names its host.
     fn check(need: (u8, u8, u8), contacts: &str, answers: &str, verdicts: &str) {
-        let mut quorum = Quorum::new(Need { replicas: need.0, durable: need.1, homes: need.2 });
         let contacts: Vec<Contact> = contacts.split_whitespace().map(asked).collect();
+        let homes = ["a", "b", "c"].map(id);
+        let nodes = contacts.iter().map(|contact| contact.node).chain(homes);
+        let members: Vec<_> =
+            nodes.map(|id| Member::new(id).with_host(&id.as_str()[..1])).collect();
+        let hosts = Hosts::new(members.iter());
+        let need = Need { replicas: need.0, durable: need.1, homes: need.2 };
+        let mut quorum = Quorum::new(need, &homes, &hosts);
         contacts.iter().for_each(|&contact| quorum.asked(contact));
-        let letter = |quorum: &Quorum| match quorum.verdict() {
+        let letter = |quorum: &Quorum<'_>| match quorum.verdict() {
             Verdict::Waiting => '.',
             Verdict::Met => 'M',
             Verdict::Missed => 'X',
@@ -328,6 +366,22 @@ mod tests {
         check((2, 2, 0), "d/a! e/a! d/b", "+++", "XXXX");
     }
 
+    #[test]
+    fn hosts_count_once() {
+        // A fallback beside a home replica, whichever slot it fills.
+        check((2, 2, 0), "a! a2/b!", "++", "XXX");
+        check((2, 2, 0), "a! a2/a!", "++", "XXX");
+        // Two fallbacks of one host.
+        check((2, 0, 0), "d1/a d2/b", "++", "XXX");
+        check((2, 0, 0), "d1/a d2/b e/c", "+++", "...M");
+        // The hint for a would be delivered to the host that has the other copy.
+        check((2, 2, 0), "a2/b! d/a!", "++", "XXX");
+        check((2, 2, 0), "a/b! d/a!", "++", "XXX");
+        check((2, 2, 0), "a2/a! d/b!", "++", "..M");
+        // Home replicas that still share a host.
+        check((2, 2, 2), "a! a2!", "++", "..M");
+    }
+
     proptest! {
         #[test]
         fn matching_is_the_greatest(edges in prop::collection::vec((0usize..5, 0usize..4), 0..9)) {
@@ -348,9 +402,7 @@ mod tests {
                     (!clash).then_some(chosen.len())
                 })
                 .max();
-            let distinct_homes_only = answers.iter().all(Contact::is_home);
-            prop_assume!(!distinct_homes_only || edges.iter().enumerate().all(|(i, a)| !edges[..i].contains(a)));
-            prop_assert_eq!(Some(usize::from(matching(answers.iter()))), greatest);
+            prop_assert_eq!(Some(usize::from(matching(&answers))), greatest);
         }
     }
 }

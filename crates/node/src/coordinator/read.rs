@@ -81,7 +81,7 @@ pub(super) struct Read<'a> {
     pub(super) key: &'a Key,
     pub(super) conflict: Conflict,
     pub(super) need: Need,
-    pub(super) quorum: Quorum,
+    pub(super) quorum: Quorum<'a>,
     /// Home replicas not asked yet, the fastest one last.
     pub(super) unasked: Vec<NodeId>,
     /// The fallbacks not asked yet, in the order of the preference list. Looked up when needed.
@@ -127,7 +127,7 @@ impl<'a> Read<'a> {
             key,
             conflict: context.properties.conflict,
             need,
-            quorum: Quorum::new(need),
+            quorum: Quorum::new(need, homes, &context.view.hosts),
             unasked,
             fallbacks: None,
             from_fallback: false,
@@ -139,7 +139,7 @@ impl<'a> Read<'a> {
             fastest: None,
             round,
         };
-        let place = Place::of(homes, &me);
+        let place = context.place(me);
         // Checked before the state is read: the node may be sealed in between.
         let epoch = core.configurations.serving(key.partition.0);
         let slot = match &place {

@@ -206,7 +206,7 @@ struct Replication<'a> {
     place: Place,
     claims: Option<Box<Claims>>,
     need: Need,
-    quorum: Quorum,
+    quorum: Quorum<'a>,
     acks: FuturesUnordered<BoxFuture<'a, Ack>>,
     /// The fallbacks not asked yet, in the order of the preference list. Looked up when needed.
     fallbacks: Option<VecDeque<NodeId>>,
@@ -245,7 +245,7 @@ impl<'a> Replication<'a> {
             place: local.place,
             claims: local.claims,
             need,
-            quorum: Quorum::new(need),
+            quorum: Quorum::new(need, homes, &context.view.hosts),
             acks: FuturesUnordered::new(),
             fallbacks: None,
             tried_here: own.into_iter().collect(),
@@ -393,27 +393,13 @@ impl<'a> Replication<'a> {
             .trace
             .add(self.core.cluster.me.id, || format!("keeps the version as a hint for {home}"));
         let contact = Contact { node: self.core.cluster.me.id, slot: home, durable: true };
-        if self.counts(&contact) {
-            self.quorum.asked(contact);
-        }
+        self.quorum.asked(contact);
         let version = self.version.clone();
         let kept = async move {
             let kept = version.keep_hint_here(home).await;
             Ack { contact, result: kept.map(|()| Stamp::NO_EPOCH) }
         };
         self.acks.push(kept.boxed());
-    }
-
-    /// Whether an answer is an acknowledgement.
-    ///
-    /// If the coordinator is a home replica, its hint for another home replica is not. The
-    /// coordinator's own write may have failed, so that a fallback holds a hint for it. After the
-    /// delivery of that hint, both copies would be on the coordinator's disk.
-    fn counts(&self, contact: &Contact) -> bool {
-        let is_hint_on_home = self.place == Place::Home
-            && contact.node == self.core.cluster.me.id
-            && contact.slot != contact.node;
-        !is_hint_on_home || planted::is(Bug::NodeCountsTwice)
     }
 
     /// Waits until the quorum is met or missed, or the deadline has passed. Replaces late home
@@ -502,7 +488,6 @@ impl<'a> Replication<'a> {
             (Ok(_), false) => "has the version in memory".into(),
         });
         match result {
-            Ok(_) if !self.counts(&contact) => {}
             Ok(PromisedPut::OVERTAKEN) => {
                 self.quorum.failed(contact);
                 self.errors

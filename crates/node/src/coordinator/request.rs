@@ -1,13 +1,13 @@
 //! The context of a client's request, and the checks that all requests share.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
-use dynkv_proto::{BucketProperties, Failure, FailureCode, Feature, Hops, PutId, Request};
+use dynkv_proto::{BucketProperties, Failure, FailureCode, Hops, PutId, Request};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ use crate::{
     env::ClusterTime,
     metrics::Operation,
     placement::exchange,
-    record::Key,
+    record::{Key, Place},
     replica::put_ids::Attempt,
 };
 
@@ -96,6 +96,19 @@ impl Context {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
+    /// How `me` stores the key as its coordinator. A fallback on the host of a home replica stands
+    /// in for that replica, because it would count for no other.
+    pub(super) fn place(&self, me: NodeId) -> Place {
+        let homes = &self.members.homes;
+        match self.view.hosts.home_beside(me, homes) {
+            Some(beside) if beside != me => {
+                let others = homes.iter().copied().filter(|home| *home != beside);
+                Place::Fallback([beside].into_iter().chain(others).collect())
+            }
+            _ => Place::of(homes, &me),
+        }
+    }
+
     /// Adds to the trace that `me` begins to coordinate the request.
     pub(super) fn note_coordination(&self, me: NodeId) {
         self.trace.add(me, || {
@@ -112,7 +125,7 @@ impl Context {
 
     /// Adds to the trace which replicas are late, and that the quorum is met. `done` is the text
     /// after the number of answers that count, such as "replicas have answered".
-    pub(super) fn note_outcome(&self, me: NodeId, quorum: &Quorum, done: &str) {
+    pub(super) fn note_outcome(&self, me: NodeId, quorum: &Quorum<'_>, done: &str) {
         if !self.trace.is_on() {
             return;
         }
@@ -224,37 +237,21 @@ pub(super) fn share_host(view: &View, one: &NodeId, other: &NodeId) -> bool {
 
 /// The preference list after the home replicas, without this node.
 ///
-/// Invariant, with enough hosts: no fallback shares a host with a home replica, with this node or
-/// with another fallback. Otherwise a host that is cut off would form quorums by itself, and two
-/// durable copies could be on one disk. With fewer hosts, those of reachable home replicas come
-/// last.
+/// It has one reachable node of each host that can add to a [`Quorum`]. If quorums count nodes,
+/// the fallbacks on the host of a reachable home replica come last.
 pub(super) fn fallbacks(core: &Core, context: &Context, key: &Key) -> VecDeque<NodeId> {
     let Context { view, members, .. } = context;
     let (me, homes) = (core.cluster.me.id, &members.homes);
+    let is_up = |id: &NodeId| *id == me || core.peers.is_reachable(*id);
+    let mut taken: BTreeSet<_> = homes.iter().chain([&me]).map(|id| view.hosts.of(*id)).collect();
     let mut list = view.membership.ring().preference_list(key.partition);
-    let host = |id: &NodeId| {
-        view.membership.member(id).and_then(|state| state.member.host_name()).ok_or(*id)
-    };
-    // The first reachable node of each host stands for it.
-    let mut chosen = BTreeMap::new();
-    for id in &list {
-        let first = chosen.entry(host(id)).or_insert(*id);
-        if first != id && !core.peers.is_reachable(*first) {
-            *first = *id;
-        }
-    }
-    list.retain(|id| *id != me && !homes.contains(id));
-    let has_enough_hosts = chosen.len() >= usize::from(view.membership.replicas());
-    if has_enough_hosts && view.features.is_enabled(Feature::Resilience) {
-        for id in homes.iter().chain([&me]) {
-            chosen.remove(&host(id));
-        }
-        list.retain(|id| chosen.get(&host(id)) == Some(id));
-    } else {
-        let is_up = |home: &NodeId| *home == me || core.peers.is_reachable(*home);
-        list.sort_by_cached_key(|id| {
-            homes.iter().any(|home| share_host(view, id, home) && is_up(home))
-        });
-    }
+    list.retain(|id| match is_up(id) {
+        true => taken.insert(view.hosts.of(*id)),
+        // It may be reachable by the time it is needed.
+        false => !taken.contains(&view.hosts.of(*id)),
+    });
+    list.sort_by_cached_key(|id| {
+        homes.iter().any(|home| share_host(view, id, home) && is_up(home))
+    });
     list.into()
 }

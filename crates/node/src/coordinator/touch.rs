@@ -15,7 +15,7 @@ use crate::{
         request::{Context, checked_key, cluster_time, effective_properties, failure},
     },
     core::Core,
-    record::{Key, Place, shown},
+    record::{Key, shown},
     replica::{ToWrite, TouchToWrite},
 };
 
@@ -30,7 +30,7 @@ pub(super) async fn touch(core: Arc<Core>, mut context: Context, request: Touch,
     let Some(permit) = write_queue.enter(0, context.deadline).await else {
         return answer.failed(&overloaded(&core, &context));
     };
-    let (place, durability) = (Place::of(&context.members.homes, &me), local_durability(&quorum));
+    let (place, durability) = (context.place(me), local_durability(&quorum));
     let new = ToWrite::Touch(touch);
     let written =
         write_locally(&core, &mut context, &key, &place, new, (durability, &quorum), false).await;

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use dynkv_client::{Client, Error};
+use dynkv_ring::{NodeId, Position};
 use dynkv_sim::{
     data,
     sick::{Fault, Layout, Operation, Row},
     world::{World, simulate},
 };
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 #[test]
@@ -58,6 +60,52 @@ fn host_forms_no_quorum_by_itself() {
                 assert!(client.get("b", key.clone()).await.is_err());
                 client.put("b", key, "v").w(1).await.unwrap();
             }
+        });
+    }
+}
+
+/// While no home replica can lead, a fallback on the host of one does.
+#[test]
+fn fallback_beside_a_home_adds_no_copy() {
+    simulate(async {
+        let (world, client) = hosts_of_two_nodes(3, 3).await;
+        let is_of_first_host = |node: &usize| node.is_multiple_of(3);
+        let ip = |node: usize| world.hosts[node].address.ip();
+        for other in (0..6).filter(|node| !is_of_first_host(node)) {
+            for own in [ip(0), ip(3), world.latest_client_ip()] {
+                world.network.cut(own, ip(other));
+                world.network.cut(ip(other), own);
+            }
+        }
+        let claims = (0..120).map(async |number| {
+            sleep(Duration::from_millis(50) * number).await;
+            client.put("b", format!("k{number}"), "v").if_absent().dw(2).await
+        });
+        assert_eq!(join_all(claims).await.iter().flatten().count(), 0);
+    });
+}
+
+/// All home replicas of a key are down, but one of their hosts and a further one can be reached.
+#[test]
+fn fallback_stands_in_for_the_home_on_its_host() {
+    for survivor in 0..3 {
+        simulate(async {
+            let (mut world, client) = hosts_of_two_nodes(4, 4).await;
+            let homes = client.view().ring().replicas(Position::of("b", b"k")).to_vec();
+            let index = |id: &NodeId| world.hosts.iter().position(|it| it.id == *id).unwrap();
+            let homes: Vec<usize> = homes.iter().map(index).collect();
+            let beside = (homes[survivor] + 4) % 8;
+            for node in 0..8 {
+                if node != beside {
+                    world.network.cut(world.latest_client_ip(), world.hosts[node].address.ip());
+                }
+                if node != beside && homes.iter().any(|home| home % 4 == node % 4) {
+                    world.kill(node);
+                }
+            }
+            sleep(Duration::from_secs(12)).await;
+            client.put("b", "k", "v").dw(2).await.unwrap();
+            assert_eq!(client.get("b", "k").await.unwrap().value().unwrap(), "v");
         });
     }
 }
