@@ -194,9 +194,7 @@ impl<'a> Nemesis<'a> {
                 world.hosts[*node].features = release.features();
             }
             Fault::EnableFeatures => {
-                let [first, second] = [Feature::Moving, Feature::Data]
-                    .map(|feature| propose(self.operator.clone(), feature.to_change()));
-                self.changes.push((None, tokio::spawn(async { first.await && second.await })));
+                self.changes.push((None, tokio::spawn(enable_all(self.operator.clone()))));
             }
             Fault::Change(change) => {
                 if let Some(victim) = change.victim() {
@@ -343,6 +341,17 @@ fn change_of(world: &World, change: MemberChange) -> Change {
         MemberChange::Replace(old, new) => Change::Replace { old: id(old), new: world.member(new) },
         MemberChange::Weight(node, weight) => Change::Weight { node: id(node), weight },
     }
+}
+
+/// Enables one feature after the other, with time for requests in between.
+async fn enable_all(operator: Client) -> bool {
+    for feature in Feature::known() {
+        if !propose(operator.clone(), feature.to_change()).await {
+            return false;
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    true
 }
 
 /// Proposes a change until it is accepted. Gives up if it is still refused as invalid after a

@@ -133,6 +133,7 @@ fn new_requests_wait_for_the_upgrade() {
         |report| {
             // A change of a map is refused before it has an id, and so is not counted.
             assert_some(&report.coverage, "changes of maps done");
+            assert_some(&report.coverage, "touches done");
             for what in ["conditional puts", "expiring puts"] {
                 assert_some(&report.coverage, &format!("{what} refused"));
                 assert_some(&report.coverage, &format!("{what} done"));
