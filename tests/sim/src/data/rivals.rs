@@ -322,3 +322,41 @@ pub fn first_home_leads_without_promises(seed: u64) -> Result<(), Violation> {
         Ok(())
     })
 }
+
+/// A leader without promises has read the key, and waits for its disk. Meanwhile the feature
+/// `resilience` is enabled, and a rival wins at the other replicas. Then the first leader writes.
+///
+/// # Errors
+/// Both writes are acknowledged.
+pub fn write_outlasts_the_enabling_of_promises(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (mut world, bucket) = (World::new(seed, 3), Bucket::Strict);
+        world.hosts[0].features = Feature::known().filter(|it| *it < Feature::Resilience).collect();
+        world.create_cluster(8, 3, 0).await;
+        world.kill(0);
+        world.hosts[0].features = Feature::known().collect();
+        world.start(0);
+        let (first, rival) = (world.client(60 * SECOND).await, world.client(5 * SECOND).await);
+        let homes = homes(&world, bucket, "k");
+        let ip = |home: usize| world.hosts[homes[home]].address.ip();
+        world.network.cut(world.latest_client_ip(), ip(0));
+        first.propose(bucket.change(false, None).to_change(), Vec::new()).await.expect("no faults");
+        sleep(12 * SECOND).await;
+        let disk = &world.hosts[homes[0]].disk;
+        disk.set_sickness(Some(Sickness::Hanging));
+        drop(first.put(bucket.name(), "jams the disk", "").timeout(SECOND).await);
+        let claim = |client: &Client| client.put(bucket.name(), "k", "v").if_absent().into_future();
+        let (late, early) = join(claim(&first), async {
+            sleep(SECOND).await;
+            rival.propose(Feature::Resilience.to_change(), Vec::new()).await.expect("all know it");
+            sleep(3 * SECOND).await;
+            let early = claim(&rival).await;
+            disk.set_sickness(None);
+            early
+        })
+        .await;
+        let outcomes = format!("{} {}", outcome(&early), outcome(&late));
+        // The loser may learn that it has lost.
+        expect(ONE_WINS, outcomes.replace("NotDone", "Unknown"), "Done Unknown")
+    })
+}

@@ -73,3 +73,8 @@ fn late_first_attempt_is_neither_forwarded_nor_written() {
 fn first_home_leads_without_the_feature() {
     data::first_home_leads_without_promises(1).unwrap();
 }
+
+#[test]
+fn one_writer_wins_while_promises_are_enabled() {
+    (0..2).try_for_each(data::write_outlasts_the_enabling_of_promises).unwrap();
+}
