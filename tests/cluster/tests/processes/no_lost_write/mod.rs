@@ -22,7 +22,8 @@ use dynkv_sim::{
 use rand::{prelude::*, rngs::StdRng};
 
 use self::{
-    session::{Round, Session, read_all},
+    gateway::{PROTOCOLS, Route},
+    session::{BUCKETS, Late, Round, Session, read_all},
     world::{FAULTS, Fault, World},
 };
 use crate::survival::runtime;
@@ -43,6 +44,35 @@ fn promises_hold_under_faults() {
         println!("seed {seed} has failed; logs and data are in {}", world.keep().display());
         resume_unwind(panic);
     }
+}
+
+/// Each kind of late attempt, without other faults.
+#[test]
+fn late_attempt_undoes_no_later_write() {
+    let mut world = World::start();
+    world.set_buckets(false);
+    let round = Round::new(0, world.gateways.clone());
+    let (mut session, mut cases) = (Session::new(&round, 0, 1), Vec::new());
+    for (bucket, protocol) in BUCKETS.into_iter().flat_map(|it| PROTOCOLS.map(|by| (it, by))) {
+        for (held_deletes, later_deletes) in [(false, false), (true, false), (false, true)] {
+            for waits in [true, false] {
+                let route = Route { gateway: 0, protocol };
+                let late = Late { bucket, route, held_deletes, later_deletes, waits };
+                // A busy machine may let a write time out.
+                let later = (0..10).find_map(|_| runtime().block_on(session.deliver_late(late)));
+                cases.push((late, later.unwrap_or_else(|| panic!("writes fail: {late:?}"))));
+            }
+        }
+    }
+    let history = round.history.into_inner().unwrap();
+    let last = runtime().block_on(read_all(&world.gateways, &history));
+    cases.retain(|(_, later)| {
+        let read = last.iter().find(|read| read.key == later.key).unwrap();
+        !read.versions.iter().map(|version| &version.value).eq(&later.value)
+    });
+    cases.iter().for_each(|(late, later)| println!("{}: {late:?}", later.key));
+    assert_eq!(cases.len(), 0, "later writes are undone");
+    judge(&world, &history);
 }
 
 fn run(world: &mut World, random: &mut StdRng, until: Instant) {
@@ -70,7 +100,7 @@ fn run(world: &mut World, random: &mut StdRng, until: Instant) {
 }
 
 fn play(world: &mut World, random: &mut StdRng, number: usize, fault: Fault) -> History {
-    let round = Round::new(number, world.gateway.clone());
+    let round = Round::new(number, world.gateways.clone());
     thread::scope(|scope| {
         for number in 0..SESSIONS {
             let session = Session::new(&round, number, random.random());
@@ -86,7 +116,7 @@ fn play(world: &mut World, random: &mut StdRng, number: usize, fault: Fault) -> 
 }
 
 fn judge(world: &World, history: &History) {
-    let last = runtime().block_on(read_all(&world.gateway, history));
+    let last = runtime().block_on(read_all(&world.gateways, history));
     let circumstances = Circumstances {
         power_lost: true,
         disks_lost: 1,

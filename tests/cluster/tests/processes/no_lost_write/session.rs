@@ -1,4 +1,4 @@
-//! Clients that read, write, lose answers and repeat their writes.
+//! Clients that read, write, lose answers, repeat their writes and have requests held back.
 
 use std::{
     collections::BTreeSet,
@@ -20,24 +20,42 @@ use rand::{prelude::*, rngs::StdRng};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::gateway::{Gateway, Replaces};
+use super::gateway::{Gateways, Replaces, Route};
 
 pub(super) const BUCKETS: [Bucket; 3] = [Bucket::Strict, Bucket::Plain, Bucket::Lww];
 const KEYS: usize = 8;
 const ATTEMPTS_MAX: u32 = 4;
 const PAUSE: Duration = Duration::from_millis(60);
 
+/// A caller gives an attempt up after this time, unless it says otherwise.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// It gives up so soon on an attempt that is held back, so that the session need not wait long.
+const SHORT_PATIENCE: Duration = Duration::from_millis(100);
+
+/// A write without a context whose first attempt is held back, and the write that follows it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Late {
+    pub(super) bucket: Bucket,
+    pub(super) route: Route,
+    pub(super) held_deletes: bool,
+    pub(super) later_deletes: bool,
+    /// Whether the caller waits for the deadline of the held attempt. If it does not, only the
+    /// replicas' memory of put ids protects the later write.
+    pub(super) waits: bool,
+}
+
 /// The state that the sessions of a round share.
 pub(super) struct Round {
     number: usize,
-    gateway: Arc<Gateway>,
+    gateways: Arc<Gateways>,
     pub(super) history: Mutex<History>,
     pub(super) is_over: AtomicBool,
 }
 
 impl Round {
-    pub(super) fn new(number: usize, gateway: Arc<Gateway>) -> Round {
-        Round { number, gateway, history: Mutex::default(), is_over: AtomicBool::new(false) }
+    pub(super) fn new(number: usize, gateways: Arc<Gateways>) -> Round {
+        Round { number, gateways, history: Mutex::default(), is_over: AtomicBool::new(false) }
     }
 
     pub(super) fn acknowledged(&self) -> usize {
@@ -49,13 +67,13 @@ impl Round {
     pub(super) async fn read_strict(&self) {
         let keys = keys(&self.history.lock().unwrap());
         let strict = keys.iter().filter(|key| key.bucket == Bucket::Strict);
-        futures_util::future::join_all(strict.map(|key| self.get(0, key, false))).await;
+        futures_util::future::join_all(strict.map(|key| self.get(0, key, Route::FIRST))).await;
     }
 
     /// Returns the context.
-    async fn get(&self, session: usize, key: &Key, is_grpc: bool) -> Option<String> {
+    async fn get(&self, session: usize, key: &Key, route: Route) -> Option<String> {
         let began_at = Instant::now();
-        let answer = self.gateway.get(key, is_grpc).await?;
+        let answer = self.gateways.get(key, route).await?;
         let get = get_record(session, key, began_at, &answer)?;
         self.history.lock().unwrap().gets.push(get);
         Some(text(&answer["context"]).into())
@@ -75,8 +93,19 @@ impl Session<'_> {
 
     pub(super) async fn run(mut self) {
         while !self.round.is_over.load(Ordering::Relaxed) {
-            match self.random.random_range(0..6) {
+            match self.random.random_range(0..7) {
                 0 => self.repeat_after_another_write().await,
+                1 => {
+                    let late = Late {
+                        bucket: Bucket::Strict,
+                        route: Route::draw(&mut self.random),
+                        held_deletes: self.random.random(),
+                        later_deletes: false,
+                        // Faults end the memory of put ids.
+                        waits: true,
+                    };
+                    self.deliver_late(late).await.map(drop)
+                }
                 _ => self.update().await,
             };
             sleep(PAUSE).await;
@@ -87,7 +116,7 @@ impl Session<'_> {
     async fn update(&mut self) -> Option<()> {
         let name = format!("{}-{}", self.round.number, self.random.random_range(0..KEYS));
         let key = Key::shared(*BUCKETS.choose(&mut self.random)?, &name);
-        let mut context = self.round.get(self.number, &key, self.random.random()).await?;
+        let mut context = self.round.get(self.number, &key, Route::draw(&mut self.random)).await?;
         for _ in 0..self.random.random_range(0..3) {
             let (mut put, token) = (self.new_put(&key), token(&context));
             let kind = self.random.random_range(0..5);
@@ -104,8 +133,7 @@ impl Session<'_> {
 
     /// A put without a context loses its answer, and another client writes before it is repeated.
     async fn repeat_after_another_write(&mut self) -> Option<()> {
-        let name = format!("{}-{:x}", self.round.number, self.random.random::<u64>());
-        let key = Key::shared(Bucket::Strict, &name);
+        let key = self.new_key(Bucket::Strict);
         let [mut first, mut other, mut next] = [(); 3].map(|()| self.new_put(&key));
         let repeated = async {
             let context = self.attempt(&mut first, Replaces::All).await?;
@@ -117,7 +145,7 @@ impl Session<'_> {
             let other_id = other.put_id.to_string();
             let others = self.write(other, replaces).await?;
             let context = self.attempt(&mut first, Replaces::All).await;
-            let read = self.round.gateway.get_with(&key, json!({"r": 3, "pr": 3})).await;
+            let read = self.round.gateways.get_with(&key, 0, json!({"r": 3, "pr": 3})).await;
             let is_kept = read.is_some_and(|read| read["siblings"].to_string().contains(&other_id));
             let is_repetition = matches!(&first.outcome, PutOutcome::Done { dot, possible_duplicate, .. }
                 if next.context.contains(dot) && (is_kept || !possible_duplicate));
@@ -132,6 +160,38 @@ impl Session<'_> {
         self.round.history.lock().unwrap().puts.push(first);
         // The history says what this client has seen, whatever the context of the answer covers.
         self.write(next, Replaces::Context(&context?)).await.map(drop)
+    }
+
+    /// Holds the first attempt of a write back, as TCP or a proxy does, and repeats the write at the
+    /// other gateway. Then it writes the key again, and delivers the held attempt.
+    ///
+    /// Returns the later write, if all writes were acknowledged.
+    pub(super) async fn deliver_late(&mut self, late: Late) -> Option<PutRecord> {
+        let key = self.new_key(late.bucket);
+        let [old, mut write, mut later] = [(); 3].map(|()| self.new_put(&key));
+        write.value.take_if(|_| late.held_deletes);
+        later.value.take_if(|_| late.later_deletes);
+        // The write may replace only what the key held when it was called.
+        write.context = token(&self.write(old, Replaces::Nothing).await?).context;
+        write.attempts = 1;
+        let patience = if late.waits { SHORT_PATIENCE } else { PATIENCE };
+        let (held, deadline) = (write.clone(), self.round.gateways.deadline(patience));
+        if late.waits {
+            sleep(patience).await;
+        }
+        let other = Route { gateway: 1 - late.route.gateway, ..late.route };
+        let context = self.attempt_by(other, &mut write, Replaces::All).await;
+        self.round.history.lock().unwrap().puts.push(write);
+        let context = context?;
+        ContextToken { context: later.context, time: later.context_time, .. } = token(&context);
+        let acknowledged = self.write(later.clone(), Replaces::Context(&context)).await;
+        // The caller has left, and gets no answer.
+        self.round.gateways.write(&held, Replaces::All, late.route, &deadline).await;
+        acknowledged.map(|_| later)
+    }
+
+    fn new_key(&mut self, bucket: Bucket) -> Key {
+        Key::shared(bucket, &format!("{}-{:x}", self.round.number, self.random.random::<u64>()))
     }
 
     fn new_put(&mut self, key: &Key) -> PutRecord {
@@ -166,8 +226,19 @@ impl Session<'_> {
 
     /// Returns the context of an acknowledgement.
     async fn attempt(&mut self, put: &mut PutRecord, replaces: Replaces<'_>) -> Option<String> {
+        let route = Route::draw(&mut self.random);
+        self.attempt_by(route, put, replaces).await
+    }
+
+    async fn attempt_by(
+        &self,
+        route: Route,
+        put: &mut PutRecord,
+        replaces: Replaces<'_>,
+    ) -> Option<String> {
         (put.attempts, put.outcome) = (put.attempts + 1, PutOutcome::Unknown);
-        let answer = self.round.gateway.write(put, replaces, self.random.random()).await?;
+        let gateways = &self.round.gateways;
+        let answer = gateways.write(put, replaces, route, &gateways.deadline(PATIENCE)).await?;
         put.ended_at = Some(Instant::now());
         if answer["outcome"] == "not_done" {
             put.outcome = PutOutcome::NotDone;
@@ -181,12 +252,17 @@ impl Session<'_> {
 }
 
 /// Reads each written key from all of its home replicas.
-pub(super) async fn read_all(gateway: &Gateway, history: &History) -> Vec<GetRecord> {
+pub(super) async fn read_all(gateways: &Gateways, history: &History) -> Vec<GetRecord> {
     let mut last = Vec::new();
     for key in keys(history) {
         let get = async || {
             let began_at = Instant::now();
-            get_record(0, &key, began_at, &gateway.get_with(&key, json!({"r": 3, "pr": 3})).await?)
+            get_record(
+                0,
+                &key,
+                began_at,
+                &gateways.get_with(&key, 0, json!({"r": 3, "pr": 3})).await?,
+            )
         };
         last.push(eventually(&format!("all replicas of {key} answer"), get).await);
     }

@@ -1,4 +1,4 @@
-//! Four nodes and a gateway, and the faults that they suffer.
+//! Four nodes and two gateways, and the faults that they suffer.
 
 use std::{
     fs::{self, File},
@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::{
     files,
-    gateway::Gateway,
+    gateway::Gateways,
     session::{BUCKETS, Round},
 };
 use crate::{DYN, fleet::Fleet, survival::runtime};
@@ -41,9 +41,9 @@ pub(super) const FAULTS: [Fault; 4] =
     [Fault::PowerCut, Fault::LostWrites, Fault::BadJournal, Fault::BadTable];
 
 pub(super) struct World {
-    gateway_process: Option<Process>,
+    gateway_processes: Vec<Process>,
     fleet: Fleet,
-    pub(super) gateway: Arc<Gateway>,
+    pub(super) gateways: Arc<Gateways>,
     /// Whether garbage collection was ever switched on.
     pub(super) has_collected: bool,
 }
@@ -54,16 +54,17 @@ impl World {
         let (ca, certs) = (fleet.text("ca"), fleet.text("certs"));
         fleet.run(&["cert", "ca", "--cluster", "fleet", "--dir", &ca]).ok();
         let token = fleet.run(&["cert", "token", "app", "--role", "writer", "--ca", &ca]).ok();
-        let gateway = Arc::new(Gateway::new(&fleet.path("ca/ca.pem"), token.trim()));
+        let gateways = Arc::new(Gateways::new(&fleet.path("ca/ca.pem"), token.trim()));
         for name in NODES.map(name) {
             fleet
                 .run(&["cert", "node", &name, "--host", "localhost", "--ca", &ca, "--out", &certs])
                 .ok();
         }
-        let mut world = World { gateway_process: None, fleet, gateway, has_collected: false };
+        let mut world =
+            World { gateway_processes: Vec::new(), fleet, gateways, has_collected: false };
         world.start_nodes(&NODES);
         world.fleet.create().ok();
-        world.start_gateway();
+        world.start_gateways();
         world.settle();
         world
     }
@@ -97,7 +98,7 @@ impl World {
                 self.kill(&nodes);
                 nodes.iter().for_each(|node| files::tear(&self.store(*node), random));
                 self.start_nodes(&nodes);
-                self.start_gateway();
+                self.start_gateways();
                 assert_eq!(self.disks(), disks, "a power cut loses no disk");
             }
             Fault::LostWrites => {
@@ -106,7 +107,7 @@ impl World {
                 self.kill(&[victim, third, fourth]);
                 files::flip_frame(&store, random);
                 self.start_nodes(&[behind, victim]);
-                self.start_gateway();
+                self.start_gateways();
                 for _ in 0..3 {
                     sleep(Duration::from_millis(300));
                     runtime().block_on(round.read_strict());
@@ -203,16 +204,19 @@ impl World {
         }
     }
 
-    /// Kills the gateway, and starts one that knows the present addresses.
-    fn start_gateway(&mut self) {
-        *self.gateway.address.lock().unwrap() = None;
+    /// Kills the gateways, and starts two that know the present addresses.
+    fn start_gateways(&mut self) {
+        *self.gateways.addresses.lock().unwrap() = [None; 2];
         let mut start = command(DYN, self.fleet.dir.path());
         start.current_dir(&self.fleet.dir).env("DYN_CLUSTER", self.fleet.cluster_file());
         start.args(["gateway", "--json", "--http", "127.0.0.1:0"]);
         start.args(["--http-certificate", "certs/n1.pem", "--http-key", "certs/n1.key"]);
-        let line = self.gateway_process.insert(Process::start(&mut start)).wait_for("listening");
-        let event: Value = serde_json::from_str(&line).unwrap();
-        *self.gateway.address.lock().unwrap() = event["http"].as_str().unwrap().parse().ok();
+        self.gateway_processes = (0..2).map(|_| Process::start(&mut start)).collect();
+        for (number, process) in self.gateway_processes.iter_mut().enumerate() {
+            let event: Value = serde_json::from_str(&process.wait_for("listening")).unwrap();
+            let address = event["http"].as_str().unwrap().parse().ok();
+            self.gateways.addresses.lock().unwrap()[number] = address;
+        }
     }
 
     fn store(&self, node: usize) -> PathBuf {
