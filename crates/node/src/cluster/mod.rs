@@ -5,6 +5,7 @@ mod addresses;
 pub(crate) mod configurations;
 pub(crate) mod disk;
 mod founding;
+mod hosts;
 mod serving;
 mod state;
 mod stored_history;
@@ -14,6 +15,7 @@ mod view;
 
 pub(crate) use self::{
     founding::{Committed, Promise},
+    hosts::Hosts,
     serving::OTHER_CA,
     state::{Cluster, HistoryError, carried_over},
     stored_history::{HISTORY, merge_piece},

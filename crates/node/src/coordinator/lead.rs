@@ -32,7 +32,7 @@ use crate::{
     },
     core::Core,
     planted::{self, Bug},
-    record::{Key, Place},
+    record::Key,
     replica::{
         ToWrite, VersionToWrite, WriteError,
         promises::{PermitState, WritePermit},
@@ -245,7 +245,7 @@ impl Leader<'_> {
         let permit = WritePermit::new(self.key.position, ballot, is_promised && is_latest);
         let new = VersionToWrite { permit: Some(permit.clone()), ..self.new.clone() };
         let new = ToWrite::Version(new).after_read(promisers.len() > homes.len() / 2);
-        let (place, patience) = (Place::of(&homes, &me), self.patience());
+        let (place, patience) = (self.context.place(me), self.patience());
         let Leader { context, key, quorum, earlier, .. } = self;
         let until = patience.map_or(context.deadline, |patience| Instant::now() + patience);
         let write = async {

@@ -23,7 +23,7 @@ use crate::{
     },
     core::Core,
     env::CLOCK_ERROR_MS_MAX,
-    record::{Key, Place},
+    record::Key,
     replica::{ChangeToWrite, Counted, Edit, MapEdit, MapExpiry, ToWrite},
 };
 
@@ -188,7 +188,7 @@ async fn write(
     let may_be_touched = context.view.features.is_enabled(Feature::Counters);
     let new = ToWrite::Change(ChangeToWrite { id, edit, conflict, now, has_read, may_be_touched });
     let new = if has_read { new.after_read(has_majority) } else { new };
-    let place = Place::of(&context.members.homes, &core.cluster.me.id);
+    let place = context.place(core.cluster.me.id);
     let durability = local_durability(&quorum);
     let write = Write { key, place, new, durability, quorum, applied_before: false };
     let reply = |put: PutReply, counted: Counted| match counts {
