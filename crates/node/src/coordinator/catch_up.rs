@@ -12,7 +12,7 @@ use crate::{
     },
     core::Core,
     planted::{self, Bug},
-    record::{Incoming, Key, Place},
+    record::{Incoming, Key},
 };
 
 /// Reads the key with the bucket's quorums, but from at least `r_min` replicas, and stores the
@@ -58,7 +58,7 @@ pub(super) async fn store_read(
     let marks =
         merged.marks().ok_or_else(|| again("garbage collection overtook the read".into()))?;
     let incoming = Incoming { bytes: merged.state.encode(), state: merged.state, marks };
-    let place = Place::of(&context.members.homes, &core.cluster.me.id);
+    let place = context.place(core.cluster.me.id);
     merge_here(core, context, key, &place, incoming).await.map_err(|error| again(error.to_string()))
 }
 

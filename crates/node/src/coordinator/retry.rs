@@ -57,7 +57,7 @@ pub(super) async fn find_earlier_attempts(
     }
     let (me, homes) = (core.cluster.me.id, &context.members.homes);
     context.trace.add(me, || "asks the others what became of earlier attempts".into());
-    let place = Place::of(homes, &me);
+    let place = context.place(me);
     // This node may have coordinated an earlier attempt as well. After a restart or a failed write
     // it does not know.
     let (own_key, own_place) = (key.clone(), place.clone());

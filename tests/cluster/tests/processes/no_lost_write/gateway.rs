@@ -86,7 +86,7 @@ impl Gateways {
         }
     }
 
-    /// The `dynkv-deadline` of an attempt that its caller gives up after `patience`.
+    /// The `attempt-deadline` of an attempt that its caller gives up after `patience`.
     pub(super) fn deadline(&self, patience: Duration) -> String {
         let (time, received_at) = *self.time.lock().unwrap();
         (time + received_at.elapsed() + patience).as_millis().to_string()
@@ -140,7 +140,7 @@ impl Gateways {
         let (id, is_first) = (put.put_id.to_string(), put.attempts == 1);
         let blind = matches!(replaces, Replaces::Nothing);
         let context = if let Replaces::Context(context) = replaces { Some(context) } else { None };
-        let mut headers = vec![("dynkv-deadline", deadline)];
+        let mut headers = vec![("attempt-deadline", deadline)];
         if protocol == Protocol::Batch {
             let mut line = json!({
                 "op": if put.value.is_some() { "put" } else { "delete" },
