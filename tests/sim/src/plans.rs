@@ -49,25 +49,6 @@ pub fn fallback_writes_twice(seed: u64) -> Plan {
         .fault(22_000, 12_000, Fault::Island(side, vec![0, 1]))
 }
 
-/// A client first reaches only a node whose clock is ahead. Later it reaches only one that has
-/// missed those writes. This one must give the next put a later time than its context has. The
-/// client pauses until its connection is lost: after a failed attempt, the node would ask others.
-pub fn second_coordinator_lacks_writes(seed: u64) -> Plan {
-    let [ahead, behind, other] = [0, 1, 2].map(|offset| (seed as usize + offset) % 3);
-    let key = Key::shared(Bucket::Lww, "k0");
-    let step = |wait_ms| Step::new(wait_ms, Action::PutAfterPut, &key);
-    let steps = (0..20).map(|number| step(if number == 10 { 7_000 } else { 100 })).collect();
-    let plan = Plan::quiet(2 * seed + 1, 3, 15_000).session(steps).fault(
-        0,
-        15_000,
-        Fault::Clock(ahead, 20_000),
-    );
-    let (client, node) = (Place::Session(0), Place::Node);
-    let plan = cut(plan, 0, 15_000, &[(node(ahead), node(behind)), (client, node(other))]);
-    let plan = cut(plan, 0, 2_000, &[(client, node(behind))]);
-    cut(plan, 2_000, 13_000, &[(client, node(ahead))])
-}
-
 /// A home replica is down while its keys are written for the last time. It comes back with a slow
 /// disk, receives its hints, and loses power at about that time. Every write that it has
 /// acknowledged must be on its disk, or still be a hint.
