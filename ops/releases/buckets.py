@@ -10,7 +10,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any, Protocol
 
-from cluster import ANSWERED, EARLY, WITHOUT_COUNTERS, Cluster, checkout, expect, wait
+from cluster import ANSWERED, ATTEMPTS_MAX, EARLY, WITHOUT_COUNTERS, Cluster, checkout, expect, wait
 
 TTL_MS = 3_600_000
 
@@ -49,8 +49,8 @@ class DataClient(Protocol):
     def read_counter(self, key: str) -> int:
         """The value of a counter."""
 
-    def add(self, key: str, amount: int) -> None:
-        """Adds to a counter."""
+    def add(self, key: str, amount: int) -> bool:
+        """Adds to a counter. Returns False if the outcome is unknown."""
 
     def reset(self, key: str) -> None:
         """Sets a counter to 0."""
@@ -114,9 +114,9 @@ class Command:
         """See `DataClient`."""
         return int(self.cluster.run(f"counter get b/{key}", self.dyn))
 
-    def add(self, key: str, amount: int) -> None:
+    def add(self, key: str, amount: int) -> bool:
         """See `DataClient`."""
-        self.cluster.run(f"counter add b/{key} {amount}", self.dyn)
+        return bool(self.cluster.run(f"counter add b/{key} {amount}", self.dyn, (0, 5)))
 
     def reset(self, key: str) -> None:
         """See `DataClient`."""
@@ -170,9 +170,15 @@ class Python:
         """See `DataClient`."""
         return int(self.bucket.counter(key).get())
 
-    def add(self, key: str, amount: int) -> None:
+    def add(self, key: str, amount: int) -> bool:
         """See `DataClient`."""
-        self.bucket.counter(key).add(amount)
+        try:
+            self.bucket.counter(key).add(amount)
+        except self.package.RequestError as error:
+            if error.outcome != "unknown":
+                raise
+            return False
+        return True
 
     def reset(self, key: str) -> None:
         """See `DataClient`."""
@@ -253,19 +259,30 @@ class Counters:
 
     def __init__(self, client: DataClient) -> None:
         self.client = client
+        self.unknown: Counter[str] = Counter()
+
+    def counter(self, key: str) -> str:
+        """The counter of a key. An unknown addition may count later, so a new counter follows."""
+        return f"{key}.{self.unknown[key]}"
 
     def get(self, key: str) -> str | None:
         """See `Bucket`."""
-        count = self.client.read_counter(key)
+        count = self.client.read_counter(self.counter(key))
         return f"v{count - 1}" if count else None
 
     def put(self, key: str, value: str) -> None:
         """Adds the difference."""
-        self.client.add(key, int(value[1:]) + 1 - self.client.read_counter(key))
+        for _ in range(ATTEMPTS_MAX):
+            counter = self.counter(key)
+            if self.client.add(counter, int(value[1:]) + 1 - self.client.read_counter(counter)):
+                return
+            print(f"repeated: an addition to {counter} has an unknown outcome", flush=True)
+            self.unknown[key] += 1
+        raise RuntimeError(f"{ATTEMPTS_MAX} additions to {key} in a row have an unknown outcome")
 
     def delete(self, key: str) -> None:
         """See `Bucket`."""
-        self.client.reset(key)
+        self.client.reset(self.counter(key))
 
 
 def of_dyn(cluster: Cluster, dyn: Path) -> list[Bucket]:
