@@ -18,7 +18,8 @@ pub(super) async fn run(client: &Client, step: &Value) -> Value {
         _ => change(client, address, step).await,
     };
     answer.unwrap_or_else(|error| {
-        json!({"error": error.code().map_or_else(|| error.to_string(), |it| format!("{it:?}").to_lowercase())})
+        let code = error.code().map(|code| format!("{code:?}").to_lowercase());
+        json!({"error": code.unwrap_or_else(|| error.to_string())})
     })
 }
 
