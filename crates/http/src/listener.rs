@@ -157,7 +157,8 @@ impl Listener {
     }
 
     /// Serves this many connections at once, but no more than a quarter of the files that the
-    /// process may open. At the limit, a new connection replaces the longest idle one. Default: 1,024.
+    /// process may open. At the limit, a new connection replaces the longest idle one.
+    /// Default: 1,024.
     #[must_use]
     pub fn connections_max(mut self, connections: usize) -> Listener {
         let possible = connections_possible();

@@ -37,7 +37,7 @@ impl Endpoint {
             Ok(address) => self.connect(address, expect).await?,
             Err(_) => self.connect_by_name(address, expect).await?,
         };
-        // Also after a connection by number: a seed may be the only way in which a node was dialled.
+        // Also without a name: a node may have been dialled only as a seed, by its IP address.
         if let Some(node) = connection.peer().node_id() {
             self.names().set_last_address(*node, connection.remote_address());
         }
