@@ -147,6 +147,6 @@ async fn deletes_remove_what_they_have_read() {
 
     // More entries would make the map undeletable at some time.
     let edits = json!([{"op": "increment", "field": "n", "amount": 1}]);
-    let refused = change(at, 413, json!({"edits": edits, "without_id": true})).await;
+    let refused = change(at, 409, json!({"edits": edits, "without_id": true})).await;
     assert!(refused.contains("the limit is 40000"), "{refused}");
 }
