@@ -462,9 +462,14 @@ class Data(unittest.TestCase):
         self.dev.send("PUT", "/v1/buckets/tallied", {"delete_wins": True})
         bucket = self.store.bucket("tallied", delete_wins=True)
         names = [f"{number:0256}" for number in range(1000)]
-        for amount in (3 << 40, -1 << 40):
-            edits = [{"op": "increment", "field": name, "amount": amount} for name in names]
-            self.dev.send("POST", "/v1/map/tallied/k", {"edits": edits, "without_id": True})
+        for first in range(0, len(names), 50):
+            edits = [
+                {"op": "increment", "field": name, "amount": amount}
+                for name in names[first : first + 50]
+                for amount in (3 << 40, -1 << 40)
+            ]
+            path = "/v1/map/tallied/k?timeout=60s"
+            self.dev.send("POST", path, {"edits": edits, "without_id": True})
         counts = bucket.map("k")
         counts.assign(names[0], 5)
         counts.remove(names[1])

@@ -134,8 +134,9 @@ async fn deletes_remove_what_they_have_read() {
     let first = expect(at, 300, "GET kv/b/k?timeout=60s", "").await.json();
     store(&cluster, &full(3, 0)).await;
 
-    let line = json!({"op": "delete", "bucket": "b", "key": "k", "context": first["context"]});
-    let deleted = expect(at, 200, "POST batch?timeout=60s", &line.to_string()).await.json();
+    let mut line = json!({"op": "delete", "bucket": "b", "key": "k", "timeout_ms": 60_000});
+    line["context"] = first["context"].clone();
+    let deleted = expect(at, 200, "POST batch", &line.to_string()).await.json();
     assert_eq!(deleted["error"], Value::Null);
     assert_eq!(quantities(&read(at).await), [Some(10), Some(10), Some(8)]);
 

@@ -36,9 +36,13 @@ fn long_context_is_read_from_a_file() {
     let field = |number: usize| format!("{number:0256}");
     runtime().block_on(async {
         let client = connect(&fleet.cluster_file()).await;
-        for amount in [3, -1] {
-            let change = client.change("b", "k").without_id().timeout(WAIT_MAX);
-            (0..900).fold(change, |change, at| change.increment(field(at), amount)).await.unwrap();
+        // In small steps, because a change without an id is not repeated on a slow machine.
+        for first in (0..900).step_by(30) {
+            let mut change = client.change("b", "k").without_id().timeout(WAIT_MAX);
+            for at in first..first + 30 {
+                change = change.increment(field(at), 3).increment(field(at), -1);
+            }
+            change.await.unwrap();
         }
     });
     let run = |line: &str| run(&fleet, &format!("{line} --timeout 60s"));
