@@ -134,8 +134,9 @@ async fn deletes_remove_what_they_have_read() {
     let first = expect(at, 300, "GET kv/b/k?timeout=60s", "").await.json();
     store(&cluster, &full(3, 0)).await;
 
-    let line = json!({"op": "delete", "bucket": "b", "key": "k", "context": first["context"]});
-    let deleted = expect(at, 200, "POST batch?timeout=60s", &line.to_string()).await.json();
+    let mut line = json!({"op": "delete", "bucket": "b", "key": "k", "timeout_ms": 60_000});
+    line["context"] = first["context"].clone();
+    let deleted = expect(at, 200, "POST batch", &line.to_string()).await.json();
     assert_eq!(deleted["error"], Value::Null);
     assert_eq!(quantities(&read(at).await), [Some(10), Some(10), Some(8)]);
 
@@ -147,6 +148,6 @@ async fn deletes_remove_what_they_have_read() {
 
     // More entries would make the map undeletable at some time.
     let edits = json!([{"op": "increment", "field": "n", "amount": 1}]);
-    let refused = change(at, 413, json!({"edits": edits, "without_id": true})).await;
+    let refused = change(at, 409, json!({"edits": edits, "without_id": true})).await;
     assert!(refused.contains("the limit is 40000"), "{refused}");
 }
