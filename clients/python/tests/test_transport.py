@@ -95,6 +95,12 @@ class Repetition(unittest.TestCase):
         self.assertGreaterEqual(second[0] - first[0], 99)
         self.assertLess(batch[0], batch[1])
 
+    def test_large_body_has_time_to_be_sent(self):
+        gateway = self.gateway((200, STORED))
+        gateway.time_ms = 5000
+        self.bucket(gateway.url, timeout_s=200).put("k", "x" * 100_000)
+        self.assertGreaterEqual(int(gateway.requests[0][2]["Attempt-Deadline"]), 205_000)
+
     def test_time_that_makes_attempts_late_is_dropped(self):
         late = {"code": "late", "outcome": "not_done", "detail": "late"}
         gateway = self.gateway((200, STORED), (503, late), (200, STORED))

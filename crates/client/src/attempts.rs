@@ -101,7 +101,6 @@ pub(crate) struct Attempts {
     count: u32,
     /// The number of attempts at nodes that are too old for the request.
     too_old: u32,
-    /// Whether a node has refused an attempt because of its deadline.
     is_late: bool,
 }
 
@@ -146,6 +145,11 @@ impl Attempts {
     /// Whether the next attempt must be marked as a retry.
     pub(crate) fn is_retry(&self) -> bool {
         self.unknown.is_some()
+    }
+
+    /// Whether a node has refused an attempt because of its deadline.
+    pub(crate) fn is_late(&self) -> bool {
+        self.is_late
     }
 
     /// The number of attempts so far.

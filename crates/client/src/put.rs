@@ -170,7 +170,12 @@ impl Write {
             message.tried = (attempts.is_retry() && !self.retry).then(|| attempts.tried().to_vec());
             is_repeated |= attempts.is_retry();
             let own = depends_on_arrival.then(|| {
-                inner.attempt_times(*first_sent_at.get_or_insert_with(Instant::now), deadline)
+                let sent_at = *first_sent_at.get_or_insert_with(Instant::now);
+                match attempts.is_late() {
+                    // The call has time left, so its estimate of the cluster's time is wrong.
+                    true => AttemptTimes::new(0, None),
+                    false => inner.attempt_times(sent_at, deadline),
+                }
             });
             let times = own.into_iter().chain(self.times).reduce(AttemptTimes::earliest);
             let times = times.filter(|_| view.features().is_enabled(Feature::Data));

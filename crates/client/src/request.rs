@@ -286,7 +286,7 @@ impl Inner {
         let has_problem = match error {
             AttemptError::NotSent(_) | AttemptError::NoAnswer(_) | AttemptError::Damaged(_) => true,
             AttemptError::Failure(Failure { code: FailureCode::Late, .. }) => {
-                return self.forget_time();
+                return self.doubt_time();
             }
             AttemptError::Failure(failure) => matches!(
                 failure.code,

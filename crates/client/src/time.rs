@@ -30,6 +30,8 @@ const AGE_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Sample {
     asked_at: Option<Instant>,
     told: Option<(u64, Instant)>,
+    /// Whether the next answer replaces that one even if it has no time.
+    is_doubted: bool,
 }
 
 impl Client {
@@ -62,9 +64,10 @@ impl Inner {
         AttemptTimes::new(repeat_after_ms, self.time_ms_at(deadline))
     }
 
-    /// Discards the estimate, because a node has found an attempt late. The time may have jumped.
-    pub(crate) fn forget_time(&self) {
-        self.time.lock().told = None;
+    /// Asks again soon, because a node has found an attempt late. The time may have jumped.
+    pub(crate) fn doubt_time(&self) {
+        let mut sample = self.time.lock();
+        (sample.asked_at, sample.is_doubted) = (None, true);
     }
 
     /// Waits for a node's answer only if the time is not known.
@@ -90,10 +93,11 @@ impl Inner {
     async fn ask_time(&self) {
         let deadline = Instant::now() + DELAY_MAX;
         let reply = self.ask_clock(Target::Any, PartitionId(0), deadline).await;
-        if let Some(ms) = reply.ok().and_then(|reply| reply.agreed_ms)
-            && Instant::now() <= deadline
-        {
-            self.time.lock().told = Some((ms, Instant::now()));
+        let (agreed_ms, now) = (reply.ok().and_then(|reply| reply.agreed_ms), Instant::now());
+        let told = agreed_ms.filter(|_| now <= deadline).map(|ms| (ms, now));
+        let mut sample = self.time.lock();
+        if std::mem::take(&mut sample.is_doubted) || told.is_some() {
+            sample.told = told;
         }
     }
 }

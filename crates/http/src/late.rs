@@ -3,6 +3,7 @@
 //! The names of the request headers lack `Dynkv-`, because gateways before 0.1.4 refuse unknown
 //! headers with that beginning. `docs/protocols/late-attempts.md` has the rules.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName};
@@ -21,6 +22,9 @@ const DEADLINE: HeaderName = HeaderName::from_static("attempt-deadline");
 
 /// The moment before which the caller does not repeat this attempt.
 const REPEAT_AFTER: HeaderName = HeaderName::from_static("repeat-after");
+
+/// From 1973 on. Other numbers are durations, or have another unit.
+const MOMENTS: Range<u64> = 100_000_000_000..100_000_000_000_000;
 
 /// How often the gateway looks whether its time needs a refresh.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
@@ -42,16 +46,20 @@ pub(crate) fn add_time(headers: &mut HeaderMap, client: &Client) {
 /// The times that a request names.
 pub(crate) fn times(headers: &HeaderMap) -> Result<Option<AttemptTimes>, Problem> {
     let moment = |name: HeaderName| {
-        let invalid = |_| {
+        let Some(text) = text(headers, &name)? else { return Ok(None) };
+        text.parse().ok().filter(|ms| MOMENTS.contains(ms)).map(Some).ok_or_else(|| {
             Problem::invalid(format!(
-                "the header {name} is no whole number: add milliseconds to the Dynkv-Time of an answer"
+                "the header {name} is no moment in milliseconds since 1970: add milliseconds to the Dynkv-Time of an answer"
             ))
-        };
-        text(headers, &name)?.map(|text| text.parse().map_err(invalid)).transpose()
+        })
     };
     Ok(match (moment(REPEAT_AFTER)?, moment(DEADLINE)?) {
         (None, None) => None,
-        (after_ms, deadline_ms) => Some(AttemptTimes::new(after_ms.unwrap_or(0), deadline_ms)),
+        (after_ms, deadline_ms) => {
+            // A caller that has given an attempt up may repeat it.
+            let after_ms = after_ms.unwrap_or(0).min(deadline_ms.unwrap_or(u64::MAX));
+            Some(AttemptTimes::new(after_ms, deadline_ms))
+        }
     })
 }
 

@@ -229,9 +229,12 @@ async fn guard<F: Future<Output = Response<Body>>>(
     if !is_grpc && !request.method().is_safe() {
         checked = checked.and_then(|by| check_understood(request.headers()).map(|()| by));
     }
-    // A late attempt of any kind could undo what its caller has done since, not only that of a put.
-    checked = checked
-        .and_then(|by| late::check(late::times(request.headers())?, &gateway.client).map(|()| by));
+    // A late emptying, too, could undo what its caller has done since. Writes of keys have their
+    // own check, which knows whether they are repetitions.
+    if operation == Operation::Other && !request.method().is_safe() {
+        let in_time = || late::check(late::times(request.headers())?, &gateway.client);
+        checked = checked.and_then(|by| in_time().map(|()| by));
+    }
     let mut audit = match &checked {
         Ok(Some(by)) if is_administrative(&request, operation, by) => {
             let change = format!("{} {}", request.method(), request.uri().path());

@@ -18,7 +18,7 @@ from ._blocking import operation, stream
 from ._codecs import Codec
 from ._counter import Counter
 from ._errors import BatchError, ConditionError, Error, IncompleteError, RequestError, SiblingsError
-from ._http import Request, Transport, problem
+from ._http import CONTEXT_HEADER_MAX, Request, Transport, problem
 from ._map import Fields, Map, fields_of
 from ._reader import Answer
 from ._watch import Watch, messages
@@ -689,8 +689,7 @@ def _check(key: str | bytes) -> None:
 
 
 def _fits_header(context: str | None) -> bool:
-    """Proxies refuse a header line beyond 8 KiB, and the gateway a head beyond 64 KiB."""
-    return len(context or "") <= 8000
+    return len(context or "") <= CONTEXT_HEADER_MAX
 
 
 def _stored(described: dict[str, Any]) -> Stored:

@@ -28,6 +28,10 @@ DO_NOT_REPEAT = "The change has no id, so a second one could count twice: read t
 _TIMED = ("/v1/kv/", "/v1/map/", "/v1/counter/", "/v1/touch/")
 #: A write is repeated no sooner. Until then, nodes carry it out without asking each other.
 REPEAT_AFTER_S = 0.1
+# A longer body may have to wait for the network.
+_SENT_AT_ONCE_BYTES = 16 << 10
+#: Proxies refuse a header line beyond 8 KiB, and the gateway a head beyond 64 KiB.
+CONTEXT_HEADER_MAX = 8000
 _PAUSE_S = 0.05
 _PAUSE_MAX_S = 1.0
 # Gateways refuse a longer time limit.
@@ -68,8 +72,8 @@ class Request:
         self.is_once = is_once
         #: How long each attempt stays the only one, if the store needs to know.
         self.repeat_after_s = None if put_id is None else REPEAT_AFTER_S
-        #: The header lines with the times of the next attempt.
-        self.times = ""
+        #: Gives the header lines with the times of the next attempt, for the size of its body.
+        self.times: Callable[[int], str] = lambda _: ""
 
     def payload(self) -> bytes | None:
         """The body of the next attempt."""
@@ -89,7 +93,7 @@ class Request:
         if self.path.startswith(_TIMED):
             query += f"&timeout={min(int(timeout_s * 900) or 1, _TIMEOUT_MAX_MS)}ms"
         target = f"{self.path}?{query[1:]}" if query else self.path
-        head = f"{self.method} {prefix}{target} HTTP/1.1\r\n{common_headers}{self.times}"
+        head = f"{self.method} {prefix}{target} HTTP/1.1\r\n{common_headers}"
         for name, value in self.headers.items():
             head += _header(name, value)
         if self.method == "GET":
@@ -99,6 +103,7 @@ class Request:
         body = self.payload() or b""
         if type(body) is not bytes:
             body = _as_bytes(body)
+        head += self.times(len(body))
         return f"{head}Content-Length: {len(body)}\r\n\r\n".encode("latin-1") + body
 
 
@@ -219,8 +224,9 @@ class Transport:
                 request.is_repeated = True
                 if repeat_after is not None and (early_s := repeat_after - time.monotonic()) > 0:
                     await self.runtime.sleep(early_s)
-                if request.put_id is not None and failure.context is not None:
-                    request.headers.setdefault("Dynkv-Context", failure.context)
+                context = failure.context
+                if request.put_id is not None and context and len(context) <= CONTEXT_HEADER_MAX:
+                    request.headers.setdefault("Dynkv-Context", context)
             if failure.code == "late":
                 # The time of the cluster may have jumped.
                 self._clock.forget_before(begun)
@@ -248,8 +254,11 @@ class Transport:
                 raise NotSent(str(error)) from error
         now = time.monotonic()
         repeat_after = None if request.repeat_after_s is None else now + request.repeat_after_s
-        request.times = self._clock.headers(repeat_after, now + timeout_s)
-        return repeat_after if request.times else None
+        # Sending the body and waiting for the answer each have the whole time limit.
+        request.times = lambda size: self._clock.headers(
+            repeat_after, now + timeout_s * (2 if size > _SENT_AT_ONCE_BYTES else 1)
+        )
+        return repeat_after
 
     def close(self) -> None:
         for gateway in self._gateways:

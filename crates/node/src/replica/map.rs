@@ -193,7 +193,12 @@ impl Replica {
         }
         let mut covered =
             replaced.map_or_else(|| edit.covered.clone(), |it| it.within(&edit.covered, state));
-        let expires_ms = edit.expiry.apply(state, (&covered, replaced.is_none()), now);
+        // A repetition must not undo a lifetime that a later change has given.
+        let expiry = if is_known { MapExpiry::Kept } else { edit.expiry };
+        // Without the time, a removal could not tell live elements from expired ones.
+        let expires_ms = (request.now.is_some() || !elements.is_empty())
+            .then(|| expiry.apply(state, (&covered, replaced.is_none()), now))
+            .flatten();
         let has_field = |name| unexpired(state, now_ms).any(|it| it.field() == Some(name));
         let before = (Size::of(state, now_ms), elements.iter().any(|it| !has_field(&it.field)));
         let dot = if has_id {

@@ -33,17 +33,19 @@ impl MapExpiry {
         (covered, clears): (&CausalContext<Actor>, bool),
         now: ClusterTime,
     ) -> Option<u64> {
-        let open = state.siblings().values().filter(|version| is_open(version, now));
-        let latest_ms = open.filter_map(Version::expires_ms).max();
-        let keeps_expiring = state.siblings().iter().any(|(dot, version)| {
-            version.expires_ms().is_some() && is_open(version, now) && !covered.contains(dot)
-        });
+        let open = state.siblings().iter().filter(|(_, version)| is_open(version, now));
+        let (mut latest_ms, mut keeps_expiring, mut keeps_lasting) = (None, false, false);
+        for (dot, version) in open {
+            let (expires_ms, stays) = (version.expires_ms(), !covered.contains(dot));
+            keeps_expiring |= stays && expires_ms.is_some();
+            keeps_lasting |= stays && expires_ms.is_none() && version.is_element();
+            // A replaced element passes on its lifetime, but not the mark that it has none.
+            latest_ms = latest_ms.max(if stays { expires_ms } else { version.shown_expires_ms() });
+        }
         let until_ms = match self {
-            MapExpiry::Kept => {
-                // Concurrent changes may have left different expiries.
-                state.touch(now.latest_ms, latest_ms?, false);
-                return latest_ms;
-            }
+            // Concurrent changes may have left different expiries, or an element without one.
+            MapExpiry::Kept if keeps_lasting => latest_ms.and(Some(FOREVER_MS))?,
+            MapExpiry::Kept => latest_ms?,
             MapExpiry::Never => keeps_expiring.then_some(FOREVER_MS)?,
             MapExpiry::Window(until_ms) => {
                 let end_ms = latest_ms.unwrap_or(until_ms);

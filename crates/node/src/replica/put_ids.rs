@@ -6,7 +6,10 @@ use dynkv_proto::{Actor, PutId, PutOutcome};
 use dynkv_vclock::Dot;
 use tokio::time::Instant;
 
-use crate::replica::arrivals::Arrivals;
+use crate::{
+    planted::{self, Bug},
+    replica::arrivals::Arrivals,
+};
 
 /// How long a client may retry one put. The default deadline is 5 s; this is the longest one
 /// accepted.
@@ -40,8 +43,7 @@ const IDS_MAX: usize = 100_000;
 pub(crate) struct PutIds {
     /// With the time at which the id was first noted.
     known: Arrivals<PutId, (Instant, Known)>,
-    /// For each put that was applied or has failed its condition, the latest attempt that relies on
-    /// this node's answer.
+    /// For each put, the latest attempt that this node has coordinated, or told that it is applied.
     told: BTreeMap<PutId, u32>,
     started_at: Instant,
     complete_since: Instant,
@@ -138,24 +140,21 @@ impl PutIds {
         if !matches!(seen, PutOutcome::Applied | PutOutcome::AppliedPerhapsTwice) {
             self.note(id, Known::Begun, now);
         }
-        Ok(seen)
-    }
-
-    /// Notes that a retry, which has [begun](PutIds::begin) here, has failed its condition. Its
-    /// client may learn that the put is not done, and the condition may hold again later.
-    pub(crate) fn refuse_earlier(&mut self, id: PutId, attempt: Attempt) {
-        if !attempt.is_first && self.known(id).is_some() {
+        // The client of a retry relies on its outcome, also after the version has been collected,
+        // or when a failed condition holds again.
+        if !attempt.is_first && !planted::is(Bug::ConditionOfLateAttempt) {
             let told = self.told.entry(id).or_default();
             *told = attempt.number.max(*told);
         }
+        Ok(seen)
     }
 
     /// Checks whether this node may write the put `id` although a later attempt may have ended: it
     /// has a condition, or it was applied here and its version was removed since.
     ///
     /// # Errors
-    /// [`Superseded`] if a later attempt has failed its condition, or got the answer *applied* and
-    /// so relies on the first version.
+    /// [`Superseded`] if a later attempt has begun here, or got the answer *applied* and so relies
+    /// on the first version.
     pub(crate) fn write_again(&self, id: PutId, attempt: Attempt) -> Result<(), Superseded> {
         match self.told.get(&id) {
             Some(told) if attempt.is_first || attempt.number < *told => Err(Superseded),
@@ -342,6 +341,15 @@ mod tests {
             assert_eq!(ids.write_again(PutId(1), attempt), expected);
         }
         assert_eq!(ids.write_again(PutId(2), retry(1)), Ok(()));
+    }
+
+    #[test]
+    fn coordinator_of_a_retry_refuses_the_first_attempt() {
+        let now = Instant::now();
+        let mut ids = PutIds::new(now);
+        ids.begin(PutId(1), retry(1), now).unwrap();
+        ids.remember(PutId(1), DOT, now);
+        assert_eq!(ids.write_again(PutId(1), FIRST), Err(Superseded));
     }
 
     /// For clients that do not number their attempts.

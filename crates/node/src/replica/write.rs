@@ -417,9 +417,6 @@ impl Replica {
         if let Some(tag) = request.if_tag {
             if !is_renewed && tag != tag_at(&state, now_ms) {
                 self.metrics.puts_refused_condition.inc();
-                if !planted::is(Bug::ConditionOfLateAttempt) {
-                    self.put_ids().refuse_earlier(put_id, request.attempt);
-                }
                 return Err(WriteError::Condition { was_applied: twins });
             }
             // The writer has seen all values, so it replaces tombstones and duplicates as well.

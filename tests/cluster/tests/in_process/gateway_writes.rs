@@ -210,7 +210,6 @@ async fn write_after_its_deadline_changes_nothing() {
     for (method, path, body) in [
         ("PUT", "/v1/kv/b/k", "first"),
         ("DELETE", "/v1/kv/b/k", ""),
-        ("POST", "/v1/batch", r#"{"op":"delete","bucket":"b","key":"k"}"#),
         ("POST", "/v1/counter/b/c", r#"{"reset":true}"#),
         ("DELETE", "/v1/buckets/b?confirm=b", ""),
     ] {
@@ -218,12 +217,22 @@ async fn write_after_its_deadline_changes_nothing() {
         let refusal = (answer.status, &answer.json()["code"], &answer.json()["outcome"]);
         assert_eq!(refusal, (503, &json!("late"), &json!("not_done")), "{path}");
     }
+    let line = r#"{"op":"delete","bucket":"b","key":"k"}"#;
+    assert_eq!(
+        request(store.at, "POST", "/v1/batch", &late, line).await.json()["error"]["code"],
+        "late"
+    );
+    let repeated = [late[0], ("idempotency-key", &"1".repeat(32))];
+    assert_eq!(store.send("PUT", "k", &repeated, "first").await.json()["outcome"], "unknown");
+    assert_eq!(store.send("GET", "k", &late, "").await.status, 200);
     let delete = DeleteRequest { bucket: "b".into(), key: "k".into(), ..Default::default() };
     let mut grpc = store.grpc().await;
     let refused = grpc.call::<WriteReply>("/dynkv.v1.Store/Delete", &late, &delete).await;
     assert_eq!(refused.text("dynkv-code"), "late");
     assert!(refused.text("dynkv-time").parse::<u64>().is_ok());
-    assert_eq!(store.send("PUT", "k", &[("attempt-deadline", "5s")], "x").await.status, 400);
+    for wrong in ["5s", "5000", "1798348720", "1798348720000000"] {
+        assert_eq!(store.send("PUT", "k", &[("attempt-deadline", wrong)], "x").await.status, 400);
+    }
     assert_eq!(store.values("k").await, ["later"]);
 
     store.put("k", &[("attempt-deadline", &far), ("repeat-after", &far)], "in time").await;

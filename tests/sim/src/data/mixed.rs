@@ -68,6 +68,61 @@ pub fn changes_follow_longer_lives(seed: u64) -> Result<(), Violation> {
     })
 }
 
+/// A change without a ttl is repeated after a later change, and a window follows such a change.
+///
+/// # Errors
+/// One of the maps has not expired.
+pub fn lifetimes_follow_a_change_without_ttl(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let stage = stage(seed).await;
+        let change = |key| stage.clients[0].change(CARTS, key);
+        let lasting = |key| change(key).increment("n", 1).lifetime(Lifetime::Unlimited);
+        let (first, id) = lasting("repeated").prepare().await.expect("no faults");
+        first.clone().await.expect("no faults");
+        change("repeated").clear().increment("n", 1).await.expect("no faults");
+        first.retry_of(id).await.expect("no faults");
+        change("reset").increment("n", 1).await.expect("no faults");
+        lasting("reset").await.expect("no faults");
+        change("reset").remove("n").increment("n", 1).window(MINUTE).await.expect("no faults");
+        sleep(2 * MINUTE).await;
+        for key in ["repeated", "reset"] {
+            expect("a later lifetime holds", quantities(&stage.clients[0], CARTS, key).await, "")?;
+        }
+        Ok(())
+    })
+}
+
+/// A node is cut off, and adds to two carts that have expired for it. One of them was touched on
+/// the other side. The node restarts, and removes an item of the other cart without the time.
+///
+/// # Errors
+/// An expired item is back, or the touched cart expires in pieces although it was changed again.
+pub fn carts_are_changed_beyond_a_cut(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (mut stage, bucket) = (stage(seed).await, Bucket::One.name());
+        let [near, other] = [0, 1].map(|at| stage.clients[at].clone());
+        for key in ["touched", "expired"] {
+            near.change(bucket, key).increment("eggs", 1).ttl(MINUTE / 2).w(3).await.expect("up");
+        }
+        stage.isolate(0).await;
+        other.get(bucket, "touched").touch(HOUR).await.expect("two nodes");
+        sleep(MINUTE / 3).await;
+        near.change(bucket, "touched").increment("milk", 1).await.expect("w is 1");
+        let add = near.change(bucket, "expired").increment("milk", 1).increment("tea", 1);
+        add.lifetime(HOUR).await.expect("w is 1");
+        let seen = near.get(bucket, "expired").await.expect("r is 1").map().expect("a map");
+        stage.world.stop(0).await;
+        stage.world.start(0);
+        near.change(bucket, "expired").remove("tea").context(&seen.context).await.expect("w is 1");
+        stage.heal().await;
+        expect("expired items stay so", quantities(&other, bucket, "expired").await, "milk 1")?;
+        other.change(bucket, "touched").increment("tea", 1).w(3).await.expect("no faults");
+        let read = other.get(bucket, "touched").await.expect("no faults");
+        let expiries: Vec<_> = read.siblings.iter().map(|it| it.expires_ms).collect();
+        expect(AS_A_WHOLE, format!("{expiries:?}"), "[None, None, None]")
+    })
+}
+
 /// A node misses the touches of a cart and of a value. After their first lifetime it coordinates
 /// writes: with an even seed while it is cut off, and otherwise with a full disk.
 ///

@@ -44,8 +44,9 @@ pub use self::{
     leaders::{LeaderFault, leader_fails, leader_is_nearly_full},
     logout::{delete_wins_for_ever, logout_outlasts_its_edits},
     mixed::{
-        changes_follow_longer_lives, expired_copy_meets_touched_one,
-        expired_values_have_their_own_limit, writes_follow_missed_touches,
+        carts_are_changed_beyond_a_cut, changes_follow_longer_lives,
+        expired_copy_meets_touched_one, expired_values_have_their_own_limit,
+        lifetimes_follow_a_change_without_ttl, writes_follow_missed_touches,
     },
     rivals::{
         asked_node_forwards_nothing, failed_condition_stays_certain,

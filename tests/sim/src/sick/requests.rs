@@ -208,7 +208,9 @@ pub(super) async fn limit(probe: &Probe) -> Judged {
         let stored = try_join_all(requests).await?;
         let counts: Vec<_> = stored.iter().flatten().filter_map(Stored::count).collect();
         let are_distinct = BTreeSet::from_iter(&counts).len() == stored.iter().flatten().count();
-        expect(are_distinct || probe.meets_failure(sent), || {
+        // Clients go back to a node that has returned at different moments.
+        let is_failover = probe.meets_failure(sent) || probe.row.fault == Fault::Restarting;
+        expect(are_distinct || is_failover, || {
             format!("{}: the requests got the numbers {counts:?}", probe.at(&key, sent))
         })
     };

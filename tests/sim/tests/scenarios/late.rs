@@ -25,6 +25,8 @@ fn wrong_clocks_keep_timestamps_in_order() {
 #[test]
 fn map_expires_as_a_whole() {
     data::changes_follow_longer_lives(1).unwrap();
+    data::lifetimes_follow_a_change_without_ttl(1).unwrap();
+    data::carts_are_changed_beyond_a_cut(1).unwrap();
 }
 
 #[test]

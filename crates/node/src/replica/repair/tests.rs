@@ -142,6 +142,7 @@ fn write_version(
         if_tag: None,
         permit: None,
         now_ms: 0,
+        wall_ms: 0,
         delete_rule: Default::default(),
         has_read: false,
         may_be_touched: false,

@@ -162,8 +162,8 @@ impl Session<'_> {
         self.write(next, Replaces::Context(&context?)).await.map(drop)
     }
 
-    /// Holds the first attempt of a write back, as TCP or a proxy does, and repeats the write at the
-    /// other gateway. Then it writes the key again, and delivers the held attempt.
+    /// Holds the first attempt of a write back, as TCP or a proxy does, and repeats the write at
+    /// the other gateway. Then it writes the key again, and delivers the held attempt.
     ///
     /// Returns the later write, if all writes were acknowledged.
     pub(super) async fn deliver_late(&mut self, late: Late) -> Option<PutRecord> {
