@@ -106,7 +106,7 @@ impl<R: BufRead> Records<R> {
                     (Quote::Open, _) => cell.push(byte),
                     (_, b'\r' | b'\n') => has_ended = true,
                     _ if byte == self.delimiter => {
-                        record.push(take(&mut cell), take(&mut quote))?
+                        record.push(take(&mut cell), take(&mut quote))?;
                     }
                     (Quote::Closed, b'"') => {
                         cell.push(byte);

@@ -1,7 +1,7 @@
 //! The steps as calls of the Rust client.
 
 use dynkv_client::{
-    ChangeMap, Client, Context, Error, Fetched,
+    ChangeMap, Client, Context, Delete, Error, Fetched, Put,
     typed::{parse_tag, parse_ttl},
 };
 use dynkv_http::json::fetched;
@@ -82,14 +82,14 @@ async fn write(
         context = Some(found.context);
     }
     if step["op"] == "delete" {
-        let delete = context.iter().fold(client.delete(bucket, key), |it, read| it.context(read));
-        tag.into_iter().fold(delete, |it, tag| it.if_tag(tag)).await?;
+        let delete = context.iter().fold(client.delete(bucket, key), Delete::context);
+        tag.into_iter().fold(delete, Delete::if_tag).await?;
     } else {
         let put =
             client.put(bucket, key, value).lifetime(lifetime(step, "ttl").unwrap_or_default());
         let put = if step["if_absent"] == true { put.if_absent() } else { put };
-        let put = context.iter().fold(put, |it, read| it.context(read));
-        tag.into_iter().fold(put, |it, tag| it.if_tag(tag)).await?;
+        let put = context.iter().fold(put, Put::context);
+        tag.into_iter().fold(put, Put::if_tag).await?;
     }
     Ok(json!({}))
 }
