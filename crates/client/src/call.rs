@@ -32,6 +32,10 @@ const JUST: Duration = Duration::from_millis(40);
 /// its outcome is unknown.
 const EARLIER_WAIT_MAX: Duration = Duration::from_millis(250);
 
+/// A leader that has received a conditional write is probed after this time. Its silence must be
+/// noticed early, because the next leader waits for it, too.
+const LEADER_PROBE_AFTER: Duration = Duration::from_millis(40);
+
 /// The end of a call that a node has answered.
 struct Answered {
     /// Whether another node got the request later, and may still act on it.
@@ -240,6 +244,8 @@ impl Call<'_> {
         let may_overtake =
             self.attempts.may_overtake() && !matches!(self.routing.target, Target::Node(_));
         let silence_max = self.attempts.silence_max();
+        let probe_at = Instant::now() + LEADER_PROBE_AFTER + asked.transfer;
+        let mut needs_probe = self.routing.retry == RetryPolicy::Promised;
         loop {
             tokio::select! {
                 biased;
@@ -249,6 +255,12 @@ impl Call<'_> {
                         // The latest attempt may still succeed.
                         Err(step) if is_overtaken && step != NextStep::GiveUp => {}
                         outcome => return outcome,
+                    }
+                }
+                () = sleep_until(probe_at), if needs_probe => {
+                    needs_probe = false;
+                    if !asked.watch.is_silent() {
+                        asked.watch.probe();
                     }
                 }
                 is_silent = asked.watch.check(), if may_overtake || silence_max.is_some() => {

@@ -31,6 +31,20 @@ impl Client {
         inner.ensure_enabled(Feature::Data, deadline).await?;
         Ok(inner.clock(PartitionId(0), deadline).await?.passed_ms)
     }
+
+    /// The time of the cluster in milliseconds since 1970, for the times of attempts. It sends no
+    /// request, and is `None` unless [`learn_time`](Client::learn_time) has succeeded lately.
+    pub fn time_ms(&self) -> Option<u64> {
+        self.inner.time_ms_at(Instant::now())
+    }
+
+    /// Asks a node for the time, unless that was done a moment ago. Waits at most 250 ms.
+    ///
+    /// The time stays unknown without the feature `data`, with nodes before 0.1.4, and while the
+    /// clocks that the node has heard do not agree.
+    pub async fn learn_time(&self) {
+        self.inner.learn_time().await;
+    }
 }
 
 impl Inner {

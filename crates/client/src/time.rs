@@ -8,7 +8,6 @@ use dynkv_proto::{AttemptTimes, Feature};
 use dynkv_ring::PartitionId;
 use tokio::time::Instant;
 
-use crate::Client;
 use crate::inner::Inner;
 use crate::request::Target;
 
@@ -32,22 +31,6 @@ pub(crate) struct Sample {
     told: Option<(u64, Instant)>,
     /// Whether the next answer replaces that one even if it has no time.
     is_doubted: bool,
-}
-
-impl Client {
-    /// The time of the cluster in milliseconds since 1970, for [`AttemptTimes`]. It sends no
-    /// request, and is `None` unless [`learn_time`](Client::learn_time) has succeeded lately.
-    pub fn time_ms(&self) -> Option<u64> {
-        self.inner.time_ms_at(Instant::now())
-    }
-
-    /// Asks a node for the time, unless that was done a moment ago. Waits at most 250 ms.
-    ///
-    /// The time stays unknown without the feature `data`, with nodes before 0.1.4, and while the
-    /// clocks that the node has heard do not agree.
-    pub async fn learn_time(&self) {
-        self.inner.learn_time().await;
-    }
 }
 
 impl Inner {

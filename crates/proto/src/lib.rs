@@ -69,6 +69,7 @@ mod history;
 mod hollow;
 mod ids;
 mod inspect;
+pub mod kinds;
 mod list_all;
 mod list_many;
 mod load;
@@ -159,7 +160,7 @@ pub use messages::{
     Announcement, Get, GetReply, Gossip, GossipReply, Hops, List, ListReply, ListedKey, Metrics,
     MetricsReply, NodeInfo, NodeLoad, PeerStatus, Propose, ProposeReply, Put, PutLookup,
     PutLookupReply, PutOutcome, PutReply, ReplicaGet, ReplicaGetReply, ReplicaList,
-    ReplicaListReply, ReplicaPut, ReplicaPutReply, Status, StatusReply, View, ViewReply, kinds,
+    ReplicaListReply, ReplicaPut, ReplicaPutReply, Status, StatusReply, View, ViewReply,
 };
 pub use reconfig::{
     Accepted, Configuration, Holder, ReconfigAccept, ReconfigAcceptReply, ReconfigExchange,

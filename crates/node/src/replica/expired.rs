@@ -3,8 +3,6 @@
 use dynkv_proto::{State, Version};
 use dynkv_vclock::Siblings;
 
-use crate::replica::{store::Replica, write::WriteError};
-
 /// Limits for these versions, and for their headers. A full map stays within both, and the merged
 /// states of three replicas still fit into a frame.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -15,23 +13,14 @@ pub(super) fn unexpired(state: &State, now_ms: u64) -> impl Iterator<Item = &Ver
     state.siblings().values().filter(move |version| !version.expires_by(now_ms))
 }
 
-impl Replica {
-    /// Checks the limits after a write that has added data.
-    pub(super) fn check_expired(&self, state: &State, now_ms: u64) -> Result<(), WriteError> {
-        if unexpired(state, now_ms).count() == state.siblings().len() {
-            return Ok(());
-        }
-        let mut expired = Siblings::from(state.clone());
-        expired.retain(|_, version| version.expires_by(now_ms));
-        let encoded = State::from(expired).encode();
-        for (bytes, limit) in
-            [(encoded.len(), BYTES_MAX), (State::header_bytes(&encoded), HEADER_BYTES_MAX)]
-        {
-            if bytes > limit {
-                self.metrics.writes_refused_expired.inc();
-                return Err(WriteError::ExpiredBytes { bytes, limit });
-            }
-        }
-        Ok(())
+/// The bytes of the expired versions or of their headers, and the limit that they exceed.
+pub(super) fn excess(state: &State, now_ms: u64) -> Option<(usize, usize)> {
+    if unexpired(state, now_ms).count() == state.siblings().len() {
+        return None;
     }
+    let mut expired = Siblings::from(state.clone());
+    expired.retain(|_, version| version.expires_by(now_ms));
+    let encoded = State::from(expired).encode();
+    let sizes = [(encoded.len(), BYTES_MAX), (State::header_bytes(&encoded), HEADER_BYTES_MAX)];
+    sizes.into_iter().find(|(bytes, limit)| bytes > limit)
 }

@@ -19,7 +19,7 @@ use crate::{
     planted::{self, Bug},
     record::{Key, Place, Record, RecordAt, partition_of},
     replica::{
-        expired::unexpired,
+        expired::{self, unexpired},
         hints::HintError,
         lives::{self, DeleteRule},
         map::{ChangeToWrite, Counted},
@@ -578,10 +578,17 @@ impl Replica {
         }
         clock.now(wall_ms)
     }
+
+    /// Checks the limits of expired versions after a write that has added data.
+    pub(super) fn check_expired(&self, state: &State, now_ms: u64) -> Result<(), WriteError> {
+        let Some((bytes, limit)) = expired::excess(state, now_ms) else { return Ok(()) };
+        self.metrics.writes_refused_expired.inc();
+        Err(WriteError::ExpiredBytes { bytes, limit })
+    }
 }
 
-/// The versions that the limits of siblings count. Expired ones and the elements of a map have their
-/// own limits, and must not keep a delete from removing what it has read.
+/// The versions that the limits of siblings count. Expired ones and the elements of a map have
+/// their own limits, and must not keep a delete from removing what it has read.
 fn plain_dots(state: &State, now_ms: u64) -> impl Iterator<Item = &Dot<Actor>> {
     let counts = move |version: &Version| !version.is_element() && !version.expires_by(now_ms);
     state.siblings().iter().filter(move |(_, version)| counts(version)).map(|(dot, _)| dot)

@@ -125,7 +125,7 @@ fn bad_block_costs_only_its_records() {
             store.storage.flush(Space::Records);
         }
         drop(store);
-        disk.flip("store/keyspaces/1/tables/1", b"0000-key");
+        disk.flip("store/keyspaces/1/tables/2", b"0000-key");
         let mut store = disk.open(false);
         let is_bad =
             |number: &usize| store.storage.get(Space::Records, &at(*number).record).is_err();
@@ -148,7 +148,7 @@ fn bad_index_stops_the_store_and_loses_nothing() {
     store.records(0..10, "marks");
     store.storage.flush(Space::Digests);
     drop(store);
-    disk.flip("store/keyspaces/4/tables/0", b"-key");
+    disk.flip("store/keyspaces/4/tables/1", b"-key");
     let storage = disk.open(false).storage;
     storage.scan(Space::Digests, &[], &[], &mut |_, _| ControlFlow::Continue(())).unwrap_err();
     assert!(storage.problem().unwrap().to_string().contains("rebuilds"));

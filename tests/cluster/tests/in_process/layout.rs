@@ -233,10 +233,10 @@ fn source_files_are_short_and_contain_no_unsafe_code() {
 fn every_kind_of_message_is_fuzzed() {
     let root = metadata().workspace_root;
     let read = |path: &str| fs::read_to_string(root.join(path)).expect(path).to_lowercase();
-    let source = read("crates/proto/src/messages.rs").replace('_', "");
+    let source = read("crates/proto/src/kinds.rs").replace('_', "");
     let kinds: Vec<_> = source
         .lines()
-        .filter_map(|line| Some(line.strip_prefix("    pub const ")?.split_once(": u16")?.0))
+        .filter_map(|line| Some(line.strip_prefix("pub const ")?.split_once(": u16")?.0))
         .filter(|kind| *kind != "reply")
         .collect();
     assert!(kinds.len() > 90, "the kinds were not found");

@@ -44,9 +44,8 @@ const RIGHTS: [(Right<'static>, &str); 6] = [
 
 /// The name and number of each kind of request in the source of the protocol.
 fn declared() -> Vec<(&'static str, u16)> {
-    let lines = include_str!("../../../../crates/proto/src/messages.rs").lines();
-    let kinds =
-        lines.filter_map(|line| line.strip_prefix("    pub const ")?.split_once(": u16 = "));
+    let lines = include_str!("../../../../crates/proto/src/kinds.rs").lines();
+    let kinds = lines.filter_map(|line| line.strip_prefix("pub const ")?.split_once(": u16 = "));
     let requests = kinds.filter(|(name, _)| !name.ends_with("REPLY") && *name != "FAILURE");
     let number = |text: &str| text.split(';').next().unwrap().parse().expect("a decimal number");
     let requests: Vec<_> = requests.map(|(name, text)| (name, number(text))).collect();

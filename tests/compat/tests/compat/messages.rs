@@ -356,7 +356,14 @@ fn messages_keep_their_numbers_and_bytes() {
     pins.bytes("cursor of a watch", &cursor.encode());
     let mut clock = FullClockReply::new(1);
     (clock.passed_ms, clock.is_for_all) = (Some(2), true);
-    message(&mut pins, "FullClockReply", clock);
+    // Release 0.1.3 sends three elements, and skips the fourth.
+    assert_eq!(FullClockReply::from_header(&[0x83, 1, 2, 0xf5]).as_ref(), Ok(&clock));
+    clock.agreed_ms = Some(3);
+    let mut released = clock.to_header();
+    assert_eq!(released.pop(), Some(3));
+    released[0] -= 1;
+    let released = data_encoding::HEXLOWER.encode(&released);
+    pins.text("FullClockReply", format!("{} {released}", FullClockReply::KIND));
     let source = &mut Source::default();
     let mut edit = EditMap::new(Sample::sample(source));
     (edit.lifetime, edit.is_window) = (Lifetime::ForMs(1), true);

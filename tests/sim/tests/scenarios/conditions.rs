@@ -27,6 +27,15 @@ fn silent_leader_is_passed_over() {
     outlast(&[LeaderFault::Killed, LeaderFault::Paused, LeaderFault::PausedOften]);
 }
 
+/// In some runs, the pause begins after the leader has received a write, and earlier pauses have
+/// raised the estimate of the round trip.
+#[test]
+fn leader_that_pauses_within_a_write_is_passed_over() {
+    for seed in 2..16 {
+        data::leader_fails(seed, LeaderFault::PausedOften).unwrap();
+    }
+}
+
 #[test]
 fn leader_that_is_cut_off_is_passed_over() {
     use LeaderFault::{CutFromAll, CutFromOne, Deaf, Mute};

@@ -178,7 +178,7 @@ async fn failed_compaction_is_not_repeated() {
         storage.put(key / 2, b"v").await.unwrap();
         storage.flush(Space::Records);
     }
-    let table = dir.path().join("keyspaces/1/tables/1");
+    let table = dir.path().join("keyspaces/1/tables/2");
     let mut bytes = fs::read(&table).unwrap();
     bytes[100] ^= 1;
     fs::write(table, bytes).unwrap();
