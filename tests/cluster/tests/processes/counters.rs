@@ -90,7 +90,7 @@ fn touches_and_changes_prolong_keys() {
         assert!(run(&format!("{command} s/cart")).stderr.contains("s/cart expires in 9h "));
     }
     run("map add s/cart z --ttl none").ok();
-    assert!(run("map get s/cart").stderr.contains("expires in parts"));
+    assert_eq!(run("map get s/cart").stderr, "");
     assert_eq!(hours("map get s/cart"), None);
     run("map add c/k x --ttl 1h --window 1h").fails(2, "cannot be used with");
     run("map add c/k x --window bucket").fails(2, "needs a ttl");

@@ -117,8 +117,17 @@ fn copy_keeps_properties_or_says_why_not() {
     says(&limited, 0, "stored 2");
     assert!(report(&fleet, "map get third/set")["expires_ms"].is_null());
     run(&fleet, "map add b/parts ends").ok();
-    run(&fleet, "map add b/parts stays --ttl none").ok();
-    let export = run(&fleet, "export b").ok();
+    run(&fleet, "map add b/parts stays").ok();
+    // Concurrent changes, and those of release 0.1.3, can leave different expiries.
+    let lines = run(&fleet, "export b").ok();
+    let lines = lines.lines().map(|line| {
+        let mut line: Value = serde_json::from_str(line).unwrap();
+        if line["key"] == "parts" {
+            line["siblings"][1].as_object_mut().unwrap().remove("expires_ms").unwrap();
+        }
+        line.to_string() + "\n"
+    });
+    let export = lines.collect::<String>();
     let limited = import(&fleet, &export, &format!("--bucket third --cluster {writer}"));
     says(&limited, 3, "expire at different times, so only an admin can import it");
 }
