@@ -325,12 +325,12 @@ async fn lifetimes_and_counters_are_imported() {
     assert_eq!(import(&to, dir, "export").await, [0, 7, 0]);
     assert_same(&source, &copier, "s").await;
 
-    // The export has later touches, and then the cluster has.
+    // The export has later touches, and then the cluster has. `parts` has no expiry to prolong.
     for key in ["touched", "sliding", "parts"] {
         dyn_(&from, dir, &format!("touch s/{key} --ttl 5d")).await.ok();
     }
     export(&from, "s", 3).await;
-    assert_eq!(import(&to, dir, "export").await, [3, 4, 0]);
+    assert_eq!(import(&to, dir, "export").await, [2, 5, 0]);
     assert_same(&source, &copier, "s").await;
     for key in ["touched", "counter"] {
         dyn_(&to, dir, &format!("touch s/{key} --ttl 9d")).await.ok();
