@@ -245,7 +245,7 @@ class Transport:
     async def _set_times(
         self, gateway: _Gateway, request: Request, timeout_s: float
     ) -> float | None:
-        """Gives an attempt its deadline. Returns the monotonic time from which it may be repeated."""
+        """Gives an attempt its deadline. Returns from which monotonic time it may be repeated."""
         if not self._clock.has_heard and not request.is_once:
             try:
                 with suppress(RequestError):
