@@ -106,6 +106,9 @@ class Cancelled(unittest.TestCase):
                 accepted.append(listener.accept()[0])
                 self.addCleanup(accepted[0].close)
                 accepted[0].settimeout(PATIENCE_S)
+                # The first write of a store asks for the time.
+                self.assertIn(b"GET /livez", accepted[0].recv(512))
+                accepted[0].sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
                 return until(lambda: b"xxx" in accepted[0].recv(512), "the body")
 
             url = f"127.0.0.1:{listener.getsockname()[1]}"
