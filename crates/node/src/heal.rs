@@ -7,7 +7,8 @@
 //! replicas have answered, and then stores the union of their states. A single answer is not
 //! enough. Suppose that this node and `b` have acknowledged a put, which `c` lacks. If this node
 //! took over the state of `c`, only `b` would still have the put, and a read from this node and `c`
-//! would miss it. A home replica whose own copy is damaged counts as answered.
+//! would miss it. A home replica that reports its own copy as damaged counts as answered. One that
+//! fails in any other way does not, because it may have the last intact copy.
 //!
 //! **No other replica has a state.** The record stays, because removing it would turn an error into
 //! "not found" without evidence. The exception is a key that the digest index lists as deleted: the
@@ -21,7 +22,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dynkv_proto::{DecodeError, FailureCode, Marks};
+use dynkv_proto::{Failure, FailureCode, Marks};
 use dynkv_ring::NodeId;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{sync::oneshot, time::timeout};
@@ -31,6 +32,7 @@ use crate::{
     core::Core,
     gc::GarbageCollector,
     peers::PeerError,
+    planted::{self, Bug},
     record::{Incoming, Key, parse_record_key},
     remote,
     replica::{
@@ -98,7 +100,7 @@ impl Healer {
             let read_under = match &copy {
                 PeerCopy::Intact(incoming) => Some(incoming.marks),
                 PeerCopy::Absent(marks) => Some(*marks),
-                PeerCopy::Damaged | PeerCopy::Unreachable => None,
+                PeerCopy::Damaged | PeerCopy::Unknown => None,
             };
             if let Some(read_under) = read_under {
                 let Some(both) = marks::merged_marks(marks.unwrap_or(read_under), read_under)
@@ -115,7 +117,7 @@ impl Healer {
                     union.bytes = union.state.encode();
                 }
                 (PeerCopy::Absent(_) | PeerCopy::Damaged, _) => {}
-                (PeerCopy::Unreachable, _) => all_answered = false,
+                (PeerCopy::Unknown, _) => all_answered = false,
             }
         }
         let (Some(mut union), Some(marks)) = (union, marks) else {
@@ -135,7 +137,8 @@ enum PeerCopy {
     Intact(Incoming),
     Absent(Marks),
     Damaged,
-    Unreachable,
+    /// The replica may hold versions that all others lack.
+    Unknown,
 }
 
 /// Whether neither the record nor an index entry for it exists.
@@ -148,15 +151,41 @@ fn is_gone(core: &Core, key: &Key) -> Result<bool, StorageError> {
 async fn ask(core: &Core, home: NodeId, key: &Key) -> PeerCopy {
     match remote::fetch(core, home, key, CALL_TIMEOUT).await {
         Ok((marks, state)) if state.is_empty() => PeerCopy::Absent(marks),
-        Ok((marks, state)) => match Incoming::verify(state, marks) {
-            Ok(incoming) => PeerCopy::Intact(incoming),
-            // It may hold versions that the other replicas lack.
-            Err(DecodeError::Newer { .. }) => PeerCopy::Unreachable,
-            Err(_) => PeerCopy::Damaged,
-        },
-        Err(PeerError::Refused(failure)) if failure.code == FailureCode::Storage => {
-            PeerCopy::Damaged
+        // A home replica verifies its state before it sends it, so its stored copy is intact.
+        Ok((marks, state)) => {
+            Incoming::verify(state, marks).map_or(PeerCopy::Unknown, PeerCopy::Intact)
         }
-        Err(_) => PeerCopy::Unreachable,
+        Err(PeerError::Refused(failure)) if reports_damage(home, &failure) => PeerCopy::Damaged,
+        Err(_) => PeerCopy::Unknown,
+    }
+}
+
+/// Whether `home` has refused a read because its record is damaged.
+///
+/// A full, failing or closed store answers with the same code. Released nodes tell damage apart
+/// only by the beginning of the message, so that text is part of the protocol.
+fn reports_damage(home: NodeId, failure: &Failure) -> bool {
+    let beginning = format!("node {home}: a stored record is damaged: ");
+    failure.code == FailureCode::Storage
+        && (failure.message.starts_with(&beginning) || planted::is(Bug::FailingDiskCountsAsDamaged))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::DiskProblem;
+
+    #[test]
+    fn only_a_damaged_record_counts_as_lost() {
+        let counts = |error: StorageError| {
+            let failure = Failure::not_done(FailureCode::Storage, format!("node n2: {error}"));
+            reports_damage("n2".parse().unwrap(), &failure)
+        };
+        let damaged = StorageError::Damaged { reason: "a record is cut short".into() };
+        assert!(!counts(StorageError::Failed { reason: damaged.to_string() }));
+        assert!(!counts(StorageError::Newer { reason: "it has format 2".into() }));
+        assert!(!counts(DiskProblem::Stalled { seconds: 9 }.into()));
+        assert!(!counts(StorageError::Closed));
+        assert!(counts(damaged));
     }
 }

@@ -134,6 +134,8 @@ bugs! {
     ComparisonSkipsSubtree,
     /// A record that fails its checksum is reported as absent.
     DamagedReadsAsAbsent,
+    /// A damaged record is healed without the copy of a replica whose disk fails.
+    FailingDiskCountsAsDamaged,
     /// An attempt to found a cluster continues without a node that does not answer.
     FoundingWithoutSilent,
     /// A node promises to take part in a founding although its seeds do not answer.

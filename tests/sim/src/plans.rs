@@ -7,6 +7,7 @@ pub mod moving;
 
 use crate::{
     buckets::Bucket,
+    disk::{DiskErrors, Operation},
     history::Key,
     plan::{Fault, Place, Plan},
     workload::{Action, Step},
@@ -196,4 +197,25 @@ pub fn snapshot_from_before_a_delete(seed: u64) -> Plan {
         300,
         Fault::Snapshot(seed as usize % 4, 12_000),
     )
+}
+
+/// A replica with a full disk misses puts and deletes. Then the records of the second replica are
+/// damaged, while the third one cannot read its disk. The second must not heal from the first.
+pub fn last_good_copy_is_on_a_failing_disk(seed: u64) -> Plan {
+    let [behind, damaged, failing] = [0, 1, 2].map(|role| (seed as usize + role) % 3);
+    let keys: Vec<Key> =
+        (0..8).map(|number| Key::shared(Bucket::Strict, &format!("k{number}"))).collect();
+    let steps = [
+        each_after(0, 20, &keys, Action::BlindPut),
+        each_after(2_000, 20, &keys[..4], Action::ReadModifyWrite),
+        each_after(20, 20, &keys[4..], Action::DeleteOnly),
+        each_after(4_000, 20, &keys, Action::Get),
+        each_after(500, 20, &keys, Action::Get),
+    ];
+    let errors = DiskErrors { operation: Operation::Read, after: 0, times: u32::MAX };
+    Plan::quiet(seed, 3, 30_000)
+        .session(steps.concat())
+        .fault(1_500, 18_500, Fault::FullDisk(behind))
+        .fault(5_000, 12_000, Fault::DiskErrors(failing, errors))
+        .fault(5_500, 1_000, Fault::Rot(damaged, 1))
 }

@@ -66,6 +66,7 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::ChangeBelowFloor
         | Bug::YoungChangesForgotten => 5,
         Bug::ContextOfCoordinator
+        | Bug::FailingDiskCountsAsDamaged
         | Bug::GcAnyView
         | Bug::FoundingWithoutSilent
         | Bug::FoundingPromisedWithoutSeeds
@@ -170,6 +171,7 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
         }
         Bug::ComparisonSkipsSubtree => plans::unsynced_writes_are_lost(seed),
         Bug::DamagedReadsAsAbsent => plans::damaged_replica_beside_outdated_one(seed),
+        Bug::FailingDiskCountsAsDamaged => plans::last_good_copy_is_on_a_failing_disk(seed),
         Bug::DiskNamedUnheard => plans::twin_on_an_empty_disk(seed),
         Bug::EmptyDiskProvesAbsence => plans::two_disks_are_replaced_at_once(seed),
         Bug::AdmittedByOne => plans::old_disk_meets_empty_disk(seed),

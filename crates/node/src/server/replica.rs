@@ -24,6 +24,7 @@ use crate::{
 /// Keys in one page of a replica's listing.
 const LIST_KEYS_MAX: usize = 1000;
 
+/// Nodes that heal a record recognise damage by the beginning of this message.
 fn storage_failure(core: &Core, error: &StorageError) -> Failure {
     let message = format!("node {}: {error}", core.cluster.me.id);
     match error {

@@ -8,6 +8,7 @@ use dynkv_sim::{
     disk::Speed,
     history::Key,
     plan::{Fault, Plan},
+    plans,
     workload::{Action, Step},
     world::{World, simulate},
 };
@@ -73,6 +74,13 @@ fn one_good_copy_heals_the_others() {
             assert_eq!(final_values(report, &plain_key()).len(), 1);
         },
     );
+}
+
+#[test]
+fn healing_waits_for_a_failing_disk() {
+    let coverage = check(plans::last_good_copy_is_on_a_failing_disk);
+    assert_some(&coverage, "gets failed");
+    assert_some(&coverage, "nodes: records_healed");
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn random_plans_keep_every_promise() {
 }
 
 /// Seeds whose plans have found bugs.
-const PAST_FAILURES: [u64; 15] = [
+const PAST_FAILURES: [u64; 16] = [
     // Every home denied a put that was still on its way, and it was written twice.
     1040,
     // A retry found its own version and another home's, and did not report a possible duplicate.
@@ -63,6 +63,8 @@ const PAST_FAILURES: [u64; 15] = [
     4203395,
     // A promise had failed on a full disk and was never written again, so a refill stalled.
     5000029,
+    // A damaged record was healed without a replica whose writes failed, and lost a delete.
+    258970566833148,
 ];
 
 #[test]
