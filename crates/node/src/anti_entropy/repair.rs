@@ -137,6 +137,8 @@ impl AntiEntropy {
                 turn().await;
                 let at = asked.get(found.at as usize).map(|asked| asked.position);
                 let Some((key, incoming)) = verified(core, peer, found, at, &mut body)? else {
+                    // A new replica must not join without this state.
+                    moved.failed += 1;
                     continue;
                 };
                 pulled.push((key, incoming));
