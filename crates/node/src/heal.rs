@@ -163,11 +163,14 @@ async fn ask(core: &Core, home: NodeId, key: &Key) -> PeerCopy {
 /// Whether `home` has refused a read because its record is damaged.
 ///
 /// A full, failing or closed store answers with the same code. Released nodes tell damage apart
-/// only by the beginning of the message, so that text is part of the protocol.
+/// only by the message, so its text is part of the protocol. An unreadable block proves nothing,
+/// because the next read may succeed.
 fn reports_damage(home: NodeId, failure: &Failure) -> bool {
     let beginning = format!("node {home}: a stored record is damaged: ");
+    let reason = failure.message.strip_prefix(&beginning);
+    let is_lost = reason.is_some_and(|reason| reason != StorageError::UNREADABLE_BLOCK);
     failure.code == FailureCode::Storage
-        && (failure.message.starts_with(&beginning) || planted::is(Bug::FailingDiskCountsAsDamaged))
+        && (is_lost || planted::is(Bug::FailingDiskCountsAsDamaged))
 }
 
 #[cfg(test)]
@@ -186,6 +189,9 @@ mod tests {
         assert!(!counts(StorageError::Newer { reason: "it has format 2".into() }));
         assert!(!counts(DiskProblem::Stalled { seconds: 9 }.into()));
         assert!(!counts(StorageError::Closed));
+        // The words with which released nodes report an `EIO`.
+        let reason = "a block of the store is unreadable; the node's next start rebuilds the store";
+        assert!(!counts(StorageError::Damaged { reason: reason.into() }));
         assert!(counts(damaged));
     }
 }

@@ -108,6 +108,13 @@ pub enum StorageError {
     Closed,
 }
 
+impl StorageError {
+    /// The reason of damage that may pass, because the disk may only have failed to read. Other
+    /// nodes recognise this text when they heal a record.
+    pub(crate) const UNREADABLE_BLOCK: &str =
+        "a block of the store is unreadable; the node's next start rebuilds the store";
+}
+
 /// The purpose of a read. Requests and background work read on different threads, so that requests
 /// never wait for long background reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -140,10 +140,9 @@ pub(super) fn failed(error: impl Into<fjall::Error>) -> StorageError {
         {
             io_failed(error)
         }
-        fjall::Error::Storage(_) => StorageError::Damaged {
-            reason: "a block of the store is unreadable; the node's next start rebuilds the store"
-                .into(),
-        },
+        fjall::Error::Storage(_) => {
+            StorageError::Damaged { reason: StorageError::UNREADABLE_BLOCK.into() }
+        }
         error => StorageError::Failed { reason: reason(&error) },
     }
 }
