@@ -214,7 +214,11 @@ impl<'a> Download<'a> {
             if let Some((mut file, _)) = local.filter(|(_, end)| offset + length <= *end) {
                 own.resize(length as usize, 0);
                 file.seek(SeekFrom::Start(offset))?;
-                file.read_exact(&mut own)?;
+                match file.read_exact(&mut own) {
+                    // A piece whose write has failed may be unreadable until it is written again.
+                    Err(_) if matches!(sink, Sink::Partial(_)) => own.clear(),
+                    read => read?,
+                }
             }
             let have = (!own.is_empty()).then(|| piece_checksum(&own));
             let request = FetchPiece::new(ticket, entry, piece, have);

@@ -22,7 +22,10 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::{
     durable::{drop_cache, sync_folder},
-    storage::fjall::synced::{Position, journal_number, journal_path},
+    storage::fjall::{
+        engine::is_bad_sector,
+        synced::{Position, journal_number, journal_path},
+    },
 };
 
 const START: u8 = 1;
@@ -32,6 +35,9 @@ const MAGIC: &[u8] = b"FJL\x03";
 
 /// No store counts this far, and the engine panics at twice as much.
 const SEQNO_MAX: u64 = 1 << 62;
+
+/// The unit in which a file can be unreadable.
+const PAGE_BYTES: u64 = 4096;
 
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
@@ -49,6 +55,8 @@ struct Journal {
     has_damage: bool,
     /// No checksum covers sequence numbers, so only their order shows damage.
     is_ordered: bool,
+    /// The error of a page that could not be read, and counts as damage.
+    unreadable: Option<io::Error>,
 }
 
 /// Synced batches that are damaged or missing.
@@ -70,11 +78,21 @@ impl Journals<'_> {
     pub(super) fn read(directory: &Path) -> io::Result<Journals<'_>> {
         let mut journals = Vec::new();
         for entry in fs::read_dir(directory)? {
-            let number = journal_number(&entry?.file_name());
-            journals.extend(number.map(|number| Journal::read(directory, number)).transpose()?);
+            if let Some(number) = journal_number(&entry?.file_name()) {
+                journals.push(Journal::read(File::open(journal_path(directory, number))?, number)?);
+            }
         }
         journals.sort_by_key(|journal| journal.number);
-        Ok(Journals { directory, journals, synced: Position::load(directory)? })
+        Journals { directory, journals, synced: Position::load(directory)? }.if_readable()
+    }
+
+    /// Accepts unreadable pages only after the last sync, where a failed write leaves them on ext4.
+    /// Earlier ones may be readable at the next attempt, so they must not cause a rebuild.
+    fn if_readable(mut self) -> io::Result<Self> {
+        match self.journals.iter_mut().find_map(|journal| journal.unreadable.take()) {
+            Some(error) if self.synced.is_none() || self.loss().is_some() => Err(error),
+            _ => Ok(self),
+        }
     }
 
     /// Reads the journals without batches that only the cache has, because their sync has failed.
@@ -177,13 +195,23 @@ impl Journals<'_> {
 }
 
 impl Journal {
-    fn read(directory: &Path, number: u64) -> io::Result<Journal> {
-        let file = File::open(journal_path(directory, number))?;
+    fn read(mut file: impl Read + Seek, number: u64) -> io::Result<Journal> {
+        let (end, mut unreadable) = (file.seek(SeekFrom::End(0))?, None);
+        file.rewind()?;
         let mut input = BufReader::with_capacity(ZEROS.len(), file);
         let mut batches: Vec<Batch> = Vec::new();
         let (mut at, mut has_garbage, mut is_ordered) = (0, false, true);
-        while let buffer @ [first, ..] = input.fill_buf()? {
-            if *first != START {
+        while at < end {
+            let buffer = match input.fill_buf() {
+                Ok([]) => break,
+                Err(error) if is_bad_sector(&error) => {
+                    at = input.seek(SeekFrom::Start((at + 1).next_multiple_of(PAGE_BYTES)))?;
+                    (unreadable, has_garbage) = (Some(error), true);
+                    continue;
+                }
+                read => read?,
+            };
+            if buffer[0] != START {
                 let is_zero = ZEROS.starts_with(buffer);
                 let next = if is_zero { None } else { buffer.iter().position(|b| *b == START) };
                 let skipped = next.unwrap_or(buffer.len());
@@ -195,6 +223,10 @@ impl Journal {
             let mut counted = (&mut input).take(u64::MAX);
             let seqno = match read_batch(&mut counted) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => None,
+                Err(error) if is_bad_sector(&error) => {
+                    unreadable = Some(error);
+                    None
+                }
                 read => read?,
             };
             let length = u64::MAX - counted.limit();
@@ -213,7 +245,7 @@ impl Journal {
         let ends = [0].into_iter().chain(batches.iter().map(|batch| batch.bytes.end));
         let leading = ends.zip(&batches).take_while(|(end, next)| *end == next.bytes.start).count();
         let has_damage = has_garbage || leading < batches.len();
-        Ok(Journal { number, batches, leading, has_damage, is_ordered })
+        Ok(Journal { number, batches, leading, has_damage, is_ordered, unreadable })
     }
 
     fn end(&self) -> u64 {
@@ -261,4 +293,49 @@ fn copy(from: &Path, batches: &[Batch], to: &Path) -> io::Result<()> {
     }
     output.flush()?;
     output.get_ref().sync_all()
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    /// A file with one unreadable page.
+    struct Holed(io::Cursor<Vec<u8>>, u64);
+
+    impl Read for Holed {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            let at = self.0.position();
+            if at / PAGE_BYTES == self.1 {
+                return Err(io::Error::from_raw_os_error(5));
+            }
+            (&mut self.0).take(PAGE_BYTES - at % PAGE_BYTES).read(buffer)
+        }
+    }
+
+    impl Seek for Holed {
+        fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+            self.0.seek(to)
+        }
+    }
+
+    #[test]
+    fn only_pages_after_the_sync_may_be_unreadable() {
+        let sum = Xxh3Default::new().digest().to_le_bytes();
+        let batch =
+            |n: u64| [&[START, 0, 0, 0, 0][..], &n.to_le_bytes(), &[END], &sum, MAGIC].concat();
+        let intact = |page, end: Option<u64>| {
+            let file = Holed(io::Cursor::new((0..500).flat_map(batch).collect()), page);
+            let journals = vec![Journal::read(file, 0).unwrap()];
+            let synced = end.map(|end| Position { journal: 0, end });
+            let read =
+                Journals { directory: Path::new(""), journals, synced }.if_readable().ok()?;
+            let Journal { leading, batches, has_damage, .. } = &read.journals[0];
+            Some((*leading, batches.len(), *has_damage))
+        };
+        // A page holds 157 batches and a half.
+        assert_eq!(intact(1, Some(157)), Some((157, 341, true)));
+        assert_eq!(intact(1, Some(158)), None);
+        assert_eq!(intact(3, None), None);
+        assert_eq!(intact(4, None), Some((500, 500, false)));
+    }
 }
