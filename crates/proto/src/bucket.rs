@@ -7,11 +7,10 @@ use std::{
 
 use dynkv_ring::{Change, Membership};
 use serde::de::IgnoredAny;
-use thiserror::Error;
 
 use crate::{
-    BUCKET_DELETE_WINS_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketDeleteWins, BucketQuota,
-    BucketTtl, Conflict, DecodeError,
+    BUCKET_DELETE_WINS_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketDeleteWins, BucketError,
+    BucketQuota, BucketTtl, Conflict, DecodeError,
     array::array,
     frame::{from_cbor, to_cbor},
 };
@@ -20,7 +19,7 @@ use crate::{
 pub const DEFAULT_BUCKET: &str = "default";
 
 /// The maximum length of a bucket's name, in bytes of UTF-8.
-pub const BUCKET_BYTES_MAX: usize = 64;
+pub const BUCKET_BYTES_MAX: usize = BucketError::NAME_BYTES_MAX;
 
 /// The highest possible [`BucketProperties::key_bytes_max`].
 pub const KEY_BYTES_MAX: u32 = 16 * 1024;
@@ -31,21 +30,6 @@ pub const VALUE_BYTES_MAX: u32 = 16 * 1024 * 1024;
 
 /// The kind of the history entries that set bucket properties.
 pub const BUCKET_CHANGE_KIND: u16 = Change::FIRST_OTHER_KIND;
-
-impl FromStr for Conflict {
-    type Err = BucketError;
-    fn from_str(text: &str) -> Result<Conflict, BucketError> {
-        match text {
-            "siblings" => Ok(Conflict::Siblings),
-            "lww" => Ok(Conflict::Lww),
-            _ => Err(BucketError::Value {
-                property: "conflict".into(),
-                value: text.into(),
-                wanted: "siblings or lww",
-            }),
-        }
-    }
-}
 
 /// The properties of a bucket. Requests can override the quorums.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,73 +117,6 @@ array! {
 const KEY_BYTES_WANTED: &str = "a number of bytes up to 16384 (16 KiB)";
 const VALUE_BYTES_WANTED: &str = "a number of bytes up to 16777216 (16 MiB)";
 
-/// Why a bucket or a property is refused. Nothing was changed.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum BucketError {
-    /// The property does not exist.
-    #[error("there is no bucket property '{property}': use one of {}, ttl, delete_wins, quota", BucketChange::PROPERTIES.join(", "))]
-    Property {
-        /// The unknown name.
-        property: String,
-    },
-    /// The property cannot have this value.
-    #[error("the bucket property {property} cannot be '{value}': it takes {wanted}")]
-    Value {
-        /// The property.
-        property: String,
-        /// The invalid value.
-        value: String,
-        /// The values that are possible.
-        wanted: &'static str,
-    },
-    /// A quorum is too high, for example above the number of replicas, or too low.
-    #[error(
-        "{name} = {value} is {}: choose a value from {least} to {limit}",
-        if value > limit { format!("above {limit_name} = {limit}") } else { format!("below {least}") }
-    )]
-    Quorum {
-        /// The name of the quorum.
-        name: &'static str,
-        /// The invalid value.
-        value: u8,
-        /// The name of its upper limit.
-        limit_name: &'static str,
-        /// The highest possible value.
-        limit: u8,
-        /// The lowest possible value.
-        least: u8,
-    },
-    /// A bucket cannot have this name.
-    #[error(
-        "'{bucket}' cannot name a bucket: a name has 1 to {BUCKET_BYTES_MAX} bytes and neither '/' nor control characters"
-    )]
-    Name {
-        /// The invalid name.
-        bucket: String,
-    },
-    /// The property `conflict` cannot change any more.
-    #[error(
-        "bucket '{bucket}' keeps conflict = {current}, fixed when it was first set: use another bucket for {wanted}"
-    )]
-    ConflictFixed {
-        /// The bucket.
-        bucket: String,
-        /// The current value.
-        current: Conflict,
-        /// The requested value.
-        wanted: Conflict,
-    },
-    /// A bucket cannot have both `delete_wins` and `conflict = lww`.
-    #[error(
-        "bucket '{bucket}' cannot have both delete_wins and conflict = lww, in which the later write wins: use a bucket with conflict = siblings"
-    )]
-    DeleteWinsInLww {
-        /// The bucket.
-        bucket: String,
-    },
-}
-
 /// Checks the name of a bucket.
 ///
 /// # Errors
@@ -214,19 +131,7 @@ pub fn check_bucket_name(bucket: &str) -> Result<(), BucketError> {
 
 impl BucketChange {
     /// The names of all properties, for [`BucketChange::set`].
-    pub const PROPERTIES: [&'static str; 11] = [
-        "r",
-        "w",
-        "dw",
-        "pr",
-        "pw",
-        "conflict",
-        "key_bytes_max",
-        "value_bytes_max",
-        "siblings_max",
-        "grace_ms",
-        "require_context",
-    ];
+    pub const PROPERTIES: [&'static str; 11] = BucketError::PROPERTIES;
 
     /// Creates a change that sets nothing yet.
     pub fn new(bucket: impl Into<String>) -> BucketChange {

@@ -1,16 +1,13 @@
 //! Context tokens, which a get returns and the next put contains.
 
 use dynkv_ring::{NodeId, Position};
+use dynkv_state::cbor::{append_cbor, from_cbor};
 use dynkv_vclock::{CausalContext, HybridTime};
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    Actor, HEADER_BYTES_MAX,
-    array::array,
-    cbor::{append_cbor, from_cbor},
-};
+use crate::{Actor, HEADER_BYTES_MAX, array::array};
 
 /// The maximum length of a token, in bytes. A token is part of the header of a reply, and a
 /// [`MapRead`](crate::MapRead) is shorter than that header, so no read returns a longer one.

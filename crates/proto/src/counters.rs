@@ -1,28 +1,10 @@
 //! The messages of [`Feature::Counters`](crate::Feature::Counters): touches, and changes of maps
 //! with a lifetime or without an id.
 
-use serde::{Deserialize, Serialize};
-
-use crate::{ChangeMap, FullGetReply, Get, Lifetime, PutReply, array::message};
+use crate::{ChangeMap, Delivery, FullGetReply, Get, Lifetime, PutReply, array::message};
 
 /// The field of a key that is just one counter.
 pub const COUNTER_FIELD: &str = "value";
-
-/// How a change makes sure that it takes effect once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum Delivery {
-    /// The map remembers the id, so the change can be sent again.
-    #[serde(rename = "i")]
-    WithId,
-    /// Like `WithId`, but a map that remembers many ids answers
-    /// [`FailureCode::MapBusy`](crate::FailureCode::MapBusy).
-    #[serde(rename = "b")]
-    WithIdUnlessBusy,
-    /// The coordinator names the dots. The change must not be sent again if it may have arrived.
-    #[serde(rename = "o")]
-    Once,
-}
 
 message! {
     /// A [`ChangeMap`] with further options. Body: that of `ChangeMap`.

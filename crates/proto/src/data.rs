@@ -4,21 +4,11 @@
 //! write that it has half understood.
 
 use dynkv_ring::NodeId;
-use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    Blob, ChangeId, Digest, Element, GcDrop, GcDropReply, Hops, Lifetime, Marks, Put, PutId,
-    PutReply, TraceStep, VersionHeader, array::message,
+    Blob, ChangeId, Digest, Element, GcDrop, GcDropReply, Hops, Lifetime, Marks, Put, PutReply,
+    TraceStep, VersionHeader, array::message,
 };
-
-/// Names the values that a reader sees, from their put ids in any order. Zero for an absent key.
-///
-/// Dots would not do: a put that took effect twice is shown under either of its dots. A
-/// concurrent delete changes the tag, so that no conditional write replaces it unseen.
-pub fn tag_of(put_ids: impl IntoIterator<Item = PutId>, concurrent_delete: bool) -> Digest {
-    let hashes = put_ids.into_iter().map(|id| xxh3_128(&id.0.to_be_bytes()));
-    Digest(hashes.fold(concurrent_delete.into(), u128::wrapping_add))
-}
 
 message! {
     /// A [`Put`] with a lifetime or a condition. Body: the value.
@@ -27,7 +17,7 @@ message! {
         put: Put,
         /// How long the value lives.
         lifetime: Lifetime,
-        /// Write only if the visible values have this [tag](tag_of).
+        /// Write only if the visible values have this [tag](crate::tag_of).
         if_tag: Option<Digest>,
     }
 }

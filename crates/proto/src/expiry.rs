@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    DecodeError, Version,
+    DecodeError, FOREVER_MS,
     array::array,
     frame::{from_cbor, to_cbor},
 };
@@ -16,16 +16,6 @@ pub const BUCKET_TTL_KIND: u16 = Change::FIRST_OTHER_KIND + 4;
 
 /// The longest lifetime, in milliseconds: 100 years.
 pub const TTL_MS_MAX: u64 = 36_525 * 24 * 60 * 60 * 1000;
-
-/// The expiry of elements that have been freed of their lifetime: the end of the year 9999. A merge
-/// cannot take an expiry away, but only raise it. Readers see no expiry in its place.
-pub const FOREVER_MS: u64 = 253_402_300_800_000;
-
-/// Names of metadata that begin with this character belong to the store.
-pub const RESERVED_META_PREFIX: char = '\0';
-
-/// A new field of a version would change the digests of all states, and metadata does not.
-const EXPIRES: &str = "\0expires";
 
 /// How long a value lives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,37 +66,6 @@ impl Lifetime {
             }
             _ => Ok(()),
         }
-    }
-}
-
-impl Version {
-    /// When the value expires, in milliseconds since 1970.
-    pub fn expires_ms(&self) -> Option<u64> {
-        self.meta.get(EXPIRES)?.parse().ok()
-    }
-
-    /// The expiry that readers see. See [`FOREVER_MS`].
-    pub fn shown_expires_ms(&self) -> Option<u64> {
-        self.expires_ms().filter(|expires_ms| *expires_ms != FOREVER_MS)
-    }
-
-    /// Whether the value has expired at `now_ms`. A [hollow](Version::is_hollow) one always has.
-    pub fn is_expired(&self, now_ms: u64) -> bool {
-        self.expires_by(now_ms) || self.is_hollow()
-    }
-
-    /// Whether the expiry is not after `now_ms`. Unlike [`is_expired`](Version::is_expired), this
-    /// is the same on all replicas with the same digest.
-    pub fn expires_by(&self, now_ms: u64) -> bool {
-        self.expires_ms().is_some_and(|expires_ms| expires_ms <= now_ms)
-    }
-
-    /// Sets or removes the expiry. That of a version with a dot must not become earlier.
-    pub fn set_expires_ms(&mut self, expires_ms: Option<u64>) {
-        match expires_ms {
-            Some(expires_ms) => self.meta.insert(EXPIRES.into(), expires_ms.to_string()),
-            None => self.meta.remove(EXPIRES),
-        };
     }
 }
 

@@ -17,14 +17,14 @@ use bytes::{Buf, Bytes, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::DecodeError;
-pub(crate) use crate::cbor::{from_cbor, to_cbor};
+pub(crate) use dynkv_state::cbor::{from_cbor, to_cbor};
 
 /// The number of bytes before the header.
 pub const FRAME_PREFIX_BYTES: usize = 20;
 
 /// The maximum length of a header, in bytes. Headers contain keys, contexts and lists, but no
 /// values.
-pub const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const HEADER_BYTES_MAX: usize = dynkv_state::HEADER_BYTES_MAX;
 
 /// A type that can be sent as the header of a frame.
 ///

@@ -1,88 +1,10 @@
-//! Small values in many messages: actors, put ids, digests, rounds, marks and stamps.
+//! Small values in many messages: positions in trees, rounds, marks and stamps.
 
 use std::fmt;
 
-use dynkv_vclock::{Dot, HybridTime};
+use dynkv_state::bytes16;
+use dynkv_vclock::HybridTime;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-
-/// The origin of a version: one run of one node, and one of its keys.
-///
-/// An actor does not depend on the disk. Each start of a process draws a random incarnation, and
-/// the process takes a new birth for each key that it writes. So a wiped, restored or copied disk
-/// cannot make two writers use the same dots.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-pub struct Actor(
-    /// The incarnation: random, drawn at each start and again after each failed local write.
-    pub u64,
-    /// The birth: a counter of the process.
-    pub u64,
-);
-
-impl fmt::Display for Actor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}.{}", self.0, self.1)
-    }
-}
-
-/// A dot as text, `actor:counter`.
-pub fn display_dot(dot: &Dot<Actor>) -> String {
-    format!("{}:{}", dot.actor, dot.counter)
-}
-
-/// Reads the text of [`display_dot`]. `None` if it has another form.
-pub fn parse_dot(text: &str) -> Option<Dot<Actor>> {
-    let (actor, counter) = text.split_once(':')?;
-    let (incarnation, birth) = actor.split_once('.')?;
-    let actor = Actor(u64::from_str_radix(incarnation, 16).ok()?, birth.parse().ok()?);
-    // Counters begin at 1.
-    let counter = counter.parse().ok().filter(|counter| *counter > 0)?;
-    Some(Dot::new(actor, counter))
-}
-
-macro_rules! bytes16 {
-    ($(#[$meta:meta])* $name:ident) => {
-        $(#[$meta])*
-        #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(pub u128);
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "{:032x}", self.0)
-            }
-        }
-
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!(stringify!($name), "({:032x})"), self.0)
-            }
-        }
-
-        impl Serialize for $name {
-            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.serialize_bytes(&self.0.to_be_bytes())
-            }
-        }
-
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                struct Bytes16;
-                impl de::Visitor<'_> for Bytes16 {
-                    type Value = u128;
-                    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                        f.write_str("16 bytes")
-                    }
-                    fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<u128, E> {
-                        let bytes = bytes.try_into().map_err(|_| E::invalid_length(bytes.len(), &self))?;
-                        Ok(u128::from_be_bytes(bytes))
-                    }
-                }
-                deserializer.deserialize_bytes(Bytes16).map($name)
-            }
-        }
-    };
-}
 
 bytes16! {
     /// The position of a key in the Merkle tree of its partition.
@@ -92,18 +14,6 @@ bytes16! {
     /// not do: it is an MD5 hash, so an attacker can create two keys with the same one, and a tree
     /// has one digest for each position.
     TreePosition
-}
-
-bytes16! {
-    /// The random id of a put, the same in all its attempts.
-    ///
-    /// A coordinator that has a version with this id does not create a second one.
-    PutId
-}
-
-bytes16! {
-    /// A 128-bit digest: of a key's state (xxh3) or of a membership history.
-    Digest
 }
 
 /// The number of a garbage collection round of a partition, the ballot of a reconfiguration, or the
@@ -233,15 +143,6 @@ impl Stamp {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn dots_survive_text() {
-        let dot = Dot::new(Actor(0xab, 7), 3);
-        assert_eq!(parse_dot(&display_dot(&dot)), Some(dot));
-        for text in ["", "ab.7", "ab:3", "ab.7:0", "ab.7:x", "x.7:3"] {
-            assert_eq!(parse_dot(text), None, "{text}");
-        }
-    }
 
     #[test]
     fn marks_survive_encoding_in_0_16_or_48_bytes() {

@@ -3,6 +3,7 @@
 //! - [`Frame`] is the unit on the wire: a kind, a CBOR header and a raw body.
 //! - The messages are the headers, such as [`Get`] and [`GetReply`]. Their kinds are in [`kinds`].
 //! - [`State`] contains all versions of a key with their causal context, as replicas store it.
+//!   It comes from `dynkv-state`, which has the rules of a key.
 //! - [`ContextToken`] connects a read with the next write.
 //! - [`Element`] and [`MapRead`] make a state a map or a set that replicas merge.
 //! - [`Buckets`] are the properties of all buckets, and [`Features`] the enabled protocol features.
@@ -42,19 +43,15 @@
 mod array;
 mod attempt;
 mod backup;
-mod blob;
 mod bucket;
-mod cbor;
 mod compat;
 mod condition;
-mod conflict;
 mod context;
 mod copy;
 mod counters;
 mod data;
 mod delete_wins;
 mod disk_use;
-mod error;
 mod expiry;
 mod failure;
 mod feature;
@@ -66,7 +63,6 @@ mod gc_batch;
 mod health;
 mod hints;
 mod history;
-mod hollow;
 mod ids;
 mod inspect;
 pub mod kinds;
@@ -81,8 +77,6 @@ mod restore;
 mod revocation;
 mod runs;
 mod sizes;
-mod state;
-mod tally;
 mod trace;
 mod transfers;
 mod trees;
@@ -93,31 +87,31 @@ pub use backup::{
     CreateSnapshot, CreateSnapshotReply, Freeze, FreezeReply, ListBuckets, ListBucketsReply,
     SnapshotInfo, Snapshots, SnapshotsReply,
 };
-pub use blob::Blob;
 pub use bucket::{
-    BUCKET_BYTES_MAX, BUCKET_CHANGE_KIND, BucketChange, BucketError, BucketProperties, Buckets,
-    DEFAULT_BUCKET, KEY_BYTES_MAX, VALUE_BYTES_MAX, check_bucket_name,
+    BUCKET_BYTES_MAX, BUCKET_CHANGE_KIND, BucketChange, BucketProperties, Buckets, DEFAULT_BUCKET,
+    KEY_BYTES_MAX, VALUE_BYTES_MAX, check_bucket_name,
 };
 #[doc(hidden)]
 pub use compat::*;
 pub use condition::{
     Ballot, FullPutLookupReply, FullReplicaPut, Promise, PromiseReply, PromisedPut,
 };
-pub use conflict::Conflict;
 pub use context::{CONTEXT_BYTES_MAX, ContextError, ContextToken};
 pub use copy::{CopyRecords, CopyRecordsReply, put_copied, take_copied};
-pub use counters::{COUNTER_FIELD, Delivery, EditMap, EditMapReply, Touch};
+pub use counters::{COUNTER_FIELD, EditMap, EditMapReply, Touch};
 pub use data::{
     ChangeMap, Clock, ClockReply, FullClockReply, FullGetReply, GcClock, GcClockReply,
-    GcDropBefore, PutWith, tag_of,
+    GcDropBefore, PutWith,
 };
-pub use delete_wins::{BUCKET_DELETE_WINS_KIND, BucketDeleteWins, Lives};
+pub use delete_wins::{BUCKET_DELETE_WINS_KIND, BucketDeleteWins};
 pub use disk_use::{DiskUse, DiskUseReply};
-pub use error::DecodeError;
-pub use expiry::{
-    BUCKET_TTL_KIND, BucketTtl, FOREVER_MS, Lifetime, LifetimeError, RESERVED_META_PREFIX,
-    TTL_MS_MAX,
+pub use dynkv_state::{
+    Actor, Blob, BucketError, ChangeId, ChangeIdError, Conflict, Content, DecodeError, Delivery,
+    Digest, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, FOREVER_MS, Field, Lives, Merge, PutId,
+    RESERVED_META_PREFIX, Replaced, State, TALLIES_MAX, TALLY_START, Version, VersionHeader,
+    display_dot, parse_dot, tag_of, value_hash,
 };
+pub use expiry::{BUCKET_TTL_KIND, BucketTtl, Lifetime, LifetimeError, TTL_MS_MAX};
 pub use failure::{Failure, FailureCode, Outcome};
 pub use feature::{
     FEATURE_CHANGE_KIND, Feature, FeatureChange, FeatureDisabled, FeatureSet, Features,
@@ -144,7 +138,7 @@ pub use gc_batch::{
 pub use health::{Health, HealthReply, Warning, WarningKind};
 pub use hints::{DrainHints, DrainHintsReply, HintEntry, HintTotals, Hints, HintsReply};
 pub use history::{HISTORY_FILL_OF_BUCKETS, history_fill};
-pub use ids::{Actor, Digest, Marks, PutId, Round, Stamp, TreePosition, display_dot, parse_dot};
+pub use ids::{Marks, Round, Stamp, TreePosition};
 pub use inspect::{
     Diff, DiffKey, DiffReply, DiffSide, FullInspectKey, FullInspectKeyReply, InspectKey,
     InspectKeyReply, Relation, StoredState, StoredVersion, TreeStatus, Trees, TreesReply,
@@ -153,9 +147,7 @@ pub use inspect::{
 pub use list_all::ListAll;
 pub use list_many::{ListMany, ListManyReply, ReplicaListMany, ReplicaListManyReply};
 pub use load::{BucketLoad, BucketLoadReply, BucketRequests, KeyLoad, KeyLoadReply, KeyRequests};
-pub use map::{
-    ChangeId, ChangeIdError, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, Field, MapRead, Replaced,
-};
+pub use map::MapRead;
 pub use messages::{
     Announcement, Get, GetReply, Gossip, GossipReply, Hops, List, ListReply, ListedKey, Metrics,
     MetricsReply, NodeInfo, NodeLoad, PeerStatus, Propose, ProposeReply, Put, PutLookup,
@@ -178,8 +170,6 @@ pub use runs::{
     VerifyStatus, VerifyStatusReply,
 };
 pub use sizes::{BUCKET_QUOTA_KIND, BucketQuota, BucketSize, BucketSizes, BucketSizesReply};
-pub use state::{Merge, State, Version, VersionHeader, value_hash};
-pub use tally::{TALLIES_MAX, TALLY_START};
 pub use trace::TraceStep;
 pub use transfers::{
     LimitTransfers, LimitTransfersReply, Progress, ProgressReply, SetBackgroundShare,

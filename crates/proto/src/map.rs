@@ -1,244 +1,20 @@
-//! Maps and sets that replicas merge. `docs/protocols/maps.md` has the rules.
-//!
-//! An element of a map is a sibling whose dot the client has named. So two coordinators of one
-//! change write the same version, and the ordinary merge of states is the merge of maps.
+//! What the reader of a map has seen. `docs/protocols/maps.md` has the rules.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    str::FromStr,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use dynkv_vclock::{CausalContext, Dot, HybridTime, Siblings};
-use serde::{Deserialize, Serialize};
-use thiserror::Error;
-use xxhash_rust::xxh3::xxh3_128;
+use dynkv_vclock::{CausalContext, Dot};
 
 use crate::{
-    Actor, Blob, ContextError, ContextToken, DecodeError, PutId, State, Version,
+    Actor, ContextError, ContextToken, ELEMENTS_MAX, Replaced,
     array::array,
     context::{seal, unseal},
-    frame::{from_cbor, to_cbor},
-    value_hash,
 };
-
-/// The maximum number of elements of a map. Each assigned value and each increment with an id is
-/// one. It is also the maximum number of fields.
-pub const ELEMENTS_MAX: usize = 1000;
-
-/// The maximum length of a field's name, in bytes of UTF-8.
-pub const FIELD_BYTES_MAX: usize = 256;
-
-/// The names under which a version's metadata has the field, for a value and for an increment.
-const VALUE_OF: &str = "\0field";
-const INCREMENT_OF: &str = "\0increment";
 
 /// The first byte of an encoded [`MapRead`]. Context tokens count their formats from 1.
 const READ_FORMAT: u8 = 0x81;
 
 /// Limit for the dots that [`MapRead::covering`] lists one by one.
 const LISTED_MAX: usize = 20 * ELEMENTS_MAX;
-
-/// The id of a change of a map, the same in all its attempts: a UUID of version 7 (RFC 9562).
-///
-/// It begins with its time. Nodes refuse old ids, and so may forget them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "PutId", into = "PutId")]
-pub struct ChangeId(u128);
-
-/// The bits of a UUID with its version and variant, and their values in version 7.
-const UUID_MASK: u128 = 0xf << 76 | 0b11 << 62;
-const UUID_V7: u128 = 7 << 76 | 0b10 << 62;
-
-/// A text or a put id is no [`ChangeId`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("the id of a change must be a UUID of version 7, which begins with the present time")]
-#[non_exhaustive]
-pub struct ChangeIdError;
-
-impl ChangeId {
-    /// Creates an id from the time in milliseconds since 1970, and random bits.
-    pub fn new(time_ms: u64, random: u128) -> ChangeId {
-        let time = u128::from(time_ms.min(HybridTime::WALL_MS_MAX)) << 80;
-        ChangeId(time | (random >> 48 & !UUID_MASK) | UUID_V7)
-    }
-
-    /// The id whose elements have this actor. `None` for the actor of a node: its birth number
-    /// never reaches the variant bits.
-    pub fn of(actor: &Actor) -> Option<ChangeId> {
-        PutId(u128::from(actor.0) << 64 | u128::from(actor.1)).try_into().ok()
-    }
-
-    /// The time in the id, in milliseconds since 1970.
-    pub fn time_ms(self) -> u64 {
-        (self.0 >> 80) as u64
-    }
-
-    /// The dot that every state with this change contains, until the change is forgotten.
-    pub fn first_dot(self) -> Dot<Actor> {
-        Dot::new(Actor((self.0 >> 64) as u64, self.0 as u64), 1)
-    }
-}
-
-impl TryFrom<PutId> for ChangeId {
-    type Error = ChangeIdError;
-    fn try_from(PutId(bits): PutId) -> Result<ChangeId, ChangeIdError> {
-        (bits & UUID_MASK == UUID_V7).then_some(ChangeId(bits)).ok_or(ChangeIdError)
-    }
-}
-
-impl From<ChangeId> for PutId {
-    fn from(id: ChangeId) -> PutId {
-        PutId(id.0)
-    }
-}
-
-/// 32 hexadecimal digits.
-impl fmt::Display for ChangeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        PutId(self.0).fmt(f)
-    }
-}
-
-/// 32 hexadecimal digits, with or without the hyphens of a UUID.
-impl FromStr for ChangeId {
-    type Err = ChangeIdError;
-    fn from_str(text: &str) -> Result<ChangeId, ChangeIdError> {
-        let digits = text.replace('-', "");
-        if digits.len() != 32 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-            return Err(ChangeIdError);
-        }
-        PutId(u128::from_str_radix(&digits, 16).map_err(|_| ChangeIdError)?).try_into()
-    }
-}
-
-array! {
-    /// A value or an increment of a field.
-    pub Element {
-        /// The name of the field.
-        field: String,
-        /// The value; `None` for an increment. The members of a set have empty values.
-        value: Option<Blob>,
-        /// The increment; 0 beside a value.
-        amount: i64,
-    }
-}
-
-impl Element {
-    /// The element that a version holds; `None` for an ordinary value.
-    pub fn of(version: &Version) -> Option<Element> {
-        if let Some(field) = version.meta.get(VALUE_OF) {
-            let value = Some(version.value.clone().into());
-            return Some(Element { field: field.clone(), value, amount: 0 });
-        }
-        let field = version.meta.get(INCREMENT_OF)?.clone();
-        Some(Element { field, value: None, amount: integer(&version.value)? })
-    }
-
-    /// The version that holds the element. The elements of one change share `time` and `put_id`.
-    pub fn to_version(&self, time: HybridTime, put_id: PutId) -> Version {
-        let (name, value) = match &self.value {
-            Some(value) => (VALUE_OF, value.0.clone()),
-            None => (INCREMENT_OF, self.amount.to_string().into()),
-        };
-        Version {
-            time,
-            put_id,
-            tombstone: false,
-            content_type: String::new(),
-            meta: BTreeMap::from([(name.to_owned(), self.field.clone())]),
-            hash: value_hash(&value),
-            value,
-        }
-    }
-
-    /// The version of a tally under `dot`. Its put id includes the amount, so that a trim changes
-    /// the [tag](crate::tag_of) of the map.
-    pub fn to_tally(&self, dot: &Dot<Actor>, time: HybridTime) -> Version {
-        let parts = [dot.actor.0, dot.actor.1, dot.counter, self.amount.cast_unsigned()];
-        self.to_version(time, PutId(xxh3_128(parts.map(u64::to_be_bytes).as_flattened())))
-    }
-}
-
-impl Version {
-    /// Whether it is an element of a map.
-    pub fn is_element(&self) -> bool {
-        self.field().is_some()
-    }
-
-    /// Whether it is an increment of a field, or a tally.
-    pub fn is_increment(&self) -> bool {
-        self.meta.contains_key(INCREMENT_OF)
-    }
-
-    /// The name of the field, if it is an element of a map.
-    pub fn field(&self) -> Option<&String> {
-        self.meta.get(VALUE_OF).or_else(|| self.meta.get(INCREMENT_OF))
-    }
-}
-
-impl State {
-    /// A change as a state: merging it removes the `covered` elements and adds the new ones.
-    pub fn of_change(id: ChangeId, covered: CausalContext<Actor>, elements: &[Element]) -> State {
-        let (first, mut context) = (id.first_dot(), covered);
-        // Also a removal leaves a dot, by which replicas acknowledge it.
-        context.insert(first);
-        // Every byte follows from the request, so that all coordinators write the same versions.
-        let time = HybridTime::from_parts(id.time_ms(), 0);
-        let version = |(counter, element): (u64, &Element)| {
-            (Dot { counter, ..first }, element.to_version(time, id.into()))
-        };
-        Siblings::from_parts(context, (1..).zip(elements).map(version)).into()
-    }
-}
-
-/// A field of a map, as a reader sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Field {
-    /// The assigned values, the latest last. There are several after concurrent assignments, and
-    /// none if the field was only incremented.
-    pub values: Vec<Bytes>,
-    /// The sum of the increments that no assignment or removal has seen, if there are any.
-    pub increments: Option<i128>,
-}
-
-impl Field {
-    /// The latest of the assigned values. All readers of a state choose the same one.
-    pub fn value(&self) -> Option<&Bytes> {
-        self.values.last()
-    }
-
-    /// The [value](Field::value) as a decimal number, or 0 without a value, plus the increments.
-    /// `None` if the value is no such number, or the sum does not fit.
-    pub fn quantity(&self) -> Option<i64> {
-        self.sum()?.try_into().ok()
-    }
-
-    /// Like [`quantity`](Field::quantity), but also beyond 64 bits.
-    pub fn sum(&self) -> Option<i128> {
-        let base = self.value().map_or(Some(0), |value| integer(value))?;
-        Some(i128::from(base) + self.increments.unwrap_or(0))
-    }
-
-    /// The fields of these elements, which must be in the order of [`State::shown_at`].
-    pub fn collect<'a>(elements: impl IntoIterator<Item = &'a Element>) -> BTreeMap<String, Field> {
-        let mut fields = BTreeMap::<String, Field>::new();
-        for element in elements {
-            let field = fields.entry(element.field.clone()).or_default();
-            match &element.value {
-                Some(value) => field.values.push(value.0.clone()),
-                None => *field.increments.get_or_insert(0) += i128::from(element.amount),
-            }
-        }
-        fields
-    }
-}
-
-fn integer(text: &[u8]) -> Option<i64> {
-    str::from_utf8(text).ok()?.parse().ok()
-}
 
 array! {
     /// What a reader of a map has seen. An assignment or a removal replaces only that.
@@ -250,55 +26,12 @@ array! {
     }
 }
 
-array! {
-    /// The fields that a change replaces. With them, a node keeps the change from other fields.
-    #[non_exhaustive]
-    pub Replaced {
-        /// Their names.
-        fields: Vec<String>,
-        /// The dots of their elements that the writer has read.
-        dots: Vec<(Actor, u64)>,
-    }
-}
-
-impl Replaced {
-    /// The part of `covered` that certainly belongs to these fields.
-    ///
-    /// A dead dot does not name its field. Unless `state` has its element, the dot may be the last
-    /// copy of another field, whose successor only the reader has seen.
-    pub fn within(&self, covered: &CausalContext<Actor>, state: &State) -> CausalContext<Actor> {
-        let fields: BTreeSet<&String> = self.fields.iter().collect();
-        let held = state.siblings().iter();
-        let held = held.filter(|(_, it)| it.field().is_none_or(|field| fields.contains(field)));
-        let read = self.dots.iter().map(|&(actor, counter)| Dot::new(actor, counter));
-        let (tallies, dots): (Vec<_>, Vec<_>) =
-            read.chain(held.map(|(dot, _)| *dot)).partition(|dot| dot.actor.is_tally());
-        // Beyond its dot, a tally may have been emptied and used for another field.
-        let units = |dot: Dot<Actor>| (dot.actor, covered.counter(&dot.actor).min(dot.counter));
-        let units = tallies.into_iter().map(units);
-        CausalContext::from_parts(units, dots.into_iter().filter(|dot| covered.contains(dot)))
-    }
-
-    /// Encodes it as the body of a [`ChangeMap`](crate::ChangeMap).
-    pub fn encode(&self) -> Bytes {
-        to_cbor(self).into()
-    }
-
-    /// Decodes the result of [`Replaced::encode`].
-    ///
-    /// # Errors
-    /// [`DecodeError::Header`].
-    pub fn decode(bytes: &[u8]) -> Result<Replaced, DecodeError> {
-        from_cbor(bytes)
-    }
-}
-
 impl MapRead {
     /// What a change of `fields` replaces. Send it with the context of [`MapRead::covering`].
     pub fn replacing(&self, fields: &BTreeSet<String>) -> Replaced {
         let live = self.live.iter().filter(|(.., field)| fields.contains(field));
         let dots = live.map(|(actor, counter, _)| (*actor, *counter)).collect();
-        Replaced { fields: fields.iter().cloned().collect(), dots }
+        Replaced::new(fields.iter().cloned().collect(), dots)
     }
 
     /// The context that removes the fields for which `is_replaced` holds: all that was read, except

@@ -8,9 +8,8 @@ use dynkv_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Actor, Blob, Digest, FeatureSet, PutId, Stamp, TraceStep,
+    Actor, Blob, Digest, FeatureSet, PutId, Stamp, TraceStep, VersionHeader,
     array::{array, message},
-    state::VersionHeader,
 };
 
 /// How often a client's request was forwarded.

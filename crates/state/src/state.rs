@@ -15,77 +15,22 @@
 //! If a version is [hollow](Version::is_hollow), the top bit of `H` is set, and one bit for each
 //! version stands between the header and the values. The values of hollow versions are left out.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::cmp::Reverse;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dynkv_vclock::{CausalContext, Dot, HybridTime, PutError, Siblings, Written};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    Actor, Conflict, DecodeError, Digest, Lives, PutId,
-    array::{Counted, array},
-    frame::{HEADER_BYTES_MAX, from_cbor, to_cbor},
-    hollow::{self, HOLLOW},
-    tally,
+    Actor, Conflict, Content, DecodeError, Digest, Lives, PutId, Version, VersionHeader,
+    array::Counted,
+    cbor::{from_cbor, to_cbor},
+    hollow, tag_of, tally,
+    version::TOMBSTONE,
 };
 
-/// One version of a key: a value or a tombstone, with its metadata.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Version {
-    /// When it was written. Only `lww` buckets compare versions by time.
-    pub time: HybridTime,
-    /// The id of the put that wrote it.
-    pub put_id: PutId,
-    /// Whether it is a tombstone.
-    pub tombstone: bool,
-    /// The MIME type that the writer gave, or empty.
-    pub content_type: String,
-    /// The metadata that the writer gave.
-    pub meta: BTreeMap<String, String>,
-    /// The value; empty for a tombstone, and for a [hollow](Version::is_hollow) version.
-    pub value: Bytes,
-    /// The xxh3-64 hash of the value, computed by the writing client.
-    pub hash: u64,
-}
-
-impl Version {
-    /// Whether the value matches its hash. A hollow version has nothing that could be damaged.
-    pub fn is_intact(&self) -> bool {
-        value_hash(&self.value) == self.hash || self.is_hollow()
-    }
-}
-
-/// The hash that is sent and stored with each value: xxh3-64.
-pub fn value_hash(value: &[u8]) -> u64 {
-    xxh3_64(value)
-}
-
-array! {
-    /// A version without its value, which follows the header.
-    pub VersionHeader {
-        /// The actor in the version's dot.
-        actor: Actor,
-        /// The counter in the version's dot.
-        counter: u64,
-        /// When it was written.
-        time: HybridTime,
-        /// The id of the put that wrote it.
-        put_id: PutId,
-        /// Bit 0 is set for a tombstone. The other bits are zero.
-        flags: u8,
-        /// The MIME type, or empty.
-        content_type: String,
-        /// The writer's metadata.
-        meta: BTreeMap<String, String>,
-        /// The length of the value, in bytes.
-        len: u64,
-        /// The xxh3-64 hash of the value.
-        hash: u64,
-    }
-}
-
-/// The bit for tombstones in [`VersionHeader::flags`].
-const TOMBSTONE: u8 = 1;
+/// The maximum length of the header of an encoded state, in bytes.
+pub const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The bit in the length of a header which says that the state has hollow versions.
 const HAS_HOLLOW: u32 = 1 << 31;
@@ -99,48 +44,6 @@ pub struct Merge {
     pub discarded: usize,
 }
 
-impl VersionHeader {
-    /// Creates the header of `version`, whose dot is `dot`.
-    pub fn new(dot: &Dot<Actor>, version: &Version) -> VersionHeader {
-        let mut meta = version.meta.clone();
-        meta.remove(HOLLOW);
-        VersionHeader {
-            actor: dot.actor,
-            counter: dot.counter,
-            time: version.time,
-            put_id: version.put_id,
-            flags: if version.tombstone { TOMBSTONE } else { 0 },
-            content_type: version.content_type.clone(),
-            meta,
-            len: version.written_len(),
-            hash: version.hash,
-        }
-    }
-
-    /// Returns the version and its dot. Removes its value from the start of `body`.
-    ///
-    /// # Errors
-    /// [`DecodeError::Body`] if `body` is shorter than the value.
-    pub fn into_version(self, body: &mut Bytes) -> Result<(Dot<Actor>, Version), DecodeError> {
-        let len = usize::try_from(self.len).unwrap_or(usize::MAX);
-        if len > body.len() {
-            return Err(DecodeError::Body {
-                reason: format!("a value has {len} bytes, but only {} are left", body.len()),
-            });
-        }
-        let version = Version {
-            time: self.time,
-            put_id: self.put_id,
-            tombstone: self.flags & TOMBSTONE != 0,
-            content_type: self.content_type,
-            meta: self.meta,
-            value: body.split_to(len),
-            hash: self.hash,
-        };
-        Ok((Dot { actor: self.actor, counter: self.counter }, version))
-    }
-}
-
 /// The header of a [`State`], as it is read.
 type StateHeader = Counted<(CausalContext<Actor>, Vec<Counted<VersionHeader>>)>;
 
@@ -151,7 +54,7 @@ const VERSION_FIELDS: usize = 9;
 /// The state of a key: its siblings and their causal context.
 ///
 /// ```
-/// use dynkv_proto::{Actor, Conflict, PutId, State, Version, value_hash};
+/// use dynkv_state::{Actor, Conflict, PutId, State, Version, value_hash};
 /// use dynkv_vclock::{CausalContext, HybridTime};
 ///
 /// let version = |text: &'static str, n| Version {
@@ -229,6 +132,12 @@ impl State {
     pub fn has_concurrent_delete(&self, now_ms: u64) -> bool {
         self.siblings.values().any(|version| version.tombstone)
             && self.visible_at(now_ms).any(|(_, version)| !version.is_element())
+    }
+
+    /// The [tag](tag_of) that a reader gets at `now_ms`.
+    pub fn tag_at(&self, now_ms: u64) -> Digest {
+        let put_ids = self.visible_at(now_ms).map(|(_, version)| version.put_id);
+        tag_of(put_ids, self.has_concurrent_delete(now_ms))
     }
 
     /// Whether any value has an expiry, so that a reader needs the time.
@@ -326,8 +235,9 @@ impl State {
     fn drop_ended_lives(&mut self) {
         let ended = Lives::of(self.context()).ended;
         if ended > 0 {
-            self.siblings.retain(|_, version| {
-                version.tombstone || version.is_element() || version.life() >= ended
+            self.siblings.retain(|dot, version| match version.content(dot) {
+                Content::Value | Content::Hollow(None) => version.life() >= ended,
+                _ => true,
             });
         }
     }
@@ -389,7 +299,7 @@ impl State {
             if elements != Some(VERSION_FIELDS) || version.flags & !TOMBSTONE != 0 {
                 return Err(DecodeError::Newer { what: "a field or flag of a version" });
             }
-            if version.meta.contains_key(HOLLOW) {
+            if version.is_marked_hollow() {
                 return Err(DecodeError::Body { reason: "a header calls a version hollow".into() });
             }
             if bits.as_ref().is_some_and(|bits| hollow::is_set(bits, at)) {

@@ -4,43 +4,15 @@
 //! values still have equal digests. An encoded state marks its hollow versions after the header.
 //!
 //! Invariant: a version is hollow only with an expiry that has passed for a majority of the hosts.
-//! So nothing raises the expiry of a hollow version, unless it brings the bytes or is hollow, too.
+//! So a hollow version gets a later expiry only by being replaced with another replica's copy.
 
 use bytes::Bytes;
 use dynkv_vclock::Siblings;
 
-use crate::{DecodeError, State, Version, VersionHeader};
-
-/// The name under which a hollow version has the length of its value. It exists only in memory.
-pub(crate) const HOLLOW: &str = "\0hollow";
-
-impl Version {
-    /// Whether the value has expired, and a replica has freed its bytes.
-    pub fn is_hollow(&self) -> bool {
-        self.value.is_empty() && self.meta.contains_key(HOLLOW)
-    }
-
-    /// The time from which the bytes of the value may be freed. `None` if they never may, or if
-    /// there are none. An increment keeps its few bytes, because merges need the amount of a tally.
-    pub fn freeable_at_ms(&self) -> Option<u64> {
-        self.expires_ms().filter(|_| !self.value.is_empty() && !self.is_increment())
-    }
-
-    /// The length with which the value was written.
-    pub(crate) fn written_len(&self) -> u64 {
-        let freed = self.value.is_empty().then(|| self.meta.get(HOLLOW)?.parse().ok()).flatten();
-        freed.unwrap_or(self.value.len() as u64)
-    }
-
-    /// Drops the bytes of the value.
-    pub(crate) fn make_hollow(&mut self) {
-        self.meta.insert(HOLLOW.into(), self.written_len().to_string());
-        self.value = Bytes::new();
-    }
-}
+use crate::{DecodeError, State, Version};
 
 impl State {
-    /// Frees the bytes of the values that have expired at `cutoff_ms`, and returns their number.
+    /// Frees the bytes of the values that have expired at `cutoff_ms`, and returns how many.
     /// The [digest](State::digest) stays the same.
     pub fn free_expired(&mut self, cutoff_ms: u64) -> u64 {
         let mut freed = 0;
@@ -53,6 +25,11 @@ impl State {
         });
         *self = versions.into();
         freed
+    }
+
+    /// The first time at which bytes may be freed; 0 if there is none.
+    pub fn first_freeable_ms(&self) -> u64 {
+        self.siblings().values().filter_map(Version::freeable_at_ms).min().unwrap_or(0)
     }
 
     /// One bit for each version, the lowest first, which is set if the version is hollow. Empty if
@@ -80,14 +57,6 @@ pub(crate) fn take_bits(body: &mut Bytes, versions: usize) -> Result<Bytes, Deco
 
 pub(crate) fn is_set(bits: &[u8], at: usize) -> bool {
     bits.get(at / 8).is_some_and(|byte| byte >> (at % 8) & 1 == 1)
-}
-
-impl VersionHeader {
-    /// The header from which [`into_version`](VersionHeader::into_version) makes a hollow version.
-    pub(crate) fn hollow(mut self) -> VersionHeader {
-        self.meta.insert(HOLLOW.into(), std::mem::take(&mut self.len).to_string());
-        self
-    }
 }
 
 /// Refuses a hollow version that no replica can have made.

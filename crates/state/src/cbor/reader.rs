@@ -64,6 +64,7 @@ impl<'de> Reader<'de> {
         self.rest.split_off(..length).ok_or(GiveUp)
     }
 
+    #[inline]
     fn text(&mut self) -> Result<&'de str, GiveUp> {
         str::from_utf8(self.string(TEXT)?).map_err(|_| GiveUp)
     }

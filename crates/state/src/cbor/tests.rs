@@ -5,7 +5,14 @@ use std::collections::BTreeMap;
 use proptest::{collection, option, prelude::*, sample::Index};
 
 use super::*;
-use crate::{Actor, Blob, Lifetime, PutId, array::array};
+use crate::{Actor, Blob, PutId, array};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
+enum Lifetime {
+    OfBucket,
+    Unlimited,
+    ForMs(u64),
+}
 
 array! {
     /// Contains each kind of item that the reader and the writer know.

@@ -1,7 +1,7 @@
 //! Encodes and decodes CBOR.
 //!
-//! ciborium defines the format, but takes about 200 instructions for each item. So [`Writer`] and
-//! [`Reader`] try first. They know only the items of which frequent messages and states consist,
+//! ciborium defines the format, but takes about 200 instructions for each item. So `Writer` and
+//! `Reader` try first. They know only the items of which frequent messages and states consist,
 //! and give up on all others and on each error. Then ciborium starts from the beginning.
 //!
 //! Invariant: if they do not give up, their result is that of ciborium.
@@ -51,14 +51,14 @@ impl serde::ser::Error for GiveUp {
 }
 
 /// Encodes a value as CBOR. This cannot fail, because our types always serialize.
-pub(crate) fn to_cbor<T: Serialize>(value: &T) -> Vec<u8> {
+pub fn to_cbor<T: Serialize>(value: &T) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     append_cbor(value, &mut out);
     out
 }
 
 /// Like [`to_cbor`], but appends the item to `out`.
-pub(crate) fn append_cbor<T: Serialize>(value: &T, out: &mut Vec<u8>) {
+pub fn append_cbor<T: Serialize>(value: &T, out: &mut Vec<u8>) {
     let start = out.len();
     if value.serialize(&mut Writer(out)).is_err() {
         out.truncate(start);
@@ -68,7 +68,7 @@ pub(crate) fn append_cbor<T: Serialize>(value: &T, out: &mut Vec<u8>) {
 }
 
 /// Decodes a CBOR item that takes up all of `bytes`.
-pub(crate) fn from_cbor<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+pub fn from_cbor<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     Reader::read_all(bytes).or_else(|GiveUp| from_any_cbor(bytes))
 }
 

@@ -1,0 +1,35 @@
+#![doc = include_str!("../README.md")]
+
+mod array;
+mod blob;
+mod bucket_error;
+#[doc(hidden)]
+pub mod cbor;
+mod conflict;
+mod error;
+mod garbage;
+mod hollow;
+mod ids;
+mod lives;
+mod map;
+mod state;
+mod tally;
+mod version;
+mod write;
+
+pub use blob::Blob;
+pub use bucket_error::BucketError;
+pub use conflict::Conflict;
+pub use dynkv_vclock as vclock;
+pub use error::DecodeError;
+pub use garbage::{Garbage, forgettable_changes, garbage_in, without_garbage};
+pub use ids::{Actor, Digest, PutId, display_dot, parse_dot, tag_of};
+pub use lives::Lives;
+pub use map::{ChangeId, ChangeIdError, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, Field, Replaced};
+pub use state::{HEADER_BYTES_MAX, Merge, State};
+pub use tally::{TALLIES_MAX, TALLY_START};
+pub use version::{Content, FOREVER_MS, RESERVED_META_PREFIX, Version, VersionHeader, value_hash};
+pub use write::{
+    Applied, Change, Decision, Delivery, Effect, Facts, MapError, MapExpiry, Merged, Now,
+    Operation, Plan, Put, ReadFirst, Receipt, Refusal, Writer,
+};

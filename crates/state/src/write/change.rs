@@ -1,0 +1,176 @@
+//! The rules of changes of maps, and of restores (`docs/protocols/maps.md`).
+
+use dynkv_vclock::Siblings;
+
+use crate::{
+    Applied, Change, ChangeId, Conflict, Delivery, Effect, Element, Facts, Field, MapError,
+    MapExpiry, Receipt, Refusal, State, Writer,
+    write::{
+        expired::{self, unexpired},
+        lives,
+        map_limits::{self, Size},
+        tallies::OwnDots,
+    },
+};
+
+/// Whether `state` has the change `id`, which has so many versions.
+fn knows(state: &State, id: ChangeId, versions: usize) -> bool {
+    // One dot is no proof: an old reader's context can bring back some dots of a forgotten change.
+    state.context().counter(&id.first_dot().actor) >= versions.max(1) as u64
+}
+
+fn is_known(state: &State, change: &Change) -> bool {
+    change.delivery != Delivery::Once && knows(state, change.id, change.elements.len())
+}
+
+/// Refuses an unknown id that may have been forgotten. Its removed elements would return.
+fn check_floor(id: ChangeId, &Facts { floor_ms, .. }: &Facts) -> Result<(), MapError> {
+    if id.time_ms() < floor_ms { Err(MapError::BelowFloor { floor_ms }) } else { Ok(()) }
+}
+
+pub(super) fn check(state: &State, change: &Change, facts: &Facts) -> Result<(), Refusal> {
+    let is_new = !is_known(state, change);
+    if is_new && change.delivery != Delivery::Once {
+        check_floor(change.id, facts)?;
+    }
+    let visible = || state.visible_at(facts.now_ms()).map(|(_, version)| version.field());
+    // Counting goes on at a full quota. The limits of a map bound the increments of a field.
+    let only_counts =
+        |it: &Element| it.value.is_none() && visible().any(|field| field == Some(&it.field));
+    if is_new && change.delivery == Delivery::WithIdUnlessBusy && map_limits::is_busy(state) {
+        Err(MapError::Busy.into())
+    } else if facts.now.is_none() && state.has_expiry() && !change.elements.is_empty() {
+        Err(MapError::NoTime.into())
+    } else if is_new && visible().any(|field| field.is_none()) {
+        Err(MapError::IsValue.into())
+    } else if is_new && facts.exceeds_quota && !change.elements.iter().all(only_counts) {
+        Err(Refusal::Quota)
+    } else {
+        Ok(())
+    }
+}
+
+pub(super) fn apply(
+    mut state: State,
+    change: &Change,
+    facts: &Facts,
+    writer: &mut dyn Writer,
+) -> Result<Applied, Refusal> {
+    let Change { id, seen, replaced, elements, .. } = change;
+    let (is_known, now, now_ms) =
+        (is_known(&state, change), facts.now.unwrap_or_default(), facts.now_ms());
+    if !facts.may_be_touched() {
+        state.drop_expired(now_ms);
+    }
+    let covered = replaced.as_ref().map_or_else(|| seen.clone(), |it| it.within(seen, &state));
+    // A repetition must not undo a lifetime that a later change has given.
+    let expiry = if is_known { MapExpiry::Kept } else { change.expiry };
+    // Without the time, a removal could not tell live elements from expired ones.
+    let expires_ms = (facts.now.is_some() || !elements.is_empty())
+        .then(|| expiry.apply(&mut state, (&covered, replaced.is_none()), now))
+        .flatten();
+    let has_field = |name| unexpired(&state, now_ms).any(|it| it.field() == Some(name));
+    let before = (Size::of(&state, now_ms), elements.iter().any(|it| !has_field(&it.field)));
+    let dot = if change.delivery == Delivery::Once {
+        let actor = writer.actor(state.context(), seen);
+        state.merge(Siblings::from_parts(covered, []).into(), facts.conflict);
+        let time = writer.time_after(state.latest_time());
+        let own = OwnDots { actor, time, put_id: (*id).into(), expires_ms, now };
+        own.add(&mut state, elements).ok_or(Refusal::Counter)?
+    } else {
+        let new = Siblings::from(State::of_change(*id, covered, elements)).map(|_, mut version| {
+            version.set_expires_ms(expires_ms);
+            version
+        });
+        merge_change(&mut state, new.into(), facts.conflict)?;
+        id.first_dot()
+    };
+    if !is_known {
+        map_limits::check(&state, now_ms, before, facts.map_bytes_max, change.delivery)?;
+        if !elements.is_empty() {
+            expired::check(&state, now_ms)?;
+        }
+    }
+    let counted = if change.counts { &elements[..] } else { &[] };
+    let receipt = Receipt {
+        effect: if is_known { Effect::Repeated } else { Effect::Change },
+        dot: Some(dot),
+        quantities: quantities(&state, now_ms, counted, is_known)?,
+        tallies: Size::of(&state, now_ms).tallies,
+        ..Receipt::default()
+    };
+    Ok(Applied::new(state, receipt))
+}
+
+pub(super) fn check_restore(
+    state: &State,
+    id: ChangeId,
+    versions: &State,
+    facts: &Facts,
+) -> Result<(), Refusal> {
+    if knows(state, id, versions.siblings().len()) {
+        return Ok(());
+    }
+    check_floor(id, facts)?;
+    if facts.exceeds_quota { Err(Refusal::Quota) } else { Ok(()) }
+}
+
+pub(super) fn restore(
+    mut state: State,
+    id: ChangeId,
+    versions: &State,
+    facts: &Facts,
+) -> Result<Applied, Refusal> {
+    let is_known = knows(&state, id, versions.siblings().len());
+    let versions = match facts.delete_wins || facts.has_lives {
+        true => lives::with_life(versions.clone(), id),
+        false => versions.clone(),
+    };
+    merge_change(&mut state, versions, facts.conflict)?;
+    let effect = if is_known { Effect::Repeated } else { Effect::Change };
+    let applied =
+        Applied::new(state, Receipt { effect, dot: Some(id.first_dot()), ..Receipt::default() });
+    if !is_known {
+        map_limits::check_restored(&applied.encoded)?;
+    }
+    Ok(applied)
+}
+
+/// Merges a change whose client has named the dots.
+fn merge_change(state: &mut State, change: State, conflict: Conflict) -> Result<(), Refusal> {
+    if state.clash(&change).is_some() {
+        return Err(Refusal::IdReused);
+    }
+    state.merge(change, conflict);
+    Ok(())
+}
+
+/// The quantities of the fields that `elements` increment. Refuses a new change that takes a
+/// quantity beyond 64 bits, or further beyond them.
+fn quantities(
+    state: &State,
+    now_ms: u64,
+    elements: &[Element],
+    is_known: bool,
+) -> Result<Vec<(String, Option<i64>)>, MapError> {
+    let added = Field::collect(elements.iter().filter(|element| element.value.is_none()));
+    if added.is_empty() {
+        return Ok(Vec::new());
+    }
+    let is_added = |name: &String| added.contains_key(name);
+    let held =
+        state.shown_at(now_ms).into_iter().filter(|(_, it)| it.field().is_some_and(is_added));
+    let held: Vec<Element> = held.filter_map(|(_, version)| Element::of(version)).collect();
+    let mut fields = Field::collect(&held);
+    let quantity = |(name, added): (String, Field)| {
+        let field = fields.remove(&name).unwrap_or_default();
+        let direction = added.increments.unwrap_or(0).signum();
+        match (field.quantity(), field.sum()) {
+            (None, Some(sum)) if sum.signum() == direction && !is_known => {
+                Err(MapError::Overflow(name))
+            }
+            (quantity, _) => Ok((name, quantity)),
+        }
+    };
+    added.into_iter().map(quantity).collect()
+}

@@ -1,0 +1,88 @@
+//! Gives a write its life, in buckets where a delete wins (`docs/protocols/delete-wins.md`).
+//!
+//! Invariant: a delete ends only the lives that it has read, and a value of an ended life never
+//! returns, also after garbage collection has forgotten the delete.
+
+use dynkv_vclock::{CausalContext, Dot, Siblings};
+
+use crate::{Actor, ChangeId, Content, Facts, Lives, Put, State, Version};
+
+/// The lives that the writer of `put` knows after its write, if it has `read` this context.
+pub(super) fn after_write(
+    state: &State,
+    read: &CausalContext<Actor>,
+    put: &Put,
+    facts: &Facts,
+) -> Lives {
+    let (known, mut lives) = (Lives::of(state.context()), Lives::of(read));
+    // A key that has lives keeps them, even at a node that has not heard of the property yet.
+    if !facts.delete_wins && !facts.has_lives && known == Lives::default() && lives == known {
+        return lives;
+    }
+    let has_read_version = writers(read).next().is_some();
+    if !has_read_version && lives == Lives::default() {
+        lives.begun = facts.floor_ms.max(1);
+        // A life that is numbered by the time survives earlier deletes that this node has missed.
+        if put.is_blind && !put.version.tombstone {
+            lives.begun = lives.begun.max(known.present()).max(facts.now_ms());
+        }
+    } else if !put.version.tombstone {
+        lives.begun = lives.present();
+    } else if facts.delete_wins {
+        // From the request alone, so that a delayed attempt cannot end the next life.
+        lives.ended = lives.next();
+    }
+    lives
+}
+
+/// What the retry of the write `dot` adds to its writer's context: the life of its value, or the
+/// end of a life. A retry begins and ends none, although it may carry the context of a later read.
+pub(super) fn after_retry(state: &State, dot: &Dot<Actor>, is_delete: bool) -> Lives {
+    let mut lives = Lives::default();
+    match is_delete {
+        true => lives.ended = Lives::of(state.context()).ended,
+        false => lives.begun = state.siblings().get(dot).map_or(0, Version::life),
+    }
+    lives
+}
+
+/// Whether the put edits a value without naming its life, although a life of the key has ended.
+pub(super) fn is_unnamed(state: &State, put: &Put, facts: &Facts) -> bool {
+    can_revive(put, facts)
+        && Lives::of(state.context()).ended > 0
+        && Lives::of(&put.seen) == Lives::default()
+        && writers(&put.seen).next().is_some()
+}
+
+/// Whether the put edits a value that `state` does not know, and whose delete may be collected.
+pub(super) fn may_be_forgotten(state: &State, put: &Put, facts: &Facts) -> bool {
+    if !can_revive(put, facts) {
+        return false;
+    }
+    let (read, known, lives) = (&put.seen, Lives::of(state.context()), Lives::of(&put.seen));
+    let has_read_value =
+        (lives.begun > 0 || writers(read).next().is_some()) && lives.begun >= lives.ended;
+    let is_known = lives.begun > 0 && lives.begun == known.begun
+        || writers(read).any(|actor| state.context().highest(actor) > 0);
+    has_read_value && !is_known && lives.begun < facts.floor_ms
+}
+
+fn can_revive(put: &Put, facts: &Facts) -> bool {
+    facts.delete_wins && !put.version.tombstone && put.if_tag.is_none()
+}
+
+/// Begins a life for the restored values. The time of the id is not below the floor.
+pub(super) fn with_life(state: State, id: ChangeId) -> State {
+    let (mut context, mut versions) = Siblings::from(state).into_parts();
+    let mut lives = Lives::of(&context);
+    lives.begun = lives.present().max(id.time_ms());
+    lives.add_to(&mut context);
+    let values = versions.iter_mut().filter(|(dot, it)| it.content(dot) == Content::Value);
+    values.for_each(|(_, version)| version.set_life(lives.begun));
+    Siblings::from_parts(context, versions).into()
+}
+
+/// The actors of the values and tombstones in `context`.
+fn writers(context: &CausalContext<Actor>) -> impl Iterator<Item = &Actor> {
+    context.actors().filter(|actor| !Lives::is_entry(actor) && ChangeId::of(actor).is_none())
+}

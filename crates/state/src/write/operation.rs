@@ -1,0 +1,147 @@
+//! What a client can write.
+
+use dynkv_vclock::CausalContext;
+use serde::{Deserialize, Serialize};
+
+use crate::{Actor, Blob, ChangeId, Digest, Element, MapExpiry, PutId, Replaced, State, Version};
+
+/// A write of one key.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Writes a value or a tombstone.
+    Put(Put),
+    /// Changes the fields of a map.
+    Change(Change),
+    /// Prolongs the live versions that expire before this time. It adds and replaces nothing.
+    Touch(u64),
+    /// Writes back exported versions, which have the dots of this id. It replaces the versions
+    /// that the context of the state covers, and ignores the limits in [`Facts`](crate::Facts).
+    Restore(ChangeId, State),
+}
+
+impl Operation {
+    /// The id by which replicas must remember the write, because the state can forget it.
+    pub fn put_id(&self) -> Option<PutId> {
+        match self {
+            Operation::Put(put) => Some(put.version.put_id),
+            Operation::Change(_) | Operation::Touch(_) | Operation::Restore(..) => None,
+        }
+    }
+
+    /// The [tag](State::tag_at) that the key must have, if the write is conditional.
+    pub fn if_tag(&self) -> Option<Digest> {
+        if let Operation::Put(put) = self { put.if_tag } else { None }
+    }
+
+    /// Whether a second attempt would count twice.
+    pub fn is_once(&self) -> bool {
+        matches!(self, Operation::Change(Change { delivery: Delivery::Once, .. }))
+    }
+
+    /// Whether the write needs free space. Deletes, removals and touches do not.
+    pub fn adds_data(&self) -> bool {
+        match self {
+            Operation::Put(put) => !put.version.tombstone,
+            Operation::Change(change) => !change.elements.is_empty(),
+            Operation::Touch(_) => false,
+            Operation::Restore(..) => true,
+        }
+    }
+}
+
+/// Replaces the versions that the writer has seen by a value or a tombstone.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Put {
+    /// The new version with its expiry. The write gives it its time and its life.
+    pub version: Version,
+    /// The [context](State::context) of the writer's read.
+    pub seen: CausalContext<Actor>,
+    /// Write only if the key has this [tag](State::tag_at), and then replace all its values.
+    pub if_tag: Option<Digest>,
+    /// Whether the writer has not read the key at all. Such a put begins a new life.
+    pub is_blind: bool,
+    /// Whether the value lives at least as long as the expiring versions that it replaces.
+    pub keeps_touches: bool,
+}
+
+impl Put {
+    /// A put without a condition.
+    pub fn new(version: Version, seen: CausalContext<Actor>) -> Put {
+        Put { version, seen, if_tag: None, is_blind: false, keeps_touches: false }
+    }
+
+    /// Deletes what the writer has seen.
+    pub fn delete(id: PutId, seen: CausalContext<Actor>) -> Put {
+        Put::new(Version { tombstone: true, ..Version::new(id, "") }, seen)
+    }
+}
+
+/// How a change makes sure that it takes effect once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Delivery {
+    /// The map remembers the id, so the change can be sent again.
+    #[serde(rename = "i")]
+    WithId,
+    /// Like `WithId`, but a map that remembers many ids refuses the change as busy.
+    #[serde(rename = "b")]
+    WithIdUnlessBusy,
+    /// The coordinator names the dots. The change must not be sent again if it may have arrived.
+    #[serde(rename = "o")]
+    Once,
+}
+
+/// Removes elements that the writer has seen from a map, and adds new ones.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Change {
+    /// The id, which is the same in all attempts.
+    pub id: ChangeId,
+    /// Whether the map remembers the id.
+    pub delivery: Delivery,
+    /// The [context](State::context) of the writer's read.
+    pub seen: CausalContext<Actor>,
+    /// The fields that the change replaces; `None` for all that `seen` covers.
+    pub replaced: Option<Replaced>,
+    /// The new values and increments.
+    pub elements: Vec<Element>,
+    /// How long the map lives.
+    pub expiry: MapExpiry,
+    /// Whether the writer gets the new quantities, and an overflow is refused.
+    pub counts: bool,
+}
+
+impl Change {
+    /// A change that removes and adds nothing yet. Each change needs an id of its own.
+    pub fn new(id: ChangeId, delivery: Delivery) -> Change {
+        let (seen, replaced, elements) = Default::default();
+        Change { id, delivery, seen, replaced, elements, expiry: MapExpiry::Kept, counts: true }
+    }
+
+    /// Removes what the state `read` has of these fields. A further call replaces this one.
+    #[must_use]
+    pub fn replacing(self, read: &State, fields: &[&str]) -> Change {
+        let is_named = |field: &String| fields.contains(&field.as_str());
+        let named = read.visible().filter(|(_, version)| version.field().is_some_and(is_named));
+        let dots = named.map(|(dot, _)| (dot.actor, dot.counter)).collect();
+        let replaced = Replaced::new(fields.iter().map(ToString::to_string).collect(), dots);
+        Change { seen: read.context().clone(), replaced: Some(replaced), ..self }
+    }
+
+    /// Gives a field a value. Earlier values stay, unless the change [replaces](Change::replacing)
+    /// the field.
+    #[must_use]
+    pub fn assign(mut self, field: &str, value: impl Into<Blob>) -> Change {
+        self.elements.push(Element { field: field.into(), value: Some(value.into()), amount: 0 });
+        self
+    }
+
+    /// Adds to the quantity of a field.
+    #[must_use]
+    pub fn increment(mut self, field: &str, amount: i64) -> Change {
+        self.elements.push(Element { field: field.into(), value: None, amount });
+        self
+    }
+}
