@@ -5,21 +5,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// By how many milliseconds the clocks of two hosts may differ. Beyond that, one of them is wrong.
 pub(crate) const CLOCK_ERROR_MS_MAX: u64 = 60_000;
 
-/// Bounds of the present time, in milliseconds since 1970. They hold if at most one clock is wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ClusterTime {
-    /// The lower median of the clocks: values that expire until then are hidden.
-    pub(crate) earliest_ms: u64,
-    /// The upper median: lifetimes count from then.
-    pub(crate) latest_ms: u64,
-}
-
-impl ClusterTime {
-    /// Whether the bounds are so close that deadlines can count from the earlier one.
-    pub(crate) fn is_agreed(self) -> bool {
-        self.latest_ms.saturating_sub(self.earliest_ms) <= 250
-    }
-}
+/// Bounds of the present time: the lower and the upper median of the clocks. They hold if at most
+/// one clock is wrong.
+pub(crate) type ClusterTime = dynkv_state::Now;
 
 /// Wall clock and randomness, passed in so that a simulated cluster can be repeated from one seed.
 ///

@@ -19,6 +19,11 @@ pub fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);
 }
 
+/// The planted bug.
+pub(crate) fn bug() -> Option<Bug> {
+    IS_POSSIBLE.then(|| PLANTED.get()).flatten()
+}
+
 /// Whether `bug` is planted.
 pub(crate) fn is(bug: Bug) -> bool {
     IS_POSSIBLE && PLANTED.get() == Some(bug)

@@ -1,6 +1,7 @@
 //! Merges the copies of other replicas into this node's, for writes that depend on them.
 
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
+use dynkv_state::ReadFirst;
 
 use crate::{
     coordinator::{
@@ -15,9 +16,24 @@ use crate::{
     record::{Incoming, Key},
 };
 
+/// Carries out the read that a write needs. Returns whether a majority has answered.
+pub(super) async fn read_first(
+    core: &Core,
+    context: &mut Context,
+    key: &Key,
+    read: ReadFirst,
+    quorum: &BucketProperties,
+) -> Result<bool, Failure> {
+    match read {
+        ReadFirst::Quorum => catch_up(core, context, key, 1).await,
+        ReadFirst::Majority => catch_up(core, context, key, majority(context)).await,
+        ReadFirst::MajorityIfPossible => try_catch_up(core, context, key, quorum).await,
+    }
+}
+
 /// Reads the key with the bucket's quorums, but from at least `r_min` replicas, and stores the
 /// result here. Returns whether a majority of the home replicas has answered.
-pub(super) async fn catch_up(
+async fn catch_up(
     core: &Core,
     context: &mut Context,
     key: &Key,
@@ -64,7 +80,7 @@ pub(super) async fn store_read(
 
 /// Like [`catch_up`] from a majority, but it fails only if the write needs that many home replicas
 /// anyway. Other writes must stay possible without them.
-pub(super) async fn try_catch_up(
+async fn try_catch_up(
     core: &Core,
     context: &mut Context,
     key: &Key,

@@ -12,7 +12,7 @@ use crate::{
     coordinator::{
         answer::Answer,
         condition,
-        request::{Context, Coordinated, failure, unknown, wait_for_next_members},
+        request::{Context, Coordinated, Envelope, failure, unknown, wait_for_next_members},
         retry::refusal,
     },
     core::Core,
@@ -35,21 +35,24 @@ pub(super) async fn forward<R: Coordinated>(
     body: Bytes,
     answer: Answer,
 ) {
-    let Some(partition) = request.partition(&context.view) else {
+    let envelope = request.envelope();
+    let (conditional, is_write) = (envelope.conditional, envelope.is_write());
+    let falls_back = envelope.key().is_some();
+    let Some(partition) = envelope.partition(&context.view) else {
         let message = "there is no such partition: refresh the view of the cluster".to_owned();
         return answer.failed(&failure(&context.view, FailureCode::Invalid, message));
     };
-    *request.timeout_and_hops().1 = Hops(1);
+    *envelope.hops = Hops(1);
     let mut errors = Vec::new();
     let mut moves = 0;
-    let mut homes = in_order(&core, &context, &request);
+    let mut homes = in_order(&core, &context, &request.envelope());
     let me = core.cluster.me.id;
     while let Some(home) = homes.pop_front() {
         let left = context.time_left();
-        *request.timeout_and_hops().0 = left.as_millis() as u32;
+        *request.envelope().timeout_ms = left.as_millis() as u32;
         let frame = Frame::new(&request, body.clone());
         context.trace.add(me, || format!("forwards the request to {home}"));
-        let answered = match request.conditional() {
+        let answered = match conditional {
             Some((put_id, attempt)) => {
                 if let Err(superseded) = core.replica.forwards.begin(put_id, attempt, home) {
                     return answer.failed(&refusal(&core, &context, &superseded.into()));
@@ -74,18 +77,18 @@ pub(super) async fn forward<R: Coordinated>(
                 let before = context.members.epoch;
                 wait_for_next_members(&core, &mut context, partition, vec![home]).await;
                 if context.members.epoch != before {
-                    homes = in_order(&core, &context, &request);
+                    homes = in_order(&core, &context, &request.envelope());
                 }
                 errors.push(format!("{home}: {refusal}"));
             }
             Err(PeerError::Refused(refusal))
-                if request.conditional().is_some()
+                if conditional.is_some()
                     && (!homes.is_empty() || context.members.homes.contains(&me))
                     && condition::passes_over(&context, &refusal) => {}
             Err(PeerError::Refused(refusal)) if refusal.code != FailureCode::NotServing => {
                 return answer.failed(&refusal);
             }
-            Err(error) if error.is_not_done() || R::IS_READ => {
+            Err(error) if error.is_not_done() || !is_write => {
                 errors.push(format!("{home}: {error}"));
             }
             Err(_) if planted::is(Bug::ForwardedAgainAfterSilence) => {}
@@ -96,7 +99,7 @@ pub(super) async fn forward<R: Coordinated>(
             }
         }
     }
-    if R::FALLS_BACK {
+    if falls_back {
         // No home replica has begun, so this node may coordinate as a fallback: writes stay
         // possible.
         return request.run(core, context, body, answer).await;
@@ -110,13 +113,14 @@ pub(super) async fn forward<R: Coordinated>(
 ///
 /// If this node can coordinate the request itself, unreachable replicas are left out. Waiting for
 /// them could take all the time that the request has.
-fn in_order<R: Coordinated>(core: &Core, context: &Context, request: &R) -> VecDeque<NodeId> {
-    if request.conditional().is_some() {
+fn in_order(core: &Core, context: &Context, envelope: &Envelope<'_>) -> VecDeque<NodeId> {
+    if envelope.conditional.is_some() {
         return condition::ahead_of_me(core, context).into();
     }
     let mut homes: Vec<NodeId> = (context.members.homes.iter().copied())
         .filter(|home| {
-            *home != core.cluster.me.id && (!R::FALLS_BACK || core.peers.is_reachable(*home))
+            *home != core.cluster.me.id
+                && (envelope.key().is_none() || core.peers.is_reachable(*home))
         })
         .collect();
     core.peers.sort_by_latency(&mut homes);

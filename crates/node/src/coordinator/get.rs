@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use dynkv_proto::{BucketProperties, Get};
+use dynkv_proto::{BucketProperties, Content, Get};
 
 use crate::{
     coordinator::{
@@ -74,7 +74,8 @@ fn answer_with(core: &Core, context: &Context, key: &Key, read: &Read<'_>, answe
     let now_ms = if shows_all { 0 } else { now_ms };
     let (mut reply, body) = shown(state, key.position, now_ms, read.fastest, context.view.digest);
     // The elements of a map are no conflict that a client should merge.
-    let siblings = state.visible_at(now_ms).filter(|(_, version)| !version.is_element()).count();
+    let siblings =
+        state.visible_at(now_ms).filter(|(dot, it)| it.content(dot) == Content::Value).count();
     core.metrics.siblings_read.observe(siblings as f64);
     core.unusual_keys.note_siblings(&key.bucket, &key.key, siblings);
     let got = read.quorum.got();

@@ -20,7 +20,7 @@ use crate::{
     core::Core,
     peers::Patience,
     planted::{self, Bug},
-    replica::{VersionToWrite, WriteError},
+    replica::{ToWrite, WriteError},
 };
 
 /// A repetition may begin this long before the moment at which it can be acknowledged.
@@ -30,7 +30,7 @@ const HEAD_START_MS: u64 = 1000;
 pub(super) async fn check_not_late(
     core: &Core,
     context: &mut Context,
-    new: &VersionToWrite,
+    new: &ToWrite,
     times: AttemptTimes,
 ) -> Result<(), Failure> {
     let now = core.now();
@@ -58,7 +58,9 @@ pub(super) async fn check_not_late(
         return Ok(());
     }
     let within_ms = (latest_ms - times.repeat_after_ms).saturating_add(HEAD_START_MS);
-    if is_repeated_elsewhere(core, context, FindRepetition::new(new.put_id, within_ms)).await {
+    if let Some(put_id) = new.operation.put_id()
+        && is_repeated_elsewhere(core, context, FindRepetition::new(put_id, within_ms)).await
+    {
         core.metrics.puts_refused_late.inc();
         return Err(refusal(core, context, &WriteError::Superseded));
     }

@@ -4,13 +4,10 @@
 //! The leader collects promises and states, checks the condition in the transaction that writes,
 //! and counts only the acknowledgements of replicas that have kept their promise.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dynkv_proto::{
-    AttemptTimes, Ballot, BucketProperties, Conflict, Digest, Failure, FailureCode, Frame,
-    PutReply, State,
-};
+use dynkv_proto::{Ballot, Conflict, Digest, Failure, FailureCode, PutId, State};
 use dynkv_ring::NodeId;
 use dynkv_vclock::HybridTime;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -21,20 +18,21 @@ use crate::{
         catch_up::store_read,
         get::read_quorum,
         late::check_not_late,
+        merged_read::MergedRead,
         promises::PromiseRound,
-        put::{Written, acknowledge, local_durability, overloaded, write_locally},
         read::{Missed, Read},
         replicate::{Claims, late_after},
         request::{
             Context, cluster_time, effective_properties, failure, unknown, wait_for_next_members,
         },
         retry::{Earlier, find_earlier_attempts, refusal},
+        write::{Written, acknowledge, overloaded, write_locally},
+        write_check::Write,
     },
     core::Core,
     planted::{self, Bug},
-    record::Key,
     replica::{
-        ToWrite, VersionToWrite, WriteError,
+        WriteError,
         promises::{PermitState, WritePermit},
         put_ids::RETRY_WINDOW,
     },
@@ -48,14 +46,11 @@ const DISK_LATE_FOR: Duration = Duration::from_secs(1);
 const SEAL_PATIENCE: Duration = Duration::from_millis(200);
 
 /// A conditional write that has passed all checks.
-pub(super) struct Leader<'a> {
-    pub(super) core: &'a Core,
-    pub(super) context: Context,
-    pub(super) key: Key,
-    pub(super) new: VersionToWrite,
-    pub(super) quorum: BucketProperties,
-    pub(super) earlier: Earlier,
-    pub(super) times: Option<AttemptTimes>,
+struct Leader<'a> {
+    core: &'a Core,
+    context: Context,
+    write: &'a mut Write,
+    earlier: Earlier,
 }
 
 /// What a leader has learned from its earlier ballots.
@@ -65,6 +60,13 @@ struct Lessons {
     floor: HybridTime,
     /// The home replicas without which a sloppy write goes on.
     unable: BTreeSet<NodeId>,
+}
+
+/// The answers of the replicas to one ballot.
+struct Collected {
+    merged: MergedRead,
+    promisers: BTreeSet<NodeId>,
+    needed: u8,
 }
 
 /// A version in this node's copy, and the promises under which it was written.
@@ -77,11 +79,25 @@ struct Proposal {
     before: Option<Bytes>,
 }
 
+/// Carries out a conditional write, and answers.
+pub(super) async fn lead(core: &Core, mut context: Context, write: &mut Write, answer: Answer) {
+    let Write { key, new, tried, .. } = &*write;
+    if let Some(times) = write.times
+        && let Err(failure) = check_not_late(core, &mut context, new, times).await
+    {
+        return answer.failed(&failure);
+    }
+    match find_earlier_attempts(core, &context, key, new, tried.as_deref()).await {
+        Ok(earlier) => Leader { core, context, write, earlier }.run(answer).await,
+        Err(failure) => answer.failed(&failure),
+    }
+}
+
 impl Leader<'_> {
     /// Decides the write, and answers.
-    pub(super) async fn run(mut self, mut answer: Answer) {
+    async fn run(mut self, mut answer: Answer) {
         let (core, write_queue) = (self.core, self.context.write_queue.clone());
-        let queue = core.replica.promises.queue(self.key.position);
+        let queue = core.replica.promises.queue(self.write.key.position);
         let Ok(lock) = timeout(self.context.time_left() / 2, queue.lock_owned()).await else {
             return answer.failed(&overloaded(core, &self.context));
         };
@@ -94,43 +110,52 @@ impl Leader<'_> {
             return answer.failed(&failure(&self.context.view, FailureCode::Quorum, message));
         }
         answer.hold(lock);
-        let Some(permit) = write_queue.enter(self.new.value.len(), self.context.deadline).await
-        else {
+        let Some(permit) = write_queue.enter(self.write.bytes, self.context.deadline).await else {
             return answer.failed(&overloaded(core, &self.context));
         };
-        let Proposal { mut written, ballot, promisers, needed, before } = match self.propose().await
-        {
-            Ok(proposal) => proposal,
-            Err(failure) => return answer.failed(&failure),
-        };
-        let Leader { context, key, new, mut quorum, earlier, .. } = self;
-        let is_lww = new.conflict == Conflict::Lww;
+        match self.propose().await {
+            Ok((written, confirmed)) => {
+                let winners = confirmed.into_iter().chain(self.write.new.operation.put_id());
+                let note = || winners.for_each(|id| core.replica.forwards.note_winner(id));
+                acknowledge(core, self.context, self.write, written, answer, permit, note).await;
+            }
+            Err(failure) => answer.failed(&failure),
+        }
+    }
+
+    /// Makes the acknowledgements depend on the promises, unless the write has won already. Also
+    /// returns the earlier put that these acknowledgements will confirm.
+    async fn claim(&mut self, proposal: Proposal) -> Result<(Written, Option<PutId>), Failure> {
+        let Proposal { mut written, ballot, promisers, needed, before } = proposal;
+        let Leader { core, context, write: Write { key, new, quorum, .. }, earlier } = self;
+        let put_id = new.operation.put_id().unwrap_or_default();
+        let is_lww = new.facts.conflict == Conflict::Lww;
         // Garbage collection, too, can remove a rival while the write may still be retried.
         let is_collected_soon = Duration::from_millis(quorum.grace_ms) < 2 * RETRY_WINDOW;
-        let discards = is_lww || new.delete_rule.has_lives || is_collected_soon;
+        let discards = is_lww || new.facts.has_lives || is_collected_soon;
         let sole_writer = |state| core.replica.promises.sole_writer(key.position, state, discards);
         let (predecessor, state) = (before.as_ref().and_then(sole_writer), &written.version.state);
         let is_repeated = before.as_ref() == Some(state);
-        let mut has_won = earlier.has_won || core.replica.forwards.has_won(new.put_id);
+        let mut has_won = earlier.has_won || core.replica.forwards.has_won(put_id);
         // In an lww bucket, a version without a rival has been written again.
-        let has_rival = is_repeated && (is_lww || predecessor != Some(new.put_id));
+        let has_rival = is_repeated && (is_lww || predecessor != Some(put_id));
         if is_repeated && (has_won || has_rival) {
             core.replica.promises.release(key.position, ballot);
         }
         if has_rival && !has_won {
             // Another leader may have confirmed the write while this one waited for its promises.
-            let again = find_earlier_attempts(core, &context, &key, &new, Some(&[])).await;
+            let again = find_earlier_attempts(core, context, key, new, Some(&[])).await;
             has_won = again.is_ok_and(|earlier| earlier.has_won);
         }
         if has_rival && !has_won && !planted::is(Bug::RetryWinsBesideRival) {
             let message = "an earlier attempt of this write was stored, but another write of the key may have won against it: get the key";
-            return answer.failed(&unknown(&context.view, FailureCode::Condition, message.into()));
+            return Err(unknown(&context.view, FailureCode::Condition, message.into()));
         }
         if !(is_repeated && has_won) {
             let (Ok(decoded), Ok(digest)) = (State::decode(state.clone()), State::digest(state))
             else {
                 let message = "this node cannot read the state that it has written".into();
-                return answer.failed(&unknown(&context.view, FailureCode::Storage, message));
+                return Err(unknown(&context.view, FailureCode::Storage, message));
             };
             let seen = decoded.context().clone();
             written.claims = Some(Box::new(Claims { ballot, written: digest, seen, promisers }));
@@ -140,25 +165,21 @@ impl Leader<'_> {
         }
         // The majority that acknowledges the write also confirms the version that it replaces.
         let confirmed = predecessor.filter(|_| written.claims.is_some());
-        let reply = |reply: PutReply, _| {
-            let winners = confirmed.into_iter().chain([new.put_id]);
-            winners.for_each(|id| core.replica.forwards.note_winner(id));
-            Frame::new(&reply, Bytes::new())
-        };
-        acknowledge(core, context, &key, written, &quorum, answer, permit, reply).await;
+        Ok((written, confirmed))
     }
 
-    /// Tries ballots until the version is in this node's copy, or the write is refused.
-    async fn propose(&mut self) -> Result<Proposal, Failure> {
+    /// Tries ballots until the version is in this node's copy, or the write is refused. Returns the
+    /// result of [`claim`](Leader::claim).
+    async fn propose(&mut self) -> Result<(Written, Option<PutId>), Failure> {
         let mut lessons = Lessons {
             began_at: Instant::now(),
-            floor: self.new.context.time,
+            floor: self.write.new.seen_time,
             unable: BTreeSet::new(),
         };
         while !self.context.time_left().is_zero() {
             self.check_disk()?;
             if let Some(proposal) = self.try_ballot(&mut lessons).await? {
-                return Ok(proposal);
+                return self.claim(proposal).await;
             }
             self.core.metrics.ballots_repeated.inc();
         }
@@ -169,9 +190,9 @@ impl Leader<'_> {
     /// `None`: nothing was written, and another ballot may succeed.
     async fn try_ballot(&mut self, lessons: &mut Lessons) -> Result<Option<Proposal>, Failure> {
         let (core, me) = (self.core, self.core.cluster.me.id);
-        self.new.wall_ms = self.ballot_ms()?;
-        let ballot = (core.replica.time_after(lessons.floor, self.new.wall_ms), me);
-        let promise = core.replica.promises.promise(self.key.position, ballot);
+        self.write.new.wall_ms = self.ballot_ms()?;
+        let ballot = (core.replica.time_after(lessons.floor, self.write.new.wall_ms), me);
+        let promise = core.replica.promises.promise(self.write.key.position, ballot);
         // The write of another leader may be waiting for this node's disk.
         let patience = self.patience().map_or(self.context.time_left(), |patience| 2 * patience);
         let promised = timeout(patience, promise).await.map_err(|_| self.disk_is_late(false))?;
@@ -179,34 +200,62 @@ impl Leader<'_> {
         if promised != ballot {
             return Ok(None);
         }
+        let Some(Collected { merged, promisers, needed }) = self.collect(ballot, lessons).await?
+        else {
+            return Ok(None);
+        };
+        let is_promised = promisers.len() >= needed.into();
+        // In an lww bucket, the ballot must be able to serve as the timestamp.
+        let latest = merged.state.latest_time().max(self.write.new.seen_time);
+        let is_latest = self.write.new.facts.conflict != Conflict::Lww || latest < ballot.0;
+        lessons.floor = lessons.floor.max(latest);
+        // No other tag returns, so no other condition can hold again after a repetition has won.
+        if let Some(times) = self
+            .write
+            .times
+            .filter(|_| self.write.new.operation.if_tag() == Some(Digest::default()))
+            && merged.state.visible_at(self.write.new.facts.now_ms()).next().is_none()
+        {
+            let checked = check_not_late(core, &mut self.context, &self.write.new, times).await;
+            checked.inspect_err(|_| {
+                _ = core.replica.promises.release(self.write.key.position, ballot);
+            })?;
+        }
+
+        let permit = WritePermit::new(self.write.key.position, ballot, is_promised && is_latest);
+        self.write.new.note_read(promisers.len() > self.context.members.homes.len() / 2);
+        let written = self.write_under(permit, merged).await?;
+        Ok(written.map(|(written, before)| Proposal { written, ballot, promisers, needed, before }))
+    }
+
+    /// Asks the replicas for their promises and states. `None`: another ballot may succeed.
+    async fn collect(
+        &mut self,
+        ballot: Ballot,
+        lessons: &mut Lessons,
+    ) -> Result<Option<Collected>, Failure> {
+        let (core, me) = (self.core, self.core.cluster.me.id);
         // Taken before the read: a value that expires meanwhile may be prolonged meanwhile.
-        self.new.now_ms = core.passed_ms();
+        let now = core.now();
         let homes = self.context.members.homes.clone();
         let properties = effective_properties(&self.context, homes.len(), |_| {})?;
-        let is_strict = usize::from(properties.pr + self.quorum.pw) > homes.len();
+        let is_strict = usize::from(properties.pr + self.write.quorum.pw) > homes.len();
         let round = PromiseRound {
             ballot,
-            if_tag: self.new.if_tag.unwrap_or_default(),
-            tombstone: self.new.tombstone,
+            if_tag: self.write.new.operation.if_tag().unwrap_or_default(),
+            tombstone: !self.write.new.operation.adds_data(),
             needed: self.promises_needed(is_strict, lessons),
             epoch: self.context.members.epoch,
             replies: Default::default(),
         };
         if homes.contains(&me) {
-            round.note(me, Some(ballot), core.configurations.serving(self.key.partition.0));
+            round.note(me, Some(ballot), core.configurations.serving(self.write.key.partition.0));
         }
-        let mut read = Read::with_round(
-            core,
-            &self.context,
-            &self.key,
-            read_quorum(&properties),
-            Some(&round),
-        );
+        let need = read_quorum(&properties);
+        let mut read = Read::with_round(core, &self.context, &self.write.key, need, Some(&round));
         let met = read.until_met().await;
         // A node that has just started may have learned the time only during the read.
-        if self.new.now_ms == 0 {
-            self.new.now_ms = core.passed_ms();
-        }
+        self.write.new.facts.now = now.or_else(|| core.now());
         let (promisers, sealed) = (read.promisers(), read.quorum.uncounted().collect::<Vec<_>>());
         let is_promised = promisers.len() >= round.needed.into();
         let shortfall = (!is_promised).then(|| read.without_promises(round.needed));
@@ -225,43 +274,35 @@ impl Leader<'_> {
                 if let Some(shortfall) = shortfall.filter(|_| sealed.is_empty()) {
                     return Err(shortfall);
                 }
-                wait_for_next_members(core, &mut self.context, self.key.partition, sealed).await;
+                wait_for_next_members(core, &mut self.context, self.write.key.partition, sealed)
+                    .await;
             }
             return Ok(None);
         }
-        // In an lww bucket, the ballot must be able to serve as the timestamp.
-        let latest = merged.state.latest_time().max(self.new.context.time);
-        let is_latest = self.new.conflict != Conflict::Lww || latest < ballot.0;
-        lessons.floor = replies.rival.map_or(ballot.0, |rival| rival.0).max(latest);
-        // No other tag returns, so no other condition can hold again after a repetition has won.
-        if let Some(times) = self.times.filter(|_| self.new.if_tag == Some(Digest::default()))
-            && merged.state.visible_at(self.new.now_ms).next().is_none()
-        {
-            let checked = check_not_late(core, &mut self.context, &self.new, times).await;
-            checked
-                .inspect_err(|_| _ = core.replica.promises.release(self.key.position, ballot))?;
-        }
+        lessons.floor = replies.rival.map_or(ballot.0, |rival| rival.0);
+        Ok(Some(Collected { merged, promisers, needed: round.needed }))
+    }
 
-        let permit = WritePermit::new(self.key.position, ballot, is_promised && is_latest);
-        let new = VersionToWrite { permit: Some(permit.clone()), ..self.new.clone() };
-        let new = ToWrite::Version(new).after_read(promisers.len() > homes.len() / 2);
-        let (place, patience) = (self.context.place(me), self.patience());
-        let Leader { context, key, quorum, earlier, .. } = self;
+    /// Stores the states of the other replicas, and writes if `permit` allows it. Also returns the
+    /// state that the transaction has found.
+    async fn write_under(
+        &mut self,
+        permit: Arc<WritePermit>,
+        merged: MergedRead,
+    ) -> Result<Option<(Written, Option<Bytes>)>, Failure> {
+        let (core, patience) = (self.core, self.patience());
+        let Leader { context, write, earlier, .. } = self;
+        write.new.permit = Some(permit.clone());
         let until = patience.map_or(context.deadline, |patience| Instant::now() + patience);
-        let write = async {
-            store_read(core, context, key, merged).await?;
-            let how = (local_durability(quorum), &*quorum);
-            write_locally(core, context, key, &place, new, how, earlier.is_uncertain).await
+        let written = async {
+            store_read(core, context, &write.key, merged).await?;
+            write_locally(core, context, write, earlier.is_uncertain).await
         };
-        match (timeout_at(until, write).await, permit.revoke()) {
-            (Ok(Ok((version, outcome))), PermitState::Used(before)) => {
-                let applied_before = earlier.is_uncertain;
-                let written = Written { version, outcome, place, applied_before, claims: None };
-                Ok(Some(Proposal { written, ballot, promisers, needed: round.needed, before }))
-            }
+        match (timeout_at(until, written).await, permit.revoke()) {
+            (Ok(Ok(written)), PermitState::Used(before)) => Ok(Some((written, before))),
             (Ok(_), PermitState::Missed) => Ok(None),
             (Ok(Err(failure)), _) => {
-                core.replica.promises.release(key.position, ballot);
+                core.replica.promises.release(write.key.position, permit.ballot);
                 Err(failure)
             }
             (_, state) => {
@@ -278,7 +319,7 @@ impl Leader<'_> {
         match cluster_time(self.core, &self.context.view) {
             _ if planted::is(Bug::BallotOfOwnClock) => Ok(own_ms),
             Ok(now) => Ok(own_ms.min(now.latest_ms).max(now.earliest_ms)),
-            Err(unknown) if self.new.conflict == Conflict::Lww => Err(unknown),
+            Err(unknown) if self.write.new.facts.conflict == Conflict::Lww => Err(unknown),
             Err(_) => Ok(own_ms),
         }
     }
@@ -303,14 +344,14 @@ impl Leader<'_> {
         let (core, homes) = (self.core, &self.context.members.homes);
         let is_other =
             |home: &NodeId| *home != core.cluster.me.id && core.peers.is_reachable(*home);
-        (self.new.attempt.number == 0 && homes.iter().any(is_other))
-            .then(|| late_after(core, &self.context, self.new.value.len()))
+        (self.write.new.attempt.number == 0 && homes.iter().any(is_other))
+            .then(|| late_after(core, &self.context, self.write.bytes))
     }
 
     fn check_disk(&self) -> Result<(), Failure> {
         let (core, replica) = (self.core, &self.core.replica);
         let refused = |problem| WriteError::Storage(StorageError::Refused(problem));
-        (replica.check_writable(self.new.tombstone))
+        (replica.check_writable(!self.write.new.operation.adds_data()))
             .map_err(|problem| refusal(core, &self.context, &refused(problem)))?;
         let late_at = *replica.promises.disk_late_at.lock();
         match late_at.is_some_and(|at| at.elapsed() < DISK_LATE_FOR) && self.patience().is_some() {

@@ -8,10 +8,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Blob, Digest, Failure, FailureCode, Frame, Hops, ListMany, ListManyReply, ListedKey,
-    ReplicaListMany, ReplicaListManyReply,
+    Blob, Digest, Failure, FailureCode, Frame, ListMany, ListManyReply, ListedKey, ReplicaListMany,
+    ReplicaListManyReply,
 };
-use dynkv_ring::{NodeId, PartitionId};
+use dynkv_ring::{NodeId, PartitionId, Position};
 use futures_util::{
     StreamExt,
     future::join_all,
@@ -20,15 +20,14 @@ use futures_util::{
 use tracing::{Span, debug_span};
 
 use crate::{
-    cluster::{View, configurations::Members},
+    cluster::configurations::Members,
     coordinator::{
         answer::Answer,
         list::{Ask, READS_AT_ONCE, is_live, replicas_wanted, verdict},
         quorum::Need,
-        request::{Context, Coordinated, failure, wait_for_next_members},
+        request::{Context, Coordinated, Envelope, Target, failure, wait_for_next_members},
     },
     core::Core,
-    metrics::Operation,
     peers::Patience,
     replica::{ListPlace, PAGE_BYTES, earlier},
 };
@@ -37,24 +36,11 @@ use crate::{
 const RESTARTS_MAX: usize = 2;
 
 impl Coordinated for ListMany {
-    const IS_READ: bool = true;
-    const FALLS_BACK: bool = false;
-    const NEEDS_HOME: bool = false;
-
-    fn operation(&self) -> Operation {
-        Operation::List
+    fn envelope(&mut self) -> Envelope<'_> {
+        Envelope { target: Target::Bucket, ..self.list.envelope() }
     }
     fn span(&self) -> Span {
         debug_span!("list", bucket = self.list.bucket, ordered = self.ordered)
-    }
-    fn bucket(&self) -> &str {
-        &self.list.bucket
-    }
-    fn partition(&self, _: &View) -> Option<PartitionId> {
-        None
-    }
-    fn timeout_and_hops(&mut self) -> (&mut u32, &mut Hops) {
-        self.list.timeout_and_hops()
     }
     async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
         match page(&core, &context, &self).await {
@@ -200,7 +186,8 @@ impl Listing<'_> {
         let Some(answer) = answer else { return };
         self.through = earlier(self.through.take(), answer.through);
         for ListedKey { key, digest, live } in answer.keys {
-            let partition = super::partition_of(&self.context.view, self.bucket(), &key).0;
+            let partitions = self.context.view.membership.partitions();
+            let partition = Position::of(self.bucket(), &key).partition(partitions).0;
             if counted.binary_search(&partition).is_ok()
                 && let Some(part) = self.parts.get_mut(&partition)
             {

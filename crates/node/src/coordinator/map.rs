@@ -1,64 +1,48 @@
-//! Coordinates a change of a map. It never asks about earlier attempts: with an id, all attempts
-//! write the same versions, and without one, there is a single attempt.
-
-use std::sync::Arc;
+//! Turns the messages of changes and restores into operations.
+//!
+//! Their coordinator never asks about earlier attempts: with an id, all attempts write the same
+//! versions, and without one, there is a single attempt.
 
 use bytes::Bytes;
 use dynkv_proto::{
-    BucketProperties, ChangeId, ChangeMap, ContextToken, ELEMENTS_MAX, EditMap, EditMapReply,
-    Element, FIELD_BYTES_MAX, Failure, FailureCode, Feature, FeatureDisabled, Frame,
-    FullClockReply, Lifetime, Lives, PutReply, RESERVED_META_PREFIX, Replaced, Restore, State,
-    VALUE_BYTES_MAX,
+    BucketProperties, ChangeMap, ContextToken, ELEMENTS_MAX, EditMap, Element, FIELD_BYTES_MAX,
+    Failure, FailureCode, Feature, FeatureDisabled, FullClockReply, Lifetime, Replaced, Restore,
+    State, VALUE_BYTES_MAX,
 };
-use dynkv_vclock::Siblings;
+use dynkv_state::{Change, MapExpiry, Operation};
 
 use crate::{
     coordinator::{
-        answer::Answer,
-        catch_up::try_catch_up,
-        once,
-        put::{Write, local_durability, overloaded, write_and_replicate},
-        put_check::{META_BYTES_MAX, expiry, writable_key, write_quorum},
+        reply::Reply,
         request::{Context, failure},
+        write_check::{META_BYTES_MAX, Write, expiry, writable_key, write_quorum},
     },
     core::Core,
     env::CLOCK_ERROR_MS_MAX,
     record::Key,
-    replica::{ChangeToWrite, Counted, Edit, MapEdit, MapExpiry, ToWrite},
 };
 
-/// Coordinates a change. `counts` says that the client has sent an [`EditMap`], and not a
-/// [`ChangeMap`], whose reply has no quantities.
-pub(super) async fn change(
-    core: Arc<Core>,
-    context: Context,
-    (request, counts): (EditMap, bool),
-    body: Bytes,
-    answer: Answer,
-) {
-    let checked = check(&core, &context, &request.change).and_then(|checked| {
-        let replaced = (!body.is_empty()).then(|| Replaced::decode(&body)).transpose();
-        let replaced = replaced
-            .map_err(|error| failure(&context.view, FailureCode::Invalid, error.to_string()))?;
-        Ok((checked, replaced, map_expiry(&core, &context, &request)?))
-    });
-    let ((key, covered, quorum), replaced, expiry) = match checked {
-        Ok(checked) => checked,
-        Err(failure) => return answer.failed(&failure),
-    };
-    let EditMap { change, delivery, .. } = request;
+/// Deadlines can count from the earlier bound of the time if the later bound is this close.
+const AGREED_WITHIN_MS: u64 = 250;
+
+pub(super) fn change(
+    core: &Core,
+    context: &Context,
+    request: EditMap,
+    body: &[u8],
+    reply: Reply,
+) -> Result<Write, Failure> {
+    let (key, token, quorum) = check(core, context, &request.change)?;
+    let mut change = Change::new(request.change.id, request.delivery);
+    let replaced = (!body.is_empty()).then(|| Replaced::decode(body)).transpose();
+    change.replaced = replaced
+        .map_err(|error| failure(&context.view, FailureCode::Invalid, error.to_string()))?;
+    change.expiry = map_expiry(core, context, &request)?;
+    change.counts = matches!(reply, Reply::Quantities);
+    (change.seen, change.elements) = (token.context, request.change.elements);
     let values = change.elements.iter().filter_map(|element| element.value.as_ref());
-    let bytes = change.covered.len() + values.map(|value| value.len()).sum::<usize>();
-    let edit = Edit::Map(MapEdit {
-        covered: covered.context,
-        replaced,
-        elements: change.elements,
-        delivery,
-        expiry,
-        counts,
-        bytes_max: quorum.value_bytes_max as usize,
-    });
-    write(&core, context, (key, quorum), (change.id, edit, bytes), answer).await;
+    let bytes = request.change.covered.len() + values.map(|value| value.len()).sum::<usize>();
+    Ok(Write { reply, ..Write::new(context, key, quorum, Operation::Change(change), bytes) })
 }
 
 /// What the change and its bucket say about the lifetime of the map.
@@ -88,50 +72,28 @@ fn map_expiry(core: &Core, context: &Context, request: &EditMap) -> Result<MapEx
     })
 }
 
-/// Coordinates the change that writes back an exported key.
-pub(super) async fn restore(
-    core: Arc<Core>,
-    context: Context,
-    request: Restore,
+/// The change that writes back an exported key.
+pub(super) fn restore(
+    core: &Core,
+    context: &Context,
+    request: &Restore,
     body: Bytes,
-    answer: Answer,
-) {
-    let bytes = body.len();
-    let checked = check(&core, &context, &request.change).and_then(|(key, covered, quorum)| {
-        let state = request.state(covered.context, body).map_err(|error| error.to_string());
-        let state = state.and_then(|state| check_restored(&state).map(|()| state));
-        let invalid = |reason| {
-            let message = format!("no key can hold these versions ({reason}): export it again");
-            failure(&context.view, FailureCode::Invalid, message)
-        };
-        let mut state = state.map_err(invalid)?;
-        if context.view.buckets.has_lives(&request.change.bucket) {
-            state = with_life(state, request.change.id);
-        }
-        Ok(((key, quorum), Edit::Restore(state)))
-    });
-    match checked {
-        Ok((to, edit)) => write(&core, context, to, (request.change.id, edit, bytes), answer).await,
-        Err(failure) => answer.failed(&failure),
-    }
-}
-
-/// Begins a life for the restored values. The time of the id is not below the floor.
-fn with_life(state: State, id: ChangeId) -> State {
-    let (mut context, mut versions) = Siblings::from(state).into_parts();
-    let mut lives = Lives::of(&context);
-    lives.begun = lives.present().max(id.time_ms());
-    lives.add_to(&mut context);
-    let values = versions.iter_mut().filter(|(_, it)| !it.tombstone && !it.is_element());
-    values.for_each(|(_, version)| version.set_life(lives.begun));
-    Siblings::from_parts(context, versions).into()
+) -> Result<Write, Failure> {
+    let (bytes, (key, token, quorum)) = (body.len(), check(core, context, &request.change)?);
+    let invalid = |reason| {
+        let message = format!("no key can hold these versions ({reason}): export it again");
+        failure(&context.view, FailureCode::Invalid, message)
+    };
+    let state = request.state(token.context, body).map_err(|error| invalid(error.to_string()))?;
+    check_restored(&state).map_err(invalid)?;
+    Ok(Write::new(context, key, quorum, Operation::Restore(request.change.id, state), bytes))
 }
 
 /// Checks the limits that hold for every version in every bucket.
 fn check_restored(state: &State) -> Result<(), String> {
     for version in state.siblings().values() {
-        let own = version.meta.iter().filter(|(name, _)| !name.starts_with(RESERVED_META_PREFIX));
-        let meta_bytes: usize = own.map(|(name, text)| name.len() + text.len()).sum();
+        let meta_bytes: usize =
+            version.user_meta().map(|(name, text)| name.len() + text.len()).sum();
         let field_bytes = Element::of(version).map_or(1, |element| element.field.len());
         for (what, bytes, allowed) in [
             ("a value", version.value.len(), 0..=VALUE_BYTES_MAX as usize),
@@ -150,54 +112,6 @@ fn check_restored(state: &State) -> Result<(), String> {
     Ok(())
 }
 
-/// Writes and replicates a change of about `bytes` that has passed all checks.
-async fn write(
-    core: &Core,
-    mut context: Context,
-    (key, quorum): (Key, BucketProperties),
-    (id, edit, bytes): (ChangeId, Edit, usize),
-    answer: Answer,
-) {
-    context.is_once = edit.is_once();
-    if context.is_once
-        && let Err(failure) = once::check_partners(core, &context, &key, &quorum).await
-    {
-        return answer.failed(&failure);
-    }
-    let write_queue = context.write_queue.clone();
-    let Some(permit) = write_queue.enter(bytes, context.deadline).await else {
-        return answer.failed(&overloaded(core, &context));
-    };
-    let (has_read, counts) = match &edit {
-        // A lifetime concerns all elements, also those that this node has missed.
-        Edit::Map(MapEdit { expiry, counts, .. }) => {
-            (matches!(expiry, MapExpiry::Sliding(_) | MapExpiry::Window(_)), *counts)
-        }
-        Edit::Restore(_) => (false, false),
-    };
-    // Taken before the read: an element that expires meanwhile may be prolonged meanwhile.
-    let now = core.now();
-    let mut has_majority = false;
-    if has_read {
-        match try_catch_up(core, &mut context, &key, &quorum).await {
-            Ok(read) => has_majority = read,
-            Err(failure) => return answer.failed(&failure),
-        }
-    }
-    let (conflict, now) = (quorum.conflict, now.or_else(|| core.now()));
-    let may_be_touched = context.view.features.is_enabled(Feature::Counters);
-    let new = ToWrite::Change(ChangeToWrite { id, edit, conflict, now, has_read, may_be_touched });
-    let new = if has_read { new.after_read(has_majority) } else { new };
-    let place = context.place(core.cluster.me.id);
-    let durability = local_durability(&quorum);
-    let write = Write { key, place, new, durability, quorum, applied_before: false };
-    let reply = |put: PutReply, counted: Counted| match counts {
-        true => Frame::new(&EditMapReply::new(put, counted.quantities), Bytes::new()),
-        false => Frame::new(&put, Bytes::new()),
-    };
-    write_and_replicate(core, context, write, answer, permit, reply).await;
-}
-
 /// A time that the id of a change may have. A wrong one causes refusals, and no wrong map.
 ///
 /// A node that does not know the time names its own, as it would for the timestamp of a put.
@@ -209,7 +123,8 @@ pub(super) fn clock(core: &Core, partition: u32) -> FullClockReply {
     let mut reply = FullClockReply::new(now_ms.max(after(marks.promised(partition).floor_ms())));
     if let Some(now) = now {
         reply.passed_ms = Some(now.earliest_ms);
-        reply.agreed_ms = reply.passed_ms.filter(|_| now.is_agreed());
+        reply.agreed_ms =
+            reply.passed_ms.filter(|ms| now.latest_ms.saturating_sub(*ms) <= AGREED_WITHIN_MS);
         reply.is_for_all = after(marks.latest_floor_ms()) <= now.earliest_ms;
     }
     reply

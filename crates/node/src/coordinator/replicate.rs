@@ -33,7 +33,7 @@ use crate::{
         once,
         quorum::{Contact, Need, Quorum, Verdict, is_same_epoch},
         request::{Context, fallbacks, share_host, unknown, wait_for_next_members},
-        write::NewVersion,
+        send::NewVersion,
     },
     core::Core,
     metrics::RequestOutcome,

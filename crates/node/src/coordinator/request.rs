@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_proto::{BucketProperties, Failure, FailureCode, Hops, PutId, Request};
-use dynkv_ring::{NodeId, PartitionId};
+use dynkv_ring::{NodeId, PartitionId, Position};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 use tracing::Span;
@@ -24,43 +24,56 @@ use crate::{
     replica::put_ids::Attempt,
 };
 
+/// What a request is about.
+#[derive(Clone, Copy)]
+pub(crate) enum Target<'a> {
+    /// A home replica coordinates the request, or a fallback if no home replica is reachable.
+    Key(&'a Bytes),
+    /// Only a home replica can coordinate it, because the hints of a fallback are not sorted.
+    Partition(u32),
+    /// Any member coordinates it.
+    Bucket,
+}
+
+/// The parts of a message by which a node checks, counts and forwards it.
+pub(crate) struct Envelope<'a> {
+    pub(crate) operation: Operation,
+    pub(crate) bucket: &'a str,
+    pub(crate) target: Target<'a>,
+    pub(crate) timeout_ms: &'a mut u32,
+    pub(crate) hops: &'a mut Hops,
+    /// Whether the client wants to see the steps of the request.
+    pub(crate) trace: bool,
+    /// The id and the attempt, if the request is a conditional write.
+    pub(crate) conditional: Option<(PutId, Attempt)>,
+}
+
+impl Envelope<'_> {
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self.operation, Operation::Put | Operation::Delete)
+    }
+
+    pub(crate) fn key(&self) -> Option<&Bytes> {
+        if let Target::Key(key) = self.target { Some(key) } else { None }
+    }
+
+    /// The partition of the request; `None` if it does not exist.
+    pub(super) fn partition(&self, view: &View) -> Option<PartitionId> {
+        let partitions = view.membership.partitions();
+        match self.target {
+            Target::Key(key) => Some(Position::of(self.bucket, key).partition(partitions)),
+            Target::Partition(id) => (id < partitions.get()).then_some(PartitionId(id)),
+            Target::Bucket => None,
+        }
+    }
+}
+
 /// A client request that a node can coordinate or forward.
 pub(crate) trait Coordinated: Request {
-    fn operation(&self) -> Operation;
-    fn bucket(&self) -> &str;
-
-    /// The key, if the request is about a single one.
-    fn key(&self) -> Option<&Bytes> {
-        None
-    }
+    fn envelope(&mut self) -> Envelope<'_>;
 
     /// Names the request in detailed logs.
     fn span(&self) -> Span;
-
-    /// The partition of the request; `None` if it does not exist.
-    fn partition(&self, view: &View) -> Option<PartitionId>;
-
-    /// The timeout in milliseconds, and how often the request was forwarded.
-    fn timeout_and_hops(&mut self) -> (&mut u32, &mut Hops);
-
-    /// Whether the client wants to see the steps of the request.
-    fn is_traced(&self) -> bool {
-        false
-    }
-
-    /// The id and the attempt, if the request is a conditional write.
-    fn conditional(&self) -> Option<(PutId, Attempt)> {
-        None
-    }
-
-    /// Whether the request changes nothing, and can be repeated at any time.
-    const IS_READ: bool;
-
-    /// Whether a fallback coordinates the request if no home replica is reachable.
-    const FALLS_BACK: bool;
-
-    /// Whether the request is forwarded to a home replica. Otherwise any member coordinates it.
-    const NEEDS_HOME: bool = true;
 
     /// Coordinates the request on this node, and answers it.
     fn run(

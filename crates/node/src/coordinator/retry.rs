@@ -18,8 +18,8 @@ use crate::{
     peers::{Patience, PeerError},
     planted::{self, Bug},
     record::{Incoming, Key, Place},
-    replica::{MapError, Replica, VersionToWrite, WriteError, hints::HintError},
-    storage::{Durability, Purpose, StorageError},
+    replica::{Replica, ToWrite, WriteError, hints::HintError},
+    storage::{Durability, Purpose},
 };
 
 /// If a client names more nodes that it has tried, every member is asked.
@@ -48,13 +48,14 @@ pub(super) async fn find_earlier_attempts(
     core: &Core,
     context: &Context,
     key: &Key,
-    new: &VersionToWrite,
+    new: &ToWrite,
     tried: Option<&[NodeId]>,
 ) -> Result<Earlier, Failure> {
-    let &VersionToWrite { put_id, attempt, conflict, .. } = new;
-    if attempt.is_first || planted::is(Bug::RetryWithoutLookup) {
+    let (attempt, conflict) = (new.attempt, new.facts.conflict);
+    let is_retry = !attempt.is_first && !planted::is(Bug::RetryWithoutLookup);
+    let Some(put_id) = new.operation.put_id().filter(|_| is_retry) else {
         return Ok(Earlier::default());
-    }
+    };
     let (me, homes) = (core.cluster.me.id, &context.members.homes);
     context.trace.add(me, || "asks the others what became of earlier attempts".into());
     let place = context.place(me);
@@ -83,11 +84,11 @@ pub(super) async fn find_earlier_attempts(
         (Frame::new(&question, Bytes::new()), context.time_left() / LOOKUP_FRACTION);
     let tried = tried.filter(|tried| tried.len() <= TRIED_MAX);
     // These nodes must name the receivers of a conditional put.
-    let forwarders = tried.filter(|_| new.if_tag.is_some() && has_promises(context));
+    let forwarders = tried.filter(|_| new.operation.if_tag().is_some() && has_promises(context));
     // The nodes whose answers must be certain.
     let mut writers: BTreeSet<NodeId> = match (tried, forwarders) {
         (_, Some(forwarders)) => forwarders.iter().copied().collect(),
-        (Some(tried), _) if new.if_tag.is_none() => {
+        (Some(tried), _) if new.operation.if_tag().is_none() => {
             homes.iter().chain(tried).copied().chain([me]).collect()
         }
         _ => context.view.membership.members().map(|it| it.member.id).chain([me]).collect(),
@@ -189,30 +190,5 @@ pub(super) async fn merge_here(
 
 /// The failure of a put that was certainly not done.
 pub(super) fn refusal(core: &Core, context: &Context, error: &WriteError) -> Failure {
-    let code = match error {
-        WriteError::SiblingLimit { .. } | WriteError::SiblingBytes { .. } => {
-            FailureCode::SiblingLimit
-        }
-        WriteError::ContextLimit { .. } => FailureCode::TooLarge,
-        WriteError::IdReused | WriteError::IsMap | WriteError::Map(MapError::IsValue) => {
-            FailureCode::Invalid
-        }
-        WriteError::Forgotten => FailureCode::Context,
-        WriteError::Unread { .. } | WriteError::Map(MapError::NoTime) => FailureCode::Stale,
-        WriteError::Unpromised => FailureCode::Stale,
-        WriteError::ExpiredBytes { .. } => FailureCode::Quorum,
-        WriteError::Condition { .. } => FailureCode::Condition,
-        WriteError::Quota { .. } => FailureCode::Quota,
-        WriteError::Map(MapError::BelowFloor { .. }) => FailureCode::ChangeTime,
-        WriteError::Map(MapError::Busy) => FailureCode::MapBusy,
-        WriteError::Map(MapError::Overflow(_)) => FailureCode::Overflow,
-        WriteError::Map(_) => FailureCode::MapFull,
-        WriteError::Superseded => FailureCode::NoAnswer,
-        WriteError::NotHeld { .. } => FailureCode::NotHome,
-        WriteError::Counter
-        | WriteError::Hint(_)
-        | WriteError::Storage(StorageError::Busy { .. }) => FailureCode::Overloaded,
-        WriteError::Storage(_) => FailureCode::Storage,
-    };
-    failure(&context.view, code, format!("node {}: {error}", core.cluster.me.id))
+    failure(&context.view, error.code(), format!("node {}: {error}", core.cluster.me.id))
 }

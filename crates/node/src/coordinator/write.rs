@@ -1,133 +1,197 @@
-//! Writes a new version to one node: into a record, or as a hint for a home replica.
-//!
-//! A node refuses a state that was read before a round of garbage collection in which it takes
-//! part. Then the state is read again, and sent if it still contains the version.
+//! Coordinates a write of any kind: waits for its turn, reads other replicas if the operation needs
+//! that, writes here, and [replicates](super::replicate) the result.
 
-use bytes::Bytes;
-use dynkv_net::Class;
-use dynkv_proto::{Actor, Conflict, DecodeError, FailureCode, State};
-use dynkv_ring::NodeId;
-use dynkv_vclock::Dot;
-
-use crate::{
-    background::Work,
-    core::Core,
-    peers::PeerError,
-    record::{Incoming, Key},
-    remote::{self, SendError, SendOptions, Source, StampedState},
-    replica::{hints::HintError, marks::MergeError, promises::Claim},
-    storage::{Durability, Purpose, StorageError},
+use dynkv_proto::{BucketProperties, Failure, FailureCode};
+use dynkv_state::Refusal;
+use tokio::{
+    sync::{SemaphorePermit, oneshot},
+    time::timeout_at,
 };
 
-/// Why a state that was read again does not count.
-const NOT_HERE: &str = "the version is not on the coordinator's disk: its write has failed, or it was replaced and removed";
+use crate::{
+    coordinator::{
+        answer::Answer,
+        catch_up::read_first,
+        late::check_not_late,
+        once,
+        quorum::Need,
+        replicate::{Claims, LocalVersion, replicate},
+        reply::PendingReply,
+        request::{Context, failure, unknown},
+        retry::{find_earlier_attempts, refusal},
+        write_check::Write,
+    },
+    core::Core,
+    metrics::RequestOutcome,
+    planted::{self, Bug},
+    record::Place,
+    replica::{WriteError, WrittenVersion},
+    storage::{Durability, StorageError},
+};
 
-/// A new version that is sent to replicas.
-#[derive(Clone)]
-pub(super) struct NewVersion<'a> {
-    pub(super) core: &'a Core,
-    pub(super) key: &'a Key,
-    pub(super) conflict: Conflict,
-    pub(super) dot: Dot<Actor>,
-    /// The state that contains the version.
-    pub(super) stamped: StampedState,
-    /// Where the state can be read again.
-    pub(super) source: Source,
-}
-
-impl NewVersion<'_> {
-    /// Merges the state into this node's record. Returns the epoch at which this node counts as a
-    /// home replica.
-    pub(super) async fn write_here(self, durability: Durability) -> Result<u64, String> {
-        let written = match self.merge(self.stamped.clone(), durability).await {
-            Err(MergeError::Behind(_)) => {
-                match remote::read_local(self.core, self.key, &self.source) {
-                    Ok(Some(stamped)) => self.merge(stamped, durability).await,
-                    Ok(None) => Err(StorageError::Failed { reason: NOT_HERE.into() }.into()),
-                    Err(error) => Err(error.into()),
-                }
-            }
-            written => written,
-        };
-        written.map_err(|error| error.to_string())
-    }
-
-    /// Stores the state on this node as a hint for `home`.
-    pub(super) async fn keep_hint_here(self, home: NodeId) -> Result<(), String> {
-        let kept = match self.merge_hint(home, self.stamped.clone()).await {
-            Err(HintError::Refused(MergeError::Behind(_))) => {
-                match remote::read_local(self.core, self.key, &self.source) {
-                    Ok(Some(stamped)) if contains(&stamped.state, self.dot) => {
-                        self.merge_hint(home, stamped).await
-                    }
-                    Ok(_) => return Err(NOT_HERE.into()),
-                    Err(error) => return Err(error.to_string()),
-                }
-            }
-            kept => kept,
-        };
-        kept.map_err(|error| error.to_string())
-    }
-
-    /// Sends the state to another node. Returns the epoch at which that node counts as a home
-    /// replica.
-    pub(super) async fn send(
-        self,
-        to: NodeId,
-        options: SendOptions,
-        claim: Option<Box<Claim>>,
-    ) -> Result<u64, String> {
-        let NewVersion { core, key, dot, stamped, source, .. } = self;
-        let _permit = match options.class {
-            Class::Foreground => None,
-            // The client has its answer.
-            Class::Background => match core.background.permit(Work::HintPlacement).await {
-                Some(permit) => Some(permit),
-                None => return Err("too much background work is waiting".into()),
-            },
-        };
-        let sent = stamped.state.clone();
-        match remote::send_claiming(core, to, key, &source, stamped, options, claim).await {
-            // The pointers differ only if the state was read again. Comparing the bytes would take
-            // long.
-            Ok((reply, taken)) if taken.as_ptr() == sent.as_ptr() || contains(&taken, dot) => {
-                Ok(reply.stamp.0)
-            }
-            Ok(_) => Err(NOT_HERE.into()),
-            Err(SendError::Peer(PeerError::Refused(failure))) => {
-                if failure.code == FailureCode::HintsFull {
-                    core.peers.hints_full(to);
-                }
-                Err(failure.message)
-            }
-            Err(error) => Err(error.to_string()),
+/// Carries out a write, and answers when enough replicas have it.
+pub(super) async fn coordinate(
+    core: &Core,
+    mut context: Context,
+    write: &mut Write,
+    answer: Answer,
+) {
+    let (me, write_queue) = (core.cluster.me.id, context.write_queue.clone());
+    context.is_once = write.new.operation.is_once();
+    // The rare steps are boxed, so that the task of a plain put stays small.
+    let written = async {
+        let Write { key, quorum, new, .. } = write;
+        if context.is_once {
+            Box::pin(once::check_partners(core, &context, key, quorum)).await?;
         }
-    }
-
-    async fn merge(
-        &self,
-        stamped: StampedState,
-        durability: Durability,
-    ) -> Result<u64, MergeError> {
-        let incoming = verify(stamped)?;
-        self.core
-            .replica
-            .merge(self.key, incoming, self.conflict, durability, Purpose::NewValue)
-            .await
-    }
-
-    async fn merge_hint(&self, home: NodeId, stamped: StampedState) -> Result<(), HintError> {
-        let incoming = verify(stamped)?;
-        self.core.replica.merge_hint(self.key, home, incoming, self.conflict).await
+        let permit = write_queue.enter(write.bytes, context.deadline).await;
+        let permit = permit.ok_or_else(|| overloaded(core, &context))?;
+        let (now, is_conditional) = (core.now(), new.operation.if_tag().is_some());
+        // A clock that is ahead must not let this write beat later ones.
+        new.wall_ms = core.env.wall_ms().min(now.map_or(u64::MAX, |now| now.latest_ms));
+        if is_conditional && planted::is(Bug::ConditionWithoutRead) {
+            new.note_read(false);
+        } else if let Some(read) = new.operation.always_reads() {
+            new.note_read(Box::pin(read_first(core, &mut context, key, read, quorum)).await?);
+            new.facts.merged_at_ms = core.passed_ms();
+        }
+        if let Some(times) = write.times {
+            Box::pin(check_not_late(core, &mut context, new, times)).await?;
+        }
+        let tried = write.tried.as_deref();
+        let applied_before = !new.attempt.is_first
+            && Box::pin(find_earlier_attempts(core, &context, key, new, tried)).await?.is_uncertain;
+        // A node that has just started may have learned the time only during these steps.
+        new.facts.now = now.or_else(|| core.now());
+        context.trace.add(me, || "hands the new version to its disk".into());
+        let mut written = write_locally(core, &mut context, write, applied_before).await?;
+        written.claims = is_conditional.then(|| Box::new(Claims::unpromised(me)));
+        Ok((written, permit))
+    };
+    match written.await {
+        Ok((written, permit)) => {
+            acknowledge(core, context, write, written, answer, permit, || {}).await;
+        }
+        Err(failure) => answer.failed(&failure),
     }
 }
 
-fn verify(stamped: StampedState) -> Result<Incoming, StorageError> {
-    let damaged = |error: DecodeError| StorageError::Damaged { reason: error.to_string() };
-    Incoming::verify(stamped.state, stamped.marks).map_err(damaged)
+/// The refusal of a write that has waited too long for its turn.
+pub(super) fn overloaded(core: &Core, context: &Context) -> Failure {
+    core.metrics.requests_refused_overload.inc();
+    let message = format!(
+        "node {} has too many puts to finish this one in time: try again after a pause",
+        core.cluster.me.id
+    );
+    failure(&context.view, FailureCode::Overloaded, message)
 }
 
-/// Whether a state contains a version, or has replaced it.
-fn contains(state: &Bytes, dot: Dot<Actor>) -> bool {
-    State::decode(state.clone()).is_ok_and(|state| state.context().contains(&dot))
+/// A version that this node has added to its copy.
+pub(super) struct Written {
+    pub(super) version: WrittenVersion,
+    /// Gets the outcome of the local write.
+    pub(super) outcome: oneshot::Receiver<Result<(), StorageError>>,
+    pub(super) place: Place,
+    /// Whether an earlier attempt may have been applied without a trace on this node.
+    pub(super) applied_before: bool,
+    /// The promises on which a conditional write relies.
+    pub(super) claims: Option<Box<Claims>>,
+}
+
+/// Writes into this node's copy. The write may not be on disk yet when this returns.
+pub(super) async fn write_locally(
+    core: &Core,
+    context: &mut Context,
+    Write { key, quorum, new, .. }: &mut Write,
+    applied_before: bool,
+) -> Result<Written, Failure> {
+    let (me, durability) = (core.cluster.me.id, local_durability(quorum));
+    // There are at most two rounds, because no write reads twice.
+    let error = loop {
+        let place = context.place(me);
+        let pending = core.replica.write_version(key, place.clone(), new.clone(), durability);
+        let pending = pending.map_err(|error| refusal(core, context, &error.into()))?;
+        let version = tokio::select! {
+            biased;
+            version = timeout_at(context.deadline, pending.version) => version,
+            failure = once::withdraw(core, context, pending.decided) => return Err(failure),
+        };
+        let Ok(version) = version else {
+            let message = format!(
+                "the disk of node {me} took too long: get the key to see whether it was written"
+            );
+            return Err(unknown(&context.view, FailureCode::Timeout, message));
+        };
+        match version.unwrap_or_else(|_| Err(StorageError::Closed.into())) {
+            Ok(version) => {
+                let outcome = pending.written;
+                return Ok(Written { version, outcome, place, applied_before, claims: None });
+            }
+            Err(WriteError::Unread(read)) => {
+                new.note_read(Box::pin(read_first(core, context, key, read, quorum)).await?);
+            }
+            Err(error) => break error,
+        }
+    };
+    // A client takes these two refusals as the outcome of all its attempts.
+    let message = match &error {
+        WriteError::Refused { refusal: Refusal::Condition, was_applied }
+            if (*was_applied || applied_before) && !planted::is(Bug::ConditionAlwaysCertain) =>
+        {
+            "the key has changed, perhaps through an earlier attempt of this write".into()
+        }
+        WriteError::Quota { over, was_applied } if *was_applied || applied_before => {
+            format!("an earlier attempt of this write may be stored, but {over}")
+        }
+        _ => return Err(refusal(core, context, &error)),
+    };
+    Err(unknown(&context.view, error.code(), message))
+}
+
+/// Replicates a version. When enough replicas have it, calls `on_quorum` and answers.
+pub(super) async fn acknowledge(
+    core: &Core,
+    context: Context,
+    Write { key, quorum, new, reply, .. }: &Write,
+    Written { version, outcome, place, applied_before, claims }: Written,
+    answer: Answer,
+    permit: SemaphorePermit<'_>,
+    on_quorum: impl FnOnce(),
+) {
+    let me = core.cluster.me.id;
+    context.trace.add(me, || "has the new version in memory".into());
+    let possible_duplicate =
+        (applied_before || version.receipt.twins) && !planted::is(Bug::DuplicatesUnreported);
+    if possible_duplicate {
+        core.metrics.puts_possible_duplicate.inc();
+    }
+    core.unusual_keys.note_tallies(&key.bucket, &key.key, version.receipt.tallies);
+    let to_send = version.receipt.dot.map(|dot| (version.state.clone(), version.stamp, dot));
+    let reply = PendingReply {
+        kind: *reply,
+        version,
+        possible_duplicate,
+        position: key.position,
+        now_ms: new.facts.merged_at_ms.max(new.facts.now_ms()),
+        me,
+        forwarded: context.forwarded,
+        view: context.view.digest,
+        trace: context.trace.clone(),
+    };
+    let Some(to_send) = to_send else {
+        let read = Need { replicas: quorum.r, homes: quorum.pr, durable: 0 };
+        return answer.end(RequestOutcome::Done, reply.frame(read));
+    };
+    let local = LocalVersion { claims, ..LocalVersion::new(core, to_send, place, outcome) };
+    let reply = |got| {
+        on_quorum();
+        reply.frame(got)
+    };
+    replicate(core, context, key, local, quorum, answer, reply, permit).await;
+}
+
+/// The coordinator writes to disk if at least one acknowledgement must be durable.
+fn local_durability(properties: &BucketProperties) -> Durability {
+    let durable = properties.dw > 0 && !planted::is(Bug::OwnAckFromMemory);
+    if durable { Durability::Disk } else { Durability::Memory }
 }

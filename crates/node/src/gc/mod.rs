@@ -29,6 +29,8 @@ mod pool;
 mod rounds;
 mod service;
 #[cfg(test)]
+mod tally_tests;
+#[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod timed_tests;

@@ -8,13 +8,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use dynkv_proto::{State, Version};
 use parking_lot::Mutex;
-
-/// The first time at which bytes of `state` may be freed; 0 if there is none.
-pub(crate) fn first_freeable_ms(state: &State) -> u64 {
-    state.siblings().values().filter_map(Version::freeable_at_ms).min().unwrap_or(0)
-}
 
 /// The earliest expiry in each part: a partition, or a range of the queue of hints.
 pub(crate) struct Expiring<P> {

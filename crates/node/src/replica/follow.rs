@@ -8,7 +8,7 @@ use crate::{
     planted::{self, Bug},
     record::Key,
     replica::{
-        promises::{COMMIT_COURTESY, COURTESY, Claim, tag_at},
+        promises::{COMMIT_COURTESY, COURTESY, Claim},
         store::Replica,
     },
     storage::{DiskProblem, Purpose, StorageError},
@@ -33,7 +33,7 @@ impl Replica {
     ) -> Result<Ballot, StorageError> {
         let promised = self.promises.promise(key.position, ballot).await;
         if self.promises.expect(key.position, ballot, COURTESY)
-            && tag_at(&self.read_state(key).await?, now_ms) != if_tag
+            && self.read_state(key).await?.tag_at(now_ms) != if_tag
         {
             self.promises.release(key.position, ballot);
         }

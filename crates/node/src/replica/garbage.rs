@@ -1,17 +1,12 @@
-//! Finds and removes the garbage of a state: tombstones, expired values and old context entries.
-//!
-//! Invariant: a round treats a hollow version like one with its bytes. Otherwise replicas that have
-//! agreed on one digest would remove different versions.
+//! Finds and removes the garbage of a record.
 
-use std::collections::BTreeSet;
-
-use dynkv_proto::{Actor, ChangeId, Lives, State, Version};
-use dynkv_vclock::Siblings;
+use dynkv_proto::{Actor, State};
+pub(crate) use dynkv_state::Garbage;
 
 use crate::{
     planted::{self, Bug},
     record::Record,
-    replica::{expiring::first_freeable_ms, put_ids::RETRY_WINDOW},
+    replica::{put_ids::RETRY_WINDOW, simpler_rules},
     storage::StorageError,
 };
 
@@ -19,123 +14,14 @@ use crate::{
 /// which a change of a map can be retried.
 pub(crate) const CUTOFF_MARGIN_MS: u64 = RETRY_WINDOW.as_millis() as u64;
 
-/// The garbage of a state. The digest index stores it for each record, so that no record must be
-/// read to find it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Garbage {
-    /// When the latest version was written, in milliseconds since 1970 by the writer's clock; 0 if
-    /// no garbage waits for the grace period. Used only to decide when to try a collection.
-    pub(crate) since_ms: u64,
-    /// Whether the state consists of garbage only. Such a record can be removed without reading
-    /// it.
-    pub(crate) leaves_nothing: bool,
-    /// The first cutoff at which an expired value or the id of a change is due; 0 if none is.
-    pub(crate) first_cutoff_ms: u64,
-    /// If there is a first cutoff, the one that leaves nothing; 0 if none does.
-    pub(crate) last_cutoff_ms: u64,
-    /// The first cutoff at which bytes may be freed; 0 if there is none.
-    pub(crate) freeable_ms: u64,
-    /// The number of hollow versions.
-    pub(crate) hollow: u16,
-}
-
-impl Garbage {
-    /// The garbage as an index entry of 0.1.2 tells it. A pass that frees values corrects such an
-    /// entry when its first cutoff is due.
-    pub(crate) fn coarse(self) -> Garbage {
-        Garbage { freeable_ms: self.first_cutoff_ms, hollow: 0, ..self }
-    }
-
-    /// Whether a round with this cutoff removes the whole record.
-    pub(crate) fn leaves_nothing_at(self, cutoff_ms: u64) -> bool {
-        self.leaves_nothing || (1..=cutoff_ms).contains(&self.last_cutoff_ms)
-    }
-}
-
-/// Finds the garbage in `state`.
+/// See [`dynkv_state::garbage_in`].
 pub(crate) fn garbage_in(state: &State) -> Garbage {
-    let siblings = state.siblings();
-    let (mut has_untimed, mut is_kept) = (state.context().is_empty(), false);
-    let mut cutoffs: Option<(u64, u64)> = None;
-    let mut goes_at = |ms: u64| {
-        let (first, last) = cutoffs.unwrap_or((ms, ms));
-        cutoffs = Some((first.min(ms), last.max(ms)));
-    };
-    for version in siblings.values() {
-        match version.expires_ms() {
-            _ if version.tombstone => has_untimed = true,
-            Some(expires_ms) => goes_at(expires_ms),
-            None => is_kept = true,
-        }
-    }
-    let families = live_families(siblings);
-    // Both are sorted by actor.
-    let mut live = siblings.iter().map(|(dot, _)| dot.actor).peekable();
-    for actor in state.context().actors() {
-        while live.next_if(|live| live < actor).is_some() {}
-        match ChangeId::of(actor) {
-            _ if live.peek() == Some(actor) || Lives::is_entry(actor) => {}
-            _ if families.contains(&actor.family()) => {}
-            Some(id) => goes_at(id.time_ms() + 1),
-            None => has_untimed = true,
-        }
-    }
-    let lives = Lives::of(state.context());
-    if lives != Lives::default() && !is_kept {
-        // The lives go with the last version. A tombstone keeps them for its grace period.
-        cutoffs = match cutoffs {
-            Some((first, last)) => Some((first, last.max(lives.next()))),
-            None => (!has_untimed).then_some((lives.next(), lives.next())),
-        };
-    }
-    let (mut first_cutoff_ms, last_cutoff_ms) = cutoffs.unwrap_or_default();
-    let last_cutoff_ms = if is_kept { 0 } else { last_cutoff_ms };
-    // A round removes all tombstones, and readers rely on one that stands beside values. So it
-    // waits until all of them have expired, or for the grace period if one never does.
-    let has_concurrent_delete = siblings.values().any(|version| version.tombstone)
-        && state.visible().any(|(_, version)| !version.is_element());
-    if has_concurrent_delete && !planted::is(Bug::ConcurrentDeleteForgotten) {
-        (first_cutoff_ms, has_untimed) = (last_cutoff_ms, is_kept);
-    }
-    Garbage {
-        // At least 1, because 0 means that there is no garbage.
-        since_ms: if has_untimed { state.latest_time().wall_ms().max(1) } else { 0 },
-        leaves_nothing: !is_kept && cutoffs.is_none(),
-        first_cutoff_ms,
-        last_cutoff_ms,
-        freeable_ms: if cutoffs.is_some() { first_freeable_ms(state) } else { 0 },
-        hollow: siblings
-            .values()
-            .filter(|it| it.is_hollow())
-            .count()
-            .try_into()
-            .unwrap_or(u16::MAX),
-    }
+    simpler_rules::collect_sooner(state, dynkv_state::garbage_in(state))
 }
 
-/// The families with a live version, if the state has tallies. A family keeps all its context
-/// entries: its node uses empty tallies again, and must never count their units twice.
-fn live_families(siblings: &Siblings<Actor, Version>) -> BTreeSet<Actor> {
-    if !siblings.context().actors().any(Actor::is_tally) || planted::is(Bug::TallyOutlivesRound) {
-        return BTreeSet::new();
-    }
-    siblings.iter().map(|(dot, _)| dot.actor.family()).collect()
-}
-
-/// The state without garbage: the values that are live at the cutoff, the context entries of their
-/// actors, and the ids of changes from the cutoff on, which may still be retried. `None` if nothing
-/// is left.
+/// See [`dynkv_state::without_garbage`].
 pub(crate) fn without_garbage(state: State, cutoff_ms: u64) -> Option<State> {
-    let mut siblings: Siblings<Actor, Version> = state.into();
-    siblings.retain(|_, version| !version.tombstone && !version.expires_by(cutoff_ms));
-    // The next life of a key without a record begins at the floor, which the cutoff never exceeds.
-    let keeps_lives = !siblings.is_empty() || Lives::of(siblings.context()).next() > cutoff_ms;
-    let families = live_families(&siblings);
-    siblings.compact_with(|actor| match ChangeId::of(actor) {
-        Some(id) => id.time_ms() >= cutoff_ms && !planted::is(Bug::YoungChangesForgotten),
-        None => keeps_lives && Lives::is_entry(actor) || families.contains(&actor.family()),
-    });
-    (!siblings.context().is_empty()).then(|| State::from(siblings))
+    dynkv_state::without_garbage(state, cutoff_ms).and_then(simpler_rules::forget_more)
 }
 
 /// The record without garbage, and its decoded state. The local actor stays only if its context

@@ -10,18 +10,15 @@ mod clash;
 pub(crate) mod copied;
 mod crowded;
 mod damaged;
-mod expired;
 pub(crate) mod expiring;
 mod follow;
+#[cfg(test)]
+mod former;
 mod forwards;
 pub(crate) mod garbage;
 pub(crate) mod hints;
 mod list;
 mod list_many;
-mod lives;
-mod map;
-mod map_expiry;
-mod map_limits;
 pub(crate) mod marks;
 mod merge;
 pub(crate) mod promises;
@@ -33,21 +30,15 @@ mod retries;
 mod simpler_rules;
 pub(crate) mod sizes;
 mod store;
-mod tallies;
-mod touch;
 pub(crate) mod trees;
 mod write;
 mod write_copy;
-mod writer_context;
+mod write_error;
 
 pub(crate) use self::{
     list::{PAGE_BYTES, Page},
     list_many::{ListPlace, earlier},
-    lives::DeleteRule,
-    map::{ChangeToWrite, Counted, Edit, MapEdit},
-    map_expiry::MapExpiry,
-    map_limits::MapError,
     store::Replica,
-    touch::TouchToWrite,
-    write::{ToWrite, VersionToWrite, WriteError, WrittenVersion},
+    write::{ToWrite, WrittenVersion},
+    write_error::WriteError,
 };

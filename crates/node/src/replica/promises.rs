@@ -9,7 +9,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dynkv_proto::{Actor, Ballot, Digest, PromisedPut, PutId, State, tag_of};
+use dynkv_proto::{Actor, Ballot, Digest, PromisedPut, PutId, State};
 use dynkv_ring::Position;
 use dynkv_vclock::{CausalContext, HybridTime};
 use parking_lot::Mutex;
@@ -175,12 +175,6 @@ impl Promises {
             || self.with(position, |key| key.written) == State::digest(encoded).ok();
         (ids.all(|id| id == first) && (!discards || is_as_written())).then_some(first)
     }
-}
-
-/// The tag that a reader of `state` gets at `now_ms`.
-pub(super) fn tag_at(state: &State, now_ms: u64) -> Digest {
-    let put_ids = state.visible_at(now_ms).map(|(_, version)| version.put_id);
-    tag_of(put_ids, state.has_concurrent_delete(now_ms))
 }
 
 /// The permission of one ballot to write. The leader and its transaction share it.

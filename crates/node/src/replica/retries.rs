@@ -12,7 +12,7 @@ use crate::{
     replica::{
         put_ids::{Attempt, PutIds, applied_seen},
         store::Replica,
-        write::WriteError,
+        write_error::WriteError,
     },
     storage::StorageError,
 };

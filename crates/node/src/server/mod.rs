@@ -38,7 +38,6 @@ use crate::{
     gossip::Gossip,
     hints::HintDelivery,
     membership::{MembershipChanges, features},
-    metrics::Operation,
     placement::exchange,
     reconfig::Reconfiguration,
     redundancy::RedundancyWatch,
@@ -426,9 +425,9 @@ impl Server {
             Ok(request) => request,
             Err(failure) => return send::<Failure>(responder, Err(failure)),
         };
-        let is_forwarded = request.timeout_and_hops().1.0 > 0 && peer.node_id().is_some();
-        let (bucket, key) = (request.bucket(), request.key());
-        let is_write = matches!(request.operation(), Operation::Put | Operation::Delete);
+        let envelope = request.envelope();
+        let is_forwarded = envelope.hops.0 > 0 && peer.node_id().is_some();
+        let (bucket, key, is_write) = (envelope.bucket, envelope.key(), envelope.is_write());
         let usage = self.core.load.begin((bucket, key), &frame, is_write, is_forwarded);
         match check_right(peer, if is_write { Right::Write(bucket) } else { Right::Read(bucket) }) {
             Ok(()) => self.coordinator.accept(request, frame.body, responder, usage),

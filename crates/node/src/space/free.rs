@@ -23,7 +23,6 @@ use crate::{
     record::{Record, RecordAt, parse_record_key},
     replica::{
         Replica,
-        expiring::first_freeable_ms,
         garbage::{CUTOFF_MARGIN_MS, garbage_in},
         hints::{HintChange, QueueRange},
         records::{NewRecord, RecordChange},
@@ -187,7 +186,11 @@ impl Pass<'_> {
                     let hint = hints.read(&queued.record_key, &target);
                     let state =
                         hint.and_then(|it| it.map(|it| it.record.decode_state()).transpose());
-                    match readable(state)?.flatten().as_ref().map_or(0, first_freeable_ms) {
+                    match readable(state)?
+                        .flatten()
+                        .as_ref()
+                        .map_or(0, dynkv_proto::State::first_freeable_ms)
+                    {
                         at_ms @ 1.. if at_ms <= cutoff_ms => {
                             due.push(Due::Hint(target, queued.record_key));
                         }
@@ -336,6 +339,6 @@ fn free_hint(
         let record = Record { state: state.encode(), local_actor: hint.record.local_actor };
         changes.push(hints.shorten(tx, record_key, target, &hint, record));
     }
-    hints.expiring.note(QueueRange::of(target, hint.sequence), first_freeable_ms(&state));
+    hints.expiring.note(QueueRange::of(target, hint.sequence), state.first_freeable_ms());
     Ok(freed)
 }

@@ -19,7 +19,7 @@ use crate::{
     metrics::Metrics,
     record::Record,
     replica::{
-        expiring::{Expiring, first_freeable_ms},
+        expiring::Expiring,
         hints::{
             layout::{Hint, QUEUE, QueueEntry, hint_key, parse_queue_key, queue_key},
             queue::{Moment, QueueRange},
@@ -314,7 +314,7 @@ impl Hints {
         self.write(tx, record_key, &target, Hint { sequence, since_ms, record });
         let change = HintChange::new(self, target, i64::from(before.is_none()), bytes - old_bytes);
         // After the totals, so that the note is not taken for that of a delivered hint.
-        let at_ms = state.as_ref().map_or(0, first_freeable_ms);
+        let at_ms = state.as_ref().map_or(0, dynkv_proto::State::first_freeable_ms);
         self.expiring.note(QueueRange::of(target, sequence), at_ms);
         Ok(change)
     }

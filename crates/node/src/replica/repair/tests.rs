@@ -3,8 +3,9 @@
 use std::{ops::ControlFlow, sync::Mutex};
 
 use dynkv_merkle::{Rebuild, Span};
-use dynkv_proto::{Actor, ContextToken, Marks, PutId, State, Version, value_hash};
+use dynkv_proto::{Actor, Marks, PutId, State, Version, value_hash};
 use dynkv_ring::PartitionCount;
+use dynkv_state::{Facts, Operation, Put};
 use dynkv_vclock::{CausalContext, HybridTime};
 use proptest::prelude::*;
 
@@ -14,10 +15,9 @@ use crate::{
     metrics::Metrics,
     record::Place,
     replica::{
-        VersionToWrite,
+        ToWrite,
         hints::Hints,
         marks::MarksBook,
-        put_ids::Attempt,
         repair::*,
         trees::{
             Trees,
@@ -126,35 +126,10 @@ fn write_version(
     context: CausalContext<Actor>,
     id: u128,
 ) -> bool {
-    let value = Bytes::from_static(b"minted");
-    let request = VersionToWrite {
-        context: ContextToken { context, ..ContextToken::blind(key.position) },
-        put_id: PutId(id << 64),
-        attempt: Attempt { number: 0, is_first: true },
-        tombstone: false,
-        content_type: String::new(),
-        meta: Default::default(),
-        hash: value_hash(&value),
-        value,
-        conflict: Conflict::Siblings,
-        siblings_max: 100,
-        expires_ms: None,
-        if_tag: None,
-        permit: None,
-        now_ms: 0,
-        wall_ms: 0,
-        delete_rule: Default::default(),
-        has_read: false,
-        may_be_touched: false,
-        keeps_touches: false,
-    };
+    let put = Put::new(Version::new(PutId(id << 64), "minted"), context);
+    let request = ToWrite::new(Operation::Put(put), Facts::at(0));
     let mut pending = replica
-        .write_version(
-            key,
-            Place::Home,
-            crate::replica::ToWrite::Version(request),
-            Durability::Memory,
-        )
+        .write_version(key, Place::Home, request, Durability::Memory)
         .expect("the store takes writes");
     matches!(pending.version.try_recv(), Ok(Ok(_)))
 }

@@ -1,7 +1,7 @@
 //! The share of one record in the size of its bucket, and whether a new one fits into the quota.
 
 use bytesize::ByteSize;
-use dynkv_proto::{RESERVED_META_PREFIX, State, Version};
+use dynkv_proto::{State, Version};
 use thiserror::Error;
 
 /// The expiry of values that have none.
@@ -70,8 +70,7 @@ fn part_of(version: &Version) -> Part {
         return Part { expires_ms: NEVER, bytes: bytes as u64 };
     }
     let bytes = if version.is_increment() { INCREMENT_BYTES } else { bytes };
-    let own = version.meta.iter().filter(|(name, _)| !name.starts_with(RESERVED_META_PREFIX));
-    let meta: usize = own.map(|(name, text)| name.len() + text.len()).sum();
+    let meta: usize = version.user_meta().map(|(name, text)| name.len() + text.len()).sum();
     let bytes = bytes + meta + version.field().map_or(0, String::len);
     Part { expires_ms: version.expires_ms().unwrap_or(NEVER), bytes: bytes as u64 }
 }

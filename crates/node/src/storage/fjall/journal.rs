@@ -308,7 +308,7 @@ mod tests {
             if at / PAGE_BYTES == self.1 {
                 return Err(io::Error::from_raw_os_error(5));
             }
-            (&mut self.0).take(PAGE_BYTES - at % PAGE_BYTES).read(buffer)
+            Read::take(&mut self.0, PAGE_BYTES - at % PAGE_BYTES).read(buffer)
         }
     }
 

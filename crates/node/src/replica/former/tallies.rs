@@ -11,7 +11,7 @@ use dynkv_vclock::{CausalContext, Dot, HybridTime, Siblings};
 use crate::{
     env::ClusterTime,
     planted::{self, Bug},
-    replica::map_expiry::is_open,
+    replica::former::map_expiry::is_open,
 };
 
 /// The coordinator of one change.
@@ -105,6 +105,3 @@ impl Writer {
             .filter(|_| has_sign || planted::is(Bug::TallyForBothSigns))
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dynkv_proto::{Actor, ChangeId, Delivery, ELEMENTS_MAX, HEADER_BYTES_MAX, State, TALLIES_MAX};
 use thiserror::Error;
 
-use crate::replica::expired::unexpired;
+use crate::replica::former::expired::unexpired;
 
 /// Limit for the changes that a key remembers.
 const CHANGES_MAX: usize = 5000;
@@ -156,7 +156,7 @@ pub(super) fn check(
 /// Checks that a restored state can still be read and replicated.
 pub(super) fn check_restored(encoded: &Bytes) -> Result<(), MapError> {
     // A state begins with the length of its header.
-    let header_bytes = encoded.first_chunk().map_or(0, |len| u32::from_be_bytes(*len) as usize);
+    let header_bytes = State::header_bytes(encoded) - 4;
     for (what, bytes, limit) in [
         ("the key", encoded.len(), RESTORED_BYTES_MAX),
         ("the names and metadata of the key", header_bytes, RESTORED_HEADER_BYTES_MAX),

@@ -8,16 +8,16 @@ use crate::{
     planted::{self, Bug},
     record::{Record, RecordAt, partition_of},
     replica::{
-        expired::unexpired,
+        former::expired::unexpired,
+        former::map_expiry::MapExpiry,
+        former::map_limits::{self, MapError, Size},
+        former::simpler_rules,
+        former::tallies,
+        former::write::{WriteError, WrittenVersion},
         garbage::CUTOFF_MARGIN_MS,
-        map_expiry::MapExpiry,
-        map_limits::{self, MapError, Size},
         records::NewRecord,
-        simpler_rules,
         sizes::Weight,
         store::{Replica, intact},
-        tallies,
-        write::{WriteError, WrittenVersion},
     },
 };
 

@@ -1,15 +1,16 @@
-//! The checks of a put before anything is written.
+//! The checks that all kinds of writes share, and their result.
 
 use bytes::Bytes;
 use dynkv_proto::{
-    BucketProperties, ContextToken, Failure, FailureCode, FullPutWith, KEY_BYTES_MAX, Lifetime,
-    RESERVED_META_PREFIX, value_hash,
+    AttemptTimes, BucketProperties, Failure, FailureCode, Feature, KEY_BYTES_MAX, Lifetime,
 };
 use dynkv_ring::NodeId;
+use dynkv_state::{Facts, Operation};
 
 use crate::{
-    coordinator::request::{
-        Context, checked_key, cluster_time, effective_properties, failure, fallbacks,
+    coordinator::{
+        reply::Reply,
+        request::{Context, checked_key, cluster_time, effective_properties, failure, fallbacks},
     },
     core::Core,
     placement::{
@@ -18,67 +19,45 @@ use crate::{
     },
     planted::{self, Bug},
     record::Key,
+    replica::ToWrite,
 };
 
 /// Bytes of metadata per value, including its keys and the content type.
 pub(super) const META_BYTES_MAX: usize = 4096;
 
-/// Checks all that can be checked before anything is written.
-pub(super) fn check(
-    core: &Core,
-    context: &Context,
-    FullPutWith { put: request, if_tag, .. }: &FullPutWith,
-    value: &Bytes,
-) -> Result<(Key, ContextToken, BucketProperties), Failure> {
-    let view = &context.view;
-    let key = writable_key(context, &request.bucket, &request.key, !request.tombstone)?;
-    let properties = &context.properties;
-    let too_large = |what: &str, bytes: usize, limit: usize, hint: &str| {
-        let message = format!(
-            "the {what} has {bytes} bytes, the limit of bucket '{}' is {limit}: {hint}",
-            request.bucket
-        );
-        Err(failure(view, FailureCode::TooLarge, message))
-    };
-    let value_max = properties.value_bytes_max as usize;
-    if value.len() > value_max {
-        return too_large(
-            "value",
-            value.len(),
-            value_max,
-            "split it, or raise value_bytes_max with `dyn bucket set`",
-        );
+/// A write that has passed all checks.
+pub(super) struct Write {
+    pub(super) key: Key,
+    pub(super) quorum: BucketProperties,
+    pub(super) new: ToWrite,
+    /// Its approximate size.
+    pub(super) bytes: usize,
+    pub(super) reply: Reply,
+    /// When the client repeats this attempt, and when it gives the attempt up.
+    pub(super) times: Option<AttemptTimes>,
+    /// The nodes that the client has tried before.
+    pub(super) tried: Option<Vec<NodeId>>,
+}
+
+impl Write {
+    /// A first attempt, under the settings of its bucket.
+    pub(super) fn new(
+        context: &Context,
+        key: Key,
+        quorum: BucketProperties,
+        operation: Operation,
+        bytes: usize,
+    ) -> Write {
+        let (view, mut facts) = (&context.view, Facts::at(0));
+        facts.conflict = quorum.conflict;
+        facts.siblings_max = quorum.siblings_max;
+        facts.map_bytes_max = quorum.value_bytes_max as usize;
+        facts.delete_wins = view.buckets.delete_wins(&key.bucket);
+        facts.has_lives = view.buckets.has_lives(&key.bucket);
+        facts.has_touches = view.features.is_enabled(Feature::Counters);
+        let new = ToWrite::new(operation, facts);
+        Write { key, quorum, new, bytes, reply: Reply::Put, times: None, tried: None }
     }
-    let meta = request.content_type.len()
-        + request.meta.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>();
-    if meta > META_BYTES_MAX {
-        return too_large("metadata", meta, META_BYTES_MAX, "shorten it, or put it into the value");
-    }
-    if request.meta.keys().any(|name| name.starts_with(RESERVED_META_PREFIX)) {
-        let message = "names of metadata that begin with a zero byte are reserved: rename it";
-        return Err(failure(view, FailureCode::Invalid, message.into()));
-    }
-    if request.tombstone && !value.is_empty() {
-        return Err(failure(view, FailureCode::Invalid, "a delete carries no value".into()));
-    }
-    if value_hash(value) != request.hash {
-        return Err(failure(
-            view,
-            FailureCode::Invalid,
-            "the value does not match its hash, it was damaged in transit: put it again".into(),
-        ));
-    }
-    if properties.require_context && request.context.is_empty() && if_tag.is_none() {
-        let message = format!(
-            "bucket '{}' requires a context, so that no client writes without having read: get the key, and put with its context",
-            request.bucket
-        );
-        return Err(failure(view, FailureCode::Context, message));
-    }
-    let token = ContextToken::decode_for(&request.context, key.position)
-        .map_err(|error| failure(view, FailureCode::Context, error.to_string()))?;
-    let properties = write_quorum(core, context, &key, (request.w, request.dw, request.pw))?;
-    Ok((key, token, properties))
 }
 
 /// When a value with this lifetime expires, in milliseconds since 1970.

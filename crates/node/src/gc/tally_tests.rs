@@ -1,27 +1,22 @@
-use std::collections::BTreeSet;
+//! Tallies under the removals of present and released clients, and under rounds.
 
-use dynkv_proto::{Conflict, ContextToken, Field, MapRead, tag_of};
+use std::collections::{BTreeMap, BTreeSet};
+
+use dynkv_proto::{ContextToken, MapRead};
 use dynkv_ring::Position;
+use dynkv_state::*;
+use dynkv_vclock::{HybridTime, Siblings};
 use proptest::prelude::*;
 
-use super::*;
-use crate::{
-    record::Record,
-    replica::{garbage::record_without_garbage, map_expiry::MapExpiry},
-};
+use crate::{record::Record, replica::garbage::record_without_garbage};
 
 const FIELDS: [&str; 2] = ["x", "y"];
 
-fn at(ms: u64) -> ClusterTime {
-    ClusterTime { earliest_ms: ms, latest_ms: ms }
-}
-
 fn add(state: &mut State, actor: Actor, (field, amount): (&str, i64), expiry: (MapExpiry, u64)) {
-    let now = at(expiry.1);
-    state.drop_expired(now.earliest_ms);
-    let expires_ms = expiry.0.apply(state, (&Default::default(), false), now);
-    let writer = Writer { actor, time: HybridTime::MIN, put_id: PutId(0), expires_ms, now };
-    writer.add(state, &[Element { field: field.into(), value: None, amount }]).unwrap();
+    let mut change = Change::new(ChangeId::new(0, 0), Delivery::Once).increment(field, amount);
+    let mut facts = Facts::at(expiry.1);
+    (change.expiry, change.counts, facts.merged) = (expiry.0, false, Merged::Majority);
+    state.write(&Operation::Change(change), &facts, actor).unwrap();
 }
 
 fn remove(state: &mut State, read: &State, field: &str, as_released: bool) {

@@ -7,11 +7,11 @@ use crate::{
     planted::{self, Bug},
     record::Record,
     replica::{
+        former::simpler_rules,
+        former::write::{WriteError, WrittenVersion},
         records::NewRecord,
-        simpler_rules,
         sizes::Weight,
         store::intact,
-        write::{WriteError, WrittenVersion},
     },
 };
 

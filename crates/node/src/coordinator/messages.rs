@@ -1,0 +1,185 @@
+//! The envelope of each message, and the code that coordinates it.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use bytes::Bytes;
+use dynkv_proto::{
+    ChangeMap, EditMap, Failure, FullPutWith, Get, Lifetime, List, ListAll, Put, PutWith, Request,
+    Restore, Touch,
+};
+use tracing::{Span, debug_span};
+
+use crate::{
+    coordinator::{
+        answer::Answer,
+        condition::has_promises,
+        get,
+        lead::lead,
+        list, map, put,
+        reply::Reply,
+        request::{Context, Coordinated, Envelope, Target},
+        touch,
+        write::coordinate,
+        write_check::Write,
+    },
+    core::Core,
+    metrics::Operation,
+};
+
+/// A message that becomes an [operation](dynkv_state::Operation) on one key.
+trait Writes: Request + Send {
+    fn envelope(&mut self) -> Envelope<'_>;
+    fn span(&self) -> Span;
+    fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure>;
+}
+
+impl<W: Writes> Coordinated for W {
+    fn envelope(&mut self) -> Envelope<'_> {
+        Writes::envelope(self)
+    }
+    fn span(&self) -> Span {
+        Writes::span(self)
+    }
+    async fn run(self, core: Arc<Core>, mut context: Context, body: Bytes, answer: Answer) {
+        context.note_coordination(core.cluster.me.id);
+        match &mut self.check(&core, &mut context, body) {
+            Ok(write) if write.new.operation.if_tag().is_some() && has_promises(&context) => {
+                // Boxed, so that the task of a plain put stays small.
+                Box::pin(lead(&core, context, write, answer)).await;
+            }
+            Ok(write) => coordinate(&core, context, write, answer).await,
+            Err(failure) => answer.failed(failure),
+        }
+    }
+}
+
+impl Writes for Put {
+    fn envelope(&mut self) -> Envelope<'_> {
+        let operation = if self.tombstone { Operation::Delete } else { Operation::Put };
+        let Put { bucket, key, timeout_ms, hops, .. } = self;
+        let (target, trace) = (Target::Key(key), self.trace);
+        Envelope { operation, bucket, target, timeout_ms, hops, trace, conditional: None }
+    }
+    fn span(&self) -> Span {
+        debug_span!("put", put_id = %self.put_id)
+    }
+    fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure> {
+        let request = PutWith { put: self, lifetime: Lifetime::OfBucket, if_tag: None };
+        put::put(core, context, FullPutWith::new(request, None), body)
+    }
+}
+
+impl Writes for FullPutWith {
+    fn envelope(&mut self) -> Envelope<'_> {
+        let conditional = self.if_tag.map(|_| (self.put.put_id, put::attempt_of(&self.put)));
+        Envelope { conditional, ..Writes::envelope(&mut self.put) }
+    }
+    fn span(&self) -> Span {
+        Writes::span(&self.put)
+    }
+    fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure> {
+        put::put(core, context, self, body)
+    }
+}
+
+impl Writes for ChangeMap {
+    fn envelope(&mut self) -> Envelope<'_> {
+        let operation = Operation::Put;
+        let ChangeMap { bucket, key, timeout_ms, hops, .. } = self;
+        let (target, trace) = (Target::Key(key), false);
+        Envelope { operation, bucket, target, timeout_ms, hops, trace, conditional: None }
+    }
+    fn span(&self) -> Span {
+        debug_span!("change", put_id = %self.id)
+    }
+    fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure> {
+        map::change(core, context, EditMap::new(self), &body, Reply::Put)
+    }
+}
+
+impl Writes for EditMap {
+    fn envelope(&mut self) -> Envelope<'_> {
+        Writes::envelope(&mut self.change)
+    }
+    fn span(&self) -> Span {
+        Writes::span(&self.change)
+    }
+    fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure> {
+        map::change(core, context, self, &body, Reply::Quantities)
+    }
+}
+
+impl Writes for Restore {
+    fn envelope(&mut self) -> Envelope<'_> {
+        Writes::envelope(&mut self.change)
+    }
+    fn span(&self) -> Span {
+        Writes::span(&self.change)
+    }
+    fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure> {
+        map::restore(core, context, &self, body)
+    }
+}
+
+impl Writes for Touch {
+    fn envelope(&mut self) -> Envelope<'_> {
+        Envelope { operation: Operation::Put, ..self.get.envelope() }
+    }
+    fn span(&self) -> Span {
+        debug_span!("touch", request_id = new_request_id())
+    }
+    fn check(self, core: &Core, context: &mut Context, _: Bytes) -> Result<Write, Failure> {
+        touch::touch(core, context, &self)
+    }
+}
+
+impl Coordinated for Get {
+    fn envelope(&mut self) -> Envelope<'_> {
+        let operation = Operation::Get;
+        let Get { bucket, key, timeout_ms, hops, .. } = self;
+        let (target, trace) = (Target::Key(key), self.trace);
+        Envelope { operation, bucket, target, timeout_ms, hops, trace, conditional: None }
+    }
+    fn span(&self) -> Span {
+        debug_span!("get", request_id = new_request_id())
+    }
+    async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
+        get::get(core, context, self, answer).await;
+    }
+}
+
+impl Coordinated for List {
+    fn envelope(&mut self) -> Envelope<'_> {
+        let operation = Operation::List;
+        let List { bucket, partition, timeout_ms, hops, .. } = self;
+        let (target, trace) = (Target::Partition(*partition), false);
+        Envelope { operation, bucket, target, timeout_ms, hops, trace, conditional: None }
+    }
+    fn span(&self) -> Span {
+        debug_span!("list", request_id = new_request_id())
+    }
+    async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
+        list::list(core, context, self, list::Ask::Enough, answer).await;
+    }
+}
+
+impl Coordinated for ListAll {
+    fn envelope(&mut self) -> Envelope<'_> {
+        self.list.envelope()
+    }
+    fn span(&self) -> Span {
+        self.list.span()
+    }
+    async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
+        list::list(core, context, self.list, list::Ask::All, answer).await;
+    }
+}
+
+/// Tells requests without a put id apart in detailed logs.
+fn new_request_id() -> u64 {
+    static COUNT: AtomicU64 = AtomicU64::new(1);
+    COUNT.fetch_add(1, Ordering::Relaxed)
+}

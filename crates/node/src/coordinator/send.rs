@@ -1,0 +1,133 @@
+//! Writes a new version to one node: into a record, or as a hint for a home replica.
+//!
+//! A node refuses a state that was read before a round of garbage collection in which it takes
+//! part. Then the state is read again, and sent if it still contains the version.
+
+use bytes::Bytes;
+use dynkv_net::Class;
+use dynkv_proto::{Actor, Conflict, DecodeError, FailureCode, State};
+use dynkv_ring::NodeId;
+use dynkv_vclock::Dot;
+
+use crate::{
+    background::Work,
+    core::Core,
+    peers::PeerError,
+    record::{Incoming, Key},
+    remote::{self, SendError, SendOptions, Source, StampedState},
+    replica::{hints::HintError, marks::MergeError, promises::Claim},
+    storage::{Durability, Purpose, StorageError},
+};
+
+/// Why a state that was read again does not count.
+const NOT_HERE: &str = "the version is not on the coordinator's disk: its write has failed, or it was replaced and removed";
+
+/// A new version that is sent to replicas.
+#[derive(Clone)]
+pub(super) struct NewVersion<'a> {
+    pub(super) core: &'a Core,
+    pub(super) key: &'a Key,
+    pub(super) conflict: Conflict,
+    pub(super) dot: Dot<Actor>,
+    /// The state that contains the version.
+    pub(super) stamped: StampedState,
+    /// Where the state can be read again.
+    pub(super) source: Source,
+}
+
+impl NewVersion<'_> {
+    /// Merges the state into this node's record. Returns the epoch at which this node counts as a
+    /// home replica.
+    pub(super) async fn write_here(self, durability: Durability) -> Result<u64, String> {
+        let written = match self.merge(self.stamped.clone(), durability).await {
+            Err(MergeError::Behind(_)) => {
+                match remote::read_local(self.core, self.key, &self.source) {
+                    Ok(Some(stamped)) => self.merge(stamped, durability).await,
+                    Ok(None) => Err(StorageError::Failed { reason: NOT_HERE.into() }.into()),
+                    Err(error) => Err(error.into()),
+                }
+            }
+            written => written,
+        };
+        written.map_err(|error| error.to_string())
+    }
+
+    /// Stores the state on this node as a hint for `home`.
+    pub(super) async fn keep_hint_here(self, home: NodeId) -> Result<(), String> {
+        let kept = match self.merge_hint(home, self.stamped.clone()).await {
+            Err(HintError::Refused(MergeError::Behind(_))) => {
+                match remote::read_local(self.core, self.key, &self.source) {
+                    Ok(Some(stamped)) if contains(&stamped.state, self.dot) => {
+                        self.merge_hint(home, stamped).await
+                    }
+                    Ok(_) => return Err(NOT_HERE.into()),
+                    Err(error) => return Err(error.to_string()),
+                }
+            }
+            kept => kept,
+        };
+        kept.map_err(|error| error.to_string())
+    }
+
+    /// Sends the state to another node. Returns the epoch at which that node counts as a home
+    /// replica.
+    pub(super) async fn send(
+        self,
+        to: NodeId,
+        options: SendOptions,
+        claim: Option<Box<Claim>>,
+    ) -> Result<u64, String> {
+        let NewVersion { core, key, dot, stamped, source, .. } = self;
+        let _permit = match options.class {
+            Class::Foreground => None,
+            // The client has its answer.
+            Class::Background => match core.background.permit(Work::HintPlacement).await {
+                Some(permit) => Some(permit),
+                None => return Err("too much background work is waiting".into()),
+            },
+        };
+        let sent = stamped.state.clone();
+        match remote::send_claiming(core, to, key, &source, stamped, options, claim).await {
+            // The pointers differ only if the state was read again. Comparing the bytes would take
+            // long.
+            Ok((reply, taken)) if taken.as_ptr() == sent.as_ptr() || contains(&taken, dot) => {
+                Ok(reply.stamp.0)
+            }
+            Ok(_) => Err(NOT_HERE.into()),
+            Err(SendError::Peer(PeerError::Refused(failure))) => {
+                if failure.code == FailureCode::HintsFull {
+                    core.peers.hints_full(to);
+                }
+                Err(failure.message)
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    async fn merge(
+        &self,
+        stamped: StampedState,
+        durability: Durability,
+    ) -> Result<u64, MergeError> {
+        let incoming = verify(stamped)?;
+        self.core
+            .replica
+            .merge(self.key, incoming, self.conflict, durability, Purpose::NewValue)
+            .await
+    }
+
+    async fn merge_hint(&self, home: NodeId, stamped: StampedState) -> Result<(), HintError> {
+        let incoming = verify(stamped)?;
+        self.core.replica.merge_hint(self.key, home, incoming, self.conflict).await
+    }
+}
+
+fn verify(stamped: StampedState) -> Result<Incoming, StorageError> {
+    let damaged = |error: DecodeError| StorageError::Damaged { reason: error.to_string() };
+    Incoming::verify(stamped.state, stamped.marks).map_err(damaged)
+}
+
+/// Whether a state contains a version, or has replaced it.
+fn contains(state: &Bytes, dot: Dot<Actor>) -> bool {
+    State::decode(state.clone()).is_ok_and(|state| state.context().contains(&dot))
+}

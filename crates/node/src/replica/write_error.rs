@@ -1,0 +1,107 @@
+//! Why a replica has not carried out a write.
+
+use dynkv_proto::FailureCode;
+use dynkv_state::{MapError, ReadFirst, Refusal};
+use thiserror::Error;
+
+use crate::{
+    metrics::Metrics,
+    replica::{hints::HintError, put_ids::Superseded, sizes::OverQuota, store::damaged_value},
+    storage::StorageError,
+};
+
+/// Why no version was written.
+#[derive(Clone, Debug, Error)]
+pub(crate) enum WriteError {
+    #[error("{refusal}")]
+    Refused {
+        refusal: Refusal,
+        /// Whether an earlier attempt was applied, of which nothing is left.
+        was_applied: bool,
+    },
+    #[error("{over}")]
+    Quota { over: OverQuota, was_applied: bool },
+    #[error("another node carries out a later attempt of this put")]
+    Superseded,
+    /// The leader asks for promises, and tries again.
+    #[error("another node leads a conditional write of this key: try again")]
+    Unpromised,
+    /// The coordinator asks other replicas for their copies, and tries again.
+    #[error("this node lacks what other replicas may have: try again")]
+    Unread(ReadFirst),
+    #[error("this node does not hold partition {partition} any more")]
+    NotHeld { partition: u32 },
+    #[error("this node keeps hints for the home replicas of this key: {0}")]
+    Hint(HintError),
+    #[error("the local replica: {0}")]
+    Storage(#[from] StorageError),
+}
+
+impl From<Superseded> for WriteError {
+    fn from(Superseded: Superseded) -> WriteError {
+        WriteError::Superseded
+    }
+}
+
+impl From<HintError> for WriteError {
+    fn from(error: HintError) -> WriteError {
+        match error {
+            HintError::Storage(error) => WriteError::Storage(error),
+            refused => WriteError::Hint(refused),
+        }
+    }
+}
+
+impl WriteError {
+    pub(super) fn refused(refusal: Refusal, was_applied: bool) -> WriteError {
+        match refusal {
+            Refusal::Damaged => damaged_value().into(),
+            refusal => WriteError::Refused { refusal, was_applied },
+        }
+    }
+
+    /// The code that the client gets.
+    pub(crate) fn code(&self) -> FailureCode {
+        match self {
+            WriteError::Refused { refusal, .. } => match refusal {
+                Refusal::SiblingLimit { .. } | Refusal::SiblingBytes { .. } => {
+                    FailureCode::SiblingLimit
+                }
+                Refusal::ContextLimit { .. } => FailureCode::TooLarge,
+                Refusal::Forgotten => FailureCode::Context,
+                Refusal::ExpiredBytes { .. } => FailureCode::Quorum,
+                Refusal::Condition => FailureCode::Condition,
+                Refusal::Counter => FailureCode::Overloaded,
+                Refusal::Map(MapError::IsValue) => FailureCode::Invalid,
+                Refusal::Map(MapError::NoTime) => FailureCode::Stale,
+                Refusal::Map(MapError::BelowFloor { .. }) => FailureCode::ChangeTime,
+                Refusal::Map(MapError::Busy) => FailureCode::MapBusy,
+                Refusal::Map(MapError::Overflow(_)) => FailureCode::Overflow,
+                Refusal::Map(_) => FailureCode::MapFull,
+                _ => FailureCode::Invalid,
+            },
+            WriteError::Unread(_) | WriteError::Unpromised => FailureCode::Stale,
+            WriteError::Quota { .. } => FailureCode::Quota,
+            WriteError::Superseded => FailureCode::NoAnswer,
+            WriteError::NotHeld { .. } => FailureCode::NotHome,
+            WriteError::Hint(_) | WriteError::Storage(StorageError::Busy { .. }) => {
+                FailureCode::Overloaded
+            }
+            WriteError::Storage(_) => FailureCode::Storage,
+        }
+    }
+
+    /// Counts the error, if it comes from a limit or a condition.
+    pub(super) fn count(&self, metrics: &Metrics) {
+        let counter = match self.code() {
+            FailureCode::SiblingLimit => &metrics.puts_refused_siblings,
+            FailureCode::TooLarge => &metrics.puts_refused_context_entries,
+            FailureCode::Quorum => &metrics.writes_refused_expired,
+            FailureCode::Condition => &metrics.puts_refused_condition,
+            FailureCode::MapFull => &metrics.map_changes_refused_full,
+            FailureCode::Quota => &metrics.writes_refused_quota,
+            _ => return,
+        };
+        counter.inc();
+    }
+}
