@@ -12,8 +12,6 @@ mod crowded;
 mod damaged;
 pub(crate) mod expiring;
 mod follow;
-#[cfg(test)]
-mod former;
 mod forwards;
 pub(crate) mod garbage;
 pub(crate) mod hints;
