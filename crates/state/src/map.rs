@@ -45,7 +45,8 @@ const UUID_V7: u128 = 7 << 76 | 0b10 << 62;
 pub struct ChangeIdError;
 
 impl ChangeId {
-    /// Creates an id from the time in milliseconds since 1970, and random bits.
+    /// Creates an id from the time in milliseconds since 1970, and random bits. The lowest 48 of
+    /// these bits are not used.
     pub fn new(time_ms: u64, random: u128) -> ChangeId {
         let time = u128::from(time_ms.min(HybridTime::WALL_MS_MAX)) << 80;
         ChangeId(time | (random >> 48 & !UUID_MASK) | UUID_V7)

@@ -62,7 +62,8 @@ pub(super) fn apply(
     if !facts.may_be_touched() {
         state.drop_expired(now_ms);
     }
-    let covered = replaced.as_ref().map_or_else(|| seen.clone(), |it| it.within(seen, &state));
+    let mut covered = replaced.as_ref().map_or_else(|| seen.clone(), |it| it.within(seen, &state));
+    lives::add_to_change(&mut covered, facts);
     // A repetition must not undo a lifetime that a later change has given.
     let expiry = if is_known { MapExpiry::Kept } else { change.expiry };
     // Without the time, a removal could not tell live elements from expired ones.
@@ -79,7 +80,8 @@ pub(super) fn apply(
         own.add(&mut state, elements).ok_or(Refusal::Counter)?
     } else {
         let new = Siblings::from(State::of_change(*id, covered, elements)).map(|_, mut version| {
-            version.set_expires_ms(expires_ms);
+            // A repetition must not give a new life to its own elements after they have expired.
+            version.set_expires_ms(expires_ms.filter(|_| !is_known));
             version
         });
         merge_change(&mut state, new.into(), facts.conflict)?;

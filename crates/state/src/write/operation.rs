@@ -88,7 +88,7 @@ pub enum Delivery {
     /// Like `WithId`, but a map that remembers many ids refuses the change as busy.
     #[serde(rename = "b")]
     WithIdUnlessBusy,
-    /// The coordinator names the dots. The change must not be sent again if it may have arrived.
+    /// The map does not remember the id, so the change must not be repeated if it may have arrived.
     #[serde(rename = "o")]
     Once,
 }

@@ -1,0 +1,89 @@
+//! The terms of the reference: writes and reads as clients see them.
+
+use std::collections::BTreeMap;
+
+/// The expiry of a map whose lifetime was removed.
+pub(crate) const NEVER: u64 = dynkv_state::FOREVER_MS;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bucket {
+    Siblings,
+    Lww,
+    DeleteWins,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Put,
+    Delete,
+    Restore,
+    Touch,
+    Assign(&'static str),
+    /// An increment of a field, with its sign.
+    Add(&'static str, i64),
+    Remove(&'static str),
+    Clear,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ttl {
+    Unset,
+    Never,
+    Until(u64),
+    /// Until then, or until the later expiry of the edited value.
+    Keep(u64),
+    Window(u64),
+}
+
+/// The items that a reader gets, with their expiries.
+pub(crate) type Answer = BTreeMap<usize, Option<u64>>;
+
+/// A set of writes, with one bit for each.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Writes(pub(crate) u64);
+
+impl Writes {
+    pub(crate) fn has(self, write: &Write) -> bool {
+        self.0 >> write.number & 1 == 1
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Read {
+    /// The writes that had reached the replica.
+    pub(crate) heard: Writes,
+    pub(crate) time: u64,
+    pub(crate) answer: Answer,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Write {
+    pub(crate) number: usize,
+    /// The number of its first attempt.
+    pub(crate) item: usize,
+    pub(crate) kind: Kind,
+    pub(crate) ttl: Ttl,
+    /// Whether it is a put whose client has read a value.
+    pub(crate) is_edit: bool,
+    pub(crate) is_blind: bool,
+    pub(crate) is_conditional: bool,
+    /// What its client has read.
+    pub(crate) read: Read,
+    /// The writes that its client has seen, those that their clients have seen, and so on.
+    pub(crate) past: Writes,
+    /// Whether its replica has first merged the states of all others.
+    pub(crate) asked_all: bool,
+    /// What its replica showed just before it, and just after it.
+    pub(crate) found: Read,
+    pub(crate) left: Answer,
+}
+
+impl Write {
+    pub(crate) fn adds(&self) -> bool {
+        matches!(self.kind, Kind::Put | Kind::Restore | Kind::Assign(_) | Kind::Add(..))
+    }
+
+    pub(crate) fn field(&self) -> Option<&'static str> {
+        if let Kind::Assign(field) | Kind::Add(field, _) = self.kind { Some(field) } else { None }
+    }
+}

@@ -1,0 +1,183 @@
+//! Checks the crate against [`reference`], for all short histories and for long random ones.
+
+mod history;
+mod reference;
+mod world;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use history::{Bucket, Kind::*, Ttl::*};
+use proptest::{
+    collection::vec,
+    prelude::*,
+    sample::select,
+    test_runner::{TestError, TestRunner},
+};
+use world::{
+    How::*,
+    Step::{self, *},
+    World,
+};
+
+const BUCKETS: &[Bucket] = &[Bucket::Siblings, Bucket::Lww, Bucket::DeleteWins];
+
+const OF_VALUES: &[Step] = &[
+    Send(Put, Unset, Plain),
+    Send(Put, Until(1), Plain),
+    Send(Put, Keep(1), Plain),
+    Send(Put, Until(1), Blind),
+    Send(Put, Until(2), Conditional),
+    Send(Restore, Until(1), Plain),
+];
+
+const OF_MAPS: &[Step] = &[
+    Send(Add("x", 1), Unset, WithoutId),
+    Send(Add("x", 1), Until(1), WithoutId),
+    Send(Add("x", 1), Window(1), WithoutId),
+    Send(Add("x", -1), Window(2), WithoutId),
+    Send(Add("y", 1), Never, WithoutId),
+    Send(Add("x", 1), Window(1), Plain),
+    Send(Assign("x"), Unset, Plain),
+    Send(Assign("y"), Until(1), Plain),
+    Send(Assign("y"), Until(2), WithoutId),
+    Send(Remove("x"), Unset, Plain),
+    Send(Clear, Unset, WithoutId),
+];
+
+const OF_BOTH: &[Step] = &[
+    Send(Delete, Unset, Plain),
+    Send(Touch, Until(2), Plain),
+    Repeat(0),
+    Repeat(1),
+    ReadEarly,
+    Pull(1),
+    Pull(2),
+    FreeBytes,
+    Restart,
+    Collect,
+    Wait,
+    SwitchNetwork,
+];
+
+/// Checks all continuations of `history` up to `length` steps, and returns their number.
+fn explore(world: &World, replicas: usize, history: &mut Vec<(usize, Step)>, length: usize) -> u64 {
+    // Replicas that no step has used yet are alike.
+    let used = history.iter().map(|(at, _)| at + 1).max().unwrap_or(0);
+    let mut count = 0;
+    for &step in OF_VALUES.iter().chain(OF_MAPS).chain(OF_BOTH) {
+        for at in 0..if matches!(step, Wait | SwitchNetwork) { 1 } else { replicas.min(used + 1) } {
+            let mut next = world.clone();
+            history.push((at, step));
+            let has_effect = catch_unwind(AssertUnwindSafe(|| next.take(at, step)));
+            if has_effect.unwrap_or_else(|_| panic!("after {history:?}")) && history.len() < length
+            {
+                count += explore(&next, replicas, history, length);
+            }
+            history.pop();
+            count += 1;
+        }
+    }
+    count
+}
+
+fn all_histories(replicas: usize, length: usize) {
+    for &bucket in BUCKETS {
+        println!("{bucket:?}, {replicas} replicas, {length} steps:");
+        let count = explore(&World::new(bucket, replicas), replicas, &mut Vec::new(), length);
+        println!("{count} histories");
+    }
+}
+
+fn run(bucket: Bucket, replicas: usize, history: &[(usize, Step)]) {
+    let mut world = World::new(bucket, replicas);
+    history.iter().for_each(|&(at, step)| _ = world.take(at % replicas, step));
+}
+
+fn random_histories(cases: u32) {
+    let history = |steps: &[&[Step]]| {
+        let step = prop_oneof![20 => select(steps.concat()), 1 => (2..9_usize).prop_map(Repeat)];
+        vec((0..3_usize, step), 0..60)
+    };
+    let history = prop_oneof![
+        history(&[&[LOGIN, LOGOUT, Collect, ReadEarly, Pull(1), Repeat(2), Repeat(3)]]),
+        history(&[OF_BOTH, OF_VALUES]),
+        history(&[OF_BOTH, OF_MAPS]),
+        history(&[OF_BOTH, OF_VALUES, OF_MAPS])
+    ];
+    let config = ProptestConfig {
+        failure_persistence: None,
+        max_shrink_iters: 100_000,
+        ..ProptestConfig::with_cases(cases)
+    };
+    let result = TestRunner::new(config).run(&(select(BUCKETS), 2..4_usize, history), |it| {
+        run(it.0, it.1, &it.2);
+        Ok(())
+    });
+    if let Err(TestError::Fail(reason, (bucket, replicas, mut history))) = result {
+        history.iter_mut().for_each(|(at, _)| *at %= replicas);
+        // Removing a step can make an earlier one needless, and proptest tries each only once.
+        for at in (0..history.len()).rev().cycle().take(3 * history.len()) {
+            let shorter: Vec<_> =
+                history.iter().take(at).chain(history.iter().skip(at + 1)).copied().collect();
+            if catch_unwind(|| run(bucket, replicas, &shorter)).is_err() {
+                history = shorter;
+            }
+        }
+        panic!("after {history:?} on {replicas} replicas of {bucket:?}: {reason}");
+    }
+    result.unwrap();
+}
+
+#[test]
+fn all_histories_of_three_steps() {
+    all_histories(3, 3);
+}
+
+#[test]
+fn long_random_histories() {
+    random_histories(2000);
+}
+
+#[test]
+#[ignore = "a long search: CI runs it"]
+fn all_histories_of_four_steps() {
+    all_histories(3, 4);
+}
+
+#[test]
+#[ignore = "a long search: CI runs it"]
+fn many_long_random_histories() {
+    random_histories(30_000);
+}
+
+const LOGIN: Step = Send(Put, Unset, Plain);
+const LOGOUT: Step = Send(Delete, Unset, Plain);
+
+/// Runs steps at the first of two replicas.
+fn run_at_one(bucket: Bucket, steps: &[Step]) {
+    run(bucket, 2, &steps.iter().map(|step| (0, *step)).collect::<Vec<_>>());
+}
+
+#[test]
+fn repeated_change_does_not_count_in_the_next_window() {
+    let add = Send(Add("x", 1), Window(1), Plain);
+    run_at_one(Bucket::Siblings, &[add, Wait, add, Repeat(1)]);
+}
+
+#[test]
+fn collected_logout_does_not_end_a_login_after_a_late_delete() {
+    run_at_one(Bucket::DeleteWins, &[LOGIN, LOGOUT, LOGIN, LOGOUT, Collect, Repeat(2), LOGIN]);
+}
+
+#[test]
+fn collected_logout_does_not_end_a_login_after_a_map() {
+    let clear = Send(Clear, Unset, WithoutId);
+    run_at_one(Bucket::DeleteWins, &[LOGIN, LOGOUT, Collect, clear, LOGIN]);
+}
+
+#[test]
+fn late_delete_does_not_let_an_edit_undo_a_collected_logout() {
+    let history =
+        [LOGIN, LOGOUT, LOGIN, Send(Put, Unset, Plain), LOGOUT, Collect, Repeat(3), Repeat(2)];
+    run_at_one(Bucket::DeleteWins, &history);
+}

@@ -1,0 +1,328 @@
+//! Runs a history on real states, and shows each write and each read to the reference.
+
+use std::rc::Rc;
+
+use dynkv_state::{
+    vclock::{Dot, HybridTime, Siblings},
+    *,
+};
+
+use crate::{
+    history::{Answer, Bucket, Kind, Read, Ttl, Write, Writes},
+    reference::{check_read, check_write},
+};
+
+/// Lifetimes end at multiples of this time. Each step takes one millisecond.
+const PERIOD_MS: u64 = 1000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum How {
+    Plain,
+    Blind,
+    Conditional,
+    WithoutId,
+}
+
+/// What happens at one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// A client reads and writes. The ttl counts periods.
+    Send(Kind, Ttl, How),
+    /// A write arrives again; 0 is the latest one.
+    Repeat(usize),
+    /// A client reads. The next write that needs a read uses this one, at any replica.
+    ReadEarly,
+    /// The replica merges the state of the replica that is so many places after it.
+    Pull(usize),
+    FreeBytes,
+    Restart,
+    /// All replicas agree on a state, and this one removes its garbage.
+    Collect,
+    /// The present period ends.
+    Wait,
+    /// Writes become able or unable to read other replicas.
+    SwitchNetwork,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Replica {
+    state: Rc<State>,
+    heard: Writes,
+    actor: Actor,
+}
+
+/// What is needed to repeat a write.
+#[derive(Clone)]
+struct Sent {
+    /// The state that the client has read.
+    state: Rc<State>,
+    how: How,
+    ttl: Ttl,
+    id: ChangeId,
+    dot: Option<Dot<Actor>>,
+}
+
+#[derive(Clone)]
+pub(crate) struct World {
+    bucket: Bucket,
+    facts: Facts,
+    replicas: Vec<Replica>,
+    writes: Vec<Write>,
+    sent: Vec<Sent>,
+    early: Option<(Read, Rc<State>)>,
+    is_connected: bool,
+    now_ms: u64,
+}
+
+impl Replica {
+    fn merge(&mut self, other: &Replica, conflict: Conflict) {
+        assert_eq!(self.state.clash(&other.state), None);
+        Rc::make_mut(&mut self.state).merge((*other.state).clone(), conflict);
+        self.heard.0 |= other.heard.0;
+    }
+
+    /// Each item has a power of two as its value or amount, so that a sum tells its items.
+    fn read(&self, time: u64) -> Read {
+        let mut answer = Answer::new();
+        for (_, version) in self.state.visible_at(time) {
+            let sum: i64 = str::from_utf8(&version.value).unwrap().parse().unwrap();
+            for item in (0..=sum.abs().ilog2() as usize).filter(|item| sum.abs() >> item & 1 == 1) {
+                assert!(answer.insert(item, version.expires_ms()).is_none(), "{item} counts twice");
+            }
+        }
+        Read { heard: self.heard, time, answer }
+    }
+}
+
+impl World {
+    pub(crate) fn new(bucket: Bucket, replicas: usize) -> World {
+        let mut facts = Facts::at(0);
+        facts.delete_wins = bucket == Bucket::DeleteWins;
+        facts.conflict = if bucket == Bucket::Lww { Conflict::Lww } else { Conflict::Siblings };
+        let replica = |n| Replica { actor: Actor(n as u64, 0), ..Replica::default() };
+        let (replicas, (writes, sent, early)) =
+            ((1..=replicas).map(replica).collect(), Default::default());
+        World {
+            bucket,
+            facts,
+            replicas,
+            writes,
+            sent,
+            early,
+            is_connected: false,
+            now_ms: PERIOD_MS,
+        }
+    }
+
+    /// Takes a step, and checks the result. Returns whether the step has had any effect.
+    pub(crate) fn take(&mut self, at: usize, step: Step) -> bool {
+        self.now_ms += 1;
+        let before = (self.replicas.clone(), self.facts.floor_ms);
+        match step {
+            Step::Send(kind, ttl, how) => self.send(at, kind, ttl, how),
+            Step::Repeat(back) => {
+                if let Some(number) = self.writes.len().checked_sub(back + 1)
+                    && self.sent[number].how != How::WithoutId
+                {
+                    self.write(at, self.writes[number].clone(), self.sent[number].clone());
+                }
+            }
+            Step::ReadEarly => self.early = Some(self.read(at)),
+            Step::Pull(ahead) => {
+                let other = &before.0[(at + ahead) % before.0.len()];
+                self.replicas[at].merge(other, self.facts.conflict);
+            }
+            Step::FreeBytes => {
+                _ = Rc::make_mut(&mut self.replicas[at].state).free_expired(self.now_ms)
+            }
+            Step::Restart => self.replicas[at].actor.1 = self.now_ms,
+            Step::Collect => self.collect(at),
+            Step::Wait => self.now_ms = self.now_ms.next_multiple_of(PERIOD_MS),
+            Step::SwitchNetwork => self.is_connected ^= true,
+        }
+        let has_changed = before.0 != self.replicas || before.1 != self.facts.floor_ms;
+        if has_changed {
+            self.check_reads(at);
+        }
+        has_changed || matches!(step, Step::ReadEarly | Step::Wait | Step::SwitchNetwork)
+    }
+
+    /// Reads one replica and the merge of all, now and whenever a lifetime can end.
+    fn check_reads(&self, at: usize) {
+        let (mut forwards, mut backwards) = <(Replica, Replica)>::default();
+        self.replicas.iter().for_each(|it| forwards.merge(it, self.facts.conflict));
+        self.replicas.iter().rev().for_each(|it| backwards.merge(it, self.facts.conflict));
+        for time in [self.now_ms, self.end_of(1), self.end_of(2)] {
+            for replica in [&self.replicas[at], &forwards, &backwards] {
+                let read = replica.read(time);
+                assert!(read.answer.keys().all(|item| self.writes[*item].adds()));
+                check_read(self.bucket, &self.writes, &read);
+            }
+        }
+        let first = forwards.clone();
+        forwards.merge(&backwards, self.facts.conflict);
+        backwards.merge(&first, self.facts.conflict);
+        let digest = |it: &Replica| State::digest(&it.state.encode());
+        assert!(forwards == backwards || digest(&forwards) == digest(&backwards), "no convergence");
+    }
+
+    fn end_of(&self, periods: u64) -> u64 {
+        (self.now_ms / PERIOD_MS + periods) * PERIOD_MS
+    }
+
+    fn read(&self, at: usize) -> (Read, Rc<State>) {
+        (self.replicas[at].read(self.now_ms), self.replicas[at].state.clone())
+    }
+
+    fn pull_all(&mut self, at: usize) {
+        for other in self.replicas.clone() {
+            self.replicas[at].merge(&other, self.facts.conflict);
+        }
+    }
+
+    fn collect(&mut self, at: usize) {
+        (0..2 * self.replicas.len()).for_each(|at| self.pull_all(at % self.replicas.len()));
+        let left = without_garbage((*self.replicas[at].state).clone(), self.now_ms);
+        let Replica { state, actor, .. } = &mut self.replicas[at];
+        *state = Rc::new(left.unwrap_or_default());
+        if state.context().highest(actor) == 0 {
+            actor.1 = self.now_ms;
+        }
+        self.facts.floor_ms = self.now_ms;
+    }
+
+    fn send(&mut self, at: usize, kind: Kind, ttl: Ttl, how: How) {
+        let (read, state) = match (kind, how) {
+            (Kind::Add(..) | Kind::Touch, _) | (_, How::Blind) => Default::default(),
+            _ => self.early.take().unwrap_or_else(|| self.read(at)),
+        };
+        let shows_value = read.answer.keys().any(|n| self.writes[*n].field().is_none());
+        if shows_value && matches!(kind, Kind::Assign(_) | Kind::Remove(_) | Kind::Clear) {
+            // The client's read of the map has failed.
+            return;
+        }
+        let (number, (past, found, left)) = (self.writes.len(), Default::default());
+        let (is_blind, is_conditional) = (how == How::Blind, how == How::Conditional);
+        let write = Write {
+            number,
+            item: number,
+            kind,
+            ttl,
+            is_edit: kind == Kind::Put && shows_value,
+            is_blind,
+            is_conditional,
+            read,
+            past,
+            asked_all: false,
+            found,
+            left,
+        };
+        self.write(
+            at,
+            write,
+            Sent { state, how, ttl, id: ChangeId::new(self.now_ms, 0), dot: None },
+        );
+    }
+
+    /// Does what a node does with an attempt.
+    fn write(&mut self, at: usize, mut write: Write, sent: Sent) {
+        // Each attempt counts its lifetime anew, but an export has a fixed expiry.
+        write.ttl = match (sent.ttl, write.ttl) {
+            (_, Ttl::Until(ms))
+                if write.kind == Kind::Restore && sent.dot.is_some() && ms <= self.now_ms =>
+            {
+                return;
+            }
+            (Ttl::Until(periods), _) => Ttl::Until(self.end_of(periods)),
+            (Ttl::Keep(periods), _) => Ttl::Keep(self.end_of(periods)),
+            (Ttl::Window(periods), _) => Ttl::Window(self.end_of(periods)),
+            (ttl, _) => ttl,
+        };
+        let operation = operation(&write, &sent);
+        let mut facts = self.facts;
+        facts.now = Facts::at(self.now_ms).now;
+        facts.earlier_attempt = sent.dot;
+        if let Decision::ReadFirst(_) = self.replicas[at].state.decide(&operation, &facts) {
+            facts.merged = if self.is_connected { Merged::Majority } else { Merged::Minority };
+        }
+        write.asked_all = facts.merged == Merged::Majority;
+        if write.asked_all {
+            self.pull_all(at);
+        }
+        (write.number, write.found) = (self.writes.len(), self.read(at).0);
+        let Replica { state, heard, actor } = &mut self.replicas[at];
+        let applied = match state.decide(&operation, &facts) {
+            Decision::Write(plan) => (**state).clone().apply(plan, &mut (*actor, self.now_ms)),
+            Decision::Refused(refusal) => Err(refusal),
+            Decision::Repeated(_) => return assert_ne!(write.number, write.item),
+            Decision::ReadFirst(_) => panic!("a write reads twice"),
+        };
+        let applied = match applied {
+            Ok(applied) => applied,
+            Err(refusal) => return assert!(self.may_refuse(&write, &refusal), "{refusal:?}"),
+        };
+        *state = Rc::new(State::decode(applied.encoded).unwrap());
+        write.past.0 = write.read.heard.0 | if write.is_conditional { heard.0 } else { 0 };
+        heard.0 |= 1 << write.number;
+        let seen = self.writes.iter().filter(|it| write.past.has(it));
+        write.past.0 |= seen.fold(0, |past, it| past | it.past.0);
+        write.left = self.read(at).0.answer;
+        self.sent.push(Sent { dot: applied.receipt.dot, ..sent });
+        self.writes.push(write);
+        check_write(self.bucket, &self.writes, self.writes.last().unwrap());
+    }
+
+    fn may_refuse(&self, write: &Write, refusal: &Refusal) -> bool {
+        let mut fields = write.found.answer.keys().map(|item| self.writes[*item].field());
+        let (is_stale, is_collected) = (write.read.time < self.now_ms, self.facts.floor_ms > 0);
+        match refusal {
+            Refusal::IsMap => fields.any(|field| field.is_some()),
+            Refusal::Map(MapError::IsValue) => fields.any(|field| field.is_none()),
+            Refusal::Map(MapError::BelowFloor { .. }) => write.item != write.number && is_collected,
+            Refusal::Condition => write.is_conditional && (is_stale || write.asked_all),
+            Refusal::Forgotten => {
+                self.bucket == Bucket::DeleteWins && (is_stale || write.asked_all)
+            }
+            _ => false,
+        }
+    }
+}
+
+fn operation(write: &Write, &Sent { ref state, how, id, .. }: &Sent) -> Operation {
+    let (amount, seen) = (1_i64 << write.item, state.context().clone());
+    let mut version = Version::new(id.into(), amount.to_string());
+    let mut change =
+        Change::new(id, if how == How::WithoutId { Delivery::Once } else { Delivery::WithId });
+    change.expiry = match write.ttl {
+        Ttl::Unset => MapExpiry::Kept,
+        Ttl::Never => MapExpiry::Never,
+        Ttl::Window(ms) => MapExpiry::Window(ms),
+        Ttl::Until(ms) | Ttl::Keep(ms) => {
+            version.set_expires_ms(Some(ms));
+            MapExpiry::Sliding(ms)
+        }
+    };
+    match write.kind {
+        Kind::Put => {
+            let mut put = Put::new(version, seen);
+            put.if_tag = write.is_conditional.then(|| state.tag_at(write.read.time));
+            (put.is_blind, put.keeps_touches) = (write.is_blind, matches!(write.ttl, Ttl::Keep(_)));
+            Operation::Put(put)
+        }
+        Kind::Delete => Operation::Put(Put::delete(id.into(), seen)),
+        Kind::Touch => Operation::Touch(version.expires_ms().unwrap()),
+        Kind::Restore => {
+            version.time = HybridTime::from_parts(id.time_ms(), 0);
+            Operation::Restore(id, Siblings::from_parts(seen, [(id.first_dot(), version)]).into())
+        }
+        Kind::Assign(field) => {
+            Operation::Change(change.replacing(state, &[field]).assign(field, version.value))
+        }
+        Kind::Add(field, sign) => Operation::Change(change.increment(field, sign * amount)),
+        Kind::Remove(field) => Operation::Change(change.replacing(state, &[field])),
+        Kind::Clear => {
+            change.seen = seen;
+            Operation::Change(change)
+        }
+    }
+}
