@@ -25,40 +25,42 @@ use crate::watch::sources::Coverage;
 /// How long a report waits for those of the other replicas.
 const HOLD: Duration = Duration::from_millis(100);
 
-/// A source is not polled while so many of its keys or bytes are undecided. The listing waits
-/// likewise.
+/// Limits on the undecided reports of a source. At either limit, the watch stops polling it. The
+/// listing pauses when `OPEN_KEYS_MAX` listed keys wait to be read.
 const OPEN_KEYS_MAX: usize = 256;
 const OPEN_BYTES_MAX: usize = 256 * 1024;
 
-/// The reads of reported keys at one time; the listed keys of all watches share as many. Large
-/// values leave room for fewer: as many as fit into [`READ_BYTES`].
+/// Bounds on the concurrent reads of a watch, counted separately for reported and listed keys.
+/// Within them, the limit is the number of values that fit into [`READ_BYTES`]. While several
+/// watches of a client are listing, reported keys get only a [share](Scope::share_of) of
+/// `READS_MAX`.
 const READS_MIN: usize = 2;
 const READS_MAX: usize = 32;
 const READ_BYTES: usize = 512 * 1024;
 
-/// The keys whose delivered state is remembered, so that late replicas do not repeat it.
+/// How many keys have their delivered state remembered, so that a late report does not repeat it.
 const DELIVERED_MAX: usize = 4096;
 
 /// The state of a key on one replica, after a change there.
 struct Report {
     node: NodeId,
-    /// The position of the poll that has brought it.
+    /// The log position at which the poll for this report began.
     from: u64,
     state: Fetched,
     digest: u64,
-    /// The time of the cluster when the node read it; 0 if no value expires.
+    /// The cluster's time when the node read the state; 0 if no value expires.
     now_ms: u64,
     /// The number of reads that had ended when the poll was sent.
     reads_done: u64,
 }
 
-/// A key with reports that no read has begun to answer.
+/// The undecided reports of one key.
 struct Reported {
     partition: PartitionId,
     /// The latest report of each node, in the order of their arrival.
     reports: Vec<Report>,
     held_until: Instant,
-    /// Whether it only waits for its turn to be read.
+    /// Whether the key has stopped waiting for more reports, and is queued for a read.
     is_ready: bool,
 }
 
@@ -73,7 +75,7 @@ struct Open {
 #[derive(Clone, Copy)]
 struct Delivered {
     digest: u64,
-    /// The number of the latest read of the key; 0 if there was none.
+    /// The value of `reads_done` after the latest read of the key; 0 if it was never read.
     read: u64,
 }
 
@@ -89,7 +91,7 @@ pub(super) struct Read {
 pub(super) struct Keys {
     scope: Arc<Scope>,
     reported: BTreeMap<Bytes, Reported>,
-    /// Reported keys with the end of their hold, in this order. Some may be decided already.
+    /// Keys that wait for more reports, ordered by their deadline. Some may be decided already.
     held: VecDeque<(Instant, Bytes)>,
     ready: VecDeque<Bytes>,
     listed: VecDeque<(Bytes, u8)>,
@@ -105,9 +107,10 @@ pub(super) struct Keys {
     delivered: BTreeMap<u64, Delivered>,
     /// The hashes in `delivered`, oldest first.
     delivery_order: VecDeque<u64>,
-    /// The nodes that have reported a state in `delivered`, if they are no majority.
+    /// For each state in `delivered` that only a minority has reported, the nodes of that minority.
     minorities: BTreeMap<u64, Vec<NodeId>>,
-    /// For each node, the number of minorities that begin with it, also those of forgotten keys.
+    /// For each node, the number of minorities in which it is the first node. A key still counts
+    /// after its eviction from `delivered`.
     relied_on: BTreeMap<NodeId, usize>,
     changes: Vec<(Bytes, Fetched)>,
     /// A key whose latest read has failed, and why.
@@ -151,8 +154,8 @@ impl Keys {
         self.failure.as_ref().map(|(_, reason)| reason.as_str())
     }
 
-    /// Whether the consumer has a state of `node` that no majority is known to have. The other logs
-    /// may never mention that key.
+    /// Whether the watch has delivered a state from `node` that no majority is known to have. The
+    /// logs of the other nodes may never mention that key.
     pub(super) fn relies_on(&self, node: NodeId) -> bool {
         self.relied_on.get(&node).is_some_and(|keys| *keys > 0)
     }
@@ -172,7 +175,7 @@ impl Keys {
         keys < OPEN_KEYS_MAX && bytes < OPEN_BYTES_MAX
     }
 
-    /// The position in the log of `node` before which all keys are delivered, if some are not.
+    /// The log position of the oldest undecided report of `node`, if it has any.
     pub(super) fn oldest_position(&self, node: NodeId) -> Option<u64> {
         self.open.range((node, 0)..=(node, u64::MAX)).next().map(|((_, from), _)| *from)
     }
@@ -196,7 +199,8 @@ impl Keys {
             self.hold(key.clone(), reported);
             self.decide(key, coverage);
         }
-        // Otherwise a silent replica would limit the rate of changes.
+        // Polls of this node now pause, so stop waiting for more reports. Otherwise a silent
+        // replica would limit the rate of changes.
         if !self.has_room_for(node) {
             self.end_holds(held_until);
         }
@@ -236,7 +240,8 @@ impl Keys {
         }
     }
 
-    /// Delivers a reported key if it needs no read, or queues the read if waiting is of no use.
+    /// Delivers a reported key if it needs no read. Otherwise queues the read, once all prompt
+    /// replicas have reported.
     fn decide(&mut self, key: Bytes, coverage: &Coverage) {
         let is_reading = self.reading.contains_key(&key);
         let Some(reported) = self.reported.get_mut(&key).filter(|_| !is_reading) else { return };
@@ -340,7 +345,7 @@ impl Keys {
                     self.deliver(key.clone(), reports, Some(fetched), coverage);
                 }
             }
-            // The replicas answer the watch, but not each other.
+            // The replicas reach the watch but not each other, so deliver the newest report.
             (Err(error), Some(reported)) if error.code() == Some(FailureCode::Quorum) => {
                 self.deliver(key.clone(), reported.reports, None, coverage);
             }
@@ -361,7 +366,7 @@ impl Keys {
         self.decide(key, coverage);
     }
 
-    /// Answers `reports` with the result of a read, or without one with the latest of them.
+    /// Releases `reports`, and delivers the [`newest`] state unless the consumer already has it.
     fn deliver(
         &mut self,
         key: Bytes,
@@ -393,7 +398,8 @@ impl Keys {
         }
     }
 
-    /// Notes the nodes that have reported a delivered state; none if it is the result of a read.
+    /// Tracks whether only a minority has reported a delivered state. `nodes` are its reporters,
+    /// and are empty if the state came from a read.
     fn note_reporters(
         &mut self,
         hash: u64,
@@ -421,8 +427,11 @@ impl Keys {
     }
 }
 
-/// The result of a read, unless a report has all its writes and further ones: a replica that is cut
-/// off can complete a quorum with fallbacks. If it is a report, the nodes that have sent it follow.
+/// Chooses the state to deliver, and returns it with its reporters (none if the read is chosen).
+///
+/// The read wins, or without a read the latest report, unless another report has all of its writes
+/// and more. A read can miss a write, because an isolated replica can complete a quorum with
+/// fallbacks.
 fn newest(reports: Vec<Report>, read: Option<Fetched>) -> Option<(Fetched, Vec<NodeId>)> {
     let now_ms = reports.iter().map(|report| report.now_ms).max().unwrap_or(0);
     let digests: Vec<_> = reports.iter().map(|report| (report.node, report.digest)).collect();
@@ -435,7 +444,7 @@ fn newest(reports: Vec<Report>, read: Option<Fetched>) -> Option<(Fetched, Vec<N
             (Some(known), Some(other)) if other != known && other.includes(&known) => state,
             _ => newest,
         });
-    // The coordinator of the read may be a moment behind the node that has reported an expiry.
+    // The clock of the read's coordinator may lag behind that of a node that reported an expiry.
     newest.siblings.retain(|sibling| sibling.expires_ms.is_none_or(|ms| ms > now_ms));
     newest.concurrent_delete &= !newest.siblings.is_empty();
     let reporters = digests.into_iter().filter(|(_, digest)| Some(*digest) == reported);
@@ -446,10 +455,10 @@ fn bytes_of(state: &Fetched) -> usize {
     state.siblings.iter().map(|sibling| sibling.value.len()).sum()
 }
 
-/// A hash of a state that does not depend on the node that has read it, or on the time left.
+/// A hash of a state, independent of the node that read it and of the time left until expiry.
 ///
-/// The context counts only for an absent key, where it tells two deletes apart. Beside values, it
-/// also changes when garbage collection shortens it.
+/// The context is hashed only for an absent key, where it tells two deletes apart. For a key with
+/// values it is left out, because garbage collection shortens it without changing them.
 fn digest_of(state: &Fetched) -> u64 {
     if state.is_absent() {
         let token = ContextToken::decode(state.context.as_bytes());

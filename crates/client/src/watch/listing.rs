@@ -1,4 +1,4 @@
-//! The listing of a watch after a reset. Unlike [`List`](crate::List), it gives up no page.
+//! Lists all keys after a reset. Unlike [`List`](crate::List), it retries a failed page for ever.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -22,7 +22,7 @@ use crate::watch::sources::Coverage;
 const PAGES_AT_ONCE: usize = 8;
 const PAGE_KEYS: u32 = 128;
 
-/// The keys of a partition after a key, or all of them.
+/// The keys of a partition that remain to be listed: those after `after`, or all if it is `None`.
 #[derive(Clone)]
 struct Part {
     partition: PartitionId,
@@ -30,7 +30,7 @@ struct Part {
     has_failed: bool,
 }
 
-/// A request for a page that has ended.
+/// The result of a request for a page.
 pub(super) struct Paged {
     part: Part,
     reply: Result<ListReply, Error>,
@@ -40,7 +40,8 @@ pub(super) struct Paged {
 pub(super) enum Listed {
     /// Keys, and the number of home replicas from which they must be read.
     Keys(Vec<Bytes>, u8),
-    /// Replicas were missing, and are back. Only a new listing corrects the keys that have come.
+    /// The missing replicas are back. The keys listed without them may be stale or incomplete, so
+    /// the watch must reset.
     CanBeComplete,
     Nothing,
 }
@@ -55,7 +56,7 @@ pub(super) struct Listing {
     failed: usize,
     /// A partition of which too few replicas have answered.
     incomplete: Option<PartitionId>,
-    /// Whether all keys have come, and the requests only look for the missing replicas.
+    /// Whether all pages have arrived, and requests only check if the missing replicas are back.
     is_probing: bool,
     problem: String,
     _counted: Arc<()>,
@@ -88,7 +89,7 @@ impl Listing {
         (self.failed > 0 || self.incomplete.is_some()).then_some(&self.problem)
     }
 
-    /// Waits for the next page; for ever after the last one. You can drop the future.
+    /// Waits for the next page. Never returns once the listing is complete. Cancel safe.
     pub(super) async fn next(&mut self) -> Paged {
         while self.pages.len() < self.scope.share_of(PAGES_AT_ONCE)
             && let Some(part) = self.waiting.pop_front()
@@ -109,7 +110,7 @@ impl Listing {
         let (partition, n) = (part.partition, coverage.replicas as u8);
         let view = self.scope.inner.view();
         let properties = view.buckets().get(&self.scope.bucket);
-        // Any n - w + 1 home replicas include each acknowledged write.
+        // Each acknowledged write is on at least one of any n - w + 1 home replicas.
         let enough = (n + 1).saturating_sub(properties.w).clamp(1, n.max(1));
         let is_short = coverage.of(partition).prompt < enough.max(properties.r.min(n)).into();
         let missing = || {

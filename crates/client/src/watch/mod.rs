@@ -28,7 +28,7 @@ use crate::get::Fetched;
 use crate::inner::Inner;
 use crate::key::check_bucket;
 
-/// The changes of a bucket, without end. Created by [`Client::watch`](crate::Client::watch).
+/// An endless stream of a bucket's changes. Created by [`Client::watch`](crate::Client::watch).
 ///
 /// The latest state of each key arrives at least once, through restarts and moves of partitions.
 /// States in between may be left out, and different keys come in no particular order. A watch that
@@ -62,7 +62,7 @@ pub struct Watch {
     bucket: String,
     prefix: Bytes,
     skips_existing: bool,
-    /// Covers the events that were returned.
+    /// The cursor after the events that `next` has returned.
     cursor: Option<Cursor>,
     /// `None` before the start.
     run: Option<Run>,
@@ -81,10 +81,11 @@ pub enum WatchEvent {
     },
     /// Changes may have been missed, so all keys that have a value follow.
     Reset,
-    /// All keys are listed, with all writes that were acknowledged before the latest
-    /// [`Reset`](Self::Reset). A key without a change since then is gone.
+    /// The listing is complete, and includes all writes that were acknowledged before the latest
+    /// [`Reset`](Self::Reset). A key for which no `Change` has arrived since that reset is gone.
     Synced,
-    /// The watch continues from its cursor or after a stall, or has passed changes of other keys.
+    /// The watch has resumed from its cursor or after a stall, or its cursor has advanced without a
+    /// change to report.
     Progress,
     /// Some changes cannot arrive at the moment. The watch keeps trying.
     Stalled {
@@ -113,7 +114,8 @@ impl Watch {
         self
     }
 
-    /// Continues where an earlier watch was. If that is no longer possible, it begins with a reset.
+    /// Resumes an earlier watch from its cursor. If that is no longer possible, the first event is
+    /// a reset.
     pub fn cursor(mut self, cursor: Cursor) -> Watch {
         self.cursor = Some(cursor);
         self
@@ -128,8 +130,9 @@ impl Watch {
 
     /// The cursor after the events returned so far. Save it once you have handled them.
     ///
-    /// An older cursor only repeats changes. But save the cursor of a [reset](WatchEvent::Reset) at
-    /// once: the keys that follow may be older than those that an earlier cursor covers.
+    /// Resuming from an older cursor only repeats changes. But save the cursor of a
+    /// [reset](WatchEvent::Reset) at once: the listing may deliver older states than you had, and a
+    /// watch that resumes from before the reset would not correct them.
     pub fn position(&self) -> Option<&Cursor> {
         self.cursor.as_ref()
     }
@@ -212,10 +215,10 @@ struct Run {
     scope: Arc<Scope>,
     sources: Sources,
     keys: Keys,
-    /// From a reset until its keys are delivered.
+    /// Present from a reset until `Synced` is queued.
     listing: Option<Listing>,
     is_stalled: bool,
-    /// Events, some with the cursor that holds after them.
+    /// Events to return, each with the cursor after it. `None` leaves the cursor unchanged.
     events: VecDeque<(WatchEvent, Option<Cursor>)>,
     /// The latest cursor that was queued.
     queued: CursorToken,
@@ -227,7 +230,8 @@ impl Run {
         let Run { sources, keys, listing, .. } = self;
         sources.begin_polls(keys.reads_done(), |node| keys.has_room_for(node));
         let (wants_keys, majority) = (keys.has_room_for_listed(), sources.coverage().majority());
-        // Changes come before listed keys. They starve nothing, because their room is limited.
+        // Polls have priority over reads and the listing. They cannot starve those, because a
+        // source is not polled while too many of its keys are undecided.
         tokio::select! {
             biased;
             step = sources.next() => match step? {
@@ -287,7 +291,8 @@ impl Run {
         }
     }
 
-    /// The cursor after all queued events. A listing cannot be continued.
+    /// The cursor after all queued events. During a listing it names no logs, so a watch that
+    /// resumes from it lists all keys again.
     fn cursor(&self) -> CursorToken {
         let mut cursor = CursorToken { scope: self.queued.scope, assignment: 0, logs: Vec::new() };
         if self.listing.is_none() {

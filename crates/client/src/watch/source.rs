@@ -26,7 +26,7 @@ use crate::request::{Answer, Routing, Target, attempt_error, read_reply};
 /// How long a node holds a poll without changes. A dead node is noticed earlier, by its connection.
 const WAIT: Duration = Duration::from_secs(50);
 
-/// The further time for the answer to a poll.
+/// How long the client waits for the reply to a poll, in addition to [`WAIT`].
 const ANSWER_TIME: Duration = Duration::from_secs(20);
 
 /// The time for a node to make its offer.
@@ -46,15 +46,15 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    /// The part of `requests` that one listing may have under way. After a crash of a node, all
-    /// watches of a gateway list at the same time.
+    /// Divides a limit of concurrent `requests` among the client's running listings, because all
+    /// watches of a gateway list at the same time after a node crashes.
     pub(super) fn share_of(&self, requests: usize) -> usize {
         let listings = Arc::strong_count(&self.inner.listings) - 1;
         (requests / listings.max(1)).max(1)
     }
 
-    /// Runs a request in a task, which ends if the result is dropped. Otherwise its deadline would
-    /// pass while the consumer of the watch is busy.
+    /// Runs a request in its own task, so that it does not time out while the consumer of the watch
+    /// is busy. Dropping the returned future aborts the task.
     pub(super) fn apart<T: Send + 'static>(
         &self,
         request: impl Future<Output = T> + Send + 'static,
@@ -75,15 +75,15 @@ impl Scope {
 /// A member of the cluster.
 pub(super) struct Source {
     pub(super) node: NodeId,
-    /// The latest offer, if the watch can poll its log.
+    /// The node's latest offer: the id and the end of its log, and the partitions that it has.
     pub(super) offer: Option<WatchStartReply>,
-    /// How far the watch has read. After a cursor, it is known before the offer.
+    /// How far the watch has read the log. A resumed watch knows this before the offer arrives.
     pub(super) place: Option<Place>,
     /// The requests in a row that have failed.
     pub(super) failures: u32,
-    /// Whether the watch has yet to learn if this node has a log for it.
+    /// Whether the watch awaits the node's first offer, or the first after a gap in its log.
     pub(super) is_awaited: bool,
-    /// Whether the next poll waits for an offer, because the latest poll has failed.
+    /// Whether polls must wait for a new offer: at the start, and after a failure or a gap.
     pub(super) needs_offer: bool,
     offering: Option<BoxFuture<'static, Result<WatchStartReply, Error>>>,
     /// One at a time, so that the states of a key arrive in the order in which they were read.
@@ -100,32 +100,35 @@ pub(super) struct Place {
     pub(super) position: u64,
     /// Whether the watch has followed this log since its latest reset.
     pub(super) is_unbroken: bool,
-    /// Whether the watch before the cursor has delivered a state of this node that no majority had.
+    /// Whether the cursor says that an earlier watch delivered a state from this node that no
+    /// majority was known to have.
     pub(super) is_relied_on: bool,
 }
 
 /// The answer to a poll.
 pub(super) struct Polled {
     pub(super) node: NodeId,
-    /// The position of the poll.
+    /// The log position at which the poll began.
     pub(super) from: u64,
     /// The number of reads that the watch had done when it sent the poll.
     pub(super) reads_done: u64,
     pub(super) reply: WatchPollReply,
-    /// The changed keys, each with the node's state, and its time if a value expires.
+    /// The changed keys, each with its state and the cluster's time (0 if no value expires).
     pub(super) keys: Vec<(Bytes, Fetched, u64)>,
 }
 
-/// The end of a request to a source.
+/// The result of a request to a source.
 pub(super) enum Answered {
     Offer(Result<WatchStartReply, Error>),
     Poll(Result<Polled, AttemptError>),
 }
 
-/// The bit that no name has. Beside a name in a cursor, it says that the watch relies on the node.
+/// A cursor sets this bit in the name of a log if the watch relies on that node. [`name_of`] leaves
+/// the bit clear.
 pub(super) const RELIED_ON: u64 = 1;
 
-/// A hash of an offer's log and partitions. A position means the same only while it is equal.
+/// A hash of an offer's log id and partitions. A position is valid only while this name is
+/// unchanged.
 pub(super) fn name_of(offer: &WatchStartReply) -> u64 {
     CursorToken::hash([&offer.log.to_be_bytes()[..], offer.partitions.as_bytes()]) & !RELIED_ON
 }
@@ -163,7 +166,7 @@ impl Source {
     /// Sends a poll, unless one is under way or there is no log to poll.
     pub(super) fn begin_poll(&mut self, scope: &Arc<Scope>, reads_done: u64) {
         if self.polling.is_none() {
-            // Only an answer shows that the failures have ended.
+            // After a failure, ask for an immediate reply, because only a reply clears `failures`.
             let wait = if self.failures > 0 { Duration::ZERO } else { WAIT };
             self.polling = self.poll(scope, wait, reads_done);
         }
@@ -228,7 +231,7 @@ async fn poll(
 ) -> Result<Polled, AttemptError> {
     let routing = routing(node);
     let connection = inner.connect(&inner.view(), node, &routing, OFFER_TIME).await?;
-    // Not `Inner::ask`, which would take the wait for the latency of the node.
+    // `Inner::ask` is avoided, because it would record the poll's wait as the node's latency.
     let call =
         connection.call(routing.class, Frame::new(&request, Bytes::new()), WAIT + ANSWER_TIME);
     let frame = call.await.map_err(attempt_error)?;

@@ -1,7 +1,7 @@
 //! Follows the logs of all members, and decides when a watch must reset.
 //!
-//! Invariant: the watch has every entry of each log that it has begun to follow since its latest
-//! reset, or another reset is due.
+//! Invariant: unless a reset is due, the watch has missed no entry of a log since it began to
+//! follow that log, or since the latest reset if that came later.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -24,18 +24,18 @@ use crate::watch::source::{
 /// How long a start waits for the last members, if a majority of each partition has answered.
 const START_PATIENCE: Duration = Duration::from_millis(250);
 
-/// How often a start that lacks replicas looks whether the client has learned of other members.
+/// How often a starting watch checks for new members while some partition lacks a majority.
 const VIEW_PERIOD: Duration = Duration::from_millis(25);
 
 /// The least time between two resets.
 const RESET_PAUSE: Duration = Duration::from_secs(1);
 
-/// A reset that can wait comes when no log has ended for this time, or after the second time.
+/// A postponed reset begins when no log has ended for `STEADY`, or after `POSTPONED_MAX` at most.
 const STEADY: Duration = Duration::from_secs(10);
 const POSTPONED_MAX: Duration = Duration::from_secs(600);
 
-/// A reset continues a log that is at most so many entries behind. Their keys then need not wait
-/// for the listing.
+/// A reset keeps the position in a log if it is at most this many entries behind the end. The keys
+/// of those entries then arrive without waiting for the listing.
 const BEHIND_MAX: u64 = 1024;
 
 /// The sources of one partition.
@@ -91,7 +91,7 @@ pub(super) enum Step {
     Broken(NodeId),
     /// The caller must [begin the reset](Sources::begin_reset).
     ResetIsDue,
-    /// The positions for a new listing are taken.
+    /// The sources have their new log positions, and the caller must begin a listing.
     Reset,
     Other,
 }
@@ -111,7 +111,7 @@ pub(super) struct Sources {
     reset: Option<(Instant, Instant)>,
     /// The sources that will replace these ones at the reset.
     successor: Option<BoxFuture<'static, Result<Sources, Error>>>,
-    /// Counts the steps. Each begins with another source, so that none starves the others.
+    /// Rotates the source whose answer is checked first, so that no source starves the others.
     turn: usize,
     problem: Option<String>,
 }
@@ -139,7 +139,7 @@ impl Sources {
         Ok((sources, is_resumed))
     }
 
-    /// Asks all members for their offers. Those that have one of `places` continue from there.
+    /// Asks all members for their offers. A member listed in `places` continues from its place.
     async fn offered(scope: Arc<Scope>, places: Vec<(NodeId, Place)>) -> Result<Sources, Error> {
         let known = places.into_iter().map(|(node, place)| {
             let mut source = Source::new(node);
@@ -200,12 +200,12 @@ impl Sources {
         Ok(sources)
     }
 
-    /// Names the prefix to the nodes, which log its expiries only from then on. The answers are
-    /// dropped, so the next polls bring their keys again.
+    /// Sends each node a first poll, because a node logs the expiries under a prefix only after a
+    /// poll has named it. The replies are dropped, so the next polls return the same keys.
     pub(super) async fn announce(&mut self) {
         let polls = self.all.values().filter_map(|it| it.poll(&self.scope, Duration::ZERO, 0));
         let answers = join_all(polls);
-        // A node that is slow to answer has the poll nevertheless.
+        // A timeout is harmless: a slow node still receives the poll.
         drop(timeout(START_PATIENCE, answers).await);
     }
 
@@ -240,8 +240,8 @@ impl Sources {
         self.all.values().filter_map(|source| Some((source.node, source.place?)))
     }
 
-    /// The places before which all keys are delivered. `oldest` gives the position of a node's
-    /// oldest report that is not.
+    /// For each log, the place up to which all keys are delivered. `oldest` gives the position of a
+    /// node's oldest undecided report.
     fn delivered(&self, oldest: impl Fn(NodeId) -> Option<u64>) -> Vec<(NodeId, Place)> {
         let before = |(node, place): (NodeId, Place)| {
             (node, Place { position: oldest(node).unwrap_or(place.position), ..place })
@@ -267,7 +267,7 @@ impl Sources {
         }
     }
 
-    /// Makes a reset due if a node is down that alone would report the next change of a key.
+    /// Schedules a reset if a node that the watch [relies on](Keys::relies_on) is down.
     pub(super) fn check_relied_on(&mut self, keys: &Keys) {
         let is_missed = |source: &Source| {
             source.failures >= FAILURES_MAX
@@ -285,13 +285,14 @@ impl Sources {
         }
     }
 
-    /// Makes a reset due as soon as possible.
+    /// Schedules a reset for the earliest time that [`RESET_PAUSE`] allows.
     pub(super) fn reset_soon(&mut self) {
         let at = self.started_at + RESET_PAUSE;
         self.reset = Some((at, at));
     }
 
-    /// Makes a reset due. It waits, because a node that keeps restarting would cause one each time.
+    /// Schedules a postponed reset, so that a node that keeps restarting does not cause one each
+    /// time.
     fn reset_later(&mut self) {
         let now = Instant::now();
         let limit = self.reset.map_or(now + POSTPONED_MAX, |(_, limit)| limit);
@@ -312,7 +313,7 @@ impl Sources {
             biased;
             Some(successor) = async { Some(self.successor.as_mut()?.await) } => {
                 self.successor = None;
-                // The offers of the present sources show why it has failed.
+                // Drop the error: the present sources meet the same failure, and report it.
                 let Ok(successor) = successor else {
                     self.started_at = Instant::now();
                     self.reset_soon();
@@ -415,7 +416,7 @@ impl Sources {
         step
     }
 
-    /// Follows the view, and draws the consequences from the state of the sources.
+    /// Updates the sources from the view, schedules a reset if one helps, and updates `problem`.
     fn review(&mut self) {
         self.follow_view();
         if self.coverage.gains_by_reset() {
@@ -428,7 +429,7 @@ impl Sources {
         }
     }
 
-    /// Makes the members the sources, and finds those that must be asked for an offer.
+    /// Keeps one source for each member, and collects in `wanted` those to ask for an offer.
     fn follow_view(&mut self) {
         let view = self.scope.inner.view();
         self.view = view.digest();
@@ -443,7 +444,8 @@ impl Sources {
         self.count();
         let needy = self.all.values().filter(|source| source.needs_offer);
         self.wanted = needy.map(|source| source.node).collect();
-        // No poll tells that a node has copied another partition.
+        // Poll replies do not report newly copied partitions, so ask a home replica for a new offer
+        // while its latest offer lacks one of its partitions.
         for partition in view.ring().partitions().ids() {
             for home in view.ring().homes(partition) {
                 let partitions = self.all.get(home).and_then(Source::partitions);
