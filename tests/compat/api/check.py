@@ -34,15 +34,16 @@ def write(path: Path, facts: set[str]) -> None:
 def offered() -> dict[str, set[str]]:
     """The facts of each package under crates/."""
     metadata = json.load(sys.stdin)
+    crates: dict[str, Crate] = {}
     packages = {}
     for package in metadata["packages"]:
         for target in package["targets"]:
             if Path(package["manifest_path"]).match("crates/*/*") and "lib" in target["kind"]:
                 path = Path(metadata["target_directory"], "doc", f"{target['name']}.json")
-                facts = Crate(json.loads(path.read_bytes())).facts()
+                crate = crates[target["name"]] = Crate(json.loads(path.read_bytes()), crates)
                 features = {f"feature {name}" for name in package["features"]}
-                packages[package["name"]] = facts | features
-    return packages
+                packages[package["name"]] = crate, features
+    return {name: crate.facts() | features for name, (crate, features) in packages.items()}
 
 
 def main() -> None:

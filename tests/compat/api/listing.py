@@ -1,10 +1,15 @@
 """Turns rustdoc's JSON into facts that a program can rely on, one line each.
 
 A compatible addition only adds facts. Private modules and names of parameters appear in none.
+
+An item keeps its facts when it moves to another of our crates and its old crate re-exports it.
+The old crate still lists all of it, and signatures still name it after the old crate.
 """
 
 import re
 from collections.abc import Iterable, Iterator
+from copy import copy
+from functools import cached_property
 from typing import Any
 
 Json = Any
@@ -32,36 +37,77 @@ def angled(parts: Iterable[str]) -> str:
 
 
 class Crate:
-    def __init__(self, document: Json) -> None:
+    def __init__(self, document: Json, ours: dict[str, "Crate"]) -> None:
+        """`ours` must hold all our crates, by name, before any facts are listed."""
         self.index = document["index"]
         self.paths = document["paths"]
         self.root = self.index[str(document["root"])]
+        self.name: str = self.root["name"]
+        self.dependencies = {crate["name"] for crate in document["external_crates"].values()}
+        self.ours = ours
+        # The crate whose listing gets the facts. It differs for a re-exported item.
+        self.listed = self
 
     def facts(self) -> set[str]:
-        return set(self.module("", self.root))
+        facts: set[str] = set()
+        for name, owner, item in self.exports("", self.root):
+            view = copy(owner)
+            view.listed = self
+            facts.update(view.item(name, item))
+        return facts
 
     def items(self, ids: Iterable[int | None]) -> list[Json]:
         return [self.index[str(id_)] for id_ in ids if id_ is not None]
 
-    def module(self, prefix: str, module: Json) -> Iterator[str]:
-        for item in self.items(module["inner"]["module"]["items"]):
-            use = item["inner"].get("use")
-            if not use:
-                yield from self.item(prefix + item["name"], item)
-            elif (target := self.index.get(str(use["id"]))) is None or target["crate_id"]:
-                yield f"{prefix}{use['name']} = {use['source']}"
-            elif use["is_glob"]:
-                yield from self.module(prefix, target)
-            else:
-                yield from self.item(prefix + use["name"], target)
+    def exports(self, prefix: str, module: Json) -> Iterator[tuple[str, "Crate", Json]]:
+        """The items in and below a module, each with its public name and its defining crate."""
+        for entry in self.items(module["inner"]["module"]["items"]):
+            use = entry["inner"].get("use")
+            name = prefix + (use or entry)["name"]
+            owner, item = (use and self.definition(use)) or (self, entry)
+            if "module" not in item["inner"]:
+                yield name, owner, item
+            elif use and use["is_glob"]:
+                yield from owner.exports(prefix, item)
+            elif item is owner.root:
+                yield name, self, entry  # A whole crate has its own listing.
+            elif name != "planted":  # For the simulator only.
+                yield from owner.exports(f"{name}::", item)
+
+    def definition(self, use: Json) -> tuple["Crate", Json] | None:
+        """The item that a re-export names, with its crate. `None` if the crate is not ours."""
+        if (item := self.index.get(str(use["id"]))) and not item["crate_id"]:
+            return self, item
+        known = self.paths.get(str(use["id"]))
+        if known and (owner := self.ours.get(known["path"][0])):
+            for id_, other in owner.paths.items():
+                if (other["path"], other["kind"]) == (known["path"], known["kind"]):
+                    return owner, owner.index[id_]
+        return None
+
+    @cached_property
+    def moved(self) -> dict[tuple[str, ...], str]:
+        """The names under which this crate re-exports items of our other crates, by their paths."""
+        return {
+            tuple(known["path"]): name.split("::")[-1]
+            for name, owner, item in self.exports("", self.root)
+            if owner is not self and (known := owner.paths.get(str(item["id"])))
+        }
+
+    def origin(self, path: tuple[str, ...]) -> tuple[str, str]:
+        """An item's crate and name, as this crate knew them before the item moved."""
+        known = [self.ours[name] for name in sorted(self.dependencies & self.ours.keys())]
+        # Items move downwards, so the highest crate that re-exports an item had it first.
+        for crate in [self, *sorted(known, key=lambda crate: -len(crate.dependencies))]:
+            if path in crate.moved:
+                return crate.name, crate.moved[path]
+        return path[0], path[-1]
 
     def item(self, name: str, item: Json) -> Iterator[str]:
         kind, inner = tagged(item["inner"])
         match kind:
-            case "module" if name == "planted":
-                pass  # For the simulator only.
-            case "module":
-                yield from self.module(f"{name}::", item)
+            case "use":
+                yield f"{name} = {inner['source']}"
             case "function":
                 header = "".join(f"{w} " for w in ("async", "unsafe") if inner["header"][f"is_{w}"])
                 yield f"{name} {header}fn{self.generics(inner)}{self.signature(inner['sig'])}"
@@ -185,11 +231,11 @@ class Crate:
 
     def path(self, path: Json) -> str:
         known = self.paths.get(str(path["id"]))
-        parts = known["path"] if known else [self.root["name"], *path["path"].split("::")]
-        crate, name = parts[0], str(parts[-1])
+        parts = known["path"] if known else [self.listed.name, *path["path"].split("::")]
+        crate, name = self.listed.origin(tuple(parts))
         if crate in ("core", "alloc", "std"):
             name = f"{parts[1]}::{name}" if parts[1] == "io" or name == "Error" else name
-        elif crate != self.root["name"]:
+        elif crate != self.listed.name:
             name = f"{crate}::{name}"
         return name + self.arguments(path["args"])
 
