@@ -3,11 +3,7 @@
 use dynkv_proto::{Create, Failure, FailureCode, FirstMember, NodeInfo};
 use dynkv_ring::{Founding, Member};
 
-use crate::{
-    node::Node,
-    notify::ChangeListener,
-    storage::{DiskProblem, FjallStorage, MemoryStorage, Storage, StorageError},
-};
+use crate::{node::Node, notify::ChangeListener};
 
 #[doc(hidden)]
 #[deprecated(note = "use `ChangeListener`")]
@@ -38,29 +34,3 @@ impl Node {
         self.create_cluster(request).await.map(drop)
     }
 }
-
-// Not in the trait: a store's own `failed` would compile, but the node would never call it.
-macro_rules! failed {
-    ($($store:ty),+) => {$(
-        impl $store {
-            #[doc(hidden)]
-            #[deprecated(note = "use `Storage::problem`")]
-            pub fn failed(&self) -> Option<StorageError> {
-                match self.problem()? {
-                    DiskProblem::Failed { reason, .. }
-                    | DiskProblem::ThreadStopped { message: reason } => {
-                        Some(StorageError::Failed { reason })
-                    }
-                    _ => None,
-                }
-            }
-        }
-    )+};
-}
-
-failed!(dyn Storage, FjallStorage, MemoryStorage);
-
-// Their locks do not poison, but guard only values that a panic leaves whole.
-impl std::panic::RefUnwindSafe for MemoryStorage {}
-impl std::panic::RefUnwindSafe for FjallStorage {}
-impl std::panic::UnwindSafe for FjallStorage {}

@@ -109,10 +109,7 @@ mod tests {
     /// Opens the store as a node of an older release does.
     fn start(path: &Path) -> Filler {
         let store = DataDir::open(path, "c", "n1".parse().unwrap(), 7).unwrap().store();
-        let database = fjall::Database::builder(&store).open().unwrap();
-        // A store without any write would be created anew.
-        database.keyspace("records", Default::default).unwrap().remove("absent").unwrap();
-        drop(database);
+        FjallStorage::create_without_blobs(&store);
         Filler::new(FjallStorage::open(&store, &FjallOptions::default()).unwrap())
     }
 

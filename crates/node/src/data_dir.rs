@@ -24,7 +24,7 @@ use thiserror::Error;
 use crate::{
     durable::{create_dir_durably, replace, sync_folder},
     env::Env,
-    storage::{FjallStorage, problem::explain},
+    storage::{FjallStorage, explain},
 };
 
 /// The latest format: that of a store whose history may have parts.

@@ -40,7 +40,6 @@
 //! cluster record memory
 //! metrics data_dir
 //! storage notify env planted tasks
-//! durable
 //! ```
 //!
 //! Each subsystem is a struct that owns its state and holds the `Core`.
@@ -60,7 +59,6 @@ mod conversion;
 mod coordinator;
 mod core;
 mod data_dir;
-mod durable;
 mod env;
 mod gc;
 mod gossip;
@@ -91,6 +89,8 @@ mod transfers;
 mod trees;
 mod watch;
 
+use dynkv_store::durable;
+
 pub use anti_entropy::{CompareError, KeyDifference};
 pub use background::BACKGROUND_SHARE_PERCENT;
 pub use cluster::{LoadError, NotServing, Unfounded, disk::is_old as disk_is_old};
@@ -98,6 +98,7 @@ pub use cluster::{LoadError, NotServing, Unfounded, disk::is_old as disk_is_old}
 pub use compat::*;
 pub use conversion::{ConvertError, convert_store};
 pub use data_dir::DataDirError;
+#[doc(hidden)]
 pub use durable::create_dir_durably;
 pub use env::Env;
 pub use membership::JoinError;

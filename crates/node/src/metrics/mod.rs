@@ -220,11 +220,11 @@ impl Metrics {
     pub(crate) fn set_disk(&self, problem: Option<&DiskProblem>, stats: StorageStats) {
         let (mut failed, mut stalled, mut nearly_full) = (false, false, false);
         match problem {
-            Some(DiskProblem::Failed { .. } | DiskProblem::ThreadStopped { .. }) => failed = true,
             Some(DiskProblem::Stalled { .. } | DiskProblem::Backlog { .. }) => stalled = true,
             Some(DiskProblem::NearlyFull { .. } | DiskProblem::MemoryFull { .. }) => {
                 nearly_full = true;
             }
+            Some(_) => failed = true,
             None => {}
         }
         self.store_failed.set(failed.into());

@@ -60,7 +60,12 @@ fn at(number: usize) -> RecordAt {
     RecordAt { record: record_key(PartitionId(0), "b", &key), position: Position::of("b", &key) }
 }
 
-impl Filler {
+trait TestStore {
+    fn records(&mut self, numbers: std::ops::Range<usize>, marks: &'static str);
+    fn count(&self, space: Space) -> usize;
+}
+
+impl TestStore for Filler {
     /// Writes one batch of records with their digests, and with marks.
     fn records(&mut self, numbers: std::ops::Range<usize>, marks: &'static str) {
         for at in numbers.map(at) {

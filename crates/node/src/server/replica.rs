@@ -35,6 +35,7 @@ fn storage_failure(core: &Core, error: &StorageError) -> Failure {
         | StorageError::Newer { .. }
         | StorageError::Refused(_)
         | StorageError::Closed => Failure::not_done(FailureCode::Storage, message),
+        _ => Failure::unknown(FailureCode::Storage, message),
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{
     cluster::{HISTORY, merge_piece},
     data_dir::{self, DataDirError},
     snapshots::file::Reader,
-    storage::{Filler, FjallOptions, FjallStorage, Space, StorageError, problem::explain},
+    storage::{Filler, FjallOptions, FjallStorage, Space, StorageError, explain},
 };
 
 /// Why a snapshot was not restored. The directory holds no store then.

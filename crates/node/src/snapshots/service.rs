@@ -19,7 +19,7 @@ use crate::{
         file::{Header, SPACES, Writer},
         shelf::{PARTIAL, Shelf, absolute},
     },
-    storage::{Frozen, Purpose, StorageError, View, problem::explain},
+    storage::{Frozen, Purpose, StorageError, View, explain},
     tasks,
 };
 

@@ -25,6 +25,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dynkv-vclock",
             "dynkv-merkle",
             "dynkv-gossip",
+            "dynkv-store",
         ],
     ),
     ("dynkv-client", &["dynkv-net", "dynkv-proto", "dynkv-ring", "dynkv-vclock"]),
@@ -35,6 +36,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dynkv-vclock", &[]),
     ("dynkv-merkle", &[]),
     ("dynkv-gossip", &[]),
+    ("dynkv-store", &["dynkv-ring"]),
 ];
 
 /// Libraries that only one package may use, even for development.
@@ -44,7 +46,7 @@ const HIDDEN: &[(&str, &str)] = &[
     ("rustls", "dynkv-net"),
     ("rcgen", "dynkv-net"),
     ("x509-parser", "dynkv-net"),
-    ("fjall", "dynkv-node"),
+    ("fjall", "dynkv-store"),
     ("clap", "dynkv-cli"),
 ];
 

@@ -1,0 +1,205 @@
+//! The thread that observes the disk: free space, stalled writes, recovery after a failure.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        mpsc::{RecvTimeoutError, Sender, channel},
+    },
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+
+use fjall::AbstractTree;
+use lsm_tree::Memtable;
+use parking_lot::Mutex;
+
+use crate::{
+    DiskProblem, Purpose, StorageError,
+    fjall::{
+        engine::{Engine, spawn},
+        health::{Health, test_write},
+        journal_limit::{JournalLimit, JournalSize},
+        live::LiveBytes,
+        memtables::Memtables,
+        merges::{Levels, Merges},
+        options::FjallOptions,
+        reader::bytes_from_disk,
+        reclaim::{Reclaimer, Store},
+    },
+};
+
+const LOG_TARGET: &str = "dynkv_node::storage::fjall::monitor";
+
+/// How often free space and stalled writes are checked.
+const PERIOD: Duration = Duration::from_millis(250);
+
+/// How long after a failure the disk is tested, and how often after that. Bounds how often a node
+/// whose disk keeps failing opens its store again.
+const RETRY_PERIOD: Duration = Duration::from_secs(5);
+
+pub(super) struct Monitor {
+    /// Taken to stop the thread.
+    running: Mutex<Option<(Sender<()>, JoinHandle<()>)>>,
+}
+
+impl Monitor {
+    pub(super) fn start(
+        levels: &Arc<Levels>,
+        live: &Arc<LiveBytes>,
+        journals: &Arc<JournalSize>,
+        options: &FjallOptions,
+    ) -> Result<Monitor, StorageError> {
+        let Levels { engine, directory, health, .. } = &**levels;
+        health.measure(directory, unflushed_bytes(engine), engine.hints.disk_space());
+        let (stop, stopped) = channel();
+        let mut observer = Observer {
+            engine: engine.clone(),
+            health: health.clone(),
+            full_since: None,
+            stalled_since: None,
+            test_at: None,
+        };
+        let directory = directory.to_owned();
+        let mut reclaimer = Reclaimer::new(Store::new(levels.clone(), live.clone()));
+        let (mut merges, mut in_use) = (Merges::new(levels.clone()), InUse::default());
+        let mut journal_limit = JournalLimit::new(levels.clone(), journals.clone());
+        let memtables = Memtables::new(options.clone());
+        let outlook = levels.outlook.clone();
+        let thread = spawn("dynkv-disk", move || {
+            while stopped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
+                memtables.measure(&observer.engine, &observer.health);
+                observer.observe(&directory);
+                outlook.note_disk(bytes_from_disk().unwrap_or_default());
+                in_use.update(&observer.engine);
+                merges.start_due();
+                journal_limit.enforce();
+                reclaimer.reclaim_if_useful();
+            }
+            merges.stop();
+            journal_limit.stop();
+            reclaimer.stop();
+        })?;
+        Ok(Monitor { running: Mutex::new(Some((stop, thread))) })
+    }
+
+    /// Stops the thread. Waits for a compaction in progress.
+    pub(super) fn stop(&self) {
+        let running = self.running.lock().take();
+        if let Some((stop, thread)) = running {
+            drop(stop);
+            drop(thread.join());
+        }
+    }
+}
+
+/// Keeps files and memtables a moment longer than the engine, which blocks reads while it frees
+/// them.
+#[derive(Default)]
+struct InUse {
+    /// Keyed by the path of the manifest, which the engine deletes when it no longer needs it.
+    versions: BTreeMap<PathBuf, Box<dyn Send>>,
+    memtables: Vec<Arc<Memtable>>,
+}
+
+impl InUse {
+    fn update(&mut self, engine: &Engine) {
+        for keyspace in engine.keyspaces() {
+            let (version, active) =
+                (keyspace.tree.current_version(), keyspace.tree.active_memtable());
+            self.versions
+                .insert(keyspace.path().join(format!("v{}", version.id())), Box::new(version));
+            self.memtables
+                .retain(|kept| Arc::strong_count(kept) > 1 && !Arc::ptr_eq(kept, &active));
+            self.memtables.push(active);
+        }
+        self.versions.retain(|manifest, _| manifest.exists());
+    }
+}
+
+/// The size of the current memtables, whose files are yet to be written.
+fn unflushed_bytes(engine: &Engine) -> u64 {
+    engine.keyspaces().map(|keyspace| keyspace.tree.active_memtable().size()).sum()
+}
+
+struct Observer {
+    engine: Engine,
+    health: Arc<Health>,
+    /// When it was logged that the disk is nearly full; `None` if it is not.
+    full_since: Option<Instant>,
+    /// When it was logged that the disk completes no writes; `None` if it does.
+    stalled_since: Option<Instant>,
+    /// When to test a failed disk.
+    test_at: Option<Instant>,
+}
+
+impl Observer {
+    fn observe(&mut self, directory: &Path) {
+        self.health.measure(
+            directory,
+            unflushed_bytes(&self.engine),
+            self.engine.hints.disk_space(),
+        );
+        self.report();
+        if !self.health.has_failed() {
+            return;
+        }
+        let now = Instant::now();
+        let test_at = self.test_at.get_or_insert(now + RETRY_PERIOD);
+        if now >= *test_at {
+            *test_at = now + RETRY_PERIOD;
+            if self.health.check_space(Purpose::NewValue).is_ok() && test_write(directory).is_ok() {
+                self.health.set_can_reopen();
+            }
+        }
+    }
+
+    /// Logs when the disk becomes nearly full or stalls, and when that ends. Failures are logged
+    /// where they happen.
+    fn report(&mut self) {
+        let space = self.health.check_space(Purpose::NewValue);
+        if let Some(seconds) = note(&mut self.full_since, space.err()) {
+            tracing::info!(target: LOG_TARGET, seconds, "the disk is no longer nearly full");
+        }
+        let refused = self.health.refuses_all();
+        let stalled = refused.filter(|problem| {
+            matches!(problem, DiskProblem::Stalled { .. } | DiskProblem::Backlog { .. })
+        });
+        if let Some(seconds) = note(&mut self.stalled_since, stalled) {
+            tracing::info!(target: LOG_TARGET, seconds, "the disk completes writes again");
+        }
+    }
+}
+
+/// Logs a problem that has just begun. If it has just ended, returns how many seconds it lasted.
+fn note(since: &mut Option<Instant>, problem: Option<DiskProblem>) -> Option<u64> {
+    match (&problem, *since) {
+        (Some(problem), None) => {
+            tracing::warn!(target: LOG_TARGET, "{problem}");
+            *since = Some(Instant::now());
+        }
+        (None, Some(began)) => {
+            *since = None;
+            return Some(began.elapsed().as_secs());
+        }
+        _ => {}
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problem_is_noted_once_until_it_ends() {
+        let full = || Some(DiskProblem::NearlyFull { free_bytes: 1, reserve_bytes: 2 });
+        let mut since = None;
+        for (problem, ended) in [(None, false), (full(), false), (full(), false), (None, true)] {
+            let is_full = problem.is_some();
+            assert_eq!(note(&mut since, problem).is_some(), ended);
+            assert_eq!(since.is_some(), is_full);
+        }
+    }
+}

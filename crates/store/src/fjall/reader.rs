@@ -1,0 +1,276 @@
+//! Threads for reads that may have to wait.
+//!
+//! The thread that serves requests reads records itself, because that takes only microseconds. But
+//! a single read that waits delays all requests of the node. There are two reasons to wait:
+//!
+//! - The engine blocks all reads while it registers new files, or removes old files and memtables.
+//!   It does so around each flush and each merge, in any key space. 15 to 400 ms were seen.
+//! - The record is not in memory. Even a fast disk would serve only one read at a time.
+//!
+//! [`Outlook`] foresees both, and other threads read meanwhile.
+
+use std::{
+    collections::VecDeque,
+    ops::Range,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+
+use fjall::AbstractTree;
+use parking_lot::{Condvar, Mutex};
+
+use crate::{
+    ReadFor, Space, StorageError,
+    fjall::{
+        engine::{Engine, join, spawn},
+        options::FjallOptions,
+    },
+};
+
+const LOG_TARGET: &str = "dynkv_node::storage::fjall::reader";
+
+/// Several threads for requests, so that the disk can work on several reads at once.
+const REQUEST_THREADS: usize = 4;
+
+/// Background work has its own threads, because it may read thousands of entries at once.
+const BACKGROUND_THREADS: usize = 2;
+
+const THREADS: usize = REQUEST_THREADS + BACKGROUND_THREADS;
+
+/// A read that takes longer has waited.
+const WAITED: Duration = Duration::from_millis(1);
+
+/// With so many bytes from the disk for each read, up to a quarter of the reads has waited for it.
+/// Their duration would not tell: a fast disk is as quick as the memory of a slow machine.
+const DISK_BYTES_PER_READ: u64 = 1024;
+
+/// Below this number, reads hardly delay each other, and other work likely caused the disk reads.
+const READS_MIN: u64 = 64;
+
+/// How long reads may wait around new files.
+const NEW_FILES: Duration = Duration::from_millis(100);
+
+/// After a read has waited, others may wait for ten times as long, and at most for this long.
+const AFTERMATH_MAX: Duration = Duration::from_millis(500);
+
+/// A read, with all that is to be done with its result.
+type Read = Box<dyn FnOnce() + Send>;
+
+pub(super) struct Reader {
+    /// Taken to stop the threads.
+    running: Mutex<Option<Running>>,
+}
+
+struct Running {
+    for_requests: Sender,
+    for_background: Sender,
+    threads: Vec<JoinHandle<()>>,
+}
+
+/// The reads of several threads. Each read wakes one thread; a shared channel would wake two.
+#[derive(Default)]
+struct Queue {
+    /// The waiting reads, and whether the queue is closed.
+    reads: Mutex<(VecDeque<Read>, bool)>,
+    changed: Condvar,
+}
+
+impl Queue {
+    /// Waits for a read. `None` once the queue is closed and empty.
+    fn next(&self) -> Option<Read> {
+        let mut reads = self.reads.lock();
+        self.changed.wait_while(&mut reads, |(reads, is_closed)| reads.is_empty() && !*is_closed);
+        reads.0.pop_front()
+    }
+}
+
+/// Closes its queue when it is dropped.
+struct Sender(Arc<Queue>);
+
+impl Sender {
+    fn send(&self, read: Read) {
+        self.0.reads.lock().0.push_back(read);
+        self.0.changed.notify_one();
+    }
+}
+
+impl Drop for Sender {
+    fn drop(&mut self) {
+        self.0.reads.lock().1 = true;
+        self.0.changed.notify_all();
+    }
+}
+
+impl Reader {
+    pub(super) fn start(outlook: &Arc<Outlook>) -> Result<Reader, StorageError> {
+        let mut threads = Vec::with_capacity(THREADS);
+        let mut start = |name, numbers: Range<usize>| {
+            let queue = Sender(Arc::default());
+            for number in numbers {
+                let (reads, outlook) = (queue.0.clone(), outlook.clone());
+                let next = move || reads.next();
+                let run =
+                    move || std::iter::from_fn(next).for_each(|read| outlook.run(number, read));
+                threads.push(spawn(name, run)?);
+            }
+            Ok::<_, StorageError>(queue)
+        };
+        let for_requests = start("dynkv-reads", 0..REQUEST_THREADS)?;
+        let for_background = start("dynkv-bg-reads", REQUEST_THREADS..THREADS)?;
+        let running = Running { for_requests, for_background, threads };
+        Ok(Reader { running: Mutex::new(Some(running)) })
+    }
+
+    /// Queues a read. The numbers of requests and of pieces of background work are limited.
+    pub(super) fn read(&self, what_for: ReadFor, read: Read) {
+        let running = self.running.lock();
+        if let Some(Running { for_requests, for_background, .. }) = &*running {
+            let queue = match what_for {
+                ReadFor::Request => for_requests,
+                ReadFor::Background => for_background,
+            };
+            queue.send(read);
+        }
+    }
+
+    /// Completes the queued reads.
+    pub(super) fn stop(&self) {
+        let running = self.running.lock().take();
+        if let Some(Running { for_requests, for_background, threads }) = running {
+            drop((for_requests, for_background));
+            threads.into_iter().for_each(join);
+        }
+    }
+}
+
+/// Foresees whether reads have to wait.
+pub(super) struct Outlook {
+    options: FjallOptions,
+    /// Whether a memtable is being written to a file, or soon will be.
+    is_flushing: AtomicBool,
+    created: Instant,
+    /// Until when reads may wait for other reasons, in milliseconds after `created`.
+    until_ms: AtomicU64,
+    /// The reads since the last look at the disk, and the bytes that it had delivered by then.
+    reads: AtomicU64,
+    disk_bytes: AtomicU64,
+    reads_use_disk: AtomicBool,
+    /// When each [`Reader`] thread began its read, in milliseconds after `created`; or [`IDLE`].
+    reading_since_ms: [AtomicU64; THREADS],
+}
+
+const IDLE: u64 = u64::MAX;
+
+impl Outlook {
+    pub(super) fn new(options: FjallOptions) -> Outlook {
+        Outlook {
+            options,
+            is_flushing: AtomicBool::new(false),
+            created: Instant::now(),
+            until_ms: AtomicU64::new(0),
+            reads: AtomicU64::new(0),
+            disk_bytes: AtomicU64::new(0),
+            reads_use_disk: AtomicBool::new(false),
+            reading_since_ms: [const { AtomicU64::new(IDLE) }; THREADS],
+        }
+    }
+
+    /// Runs a read on this thread of [`Reader`]. After a panic, the reader of the result finds that
+    /// there is none.
+    fn run(&self, thread: usize, read: Read) {
+        self.reading_since_ms[thread].store(self.now_ms(), Ordering::Relaxed);
+        if catch_unwind(AssertUnwindSafe(read)).is_err() {
+            tracing::error!(target: LOG_TARGET, "a read has panicked: please report the lines above");
+        }
+        self.reading_since_ms[thread].store(IDLE, Ordering::Relaxed);
+    }
+
+    /// Whether a memtable was being written to a file, or nearly full, at the last check.
+    pub(super) fn is_flushing(&self) -> bool {
+        self.is_flushing.load(Ordering::Relaxed)
+    }
+
+    /// Whether a read may have to wait now.
+    pub(super) fn is_bad(&self) -> bool {
+        if self.is_flushing() || self.reads_use_disk.load(Ordering::Relaxed) {
+            return true;
+        }
+        let now_ms = self.now_ms();
+        let is_waiting =
+            |since: &AtomicU64| since.load(Ordering::Relaxed).saturating_add(1) < now_ms;
+        now_ms < self.until_ms.load(Ordering::Relaxed)
+            || self.reading_since_ms.iter().any(is_waiting)
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.created.elapsed().as_millis() as u64
+    }
+
+    /// Checks the memtables, before `new_bytes` are added to them. May block.
+    ///
+    /// The engine does not report flushes. A flush may begin as soon as a memtable is full, and
+    /// this thread may then be blocked. So a memtable that is nearly full counts as well.
+    pub(super) fn check(&self, engine: &Engine, new_bytes: u64) {
+        let is_flushing = Space::ALL.into_iter().any(|space| {
+            let tree = &engine.keyspace(space).tree;
+            let nearly_full = self.options.memtable_bytes_of(space) / 10 * 9;
+            tree.sealed_memtable_count() > 0
+                || tree.active_memtable().size() + new_bytes > nearly_full
+        });
+        if self.is_flushing.swap(is_flushing, Ordering::Relaxed) && !is_flushing {
+            self.expect_new_files();
+        }
+    }
+
+    /// Notes how long a read took.
+    pub(super) fn note_read(&self, took: Duration) {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        if took > WAITED {
+            self.expect_waits(AFTERMATH_MAX.min(took * 10));
+        }
+    }
+
+    /// Notes the latest value of [`bytes_from_disk`].
+    pub(super) fn note_disk(&self, bytes: u64) {
+        let new_bytes = bytes.saturating_sub(self.disk_bytes.swap(bytes, Ordering::Relaxed));
+        let reads = self.reads.swap(0, Ordering::Relaxed);
+        let use_disk = reads >= READS_MIN && new_bytes >= reads * DISK_BYTES_PER_READ;
+        self.reads_use_disk.store(use_disk, Ordering::Relaxed);
+    }
+
+    pub(super) fn expect_new_files(&self) {
+        self.expect_waits(NEW_FILES);
+    }
+
+    fn expect_waits(&self, time: Duration) {
+        self.until_ms.fetch_max(self.now_ms() + time.as_millis() as u64, Ordering::Relaxed);
+    }
+}
+
+/// The bytes that this process has read past the page cache. Only Linux tells them.
+pub(super) fn bytes_from_disk() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/self/io").ok()?;
+    text.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_move_while_many_use_the_disk() {
+        let (outlook, mut bytes) = (Outlook::new(FjallOptions::default()), 0);
+        for (reads, pages, moves) in [(64, 4, false), (64, 32, true), (64, 0, false), (9, 9, false)]
+        {
+            (0..reads).for_each(|_| outlook.note_read(Duration::ZERO));
+            bytes += pages * 4096;
+            outlook.note_disk(bytes);
+            assert_eq!(outlook.is_bad(), moves, "{pages} pages for {reads} reads");
+        }
+    }
+}
