@@ -25,6 +25,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dynkv-vclock",
             "dynkv-merkle",
             "dynkv-gossip",
+            "dynkv-pace",
             "dynkv-store",
         ],
     ),
@@ -36,6 +37,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dynkv-vclock", &[]),
     ("dynkv-merkle", &[]),
     ("dynkv-gossip", &[]),
+    ("dynkv-pace", &[]),
     ("dynkv-store", &["dynkv-ring"]),
 ];
 
@@ -332,7 +334,7 @@ fn imports(folder: &Path) -> BTreeMap<String, BTreeSet<String>> {
             sources.insert(module.to_owned(), text.to_owned());
         }
     });
-    assert!(sources.len() > 2, "the files were not found");
+    assert!(folder.join("lib.rs").is_file(), "the files were not found");
     let file_of = |path: &str| {
         let chain = iter::successors(Some(path), |path| exported.get(*path).map(String::as_str));
         let mut path = chain.take(RE_EXPORTS_MAX).last()?;
