@@ -1,42 +1,51 @@
 //! Which nodes count as one in a quorum, because they share a host.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeSet, ops::Deref};
 
 use dynkv_proto::{Feature, Features};
-use dynkv_ring::{Member, Membership, NodeId};
+use dynkv_quorum::{Contact, Counting};
+use dynkv_ring::{Membership, NodeId};
 
-/// For each member that names a host, the first member of that host.
+use crate::planted::{self, Bug};
+
+/// The hosts of the members, with the planted bugs of counting.
 #[derive(Debug, Default)]
-pub(crate) struct Hosts(BTreeMap<NodeId, NodeId>);
+pub(crate) struct Hosts(dynkv_quorum::Hosts<NodeId>);
 
 impl Hosts {
     /// With fewer hosts than replicas, or without the feature, each node counts by itself.
     pub(crate) fn fold(membership: &Membership, features: &Features) -> Hosts {
         let are_enough = membership.ring().member_spread().hosts >= membership.replicas().into();
+        let hosts =
+            membership.members().filter_map(|it| Some((it.member.id, it.member.host_name()?)));
         match are_enough && features.is_enabled(Feature::Resilience) {
-            true => Hosts::new(membership.members().map(|state| &state.member)),
+            true => Hosts(dynkv_quorum::Hosts::new(hosts)),
             false => Hosts::default(),
         }
     }
+}
 
-    pub(crate) fn new<'a>(members: impl Iterator<Item = &'a Member>) -> Hosts {
-        let mut firsts = BTreeMap::new();
-        let with_first = |member: &'a Member| {
-            Some((member.id, *firsts.entry(member.host_name()?).or_insert(member.id)))
-        };
-        Hosts(members.filter_map(with_first).collect())
+impl Deref for Hosts {
+    type Target = dynkv_quorum::Hosts<NodeId>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl Counting<NodeId> for Hosts {
+    fn may_fill(&self, fallback: &Contact<NodeId>, homes: &[NodeId]) -> bool {
+        self.0.may_fill(fallback, homes) || planted::is(Bug::NodeCountsTwice)
     }
 
-    /// The node that stands for the host of `node`.
-    pub(crate) fn of(&self, node: NodeId) -> NodeId {
-        self.0.get(&node).copied().unwrap_or(node)
-    }
-
-    /// The home replica on the host of `node`; the node itself, if it is one.
-    pub(crate) fn home_beside(&self, node: NodeId, homes: &[NodeId]) -> Option<NodeId> {
-        match homes.contains(&node) {
-            true => Some(node),
-            false => homes.iter().copied().find(|home| self.of(*home) == self.of(node)),
+    fn count(&self, answers: Vec<Contact<NodeId>>, homes: &[NodeId]) -> u8 {
+        if planted::is(Bug::SlotCountsTwice) {
+            let host = |node| self.home_beside(node, homes).unwrap_or_else(|| self.of(node));
+            return BTreeSet::from_iter(answers.iter().map(|it| host(it.node))).len() as u8;
         }
+        if planted::is(Bug::NodeCountsTwice) {
+            return BTreeSet::from_iter(answers.iter().map(|it| it.slot)).len() as u8;
+        }
+        self.0.count(answers, homes)
     }
 }

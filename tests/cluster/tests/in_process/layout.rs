@@ -25,6 +25,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dynkv-vclock",
             "dynkv-merkle",
             "dynkv-gossip",
+            "dynkv-quorum",
             "dynkv-pace",
             "dynkv-store",
         ],
@@ -37,6 +38,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dynkv-vclock", &[]),
     ("dynkv-merkle", &[]),
     ("dynkv-gossip", &[]),
+    ("dynkv-quorum", &[]),
     ("dynkv-pace", &[]),
     ("dynkv-store", &["dynkv-ring"]),
 ];
@@ -54,7 +56,8 @@ const HIDDEN: &[(&str, &str)] = &[
 
 /// Packages without I/O, and the libraries that they must not use: runtimes, sockets, clocks and
 /// random numbers.
-const PURE: &[&str] = &["dynkv-ring", "dynkv-vclock", "dynkv-merkle", "dynkv-gossip"];
+const PURE: &[&str] =
+    &["dynkv-ring", "dynkv-vclock", "dynkv-merkle", "dynkv-gossip", "dynkv-quorum"];
 const IMPURE: &[&str] =
     &["tokio", "quinn", "rustls", "socket2", "fjall", "rand", "futures-util", "tracing"];
 
