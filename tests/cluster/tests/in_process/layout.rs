@@ -28,12 +28,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dynkv-quorum",
             "dynkv-pace",
             "dynkv-store",
+            "dynkv-state",
         ],
     ),
     ("dynkv-client", &["dynkv-net", "dynkv-proto", "dynkv-ring", "dynkv-vclock"]),
     // Certificates contain node ids, which the ring defines.
     ("dynkv-net", &["dynkv-proto", "dynkv-ring"]),
-    ("dynkv-proto", &["dynkv-ring", "dynkv-vclock"]),
+    ("dynkv-proto", &["dynkv-ring", "dynkv-state", "dynkv-vclock"]),
+    ("dynkv-state", &["dynkv-vclock"]),
     ("dynkv-ring", &[]),
     ("dynkv-vclock", &[]),
     ("dynkv-merkle", &[]),
@@ -57,7 +59,7 @@ const HIDDEN: &[(&str, &str)] = &[
 /// Packages without I/O, and the libraries that they must not use: runtimes, sockets, clocks and
 /// random numbers.
 const PURE: &[&str] =
-    &["dynkv-ring", "dynkv-vclock", "dynkv-merkle", "dynkv-gossip", "dynkv-quorum"];
+    &["dynkv-ring", "dynkv-vclock", "dynkv-merkle", "dynkv-gossip", "dynkv-quorum", "dynkv-state"];
 const IMPURE: &[&str] =
     &["tokio", "quinn", "rustls", "socket2", "fjall", "rand", "futures-util", "tracing"];
 
