@@ -78,9 +78,9 @@ pub(super) fn apply(
     Ok(applied)
 }
 
-/// Gives a single increment the sign of the local tally, so that it continues that tally.
+/// Gives the first increment the sign of the local tally, so that it continues that tally.
 fn flip_sign(state: &State, local: Option<Actor>, change: &mut Change) -> bool {
-    let [new] = &mut change.elements[..] else { return false };
+    let [new, ..] = &mut change.elements[..] else { return false };
     let own = state.visible().filter(|(dot, _)| Some(dot.actor.family()) == local);
     let is_opposite = |it: Element| it.field == new.field && it.amount.signum() * new.amount < 0;
     let flips = own.filter_map(|(_, it)| Element::of(it)).any(is_opposite);
@@ -100,7 +100,10 @@ fn spoil_elements(before: &State, state: &mut State, change: &Change, flipped: b
             dot.counter -= TALLY_START.saturating_sub(before.context().highest(&dot.actor));
             context.remove_actor(&dot.actor);
             context.merge(&CausalContext::from_parts([(dot.actor, dot.counter)], []));
-        } else if flipped && let Some(mut tally) = Element::of(version) {
+        } else if flipped
+            && let Some(mut tally) = Element::of(version)
+            && tally.field == change.elements[0].field
+        {
             tally.amount -= 2 * change.elements[0].amount;
             let expires_ms = version.expires_ms();
             *version = tally.to_tally(dot, version.time);
