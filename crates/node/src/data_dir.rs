@@ -27,7 +27,7 @@ use crate::{
     storage::{FjallStorage, explain},
 };
 
-/// The latest format: that of a store whose history may have parts.
+/// The latest format: that of a store whose history may have parts, or names a restored backup.
 pub(crate) const FORMAT: u32 = 6;
 
 /// The format of a new store, and of one that may have lives, tallies and touched versions.

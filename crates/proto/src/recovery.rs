@@ -32,6 +32,13 @@ pub enum RecoveryChange {
     LossAccepted(Vec<Holder>),
     /// All nodes were restored from snapshots, which began this generation of the cluster.
     Restored(u16),
+    /// The snapshots that began a generation.
+    RestoredFrom {
+        /// The generation.
+        generation: u16,
+        /// The number that the files of these snapshots have in common.
+        set: u64,
+    },
 }
 
 impl RecoveryChange {
@@ -54,6 +61,8 @@ pub struct Recoveries {
     returned: BTreeMap<(NodeId, u64), u64>,
     accepted: BTreeSet<(NodeId, u64)>,
     generation: u16,
+    /// The latest generation whose snapshots are known, and their set.
+    source: Option<(u16, u64)>,
 }
 
 impl Recoveries {
@@ -70,6 +79,9 @@ impl Recoveries {
                 }
                 Some(RecoveryChange::Restored(generation)) => {
                     all.generation = all.generation.max(generation);
+                }
+                Some(RecoveryChange::RestoredFrom { generation, set }) => {
+                    all.source = all.source.max(Some((generation, set)));
                 }
                 None => {}
             }
@@ -91,6 +103,11 @@ impl Recoveries {
     /// 0 at the founding, and greater after each restore of the whole cluster.
     pub fn generation(&self) -> u16 {
         self.generation
+    }
+
+    /// The set of the snapshots that began this generation, if the restore has recorded it.
+    pub fn restored_set(&self) -> Option<u64> {
+        self.source.filter(|(generation, _)| *generation == self.generation).map(|(_, set)| set)
     }
 
     /// The founding that nodes of this generation tell each other. So nodes of another generation

@@ -12,7 +12,7 @@ use crate::{
     storage::{Durability, Space, Storage, StorageError},
 };
 
-pub(super) const NODES: Bytes = Bytes::from_static(b"nodes");
+pub(crate) const NODES: Bytes = Bytes::from_static(b"nodes");
 
 /// The addresses and boot counters of all known nodes, this one included.
 pub(crate) struct Addresses {

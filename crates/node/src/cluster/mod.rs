@@ -14,6 +14,7 @@ pub(crate) mod tests;
 mod view;
 
 pub(crate) use self::{
+    addresses::NODES,
     founding::{Committed, Promise},
     hosts::Hosts,
     serving::OTHER_CA,

@@ -152,7 +152,7 @@ pub enum Unfounded {
         cluster: String,
     },
     /// It has accepted one founding, and another one was committed. Or it has data, and a restore
-    /// separates it from most members.
+    /// separates it from most hosts.
     #[error("{}", conflict(*.node, *.peer, *.founding, *.is_empty))]
     Conflict {
         /// The node.
@@ -172,7 +172,7 @@ fn conflict(node: NodeId, peer: NodeId, founding: FoundingId, is_empty: bool) ->
             "node {node} has accepted a founding that cannot be completed, because {peer} belongs to founding {founding}. This node has never stored data: stop it, empty its data directory, and start it again"
         ),
         false => format!(
-            "the data of node {node} has another past than that of {peer} and the other members: only some nodes were restored with --whole-cluster. Keep its data directory, and start it on one that matches theirs (`dyn snapshot restore` with the same snapshot and options), or on an empty one"
+            "the data of node {node} has another past than that of {peer} and most other hosts: they were not all restored from one backup. Delete no data directory. If this node was restored by mistake, start it on its former directory. Otherwise restore the same backup as on the others, or start it on an empty directory. A rehearsal on spare machines needs --new-addresses"
         ),
     }
 }

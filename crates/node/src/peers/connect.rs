@@ -1,11 +1,13 @@
 //! Connects to peers, and checks that they belong to the same founding.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::{CertificateError, Class, ConnectError, Connection, Expect, Refusal};
-use dynkv_proto::{Failure, Feature, FoundingTell, Frame, NodeInfo, Recoveries, kinds};
-use dynkv_ring::{FoundingId, NodeId};
+use dynkv_proto::{
+    Failure, Feature, FoundingTell, Frame, NodeInfo, Recoveries, Request, View, kinds,
+};
+use dynkv_ring::{FoundingId, History, NodeId};
 use tokio::time::Instant;
 
 use crate::{
@@ -24,7 +26,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// About so many pings a second go to all peers together.
 const PINGS_PER_S: u64 = 5;
 
-/// How long a node may take to store the founding that it is told.
+/// How long a node may take to store the founding that it is told, or to send its history.
 const TELL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Peers {
@@ -238,11 +240,18 @@ impl Peers {
             Some(theirs) => {
                 let own = self.cluster.view().recoveries.generation();
                 let error = match Recoveries::generation_of(theirs, ours) {
-                    Some(other) if other == own || planted::is(Bug::GenerationsMixed) => {
-                        return Ok(connection);
+                    Some(_) if planted::is(Bug::GenerationsMixed) => return Ok(connection),
+                    Some(other) if other == own => {
+                        let Some(set) = self.other_backup(&connection).await? else {
+                            return Ok(connection);
+                        };
+                        self.give_way_to_majority(id, theirs, (own, Some(set)));
+                        format!(
+                            "{id} at {address} was restored from another backup than this node: nothing is exchanged with it"
+                        )
                     }
                     Some(other) => {
-                        self.give_way_to_majority(id, theirs, other);
+                        self.give_way_to_majority(id, theirs, (other, None));
                         let when = if other < own {
                             "before a restore of the cluster"
                         } else {
@@ -267,20 +276,31 @@ impl Peers {
         }
     }
 
-    /// Notes that `peer` is of another generation, and stops serving if most members are. In a tie
-    /// the later generation wins. So one node that was restored by mistake stops only itself.
-    fn give_way_to_majority(&self, peer: NodeId, founding: FoundingId, generation: u16) {
-        self.peer(peer).state().other_generation = Some(generation);
+    /// The set of snapshots from which the peer was restored, if this node comes from another one.
+    async fn other_backup(&self, connection: &Connection) -> Result<Option<u64>, String> {
         let view = self.cluster.view();
-        let members = || view.membership.members().map(|state| state.member.id);
-        let node = self.cluster.me.id;
-        let is_theirs = |id: &NodeId| {
-            *id != node && self.peer(*id).state().other_generation == Some(generation)
-        };
-        let tie = usize::from(generation > view.recoveries.generation());
-        if 2 * members().filter(is_theirs).count() + tie > members().count()
-            && self.cluster.refused().is_none()
-        {
+        let Some(own) = view.recoveries.restored_set() else { return Ok(None) };
+        let reply = ask(connection, &View { view: view.digest }).await?;
+        let Some(history) = reply.history else { return Ok(None) };
+        let history = History::from_bytes(&history).map_err(|error| error.to_string())?;
+        Ok(Recoveries::fold(&history).restored_set().filter(|set| *set != own))
+    }
+
+    /// Notes that `peer` has another generation or backup, and stops serving if most hosts have it.
+    /// In a tie the later generation wins. So a host that was restored by mistake stops only itself.
+    fn give_way_to_majority(&self, peer: NodeId, founding: FoundingId, past: (u16, Option<u64>)) {
+        self.peer(peer).state().other_past = Some(past);
+        let (view, node) = (self.cluster.view(), self.cluster.me.id);
+        let mut hosts = BTreeMap::<_, Vec<bool>>::new();
+        for member in view.membership.members().map(|state| &state.member) {
+            let agrees = member.id != node && self.peer(member.id).state().other_past == Some(past);
+            hosts.entry(member.host_name().ok_or(member.id)).or_default().push(agrees);
+        }
+        let tie =
+            usize::from(past > (view.recoveries.generation(), view.recoveries.restored_set()));
+        let is_most =
+            |votes: Vec<bool>| 2 * votes.iter().filter(|it| **it).count() + tie > votes.len();
+        if is_most(hosts.into_values().map(is_most).collect()) && self.cluster.refused().is_none() {
             let conflict = Unfounded::Conflict { node, peer, founding, is_empty: false };
             self.cluster.refuse(NotServing::NotFounded(conflict));
         }
@@ -296,14 +316,7 @@ impl Peers {
     pub(crate) async fn tell_founding(&self, connection: &Connection) -> Result<(), String> {
         let history = self.cluster.view().history.to_bytes().into();
         let request = FoundingTell { history, nodes: self.cluster.addresses.all() };
-        let frame = Frame::new(&request, Bytes::new());
-        let answer = connection.call(Class::Background, frame, TELL_TIMEOUT).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        if answer.kind == kinds::FAILURE {
-            let failure: Failure = answer.message().map_err(|error| error.to_string())?;
-            return Err(failure.message);
-        }
-        Ok(())
+        ask(connection, &request).await.map(drop)
     }
 
     /// Removes and returns the connection to a node whose address has changed.
@@ -328,4 +341,16 @@ impl Peers {
     pub(crate) fn is_connected(&self, node: NodeId) -> bool {
         self.peer(node).connected().is_some()
     }
+}
+
+/// Sends a request over a connection that is not in use yet.
+async fn ask<R: Request>(connection: &Connection, request: &R) -> Result<R::Reply, String> {
+    let frame = Frame::new(request, Bytes::new());
+    let answer = connection.call(Class::Background, frame, TELL_TIMEOUT).await;
+    let answer = answer.map_err(|error| error.to_string())?;
+    if answer.kind == kinds::FAILURE {
+        let failure: Failure = answer.message().map_err(|error| error.to_string())?;
+        return Err(failure.message);
+    }
+    answer.message().map_err(|error| error.to_string())
 }

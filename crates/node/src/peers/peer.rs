@@ -48,8 +48,8 @@ pub(super) struct PeerState {
     pub(super) certificate_expired: bool,
     /// A description, if the node belongs to another founding.
     pub(super) other_founding: Option<String>,
-    /// The generation of the node, if a restore separates it from this one.
-    pub(super) other_generation: Option<u16>,
+    /// The generation and the restored set of the node, if they separate it from this one.
+    pub(super) other_past: Option<(u16, Option<u64>)>,
 }
 
 impl Peer {

@@ -11,7 +11,7 @@ use dynkv_ring::{Entry, History, NodeId};
 use thiserror::Error;
 
 use crate::{
-    cluster::{HISTORY, merge_piece},
+    cluster::{HISTORY, NODES, merge_piece},
     data_dir::{self, DataDirError},
     snapshots::file::Reader,
     storage::{Filler, FjallOptions, FjallStorage, Space, StorageError, explain},
@@ -89,7 +89,7 @@ pub fn restore_snapshot(
     data_dir: &Path,
     new_disk: Option<u64>,
 ) -> Result<Restored, RestoreError> {
-    restore(file, data_dir, new_disk, None)
+    restore(file, data_dir, new_disk, None, true)
 }
 
 /// Makes the data directory of one node of a cluster whose nodes all return to the same moment.
@@ -104,7 +104,21 @@ pub fn restore_generation(
     data_dir: &Path,
     generation: u16,
 ) -> Result<Restored, RestoreError> {
-    restore(file, data_dir, None, Some(generation))
+    restore(file, data_dir, None, Some(generation), true)
+}
+
+/// Like [`restore_generation`], by default with the next generation, but the node forgets the
+/// addresses of all others. It finds them through its seeds alone, so the restored cluster can run
+/// beside the one from which the snapshot was taken.
+///
+/// # Errors
+/// [`RestoreError`].
+pub fn restore_elsewhere(
+    file: &Path,
+    data_dir: &Path,
+    generation: Option<u16>,
+) -> Result<Restored, RestoreError> {
+    restore(file, data_dir, None, generation, false)
 }
 
 /// Adds the start of a generation, by default the next one, to the stored history of `node`.
@@ -122,12 +136,15 @@ pub fn begin_generation(
     if generation <= found {
         return Err(RestoreError::Generation { found });
     }
-    let time = history.latest_time().unwrap_or(0).saturating_add(1);
-    let change = RecoveryChange::Restored(generation).to_change();
-    let entry = Entry::new(time, node.parse().map_err(damaged)?, change).map_err(damaged)?;
-    history.insert(entry).map_err(damaged)?;
+    append(&mut history, node, &RecoveryChange::Restored(generation))?;
     *stored = history.to_bytes().into();
     Ok(generation)
+}
+
+fn append(history: &mut History, node: &str, change: &RecoveryChange) -> Result<(), StorageError> {
+    let time = history.latest_time().unwrap_or(0).saturating_add(1);
+    let entry = Entry::new(time, node.parse().map_err(damaged)?, change.to_change());
+    history.insert(entry.map_err(damaged)?).map(drop).map_err(damaged)
 }
 
 fn damaged(error: impl std::fmt::Display) -> StorageError {
@@ -139,12 +156,15 @@ fn restore(
     data_dir: &Path,
     new_disk: Option<u64>,
     generation: Option<u16>,
+    keeps_addresses: bool,
 ) -> Result<Restored, RestoreError> {
     let unreadable = |error| RestoreError::File { path: file.into(), error };
     let mut reader = Reader::open(file).map_err(unreadable)?;
     let mut identity = reader.header.identity.clone();
     identity.disk = new_disk.unwrap_or(identity.disk);
-    identity.format = identity.format.max(data_dir::FORMAT_OF_COUNTERS);
+    let set = Some(reader.header.set).filter(|set| *set != 0 && new_disk.is_none());
+    let format = if set.is_some() { data_dir::FORMAT } else { data_dir::FORMAT_OF_COUNTERS };
+    identity.format = identity.format.max(format);
     let mut restored = Restored {
         node: identity.node.clone(),
         time_ms: reader.header.time_ms,
@@ -160,11 +180,22 @@ fn restore(
                 continue;
             }
             restored.records += u64::from(space == Space::Records);
-            new.put(space, key, value)?;
+            if keeps_addresses || space != Space::Meta || key != NODES {
+                new.put(space, key, value)?;
+            }
         }
         if !history.is_empty() {
             let mut base = history.to_bytes().into();
             restored.generation = Some(begin_generation(&mut base, &identity.node, generation)?);
+            if let Some((generation, set)) = restored.generation.zip(set) {
+                let mut history = History::from_bytes(&base).map_err(damaged)?;
+                append(
+                    &mut history,
+                    &identity.node,
+                    &RecoveryChange::RestoredFrom { generation, set },
+                )?;
+                base = history.to_bytes().into();
+            }
             new.put(Space::Meta, HISTORY, base)?;
         }
         new.write()?;

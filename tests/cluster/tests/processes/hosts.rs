@@ -138,6 +138,26 @@ fn founding_on_too_few_hosts_is_noted() {
 
 #[test]
 #[cfg(target_os = "linux")]
+fn large_host_that_is_restored_by_mistake_stops_only_itself() {
+    let shop = Shop::new();
+    let large = format!("db3={}.3,zone=z3,cores=4", shop.network);
+    let small = [1, 2].map(|n| format!("db{n}={}.{n},zone=z{n}", shop.network)).join(" ");
+    let steps = shop.run(&format!("cluster init shop {small} {large} --port {PORT}")).ok();
+    let mut hosts = [1, 2, 3].map(|number| shop.start(number, ""));
+    hosts.iter_mut().zip([1, 1, 2]).for_each(|(host, nodes)| wait_for(host, "listens", nodes));
+    shop.create(&steps);
+    shop.run("snapshot backup all --to backups").ok();
+    hosts[2].kill();
+    fs::remove_dir_all(shop.dir.path().join("data3")).unwrap();
+    shop.run("snapshot restore backups/all --node db3 --data-dir data3 --whole-cluster").ok();
+    hosts[2] = shop.start(3, "--json");
+    (0..2).for_each(|_| _ = hosts[2].wait_for("refusing"));
+    shop.run("put after mistake").ok();
+    shop.check_keys();
+}
+
+#[test]
+#[cfg(target_os = "linux")]
 fn host_is_shown_replaced_and_leaves_as_one() {
     let shop = Shop::new();
     let steps = shop.init(&[1, 2, 3], "--cores 4").ok();

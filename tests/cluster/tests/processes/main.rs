@@ -42,6 +42,7 @@ mod playground;
 mod proxy;
 mod refusals;
 mod releases;
+mod restores;
 mod rollouts;
 mod round_trip;
 mod sick;

@@ -6,8 +6,8 @@ use clap::Args;
 use dynkv_admin::snapshots::{Manifest, verify, verify_parts};
 use dynkv_client::ring::NodeId;
 use dynkv_node::{
-    DataDirError, RestoreError, note_backup, restore_generation, restore_snapshot, snapshot_node,
-    snapshot_set,
+    DataDirError, RestoreError, note_backup, restore_elsewhere, restore_generation,
+    restore_snapshot, snapshot_node, snapshot_set,
 };
 
 use super::show::{bad_files, with_progress};
@@ -23,8 +23,8 @@ use crate::{output, text};
 /// deleted values could come back.
 ///
 /// If all nodes have lost their data, restore the same backup on all of them, with --whole-cluster.
-/// The command then checks first that the folder has the undamaged files of all nodes. It cannot
-/// check that you use the same backup on the other hosts.
+/// The command then checks first that the folder has the undamaged files of all nodes. A host that
+/// has another backup than most others does not serve.
 #[derive(Debug, Args)]
 pub(super) struct Restore {
     /// The folder of a backup. Or a snapshot file, or the files of all nodes of a host. Several
@@ -44,6 +44,10 @@ pub(super) struct Restore {
     /// above that of the last one [default: one above that of the snapshot]
     #[arg(long, value_name = "NUMBER", requires = "whole_cluster")]
     generation: Option<u16>,
+    /// The cluster is restored to other machines. Its nodes find each other only through their
+    /// seeds, and do not contact the machines from which the backup was taken
+    #[arg(long, requires = "whole_cluster")]
+    new_addresses: bool,
 }
 
 impl Restore {
@@ -160,6 +164,7 @@ impl Restore {
             // A disk id of 0 would mean that it is not known.
             let new_disk = (!self.whole_cluster).then(|| rand::random::<u64>().max(1));
             let restored = match self.generation {
+                generation if self.new_addresses => restore_elsewhere(file, folder, generation)?,
                 Some(generation) => restore_generation(file, folder, generation)?,
                 None => restore_snapshot(file, folder, new_disk)?,
             };

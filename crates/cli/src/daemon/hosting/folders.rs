@@ -21,7 +21,7 @@ pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBu
         // The first node reports a damaged directory, instead of starting beside it as a new disk.
         None => has_data(dir) && all.first() == Some(&id),
     };
-    match (is_at_top, has_data(&own)) {
+    let folder = match (is_at_top, has_data(&own)) {
         (true, true) => Err(CliError::Usage(format!(
             "node {id} has data in both {} and {}: give it a data directory with only the current one",
             dir.display(),
@@ -30,7 +30,25 @@ pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBu
         (true, false) => Ok(dir.into()),
         (false, false) if all.len() == 1 => Ok(dir.into()),
         (false, _) => Ok(own),
+    }?;
+    match later_folder(dir, &folder, id) {
+        Some(later) => Err(CliError::Refused(format!(
+            "node {id} was restored to {0}, or has run there, since it last ran on {1}: set data_dir to {0}, or move that folder elsewhere to go on with {1}",
+            later.display(),
+            dir.display()
+        ))),
+        None => Ok(folder),
     }
+}
+
+/// A data directory inside `dir` that has superseded the node's `folder`. Each restore and each
+/// start writes `node.json`.
+fn later_folder(dir: &Path, folder: &Path, id: NodeId) -> Option<PathBuf> {
+    let written_at = |folder: &Path| fs::metadata(folder.join("node.json")).ok()?.modified().ok();
+    let is_later =
+        |other: &Path| owner(other) == Some(id) && written_at(other) > written_at(folder);
+    let mut inner = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path());
+    inner.find(|inner| is_later(inner) || is_later(&inner.join(id.as_str())))
 }
 
 /// Warns of nodes that have data in `dir`, and are not among `all`.
