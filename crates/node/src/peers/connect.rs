@@ -287,7 +287,7 @@ impl Peers {
     }
 
     /// Notes that `peer` has another generation or backup, and stops serving if most hosts have it.
-    /// In a tie the later generation wins. So a host that was restored by mistake stops only itself.
+    /// In a tie the later generation wins. So a host restored by mistake stops only itself.
     fn give_way_to_majority(&self, peer: NodeId, founding: FoundingId, past: (u16, Option<u64>)) {
         self.peer(peer).state().other_past = Some(past);
         let (view, node) = (self.cluster.view(), self.cluster.me.id);

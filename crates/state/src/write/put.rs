@@ -176,6 +176,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn hollow_version_does_not_make_siblings_too_large() {
+        let mut state = State::default();
+        for (id, expires_ms) in [(1, Some(5)), (2, None), (3, None)] {
+            let mut put = Put::new(Version::new(crate::PutId(id), "milk"), CausalContext::new());
+            put.version.set_expires_ms(expires_ms);
+            state.write(&crate::Operation::Put(put), &Facts::at(9), Actor(1, 0)).unwrap();
+            state.free_expired(9);
+        }
+        assert_eq!((state.siblings().len(), state.visible_at(9).count()), (3, 2));
+    }
+
+    #[test]
     fn siblings_must_fit_into_message() {
         let check = |siblings, header_bytes: usize, bytes: usize| {
             let mut encoded = vec![0; bytes];
