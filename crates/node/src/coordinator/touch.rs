@@ -6,7 +6,7 @@ use dynkv_state::Operation;
 use crate::{
     coordinator::{
         reply::Reply,
-        request::{Context, checked_key, cluster_time, effective_properties, failure},
+        request::{Context, checked_key, effective_properties, failure},
         write_check::{Write, expiry, write_quorum},
     },
     core::Core,
@@ -33,7 +33,6 @@ pub(super) fn touch(
         it.pr = get.pr.unwrap_or(it.pr.min(it.r));
     })?;
     let quorum = write_quorum(core, context, &key, (*w, None, None))?;
-    cluster_time(core, &context.view)?;
     let write = Write::new(context, key, quorum, Operation::Touch(until_ms), 0);
     Ok(Write { reply: Reply::Values, ..write })
 }

@@ -62,8 +62,7 @@ pub(super) fn apply(
     if !facts.may_be_touched() {
         state.drop_expired(now_ms);
     }
-    let mut covered = replaced.as_ref().map_or_else(|| seen.clone(), |it| it.within(seen, &state));
-    lives::add_to_change(&mut covered, facts);
+    let covered = replaced.as_ref().map_or_else(|| seen.clone(), |it| it.within(seen, &state));
     // A repetition must not undo a lifetime that a later change has given.
     let expiry = if is_known { MapExpiry::Kept } else { change.expiry };
     // Without the time, a removal could not tell live elements from expired ones.

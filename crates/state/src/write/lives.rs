@@ -27,23 +27,12 @@ pub(super) fn after_write(
             lives.begun = lives.begun.max(known.present()).max(facts.now_ms());
         }
     } else if !put.version.tombstone {
-        // A delete with an old context can bring back low numbers after higher ones were collected.
-        // So the life after the latest known delete also begins at the floor.
-        let is_next = lives.begun < lives.ended && known.ended <= lives.ended;
-        lives.begun = lives.present().max(if is_next { facts.floor_ms } else { 0 });
+        lives.begun = lives.present();
     } else if facts.delete_wins {
         // From the request alone, so that a delayed attempt cannot end the next life.
         lives.ended = lives.next();
     }
     lives
-}
-
-/// Lets a change of a map begin a life at the floor. Otherwise a put after the map would continue a
-/// life that a collected delete has ended.
-pub(super) fn add_to_change(covered: &mut CausalContext<Actor>, facts: &Facts) {
-    if facts.delete_wins || facts.has_lives {
-        Lives { begun: facts.floor_ms, ended: 0 }.add_to(covered);
-    }
 }
 
 /// What the retry of the write `dot` adds to its writer's context: the life of its value, or the
@@ -74,10 +63,11 @@ pub(super) fn may_be_forgotten(state: &State, put: &Put, facts: &Facts) -> bool 
     let has_read_value =
         (lives.begun > 0 || writers(read).next().is_some()) && lives.begun >= lives.ended;
     // A known actor is not enough: a late delete of an earlier life can have brought it back.
+    let is_as_old = |it: &Version| !it.tombstone && !it.is_element() && it.life() <= lives.begun;
     let knows_life = || {
-        known.ended > lives.begun
+        !(1..=lives.begun).contains(&known.ended)
             || state.context().includes(read)
-            || state.siblings().values().any(|version| version.life() == lives.begun)
+            || state.siblings().values().any(is_as_old)
     };
     let is_known = lives.begun > 0 && lives.begun == known.begun
         || writers(read).any(|actor| state.context().highest(actor) > 0) && knows_life();

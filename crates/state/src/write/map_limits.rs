@@ -65,7 +65,7 @@ pub enum MapError {
     )]
     Overflow(String),
     #[error(
-        "it has not heard the clock of another machine yet, so it cannot tell when this map expires: try again, or see `dyn status`"
+        "it has not heard the clock of another machine yet, so it cannot tell when this key expires: try again, or see `dyn status`"
     )]
     NoTime,
     #[error(

@@ -73,6 +73,8 @@ pub(crate) struct Write {
     pub(crate) past: Writes,
     /// Whether its replica has first merged the states of all others.
     pub(crate) asked_all: bool,
+    /// When garbage was last collected; 0 if it never was.
+    pub(crate) collected_at: u64,
     /// What its replica showed just before it, and just after it.
     pub(crate) found: Read,
     pub(crate) left: Answer,

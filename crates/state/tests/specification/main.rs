@@ -1,6 +1,7 @@
 //! Checks the crate against [`reference`], for all short histories and for long random ones.
 
 mod history;
+mod logouts;
 mod reference;
 mod world;
 
@@ -11,7 +12,7 @@ use proptest::{
     collection::vec,
     prelude::*,
     sample::select,
-    test_runner::{TestError, TestRunner},
+    test_runner::{RngSeed, TestError, TestRunner},
 };
 use world::{
     How::*,
@@ -104,8 +105,10 @@ fn random_histories(cases: u32) {
         history(&[OF_BOTH, OF_MAPS]),
         history(&[OF_BOTH, OF_VALUES, OF_MAPS])
     ];
+    let seed = std::env::var("DYNKV_SEED").map_or(1, |seed| seed.parse().unwrap());
     let config = ProptestConfig {
         failure_persistence: None,
+        rng_seed: RngSeed::Fixed(seed),
         max_shrink_iters: 100_000,
         ..ProptestConfig::with_cases(cases)
     };
@@ -162,17 +165,6 @@ fn run_at_one(bucket: Bucket, steps: &[Step]) {
 fn repeated_change_does_not_count_in_the_next_window() {
     let add = Send(Add("x", 1), Window(1), Plain);
     run_at_one(Bucket::Siblings, &[add, Wait, add, Repeat(1)]);
-}
-
-#[test]
-fn collected_logout_does_not_end_a_login_after_a_late_delete() {
-    run_at_one(Bucket::DeleteWins, &[LOGIN, LOGOUT, LOGIN, LOGOUT, Collect, Repeat(2), LOGIN]);
-}
-
-#[test]
-fn collected_logout_does_not_end_a_login_after_a_map() {
-    let clear = Send(Clear, Unset, WithoutId);
-    run_at_one(Bucket::DeleteWins, &[LOGIN, LOGOUT, Collect, clear, LOGIN]);
 }
 
 #[test]

@@ -37,7 +37,10 @@ pub(crate) fn check_read(bucket: Bucket, all: &[Write], read: &Read) {
 /// Whether `item` is gone for every reader that has heard of `by`.
 fn removes(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
     // An edit belongs to the logins before it. A logout that has seen them all ends the edit.
-    let mut logins = all.iter().filter(|it| item.past.has(it) && !it.is_edit);
+    let is_before = |n: usize| all.iter().any(|it| it.item == n && item.past.has(it));
+    let mut logins = all
+        .iter()
+        .filter(|it| !it.is_edit && (item.past.has(it) || it.adds() && is_before(it.item)));
     match by.kind {
         Delete
             if bucket == Bucket::DeleteWins
@@ -60,9 +63,20 @@ fn may_remove(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
     let (is_value, was_there) = (item.field().is_none(), by.found.answer.contains_key(&item.item));
     let has_expired = by.asked_all && saw(&by.found) && !was_there;
     let is_later = by.number > item.number;
+    // A login survives the logouts before it, with the exception that delete-wins.md describes.
+    let mut attempts = all.iter().filter(|it| it.item == by.item);
+    let is_login_after =
+        attempts.any(|it| item.read.heard.has(it)) || item.is_blind && by.item < item.item;
+    let lowers_life = |it: &Write| {
+        it.collected_at > by.read.time
+            && (it.read.time < it.collected_at && !it.is_blind && it.kind != Touch
+                || matches!(it.kind, Assign(_) | Remove(_) | Clear))
+    };
     let wins = match (bucket, by.kind) {
         (Bucket::Lww, Put | Delete | Restore) => is_later,
-        (Bucket::DeleteWins, Delete) => is_later || !item.is_blind && !item.read.heard.has(by),
+        (Bucket::DeleteWins, Delete) => {
+            !is_login_after || all.iter().any(|it| item.past.has(it) && lowers_life(it))
+        }
         _ => false,
     };
     has_expired

@@ -214,6 +214,7 @@ impl World {
             read,
             past,
             asked_all: false,
+            collected_at: 0,
             found,
             left,
         };
@@ -246,6 +247,12 @@ impl World {
             facts.merged = if self.is_connected { Merged::Majority } else { Merged::Minority };
         }
         write.asked_all = facts.merged == Merged::Majority;
+        let needs_others = write.is_conditional
+            || !matches!(write.kind, Kind::Put | Kind::Restore)
+                && matches!(write.ttl, Ttl::Until(_) | Ttl::Window(_))
+            || matches!(write.ttl, Ttl::Keep(_)) && sent.dot.is_none();
+        assert!(facts.merged != Merged::NotAsked || !needs_others, "the write does not read first");
+        write.collected_at = facts.floor_ms;
         if write.asked_all {
             self.pull_all(at);
         }
@@ -267,9 +274,21 @@ impl World {
         let seen = self.writes.iter().filter(|it| write.past.has(it));
         write.past.0 |= seen.fold(0, |past, it| past | it.past.0);
         write.left = self.read(at).0.answer;
-        self.sent.push(Sent { dot: applied.receipt.dot, ..sent });
+        let receipt = applied.receipt;
+        self.sent.push(Sent { dot: receipt.dot, ..sent });
         self.writes.push(write);
         check_write(self.bucket, &self.writes, self.writes.last().unwrap());
+        let state = &self.replicas[at].state;
+        let mut others = state.siblings().iter().filter(|(dot, _)| Some(**dot) != receipt.dot);
+        assert!(!others.any(|(dot, _)| receipt.context.contains(dot)), "an unseen item is covered");
+        for (name, quantity) in receipt.quantities {
+            let field = state.fields_at(self.now_ms).remove(&name).unwrap_or_default();
+            assert_eq!(
+                quantity,
+                field.quantity(),
+                "the writer gets another quantity than a reader"
+            );
+        }
     }
 
     fn may_refuse(&self, write: &Write, refusal: &Refusal) -> bool {
@@ -281,7 +300,10 @@ impl World {
             Refusal::Map(MapError::BelowFloor { .. }) => write.item != write.number && is_collected,
             Refusal::Condition => write.is_conditional && (is_stale || write.asked_all),
             Refusal::Forgotten => {
-                self.bucket == Bucket::DeleteWins && (is_stale || write.asked_all)
+                let has_map = self.sent.iter().any(|it| it.how == How::WithoutId);
+                self.bucket == Bucket::DeleteWins
+                    && (is_stale || write.asked_all)
+                    && (is_collected || has_map)
             }
             _ => false,
         }

@@ -93,7 +93,11 @@ impl Journals<'_> {
     fn if_readable(mut self) -> io::Result<Self> {
         match self.journals.iter_mut().find_map(|journal| journal.unreadable.take()) {
             Some(error) if self.synced.is_none() || self.loss().is_some() => Err(error),
-            _ => Ok(self),
+            Some(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "a page of the journal after the last known sync is unreadable");
+                Ok(self)
+            }
+            None => Ok(self),
         }
     }
 

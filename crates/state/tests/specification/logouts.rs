@@ -1,0 +1,44 @@
+//! Logouts between replicas with different floors, which the searched histories do not have.
+
+use dynkv_state::*;
+
+fn facts(floor_ms: u64) -> Facts {
+    let mut facts = Facts::at(floor_ms + 50);
+    (facts.delete_wins, facts.floor_ms) = (true, floor_ms);
+    facts
+}
+
+fn put(id: u128, read: &State) -> Operation {
+    Operation::Put(Put::new(Version::new(PutId(id), "session"), read.context().clone()))
+}
+
+fn delete(id: u128, read: &State) -> Operation {
+    Operation::Put(Put::delete(PutId(id), read.context().clone()))
+}
+
+fn write(state: &mut State, id: u128, operation: fn(u128, &State) -> Operation) {
+    state.write(&operation(id, state), &facts(100), Actor(1, 0)).unwrap();
+}
+
+#[test]
+fn logout_ends_both_copies_of_a_second_login() {
+    let mut one = State::default();
+    write(&mut one, 1, put);
+    write(&mut one, 2, delete);
+    let mut other = one.clone();
+    other.write(&put(3, &one), &facts(300), Actor(2, 0)).unwrap();
+    write(&mut one, 3, put);
+    write(&mut one, 4, delete);
+    one.merge(other, Conflict::Siblings);
+    assert!(one.is_absent());
+}
+
+#[test]
+fn replica_with_an_earlier_session_takes_an_edit_by_itself() {
+    let mut state = State::default();
+    write(&mut state, 1, put);
+    let behind = state.clone();
+    write(&mut state, 2, delete);
+    write(&mut state, 3, put);
+    assert!(matches!(behind.decide(&put(4, &state), &facts(200)), Decision::Write(_)));
+}
