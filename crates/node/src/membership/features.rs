@@ -17,8 +17,7 @@ use crate::{
 ///
 /// So a disk that contains data of a feature also contains the entry that enabled it. A version
 /// that does not know the feature finds this entry, and does not use the disk.
-pub(crate) fn check_kind(core: &Core, kind: u16) -> Result<(), Failure> {
-    let Some(feature) = Feature::of_kind(kind) else { return Ok(()) };
+pub(crate) fn check_kind(core: &Core, kind: u16, feature: Feature) -> Result<(), Failure> {
     let cluster = &core.cluster;
     if !cluster.knows.contains(feature) {
         return Err(unknown_kind(cluster, kind));

@@ -10,23 +10,22 @@ mod status;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use dynkv_net::{Handler, PeerName, Responder, Right};
 use dynkv_proto::{
-    ChangeMap, Clock, DrainHints, Failure, FailureCode, Frame, GcAskBatch, GcClock, GcClockReply,
-    GcDecideBatch, GcDrop, GcDropBatch, GcDropBefore, GcMarks, GcMarksReply, GcPrepareBatch, Get,
-    Gossip as GossipRequest, Health, InspectKey, LimitTransfers, List, Message, Metrics,
-    MetricsReply, Progress, Propose, Put, Redundancy, Refill, Repair, RepairStatus,
-    SetBackgroundShare, SetBackgroundShareReply, Status, StopRepair, StopVerify,
-    Transfers as TransfersRequest, TreeCompare, TreeRoots, Verify, VerifyStatus, View, WatchPoll,
-    WatchStart, kinds,
+    self as proto, ChangeMap, Clock, DrainHints, EditMap, Failure, FailureCode, Feature, Frame,
+    FullPutWith, GcAskBatch, GcClock, GcClockReply, GcDecideBatch, GcDropBatch, GcDropBefore,
+    GcMarks, GcMarksReply, GcPrepareBatch, Get, Gossip as GossipRequest, Health, InspectKey,
+    LimitTransfers, List, ListMany, Message, Metrics, MetricsReply, Progress, Propose, Put,
+    Redundancy, Refill, Repair, RepairStatus, SetBackgroundShare, SetBackgroundShareReply, Status,
+    StopRepair, StopVerify, Transfers as TransfersRequest, TreeCompare, TreeRoots, Verify,
+    VerifyStatus, View, WatchPoll, WatchStart, kinds::*,
 };
 use tokio::time::Instant;
 use tracing::Span;
 
 pub(crate) use self::status::metrics;
 use self::{
-    access::{check_allowed, check_right, check_serving, needed},
+    access::{admit, check_right},
     answer::{bare, decode, inline, send, spawned},
 };
 use crate::{
@@ -76,75 +75,88 @@ impl Handler for Server {
     fn handle(&self, peer: &Arc<PeerName>, frame: Frame, mut responder: Responder) {
         let _entered = self.span.enter();
         let core = &self.core;
-        let may = check_allowed(core, peer, frame.kind)
-            .and_then(|()| check_serving(core, peer, frame.kind));
-        if let Err(failure) = may.and_then(|()| features::check_kind(core, frame.kind)) {
-            return responder.send(Frame::new(&failure, Bytes::new()));
-        }
-        // A piece needs the ticket of a `BeginFetch`, which is logged.
-        if needed(frame.kind) == Some(Right::Administer) && frame.kind != kinds::FETCH_PIECE {
-            audit::log(&frame, &mut responder);
-        }
+        // Newer clients recognise an older node by this failure.
+        let unknown = || features::unknown_kind(&core.cluster, frame.kind);
         // The name of a node has passed this check, and has an id.
         let sender = || {
             check_right(peer, Right::Replicate)?;
             let no_id = || Failure::not_done(FailureCode::Forbidden, format!("{peer} is no node"));
             peer.node_id().copied().ok_or_else(no_id)
         };
-        match frame.kind {
-            kinds::GET => self.coordinate::<Get>(peer, frame, responder),
-            kinds::PUT => self.coordinate::<Put>(peer, frame, responder),
-            kinds::PUT_WITH => self.coordinate::<dynkv_proto::FullPutWith>(peer, frame, responder),
-            kinds::CHANGE_MAP => self.coordinate::<ChangeMap>(peer, frame, responder),
-            kinds::RESTORE => self.coordinate::<dynkv_proto::Restore>(peer, frame, responder),
-            kinds::EDIT_MAP => self.coordinate::<dynkv_proto::EditMap>(peer, frame, responder),
-            kinds::TOUCH => self.coordinate::<dynkv_proto::Touch>(peer, frame, responder),
-            kinds::CLOCK => inline(frame, responder, |Clock { partition }| {
+        // Each row is `kinds, right => handler` or `kinds, right, feature => handler`.
+        macro_rules! routes {
+            ($($kinds:pat, $right:ident $(, $feature:ident)? => $handler:expr,)*) => {
+                match frame.kind {
+                    $($kinds => {
+                        let feature = None$(.or(Some(Feature::$feature)))?;
+                        match admit(core, peer, &frame, Right::$right, feature, &mut responder) {
+                            Ok(()) => $handler,
+                            Err(failure) => send::<Failure>(responder, Err(failure)),
+                        }
+                    })*
+                    _ => send::<Failure>(responder, Err(unknown())),
+                }
+            };
+        }
+        // The bucket is known only after decoding, so the handlers check the right to a bucket.
+        routes! {
+            GET, Connect => self.coordinate::<Get>(peer, frame, responder),
+            PUT, Connect => self.coordinate::<Put>(peer, frame, responder),
+            PUT_WITH, Connect, Data => self.coordinate::<FullPutWith>(peer, frame, responder),
+            CHANGE_MAP, Connect, Data => self.coordinate::<ChangeMap>(peer, frame, responder),
+            RESTORE, Administer, Data => self.coordinate::<proto::Restore>(peer, frame, responder),
+            EDIT_MAP, Connect, Counters => self.coordinate::<EditMap>(peer, frame, responder),
+            TOUCH, Connect, Counters => self.coordinate::<proto::Touch>(peer, frame, responder),
+            CLOCK, Connect, Data => inline(frame, responder, |Clock { partition }| {
                 Ok(bare(self.coordinator.clock(partition)))
             }),
-            kinds::LIST => self.coordinate::<List>(peer, frame, responder),
-            kinds::LIST_ALL => self.coordinate::<dynkv_proto::ListAll>(peer, frame, responder),
-            kinds::LIST_MANY => self.coordinate::<dynkv_proto::ListMany>(peer, frame, responder),
-            kinds::WATCH_START => inline(frame, responder, |request: WatchStart| {
+            LIST, Connect => self.coordinate::<List>(peer, frame, responder),
+            LIST_ALL, Connect, Data => self.coordinate::<proto::ListAll>(peer, frame, responder),
+            LIST_MANY, Connect, Resilience => self.coordinate::<ListMany>(peer, frame, responder),
+            WATCH_START, Connect, Data => inline(frame, responder, |request: WatchStart| {
                 check_right(peer, Right::Read(&request.bucket))?;
                 self.watches.start(&request).map(bare)
             }),
-            kinds::WATCH_POLL => {
+            WATCH_POLL, Connect, Data => {
                 let may =
                     |poll: WatchPoll| check_right(peer, Right::Read(&poll.bucket)).map(|()| poll);
                 match decode(&frame).and_then(may) {
                     Ok(poll) => self.watches.poll(poll, responder),
                     Err(failure) => send::<Failure>(responder, Err(failure)),
                 }
-            }
+            },
 
-            kinds::REPLICA_GET => replica::replica_get(core, frame, responder),
-            kinds::REPLICA_PUT => replica::replica_put(core, frame, responder),
-            kinds::PROMISE => spawned(core, frame, responder, replica::promise_and_read),
-            kinds::PROMISED_PUT => {
+            REPLICA_GET, Replicate => replica::replica_get(core, frame, responder),
+            REPLICA_PUT, Replicate => replica::replica_put(core, frame, responder),
+            PROMISE, Replicate, Resilience => {
+                spawned(core, frame, responder, replica::promise_and_read);
+            },
+            PROMISED_PUT, Replicate, Resilience => {
                 let state = frame.body.clone();
                 spawned(core, frame, responder, |core, request| {
                     replica::promised_put(core, request, state)
                 });
-            }
-            kinds::REPLICA_LIST => {
+            },
+            REPLICA_LIST, Replicate => {
                 inline(frame, responder, |request| replica::replica_list(core, &request));
-            }
-            kinds::REPLICA_LIST_MANY => spawned(core, frame, responder, replica::list_many),
-            kinds::FIND_REPETITION => inline(frame, responder, |request| {
+            },
+            REPLICA_LIST_MANY, Replicate, Resilience => {
+                spawned(core, frame, responder, replica::list_many);
+            },
+            FIND_REPETITION, Replicate => inline(frame, responder, |request| {
                 let is_repeated = core.replica.find_repetition(&request);
-                Ok(bare(dynkv_proto::FindRepetitionReply::new(is_repeated)))
+                Ok(bare(proto::FindRepetitionReply::new(is_repeated)))
             }),
-            kinds::PUT_LOOKUP => spawned(core, frame, responder, |core, request| async move {
+            PUT_LOOKUP, Replicate => spawned(core, frame, responder, |core, request| async move {
                 replica::put_lookup(&core, request).await
             }),
 
-            kinds::VIEW => {
+            VIEW, Connect => {
                 inline(frame, responder, |request: View| {
                     Ok(bare(status::view(core, request.view)))
                 });
-            }
-            kinds::STATUS => inline(frame, responder, |_: Status| {
+            },
+            STATUS, Connect => inline(frame, responder, |_: Status| {
                 let mut status = status::status(core, self.started, self.gc.paused());
                 status.warnings.extend(self.redundancy.warning().map(|warning| warning.text));
                 // Clients of single buckets must not learn the keys of others.
@@ -154,76 +166,76 @@ impl Handler for Server {
                 }
                 Ok(bare(status))
             }),
-            kinds::HEALTH => inline(frame, responder, |_: Health| {
+            HEALTH, Inspect => inline(frame, responder, |_: Health| {
                 let mut health = status::health(core);
                 health.warnings.extend(self.redundancy.warning());
                 Ok(bare(health))
             }),
-            kinds::DISK_USE => {
-                let answer = |report: Arc<DiskReport>, _: dynkv_proto::DiskUse| async move {
+            DISK_USE, Inspect => {
+                let answer = |report: Arc<DiskReport>, _: proto::DiskUse| async move {
                     report.reply().await.map(bare)
                 };
                 spawned(&self.disk_report, frame, responder, answer);
-            }
-            kinds::BUCKET_LOAD => inline(frame, responder, |_: dynkv_proto::BucketLoad| {
+            },
+            BUCKET_LOAD, Inspect => inline(frame, responder, |_: proto::BucketLoad| {
                 Ok(bare(core.load.of_buckets()))
             }),
-            kinds::KEY_LOAD => inline(frame, responder, |request: dynkv_proto::KeyLoad| {
+            KEY_LOAD, Connect => inline(frame, responder, |request: proto::KeyLoad| {
                 Ok(bare(core.load.of_keys(&access::readable(peer, request.buckets)?)))
             }),
-            kinds::METRICS => inline(frame, responder, |_: Metrics| {
+            METRICS, Inspect => inline(frame, responder, |_: Metrics| {
                 Ok(bare(MetricsReply { text: metrics(core, &self.anti_entropy) }))
             }),
-            kinds::BUCKET_SIZES => inline(frame, responder, |request: dynkv_proto::BucketSizes| {
+            BUCKET_SIZES, Connect => inline(frame, responder, |request: proto::BucketSizes| {
                 if request.buckets.is_empty() {
                     check_right(peer, Right::Inspect)?;
                 }
                 request.buckets.iter().try_for_each(|name| check_right(peer, Right::Read(name)))?;
                 bucket_sizes(core, &request).map(bare)
             }),
-            kinds::LIST_BUCKETS => {
+            LIST_BUCKETS, Inspect => {
                 inline(frame, responder, |request| replica::list_buckets(core, request));
-            }
-            kinds::INSPECT_KEY => {
+            },
+            INSPECT_KEY, Connect => {
                 inline(frame, responder, |request: InspectKey| {
                     check_right(peer, Right::Read(&request.bucket))?;
                     inspect_key::inspect_key(core, request)
                 });
-            }
+            },
 
-            kinds::HINTS => inline(frame, responder, |request| self.hints.list(&request)),
-            kinds::DRAIN_HINTS => {
+            HINTS, Inspect => inline(frame, responder, |request| self.hints.list(&request)),
+            DRAIN_HINTS, Administer => {
                 inline(frame, responder, |request: DrainHints| {
                     Ok(bare(self.hints.drain(&request)))
                 });
-            }
+            },
 
-            kinds::TREES => inline(frame, responder, |request| self.trees.list(&request)),
-            kinds::VERIFY => inline(frame, responder, |request: Verify| {
+            TREES, Inspect => inline(frame, responder, |request| self.trees.list(&request)),
+            VERIFY, Administer => inline(frame, responder, |request: Verify| {
                 Ok(bare(self.trees.start_verification(request.rate_bytes)?))
             }),
-            kinds::VERIFY_STATUS => inline(frame, responder, |_: VerifyStatus| {
+            VERIFY_STATUS, Inspect => inline(frame, responder, |_: VerifyStatus| {
                 Ok(bare(self.trees.verification_status()))
             }),
-            kinds::STOP_VERIFY => {
+            STOP_VERIFY, Administer => {
                 inline(frame, responder, |_: StopVerify| Ok(bare(self.trees.stop_verification())));
-            }
+            },
 
-            kinds::DIFF => {
+            DIFF, Inspect => {
                 spawned(&self.anti_entropy, frame, responder, |anti_entropy, request| async move {
                     anti_entropy.diff(request).await.map(bare)
                 });
-            }
-            kinds::REPAIR => inline(frame, responder, |request: Repair| {
+            },
+            REPAIR, Administer => inline(frame, responder, |request: Repair| {
                 Ok(bare(self.anti_entropy.start_repair(request.partition)?))
             }),
-            kinds::REPAIR_STATUS => inline(frame, responder, |_: RepairStatus| {
+            REPAIR_STATUS, Inspect => inline(frame, responder, |_: RepairStatus| {
                 Ok(bare(self.anti_entropy.repair_status()))
             }),
-            kinds::STOP_REPAIR => {
+            STOP_REPAIR, Administer => {
                 inline(frame, responder, |_: StopRepair| Ok(bare(self.anti_entropy.stop_repair())));
-            }
-            kinds::TREE_ROOTS => {
+            },
+            TREE_ROOTS, Replicate => {
                 let (roots, from) = (frame.body.clone(), sender());
                 spawned(
                     &self.anti_entropy,
@@ -233,8 +245,8 @@ impl Handler for Server {
                         anti_entropy.answer_roots(from?, &request, &roots).await
                     },
                 );
-            }
-            kinds::TREE_COMPARE => {
+            },
+            TREE_COMPARE, Replicate => {
                 let (request, from) = (frame.body.clone(), sender());
                 spawned(
                     &self.anti_entropy,
@@ -244,22 +256,22 @@ impl Handler for Server {
                         anti_entropy.answer_compare(from?, exact, &request).await
                     },
                 );
-            }
-            kinds::STATES => {
+            },
+            STATES, Replicate => {
                 let from = sender();
                 spawned(&self.anti_entropy, frame, responder, |anti_entropy, request| async move {
                     anti_entropy.answer_states(from?, &request).await
                 });
-            }
+            },
 
-            kinds::COPY_RECORDS => {
+            COPY_RECORDS, Replicate => {
                 let from = sender();
                 spawned(&self.reconfig, frame, responder, |reconfig, request| async move {
                     reconfig.answer_copy_records(from?, request).await
                 });
-            }
+            },
 
-            kinds::PROPOSE => {
+            PROPOSE, Administer => {
                 spawned(
                     &self.membership,
                     frame,
@@ -268,99 +280,99 @@ impl Handler for Server {
                         membership.answer(request).await.map(bare)
                     },
                 );
-            }
-            kinds::CREATE => {
+            },
+            CREATE, Administer => {
                 spawned(&self.membership, frame, responder, |membership, request| async move {
                     membership.create(request).await.map(bare)
                 });
-            }
-            kinds::FOUNDING_PREPARE => {
+            },
+            FOUNDING_PREPARE, Replicate => {
                 spawned(&self.membership, frame, responder, |membership, request| async move {
                     membership.answer_prepare(request).await.map(bare)
                 });
-            }
-            kinds::FOUNDING_ACCEPT => {
+            },
+            FOUNDING_ACCEPT, Replicate => {
                 spawned(&self.membership, frame, responder, |membership, request| async move {
                     membership.answer_accept(request).await.map(bare)
                 });
-            }
-            kinds::FOUNDING_TELL => {
+            },
+            FOUNDING_TELL, Replicate => {
                 let from = sender();
                 spawned(&self.membership, frame, responder, |membership, request| async move {
                     membership.answer_tell(from?, request).await.map(bare)
                 });
-            }
-            kinds::GOSSIP => {
+            },
+            GOSSIP, Replicate => {
                 let message = frame.body.clone();
                 inline(frame, responder, |_: GossipRequest| {
                     self.gossip.answer(sender()?, &message)
                 });
-            }
-            kinds::ADMIT => {
+            },
+            ADMIT, Replicate => {
                 spawned(&self.admission, frame, responder, |admission, request| async move {
                     admission.answer(request).await.map(bare)
                 });
-            }
+            },
 
-            kinds::GC_ASK_BATCH => inline(frame, responder, |request: GcAskBatch| {
+            GC_ASK_BATCH, Replicate, Resilience => inline(frame, responder, |request: GcAskBatch| {
                 core.cluster.serving(&core.cluster.view())?;
                 let marks = gc::answer::marks(core, &request.partitions);
                 marks.map(bare).map_err(|refusal| gc::answer::failure(core, refusal))
             }),
-            kinds::GC_PREPARE_BATCH => {
+            GC_PREPARE_BATCH, Replicate, Resilience => {
                 self.collect(frame, responder, |core, request: GcPrepareBatch| async move {
                     gc::answer::prepare(&core, request.rounds).await
                 });
-            }
-            kinds::GC_DECIDE_BATCH => {
+            },
+            GC_DECIDE_BATCH, Replicate, Resilience => {
                 self.collect(frame, responder, |core, request: GcDecideBatch| async move {
                     gc::answer::decide(&core, request.rounds).await
                 });
-            }
-            kinds::GC_DROP_BATCH => {
+            },
+            GC_DROP_BATCH, Replicate, Resilience => {
                 self.collect(frame, responder, |core, request: GcDropBatch| async move {
                     gc::answer::drop_all(&core, request.rounds, request.cutoff_ms).await
                 });
-            }
-            kinds::GC_OFFER => {
+            },
+            GC_OFFER, Replicate, Resilience => {
                 let gc = self.gc.clone();
                 self.collect(
                     frame,
                     responder,
                     |_, offer| async move { gc.take_offer(offer).await },
                 );
-            }
-            kinds::GC_PREPARE => self.collect(frame, responder, gc::answer::prepare_one),
-            kinds::GC_DECIDE => self.collect(frame, responder, gc::answer::decide_one),
-            kinds::GC_DROP => self.collect(frame, responder, |core, request: GcDrop| async move {
+            },
+            GC_PREPARE, Replicate => self.collect(frame, responder, gc::answer::prepare_one),
+            GC_DECIDE, Replicate => self.collect(frame, responder, gc::answer::decide_one),
+            GC_DROP, Replicate => self.collect(frame, responder, |core, request| async move {
                 gc::answer::drop_garbage(&core, request, 0).await
             }),
-            kinds::GC_DROP_BEFORE => {
+            GC_DROP_BEFORE, Replicate, Data => {
                 self.collect(frame, responder, |core, request: GcDropBefore| async move {
                     gc::answer::drop_garbage(&core, request.drop, request.cutoff_ms).await
                 });
-            }
-            kinds::GC_CLOCK => inline(frame, responder, |request: GcClock| {
+            },
+            GC_CLOCK, Replicate, Data => inline(frame, responder, |request: GcClock| {
                 let marks = core.replica.marks.announced(request.partition);
                 core.cluster.serving(&core.cluster.view())?;
                 Ok(bare(GcClockReply { marks, wall_ms: core.env.wall_ms() }))
             }),
-            kinds::GC_MARKS => inline(frame, responder, |request: GcMarks| {
+            GC_MARKS, Replicate => inline(frame, responder, |request: GcMarks| {
                 let marks = core.replica.marks.announced(request.partition);
                 core.cluster.serving(&core.cluster.view())?;
                 Ok(bare(GcMarksReply { marks }))
             }),
 
-            kinds::TRANSFERS => {
+            TRANSFERS, Inspect => {
                 inline(frame, responder, |_: TransfersRequest| Ok(bare(self.transfers.status())));
-            }
-            kinds::PROGRESS => {
+            },
+            PROGRESS, Inspect => {
                 inline(frame, responder, |_: Progress| Ok(bare(self.transfers.progress())));
-            }
-            kinds::LIMIT_TRANSFERS => inline(frame, responder, |request: LimitTransfers| {
+            },
+            LIMIT_TRANSFERS, Administer => inline(frame, responder, |request: LimitTransfers| {
                 Ok(bare(self.transfers.set_limit(request.limit_bytes)?))
             }),
-            kinds::SET_BACKGROUND_SHARE => {
+            SET_BACKGROUND_SHARE, Administer => {
                 inline(frame, responder, |SetBackgroundShare { percent }| match percent {
                     1..=100 => Ok(bare(SetBackgroundShareReply {
                         before_percent: self.transfers.pace.set(core, percent),
@@ -370,45 +382,50 @@ impl Handler for Server {
                         "a share of background work has 1 to 100 percent",
                     )),
                 });
-            }
-            kinds::REDUNDANCY => inline(frame, responder, |Redundancy { spread_for }| {
+            },
+            REDUNDANCY, Inspect => inline(frame, responder, |Redundancy { spread_for }| {
                 let new_disk = spread_for.map(|disk| sender().map(|node| (node, disk)));
                 Ok(bare(self.redundancy.answer(new_disk.transpose()?)))
             }),
-            kinds::REFILL => {
+            REFILL, Replicate, Resilience => {
                 let from = sender();
                 spawned(&self.redundancy, frame, responder, |watch, request: Refill| async move {
                     Ok(bare(watch.answer_refill(from?, &request).await))
                 });
-            }
-            kinds::FREEZE..=kinds::SNAPSHOTS | kinds::TAKE_SNAPSHOT..=kinds::DELETE_SNAPSHOT => {
+            },
+            SNAPSHOTS | STORES_ASIDE, Inspect => {
                 snapshots::handle(&self.snapshots, &self.redundancy, frame, responder);
-            }
-            kinds::RECONFIG_PREPARE => {
+            },
+            FREEZE | CREATE_SNAPSHOT | TAKE_SNAPSHOT
+            | BEGIN_FETCH..=DELETE_SNAPSHOT, Administer => {
+                snapshots::handle(&self.snapshots, &self.redundancy, frame, responder);
+            },
+            RECONFIG_PREPARE, Replicate, Moving => {
                 spawned(&self.reconfig, frame, responder, |reconfig, request| async move {
                     reconfig.answer_prepare(request).await.map(bare)
                 });
-            }
-            kinds::RECONFIG_ACCEPT => {
+            },
+            RECONFIG_ACCEPT, Replicate, Moving => {
                 spawned(&self.reconfig, frame, responder, |reconfig, request| async move {
                     reconfig.answer_accept(request).await.map(bare)
                 });
-            }
-            kinds::RECONFIG_JOIN => {
+            },
+            RECONFIG_JOIN, Replicate, Moving => {
                 spawned(&self.reconfig, frame, responder, |reconfig, request| async move {
                     reconfig.answer_copy(request).await.map(bare)
                 });
-            }
-            kinds::RECONFIG_READY => {
+            },
+            RECONFIG_READY, Replicate, Moving => {
                 inline(frame, responder, |request| Ok(bare(self.reconfig.answer_ready(&request))));
-            }
-            kinds::RECONFIG_EXCHANGE => {
+            },
+            RECONFIG_EXCHANGE, Replicate, Moving => {
                 spawned(core, frame, responder, |core, request| async move {
                     Ok(bare(exchange::answer(&core, request).await))
                 });
-            }
+            },
 
-            kind => send::<Failure>(responder, Err(features::unknown_kind(&core.cluster, kind))),
+            // All higher numbers belong to the requests among nodes.
+            REPLICA_GET.., Replicate => send::<Failure>(responder, Err(unknown())),
         }
     }
 }

@@ -142,7 +142,7 @@ async fn each_kind_needs_its_right() {
             let listed = RIGHTS.iter().find(|(_, kinds)| kinds.split(' ').any(|it| it == kind));
             let (right, _) = listed.unwrap_or_else(|| panic!("say here which right {kind} needs"));
             let code = failure_code(&peer, number).await;
-            assert_ne!(code, Some(FailureCode::UnknownKind), "give {kind} a right in access.rs");
+            assert_ne!(code, Some(FailureCode::UnknownKind), "give {kind} a row in server/mod.rs");
             let is_forbidden = code == Some(FailureCode::Forbidden);
             assert_eq!(is_forbidden, name.check(*right).is_err(), "{kind} of {name}: {code:?}");
         }
