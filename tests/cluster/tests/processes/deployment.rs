@@ -37,7 +37,7 @@ fn init_writes_hosts_once_and_adds_later_ones() {
     let files = || ["ca/ca.key", "db1/db1.key", "db1/node.toml", "ops.toml"].map(read);
     let before = files();
     assert_eq!(init(dir.path(), first).ok(), steps);
-    init(dir.path(), "shop db4.test 10.0.0.9").fails(3, "unused id");
+    init(dir.path(), "shop db4.test n2=10.0.0.9").fails(3, "unused id");
     init(dir.path(), "other db4.test --out shop").fails(3, "belongs to cluster shop");
     assert!(!dir.path().join("shop/db4").exists());
     assert!(!init(dir.path(), "shop db4.test,zone=b").ok().contains("cluster create"));
@@ -49,6 +49,22 @@ fn init_writes_hosts_once_and_adds_later_ones() {
     init(dir.path(), "shop db5.test").fails(2, "no certificate authority");
     fs::rename(dir.path().join("safe"), dir.path().join("shop/ca")).unwrap();
     assert_eq!(files(), before);
+}
+
+#[test]
+fn init_gives_a_new_address_an_unused_id() {
+    let dir = tempfile::tempdir().unwrap();
+    let check = |hosts: &str, expected: &str| {
+        let steps = init(dir.path(), &format!("shop {hosts}")).ok();
+        assert!(steps.contains(expected), "{steps}");
+    };
+    check("10.0.0.1 10.0.0.2 10.0.0.3", "shop/n3 to 10.0.0.3");
+    fs::remove_dir_all(dir.path().join("shop/n1")).unwrap();
+    check("10.0.0.4 10.0.0.2 10.0.0.5", "shop/n5 to 10.0.0.5");
+    // A known address keeps its id, in any position.
+    check("10.0.0.4", "shop/n4 to 10.0.0.4");
+    check("10.0.0.2 --cores 4", "shop/n2 to 10.0.0.2 (2 nodes)");
+    init(dir.path(), "shop 10.0.0.3 --port 7500").fails(3, "another address");
 }
 
 #[test]

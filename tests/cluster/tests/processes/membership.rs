@@ -116,6 +116,19 @@ fn join_and_leave_keep_every_key() {
 }
 
 #[test]
+fn transfers_name_a_node_that_has_not_joined() {
+    let mut fleet = Fleet::start();
+    wait_until_settled(&fleet, 3);
+    let fourth = fleet.add_node(&[]);
+    runtime().block_on(eventually("the command names the new node", async || {
+        let text = fleet.run(&["transfers"]).ok();
+        (text == "partitions will move when these nodes have joined: n4\n").then_some(())
+    }));
+    fleet.kill(fourth);
+    wait_until_settled(&fleet, 3);
+}
+
+#[test]
 fn transfers_can_be_limited_and_dead_nodes_replaced() {
     let mut fleet = filled();
     let fourth = fleet.add_node(&[]);

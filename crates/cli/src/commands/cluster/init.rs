@@ -88,8 +88,8 @@ fn is_like_a_host(name: &str, hosts: &[HostSpec]) -> bool {
 
 impl Init {
     pub(super) fn run(self) -> Result<Exit, CliError> {
-        let mut hosts = parse_hosts(&self.hosts, self.port, self.cores)?;
         let out = self.out.clone().unwrap_or_else(|| self.name.clone().into());
+        let mut hosts = parse_hosts(&self.hosts, self.port, self.cores, &out)?;
         let (ca_folder, cluster_file) = (out.join(CA_FOLDER), out.join(CLUSTER_FILE));
         let earlier = cluster_file.exists().then(|| ClusterFile::load(&cluster_file));
         let earlier = earlier.transpose().map_err(CliError::ClusterFile)?;
@@ -387,11 +387,25 @@ fn check_unchanged(
     )))
 }
 
+/// The folders in `out` that have a host's configuration, each with the host's address.
+fn written_hosts(out: &Path) -> BTreeMap<String, Option<String>> {
+    let host = |entry: fs::DirEntry| {
+        let file = NodeFile::load(&entry.path().join("node.toml")).ok()?;
+        Some((entry.file_name().into_string().ok()?, file.advertise))
+    };
+    fs::read_dir(out).into_iter().flatten().flatten().filter_map(host).collect()
+}
+
 fn parse_hosts(
     texts: &[String],
     port: u16,
     cores: Option<Cores>,
+    out: &Path,
 ) -> Result<Vec<HostSpec>, CliError> {
+    let written = written_hosts(out);
+    // New numbers follow the highest one, because a gap may be the id of a departed node.
+    let numbers = written.keys().filter_map(|id| id.strip_prefix('n')?.parse::<u32>().ok());
+    let mut number = numbers.max().unwrap_or(0) as usize;
     let mut hosts: Vec<HostSpec> = Vec::new();
     for (index, text) in texts.iter().enumerate() {
         let wrong = |why: &str| CliError::Usage(format!("the host '{}' {why}", printable(text)));
@@ -404,7 +418,15 @@ fn parse_hosts(
         };
         let (default_id, address) = match name.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(ip) if !ip.is_unspecified() => {
-                (format!("n{}", index + 1), SocketAddr::new(ip, port).to_string())
+                let address = SocketAddr::new(ip, port).to_string();
+                let is_here = |other: &str| split_address(other).0 == split_address(&address).0;
+                match written.iter().find(|(_, other)| other.as_deref().is_some_and(is_here)) {
+                    Some((id, _)) => (id.clone(), address),
+                    None => {
+                        number = number.max(index) + 1;
+                        (format!("n{number}"), address)
+                    }
+                }
             }
             Err(_) if name.split('.').all(is_label) => {
                 (name.split('.').next().unwrap_or_default().into(), format!("{name}:{port}"))

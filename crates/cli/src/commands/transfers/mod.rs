@@ -5,6 +5,7 @@ mod pace;
 
 use clap::{Args, Subcommand};
 use dynkv_admin::transfers::{NodeTransfers, Transfer, ask, lost_text, report};
+use dynkv_client::Client;
 use dynkv_client::proto::TransferState;
 use dynkv_client::ring::NodeId;
 use serde_json::json;
@@ -12,7 +13,7 @@ use serde_json::json;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{NodeAnswer, reason, short_row};
+use crate::nodes::{ANSWER_WITHIN, NodeAnswer, ask_each, reason, short_row};
 use crate::watch::Watch;
 use crate::{output, text};
 
@@ -59,14 +60,30 @@ impl Transfers {
     async fn show(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
         let page = async || {
-            let report = report(&client, self.node).await?;
-            Ok(if self.json { json!(report).to_string() } else { as_text(&report.nodes) })
+            if self.json {
+                return Ok(json!(report(&client, self.node).await?).to_string());
+            }
+            // Before the report, so that a node that joins meanwhile is in one of the answers.
+            let waiting = waiting_to_join(&client).await;
+            Ok(as_text(&report(&client, self.node).await?.nodes, &waiting))
         };
         self.watch.print(page).await
     }
 }
 
-fn as_text(rows: &[NodeAnswer<NodeTransfers>]) -> String {
+/// The running nodes that have contacted the cluster, but have never been members.
+async fn waiting_to_join(client: &Client) -> Vec<NodeId> {
+    let view = client.view();
+    let membership = view.membership();
+    let is_new =
+        |id: &NodeId| membership.member(id).is_none() && membership.departure(id).is_none();
+    let new: Vec<NodeId> = view.nodes().map(|info| info.id).filter(is_new).collect();
+    // The cluster also remembers the address of a node that has stopped without joining.
+    let rows = ask_each(client, &new, |node| client.status(node).timeout(ANSWER_WITHIN)).await;
+    rows.iter().filter_map(NodeAnswer::answered).map(|(node, _)| node).collect()
+}
+
+fn as_text(rows: &[NodeAnswer<NodeTransfers>], waiting: &[NodeId]) -> String {
     let mut lines = Vec::new();
     let table: Vec<_> = rows.iter().flat_map(table_rows).collect();
     if !table.is_empty() {
@@ -89,6 +106,8 @@ fn as_text(rows: &[NodeAnswer<NodeTransfers>]) -> String {
     if answered().all(|reply| reply.to_receive + reply.to_give_up == 0) {
         let text = if answered().any(|reply| reply.misplaced) {
             "partitions will move soon: the nodes that receive them are not ready yet, or cannot be reached"
+        } else if !waiting.is_empty() {
+            &format!("partitions will move when these nodes have joined: {}", text::join(waiting))
         } else if answered().count() == rows.len() {
             "nothing moves: every partition is where it should be"
         } else {
@@ -194,7 +213,7 @@ mod tests {
     }
 
     fn as_text(rows: &[NodeAnswer<TransfersReply>], sizes: &Sizes) -> String {
-        super::as_text(&estimated(rows, sizes))
+        super::as_text(&estimated(rows, sizes), &[])
     }
 
     #[test]
@@ -202,7 +221,7 @@ mod tests {
         let row = reply("n4", 1, 0, vec![transfer(TransferState::Receiving, "n1", &[1], &[])]);
         let sizes = sizes(&[(0, "n4", 10), (1, "n1", 30)], 1.0);
         let row = row.with(|reply| NodeTransfers::new(reply, &[(id("n1"), vec![0])], &sizes));
-        let lines = lines(&super::as_text(&[row]));
+        let lines = lines(&super::as_text(&[row], &[]));
         assert!(lines[1].starts_with("n4 receiving n1 1/2 10 of ~40"), "{lines:?}");
         assert_eq!(
             lines[2],
