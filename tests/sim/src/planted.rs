@@ -99,14 +99,15 @@ fn seeds_max(bug: Bug) -> u64 {
 /// A seed that caught `bug` when this was written, if the hunt took long. It is tried first.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        Bug::HintRemovedThoughChanged => Some(97),
+        Bug::HintRemovedThoughChanged => Some(115),
         Bug::NodeCountsTwice => Some(225),
         Bug::NoSealOnReads => Some(17),
         Bug::AcceptedIgnored => Some(59),
         Bug::DecidedAfterOne => Some(74),
         Bug::HintToOneSuccessor => Some(63),
         Bug::AdoptedBeforeDecided => Some(27),
-        Bug::GcRestamps => Some(43),
+        Bug::GcRestamps => Some(75),
+        Bug::RetryWithoutQuorum => Some(47),
         Bug::FreedByOwnClock => Some(3),
         Bug::GcKeylessDespiteHints => Some(48),
         Bug::RetryWithoutLookup => Some(103),

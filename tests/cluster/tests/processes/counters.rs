@@ -197,7 +197,8 @@ fn counter_survives_kills_of_its_coordinator() {
             writers.join_all().await;
         });
     });
-    for _ in 0..10 {
+    let kills = if std::env::var_os("DYNKV_FULL").is_some() { 10 } else { 2 };
+    for _ in 0..kills {
         runtime().block_on(eventually("the node coordinates additions", async || {
             (changes_at(&fleet, first) >= 20).then_some(())
         }));

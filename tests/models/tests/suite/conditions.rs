@@ -67,6 +67,7 @@ const PROMISED: promises::World =
     promises::World { restarts: 1, is_lww: false, retries: true, replaces: false, bug: None };
 
 #[test]
+#[ignore = "a long search: `.ci/run searches`"]
 fn one_writer_wins_under_promises_in_every_schedule() {
     let replaced = promises::World { retries: false, replaces: true, ..PROMISED };
     let steady = promises::World { restarts: 0, ..PROMISED };

@@ -8,6 +8,7 @@ use dynkv_models::{
 const STATES_MAX: usize = 5_000_000;
 
 #[test]
+#[ignore = "a long search: `.ci/run searches`"]
 fn only_an_operator_gives_up_data() {
     let mounts = ["a store returns", "a store is set aside", "a loss is accepted"];
     for (operator, events) in

@@ -41,6 +41,7 @@ fn all_schedules_of_small_worlds_keep_every_promise() {
 }
 
 #[test]
+#[ignore = "a long search: `.ci/run searches`"]
 fn planted_mistakes_are_caught() {
     let missed: Vec<String> = Bug::ALL
         .iter()

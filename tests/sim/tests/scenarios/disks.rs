@@ -167,7 +167,7 @@ fn damaged_replica_does_not_count_as_empty() {
 #[test]
 fn mistakes_of_operators_lose_nothing() {
     for (name, scenario) in dynkv_sim::operators::SCENARIOS {
-        for seed in 0..4 {
+        for seed in crate::first_seeds(4) {
             assert_eq!(scenario(seed), Ok(()), "{name}, seed {seed}");
         }
     }

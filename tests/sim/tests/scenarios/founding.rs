@@ -5,7 +5,7 @@ use dynkv_sim::founding::SCENARIOS;
 #[test]
 fn each_scenario_keeps_its_promises() {
     for (name, scenario) in SCENARIOS {
-        for seed in 0..30 {
+        for seed in crate::first_seeds(30) {
             if let Err(violation) = scenario(seed) {
                 panic!("{name}, seed {seed}: {violation}");
             }

@@ -41,6 +41,11 @@ use dynkv_sim::{
 
 const SEEDS: usize = 8;
 
+/// The first `count` seeds if `DYNKV_FULL` is set, as in CI. Otherwise only the first seed.
+fn first_seeds(count: usize) -> std::ops::Range<u64> {
+    0..if std::env::var_os("DYNKV_FULL").is_some() { count as u64 } else { 1 }
+}
+
 /// Runs the plan of every seed. Returns the coverage of all runs together.
 fn check(plan: impl Fn(u64) -> Plan + Sync) -> Coverage {
     let batch = run_all(SEEDS, cores(), |seed| plan(seed as u64));
@@ -50,14 +55,14 @@ fn check(plan: impl Fn(u64) -> Plan + Sync) -> Coverage {
     batch.coverage
 }
 
-/// Runs the plan of every seed, and calls `expect` after each.
+/// Like [`check_some`], with the usual number of seeds.
 fn check_each(plan: impl Fn(u64) -> Plan, expect: impl Fn(&Report)) {
     check_some(SEEDS, plan, expect);
 }
 
-/// Runs the plans of the first `seeds` seeds, and calls `expect` after each.
+/// Runs the plans of the [`first_seeds`], and calls `expect` after each.
 fn check_some(seeds: usize, plan: impl Fn(u64) -> Plan, expect: impl Fn(&Report)) {
-    for seed in 0..seeds as u64 {
+    for seed in first_seeds(seeds) {
         let report = run_plan(&plan(seed));
         assert_eq!(report.failure(), "");
         expect(&report);

@@ -18,6 +18,7 @@ fn check(seeds: &[u64], plan: impl Fn(u64) -> Plan + Sync) -> Batch {
 }
 
 #[test]
+#[ignore = "a long search: `.ci/run searches`"]
 fn random_plans_keep_every_promise() {
     let seeds: Vec<u64> = (5_000_000..5_000_060).collect();
     let coverage = check(&seeds, Plan::draw).coverage;
@@ -101,6 +102,7 @@ fn every_request_succeeds_without_faults() {
 
 /// Every run cuts links, so that clients retry at other coordinators.
 #[test]
+#[ignore = "a long search: `.ci/run searches`"]
 fn retry_at_another_node_writes_once() {
     let seeds: Vec<u64> = (0..12).collect();
     let kinds = [FaultKind::Cut, FaultKind::DiskErrors, FaultKind::Kill];
@@ -111,6 +113,7 @@ fn retry_at_another_node_writes_once() {
 /// Much is collected and little else happens. The hunt for planted bugs of garbage collection uses
 /// the same plans.
 #[test]
+#[ignore = "a long search: `.ci/run searches`"]
 fn garbage_collection_survives_slow_nodes() {
     let kinds = [FaultKind::SlowNode, FaultKind::Storm, FaultKind::Cut, FaultKind::SlowDisk];
     let seeds: Vec<u64> = (73..85).collect();

@@ -12,6 +12,7 @@ fn sizes_outlast_faults() {
 }
 
 #[test]
+#[ignore = "a long search: `.ci/run searches`"]
 fn sizes_match_a_recount_after_random_faults() {
     assert_some(&check(|seed| Plan::draw(data::FIRST_SEED + seed)), "nodes recounted");
 }

@@ -99,6 +99,7 @@ fn clients_of_one_node_keep_working() {
 }
 
 #[test]
+#[ignore = "a long search: `.ci/run searches`"]
 fn copies_are_equal_after_random_faults() {
     let coverage = check(|seed| Plan { watchers: true, ..Plan::draw(5_100_000 + seed) });
     assert_some(&coverage, "watches reset");
