@@ -142,13 +142,13 @@ fn long_random_histories() {
 }
 
 #[test]
-#[ignore = "a long search: CI runs it"]
+#[ignore = "a long search: `.ci/run searches`"]
 fn all_histories_of_four_steps() {
     all_histories(3, 4);
 }
 
 #[test]
-#[ignore = "a long search: CI runs it"]
+#[ignore = "a long search: `.ci/run searches`"]
 fn many_long_random_histories() {
     random_histories(30_000);
 }

@@ -45,6 +45,10 @@ fn removes(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
         Delete
             if bucket == Bucket::DeleteWins
                 && item.is_edit
+                && (by.collected_at == 0 || !by.read.answer.is_empty())
+                && !all.iter().any(|it| {
+                    it.kind == Put && item.found.heard.has(it) && has_low_life(all, it, by)
+                })
                 && logins.all(|it| by.read.heard.has(it)) =>
         {
             true
@@ -63,20 +67,13 @@ fn may_remove(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
     let (is_value, was_there) = (item.field().is_none(), by.found.answer.contains_key(&item.item));
     let has_expired = by.asked_all && saw(&by.found) && !was_there;
     let is_later = by.number > item.number;
-    // A login survives the logouts before it, with the exception that delete-wins.md describes.
+    // A login survives the logouts before it.
     let mut attempts = all.iter().filter(|it| it.item == by.item);
     let is_login_after =
         attempts.any(|it| item.read.heard.has(it)) || item.is_blind && by.item < item.item;
-    let lowers_life = |it: &Write| {
-        it.collected_at > by.read.time
-            && (it.read.time < it.collected_at && !it.is_blind && it.kind != Touch
-                || matches!(it.kind, Assign(_) | Remove(_) | Clear))
-    };
     let wins = match (bucket, by.kind) {
         (Bucket::Lww, Put | Delete | Restore) => is_later,
-        (Bucket::DeleteWins, Delete) => {
-            !is_login_after || all.iter().any(|it| item.past.has(it) && lowers_life(it))
-        }
+        (Bucket::DeleteWins, Delete) => !is_login_after || has_low_life(all, item, by),
         _ => false,
     };
     has_expired
@@ -88,6 +85,17 @@ fn may_remove(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
             }
             Add(..) | Touch => false,
         }
+}
+
+/// The exception in `docs/protocols/delete-wins.md`: after `logout` was collected, `login` has read
+/// a change of a map, or a write whose context is older than the collection.
+fn has_low_life(all: &[Write], login: &Write, logout: &Write) -> bool {
+    let mut since =
+        all.iter().filter(|it| login.past.has(it) && it.collected_at > logout.read.time);
+    since.any(|it| match it.kind {
+        Put | Delete | Restore => it.read.time < it.collected_at && !it.is_blind,
+        kind => kind != Touch,
+    })
 }
 
 /// Checks what a write has left at its own replica.
