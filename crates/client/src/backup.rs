@@ -142,7 +142,7 @@ async fn until_silent(inner: &Arc<Inner>, nodes: &[NodeId]) {
 /// Whether each acknowledged write is on a member other than the `missing` ones. It is on `w` home
 /// replicas, and the nodes of one host are seldom replicas of the same partition.
 fn suffices(view: &ClusterView, missing: &[NodeId]) -> bool {
-    let (ring, w) = (view.ring(), smallest_w(view));
+    let (ring, w) = (view.ring(), view.smallest_w());
     let member = |node| ring.member(node);
     let is_one_host = missing.iter().skip(1).all(|node| {
         member(node)
@@ -151,14 +151,6 @@ fn suffices(view: &ClusterView, missing: &[NodeId]) -> bool {
     });
     let lacks = |partition| ring.homes(partition).iter().filter(|it| missing.contains(it)).count();
     missing.len() < w || is_one_host && ring.partitions().ids().all(|it| lacks(it) < w)
-}
-
-/// The smallest `w` of any bucket, also of those that were never set.
-fn smallest_w(view: &ClusterView) -> usize {
-    let buckets = view.buckets();
-    let set = buckets.iter().map(|(_, properties)| properties.w);
-    let smallest = set.chain([buckets.get("").w]).min().unwrap_or(1);
-    usize::from(smallest.min(view.membership().replicas())).max(1)
 }
 
 /// The buckets of which one node stores keys.

@@ -118,6 +118,13 @@ impl ClusterView {
         &self.buckets
     }
 
+    /// The smallest `w` of any bucket, also of those that were never set.
+    pub fn smallest_w(&self) -> usize {
+        let set = self.buckets.iter().map(|(_, properties)| properties.w);
+        let smallest = set.chain([self.buckets.get("").w]).min().unwrap_or(1);
+        usize::from(smallest.min(self.membership().replicas())).max(1)
+    }
+
     /// The protocol features that are enabled.
     pub fn features(&self) -> &Features {
         &self.features

@@ -45,7 +45,7 @@ storage:
 backup:
   enabled: false
   # An existing PersistentVolumeClaim for the backups, on other storage than the nodes' disks. The
-  # chart never creates or deletes it. It needs room for `keep` backups and one more.
+  # chart never creates or deletes it. It needs room for `keep` backups and three more.
   claim: ""
   schedule: "30 2 * * *"
   keep: 7

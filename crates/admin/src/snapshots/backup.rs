@@ -2,26 +2,31 @@
 //!
 //! Invariants:
 //!
-//! - A finished backup is deleted only after a newer one is verified and synced, and only if no
-//!   member had a disk that lacked its data. Otherwise the older backup may have the last copies.
+//! - A backup is complete only if its files show one moment, and its absent members cannot have had
+//!   all `w` copies of a write.
+//! - A complete backup is deleted only after a newer complete one is verified and synced, and only
+//!   if no member had a disk that lacked its data. Otherwise it may have the last copies.
 //! - Only files that a backup has written are deleted. Before it takes a snapshot, a backup notes
 //!   the set and the nodes in its folder, and a node deletes only a snapshot of that set.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use dynkv_client::Client;
-use dynkv_client::proto::{DeleteSnapshot, FailureCode, is_snapshot_name};
+use dynkv_client::proto::{DeleteSnapshot, FailureCode, RedundancyReply, is_snapshot_name};
 use dynkv_client::ring::NodeId;
 use tokio::time::sleep;
 
+use super::absent::judge;
 use super::fetch::{FetchReport, fetch_into};
 use super::folder::{Destination, Folder};
 use super::manifest::Origin;
-use super::nodes::{SnapshotsReport, TOO_OLD, delete_with, list, problem_of, report};
+use super::nodes::{
+    Snapshot, SnapshotsReport, TOO_OLD, delete_with, failures, list, problem_of, report,
+};
 use super::progress::Progress;
 use super::take::{default_name, new_set, take_set};
 use crate::error::AdminError;
@@ -37,6 +42,12 @@ const RESUMED_WITHIN: Duration = Duration::from_secs(60 * 60);
 /// Limit for the snapshots of one run, if their files show different moments.
 const ATTEMPTS: usize = 3;
 
+/// A node that has not paused its writes by then is late. The others still pause at that time.
+const FREEZE_WITHIN: Duration = Duration::from_millis(600);
+
+/// The number of incomplete backups that stay beside the complete ones.
+const INCOMPLETE_KEPT: usize = 2;
+
 /// The choices for [`back_up`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -44,17 +55,34 @@ pub struct BackupOptions {
     /// The name of the backup. Later backups never delete one that has a name of the caller's.
     /// Default: `backup-` and the time.
     pub name: Option<String>,
-    /// The number of complete backups with default names that stay. Default: all.
+    /// The number of complete backups with default names that stay, beside the latest two
+    /// incomplete ones. Default: all.
     pub keep: Option<NonZeroUsize>,
 }
 
 struct Run<'a> {
     client: &'a Client,
+    /// The members that answered at the start.
     members: Vec<NodeId>,
+    /// The other members, with the reasons.
+    silent: Vec<(NodeId, String)>,
+    /// The disks of `members` before the snapshot. A refill may end while the files are written.
+    disks: Vec<NodeAnswer<RedundancyReply>>,
     destination: Destination,
     progress: &'a Progress,
     removed: Vec<String>,
     warnings: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Complete,
+    Incomplete,
+}
+
+fn kind_of(folder: &Folder) -> Kind {
+    let why = folder.manifest.absent.as_ref().and_then(|absence| absence.incomplete.as_ref());
+    if why.is_some() { Kind::Incomplete } else { Kind::Complete }
 }
 
 fn refused(why: impl std::fmt::Display) -> AdminError {
@@ -65,28 +93,43 @@ fn rotates(folder: &Folder) -> bool {
     folder.manifest.backup.as_ref().is_some_and(|origin| origin.rotates)
 }
 
-/// Refuses while partitions wait for lost disks. Returns why a disk may lack its data, if one may.
-async fn check_disks(client: &Client, members: &[NodeId]) -> Result<Option<String>, AdminError> {
+/// Refuses while partitions wait for lost disks. Returns the state of each disk.
+async fn check_disks(
+    client: &Client,
+    members: &[NodeId],
+) -> Result<Vec<NodeAnswer<RedundancyReply>>, AdminError> {
     let limit = answer_time(client);
     let rows = ask_each(client, members, |node| -> Question<_> {
         let client = client.clone();
         Box::pin(async move { client.redundancy(node, limit).await })
     });
     let rows = rows.await;
-    let replies = || rows.iter().filter_map(NodeAnswer::answered);
-    if replies().any(|(_, reply)| reply.waiting > 0) {
+    if rows.iter().filter_map(NodeAnswer::answered).any(|(_, reply)| reply.waiting > 0) {
         return Err(refused(
             "partitions wait for lost disks, so a snapshot may lack keys: see `dyn diag`. `dyn snapshot create` and `dyn snapshot fetch` save the remaining data",
         ));
     }
+    Ok(rows)
+}
+
+/// Why a disk may lack its data, if one may.
+fn doubt(rows: &[NodeAnswer<RedundancyReply>]) -> Option<String> {
+    let replies = || rows.iter().filter_map(NodeAnswer::answered);
     // A node on an empty directory begins its refill only when it has learned the history.
     let histories: Vec<_> = replies().map(|(_, reply)| reply.view).collect();
     let differ = histories.iter().any(|history| *history != histories[0]);
-    Ok(match replies().find(|(_, reply)| reply.is_refilling) {
+    match replies().find(|(_, reply)| reply.is_refilling) {
         Some((node, _)) => Some(format!("the disk of {node} is being refilled")),
         None if differ => Some("the members have different histories".into()),
-        None => problem_of(&rows),
-    })
+        None => problem_of(rows),
+    }
+}
+
+/// Whether to fetch these files. A late node is left out only in the last attempt.
+fn is_usable(rows: &[NodeAnswer<Snapshot>], late: &[NodeId], is_last: bool) -> bool {
+    let written = || rows.iter().filter_map(NodeAnswer::answered);
+    let in_time = written().filter(|(node, _)| !late.contains(node)).count();
+    in_time > 0 && (is_last || in_time == written().count())
 }
 
 /// Names the snapshots that backups have left on the nodes, for example those to another folder.
@@ -102,7 +145,9 @@ fn left_on_nodes(listed: &SnapshotsReport) -> Option<String> {
 }
 
 /// Takes a snapshot of the whole cluster, fetches it into a new folder of `dir`, and deletes it on
-/// the nodes. If the report is not `complete`, a repeated call continues.
+/// the nodes. If the report is not `finished`, a repeated call continues.
+///
+/// It goes on without members that fail. If too many do, the backup is kept, but not `complete`.
 pub async fn back_up(
     client: &Client,
     dir: &Path,
@@ -116,20 +161,29 @@ pub async fn back_up(
         )));
     }
     check_founded(client)?;
-    let members = member_ids(&client.view());
+    let mut members = member_ids(&client.view());
     let listed = report(client, &members).await.check_allowed()?;
-    let old = listed.too_old.iter().map(|node| (*node, TOO_OLD.into()));
-    let absent = [listed.silent(), old.collect()].concat();
-    if !absent.is_empty() {
-        return Err(refused(format_args!(
-            "a snapshot of the whole cluster needs every member ({}). `dyn export` works meanwhile",
-            list(&absent)
-        )));
+    if !listed.too_old.is_empty() {
+        let old = text::join(&listed.too_old);
+        return Err(refused(format_args!("of {old}: {TOO_OLD}. `dyn export` works meanwhile")));
     }
-    let lacking = check_disks(client, &members).await?;
+    let silent = listed.silent();
+    members.retain(|member| silent.iter().all(|(node, _)| node != member));
+    if members.is_empty() {
+        return Err(refused(format_args!("no member answers ({}): see `dyn diag`", list(&silent))));
+    }
+    let disks = check_disks(client, &members).await?;
     let destination = Destination::lock(client, dir)?;
-    let mut run =
-        Run { client, members, destination, progress, removed: Vec::new(), warnings: Vec::new() };
+    let mut run = Run {
+        client,
+        members,
+        silent,
+        disks,
+        destination,
+        progress,
+        removed: Vec::new(),
+        warnings: Vec::new(),
+    };
     let name = options.name.as_deref();
     let resumed = match run.tidy(name, &listed).await {
         Some(folder) => run.fetch(folder).await?.ok(),
@@ -145,13 +199,21 @@ pub async fn back_up(
         }
         None => run.begin(name).await?,
     };
-    if let Some(keep) = options.keep.filter(|_| told.complete) {
-        match lacking {
-            None => run.prune(&told.name, keep.get()),
-            Some(why) => run.warnings.push(format!("no old backup was deleted, because {why}")),
+    if !told.absent.is_empty() {
+        let absent: Vec<_> = told.absent.iter().map(|it| (it.node, it.reason.clone())).collect();
+        run.warnings.push(format!("this backup has no file of {}", list(&absent)));
+    }
+    if let Some(keep) = options.keep.filter(|_| told.finished) {
+        run.prune(&told.name, INCOMPLETE_KEPT, Kind::Incomplete);
+        match doubt(&run.disks) {
+            _ if !told.complete => {}
+            None => run.prune(&told.name, keep.get(), Kind::Complete),
+            Some(why) => {
+                run.warnings.push(format!("no complete backup was deleted, because {why}"));
+            }
         }
     }
-    if told.complete {
+    if told.finished {
         run.warnings.extend(left_on_nodes(&report(client, &run.members).await));
     }
     told.removed = run.removed;
@@ -165,15 +227,16 @@ impl Run<'_> {
         let mut resumed = None;
         for folder in self.destination.backups() {
             let named = listed.snapshots.iter().filter(|it| it.item.name == folder.manifest.name);
-            let holders = named.filter(|it| it.item.failure.is_empty()).count();
+            let holders: Vec<_> =
+                named.filter(|it| it.item.failure.is_empty()).map(|it| it.node).collect();
             let is_named = name == Some(&folder.manifest.name);
             let is_recent = name.is_none() && rotates(&folder) && folder.idle() < RESUMED_WITHIN;
-            let members = folder.manifest.backup.as_ref().map_or(0, |origin| origin.members.len());
+            let is_held = folder.manifest.sources().iter().all(|node| holders.contains(node));
             if folder.is_finished {
-                if holders > 0 && folder.looks_complete() {
+                if !holders.is_empty() && folder.looks_intact() {
                     self.free(&folder).await;
                 }
-            } else if (is_named || is_recent) && holders == members && resumed.is_none() {
+            } else if (is_named || is_recent) && is_held && resumed.is_none() {
                 resumed = Some(folder);
             } else if is_named || name.is_none() && rotates(&folder) {
                 self.discard(&folder).await;
@@ -185,7 +248,7 @@ impl Run<'_> {
     /// Takes a new snapshot, and fetches it.
     async fn begin(&mut self, name: Option<&str>) -> Result<FetchReport, AdminError> {
         let by_time = || format!("{PREFIX}{}", default_name(SystemTime::now()));
-        for _ in 0..ATTEMPTS {
+        for attempt in 1..=ATTEMPTS {
             if name.is_none() && self.destination.path.join(by_time()).exists() {
                 sleep(Duration::from_secs(1)).await;
             }
@@ -204,9 +267,14 @@ impl Run<'_> {
                     "{node} has a snapshot {name}: choose another name, or use `dyn snapshot fetch`"
                 )));
             }
-            let folder = self.destination.create(&name, Some(origin))?;
-            let taken = take_set(self.client, &self.members, &name, set, self.progress).await;
-            if taken.as_ref().is_ok_and(|taken| taken.complete && taken.one_moment) {
+            let mut folder = self.destination.create(&name, Some(origin))?;
+            let taken =
+                take_set(self.client, &self.members, &name, set, FREEZE_WITHIN, self.progress)
+                    .await;
+            if let Ok((rows, late)) = &taken
+                && is_usable(rows, late, attempt == ATTEMPTS)
+            {
+                self.note_absent(&mut folder, rows, late).await?;
                 return self
                     .fetch(folder)
                     .await?
@@ -227,15 +295,38 @@ impl Run<'_> {
                     "a node has a snapshot {name} already, perhaps of a backup that began at the same time: repeat the command later, or choose another name"
                 )));
             }
-            if let Some(why) = problem_of(&taken?.snapshots) {
-                return Err(refused(format_args!(
-                    "not all members have written a snapshot: {why}"
-                )));
+            let (rows, _) = taken?;
+            if rows.iter().all(|row| row.answer.is_err()) {
+                let why = problem_of(&rows).unwrap_or_default();
+                return Err(refused(format_args!("no member has written a snapshot: {why}")));
             }
         }
         Err(refused(format_args!(
-            "in {ATTEMPTS} attempts a node was too slow for a snapshot of one moment: see `dyn diag`"
+            "in {ATTEMPTS} attempts the nodes were too slow for a snapshot of one moment: see `dyn diag`"
         )))
+    }
+
+    /// Notes in the folder which members have no file of the common moment, if any.
+    async fn note_absent(
+        &self,
+        folder: &mut Folder,
+        rows: &[NodeAnswer<Snapshot>],
+        late: &[NodeId],
+    ) -> Result<(), AdminError> {
+        let mut absent = BTreeMap::from_iter(self.silent.clone());
+        absent.extend(late.iter().map(|node| (*node, "did not pause its writes in time".into())));
+        absent.extend(failures(rows));
+        if absent.is_empty() {
+            return Ok(());
+        }
+        let mut disks = self.disks.clone();
+        disks.retain(|row| !absent.contains_key(&row.node));
+        // The nodes confirm only a set of all members, so they would not report a new one.
+        let view = self.client.refresh().await.map_err(AdminError::of("snapshot backup"))?;
+        for node in member_ids(&view).into_iter().filter(|node| !self.members.contains(node)) {
+            absent.entry(node).or_insert_with(|| "has joined during the backup".into());
+        }
+        folder.note(judge(&view, absent, doubt(&disks)))
     }
 
     /// Fetches the snapshot, and deletes it on the nodes. If it can never become a backup, discards
@@ -244,14 +335,13 @@ impl Run<'_> {
         &mut self,
         mut folder: Folder,
     ) -> Result<Result<FetchReport, String>, AdminError> {
-        let nodes = folder.manifest.backup.as_ref().map(|origin| origin.members.clone());
-        let nodes = nodes.unwrap_or_default();
+        let nodes = folder.manifest.sources();
         let told = fetch_into(self.client, &mut folder, &nodes, Vec::new(), self.progress).await?;
         if told.is_hopeless {
             self.discard(&folder).await;
             return Ok(Err(told.problem.unwrap_or_default()));
         }
-        if told.complete {
+        if told.finished {
             self.free(&folder).await;
         }
         Ok(Ok(told))
@@ -263,8 +353,12 @@ impl Run<'_> {
             return true;
         };
         let request = DeleteSnapshot::new(name.clone(), Some(origin.set), false);
-        let problem = delete_with(self.client, &self.members, request).await.problem();
-        let Some(why) = problem else { return true };
+        let mut failed = failures(&delete_with(self.client, &self.members, request).await.nodes);
+        failed.extend(self.silent.iter().filter(|it| origin.members.contains(&it.0)).cloned());
+        if failed.is_empty() {
+            return true;
+        }
+        let why = list(&failed);
         self.warnings.push(format!("snapshot {name} stays until the next backup on {why}"));
         false
     }
@@ -287,19 +381,24 @@ impl Run<'_> {
         }
     }
 
-    /// Deletes the oldest backups. The new one always stays, but it does not displace a later one:
-    /// it may have been interrupted long ago.
-    fn prune(&mut self, new: &str, keep: usize) {
+    /// Deletes the backups that are older than the latest `keep` of this kind. Incomplete backups
+    /// displace only each other. The new one always stays, but it does not displace a later one: it
+    /// may have been interrupted long ago.
+    fn prune(&mut self, new: &str, keep: usize, kind: Kind) {
         let mut folders = self.destination.backups();
         folders.retain(|folder| folder.is_finished && rotates(folder));
         folders.sort_by_key(|it| Reverse(it.manifest.time_ms()));
         let mut kept = 0;
         for folder in folders {
             if kept == keep {
-                if folder.manifest.name != new {
+                if folder.manifest.name != new
+                    && (kind == Kind::Complete || kind_of(&folder) == kind)
+                {
                     self.remove(&folder, true);
                 }
-            } else if folder.looks_complete() {
+            } else if kind_of(&folder) != kind {
+                continue;
+            } else if folder.looks_intact() {
                 kept += 1;
             } else {
                 let path = folder.path.display();

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::download::{Download, NODES_AT_ONCE};
 use super::folder::{Destination, Folder};
+use super::manifest::AbsentNode;
 use super::nodes::{check_name, disk_answer_time, explain, list, problem_of, report};
 use super::progress::Progress;
 use super::take::written;
@@ -25,8 +26,13 @@ pub struct FetchReport {
     pub name: String,
     /// The folder that has its files.
     pub folder: String,
-    /// Whether all files that were asked for are in the folder, with their manifest.
+    /// Whether all files that were asked for are in the folder, with their manifest. A backup must
+    /// also have the whole cluster.
     pub complete: bool,
+    /// Whether the folder has its manifest, so that nothing is left to continue.
+    pub finished: bool,
+    /// The members that a backup has left out.
+    pub absent: Vec<AbsentNode>,
     /// Whether the whole cluster can be restored from the folder.
     pub whole_cluster: bool,
     /// When the snapshot was taken, in milliseconds since 1970.
@@ -172,24 +178,27 @@ async fn conclude(
     let manifest = &folder.manifest;
     (told.name, told.folder) = (manifest.name.clone(), folder.path.display().to_string());
     told.time_ms = manifest.time_ms();
-    let not_whole = manifest.why_not_whole();
+    told.absent = manifest.absent_nodes().to_vec();
+    let (not_whole, is_one_set) = (manifest.why_not_whole(), manifest.why_not_one_set().is_none());
     // A silent node that has joined after the snapshot has no part in it.
-    let has_failed = failed.iter().any(|(node, _)| {
-        not_whole.is_some() || manifest.nodes.iter().any(|part| part.node == *node)
-    });
+    let has_failed = failed
+        .iter()
+        .any(|(node, _)| !is_one_set || manifest.nodes.iter().any(|part| part.node == *node));
     if has_failed {
         told.problem = Some(list(failed));
         return Ok(());
     }
     told.problem = not_whole.clone().filter(|_| !manifest.is_store());
-    if manifest.backup.is_some() && not_whole.is_some() {
+    if manifest.backup.is_some() && !is_one_set {
         told.is_hopeless = true;
         return Ok(());
     }
     folder.finish()?;
-    (told.complete, told.whole_cluster) = (true, not_whole.is_none());
+    (told.finished, told.whole_cluster) = (true, not_whole.is_none());
+    told.complete = told.whole_cluster || folder.manifest.backup.is_none();
     if told.whole_cluster {
-        let (members, limit) = (member_ids(&client.view()), disk_answer_time(client));
+        let (mut members, limit) = (member_ids(&client.view()), disk_answer_time(client));
+        members.retain(|node| told.absent.iter().all(|it| it.node != *node));
         let noted =
             ask_each(client, &members, |node| client.note_backup(node, told.time_ms, limit));
         let problem = problem_of(&noted.await);

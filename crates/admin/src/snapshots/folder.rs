@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use dynkv_client::Client;
 
-use super::manifest::{FINISHED, FORMAT, Manifest, Origin, UNFINISHED, inside, target};
+use super::manifest::{Absence, FINISHED, FORMAT, Manifest, Origin, UNFINISHED, inside, target};
 use crate::error::AdminError;
 
 /// A manifest while it is written.
@@ -132,6 +132,7 @@ impl Destination {
             founding: self.founding.clone(),
             backup,
             nodes: Vec::new(),
+            absent: None,
         };
         let path = inside(&self.path, name).map_err(unusable(&self.path))?;
         let folder = Folder { path, manifest, is_finished: false };
@@ -159,6 +160,12 @@ impl Folder {
         sync(&self.path)
     }
 
+    /// Notes the absent members, so that a later run can continue the fetch without them.
+    pub(super) fn note(&mut self, absence: Absence) -> Result<(), AdminError> {
+        self.manifest.absent = Some(absence);
+        self.write(UNFINISHED).map_err(unusable(&self.path))
+    }
+
     /// Writes the manifest under its final name.
     pub(super) fn finish(&mut self) -> Result<(), AdminError> {
         let written = self.write(FINISHED).and_then(|()| remove(&self.path, UNFINISHED));
@@ -167,12 +174,12 @@ impl Folder {
         Ok(())
     }
 
-    /// Whether it has the whole cluster, and each file has its size. The files are not read.
-    pub(super) fn looks_complete(&self) -> bool {
+    /// Whether it has all files of its set, each with its size. The files are not read.
+    pub(super) fn looks_intact(&self) -> bool {
         let size = |path| inside(&self.path, path).and_then(fs::metadata).map(|it| it.len()).ok();
         let mut files = self.manifest.nodes.iter().flat_map(|part| &part.files);
         self.is_finished
-            && self.manifest.why_not_whole().is_none()
+            && self.manifest.why_not_one_set().is_none()
             && files.all(|file| size(&file.path) == Some(file.bytes))
     }
 

@@ -38,6 +38,31 @@ pub struct Manifest {
     pub backup: Option<Origin>,
     /// The files of each node.
     pub nodes: Vec<Part>,
+    /// Present if a backup has left out members. The files of the others show one moment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub absent: Option<Absence>,
+}
+
+/// The members of which a backup has no files.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Absence {
+    /// The members.
+    pub nodes: Vec<AbsentNode>,
+    /// Why the backup may lack acknowledged writes; `None` if the other members had them all.
+    pub incomplete: Option<String>,
+}
+
+/// A member of which a backup has no file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AbsentNode {
+    /// The node.
+    pub node: NodeId,
+    /// Its host, or empty.
+    pub host: String,
+    /// Why it was left out.
+    pub reason: String,
 }
 
 /// The snapshot that a backup has taken. A backup deletes nothing else.
@@ -186,14 +211,38 @@ impl Manifest {
         is_store_name(&self.name)
     }
 
+    /// The members that a backup has left out.
+    pub fn absent_nodes(&self) -> &[AbsentNode] {
+        self.absent.as_ref().map_or(&[], |absence| &absence.nodes)
+    }
+
+    /// The nodes whose files belong to a backup.
+    pub(super) fn sources(&self) -> Vec<NodeId> {
+        let asked = self.backup.iter().flat_map(|origin| origin.members.iter().copied());
+        asked.filter(|node| self.absent_nodes().iter().all(|it| it.node != *node)).collect()
+    }
+
     /// Why the whole cluster cannot be restored from these files; `None` if it can.
     pub fn why_not_whole(&self) -> Option<String> {
+        self.why_not_one_set().or_else(|| {
+            let why = self.absent.as_ref()?.incomplete.as_ref()?;
+            let nodes = text::join(self.absent_nodes().iter().map(|it| it.node));
+            Some(format!("it lacks {nodes}, and {why}"))
+        })
+    }
+
+    /// Why the files do not show all members, except for the absent ones, at one moment.
+    pub(super) fn why_not_one_set(&self) -> Option<String> {
         let Some(first) = self.nodes.first() else { return Some("it has no files".into()) };
         let (found, wanted) = (self.nodes.len(), first.set_size as usize);
         if self.nodes.iter().any(|part| part.set == 0) {
             Some("a version before 0.1.3 took it, which did not note whether the files show one moment".into())
         } else if self.nodes.iter().any(|part| part.set != first.set) {
             Some("its files come from different snapshots of the same name".into())
+        } else if let (Some(origin), Some(_)) = (&self.backup, &self.absent) {
+            let nodes: BTreeSet<NodeId> = self.nodes.iter().map(|part| part.node).collect();
+            (first.set != origin.set || nodes != BTreeSet::from_iter(self.sources()))
+                .then(|| "its files are not those that the backup has taken".into())
         } else if self.nodes.iter().any(|part| part.set_size == 0) {
             Some("its files do not show all members at one moment".into())
         } else {
@@ -214,15 +263,22 @@ impl Manifest {
     ///
     /// The id of a node stands for the nodes of its host that are named after it.
     pub fn parts_of(&self, name: NodeId) -> Vec<&Part> {
-        let first = self.nodes.iter().find(|part| part.node == name);
-        let belongs = |part: &&Part| match first {
-            None => part.host == name.as_str(),
-            Some(first) => {
-                let hosts = [name.as_str(), &first.host];
-                let is_beside = !part.host.is_empty() && hosts.contains(&part.host.as_str());
-                part.node == name || is_beside && stem(&part.node) == Some(name.as_str())
+        let nodes = self.nodes_of(name);
+        self.nodes.iter().filter(|part| nodes.contains(&part.node)).collect()
+    }
+
+    /// The nodes of [`parts_of`](Manifest::parts_of), and the absent ones that `name` stands for.
+    pub fn nodes_of(&self, name: NodeId) -> Vec<NodeId> {
+        let absent = self.absent_nodes().iter().map(|it| (it.node, it.host.as_str()));
+        let all = self.nodes.iter().map(|part| (part.node, part.host.as_str())).chain(absent);
+        let first = all.clone().find(|(node, _)| *node == name);
+        let belongs = |(node, host): &(NodeId, &str)| match first {
+            None => *host == name.as_str(),
+            Some((_, first)) => {
+                let is_beside = !host.is_empty() && [name.as_str(), first].contains(host);
+                *node == name || is_beside && stem(node) == Some(name.as_str())
             }
         };
-        self.nodes.iter().filter(belongs).collect()
+        all.filter(belongs).map(|(node, _)| node).collect()
     }
 }

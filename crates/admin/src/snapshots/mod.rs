@@ -4,6 +4,7 @@
 //! functions that use a folder wait for its disk now and then, so give them a runtime on which no
 //! urgent task runs.
 
+mod absent;
 mod backup;
 mod download;
 mod fetch;
@@ -16,7 +17,7 @@ mod verify;
 
 pub use self::backup::{BackupOptions, back_up};
 pub use self::fetch::{FetchReport, FetchedNode, fetch};
-pub use self::manifest::{Manifest, ManifestFile, Origin, Part};
+pub use self::manifest::{Absence, AbsentNode, Manifest, ManifestFile, Origin, Part};
 pub use self::nodes::{
     DeleteReport, Deleted, OfNode, Snapshot, SnapshotsReport, Store, Unanswered, delete, report,
 };

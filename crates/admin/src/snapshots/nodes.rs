@@ -252,8 +252,11 @@ impl DeleteReport {
 }
 
 /// The nodes that have failed, with the reasons.
+pub(super) fn failures<T>(rows: &[NodeAnswer<T>]) -> Vec<(NodeId, String)> {
+    rows.iter().filter_map(|row| Some((row.node, explain(row.answer.as_ref().err()?)))).collect()
+}
+
+/// The [`failures`] in one line, if there are any.
 pub(super) fn problem_of<T>(rows: &[NodeAnswer<T>]) -> Option<String> {
-    let failed =
-        rows.iter().filter_map(|row| Some((row.node, explain(row.answer.as_ref().err()?))));
-    Some(list(&failed.collect::<Vec<_>>())).filter(|text| !text.is_empty())
+    Some(list(&failures(rows))).filter(|text| !text.is_empty())
 }

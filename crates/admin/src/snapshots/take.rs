@@ -58,21 +58,25 @@ pub async fn take(
     name: &str,
     progress: &Progress,
 ) -> Result<TakeReport, AdminError> {
-    take_set(client, nodes, name, new_set(), progress).await
+    let (rows, late) =
+        take_set(client, nodes, name, new_set(), answer_time(client), progress).await?;
+    Ok(TakeReport::of(name, late.is_empty(), rows))
 }
 
+/// Returns the file of each node, and the late nodes. The files of all others show one moment.
 pub(super) async fn take_set(
     client: &Client,
     nodes: &[NodeId],
     name: &str,
     set: u64,
+    freeze_within: Duration,
     progress: &Progress,
-) -> Result<TakeReport, AdminError> {
+) -> Result<(Vec<NodeAnswer<Snapshot>>, Vec<NodeId>), AdminError> {
     let limit = answer_time(client);
-    let frozen = ask_each(client, nodes, |node| client.freeze(node, FREEZE).timeout(limit)).await;
+    let frozen =
+        ask_each(client, nodes, |node| client.freeze(node, FREEZE).timeout(freeze_within)).await;
     let frozen = check_refused("snapshot create", frozen)?;
     let frozen: Vec<NodeId> = frozen.iter().filter_map(|row| Some(row.answered()?.0)).collect();
-    let mut is_one_moment = frozen.len() == nodes.len();
     let request = TakeSnapshot::new(name.into(), set, frozen);
     let taken = ask_each(client, nodes, |node| -> Question<_> {
         let taken = client.take_snapshot(node, request.clone(), limit);
@@ -84,16 +88,18 @@ pub(super) async fn take_set(
             }
         })
     });
-    let mut rows = Vec::new();
+    let (mut rows, mut late) = (Vec::new(), Vec::new());
     for NodeAnswer { node, answer } in check_refused("snapshot create", taken.await)? {
-        is_one_moment &= answer.as_ref().is_ok_and(|taken| taken.frozen);
+        if !request.frozen.contains(&node) || !answer.as_ref().is_ok_and(|taken| taken.frozen) {
+            late.push(node);
+        }
         let answer = match answer {
             Ok(_) => written(client, node, name, progress).await,
             Err(error) => Err(error),
         };
         rows.push(NodeAnswer { node, answer });
     }
-    Ok(TakeReport::of(name, is_one_moment, rows))
+    Ok((rows, late))
 }
 
 /// Waits until a node has written its file.

@@ -11,6 +11,10 @@ spec:
     spec:
       # Each further attempt continues the fetch.
       backoffLimit: 6
+      # The backup is kept although too many members were absent. Another one would be no better.
+      podFailurePolicy:
+        rules:
+          - { action: FailJob, onExitCodes: { operator: In, values: [7] } }
       template:
         metadata:
           labels: {{- include "dynkv.labels" . | nindent 12 }}
@@ -26,6 +30,7 @@ spec:
               args: [snapshot, backup, --to=/backups, --keep={{ int .Values.backup.keep }}]
               env:
                 - { name: DYN_CLUSTER, value: /etc/dynkv/ops.toml }
+                - { name: DYN_BACKUP_SCHEDULED, value: "true" }
               resources: {{ toJson .Values.backup.resources }}
               volumeMounts:
                 - { name: backups, mountPath: /backups }

@@ -183,13 +183,8 @@ async fn backups_rotate_and_spare_other_files() {
     let listed = report(&client, &nodes()).await;
     assert!(listed.snapshots.iter().all(|it| it.item.name == "by-hand"), "{listed:?}");
 
-    // Without a member there is no backup, and nothing is deleted.
-    cluster.stop(id("n3")).await;
-    let refused = backup(&client, to, None).await.unwrap_err().to_string();
-    assert!(refused.contains("needs every member (n3: "), "{refused}");
-    assert_eq!(names(to), all);
-
     // A restart keeps the time of the backup, and removes a file that a crash has left.
+    cluster.stop(id("n3")).await;
     let partial = on_node(&cluster, "crashed", "n3").with_extension("partial");
     fs::write(&partial, "half").unwrap();
     // The remains of a deletion that cannot be removed do not stop the node.
@@ -279,13 +274,23 @@ async fn backup_of_empty_disks_displaces_no_other() {
     let is_refilling =
         async || client.redundancy(n3, LIMIT).await.ok().filter(|it| it.is_refilling);
     eventually("n3 is being refilled", is_refilling).await;
+    eventually("all nodes answer", async || {
+        report(&client, &nodes()).await.unanswered.is_empty().then_some(())
+    })
+    .await;
     let told = eventually("a backup is made", async || backup(&client, to, None).await.ok()).await;
     assert!(told.whole_cluster && warns(&told, "n3 is being refilled"), "{told:?}");
     good.push(told.name);
     assert_eq!(names(to), good);
 
+    // A write may have been only on the lost disk and on the absent one.
+    cluster.stop(n2).await;
+    let told = backup(&client, to, None).await.unwrap();
+    assert!(told.finished && !told.complete, "{told:?}");
+    good.push(told.name);
+
     // Most replicas are lost.
-    for node in nodes() {
+    for node in [id("n1"), n3] {
         cluster.stop(node).await;
     }
     [n2, n3].iter().for_each(|node| fs::remove_dir_all(cluster.data_dir(*node)).unwrap());

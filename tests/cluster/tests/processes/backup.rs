@@ -168,7 +168,6 @@ fn cluster_is_backed_up_destroyed_and_restored() {
         assert!(log.lines().any(is_audited), "{request}: {log}");
     }
     fleet.nodes[0] = None;
-    fleet.run(&["snapshot", "backup", "--to", &to]).fails(3, "n1: is down");
     (1..3).for_each(|node| fleet.kill(node));
     (1..=3).for_each(|node| fs::remove_dir_all(fleet.path(&format!("data-n{node}"))).unwrap());
 

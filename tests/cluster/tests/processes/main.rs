@@ -2,6 +2,7 @@
 #![cfg(unix)]
 
 mod backup;
+mod backup_faults;
 mod bench;
 mod browser_streams;
 mod busy;

@@ -10,17 +10,19 @@ use super::show::{fetched, with_progress};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output;
 use crate::signals::Stop;
+use crate::{output, text};
 
 /// Back up the whole cluster to a folder of this machine
 ///
 /// Takes a snapshot of all nodes, fetches it to DIR/NAME with a manifest, verifies it, and deletes
-/// it on the nodes. Every member must be up, and no partition may wait for a lost disk. Needs an
-/// admin's certificate.
+/// it on the nodes. It goes on without members that are down, but no partition may wait for a lost
+/// disk. Needs an admin's certificate.
 ///
-/// The exit code is 0 only if the folder has the whole cluster. After an interruption, or the exit
-/// code 5, repeat the command within an hour to continue; later it takes a new snapshot.
+/// The exit code is 0 only if the whole cluster can be restored from the folder. If too many
+/// members were absent for that, the backup is kept as an incomplete one, with the exit code 5.
+/// After an interruption or a failed fetch (also 5), repeat the command within an hour to continue;
+/// later it takes a new snapshot.
 #[derive(Debug, Args)]
 pub(super) struct Backup {
     /// The name of the backup. --keep never deletes a backup that you have named [default: the
@@ -29,10 +31,14 @@ pub(super) struct Backup {
     /// The folder for backups. Each backup gets a folder in it
     #[arg(long, value_name = "DIR", value_parser = crate::typed::place_parser())]
     to: PathBuf,
-    /// After a complete backup, delete all but the latest N backups of this cluster in DIR. Nothing
-    /// is deleted while a node's disk is being refilled [default: keep all]
+    /// Keep only the latest N complete backups of this cluster in DIR, and at most two incomplete
+    /// ones. No complete one is deleted while a node's disk is being refilled [default: keep all]
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
+    /// End an incomplete backup with the exit code 7 instead of 5, so that a scheduler can tell it
+    /// from a failed fetch, which it should repeat
+    #[arg(long, env = "DYN_BACKUP_SCHEDULED")]
+    scheduled: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -62,6 +68,13 @@ impl Backup {
         fetched(&report, self.json)?;
         match report.problem {
             None => Ok(Exit::Ok),
+            Some(why) if report.finished => {
+                output::note(text::one_line(&format!(
+                    "the backup {} is kept, but is incomplete, because {why}: see `dyn diag`, and make another backup when these nodes work",
+                    report.folder
+                )));
+                Ok(if self.scheduled { Exit::Problems } else { Exit::Unknown })
+            }
             Some(why) => Err(CliError::Unknown(format!(
                 "the backup {} is not complete ({why}): solve that, and repeat the command to continue. Until then its snapshot takes space on the nodes",
                 report.name

@@ -56,11 +56,12 @@ impl Restore {
             [folder] if folder.is_dir() => {
                 let manifest = Manifest::read(folder)?;
                 let files = self.checked_files(folder, &manifest)?;
-                self.restore(&files, self.whole_cluster.then(|| manifest.time_ms()))
+                let absent = self.absent(&manifest);
+                self.restore(&files, &absent, self.whole_cluster.then(|| manifest.time_ms()))
             }
             files if self.node.is_none() => {
                 self.check_together(files)?;
-                self.restore(files, None)
+                self.restore(files, &[], None)
             }
             [path] if path.try_exists().is_ok_and(|exists| !exists) => {
                 Err(CliError::Usage(format!(
@@ -116,7 +117,7 @@ impl Restore {
             None if all.len() == 1 => all.clone(),
             None => Vec::new(),
         };
-        if own.is_empty() {
+        if own.is_empty() && self.absent(manifest).is_empty() {
             let nodes = text::join(all.iter().map(|part| part.node));
             return Err(CliError::Usage(because(format!(
                 "has the files of {nodes}: name one of these nodes, or its host, with --node"
@@ -139,11 +140,23 @@ impl Restore {
         Ok(own.iter().flat_map(|part| &part.files).map(|file| folder.join(&file.path)).collect())
     }
 
+    /// The nodes of this host that the backup has left out.
+    fn absent(&self, manifest: &Manifest) -> Vec<NodeId> {
+        let mut nodes = self.node.map(|node| manifest.nodes_of(node)).unwrap_or_default();
+        nodes.retain(|node| manifest.absent_nodes().iter().any(|it| it.node == *node));
+        nodes
+    }
+
     /// With `backup_ms`, the nodes know the age of their backup from the start.
-    fn restore(&self, files: &[PathBuf], backup_ms: Option<u64>) -> Result<Exit, CliError> {
+    fn restore(
+        &self,
+        files: &[PathBuf],
+        absent: &[NodeId],
+        backup_ms: Option<u64>,
+    ) -> Result<Exit, CliError> {
         let mut folders = Vec::new();
         for file in files {
-            let folder = match files.len() {
+            let folder = match files.len() + absent.len() {
                 1 => self.data_dir.clone(),
                 _ => self.data_dir.join(snapshot_node(file)?.as_str()),
             };
@@ -156,8 +169,12 @@ impl Restore {
             folders.push(folder);
         }
         // Before the first node, so that a host does not get restored nodes beside old ones.
-        if let Some(used) = folders.iter().find(|it| it.join("node.json").exists()) {
-            return Err(RestoreError::from(DataDirError::NotEmpty { path: used.clone() }).into());
+        let empty =
+            absent.iter().flat_map(|it| [self.data_dir.clone(), self.data_dir.join(it.as_str())]);
+        if let Some(used) =
+            folders.iter().cloned().chain(empty).find(|it| it.join("node.json").exists())
+        {
+            return Err(RestoreError::from(DataDirError::NotEmpty { path: used }).into());
         }
         let mut generation = None;
         for (file, folder) in files.iter().zip(&folders) {
@@ -179,6 +196,12 @@ impl Restore {
                 self.data_dir.display()
             ));
             generation = restored.generation;
+        }
+        for node in absent {
+            output::note(format_args!(
+                "node {node} was absent from the backup: start it on {}, and it copies its data from the other nodes",
+                self.data_dir.display()
+            ));
         }
         if let Some(generation) = generation {
             output::note(format_args!(

@@ -71,6 +71,8 @@ pub(super) fn fetched(report: &FetchReport, as_json: bool) -> Result<(), CliErro
             text::bytes(row.received_bytes),
         ]
     });
+    let absent = report.absent.iter().map(|it| [it.node.as_str(), "absent", "-", "-"]);
+    let rows = rows.chain(absent.map(|row| row.map(String::from)));
     output::line(output::table(["node", "state", "size", "received"], &[2, 3], rows.collect()))?;
     if report.complete {
         let what = if report.whole_cluster { "the whole cluster" } else { "these files" };
