@@ -87,6 +87,19 @@ message! {
     }
 }
 
+impl TakeSnapshot {
+    /// Makes the `set` of a backup from a random number. A node deletes such a snapshot when its
+    /// disk runs short of space. The number is even, and `dyn` gives other snapshots odd ones.
+    pub fn backup_set(random: u64) -> u64 {
+        (1 << 52) | (random & 0xff_ffff_fffe)
+    }
+
+    /// Whether `set` comes from [`backup_set`](TakeSnapshot::backup_set).
+    pub fn is_backup_set(set: u64) -> bool {
+        set == TakeSnapshot::backup_set(set)
+    }
+}
+
 message! {
     /// Asks a node for the stores that it has set aside.
     #[derive(Default)]

@@ -253,6 +253,12 @@ pub trait Storage: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Whether other files on the store's disk leave a margin before new values are refused.
+    /// Measures the free space anew, so it may wait for the disk.
+    fn has_spare_space(&self) -> bool {
+        true
+    }
+
     /// The committed content of this moment. Later writes do not change it.
     ///
     /// # Errors

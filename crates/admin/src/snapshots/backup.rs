@@ -16,7 +16,9 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use dynkv_client::Client;
-use dynkv_client::proto::{DeleteSnapshot, FailureCode, RedundancyReply, is_snapshot_name};
+use dynkv_client::proto::{
+    DeleteSnapshot, FailureCode, RedundancyReply, TakeSnapshot, is_snapshot_name,
+};
 use dynkv_client::ring::NodeId;
 use tokio::time::sleep;
 
@@ -252,8 +254,11 @@ impl Run<'_> {
             if name.is_none() && self.destination.path.join(by_time()).exists() {
                 sleep(Duration::from_secs(1)).await;
             }
-            let origin =
-                Origin { set: new_set(), members: self.members.clone(), rotates: name.is_none() };
+            let origin = Origin {
+                set: TakeSnapshot::backup_set(new_set()),
+                members: self.members.clone(),
+                rotates: name.is_none(),
+            };
             let (name, set) = (name.map_or_else(by_time, String::from), origin.set);
             if let Some(Folder { path, .. }) = self.destination.open(&name)? {
                 return Err(refused(format_args!(

@@ -46,7 +46,7 @@ pub fn default_name(time: SystemTime) -> String {
     format!("{date}-{time}")
 }
 
-/// A random number for a set of files. It is not 0, and every reader of JSON keeps all its bits.
+/// A random number for a set of files. It is odd, and every reader of JSON keeps all its bits.
 pub(super) fn new_set() -> u64 {
     (RandomState::new().hash_one(SystemTime::now()) >> 11) | 1
 }

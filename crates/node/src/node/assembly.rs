@@ -42,7 +42,7 @@ use crate::{
 /// speak in the name of a node that is started after it.
 pub(super) struct Tasks {
     core: Arc<Core>,
-    handles: [JoinHandle<()>; 26],
+    handles: [JoinHandle<()>; 27],
 }
 
 impl Drop for Tasks {
@@ -199,6 +199,7 @@ fn spawn(
         tasks::spawn(server.membership.clone().leave_when_empty()),
         tasks::spawn(server.membership.clone().find_founding()),
         tasks::spawn(server.transfers.clone().run()),
+        tasks::spawn(server.snapshots.clone().run()),
         tasks::spawn(server.watches.clone().run()),
         spawn_measured(core, Work::AntiEntropy, server.redundancy.clone().run()),
     ];

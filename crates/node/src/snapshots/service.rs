@@ -8,7 +8,11 @@ use dynkv_proto::{
     SnapshotsReply, TakeSnapshot, is_snapshot_name,
 };
 use parking_lot::Mutex;
-use tokio::{sync::oneshot, task::spawn_blocking, time::Instant};
+use tokio::{
+    sync::{Notify, oneshot},
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
 
 use crate::{
     background::Work,
@@ -30,6 +34,11 @@ const FREEZE_MAX: Duration = Duration::from_secs(1);
 /// Bytes copied in one step: some ten milliseconds.
 const STEP_BYTES: u64 = 2 * 1024 * 1024;
 
+/// How often the free space is measured while the snapshot of a backup is on the disk.
+const SPACE_PERIOD: Duration = Duration::from_millis(200);
+
+const NO_ROOM: &str = "its disk has no room for both a snapshot and new values: enlarge the disk";
+
 const NO_DISK: &str = "it has no disk: use `dyn export`";
 
 /// Takes snapshots of this node's store, one at a time.
@@ -42,6 +51,8 @@ pub(crate) struct SnapshotService {
     frozen: Mutex<Option<Frozen>>,
     /// The latest snapshot of this process, if it is not complete.
     latest: Mutex<Option<SnapshotInfo>>,
+    /// Notified when a file is complete.
+    completed: Notify,
 }
 
 /// The client adds the name of the node.
@@ -70,12 +81,37 @@ impl SnapshotService {
             changing: tokio::sync::Mutex::default(),
             frozen: Mutex::default(),
             latest: Mutex::default(),
+            completed: Notify::new(),
         };
         if let Ok(shelf) = service.shelf() {
             shelf.remove_partial();
             service.show_backup(shelf.backup_ms());
         }
         service
+    }
+
+    /// Deletes the snapshots of backups before the disk would refuse new values.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let Ok(shelf) = self.shelf() else { return };
+        loop {
+            let (shelf, storage) = (shelf.clone(), self.core.replica.storage.clone());
+            let alone = self.changing.lock().await;
+            let checked = on_disk(move || {
+                let mut files = shelf.files_of_backups();
+                let doomed = files.pop_if(|_| !storage.has_spare_space());
+                doomed.iter().try_for_each(fs::remove_file)?;
+                Ok((doomed, files.len()))
+            });
+            let checked = checked.await;
+            drop(alone);
+            match checked {
+                Ok((Some(path), _)) => {
+                    tracing::warn!(path = %path.display(), "deleted the snapshot of a backup, because new values need its space");
+                }
+                Ok((None, 0)) => self.completed.notified().await,
+                _ => sleep(SPACE_PERIOD).await,
+            }
+        }
     }
 
     pub(super) fn shelf(&self) -> Result<Shelf, Failure> {
@@ -172,6 +208,7 @@ impl SnapshotService {
                 Ok(()) => {
                     tracing::info!(path = %path.display(), "a snapshot is complete");
                     *service.latest.lock() = None;
+                    service.completed.notify_one();
                 }
                 Err(error) => {
                     let reason = explain(&error);
@@ -198,15 +235,23 @@ impl SnapshotService {
         path: &Path,
     ) -> io::Result<()> {
         let partial = path.with_extension(PARTIAL);
-        data_dir::create_private(directory)?;
-        let writer = Writer::create(&partial, &header)?;
-        // Copies of the file inherit its mode.
-        data_dir::restrict(&partial);
+        let is_of_backup = TakeSnapshot::is_backup_set(header.set);
+        let (folder, file) = (directory.to_owned(), partial.clone());
+        let writer = spawn_blocking(move || {
+            data_dir::create_private(&folder)?;
+            // Copies of the file inherit its mode.
+            Writer::create(&file, &header).inspect(|_| data_dir::restrict(&file))
+        });
+        let writer = writer.await??;
         let mut copy = Copy { view, writer, space: 0, from: Bytes::new() };
         let (core, work) = (&self.core, Work::Snapshot);
         let copied = loop {
             if let Err(problem) = core.replica.storage.check_space(Purpose::NewValue) {
                 break Err(io::Error::other(problem));
+            }
+            let storage = core.replica.storage.clone();
+            if is_of_backup && !spawn_blocking(move || storage.has_spare_space()).await? {
+                break Err(io::Error::other(NO_ROOM));
             }
             let _permit = core.background.permit(work).await;
             let begun = Instant::now();

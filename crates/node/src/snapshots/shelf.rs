@@ -11,7 +11,7 @@ use std::{
 };
 
 use dynkv_proto::{
-    FetchEntry, RunState, SnapshotInfo, StoreAside, is_snapshot_name, is_store_name,
+    FetchEntry, RunState, SnapshotInfo, StoreAside, TakeSnapshot, is_snapshot_name, is_store_name,
 };
 use dynkv_ring::NodeId;
 
@@ -91,6 +91,14 @@ impl Shelf {
             })
         };
         files.filter_map(info).take(LISTED_MAX).collect()
+    }
+
+    /// The complete files that backups have taken.
+    pub(super) fn files_of_backups(&self) -> Vec<PathBuf> {
+        let is_of_backup = |path: &PathBuf| {
+            Reader::open(path).is_ok_and(|file| TakeSnapshot::is_backup_set(file.header.set))
+        };
+        self.snapshots().iter().filter_map(|it| self.find(&it.name)).filter(is_of_backup).collect()
     }
 
     /// The stores that were set aside. One that cannot be read has the size 0.

@@ -126,6 +126,12 @@ impl Health {
         Err(DiskProblem::NearlyFull { free_bytes, reserve_bytes })
     }
 
+    /// The margin is as large as the reserve of an empty store.
+    pub(super) fn has_spare_space(&self, directory: &Path) -> bool {
+        let reserve = self.reserve_bytes.load(Ordering::Relaxed);
+        space(directory).is_none_or(|(free, total)| free >= reserve + reserve_bytes(total, 0))
+    }
+
     pub(super) fn problem(&self) -> Option<DiskProblem> {
         self.refuses_all().or_else(|| self.check_space(Purpose::NewValue).err())
     }

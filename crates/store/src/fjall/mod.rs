@@ -395,6 +395,10 @@ impl Storage for FjallStorage {
         self.health.check_space(purpose)
     }
 
+    fn has_spare_space(&self) -> bool {
+        self.health.has_spare_space(&self.directory)
+    }
+
     fn stats(&self) -> StorageStats {
         let stats = self.with_engine(|engine| {
             Ok(StorageStats {

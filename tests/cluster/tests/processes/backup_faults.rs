@@ -2,12 +2,14 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
-use dynkv_tests::wait::eventually;
+use dynkv_tests::{process::run, wait::eventually};
 use serde_json::Value;
 
 use crate::backup::{check_all, filled};
-use crate::{fleet::Fleet, survival::runtime};
+use crate::namespaces::{self, Isolation};
+use crate::{disks::with_mount, fleet::Fleet, membership::fill_up, survival::runtime};
 
 /// Makes a backup that ends with `code`, and returns its report.
 fn back_up(fleet: &Fleet, code: i32, more: &[&str]) -> Value {
@@ -79,4 +81,36 @@ fn incomplete_backups_displace_only_each_other() {
     let data = fleet.text("new");
     let restore = ["snapshot", "restore", folder(&third), "--whole-cluster", "--data-dir", &data];
     fleet.run(&restore).fails(3, "it lacks n2, n3");
+}
+
+#[test]
+fn snapshot_of_a_backup_gives_way_to_writes() {
+    let test = "backup_faults::snapshot_of_a_backup_gives_way_to_writes";
+    if !namespaces::run_isolated(test, Isolation::FileSystems) {
+        return;
+    }
+    let mount = |size: &str, at: &Path| {
+        run(Command::new("mount").args(["-t", "tmpfs", "-o", size, "tmpfs"]).arg(at)).ok();
+    };
+    let fleet = with_mount(|data| mount("size=64m", data));
+    fleet.write_cluster_file();
+    let put = |key| fleet.run(&["put", key, &"x".repeat(100_000), "-w", "3", "--pw", "3"]);
+    wait_until("all nodes store a value", || put("b/first").code == Some(0));
+    fleet.run(&["snapshot", "create", "backup-by-hand", "--node", "n3"]).ok();
+    fs::create_dir(fleet.path("small")).unwrap();
+    mount("size=32k", &fleet.path("small"));
+    assert_eq!(
+        fleet.run(&["snapshot", "backup", "left", "--to", &fleet.text("small")]).code,
+        Some(5)
+    );
+    let has = |name| fleet.path(&format!("data-n3/snapshots/{name}.n3.snapshot")).exists();
+    assert!(has("left"));
+
+    // Less than the margin is free, but more than the reserve.
+    fill_up(&fleet.path("data-n3/ballast"), 11 * 1024 * 1024);
+    wait_until("n3 deletes the snapshot", || !has("left"));
+    let told = back_up(&fleet, 0, &[]);
+    assert!(told["absent"][0]["reason"].as_str().unwrap().contains("no room"), "{told}");
+    put("b/second").ok();
+    assert!(has("backup-by-hand"));
 }

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A cluster whose third node has its data on a file system of its own.
-fn with_mount(mount: impl FnOnce(&Path)) -> Fleet {
+pub(crate) fn with_mount(mount: impl FnOnce(&Path)) -> Fleet {
     let mut fleet = Fleet::start();
     fleet.process(2).terminate();
     fleet.process(2).wait_for_exit();
