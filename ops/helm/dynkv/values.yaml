@@ -49,6 +49,8 @@ backup:
   claim: ""
   schedule: "30 2 * * *"
   keep: 7
+  # The time limit of a job, with all its attempts.
+  deadlineHours: 21
   # The secret with an admin's cluster file, ops.toml. Default: that of the founding.
   secret: ""
   resources:

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use dynkv_client::proto::{FailureCode, RunState, TakeSnapshot};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, Error};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::nodes::Snapshot;
 use super::progress::Progress;
@@ -23,6 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A node that leaves so many questions in a row unanswered counts as down.
 const SILENCES_MAX: u32 = 3;
+
+/// A node whose file has not grown for so long counts as failed.
+const STALLED_AFTER: Duration = Duration::from_secs(5 * 60);
 
 reports! {
     /// A snapshot that was taken.
@@ -110,7 +113,7 @@ pub(super) async fn written(
     progress: &Progress,
 ) -> Result<Snapshot, Error> {
     let failed = |message| Error::NotDone { code: FailureCode::Storage, node: Some(node), message };
-    let mut silences = 0;
+    let (mut silences, mut bytes, mut grown) = (0, 0, Instant::now());
     loop {
         match client.snapshots(node).timeout(answer_time(client)).await {
             Err(error) if silences + 1 == SILENCES_MAX => return Err(error),
@@ -120,6 +123,11 @@ pub(super) async fn written(
                 None => return Err(failed("the node has stopped before the end".into())),
                 Some(info) if info.state == RunState::Running => {
                     silences = 0;
+                    if info.bytes != bytes {
+                        (bytes, grown) = (info.bytes, Instant::now());
+                    } else if grown.elapsed() > STALLED_AFTER {
+                        return Err(failed("its file has stopped growing: check its disk".into()));
+                    }
                     progress.set(format!("{node} writes its snapshot"), info.bytes, 0);
                 }
                 Some(info) if info.state == RunState::Done => return Ok(Snapshot::of(info)),

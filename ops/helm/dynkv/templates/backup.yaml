@@ -9,6 +9,8 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
+      # A job that hangs, or whose pod cannot start, would block all later ones.
+      activeDeadlineSeconds: {{ mul 3600 (.Values.backup.deadlineHours | default 21) }}
       # Each further attempt continues the fetch.
       backoffLimit: 6
       # The backup is kept although too many members were absent. Another one would be no better.

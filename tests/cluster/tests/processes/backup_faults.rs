@@ -114,3 +114,13 @@ fn snapshot_of_a_backup_gives_way_to_writes() {
     put("b/second").ok();
     assert!(has("backup-by-hand"));
 }
+
+#[test]
+fn backup_ends_at_its_deadline() {
+    let mut fleet = Fleet::start();
+    // The wait for this node takes longer than the deadline on any machine.
+    fleet.kill(2);
+    let words = ["snapshot", "backup", "--to", &fleet.text("backups"), "--deadline", "1ms"];
+    fleet.run(&words).fails(5, "--deadline");
+    back_up(&fleet, 0, &[]);
+}

@@ -2,9 +2,11 @@
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use dynkv_admin::snapshots::{BackupOptions, back_up};
+use tokio::time::sleep;
 
 use super::show::{fetched, with_progress};
 use crate::connection::{Connection, block_on};
@@ -35,6 +37,9 @@ pub(super) struct Backup {
     /// ones. No complete one is deleted while a node's disk is being refilled [default: keep all]
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
+    /// Give up after this time, with the exit code 5
+    #[arg(long, value_name = "TIME", value_parser = text::parse_duration, default_value = "20h")]
+    deadline: Duration,
     /// End an incomplete backup with the exit code 7 instead of 5, so that a scheduler can tell it
     /// from a failed fetch, which it should repeat
     #[arg(long, env = "DYN_BACKUP_SCHEDULED")]
@@ -58,6 +63,9 @@ impl Backup {
                 tokio::select! {
                     report = back_up(&client, &self.to, &options, progress) => Ok(Some(report?)),
                     _ = stop.recv() => Ok(None),
+                    () = sleep(self.deadline) => Err(CliError::Unknown(
+                        "the backup has not ended within its --deadline: see `dyn diag`, and repeat the command to continue".into(),
+                    )),
                 }
             })
         });
