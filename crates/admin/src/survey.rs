@@ -10,6 +10,7 @@ use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error, metric_samples};
 
 use crate::nodes::{NodeAnswer, NodeStatus, Question, Round, answer_time, members};
+use crate::snapshots::{self, SnapshotsReport};
 use crate::usage::{self, Usage};
 
 /// The answers of all members at one moment. All lists have the same nodes in the same order.
@@ -32,6 +33,8 @@ pub struct Survey {
     pub disk_use: Vec<NodeAnswer<DiskUseReply>>,
     /// The sizes of the buckets with a quota; `None` if there are none, or the sizes were refused.
     pub quotas: Option<Usage>,
+    /// The snapshots on the nodes, and the time of the latest backup.
+    pub snapshots: SnapshotsReport,
 }
 
 impl Survey {
@@ -46,8 +49,9 @@ impl Survey {
         let quotas = Box::pin(async {
             if with_quota.is_empty() { None } else { usage::report(client, &with_quota).await.ok() }
         });
-        let (quotas, status, health, hints, transfers, redundancy, disk_use) = tokio::join!(
+        let (quotas, snapshots, status, health, hints, transfers, redundancy, disk_use) = tokio::join!(
             quotas,
+            Box::pin(snapshots::report_in(&round, client, &ids)),
             round.status(members, limit),
             round.ask(&ids, |node| health(client.clone(), node)),
             round.ask(&ids, |node| client.hints(node).timeout(limit)),
@@ -70,6 +74,7 @@ impl Survey {
             redundancy,
             disk_use,
             quotas,
+            snapshots,
         }
     }
 }

@@ -3,6 +3,7 @@
 //! This is the only place that decides what a problem is: `dyn status`, `dyn diag`, the console
 //! and `GET /v1/problems` show the same ones.
 
+mod backups;
 mod data;
 mod disks;
 mod nodes;
@@ -141,6 +142,8 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let expiry = client.certificate_expiry().duration_since(UNIX_EPOCH).unwrap_or_default();
     problems.extend(settings::of_client(expiry.as_secs(), now.as_secs()));
+    problems.extend(backups::of_snapshots(&survey.snapshots));
+    problems.extend(backups::of_age(survey.snapshots.last_backup_ms, now.as_millis() as u64));
     problems
 }
 

@@ -18,6 +18,7 @@ mod verify;
 pub use self::backup::{BackupOptions, back_up};
 pub use self::fetch::{FetchReport, FetchedNode, fetch};
 pub use self::manifest::{Absence, AbsentNode, Manifest, ManifestFile, Origin, Part};
+pub(crate) use self::nodes::report_in;
 pub use self::nodes::{
     DeleteReport, Deleted, OfNode, Snapshot, SnapshotsReport, Store, Unanswered, delete, report,
 };

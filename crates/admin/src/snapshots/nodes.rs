@@ -191,7 +191,15 @@ pub(super) fn check_name(name: &str) -> Result<(), AdminError> {
 
 /// Asks `nodes` for their snapshots, and for the stores that they have set aside.
 pub async fn report(client: &Client, nodes: &[NodeId]) -> SnapshotsReport {
-    let (round, limit) = (Round::new(client), answer_time(client));
+    report_in(&Round::new(client), client, nodes).await
+}
+
+pub(crate) async fn report_in(
+    round: &Round<'_>,
+    client: &Client,
+    nodes: &[NodeId],
+) -> SnapshotsReport {
+    let limit = answer_time(client);
     let (snapshots, stores) = tokio::join!(
         round.ask(nodes, |node| client.snapshots(node).timeout(limit)),
         round.ask(nodes, |node| client.stores_aside(node, limit)),

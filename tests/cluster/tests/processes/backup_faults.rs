@@ -124,3 +124,17 @@ fn backup_ends_at_its_deadline() {
     fleet.run(&words).fails(5, "--deadline");
     back_up(&fleet, 0, &[]);
 }
+
+#[test]
+fn diag_names_snapshots_and_overdue_backups() {
+    let fleet = Fleet::start();
+    let says =
+        |text| String::from_utf8_lossy(&fleet.run(&["diag", "--json"]).stdout).contains(text);
+    assert!(!says("backup_overdue"));
+    fleet.run(&["snapshot", "create", "mine", "--node", "n1"]).ok();
+    fs::write(fleet.path("data-n1/last-backup"), "1000").unwrap();
+    assert!(says("dyn snapshot delete mine") && says("backup_overdue"));
+    fleet.run(&["snapshot", "delete", "mine"]).ok();
+    back_up(&fleet, 0, &[]);
+    assert!(!says("snapshot_kept") && !says("backup_overdue"));
+}
