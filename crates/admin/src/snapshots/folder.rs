@@ -50,8 +50,13 @@ pub(super) fn create_private(path: &Path) -> io::Result<()> {
     path.ancestors().skip(1).take(missing).try_for_each(sync)
 }
 
+/// Syncs a folder, unless its file system has no such operation, like some file shares.
 pub(super) fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+    use io::ErrorKind::{InvalidInput, Unsupported};
+    match File::open(folder)?.sync_all() {
+        Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
+        synced => synced,
+    }
 }
 
 /// Opens a file that an earlier attempt may have begun, and drops its cached pages.
@@ -209,5 +214,15 @@ impl Folder {
     pub(super) fn remove_rest(&self) -> io::Result<()> {
         [NEW, UNFINISHED].iter().try_for_each(|file| remove(&self.path, file))?;
         fs::remove_dir(&self.path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn folder_that_cannot_be_synced_is_accepted() {
+        assert!(std::fs::File::open("/proc").unwrap().sync_all().is_err());
+        super::sync("/proc".as_ref()).unwrap();
     }
 }
