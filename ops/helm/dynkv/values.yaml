@@ -47,7 +47,7 @@ backup:
   # An existing PersistentVolumeClaim for the backups, on other storage than the nodes' disks. The
   # chart never creates or deletes it. It needs room for `keep` backups and three more.
   claim: ""
-  schedule: "30 2 * * *"
+  schedule: "30 4 * * *"
   keep: 7
   # The time limit of a job, with all its attempts.
   deadlineHours: 21
@@ -63,6 +63,8 @@ restore:
   from: ""
   # As in `dyn snapshot restore --generation`. 0 means one above the generation of the backup.
   generation: 0
+  # The first node of each pod whose node has another name than the pod, such as shop-3: shop-3b.
+  nodes: {}
 
 # The nodes of a pod divide its memory limit.
 resources:
@@ -72,6 +74,9 @@ resources:
 # Further settings of the nodes, such as DYN_LOG: debug. For IPv6, set DYN_LISTEN to "[::]:7400"
 # and DYN_HTTP to "[::]:7480".
 env: {}
+
+# Leaves the ids of the user and the group to the platform, as OpenShift demands. Otherwise 7400.
+platformAssignsUser: false
 
 clusterDomain: cluster.local
 nodeSelector: {}

@@ -69,9 +69,11 @@ automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
+  {{- if not .Values.platformAssignsUser }}
   runAsUser: 7400
   runAsGroup: 7400
   fsGroup: 7400
+  {{- end }}
   # Otherwise each start would open all files to the group.
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: { type: RuntimeDefault }

@@ -19,7 +19,7 @@ template:
           - snapshot
           - restore
           - /backups/{{ $values.restore.from }}
-          - --node={{ .pod }}
+          - --node={{ dig "nodes" .pod .pod $values.restore }}
           - --data-dir={{ $values.env.DYN_DATA_DIR | default "/var/lib/dynkv/data" }}
           - --whole-cluster
           {{- with $values.restore.generation }}
