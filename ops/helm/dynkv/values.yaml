@@ -57,6 +57,12 @@ backup:
     requests: { cpu: 100m, memory: 128Mi }
     limits: { memory: 512Mi }
 
+# Copies new backups to object storage every hour. The secret RELEASE-rclone has rclone.conf.
+upload:
+  # A place in rclone's notation, such as vault:shop-backups. Empty for no upload.
+  to: ""
+  image: docker.io/rclone/rclone:1
+
 restore:
   # The name of a backup on backup.claim. While it is set, no node runs, and a job fills the empty
   # volume of each pod.
