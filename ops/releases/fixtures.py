@@ -152,6 +152,8 @@ def fill(cluster: Cluster) -> None:
         save("token", cluster.run("cert token app --role reader --ca ca --days 3650"))
         cluster.run("snapshot backup s --to backups" if has_counters else "snapshot create s")
     cluster.stop("n2")
+    if has_counters and cluster.release not in ("format-5", "0.1.3"):
+        cluster.run("snapshot backup without-n2 --to backups")
     for key in keys[:10]:
         cluster.run(f"delete {key} -w 3")
     keys += write(cluster, "hinted", 10)

@@ -61,7 +61,7 @@ backup:
 upload:
   # A place in rclone's notation, such as vault:shop-backups. Empty for no upload.
   to: ""
-  image: docker.io/rclone/rclone:1
+  image: rclone/rclone:1
 
 restore:
   # The name of a backup on backup.claim. While it is set, no node runs, and a job fills the empty

@@ -131,7 +131,7 @@ impl Destination {
     /// Begins the folder `name`, for which [`open`](Destination::open) has found nothing.
     pub(super) fn create(&self, name: &str, backup: Option<Origin>) -> Result<Folder, AdminError> {
         let manifest = Manifest {
-            dynkv_backup: FORMAT,
+            dynkv_backup: 1,
             name: name.into(),
             cluster: self.cluster.clone(),
             founding: self.founding.clone(),
@@ -167,7 +167,7 @@ impl Folder {
 
     /// Notes the absent members, so that a later run can continue the fetch without them.
     pub(super) fn note(&mut self, absence: Absence) -> Result<(), AdminError> {
-        self.manifest.absent = Some(absence);
+        (self.manifest.dynkv_backup, self.manifest.absent) = (FORMAT, Some(absence));
         self.write(UNFINISHED).map_err(unusable(&self.path))
     }
 

@@ -17,7 +17,8 @@ use crate::text;
 pub(super) const FINISHED: &str = "manifest.json";
 pub(super) const UNFINISHED: &str = "manifest.partial";
 
-pub(super) const FORMAT: u32 = 1;
+/// The format of a manifest with absent members. All others have format 1.
+pub(super) const FORMAT: u32 = 2;
 
 /// Limit for the size of a manifest.
 const BYTES_MAX: u64 = 64 * 1024 * 1024;

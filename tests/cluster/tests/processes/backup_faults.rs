@@ -53,7 +53,7 @@ fn absent_host_is_restored_empty_and_refilled() {
     check_all(&fleet);
     assert_eq!(fleet.run(&["get", "c/deleted"]).code, Some(1));
 
-    // Version 0.1.3 skips this field, and must then not see a whole cluster.
+    // Without this field, the files must not pass as a whole cluster.
     let path = format!("{}/manifest.json", folder(&told));
     fs::write(&path, fs::read_to_string(&path).unwrap().replace("\"absent\"", "\"x\"")).unwrap();
     assert_eq!(fleet.run(&["snapshot", "verify", folder(&told)]).code, Some(5));

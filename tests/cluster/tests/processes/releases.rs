@@ -320,6 +320,17 @@ fn backups_and_token_are_accepted() {
     with_backups().for_each(restore_snapshots);
 }
 
+#[test]
+fn backup_without_a_host_is_read() {
+    let (_turn, fleet) = unpack("format-6");
+    let keys = |name| {
+        let export = fleet.run(&["export", "--from", &fleet.text(name)]).ok();
+        export.lines().skip(1).map(String::from).collect::<Vec<_>>()
+    };
+    let all = keys("backups/s");
+    assert!(all.len() > 10 && keys("backups/without-n2") == all);
+}
+
 fn restore_snapshots(release: &str) {
     let (_turn, mut fleet) = unpack(release);
     for node in 1..=5 {
