@@ -115,7 +115,9 @@ pub use dynkv_net as net;
 pub use {
     peers::gossip::reencode_gossip,
     salvage::offline::NodeCopy,
-    snapshots::{begin_generation, count_snapshot_bytes, note_backup, snapshot_set},
+    snapshots::{
+        MergedSnapshots, begin_generation, count_snapshot_bytes, note_backup, snapshot_set,
+    },
 };
 
 #[cfg(doctest)]

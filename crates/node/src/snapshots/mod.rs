@@ -6,10 +6,12 @@
 
 mod fetch;
 mod file;
+mod merged;
 mod restore;
 mod service;
 mod shelf;
 
+pub use self::merged::MergedSnapshots;
 pub use self::restore::{
     RestoreError, Restored, begin_generation, restore_elsewhere, restore_generation,
     restore_snapshot, snapshot_node, snapshot_set,

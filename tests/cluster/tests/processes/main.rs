@@ -17,6 +17,7 @@ mod dev;
 mod disks;
 mod documents;
 mod export;
+mod export_backup;
 mod failover;
 mod faults;
 mod fleet;

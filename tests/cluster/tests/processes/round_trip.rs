@@ -46,14 +46,14 @@ const WRITES: usize = 14;
 /// Holds the keys that are sure to end beyond a limit, whatever the seeds draw.
 const CERTAIN: &str = "certain";
 
-fn buckets() -> impl Iterator<Item = (String, u64, &'static str, &'static str)> {
+pub(crate) fn buckets() -> impl Iterator<Item = (String, u64, &'static str, &'static str)> {
     let of_seed =
         |seed| BUCKETS.map(|(name, before, after)| (format!("{name}-{seed}"), seed, before, after));
     SEEDS.into_iter().flat_map(of_seed)
 }
 
 /// Runs `dyn` as an admin of `cluster`, whose nodes go on meanwhile.
-async fn dyn_(cluster: &Cluster, dir: &Path, line: &str) -> CommandOutput {
+pub(crate) async fn dyn_(cluster: &Cluster, dir: &Path, line: &str) -> CommandOutput {
     let file = dir.join("cluster.toml");
     cluster.file(Role::Admin).save(&file).unwrap();
     let mut command = command(DYN, dir);
@@ -61,7 +61,7 @@ async fn dyn_(cluster: &Cluster, dir: &Path, line: &str) -> CommandOutput {
     tokio::task::spawn_blocking(move || run(&mut command)).await.unwrap()
 }
 
-async fn client(cluster: &Cluster) -> Client {
+pub(crate) async fn client(cluster: &Cluster) -> Client {
     let options = Options { timeout: WAIT_MAX, ..Options::default() };
     Client::with_options(&cluster.file(Role::Admin), options).await.unwrap()
 }
@@ -110,7 +110,7 @@ fn with_members(change: ChangeMap, prefix: u16, count: usize) -> ChangeMap {
 
 type Reads = BTreeMap<(String, &'static [u8]), Fetched>;
 
-async fn read_all(client: &Client, r: u8) -> Reads {
+pub(crate) async fn read_all(client: &Client, r: u8) -> Reads {
     let certain = ["set", "mixed", "busy", "logout", "parts", "huge"]
         .map(|key| (CERTAIN.to_owned(), key.as_bytes()));
     let drawn = buckets().flat_map(|(bucket, ..)| KEYS.map(|key| (bucket.clone(), key)));
@@ -122,7 +122,7 @@ async fn read_all(client: &Client, r: u8) -> Reads {
     reads
 }
 
-async fn write_randomly(client: &Client, old: &Reads, period: u64) {
+pub(crate) async fn write_randomly(client: &Client, old: &Reads, period: u64) {
     for (number, (bucket, seed, ..)) in (0..).zip(buckets()) {
         let mut random = StdRng::seed_from_u64(seed << 16 | period << 8 | number);
         // Before the cut, most keys stay free for either kind of value.

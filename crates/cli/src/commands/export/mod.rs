@@ -1,6 +1,7 @@
 //! `dyn export`
 
-mod offline;
+pub(super) mod backup;
+pub(super) mod offline;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, IsTerminal, Write};
@@ -61,11 +62,17 @@ pub(crate) struct Export {
     /// that can miss writes, the export is marked as not complete
     #[arg(short, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     r: Option<u8>,
-    /// Read one node's files instead of a cluster: a snapshot, the data directory of a stopped
-    /// node, or a store that was set aside. They are not changed. The export is marked as not
-    /// complete
+    /// Read files instead of a cluster, without changing them. The folder of a backup gives the
+    /// keys as they were at the backup. A snapshot file, the data directory of a stopped node, or a
+    /// store that was set aside gives one node's copy, which is marked as not complete
     #[arg(long, value_name = "PATH", conflicts_with = "r")]
     from: Option<PathBuf>,
+    /// With --from: only this key of the named buckets
+    #[arg(long, value_name = "KEY", requires_all = ["from", "buckets"], conflicts_with_all = ["prefix", "r"])]
+    key: Option<String>,
+    /// With --from: only the keys of the named buckets that begin with this text
+    #[arg(long, value_name = "TEXT", requires_all = ["from", "buckets"], conflicts_with = "r")]
+    prefix: Option<String>,
     /// How many keys to read at a time
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
@@ -77,7 +84,12 @@ impl Export {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         self.buckets.iter().try_for_each(|bucket| check_bucket_name(bucket))?;
         if let Some(path) = &self.from {
-            return offline::run(path, &self.buckets);
+            let selection =
+                offline::Selection { buckets: self.buckets, key: self.key, prefix: self.prefix };
+            return match backup::is_meant(path) {
+                true => backup::run(path, &selection),
+                false => offline::run(path, &selection),
+            };
         }
         block_on(async {
             let client = self.connection.client().await?;

@@ -3,9 +3,11 @@
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
+use bytes::Bytes;
+use dynkv_client::proto::State;
 use dynkv_node::NodeCopy;
 use dynkv_node::storage::StorageError;
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::address::Address;
@@ -15,15 +17,37 @@ use crate::import::format;
 use crate::{json, text};
 
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+pub(crate) enum Failure {
     #[error(transparent)]
     Source(#[from] StorageError),
-    #[error("stdout cannot be written ({0})")]
+    #[error("its output cannot be written ({0})")]
     Output(#[from] io::Error),
 }
 
-/// Exports the `chosen` buckets of one node's files, or all.
-pub(super) fn run(path: &Path, chosen: &[String]) -> Result<Exit, CliError> {
+impl From<Failure> for CliError {
+    fn from(failure: Failure) -> CliError {
+        CliError::Unknown(format!("the export has ended early: {failure}"))
+    }
+}
+
+/// The keys to export; by default all.
+#[derive(Default)]
+pub(crate) struct Selection {
+    pub(super) buckets: Vec<String>,
+    pub(super) key: Option<String>,
+    pub(super) prefix: Option<String>,
+}
+
+impl Selection {
+    pub(super) fn has(&self, bucket: &str, key: &[u8]) -> bool {
+        (self.buckets.is_empty() || self.buckets.iter().any(|it| it == bucket))
+            && self.key.as_ref().is_none_or(|it| key == it.as_bytes())
+            && self.prefix.as_ref().is_none_or(|it| key.starts_with(it.as_bytes()))
+    }
+}
+
+/// Exports the selected keys of one node's files.
+pub(super) fn run(path: &Path, selection: &Selection) -> Result<Exit, CliError> {
     let scratch = path.is_dir().then(|| scratch_for(path)).transpose()?;
     let copy = NodeCopy::open(path, scratch.as_ref().map_or(path, TempDir::path)).map_err(|error| {
         let reason = match error {
@@ -31,17 +55,36 @@ pub(super) fn run(path: &Path, chosen: &[String]) -> Result<Exit, CliError> {
             other => other.to_string(),
         };
         CliError::Refused(format!(
-            "{} cannot be exported ({reason}): name a snapshot, or a data directory or store that no node uses",
+            "{} cannot be exported ({reason}): name the folder of a backup with its manifest.json, a snapshot, or a data directory or store that no node uses",
             path.display()
         ))
     })?;
-    Err(CliError::Unknown(match write(&copy, path, chosen) {
-        Ok((keys, reason)) => format!(
-            "the export is not complete, with {}: {reason}; keep the file: `dyn import` accepts it",
-            text::count(keys, "key")
-        ),
-        Err(failure) => format!("the export has ended early: {failure}"),
-    }))
+    let mut out = io::stdout().lock();
+    let origin = json!({"copy_of": path.to_string_lossy()});
+    let header =
+        super::header(origin, &copy.buckets().cloned().unwrap_or_default(), &selection.buckets);
+    let (keys, is_intact) = write_keys(&mut out, header, super::now_ms(), |visit| {
+        copy.scan(|bucket, key, state| match selection.has(&bucket, &key) {
+            true => visit(bucket, key, state),
+            false => Ok(()),
+        })
+    })?;
+    let mut reason = "it is one node's copy, so values may be missing, old or deleted".to_owned();
+    if !is_intact {
+        reason += "; the source is damaged, and its unreadable parts are left out";
+    }
+    if copy.buckets().is_none() {
+        reason += "; the properties of its buckets are unknown";
+    }
+    write_end(out, keys, Some(&reason))?;
+    Err(incomplete(keys, &reason))
+}
+
+pub(super) fn incomplete(keys: u64, reason: &str) -> CliError {
+    CliError::Unknown(format!(
+        "the export is not complete, with {}: {reason}; keep the file: `dyn import` accepts it",
+        text::count(keys, "key")
+    ))
 }
 
 /// The temporary folder that a store needs, and a snapshot does not. A container may have no place
@@ -51,44 +94,50 @@ fn scratch_for(store: &Path) -> Result<TempDir, CliError> {
     tempfile::tempdir().or_else(beside).map_err(CliError::file("write to", std::env::temp_dir()))
 }
 
-/// Returns the number of keys, and why the export is not complete.
-fn write(copy: &NodeCopy, path: &Path, chosen: &[String]) -> Result<(u64, String), Failure> {
-    let mut out = BufWriter::with_capacity(super::PIECE_BYTES, io::stdout().lock());
-    let origin = json!({"copy_of": path.to_string_lossy()});
-    let mut header = super::header(origin, &copy.buckets().cloned().unwrap_or_default(), chosen);
-    let is_chosen = |bucket: &String| chosen.is_empty() || chosen.contains(bucket);
-    let now_ms = super::now_ms();
+/// Takes a bucket, a key and its state.
+type Visit<'a> = &'a mut dyn FnMut(String, Bytes, State) -> Result<(), Failure>;
+
+/// Writes the first line and the keys that have a value at `time_ms`. Returns their number, and the
+/// result of `scan`.
+pub(super) fn write_keys<T>(
+    out: impl Write,
+    mut header: Value,
+    time_ms: u64,
+    mut scan: impl FnMut(Visit<'_>) -> Result<T, Failure>,
+) -> Result<(u64, T), Failure> {
+    let mut out = BufWriter::with_capacity(super::PIECE_BYTES, out);
     // A pass of its own, because the format is in the first line.
-    copy.scan::<Failure>(|bucket, _, state| {
-        if is_chosen(&bucket) {
-            let live = state.visible_at(now_ms);
-            let versions = live.map(|(_, it)| (it.is_element(), it.shown_expires_ms().is_some()));
-            let needed = format::of_key(versions, state.has_concurrent_delete(now_ms));
-            super::raise_format(&mut header, needed);
-        }
+    scan(&mut |_, _, state| {
+        let live = state.visible_at(time_ms);
+        let versions = live.map(|(_, it)| (it.is_element(), it.shown_expires_ms().is_some()));
+        let needed = format::of_key(versions, state.has_concurrent_delete(time_ms));
+        super::raise_format(&mut header, needed);
         Ok(())
     })?;
     writeln!(out, "{header}")?;
     let mut keys = 0;
-    let is_intact = copy.scan::<Failure>(|bucket, key, state| {
-        if state.visible_at(now_ms).next().is_some() && is_chosen(&bucket) {
+    let scanned = scan(&mut |bucket, key, state| {
+        if state.visible_at(time_ms).next().is_some() {
             keys += 1;
-            writeln!(
-                out,
-                "{}",
-                json::exported_state(&Address { bucket, key: key.into() }, &state, now_ms)
-            )?;
+            let address = Address { bucket, key: key.into() };
+            writeln!(out, "{}", json::exported_state(&address, &state, time_ms))?;
         }
         Ok(())
     })?;
-    let mut reason = "it is one node's copy, so values may be missing, old or deleted".to_owned();
-    if !is_intact {
-        reason += "; the source is damaged, and its unreadable parts are left out";
-    }
-    if copy.buckets().is_none() {
-        reason += "; the properties of its buckets are unknown";
-    }
-    writeln!(out, "{}", json!({"complete": false, "keys": keys, "reason": reason}))?;
     out.flush()?;
-    Ok((keys, reason))
+    Ok((keys, scanned))
+}
+
+/// Writes the last line. The export is complete unless there is a `reason`.
+pub(crate) fn write_end(
+    mut out: impl Write,
+    keys: u64,
+    reason: Option<&str>,
+) -> Result<(), Failure> {
+    let mut end = json!({"complete": reason.is_none(), "keys": keys});
+    if let Some(reason) = reason {
+        end["reason"] = reason.into();
+    }
+    writeln!(out, "{end}")?;
+    Ok(out.flush()?)
 }

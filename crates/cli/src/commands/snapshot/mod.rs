@@ -6,7 +6,7 @@ mod delete;
 mod fetch;
 mod list;
 mod restore;
-mod show;
+pub(super) mod show;
 mod verify;
 
 use clap::{Args, Subcommand};

@@ -14,7 +14,7 @@ use crate::{output, text};
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs `work`, and shows its progress on a terminal meanwhile.
-pub(super) fn with_progress<T>(work: impl FnOnce(&Progress) -> T) -> T {
+pub(crate) fn with_progress<T>(work: impl FnOnce(&Progress) -> T) -> T {
     let (progress, (running, ended)) = (Progress::default(), mpsc::channel());
     let shown = progress.clone();
     // Without a thread there is only no progress bar.

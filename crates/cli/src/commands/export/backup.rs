@@ -1,0 +1,106 @@
+//! `dyn export --from` with the folder of a backup
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
+
+use dynkv_admin::snapshots::{Manifest, verify_parts};
+use dynkv_client::proto::Buckets;
+use dynkv_node::MergedSnapshots;
+use serde_json::json;
+
+use super::offline::{Failure, Selection, incomplete, write_end, write_keys};
+use crate::commands::snapshot::show::with_progress;
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::{output, text};
+
+/// Whether `path` is meant as a backup. [`Manifest::read`] explains an unfinished backup, and a
+/// folder of backups.
+pub(super) fn is_meant(path: &Path) -> bool {
+    let has_manifest = |folder: &Path| {
+        ["manifest.json", "manifest.partial"].iter().any(|name| folder.join(name).exists())
+    };
+    let mut inner = fs::read_dir(path).into_iter().flatten().flatten();
+    // A fetched store has a manifest, too.
+    !path.join("store").exists()
+        && (has_manifest(path) || inner.any(|entry| has_manifest(&entry.path())))
+}
+
+/// Exports the selected keys of the backup in `folder`.
+pub(super) fn run(folder: &Path, selection: &Selection) -> Result<Exit, CliError> {
+    let (mut backup, mut out) = (Backup::open(folder)?, io::stdout().lock());
+    let keys = backup.write_keys(&mut out, selection)?;
+    let reason = backup.why_incomplete();
+    write_end(&mut out, keys, reason.as_deref())?;
+    if let Some(reason) = reason {
+        return Err(incomplete(keys, &reason));
+    }
+    let (keys, time) = (text::count(keys, "key"), text::utc(backup.manifest.time_ms()));
+    output::note(format_args!("complete: {keys} as of {time}"));
+    Ok(Exit::Ok)
+}
+
+/// The usable files of a backup.
+pub(crate) struct Backup {
+    pub(crate) manifest: Manifest,
+    files: MergedSnapshots,
+    buckets: Buckets,
+    problems: Vec<String>,
+}
+
+impl Backup {
+    /// Checks all files. A file that differs from the manifest is left out as a whole, because it
+    /// may come from another backup.
+    pub(crate) fn open(folder: &Path) -> Result<Backup, CliError> {
+        let refused = |why: &str| CliError::Refused(format!("{} {why}", folder.display()));
+        let manifest = Manifest::read(folder)?;
+        if manifest.is_store() {
+            return Err(refused("holds one node's store: read it with `dyn export --from`"));
+        }
+        if manifest.nodes.windows(2).any(|pair| pair[0].set != pair[1].set) {
+            return Err(refused(
+                "has files of different snapshots: use another backup, or export a single file",
+            ));
+        }
+        let parts = Vec::from_iter(&manifest.nodes);
+        let report = with_progress(|progress| verify_parts(folder, &manifest, &parts, progress));
+        let (mut files, mut problems) = (MergedSnapshots::default(), Vec::new());
+        problems.extend(report.not_whole.map(|why| format!("the backup is not complete ({why})")));
+        for file in report.files {
+            let add = || {
+                files.add(&folder.join(&file.path)).err().map(|it| format!("cannot be used ({it})"))
+            };
+            problems.extend(file.problem.or_else(add).map(|why| format!("{} {why}", file.path)));
+        }
+        let buckets = files.buckets().ok_or_else(|| {
+            refused(&format!("has no usable file ({}): use another backup", problems.join("; ")))
+        })?;
+        Ok(Backup { manifest, files, buckets, problems })
+    }
+
+    /// Writes an export without its last line. Returns the number of keys.
+    pub(crate) fn write_keys(
+        &mut self,
+        out: impl Write,
+        selection: &Selection,
+    ) -> Result<u64, Failure> {
+        let source = json!({"cluster": self.manifest.cluster, "backup": self.manifest.name});
+        let (mut header, time_ms) =
+            (super::header(source, &self.buckets, &selection.buckets), self.manifest.time_ms());
+        // An import compares this time with that of later writes.
+        header["time_ms"] = time_ms.into();
+        let (keys, problem) = write_keys(out, header, time_ms, |visit| {
+            self.files.scan(|bucket, key| selection.has(bucket, key), visit)
+        })?;
+        self.problems.extend(problem);
+        Ok(keys)
+    }
+
+    /// Why the written keys may differ from those that the cluster had.
+    pub(crate) fn why_incomplete(&self) -> Option<String> {
+        let problems = text::one_line(&self.problems.join("; "));
+        (!problems.is_empty())
+            .then(|| format!("{problems}, so values may be missing, old or deleted"))
+    }
+}
