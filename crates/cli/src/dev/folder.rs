@@ -5,6 +5,7 @@
 //! DIR/dev.lock       locked while the cluster runs
 //! DIR/dev.http       where it answers HTTP, while it runs
 //! DIR/cluster.toml   the cluster file for clients, with an admin's certificate
+//! DIR/backup.*       only if the cluster is filled from a backup
 //! DIR/ca/            the certificate authority
 //! DIR/n1/            certificate, key and data of node n1; and so on
 //! ```
@@ -245,7 +246,7 @@ fn expires_soon(identity: &Identity) -> bool {
 }
 
 /// Refuses a folder that holds other files, so that a mistyped path does no harm.
-fn refuse_foreign(path: &Path) -> Result<(), CliError> {
+pub(crate) fn refuse_foreign(path: &Path) -> Result<(), CliError> {
     let entries = fs::read_dir(path).map_err(CliError::file("read the folder", path))?;
     for entry in entries {
         let name = entry.map_err(CliError::file("read the folder", path))?.file_name();

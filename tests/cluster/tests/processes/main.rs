@@ -16,6 +16,7 @@ mod deployment;
 mod dev;
 mod disks;
 mod documents;
+mod drill;
 mod export;
 mod export_backup;
 mod failover;

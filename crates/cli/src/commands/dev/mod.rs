@@ -1,5 +1,6 @@
 //! `dyn dev`
 
+mod drill;
 mod play;
 mod rest;
 
@@ -13,6 +14,7 @@ use dynkv_client::ClusterFile;
 use serde_json::json;
 use tokio::sync::mpsc;
 
+use self::drill::Drill;
 use self::play::Play;
 use crate::connection::block_on;
 use crate::daemon::http::{DevHttp, Http, Listen, Upstream};
@@ -44,6 +46,10 @@ pub(crate) struct Dev {
     /// folder of the file that $DYN_CLUSTER names, if it is set]
     #[arg(long, value_name = "DIR", global = true, value_parser = crate::typed::place_parser())]
     dir: Option<PathBuf>,
+    /// Fill a new cluster with the keys of the backup in this folder. --dir must be empty or new.
+    /// The cluster that the backup comes from is not contacted
+    #[arg(long, value_name = "FOLDER", requires = "dir")]
+    from: Option<PathBuf>,
     /// The first port; the other nodes take the next ones [default: those of the last run, or free
     /// ones]
     #[arg(long, value_name = "BASE", value_parser = clap::value_parser!(u16).range(1..=65_520))]
@@ -74,16 +80,25 @@ impl Dev {
             None => default_dir(),
         };
         let (ended, mut endings) = mpsc::unbounded_channel();
-        let folder = Folder::open(&dir, self.nodes)?;
+        let folder = match &self.from {
+            Some(backup) => drill::prepare(backup, &dir, self.nodes)?,
+            None => {
+                let folder = Folder::open(&dir, self.nodes)?;
+                drill::check_filled(&dir)?;
+                folder
+            }
+        };
+        let drill = Drill::read(&dir)?;
+        let to_fill = self.from.is_some().then_some(&*dir);
         let cluster = Arc::new(DevCluster::new(folder, self.port, ended)?);
         block_on(async {
             let mut stop = Stop::listen()?;
             let ended = tokio::select! {
                 signal = stop.recv() => Ok(signal),
-                ready = start(&cluster, self.http.clone()) => match ready {
+                ready = start(&cluster, self.http.clone(), to_fill) => match ready {
                     Err(error) => Err(error),
                     Ok(http) => {
-                        self.report_ready(&cluster, &dir, http.address, begun);
+                        self.report_ready(&cluster, &dir, http.address, begun, drill);
                         let ended = tokio::select! {
                             signal = stop.recv() => Ok(signal),
                             Some(node) = endings.recv() => Err(dev::stopped(node)),
@@ -108,27 +123,41 @@ impl Dev {
                     std::process::exit(Exit::Interrupted as i32);
                 }
             }
-            ended.map(|_| {
+            ended.and_then(|_| drill::check_filled(&dir)).map(|()| {
                 output::note(format_args!("stopped; the data is kept in {}", dir.display()));
                 Exit::Ok
             })
         })
     }
 
-    fn report_ready(&self, cluster: &DevCluster, dir: &Path, http: SocketAddr, begun: Instant) {
+    fn report_ready(
+        &self,
+        cluster: &DevCluster,
+        dir: &Path,
+        http: SocketAddr,
+        begun: Instant,
+        drill: Option<Drill>,
+    ) {
+        if let Some(drill) = &drill {
+            drill.warn(http);
+        }
         let path = dir.join("cluster.toml");
         let nodes = cluster.state().nodes;
         let ready_ms = begun.elapsed().as_millis() as u64;
         // A closed stdout does not stop the cluster.
         let _ = if self.json {
             let nodes = nodes.iter().map(|it| json!({"node": it.node, "address": it.address}));
-            output::json(&json!({
+            let mut ready = json!({
                 "event": "ready",
                 "cluster_file": path.display().to_string(),
                 "http": http.to_string(),
                 "nodes": nodes.collect::<Vec<_>>(),
                 "ready_ms": ready_ms,
-            }))
+            });
+            if let Some(drill) = drill {
+                ready["backup"] = json!(drill);
+            }
+            output::json(&ready)
         } else {
             let count = text::count(nodes.len() as u64, "node");
             let list: String =
@@ -150,9 +179,16 @@ impl Dev {
     }
 }
 
-/// Starts the nodes and the HTTP gateway.
-async fn start(cluster: &Arc<DevCluster>, options: DevHttp) -> Result<Http, CliError> {
+/// Starts the nodes and the HTTP gateway. In between, imports the backup in the folder `to_fill`.
+async fn start(
+    cluster: &Arc<DevCluster>,
+    options: DevHttp,
+    to_fill: Option<&Path>,
+) -> Result<Http, CliError> {
     let file = cluster.start().await?;
+    if let Some(dir) = to_fill {
+        drill::fill(dir).await?;
+    }
     let nodes = cluster.state().running().collect();
     let listen = Listen::Dev(cluster.playground(), options);
     let identity = file.identity().map_err(CliError::ClusterFile)?;
