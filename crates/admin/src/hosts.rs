@@ -3,10 +3,10 @@
 //! The first node of the host `db1` has the id `db1`, and further ones are `db1-2`, `db1-3` and so
 //! on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_client::ClusterView;
-use dynkv_client::ring::{Member, Membership, NodeId};
+use dynkv_client::ring::{Change, Member, Membership, NodeId};
 use serde::Serialize;
 
 use crate::members::spec::split_address;
@@ -56,6 +56,33 @@ pub fn nodes_of(membership: &Membership, name: NodeId) -> Vec<NodeId> {
     if nodes.is_empty() { vec![name] } else { nodes }
 }
 
+/// Like [`nodes_of`], with the nodes of the host that have left or were removed.
+pub fn nodes_ever_of(view: &ClusterView, name: NodeId) -> BTreeSet<NodeId> {
+    let hosts = latest_hosts(view);
+    let was_there =
+        |node: &NodeId| is_named_after(*node, name) || hosts.get(node) == Some(&name.as_str());
+    let departed = view.membership().departed().map(|(node, _)| node);
+    departed.filter(was_there).chain(nodes_of(view.membership(), name)).collect()
+}
+
+/// The latest host of each node that was ever a member. Only the history has departed nodes.
+fn latest_hosts(view: &ClusterView) -> BTreeMap<NodeId, &str> {
+    let mut ignored = view.membership().ignored().iter().peekable();
+    let mut hosts = BTreeMap::new();
+    for entry in view.history().entries() {
+        match entry.change() {
+            _ if ignored.next_if(|it| it.entry == *entry).is_some() => {}
+            Change::Create(founding) => {
+                hosts.extend(founding.members.iter().map(|it| (it.id, &*it.host)));
+            }
+            Change::Join(new) | Change::Replace { new, .. } => hosts.extend([(new.id, &*new.host)]),
+            Change::Place { node, host, .. } => hosts.extend([(*node, &**host)]),
+            _ => {}
+        }
+    }
+    hosts
+}
+
 /// The nodes of the host `name` that run and have not joined yet, or else only the node `name`.
 pub(crate) fn waiting(view: &ClusterView, name: NodeId) -> Vec<NodeId> {
     let membership = view.membership();
@@ -74,7 +101,8 @@ pub(crate) fn stem(id: &NodeId) -> Option<&str> {
     number.parse::<u8>().is_ok().then_some(stem)
 }
 
-fn is_named_after(id: NodeId, name: NodeId) -> bool {
+/// Whether `id` is `name`, or `name` with a number, such as `db1-2` for `db1`.
+pub fn is_named_after(id: NodeId, name: NodeId) -> bool {
     id == name || stem(&id) == Some(name.as_str())
 }
 

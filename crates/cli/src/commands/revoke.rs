@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{ArgGroup, Args};
-use dynkv_admin::hosts::nodes_of;
+use dynkv_admin::hosts::{is_named_after, nodes_ever_of};
 use dynkv_client::net::{Credential, PeerName, Role};
 use dynkv_client::proto::{FailureCode, Revocation, Revocations};
 use dynkv_client::ring::NodeId;
-use dynkv_client::{Client, ClusterFile, Error};
+use dynkv_client::{Client, ClusterFile, ClusterView, Error};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -85,14 +85,8 @@ impl Revoke {
             let next = UNIX_EPOCH + Duration::from_secs(now.as_secs() + 1);
             sleep(next.duration_since(SystemTime::now()).unwrap_or_default()).await;
         }
-        let view = client.view();
-        let is_member = |id: &NodeId| view.membership().member(id).is_some();
-        let is_known = |name: &NodeId| nodes_of(view.membership(), *name).iter().any(is_member);
-        if let Some(id) = self.node.filter(|name| !is_known(name)) {
-            output::note(format_args!(
-                "{id} is no member of the cluster: if you meant a member, see `dyn status` for \
-                 its id"
-            ));
+        if let Some(name) = self.node {
+            note_omissions(&client.view(), name);
         }
         if self.json {
             output::json(&json!({"cluster": client.cluster(), "revoked": revocations}))?;
@@ -111,7 +105,7 @@ impl Revoke {
         }
         let of_serial = self.serial.clone().map(Revocation::Serial);
         // The keys of a host's nodes are in one file, so they leak together.
-        let nodes = self.node.iter().flat_map(|name| nodes_of(client.view().membership(), *name));
+        let nodes = self.node.iter().flat_map(|name| nodes_ever_of(&client.view(), *name));
         let of_node = nodes.map(|id| Revocation::Node { id, until_s });
         let Some(name) = &self.name else {
             return Ok(of_serial.into_iter().chain(of_node).collect());
@@ -131,6 +125,25 @@ impl Revoke {
             )
         })?;
         Ok(vec![Revocation::Client { name: name.clone(), until_s }])
+    }
+}
+
+/// Points out if `--node name` may have missed certificates that the operator meant.
+fn note_omissions(view: &ClusterView, name: NodeId) {
+    let (membership, revoked) = (view.membership(), nodes_ever_of(view, name));
+    if revoked
+        .iter()
+        .all(|id| membership.member(id).is_none() && membership.departure(id).is_none())
+    {
+        output::note(format_args!(
+            "{name} is no member of the cluster: if you meant a member, see `dyn status` for its id"
+        ));
+    }
+    let named = view.nodes().map(|info| info.id).filter(|id| is_named_after(*id, name));
+    for id in named.filter(|id| !revoked.contains(id)) {
+        output::note(format_args!(
+            "warning: the certificates of {id} stay valid: if it runs on {name}, repeat this with --node {id}"
+        ));
     }
 }
 

@@ -198,6 +198,8 @@ fn host_is_shown_replaced_and_leaves_as_one() {
         plan.contains("db4-3 joins (weight 1, zone z3, host db4)")
     });
     assert!(shop.change("--replace db3=db4", "db3").contains("db3, db3-2 are removed"));
+    let revoked = shop.run("cert revoke --node db3").ok();
+    assert!(revoked.lines().count() == 2 && revoked.contains("db3-2"), "{revoked}");
     let db4 = json!({"host": "db4", "nodes": ["db4", "db4-2", "db4-3"]});
     assert_eq!(shop.json("status --json")["hosts"][2], db4);
 
