@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_client::ClusterView;
+use dynkv_client::proto::Feature;
 use dynkv_client::ring::{Change, Member, Membership, NodeId};
 use serde::Serialize;
 
@@ -26,11 +27,25 @@ pub struct Host {
 pub fn all(membership: &Membership) -> Vec<Host> {
     let mut hosts: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
     for member in members(membership) {
-        let host = member.host_name();
-        let name = host.unwrap_or(member.id.as_str());
-        hosts.entry((name, host.is_none())).or_default().push(member.id);
+        hosts.entry(host_of(member)).or_default().push(member.id);
     }
     hosts.into_iter().map(|((name, _), nodes)| Host { name: name.into(), nodes }).collect()
+}
+
+/// The name of a member's host, and whether that is only the id of a member without a host.
+fn host_of(member: &Member) -> (&str, bool) {
+    member.host_name().map_or((member.id.as_str(), true), |host| (host, false))
+}
+
+/// Counts nodes as coordinators do for a quorum: see "Quorums count hosts" in `docs/nodes.md`.
+pub(crate) fn quorum_counter(view: &ClusterView) -> impl Fn(&[NodeId]) -> usize {
+    let membership = view.membership();
+    let counts_hosts = view.features().is_enabled(Feature::Resilience)
+        && view.ring().member_spread().hosts >= membership.replicas().into();
+    move |nodes| {
+        let hosts = nodes.iter().filter_map(|node| Some(host_of(&membership.member(node)?.member)));
+        if counts_hosts { hosts.collect::<BTreeSet<_>>().len() } else { nodes.len() }
+    }
 }
 
 /// The members of the host `name`, or else only the node `name`, which may be unknown.

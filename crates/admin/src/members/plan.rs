@@ -41,7 +41,8 @@ pub async fn plan(
 
 /// Like [`plan()`], but a name stands for all nodes of its host: see [`nodes_of`]. A new host
 /// stands for its nodes that run and wait. [`apply`](super::apply()) takes the same changes.
-/// A plan for hosts is refused if it leaves the replicas of a key on fewer hosts than before.
+/// A plan that names hosts, or in which nodes go, is refused if it leaves the replicas of a key on
+/// fewer hosts than before.
 ///
 /// [`nodes_of`]: crate::hosts::nodes_of
 pub async fn plan_hosts(
@@ -52,17 +53,17 @@ pub async fn plan_hosts(
     let of_nodes = changes.of_hosts(&client.view());
     let (given, names_hosts) = (changes.arguments(), of_nodes.arguments() != changes.arguments());
     let mut report = plan(client, of_nodes, rate).await?;
+    let count = changes.replace.len() + changes.remove.len();
+    let nodes_go = count + changes.leave.len() > 0;
+    let (before, after) = report.plan.spread();
+    if after.hosts < before.hosts && (names_hosts || nodes_go) {
+        return Err(AdminError::Refused(format!(
+            "this plan is not possible: the replicas of a key would be on only {} in place of {}: add a host first. To accept that, name each node and add --only-nodes",
+            text::count(after.hosts as u64, "host"),
+            before.hosts
+        )));
+    }
     if names_hosts {
-        // Hosts of a single node have this protection from the least number of nodes.
-        let (before, after) = report.plan.spread();
-        if after.hosts < before.hosts {
-            return Err(AdminError::Refused(format!(
-                "this plan is not possible: the replicas of a key would be on only {} in place of {}: add a host first. To accept that, name each node and add --only-nodes",
-                text::count(after.hosts as u64, "host"),
-                before.hosts
-            )));
-        }
-        let count = changes.replace.len() + changes.remove.len();
         let confirm = ["", " --yes-remove HOST", " --yes-remove HOST ..."][count.min(2)];
         report.command = format!("dyn cluster apply --plan {} {given}{confirm}", report.plan.id());
     }

@@ -21,6 +21,7 @@ use serde::Serialize;
 pub use self::data::{hint_store, of_copies};
 pub use self::nodes::of_nodes;
 pub use self::waiting::Waiting;
+use crate::hosts::quorum_counter;
 use crate::nodes::NodeAnswer;
 use crate::report::reports;
 use crate::survey::Survey;
@@ -120,7 +121,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     problems.extend(of_nodes(view.digest(), view.features(), status, health));
     if view.membership().is_founded() {
         let w = view.buckets().get(DEFAULT_BUCKET).w.min(view.membership().replicas());
-        problems.extend(nodes::of_writes(status, w.into()));
+        problems.extend(nodes::of_writes(status, w.into(), quorum_counter(view)));
         problems.extend(data::of_partitions(status, health));
         problems.extend(settings::of_placement(view.ring()));
         problems.extend(settings::of_buckets(view.buckets(), view.ring()));

@@ -182,18 +182,26 @@ fn shell_word(text: &str) -> String {
     if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Puts fail if no coordinator finds `w` nodes that can store a value, itself included.
-pub(super) fn of_writes(rows: &[NodeStatus], w: usize) -> Option<Problem> {
+/// Puts fail if no coordinator finds `w` nodes that can store a value, itself included. `count`
+/// says how many of some nodes count towards a quorum.
+pub(super) fn of_writes(
+    rows: &[NodeStatus],
+    w: usize,
+    count: impl Fn(&[NodeId]) -> usize,
+) -> Option<Problem> {
     let stores = |status: &StatusReply| status.serving && status.disk_problem.is_empty();
     // A member that does not answer here may still store values for the nodes that reach it.
     let able = rows.iter().filter(|row| row.answer.as_ref().map_or(true, stores));
     let able: Vec<NodeId> = able.map(|row| row.info.id).collect();
     let coordinators = rows.iter().flat_map(|row| &row.answer).filter(|status| stores(status));
     let found = coordinators.map(|status| {
-        1 + status.peers.iter().filter(|peer| peer.connected && able.contains(&peer.id)).count()
+        let peers = status.peers.iter().filter(|peer| peer.connected && able.contains(&peer.id));
+        count(&Vec::from_iter(peers.map(|peer| peer.id).chain([status.node.id])))
     });
     let needed = w.min(rows.len());
-    let nodes = text::count(needed as u64, "connected node");
+    let counts_hosts = count(&Vec::from_iter(rows.iter().map(|row| row.info.id))) < rows.len();
+    let nodes =
+        text::count(needed as u64, if counts_hosts { "connected host" } else { "connected node" });
     let text = format!("writes fail: they need {nodes} with a working disk");
     let help = "solve the problems of the nodes below";
     (found.max().unwrap_or(0) < needed)
@@ -311,8 +319,10 @@ mod tests {
             (vec![n1(true), row("n2", full)], true),
             (vec![silent("n1"), silent("n2")], true),
         ] {
-            assert_eq!(of_writes(&rows, 2).is_some(), fail, "{rows:?}");
+            assert_eq!(of_writes(&rows, 2, <[_]>::len).is_some(), fail, "{rows:?}");
         }
+        let on_one_host = of_writes(&[n1(true), silent("n2")], 2, |_| 1).unwrap();
+        assert!(on_one_host.text.contains("2 connected hosts"), "{on_one_host}");
     }
 
     #[test]

@@ -236,6 +236,9 @@ fn host_grows_and_shrinks_while_it_serves() {
     assert_eq!(status["hosts"][0], json!({"host": "db1", "nodes": ["db1", "db1-2", "db1-3"]}));
     assert_eq!(status["nodes"][0]["boot"], 1, "{status}");
 
+    shop.run("cluster plan --leave db3").fails(3, "add a host first");
+    shop.run("cluster plan --leave db3 --only-nodes").ok();
+
     // The gateway has started with the node that leaves here.
     assert!(!shop.change("--only-nodes --leave db1", "").contains("db1-2"));
     hosts[0].wait_for("node db1 has stopped");

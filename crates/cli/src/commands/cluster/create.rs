@@ -155,7 +155,7 @@ impl Create {
                     self.replicas
                 ));
             }
-            let hosts = self.hosts.len();
+            let hosts = view.ring().member_spread().hosts;
             if hosts < usize::from(self.replicas).min(self.member.len()) {
                 output::note(format_args!(
                     "{} replicas on {} share a disk, so one lost disk can lose acknowledged writes: add hosts with `dyn cluster init`",
