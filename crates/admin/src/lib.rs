@@ -14,6 +14,7 @@ pub mod nodes;
 pub mod problems;
 pub mod repairs;
 mod report;
+pub mod restart;
 pub mod ring;
 mod sizes;
 pub mod snapshots;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dynkv_admin::hosts::nodes_of;
+use dynkv_admin::restart::{self, Verdict};
 use dynkv_client::ring::NodeId;
 use serde_json::json;
 
@@ -11,7 +12,7 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{answer_time, check_founded, selected_host};
-use crate::output;
+use crate::{output, text};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -25,6 +26,10 @@ pub(super) struct Removable {
     /// The host or the node. All nodes of a host, and all that are named, count as gone at once
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<NodeId>,
+    /// Ask only about a restart that keeps the disk. Other members may then be down, if each
+    /// partition keeps a home replica and each bucket its quorums
+    #[arg(long)]
+    for_restart: bool,
     /// Wait until the answer is yes
     #[arg(long)]
     wait: bool,
@@ -45,33 +50,46 @@ impl Removable {
         }
         let mut told = Vec::new();
         let of = |name: &NodeId| nodes_of(client.view().membership(), *name);
-        let reasons = loop {
+        let (reasons, warnings) = loop {
             // Each time anew, because nodes of the host may have joined.
             let nodes: Vec<NodeId> = self.nodes.iter().flat_map(of).collect();
-            let reasons = client.removal_obstacles(&nodes, answer_time(&client)).await;
+            let (reasons, warnings) = if self.for_restart {
+                let Verdict { reasons, warnings, .. } = restart::check(&client, &nodes).await;
+                (reasons, warnings)
+            } else {
+                (client.removal_obstacles(&nodes, answer_time(&client)).await, Vec::new())
+            };
             if reasons.is_empty() || !self.wait {
-                break reasons;
+                break (reasons, warnings);
             }
             for reason in reasons.iter().filter(|reason| !told.contains(*reason)) {
-                output::note(format_args!("waiting: {reason}"));
+                output::note(format_args!("waiting: {}", text::printable(reason)));
             }
             told = reasons;
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         if self.json {
-            output::json(&json!({"removable": reasons.is_empty(), "reasons": reasons}))?;
+            let mut answer = json!({"removable": reasons.is_empty(), "reasons": reasons});
+            if self.for_restart {
+                answer["warnings"] = json!(warnings);
+            }
+            output::json(&answer)?;
         }
+        let (no, yes) = match self.for_restart {
+            true => ("do not restart now", "may be restarted now"),
+            false => ("take no node away now", "and its disk may be taken away now"),
+        };
         if !reasons.is_empty() {
-            return Err(CliError::Refused(format!(
-                "take no node away now: {}",
-                reasons.join("; ")
-            )));
+            return Err(CliError::Refused(format!("{no}: {}", reasons.join("; "))));
+        }
+        for warning in warnings {
+            output::note(format_args!("warning: {}", text::printable(&warning)));
         }
         for node in self.nodes.iter().filter(|_| !self.json) {
             output::line(match of(node).len() {
-                1 => format!("{node} and its disk may be taken away now"),
+                1 => format!("{node} {yes}"),
                 count => {
-                    format!("{node} with its {count} nodes and its disk may be taken away now")
+                    format!("{node} with its {count} nodes {yes}")
                 }
             })?;
         }

@@ -253,3 +253,36 @@ fn host_grows_and_shrinks_while_it_serves() {
     hosts[0].terminate();
     assert_eq!(hosts[0].wait_for_exit().0.code(), Some(0));
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn host_restarts_while_another_is_down() {
+    let shop = Shop::new();
+    // Two nodes on db1 must count as one host.
+    let steps = shop.init(&[2, 3, 4], &format!("db1={}.1,zone=z1,cores=4", shop.network)).ok();
+    let mut hosts = [1, 2, 3, 4].map(|number| shop.start(number, ""));
+    hosts.iter_mut().for_each(|host| wait_for(host, "listens", 1));
+    hosts[0].wait_for("listens");
+    shop.create(&steps);
+    shop.run("node removable db2 --wait").ok();
+    hosts[3].kill();
+    let write = || (0..KEYS).for_each(|key| drop(shop.run(&format!("put b/{key} v --blind")).ok()));
+    write();
+    shop.run("node removable db2").fails(3, "db4: its state is unknown");
+    shop.run("node removable db2 db3 --for-restart").fails(3, "needs 2 for r or w");
+    let answer = shop.run("node removable db2 --for-restart --wait");
+    assert!(answer.stderr.contains("may be stale"), "{answer:?}");
+    assert_eq!(answer.ok(), "db2 may be restarted now\n");
+
+    hosts[1].kill();
+    write();
+    shop.check_keys();
+    shop.run("node removable db3 --for-restart").fails(3, "db2: it does not answer");
+    hosts[1] = shop.start(2, "");
+    shop.run("node removable db3 --for-restart --wait").ok();
+    shop.run("bucket set strict pw=2").ok();
+    until("the strict bucket is the reason", || {
+        let answer = shop.run("node removable db3 --for-restart");
+        answer.code == Some(3) && answer.stderr.contains("'strict' needs 2 for pr or pw")
+    });
+}
