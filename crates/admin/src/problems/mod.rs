@@ -20,6 +20,7 @@ use serde::Serialize;
 
 pub use self::data::{hint_store, of_copies};
 pub use self::nodes::of_nodes;
+pub use self::settings::of_zones;
 pub use self::waiting::Waiting;
 use crate::hosts::quorum_counter;
 use crate::nodes::NodeAnswer;
@@ -124,6 +125,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
         problems.extend(nodes::of_writes(status, w.into(), quorum_counter(view)));
         problems.extend(data::of_partitions(status, health));
         problems.extend(settings::of_placement(view.ring()));
+        problems.extend(of_zones(view.ring()));
         problems.extend(settings::of_buckets(view.buckets(), view.ring()));
         problems.extend(settings::of_history(view.history()));
     }

@@ -74,6 +74,27 @@ pub(super) fn of_placement(ring: &Ring) -> Vec<Problem> {
     problems
 }
 
+/// Zones that store over one and a half times the share that their weights call for.
+pub fn of_zones(ring: &Ring) -> Vec<Problem> {
+    let mut zones: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+    for member in ring.members() {
+        let (weight, replicas) = zones.entry(member.zone_name()).or_default();
+        *weight += u64::from(member.weight);
+        *replicas += u64::from(ring.load(&member.id).partitions);
+    }
+    let (all_weight, all_replicas) =
+        zones.values().fold((0, 0), |sum, zone| (sum.0 + zone.0, sum.1 + zone.1));
+    let problem = |(zone, (weight, replicas)): (&str, (u64, u64))| {
+        let fair = (all_replicas * weight).div_ceil(all_weight);
+        let text = format!(
+            "zone {zone} stores {replicas} replicas of partitions, but its weight calls for {fair}, because zones take precedence over weights"
+        );
+        let help = "add nodes to that zone, or even out the zones: `dyn cluster plan --zone NODE=ZONE`. `dyn ring show` lists them";
+        (replicas * 2 > fair * 3).then(|| Problem::of(Advice, "zones", None, text, help))
+    };
+    zones.into_iter().filter_map(problem).collect()
+}
+
 /// Buckets that can lose acknowledged writes, or whose reads can miss them.
 pub(super) fn of_buckets(buckets: &Buckets, ring: &Ring) -> Vec<Problem> {
     let replicas = usize::from(ring.replica_count()).min(ring.members().len());
@@ -203,5 +224,14 @@ mod tests {
         assert_eq!(of_client(40 * DAY_S, 10 * DAY_S), None);
         assert!(of_client(40 * DAY_S, 11 * DAY_S).unwrap().text.contains("29 days"));
         assert!(of_client(5, 10).is_some());
+    }
+
+    #[test]
+    fn node_in_a_zone_of_its_own_is_named() {
+        let found =
+            |zones: &[&str]| of_zones(&ring(&Vec::from_iter(zones.iter().map(|it| (*it, "")))));
+        assert!(found(&["a", "b", "c", "a"]).is_empty());
+        let lone = found(&["", "", "", "", "", "a"]);
+        assert!(lone.len() == 1 && lone[0].text.starts_with("zone a stores 16 "), "{lone:?}");
     }
 }

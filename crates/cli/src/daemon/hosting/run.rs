@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use dynkv_admin::problems::of_zones;
 use dynkv_client::ring::{Departure, Member, NodeId};
 use dynkv_node::{JoinError, Node as RunningNode, NodeConfig, NotServing, StoreEnd};
 use tokio::time::sleep;
@@ -197,6 +198,9 @@ async fn serve(host: &Host, node: &RunningNode, join: Option<&Member>, events: &
                 format!("node {} has joined: `dyn transfers` shows what moves to it", node.id());
             events.was_member.set(true);
             events.tell("joined", &text);
+            for problem in of_zones(node.membership().ring()) {
+                tracing::warn!("{problem}: {}", problem.help);
+            }
         }
         Ok::<(), JoinError>(())
     };
