@@ -1,5 +1,6 @@
 //! The sizes of buckets, and how much of their quotas they use.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -33,7 +34,8 @@ const NAMES_WITHIN: Duration = Duration::from_millis(500);
 pub enum Accuracy {
     /// They are those of one replica of each partition.
     Exact,
-    /// Likewise, but it is estimated which values have expired.
+    /// Likewise, but it is estimated which values have expired, or the replicas disagree while a
+    /// member does not answer.
     Estimate,
     /// Some partitions are missing, so the true numbers may be higher.
     AtLeast,
@@ -141,15 +143,14 @@ pub async fn report(client: &Client, buckets: &[String]) -> Result<Usage, Error>
         unanswered: Vec::new(),
         too_old: Vec::new(),
     };
-    let mut replies = Vec::new();
+    let (all, mut offers, mut replies) = (open.clone(), Vec::new(), Vec::new());
     for _ in 0..ATTEMPTS {
-        let offers = ask_offers(client, buckets, &open, &mut usage).await?;
+        offers = ask_offers(client, buckets, &open, &mut usage).await?;
+        if !usage.unanswered.is_empty() {
+            sort_by_uptime(client, &mut offers).await;
+        }
         let shares = divide(&open, &offers);
-        let questions = shares.iter().map(|(node, share)| {
-            let request = BucketSizes::new(share.iter().copied().collect(), buckets.to_vec());
-            client.bucket_sizes(*node, request, answer_time(client))
-        });
-        let answers = join_all(questions.collect::<Vec<_>>()).await;
+        let answers = ask_shares(client, buckets, &shares).await;
         for (share, reply) in shares.values().zip(answers) {
             let Ok(reply) = reply else { continue };
             open.retain(|partition| {
@@ -163,25 +164,63 @@ pub async fn report(client: &Client, buckets: &[String]) -> Result<Usage, Error>
     }
     usage.partitions_missing = open.len() as u32;
     // With each size, the number of replies that omit buckets, but not this one.
-    let mut sizes = BTreeMap::<&str, (BucketSize, usize)>::new();
-    sizes.extend(buckets.iter().map(|bucket| (bucket.as_str(), Default::default())));
+    let mut sizes = BTreeMap::<String, (BucketSize, usize)>::new();
+    sizes.extend(buckets.iter().map(|bucket| (bucket.clone(), Default::default())));
     if buckets.is_empty() {
-        sizes.extend(view.buckets().quotas().map(|(bucket, _)| (bucket, Default::default())));
+        sizes
+            .extend(view.buckets().quotas().map(|(bucket, _)| (bucket.into(), Default::default())));
     }
     for reply in &replies {
         for (bucket, size) in &reply.buckets {
-            let (sum, named) = sizes.entry(bucket).or_default();
+            let (sum, named) = sizes.entry(bucket.clone()).or_default();
             sum.add(size);
             *named += usize::from(reply.omits_buckets);
+        }
+    }
+    if !usage.unanswered.is_empty() {
+        // A silent member may keep hints for a chosen replica, so other replicas must confirm it.
+        offers.reverse();
+        let answers = ask_shares(client, buckets, &divide(&all, &offers)).await;
+        let mut second = BTreeMap::<String, BucketSize>::new();
+        for (bucket, size) in answers.into_iter().flatten().flat_map(|reply| reply.buckets) {
+            sizes.entry(bucket.clone()).or_default();
+            second.entry(bucket).or_default().add(&size);
+        }
+        for (bucket, (size, _)) in &mut sizes {
+            let other = second.remove(bucket).unwrap_or_default();
+            size.is_estimate |= (size.keys, size.bytes) != (other.keys, other.bytes);
         }
     }
     let omitting = replies.iter().filter(|reply| reply.omits_buckets).count();
     usage.omits_buckets = omitting > 0;
     for (bucket, (size, named)) in sizes {
-        let found = usage.to_usage(&size, named < omitting, view.buckets().quota_bytes(bucket));
-        usage.buckets.insert(bucket.into(), found);
+        let found = usage.to_usage(&size, named < omitting, view.buckets().quota_bytes(&bucket));
+        usage.buckets.insert(bucket, found);
     }
     Ok(usage)
+}
+
+/// Asks each node for the sizes in its share of the partitions.
+async fn ask_shares(
+    client: &Client,
+    buckets: &[String],
+    shares: &BTreeMap<NodeId, BTreeSet<u32>>,
+) -> Vec<Result<BucketSizesReply, Error>> {
+    let questions = shares.iter().map(|(node, share)| {
+        let request = BucketSizes::new(share.iter().copied().collect(), buckets.to_vec());
+        client.bucket_sizes(*node, request, answer_time(client))
+    });
+    join_all(questions.collect::<Vec<_>>()).await
+}
+
+/// Puts the nodes that have started last at the end, because they may have missed writes.
+async fn sort_by_uptime(client: &Client, offers: &mut [(NodeId, BucketSizesReply)]) {
+    let questions = offers
+        .iter()
+        .map(|(node, _)| client.status(*node).timeout(answer_time(client)).into_future());
+    let answers = join_all(questions.collect::<Vec<_>>()).await.into_iter().flatten();
+    let uptimes: BTreeMap<_, _> = answers.map(|it| (it.node.id, it.uptime_ms)).collect();
+    offers.sort_by_key(|(node, _)| Reverse(uptimes.get(node)));
 }
 
 /// Asks the members which partitions they have counted, until the answers cover the `open` ones.
@@ -223,7 +262,7 @@ async fn ask_offers(
 }
 
 /// Gives each partition to the replica for which the fewest nodes keep hints. Among equals, the
-/// first one to answer gets it.
+/// first one in `offers` gets it.
 fn divide(
     open: &BTreeSet<u32>,
     offers: &[(NodeId, BucketSizesReply)],

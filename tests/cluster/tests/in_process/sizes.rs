@@ -84,3 +84,24 @@ async fn gateway_refuses_writes_beyond_the_quota() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn returned_replica_gives_no_stale_exact_size() {
+    let mut cluster = Cluster::start(4).await;
+    let client = cluster.client(Role::Writer).await;
+    cluster.stop(id("n1")).await;
+    cluster.wait_until_missed().await;
+    // The only fallback of these keys is n4, so it keeps all hints.
+    let keys = (1000..).map(|key: u32| key.to_string());
+    for key in keys.filter(|key| !cluster.homes("b", key.as_bytes()).0.contains(&id("n4"))).take(20)
+    {
+        client.put("b", key, "v").w(3).await.unwrap();
+    }
+    cluster.crash(id("n4"));
+    cluster.restart_in_place(id("n1")).await;
+    eventually("all running nodes report", async || {
+        let usage = usage::report(&client, &[]).await.unwrap();
+        (usage.unanswered == [id("n4")]).then(|| assert_eq!(usage.of("b").unwrap().keys, 20))
+    })
+    .await;
+}
