@@ -10,7 +10,8 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Value, json};
 
 use crate::error::CliError;
-use crate::text::one_line;
+use crate::screen;
+use crate::text::{one_line, wrapped};
 
 /// Writes data to stdout. [`crate::run`] ends the command silently if the pipe is closed.
 pub(crate) fn data(bytes: &[u8]) -> Result<(), CliError> {
@@ -101,6 +102,11 @@ pub(crate) fn table<const N: usize>(
 
 /// A [`table`] whose number of columns is known only at run time. Headings stay as they are.
 pub(crate) fn table_of(header: Vec<String>, numbers: &[usize], rows: Vec<Vec<String>>) -> String {
+    let has_notes = header.last().is_some_and(|title| NOTE_TITLES.contains(&title.as_str()));
+    // Unit tests inherit the terminal of `cargo test`.
+    let folds = has_notes && io::stdout().is_terminal() && !cfg!(test);
+    let notes: Vec<String> =
+        rows.iter().filter_map(|row| row.last().filter(|_| folds)).map(|it| one_line(it)).collect();
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(header);
     table.add_rows(rows.into_iter().map(|row| row.into_iter().map(|cell| one_line(&cell))));
@@ -110,7 +116,25 @@ pub(crate) fn table_of(header: Vec<String>, numbers: &[usize], rows: Vec<Vec<Str
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
-    table.trim_fmt()
+    if folds { fold_notes(&table.trim_fmt(), &notes, screen::width()) } else { table.trim_fmt() }
+}
+
+/// The titles of last columns that have text of any length.
+const NOTE_TITLES: [&str; 3] = ["NOTE", "PROPERTIES", "FILE"];
+
+/// Moves the note at the end of each row below that row, if the row is longer than `width`.
+fn fold_notes(table: &str, notes: &[String], width: usize) -> String {
+    const BREAK: &str = "\n    ";
+    let fold = |(line, note): (&str, &String)| match line.strip_suffix(note) {
+        Some(row) if !note.is_empty() && line.chars().count() > width => {
+            let note = wrapped(note, width.saturating_sub(BREAK.len())).join(BREAK);
+            format!("{}{BREAK}{note}", row.trim_end())
+        }
+        _ => line.to_owned(),
+    };
+    let mut lines = table.lines();
+    let header = lines.next().map(String::from);
+    Vec::from_iter(header.into_iter().chain(lines.zip(notes).map(fold))).join("\n")
 }
 
 /// A progress bar on stderr; invisible unless that is a terminal.
@@ -135,5 +159,12 @@ mod tests {
         ];
         let table = table(["node", "keys", "note"], &[1], rows);
         assert_eq!(table, "NODE  KEYS  NOTE\nn1       5  x\nn22    500");
+    }
+
+    #[test]
+    fn long_notes_move_below_their_rows() {
+        let notes = ["is down or cut off", "ok"].map(String::from);
+        let folded = fold_notes("NODE  NOTE\nn1    is down or cut off\nn2    ok", &notes, 16);
+        assert_eq!(folded, "NODE  NOTE\nn1\n    is down or\n    cut off\nn2    ok");
     }
 }

@@ -1,5 +1,6 @@
 //! `dyn bucket`
 
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -229,7 +230,7 @@ impl List {
             } else if buckets.is_empty() {
                 output::note("no bucket contains keys");
             } else {
-                output::line(table(&buckets, found.names.complete))?;
+                output::line(table(&buckets, found.names.complete, io::stdout().is_terminal()))?;
             }
             let Overview { names, usage, .. } = found;
             let full = usage.buckets.iter().filter_map(|(name, size)| size.quota_warning(name));
@@ -246,13 +247,18 @@ impl List {
 
 /// The table of `dyn bucket list`. It has a column for a quota, a ttl or `delete_wins` only if a
 /// bucket has that property. Unless the search for keys `is_complete`, any bucket may have some.
-fn table(buckets: &[Value], is_complete: bool) -> String {
+/// A table that `is_short` has one column for all properties.
+fn table(buckets: &[Value], is_complete: bool, is_short: bool) -> String {
     let is_used = |name: &&str| buckets.iter().any(|it| it[name].is_number() || it[name] == true);
     let used = |name| Some(name).filter(is_used);
     let names = ["bucket", "has_keys", "keys", "bytes"].into_iter().chain(used("quota_bytes"));
     let names = names.chain(["tombstones", "expired_bytes", "requests_per_second"]);
-    let names = names.chain(BucketChange::PROPERTIES);
-    let names: Vec<&str> = names.chain(used("ttl_ms")).chain(used("delete_wins")).collect();
+    let properties =
+        BucketChange::PROPERTIES.into_iter().chain(used("ttl_ms")).chain(used("delete_wins"));
+    let names: Vec<&str> = match is_short {
+        true => names.chain(["properties"]).collect(),
+        false => names.chain(properties).collect(),
+    };
     let title = |name: &&str| match *name {
         "has_keys" => "HAS KEYS".into(),
         "quota_bytes" => "QUOTA".into(),
@@ -261,7 +267,15 @@ fn table(buckets: &[Value], is_complete: bool) -> String {
         "ttl_ms" => "TTL".into(),
         name => name.to_uppercase(),
     };
-    let texts = ["bucket", "has_keys", "conflict", "require_context", "ttl_ms", "delete_wins"];
+    let texts = [
+        "bucket",
+        "has_keys",
+        "conflict",
+        "require_context",
+        "ttl_ms",
+        "delete_wins",
+        "properties",
+    ];
     let numbers: Vec<usize> = (0..names.len()).filter(|at| !texts.contains(&names[*at])).collect();
     let row = |bucket| names.iter().map(|name| cell(bucket, name, is_complete)).collect();
     let rows = buckets.iter().map(row);
@@ -279,6 +293,7 @@ fn cell(bucket: &Value, name: &str, is_complete: bool) -> String {
         ("has_keys", _) => if is_complete { "no" } else { "?" }.into(),
         ("keys" | "tombstones", Some(number)) => format!("{mark}{number}"),
         ("bytes" | "expired_bytes", Some(bytes)) => format!("{mark}{}", text::bytes(bytes)),
+        ("properties", _) => changed_properties(bucket),
         ("quota_bytes", bytes) => quota(bytes),
         ("ttl_ms", ttl_ms) => text::ttl(ttl_ms),
         _ if bucket[name].is_null() => "?".into(),
@@ -288,6 +303,17 @@ fn cell(bucket: &Value, name: &str, is_complete: bool) -> String {
         }
         _ => plain_text(&bucket[name]),
     }
+}
+
+/// The properties that differ from the defaults, as `dyn bucket set` takes them.
+fn changed_properties(bucket: &Value) -> String {
+    let changed = texts(&BucketProperties::default()).into_iter().filter_map(|(name, default)| {
+        let value = plain_text(&bucket[name]);
+        (value != default).then(|| format!("{name}={value}"))
+    });
+    let ttl = bucket["ttl_ms"].as_u64().map(|ms| format!("ttl={}", text::ttl(Some(ms))));
+    let delete_wins = (bucket["delete_wins"] == true).then(|| "delete_wins=true".into());
+    Vec::from_iter(changed.chain(ttl).chain(delete_wins)).join(" ")
 }
 
 /// Fails if buckets may be missing in `found`.
@@ -381,5 +407,14 @@ mod tests {
             assert_eq!(error.exit(), Exit::Usage);
         }
         assert!(parse_change("a/b", &["r=1".to_owned()]).is_err());
+    }
+
+    #[test]
+    fn short_table_has_only_changed_properties() {
+        let mut bucket = json::bucket("b", &BucketProperties { r: 1, ..Default::default() });
+        bucket["ttl_ms"] = 60_000.into();
+        let short = table(&[bucket], true, true);
+        assert!(short.ends_with("  r=1 ttl=1m"), "{short}");
+        assert!(short.lines().all(|line| line.len() <= 100), "{short}");
     }
 }
