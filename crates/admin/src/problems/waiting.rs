@@ -43,18 +43,25 @@ pub(super) fn of_nodes(rows: &[NodeAnswer<DiskUseReply>]) -> Vec<Waiting> {
     waiting.map(|(node, reply)| Waiting::of(node, reply)).collect()
 }
 
+impl Waiting {
+    /// Whether the node keeps nothing for the absent members.
+    pub fn is_empty(&self) -> bool {
+        [self.hints, self.tombstones, self.hollow_versions] == [0; 3]
+    }
+}
+
 impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} keeps {} ({}), {} and {} for {}; ",
-            self.node,
-            text::count(self.hints, "hint"),
-            text::bytes(self.hint_bytes),
-            text::count(self.tombstones, "tombstone"),
-            text::count(self.hollow_versions, "hollow version"),
-            text::join(&self.absent),
-        )?;
+        let hints =
+            format!("{} ({})", text::count(self.hints, "hint"), text::bytes(self.hint_bytes));
+        let amounts = [
+            (self.hints, hints),
+            (self.tombstones, text::count(self.tombstones, "tombstone")),
+            (self.hollow_versions, text::count(self.hollow_versions, "hollow version")),
+        ];
+        let kept = text::join(amounts.iter().filter(|it| it.0 > 0).map(|it| &it.1));
+        let kept = if self.is_empty() { "nothing" } else { &kept };
+        write!(f, "{} keeps {kept} for {}; ", self.node, text::join(&self.absent))?;
         let rate = match self.growth_bytes_per_s {
             None => return f.write_str("the growth of its data is not measured yet"),
             Some(0) => return f.write_str("its data does not grow"),
@@ -93,7 +100,7 @@ mod tests {
             let waiting = of_nodes(&[answer("n1", reply.clone())]).remove(0);
             let text = waiting.to_string();
             assert_eq!(waiting.full_in_s, full_in_s);
-            assert!(text.contains("2 tombstones and 0 hollow versions for n3;"), "{text}");
+            assert!(text.contains("n1 keeps 2 tombstones for n3;"), "{text}");
             assert!(text.ends_with(end), "{text}");
         }
     }

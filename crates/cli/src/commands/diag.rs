@@ -3,7 +3,9 @@
 use std::fmt::Write;
 
 use clap::Args;
+use dynkv_admin::hosts::nodes_of;
 use dynkv_admin::problems::{self, Problem, Severity, Waiting};
+use dynkv_client::ring::{Membership, NodeId};
 use serde_json::json;
 
 use crate::connection::{Connection, block_on};
@@ -37,7 +39,7 @@ impl Diag {
             } else {
                 output::line(as_text(
                     client.cluster(),
-                    problems,
+                    &by_host(client.view().membership(), problems),
                     &report.waiting,
                     screen::width(),
                 ))?;
@@ -46,6 +48,25 @@ impl Diag {
             Ok(if is_wrong { Exit::Problems } else { Exit::Ok })
         })
     }
+}
+
+/// Lists a problem once if all nodes of a host have it. It keeps the help of the node that has the
+/// name of the host.
+fn by_host(membership: &Membership, problems: &[Problem]) -> Vec<Problem> {
+    let mut merged = problems.to_vec();
+    for (name, problem) in problems.iter().filter_map(|it| Some((it.node?, it))) {
+        let nodes = nodes_of(membership, name);
+        let is_at = |other: &Problem, node: &NodeId| {
+            other.node == Some(*node) && other.text == problem.text
+        };
+        if nodes.len() > 1 && nodes.iter().all(|node| problems.iter().any(|it| is_at(it, node))) {
+            if let Some(first) = merged.iter_mut().find(|it| *it == problem) {
+                (first.node, first.text) = (None, format!("host {name}: {}", problem.text));
+            }
+            merged.retain(|it| !nodes.iter().any(|node| is_at(it, node)));
+        }
+    }
+    merged
 }
 
 /// The problems as text, each with what helps below it. Lines have at most `width` columns, except
@@ -66,7 +87,7 @@ fn as_text(cluster: &str, problems: &[Problem], waiting: &[Waiting], width: usiz
         let _ = write!(text, "\n\n{severity:INDENT$}{what}");
         let _ = write!(text, "\n{:INDENT$}{}", "", wrapped(problem.help.clone()));
     }
-    for (at, kept) in waiting.iter().enumerate() {
+    for (at, kept) in waiting.iter().filter(|kept| !kept.is_empty()).enumerate() {
         let (gap, label) = if at == 0 { ("\n", "waiting") } else { ("", "") };
         let _ = write!(text, "{gap}\n{label:INDENT$}{}", wrapped(kept.to_string()));
     }

@@ -182,6 +182,9 @@ fn host_is_shown_replaced_and_leaves_as_one() {
     let line = |host| status.lines().find(|line| line.starts_with(host)).unwrap();
     assert!(line("db1").contains(":17400-17401  serving"), "{status}");
     assert_eq!(line("db3").matches("is down").count(), 1, "{status}");
+    let diag = String::from_utf8(shop.run("diag").stdout).unwrap();
+    assert!(diag.contains("host db3: is down") && !diag.contains("db3-2: is down"), "{diag}");
+    assert!(!diag.contains("keeps nothing"), "{diag}");
     assert!(shop.run("status --nodes").ok().contains("\ndb3-2 "));
     shop.run("node start --config shop/db2/node.toml --data-dir data3").fails(3, "to db3, db3-2");
     shop.run("node removable db1").fails(3, "db3-2: its state is unknown");
