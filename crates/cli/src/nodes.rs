@@ -28,6 +28,25 @@ pub(crate) fn selected_host(
     Ok(nodes.map(|node| check_known(view, node)).collect::<Result<_, _>>()?)
 }
 
+/// The option of commands in which the name of a node never stands for its host.
+#[derive(Debug, clap::Args)]
+pub(crate) struct HostOption {
+    /// All nodes of this host, in place of a single node
+    #[arg(long, value_name = "HOST", conflicts_with = "node")]
+    host: Option<NodeId>,
+}
+
+impl HostOption {
+    /// The nodes of the host, or else `node`, or else all members.
+    pub(crate) fn or_node(
+        &self,
+        view: &ClusterView,
+        node: Option<NodeId>,
+    ) -> Result<Vec<NodeId>, CliError> {
+        if node.is_some() { Ok(selected(view, node)?) } else { selected_host(view, self.host) }
+    }
+}
+
 /// Names the nodes that do not know a change yet.
 pub(crate) fn note_late(late: &[NodeId]) {
     if !late.is_empty() {

@@ -11,6 +11,8 @@ const view = {
     /** The node that the plan is about. */
     node: "",
     plan: null,
+    /** Whether the name of a host stands only for its first node. */
+    onlyNodes: false,
     applied: null,
     problem: null,
     isBusy: false,
@@ -80,6 +82,13 @@ function nodeChoice() {
     );
 }
 
+function onlyNodesChoice() {
+    const onchange = (event) => Object.assign(view, { onlyNodes: event.target.checked });
+    const box = h("input", { type: "checkbox", checked: view.onlyNodes, onchange });
+    const label = "Only this node, even if its host has the same name";
+    return h("p", {}, h("label", { class: "option" }, box, label));
+}
+
 export function render(redraw) {
     return [
         view.applied && applied(),
@@ -121,6 +130,7 @@ function form(redraw) {
             Object.entries(KINDS).map(kind),
         ),
         h("div", { class: "fields", "data-key": view.kind }, KINDS[view.kind].fields()),
+        members().some(({ host }) => host) && onlyNodesChoice(),
         h("button", { class: "main" }, "Show what would move"),
     );
 }
@@ -128,7 +138,7 @@ function form(redraw) {
 async function makePlan(event, redraw) {
     event.preventDefault();
     const fields = Object.fromEntries(new FormData(event.target));
-    const change = KINDS[view.kind].change(fields);
+    const change = { ...KINDS[view.kind].change(fields), only_nodes: view.onlyNodes };
     Object.assign(view, { node: fields.node, plan: null, applied: null, problem: null });
     try {
         view.plan = await request("POST", "v1/cluster/plan", change);

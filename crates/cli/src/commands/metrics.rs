@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::selected;
+use crate::nodes::HostOption;
 use crate::output;
 
 /// Print the metrics of one node, or of all nodes in turn, as OpenMetrics text
@@ -15,6 +15,8 @@ use crate::output;
 pub(crate) struct Metrics {
     /// The node [default: all nodes]
     node: Option<NodeId>,
+    #[command(flatten)]
+    host: HostOption,
     /// Print a JSON object with the text of each node
     #[arg(long)]
     json: bool,
@@ -26,7 +28,7 @@ impl Metrics {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         block_on(async {
             let client = self.connection.client().await?;
-            let nodes = selected(&client.view(), self.node)?;
+            let nodes = self.host.or_node(&client.view(), self.node)?;
             let mut texts = Map::new();
             let mut first_error = None;
             for node in nodes {

@@ -1,7 +1,7 @@
 //! The reports of `dynkv-admin` as JSON.
 
 use axum::http::StatusCode;
-use dynkv_admin::members::{Changes, Order, apply, plan};
+use dynkv_admin::members::{Changes, Order, apply, plan, plan_hosts};
 use dynkv_admin::{AdminError, hints, locate, problems, repairs, ring, status, transfers};
 use dynkv_client::Client;
 use futures_util::future::BoxFuture;
@@ -34,7 +34,15 @@ async fn as_json(client: &Client, report: Report) -> Result<Value, AdminError> {
         Report::Locate { bucket, key, versions } => {
             json!(locate::report(client, &bucket, &key, versions).await?)
         }
-        Report::Plan(changes) => json!(plan(client, Changes::from_json(changes)?, None).await?),
+        Report::Plan(mut changes) => {
+            let only_nodes = changes.as_object_mut().and_then(|all| all.remove("only_nodes"));
+            let changes = Changes::from_json(changes)?;
+            match only_nodes.map_or(Some(true), |value| value.as_bool()) {
+                Some(true) => json!(plan(client, changes, None).await?),
+                Some(false) => json!(plan_hosts(client, changes, None).await?),
+                None => return Err(AdminError::Invalid("only_nodes: give true or false".into())),
+            }
+        }
         Report::Apply(order) => json!(apply(client, &Order::from_json(order)?).await?),
     })
 }

@@ -6,6 +6,7 @@ use dynkv_proto::{Digest, FailureCode, Feature};
 use dynkv_ring::{Change, Member, Plan};
 use dynkv_tests::{
     cluster::{Cluster, bucket_change, id},
+    http::{request, start_gateway},
     wait::eventually,
 };
 
@@ -155,4 +156,21 @@ async fn plan_with_weights_and_places_is_applied() {
     for key in ["a", "b", "c"] {
         assert_eq!(values(&admin.get("b", key).r(3).await.unwrap()), ["v"]);
     }
+}
+
+#[tokio::test]
+async fn gateway_plans_for_hosts_on_request() {
+    let cluster = started(3).await;
+    let client = cluster.client(Role::Admin).await;
+    client.apply(&plan(&client, [place("n1", "big"), place("n2", "big")]), vec![]).await.unwrap();
+    agreed(&cluster, 2).await;
+    let options = dynkv_http::Options { report: Some(dynkv_http::report), ..Default::default() };
+    let at = start_gateway(cluster.client(Role::Admin).await, options).await;
+    let ask = async |more: &str| {
+        let body = format!(r#"{{"weight":["big=2"]{more}}}"#);
+        request(at, "POST", "/v1/cluster/plan", &[], body).await
+    };
+    assert_eq!([ask("").await.status, ask(r#","only_nodes":0"#).await.status], [400; 2]);
+    let planned = ask(r#","only_nodes":false"#).await.json();
+    assert_eq!(planned["apply"]["weight"], serde_json::json!(["n1=2", "n2=2"]));
 }

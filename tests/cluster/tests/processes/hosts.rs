@@ -168,6 +168,10 @@ fn host_is_shown_replaced_and_leaves_as_one() {
     shop.run("node removable db1 db2").fails(3, "too few replicas elsewhere");
     shop.run("cluster plan --leave db1").fails(3, "add a host first");
 
+    let asked = |words| shop.json(words).as_object().unwrap().len();
+    assert_eq!([asked("metrics db1 --json"), asked("metrics --host db1 --json")], [1, 2]);
+    assert!(shop.run("repair start --host db2").ok().contains("at db2, db2-2:"));
+
     shop.run("snapshot create s --node db2").ok();
     let files = "data2/db2/snapshots/s.db2.snapshot data2/db2-2/snapshots/s.db2-2.snapshot";
     shop.run(&format!("snapshot restore {files} --data-dir restored")).ok();

@@ -14,7 +14,7 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{
-    NodeAnswer, about, answer_time, ask_each, check_answered, check_refused, selected, unanswered,
+    HostOption, NodeAnswer, about, answer_time, ask_each, check_answered, check_refused, unanswered,
 };
 use crate::{output, text};
 
@@ -34,6 +34,8 @@ pub(crate) struct Start {
     /// The node to compare with the others [default: all nodes]
     #[arg(long, value_name = "NODE")]
     node: Option<NodeId>,
+    #[command(flatten)]
+    host: HostOption,
     /// Compare only this partition
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
@@ -102,7 +104,7 @@ impl Start {
     /// The nodes that compare themselves. For a single partition these are its home replicas.
     fn nodes(&self, client: &Client) -> Result<Vec<NodeId>, CliError> {
         let view = client.view();
-        let mut nodes = selected(&view, self.node)?;
+        let mut nodes = self.host.or_node(&view, self.node)?;
         if let Some(partition) = self.partition {
             let partitions = view.membership().partitions().get();
             if partition >= partitions {
@@ -113,6 +115,12 @@ impl Start {
             if self.node.is_none() {
                 let homes = view.ring().homes(PartitionId(partition)).to_vec();
                 nodes.retain(|node| homes.contains(node));
+                if nodes.is_empty() && !homes.is_empty() {
+                    return Err(CliError::Usage(format!(
+                        "partition {partition} is not on that host: use one of {}",
+                        text::join(homes)
+                    )));
+                }
             }
         }
         Ok(nodes)

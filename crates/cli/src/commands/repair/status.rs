@@ -8,7 +8,7 @@ use super::{RepairsReport, as_table, ask_repairs};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::selected;
+use crate::nodes::HostOption;
 use crate::output;
 
 /// Show the state of repairs: the current one, or the latest since a node's start
@@ -20,6 +20,8 @@ pub(crate) struct Status {
     /// The node to ask [default: all nodes]
     #[arg(long, value_name = "NODE")]
     node: Option<NodeId>,
+    #[command(flatten)]
+    host: HostOption,
     /// Print the state as JSON
     #[arg(long)]
     json: bool,
@@ -30,7 +32,7 @@ pub(crate) struct Status {
 impl Status {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        let nodes = selected(&client.view(), self.node)?;
+        let nodes = self.host.or_node(&client.view(), self.node)?;
         let rows = ask_repairs(&client, &nodes).await;
         if self.json {
             output::json(&json!(RepairsReport::of(&rows)))?;

@@ -9,7 +9,7 @@ use super::RepairsReport;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{NodeAnswer, answer_time, ask_each, check_answered, check_refused, selected};
+use crate::nodes::{HostOption, NodeAnswer, answer_time, ask_each, check_answered, check_refused};
 use crate::{output, text};
 
 /// Stop repairs that were started with `dyn repair start`
@@ -21,6 +21,8 @@ pub(crate) struct Stop {
     /// The node to stop [default: all nodes]
     #[arg(long, value_name = "NODE")]
     node: Option<NodeId>,
+    #[command(flatten)]
+    host: HostOption,
     /// Print the state of the repairs as JSON
     #[arg(long)]
     json: bool,
@@ -31,7 +33,7 @@ pub(crate) struct Stop {
 impl Stop {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        let nodes = selected(&client.view(), self.node)?;
+        let nodes = self.host.or_node(&client.view(), self.node)?;
         let limit = answer_time(&client);
         let rows = ask_each(&client, &nodes, |node| client.stop_repair(node).timeout(limit)).await;
         let rows = check_refused("repair stop", rows)?;
