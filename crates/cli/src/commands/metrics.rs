@@ -1,5 +1,7 @@
 //! `dyn metrics`
 
+use std::io::{self, IsTerminal};
+
 use clap::Args;
 use dynkv_client::ring::NodeId;
 use serde_json::{Map, Value};
@@ -9,6 +11,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::HostOption;
 use crate::output;
+use crate::text::{printable, printable_json};
 
 /// Print the metrics of one node, or of all nodes in turn, as OpenMetrics text
 #[derive(Debug, Args)]
@@ -36,6 +39,10 @@ impl Metrics {
                     Ok(text) if self.json => {
                         texts.insert(node.to_string(), text.into());
                     }
+                    // OpenMetrics has no such escapes, so programs get the labels as they are.
+                    Ok(text) if io::stdout().is_terminal() => {
+                        text.lines().map(printable).try_for_each(output::line)?;
+                    }
                     Ok(text) => output::data(text.as_bytes())?,
                     Err(source) => {
                         let error =
@@ -49,7 +56,7 @@ impl Metrics {
                 }
             }
             if self.json {
-                output::json(&Value::from(texts))?;
+                output::line(printable_json(&Value::from(texts).to_string()))?;
             }
             first_error.map_or(Ok(Exit::Ok), Err)
         })
