@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use dynkv_admin::members::describe;
 use dynkv_client::ClusterView;
-use dynkv_client::proto::Conflict;
+use dynkv_client::proto::{Conflict, RecoveryChange};
 use dynkv_client::ring::Entry;
 use dynkv_client::vclock::HybridTime;
 use serde_json::{Value, json};
@@ -118,7 +118,11 @@ fn table(lines: Vec<Line<'_>>) -> String {
 }
 
 /// When an entry was made. Those of the founding have numbers instead, so that they come first.
+/// That of a restore has the time of the entry before it.
 fn time(entry: &Entry) -> String {
+    if let Some(RecoveryChange::Restored(_)) = RecoveryChange::from_change(entry.change()) {
+        return "-".into();
+    }
     match HybridTime::from_u64(entry.time()).wall_ms() {
         0 => "-".into(),
         wall_ms => text::utc(wall_ms),
@@ -167,6 +171,7 @@ mod tests {
         let entry =
             |change| Entry::new(1_709_251_199_000 << 16, "n1".parse().unwrap(), change).unwrap();
         let leave = entry(dynkv_client::ring::Change::Leave("n3".parse().unwrap()));
+        assert_eq!(time(&entry(RecoveryChange::Restored(1).to_change())), "-");
         let lines = vec![
             Line { number: 1, entry: &leave, ignored: None },
             Line { number: 2, entry: &leave, ignored: Some("the node is leaving already".into()) },
