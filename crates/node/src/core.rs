@@ -3,13 +3,13 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use dynkv_proto::{Feature, Recoveries, Warning, WarningKind};
-use dynkv_ring::FoundingId;
+use dynkv_ring::{FoundingId, NodeId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
     background::{Background, Work},
-    cluster::{Cluster, configurations::Configurations},
+    cluster::{Cluster, configurations::Configurations, neighbours},
     data_dir::{DataDir, FORMAT, FORMAT_OF_COUNTERS, FORMAT_OF_DATA},
     env::{ClusterTime, Env},
     metrics::{Load, Metrics, UnusualKeys},
@@ -46,6 +46,8 @@ pub(crate) struct Core {
     pub(crate) env: Arc<Env>,
     /// Whether the latest attempt to renew the certificates has failed.
     pub(crate) renewal_failed: Mutex<bool>,
+    /// All nodes of this process, in the order of their start.
+    pub(crate) neighbours: Mutex<Vec<NodeId>>,
     /// The last field, because fields are dropped in order, and the store must be closed before the
     /// lock on the directory is released. `None` after an orderly stop.
     pub(crate) data_dir: Mutex<Option<DataDir>>,
@@ -141,7 +143,7 @@ impl Core {
         self.peers.clocks.error_ms(self.env.wall_ms())
     }
 
-    /// Warnings for operators about other foundings, and this node's clock, certificates and
+    /// Warnings for operators about other foundings, and this node's host, clock, certificates and
     /// journals.
     pub(crate) fn warnings(&self) -> Vec<Warning> {
         let mut certificates = expiry_warnings(&self.peers.identity(), self.env.wall_ms());
@@ -156,7 +158,11 @@ impl Core {
         let journals = self.replica.storage.journals().warning();
         let journals = journals.map(|text| Warning::new(WarningKind::Journals, text));
         let clocks = clock.into_iter().chain(self.floor_warning());
-        foundings.chain(clocks).chain(certificates).chain(journals).collect()
+        let nodes = self.neighbours.lock().clone();
+        let host =
+            neighbours::warnings(&self.cluster.view().membership, self.cluster.me.id, &nodes);
+        let host = host.into_iter().map(|text| Warning::new(WarningKind::Host, text));
+        foundings.chain(host).chain(clocks).chain(certificates).chain(journals).collect()
     }
 
     /// A floor in the future shows that all clocks were ahead during garbage collection.

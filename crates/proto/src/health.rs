@@ -27,6 +27,8 @@ pub enum WarningKind {
     Tallies,
     /// The refill of its new disk waits for other members.
     Refill,
+    /// The ring does not have all nodes of its process on one host.
+    Host,
     /// Any other subject, including those of newer versions.
     #[serde(other)]
     Other,

@@ -149,6 +149,7 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
         WarningKind::Clock => {
             ("clock", format!("set the clock of the host of {node}: see `timedatectl` there"))
         }
+        WarningKind::Host => ("host", "make this plan, and run the command that it prints".into()),
         WarningKind::Tallies => (
             "tallies",
             format!(

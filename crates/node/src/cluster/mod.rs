@@ -6,6 +6,7 @@ pub(crate) mod configurations;
 pub(crate) mod disk;
 mod founding;
 mod hosts;
+pub(crate) mod neighbours;
 mod serving;
 mod state;
 mod stored_history;

@@ -114,6 +114,7 @@ fn load_core(
         unusual_keys: UnusualKeys::default(),
         env,
         swept: Mutex::default(),
+        neighbours: Default::default(),
         renewal_failed: Mutex::new(false),
         data_dir: Mutex::new(data_dir),
     }))

@@ -307,6 +307,12 @@ impl Node {
         self.server.membership.join(member, neighbours).await
     }
 
+    /// Tells the node all nodes of its process, itself included, in the order of their start. The
+    /// last member among them warns unless all are members on one host.
+    pub fn set_neighbours(&self, nodes: Vec<NodeId>) {
+        *self.server.core.neighbours.lock() = nodes;
+    }
+
     /// Waits until the node serves requests: the cluster is founded, the node is a member, its disk
     /// is admitted, and connections to the other members were attempted.
     ///

@@ -293,3 +293,33 @@ fn host_restarts_while_another_is_down() {
         answer.code == Some(3) && answer.stderr.contains("'strict' needs 2 for pr or pw")
     });
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn diag_mends_a_ring_that_misses_the_hosts() {
+    let shop = Shop::new();
+    shop.init(&[1, 2], "--cores 4").ok();
+    let mut hosts = [1, 2].map(|number| shop.start(number, ""));
+    hosts.iter_mut().for_each(|host| wait_for(host, "listens", 2));
+    let members = [("db1", 1, PORT), ("db1-2", 1, PORT + 1), ("db2", 2, PORT)];
+    let members =
+        members.map(|(id, at, port)| format!(" --member {id}={}.{at}:{port}", shop.network));
+    shop.create(&format!("dyn cluster create{}", members.concat()));
+    let advised = || -> Vec<String> {
+        let diag: Value = serde_json::from_slice(&shop.run("diag --json").stdout).unwrap();
+        let problems =
+            diag["problems"].as_array().unwrap().iter().filter(|it| it["code"] == "host");
+        problems
+            .map(|it| it["problem"].as_str().unwrap().split('`').nth(1).unwrap().into())
+            .collect()
+    };
+    until("db2-2 is known", || shop.run("cluster plan --join db2-2").ok().contains("host db2"));
+    until("both hosts warn", || advised().len() == 2);
+    for command in advised() {
+        let plan = shop.run(command.trim_start_matches("dyn ")).ok();
+        shop.run(plan.rsplit_once("dyn ").unwrap().1).ok();
+    }
+    until("no host warns", || advised().is_empty());
+    assert_eq!(shop.json("status --json")["hosts"].as_array().unwrap().len(), 2);
+    shop.check_keys();
+}

@@ -73,6 +73,7 @@ pub(super) async fn run_once(
         }
     };
     let id = node.id();
+    node.set_neighbours(host.nodes.lock().clone());
     let events = Events::new(host.json, &node);
     events
         .tell("listening", &format!("node {id} of cluster {cluster} listens on {}", events.listen));
