@@ -133,7 +133,7 @@ impl World {
                 self.replicas[at].merge(other, self.facts.conflict);
             }
             Step::FreeBytes => {
-                _ = Rc::make_mut(&mut self.replicas[at].state).free_expired(self.now_ms)
+                _ = Rc::make_mut(&mut self.replicas[at].state).free_expired(self.now_ms);
             }
             Step::Restart => self.replicas[at].actor.1 = self.now_ms,
             Step::Collect => self.collect(at),

@@ -54,6 +54,10 @@ app.kubernetes.io/component: node
 {{- $resources := deepCopy .Values.resources }}
 {{- if .Values.cores }}
 {{- $_ := mergeOverwrite $resources (dict "requests" (dict "cpu" (toString .Values.cores))) }}
+{{- $cpu := dig "limits" "cpu" .Values.cores $resources | toString }}
+{{- if lt (trimSuffix "m" $cpu | float64) (mulf .Values.cores (ternary 1000 1 (hasSuffix "m" $cpu))) }}
+{{- fail "resources.limits.cpu is below cores: raise or remove the limit, or lower cores" }}
+{{- end }}
 {{- $limit := dig "limits" "memory" "" $resources | toString }}
 {{- $least := mul 128 (include "dynkv.nodesOfPod" .) }}
 {{- $mebibytes := mul (regexFind "^[0-9]+" $limit | atoi) (ternary 1024 1 (hasSuffix "Gi" $limit)) }}

@@ -120,7 +120,9 @@ fn table(lines: Vec<Line<'_>>) -> String {
 /// When an entry was made. Those of the founding have numbers instead, so that they come first.
 /// That of a restore has the time of the entry before it.
 fn time(entry: &Entry) -> String {
-    if let Some(RecoveryChange::Restored(_)) = RecoveryChange::from_change(entry.change()) {
+    if let Some(RecoveryChange::Restored(_) | RecoveryChange::RestoredFrom { .. }) =
+        RecoveryChange::from_change(entry.change())
+    {
         return "-".into();
     }
     match HybridTime::from_u64(entry.time()).wall_ms() {
