@@ -321,16 +321,17 @@ impl Run<'_> {
         let mut absent = BTreeMap::from_iter(self.silent.clone());
         absent.extend(late.iter().map(|node| (*node, "did not pause its writes in time".into())));
         absent.extend(failures(rows));
+        // The nodes confirm only a set of all members, so they would not report a further one.
+        let view = self.client.refresh().await.map_err(AdminError::of("snapshot backup"))?;
+        let all = view.membership().members().map(|state| state.member.id);
+        for node in all.filter(|node| !self.members.contains(node)) {
+            absent.entry(node).or_insert_with(|| "has just joined, or has no known address".into());
+        }
         if absent.is_empty() {
             return Ok(());
         }
         let mut disks = self.disks.clone();
         disks.retain(|row| !absent.contains_key(&row.node));
-        // The nodes confirm only a set of all members, so they would not report a new one.
-        let view = self.client.refresh().await.map_err(AdminError::of("snapshot backup"))?;
-        for node in member_ids(&view).into_iter().filter(|node| !self.members.contains(node)) {
-            absent.entry(node).or_insert_with(|| "has joined during the backup".into());
-        }
         folder.note(judge(&view, absent, doubt(&disks)))
     }
 

@@ -219,6 +219,7 @@ fn data_directories_open_whole() {
         settle(&fleet);
         compare(&fleet, &keys, 3);
         let history = fleet.run(&["cluster", "history"]).ok();
+        assert_eq!(history.contains("comes from the snapshots"), format >= 6, "{history}");
         for entry in ["as generation 1", "are given up", "has returned"] {
             assert_eq!(history.contains(entry), format >= 2, "{history}");
         }

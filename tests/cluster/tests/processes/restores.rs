@@ -2,11 +2,12 @@
 
 use std::fs;
 
-use dynkv_tests::process::run;
+use dynkv_tests::{process::run, wait::eventually};
 
 use crate::{
     backup::{check_all, filled},
     fleet::Fleet,
+    survival::runtime,
 };
 
 fn restore(fleet: &Fleet, backup: &str, node: usize, to: &str, more: &[&str]) {
@@ -58,8 +59,15 @@ fn rehearsal_runs_beside_the_live_cluster() {
             &spare.text(&format!("data-n{}", node + 1)),
             &["--new-addresses"],
         );
-        spare.start_node(node);
     }
+    (0..2).for_each(|node| spare.start_node(node));
+    spare.write_cluster_file();
+    // The address of n3 is not known yet.
+    let words = ["snapshot", "backup", "--to", &spare.text("backups")];
+    runtime().block_on(eventually("a backup without n3", async || {
+        (spare.run(&words).code == Some(0)).then_some(())
+    }));
+    spare.start_node(2);
     spare.write_cluster_file();
     spare.run(&["node", "removable", "n1", "--wait"]).ok();
     check_all(&spare);

@@ -203,6 +203,11 @@ impl Restore {
                 self.data_dir.display()
             ));
         }
+        if self.new_addresses && !absent.is_empty() {
+            output::note(
+                "warning: an empty node joins the cluster of its seeds: before you start this host, remove the live cluster from its seeds",
+            );
+        }
         if let Some(generation) = generation {
             output::note(format_args!(
                 "the cluster continues as generation {generation}, and refuses disks of any other. If an earlier restore had this number, restore all nodes with a greater --generation"

@@ -42,11 +42,17 @@ pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBu
 }
 
 /// A data directory inside `dir` that has superseded the node's `folder`. Each restore and each
-/// start writes `node.json`.
+/// start writes `node.json`. A copy of the stopped node supersedes nothing.
 fn later_folder(dir: &Path, folder: &Path, id: NodeId) -> Option<PathBuf> {
     let written_at = |folder: &Path| fs::metadata(folder.join("node.json")).ok()?.modified().ok();
-    let is_later =
-        |other: &Path| owner(other) == Some(id) && written_at(other) > written_at(folder);
+    let is_copy = |other: &Path| {
+        ["node.json", "store/synced"]
+            .iter()
+            .all(|file| fs::read(other.join(file)).ok() == fs::read(folder.join(file)).ok())
+    };
+    let is_later = |other: &Path| {
+        owner(other) == Some(id) && written_at(other) > written_at(folder) && !is_copy(other)
+    };
     let mut inner = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path());
     inner.find(|inner| is_later(inner) || is_later(&inner.join(id.as_str())))
 }
@@ -107,6 +113,10 @@ mod tests {
         assert_eq!(folder_of(top, a, &[a, b]).unwrap(), top);
         assert_eq!(folder_of(top, b, &[b]).unwrap(), top.join("a-2"));
         assert!(check_others(top, &[a]).is_ok());
+        fill(&top.join("copy"), b);
+        let own = fs::File::open(top.join("a-2/node.json")).unwrap();
+        own.set_modified(std::time::UNIX_EPOCH).unwrap();
+        assert!(folder_of(top, b, &[a, b]).is_ok());
         fs::write(top.join("node.json"), "damaged").unwrap();
         assert_eq!(folder_of(top, a, &[a, b]).unwrap(), top);
         fill(&top.join("a"), a);
