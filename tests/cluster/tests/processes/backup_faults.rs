@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::backup::{check_all, filled};
 use crate::namespaces::{self, Isolation};
-use crate::{disks::with_mount, fleet::Fleet, membership::fill_up, survival::runtime};
+use crate::{disks::with_mount, fleet::Fleet, survival::runtime};
 
 /// Makes a backup that ends with `code`, and returns its report.
 fn back_up(fleet: &Fleet, code: i32, more: &[&str]) -> Value {
@@ -107,7 +107,9 @@ fn snapshot_of_a_backup_gives_way_to_writes() {
     assert!(has("left"));
 
     // Less than the margin is free, but more than the reserve.
-    fill_up(&fleet.path("data-n3/ballast"), 11 * 1024 * 1024);
+    let free = run(Command::new("df").args(["-B1", "--output=avail", &fleet.text("data-n3")])).ok();
+    let free: usize = free.split_whitespace().last().unwrap().parse().unwrap();
+    fs::write(fleet.path("data-n3/ballast"), vec![0; free - 11 * 1024 * 1024]).unwrap();
     wait_until("n3 deletes the snapshot", || !has("left"));
     let told = back_up(&fleet, 0, &[]);
     assert!(told["absent"][0]["reason"].as_str().unwrap().contains("no room"), "{told}");
