@@ -106,7 +106,7 @@ fn bucket_comes_back_and_bad_files_are_named() {
     fleet.run(&["import", &fleet.text("b"), "--replace-newer"]).ok();
     check_all(&fleet);
     fleet.run(&["export", "b", "--key", "k1"]).fails(2, "--from");
-    fleet.run(&["export", "--from", &fleet.text("all")]).fails(2, "contains backups");
+    fleet.run(&["export", "--from", &fleet.text("all")]).fails(3, "contains backups");
 
     let whole = keys(&export(&[]), 0);
     let file = |node| fleet.path(&format!("all/s/s.{node}.snapshot"));

@@ -29,6 +29,8 @@ pub(super) fn is_meant(path: &Path) -> bool {
 
 /// Exports the selected keys of the backup in `folder`.
 pub(super) fn run(folder: &Path, selection: &Selection) -> Result<Exit, CliError> {
+    // Every source that cannot be exported ends with the same exit code.
+    Manifest::read(folder).map_err(|error| CliError::Refused(error.to_string()))?;
     let (mut backup, mut out) = (Backup::open(folder)?, io::stdout().lock());
     let keys = backup.write_keys(&mut out, selection)?;
     let reason = backup.why_incomplete();
