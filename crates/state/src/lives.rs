@@ -8,12 +8,13 @@ use dynkv_vclock::CausalContext;
 use crate::Actor;
 
 /// The actors whose counters hold [`Lives`]. No node reaches these births, and no change has them.
+const FLOOR: Actor = Actor(0, u64::MAX - 2);
 const BEGUN: Actor = Actor(0, u64::MAX - 1);
 const ENDED: Actor = Actor(0, u64::MAX);
 
 /// What a context knows about the lives of its key.
 ///
-/// The numbers are two entries of the context. So they merge with it, and every client carries
+/// The numbers are entries of the context. So they merge with it, and every client carries
 /// them from its read to its write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -22,23 +23,35 @@ pub struct Lives {
     pub begun: u64,
     /// All lives with a lower number have ended.
     pub ended: u64,
+    /// No new life gets a lower number, because lower ones may have been ended and forgotten.
+    pub floor: u64,
 }
 
 impl Lives {
     /// The lives that `context` knows.
     pub fn of(context: &CausalContext<Actor>) -> Lives {
-        Lives { begun: context.counter(&BEGUN), ended: context.counter(&ENDED) }
+        // The entries sort before the actors of nodes, so one comparison is enough for most keys.
+        if context.vector().next().is_none_or(|(first, _)| *first > ENDED) {
+            return Lives::default();
+        }
+        let [begun, ended, floor] = [BEGUN, ENDED, FLOOR].map(|entry| context.counter(&entry));
+        Lives { begun, ended, floor }
     }
 
     /// Whether the counter of `actor` is a number of a life, and counts no versions.
     pub fn is_entry(actor: &Actor) -> bool {
-        *actor == BEGUN || *actor == ENDED
+        [FLOOR, BEGUN, ENDED].contains(actor)
     }
 
     /// The life of a value that is written with this knowledge: the latest one, or the next one if
     /// the latest has ended.
     pub fn present(self) -> u64 {
-        self.begun.max(self.ended)
+        if self.is_between() { self.ended.max(self.floor) } else { self.begun }
+    }
+
+    /// Whether the next put begins a life: the latest one has ended, or the key was only a map.
+    pub(crate) fn is_between(self) -> bool {
+        self.begun < self.ended || self.begun == 0 && self.floor > 0
     }
 
     /// A number above that of every known life.
@@ -48,6 +61,7 @@ impl Lives {
 
     /// Adds these numbers to `context`.
     pub fn add_to(self, context: &mut CausalContext<Actor>) {
-        context.merge(&CausalContext::from_parts([(BEGUN, self.begun), (ENDED, self.ended)], []));
+        let entries = [(FLOOR, self.floor), (BEGUN, self.begun), (ENDED, self.ended)];
+        context.merge(&CausalContext::from_parts(entries, []));
     }
 }

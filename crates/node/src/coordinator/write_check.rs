@@ -54,6 +54,7 @@ impl Write {
         facts.map_bytes_max = quorum.value_bytes_max as usize;
         facts.delete_wins = view.buckets.delete_wins(&key.bucket);
         facts.has_lives = view.buckets.has_lives(&key.bucket);
+        facts.keeps_floor = facts.has_lives && view.features.is_enabled(Feature::LongHistory);
         facts.has_touches = view.features.is_enabled(Feature::Counters);
         let new = ToWrite::new(operation, facts);
         Write { key, quorum, new, bytes, reply: Reply::Put, times: None, tried: None }

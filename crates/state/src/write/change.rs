@@ -63,6 +63,7 @@ pub(super) fn apply(
         state.drop_expired(now_ms);
     }
     let covered = replaced.as_ref().map_or_else(|| seen.clone(), |it| it.within(seen, &state));
+    let covered = lives::after_change(&state, covered, facts);
     // A repetition must not undo a lifetime that a later change has given.
     let expiry = if is_known { MapExpiry::Kept } else { change.expiry };
     // Without the time, a removal could not tell live elements from expired ones.

@@ -39,6 +39,8 @@ pub struct Facts {
     pub delete_wins: bool,
     /// Whether `delete_wins` was set at an earlier time.
     pub has_lives: bool,
+    /// Whether all replicas know the context entry of [`Lives::floor`](crate::Lives::floor).
+    pub keeps_floor: bool,
     /// Whether any replica may prolong versions.
     pub has_touches: bool,
     /// The time before other replicas were asked, because they may prolong what expires later.
@@ -67,6 +69,7 @@ impl Facts {
             map_bytes_max: usize::MAX,
             delete_wins: false,
             has_lives: false,
+            keeps_floor: true,
             has_touches: true,
             now: Some(Now { earliest_ms: now_ms, latest_ms: now_ms }),
             merged: Merged::NotAsked,

@@ -1,11 +1,12 @@
 //! Gives a write its life, in buckets where a delete wins (`docs/protocols/delete-wins.md`).
 //!
 //! Invariant: a delete ends only the lives that it has read, and a value of an ended life never
-//! returns, also after garbage collection has forgotten the delete.
+//! returns, also after garbage collection has forgotten the delete. A life that begins after a
+//! collection has a higher number than all forgotten lives.
 
 use dynkv_vclock::{CausalContext, Dot, Siblings};
 
-use crate::{Actor, ChangeId, Content, Facts, Lives, Put, State, Version};
+use crate::{Actor, ChangeId, Content, Facts, Lives, Put, State, Version, write::writer_context::isolated};
 
 /// The lives that the writer of `put` knows after its write, if it has `read` this context.
 pub(super) fn after_write(
@@ -26,13 +27,46 @@ pub(super) fn after_write(
         if put.is_blind && !put.version.tombstone {
             lives.begun = lives.begun.max(known.present()).max(facts.now_ms());
         }
-    } else if !put.version.tombstone {
-        lives.begun = lives.present();
-    } else if facts.delete_wins {
-        // From the request alone, so that a delayed attempt cannot end the next life.
-        lives.ended = lives.next();
+    } else if put.version.tombstone {
+        if facts.delete_wins {
+            // From the request alone, so that a delayed attempt cannot end the next life.
+            lives.ended = lives.next();
+        }
+        lives.floor = lives.floor.max(floor(known, facts));
+    } else if lives.is_between() {
+        lives.begun = lives.present().max(floor(known, facts));
     }
     lives
+}
+
+/// The least number of a new life. A state without lives may be what a collection has left.
+fn floor(known: Lives, facts: &Facts) -> u64 {
+    let may_be_collected = known == Lives::default() && facts.keeps_floor;
+    if may_be_collected { facts.floor_ms.max(1) } else { known.floor }
+}
+
+/// Whether the put would begin its life at the floor only because this replica lacks the key.
+pub(super) fn may_miss_logout(state: &State, put: &Put, facts: &Facts) -> bool {
+    let (known, lives) = (Lives::of(state.context()), Lives::of(&put.seen));
+    can_revive(put, facts) && lives.is_between() && lives.present() < floor(known, facts)
+}
+
+/// What a change of a map adds to the context, if it replaces the versions in `covered`. It keeps
+/// no life open: that life may have been ended and forgotten, and the next login would continue it.
+pub(super) fn after_change(
+    state: &State,
+    covered: CausalContext<Actor>,
+    facts: &Facts,
+) -> CausalContext<Actor> {
+    if !facts.keeps_floor || !facts.delete_wins && !facts.has_lives {
+        return covered;
+    }
+    let read = Lives::of(&covered);
+    let floor = floor(Lives::of(state.context()), facts).max(read.present());
+    let vector = covered.vector().filter(|(actor, _)| !Lives::is_entry(actor));
+    let mut context = CausalContext::from_parts(vector.map(|(it, n)| (*it, n)), isolated(&covered));
+    Lives { begun: 0, floor, ..read }.add_to(&mut context);
+    context
 }
 
 /// What the retry of the write `dot` adds to its writer's context: the life of its value, or the
@@ -61,11 +95,12 @@ pub(super) fn may_be_forgotten(state: &State, put: &Put, facts: &Facts) -> bool 
     }
     let (read, known, lives) = (&put.seen, Lives::of(state.context()), Lives::of(&put.seen));
     let has_read_value =
-        (lives.begun > 0 || writers(read).next().is_some()) && lives.begun >= lives.ended;
+        (lives.begun > 0 || writers(read).next().is_some()) && !lives.is_between();
     // A known actor is not enough: a late delete of an earlier life can have brought it back.
     let is_as_old = |it: &Version| !it.tombstone && !it.is_element() && it.life() <= lives.begun;
     let knows_life = || {
-        !(1..=lives.begun).contains(&known.ended)
+        known.ended > lives.begun
+            || known.ended == 0 && known.floor == 0
             || state.context().includes(read)
             || state.siblings().values().any(is_as_old)
     };

@@ -57,6 +57,7 @@ pub(super) fn needed(
         Operation::Put(put) if matches!(checked, Err(Forgotten)) => {
             return (!lives::is_unnamed(state, put, facts)).then_some(ReadFirst::Majority);
         }
+        Operation::Put(put) if lives::may_miss_logout(state, put, facts) => true,
         Operation::Put(put) => seems_full && !state.context().includes(&put.seen),
         Operation::Change(change) => {
             // Another replica may have an older element of a replaced field, or a later expiry.

@@ -39,7 +39,7 @@ pub(super) fn replaced_in(state: &State, context: &CausalContext<Actor>) -> Caus
     CausalContext::from_parts(vector, isolated(context).filter(is_replaced))
 }
 
-fn isolated(context: &CausalContext<Actor>) -> impl Iterator<Item = Dot<Actor>> {
+pub(super) fn isolated(context: &CausalContext<Actor>) -> impl Iterator<Item = Dot<Actor>> {
     context.isolated().map(|dot| Dot::new(*dot.actor, dot.counter))
 }
 

@@ -42,3 +42,27 @@ fn replica_with_an_earlier_session_takes_an_edit_by_itself() {
     write(&mut state, 3, put);
     assert!(matches!(behind.decide(&put(4, &state), &facts(200)), Decision::Write(_)));
 }
+
+#[test]
+fn second_login_reads_first_at_a_replica_without_the_key() {
+    let mut state = State::default();
+    write(&mut state, 1, put);
+    write(&mut state, 2, delete);
+    let (login, facts) = (put(3, &state), facts(300));
+    assert!(matches!(state.decide(&login, &facts), Decision::Write(_)));
+    assert!(matches!(State::default().decide(&login, &facts), Decision::ReadFirst(_)));
+}
+
+#[test]
+fn late_logout_at_an_empty_replica_does_not_move_the_next_session() {
+    let (mut state, mut empty) = <(State, State)>::default();
+    write(&mut state, 1, put);
+    empty.write(&delete(2, &state), &facts(300), Actor(2, 0)).unwrap();
+    write(&mut state, 2, delete);
+    write(&mut state, 3, put);
+    let logout = delete(4, &state);
+    state.merge(empty, Conflict::Siblings);
+    write(&mut state, 5, put);
+    state.write(&logout, &facts(300), Actor(1, 0)).unwrap();
+    assert!(state.is_absent());
+}

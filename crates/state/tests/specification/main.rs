@@ -42,7 +42,7 @@ const OF_MAPS: &[Step] = &[
     Send(Assign("y"), Until(1), Plain),
     Send(Assign("y"), Until(2), WithoutId),
     Send(Remove("x"), Unset, Plain),
-    Send(Clear, Unset, WithoutId),
+    CLEAR,
 ];
 
 const OF_BOTH: &[Step] = &[
@@ -101,6 +101,7 @@ fn random_histories(cases: u32) {
     };
     let history = prop_oneof![
         history(&[&[LOGIN, LOGOUT, Collect, ReadEarly, Pull(1), Repeat(2), Repeat(3)]]),
+        history(&[&[LOGIN, LOGOUT, Collect, ReadEarly, Wait, SwitchNetwork, CLEAR], OF_VALUES]),
         history(&[OF_BOTH, OF_VALUES]),
         history(&[OF_BOTH, OF_MAPS]),
         history(&[OF_BOTH, OF_VALUES, OF_MAPS])
@@ -154,6 +155,7 @@ fn many_long_random_histories() {
 }
 
 const LOGIN: Step = Send(Put, Unset, Plain);
+const CLEAR: Step = Send(Clear, Unset, WithoutId);
 const LOGOUT: Step = Send(Delete, Unset, Plain);
 
 /// Runs steps at the first of two replicas.
@@ -172,4 +174,16 @@ fn late_delete_does_not_let_an_edit_undo_a_collected_logout() {
     let history =
         [LOGIN, LOGOUT, LOGIN, Send(Put, Unset, Plain), LOGOUT, Collect, Repeat(3), Repeat(2)];
     run_at_one(Bucket::DeleteWins, &history);
+}
+
+#[test]
+fn login_survives_a_collected_logout() {
+    let short = Send(Put, Until(1), Plain);
+    for history in [
+        &[LOGIN, LOGOUT, LOGIN, LOGOUT, Collect, Repeat(2), LOGIN][..],
+        &[LOGIN, LOGOUT, Collect, CLEAR, LOGIN],
+        &[LOGIN, LOGOUT, short, LOGOUT, Collect, Repeat(1), Wait, LOGIN],
+    ] {
+        run_at_one(Bucket::DeleteWins, history);
+    }
 }

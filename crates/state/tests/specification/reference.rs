@@ -46,9 +46,6 @@ fn removes(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
             if bucket == Bucket::DeleteWins
                 && item.is_edit
                 && (by.collected_at == 0 || !by.read.answer.is_empty())
-                && !all.iter().any(|it| {
-                    it.kind == Put && item.found.heard.has(it) && has_low_life(all, it, by)
-                })
                 && logins.all(|it| by.read.heard.has(it)) =>
         {
             true
@@ -73,7 +70,7 @@ fn may_remove(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
         attempts.any(|it| item.read.heard.has(it)) || item.is_blind && by.item < item.item;
     let wins = match (bucket, by.kind) {
         (Bucket::Lww, Put | Delete | Restore) => is_later,
-        (Bucket::DeleteWins, Delete) => !is_login_after || has_low_life(all, item, by),
+        (Bucket::DeleteWins, Delete) => !is_login_after,
         _ => false,
     };
     has_expired
@@ -85,17 +82,6 @@ fn may_remove(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
             }
             Add(..) | Touch => false,
         }
-}
-
-/// The exception in `docs/protocols/delete-wins.md`: after `logout` was collected, `login` has read
-/// a change of a map, or a write whose context is older than the collection.
-fn has_low_life(all: &[Write], login: &Write, logout: &Write) -> bool {
-    let mut since =
-        all.iter().filter(|it| login.past.has(it) && it.collected_at > logout.read.time);
-    since.any(|it| match it.kind {
-        Put | Delete | Restore => it.read.time < it.collected_at && !it.is_blind,
-        kind => kind != Touch,
-    })
 }
 
 /// Checks what a write has left at its own replica.
