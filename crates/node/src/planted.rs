@@ -269,6 +269,24 @@ bugs! {
     ExpiryNotLogged,
     /// A node uses the logs of watches that an earlier run than the last one has saved.
     WatchLogOfEarlierRun,
+    /// A proposer seals a majority of all replicas, and not of each region.
+    SealsIgnoreRegions,
+    /// The replicas that stay copy only if the total falls, and not if one region shrinks.
+    RegionShrinksWithoutSync,
+    /// `local` means the region of the coordinator.
+    RegionOfCoordinator,
+    /// A majority follows from the n of the history.
+    MajorityOfHistory,
+    /// The numbers of a request are capped at the n of the history.
+    CappedAtHistory,
+    /// A plan may raise n although a bucket stops being strict.
+    StrictnessEndsSilently,
+    /// A node that has departed belongs to no region's quorum.
+    RegionForgotten,
+    /// A conditional write with `majority` ignores the `local` quorum of its bucket.
+    ConditionIgnoresRegion,
+    /// A `remote` write needs no replica in another region.
+    RemoteStaysLocal,
     // The bugs from here on concern garbage collection: see `Bug::is_of_gc`.
     /// A tombstone is removed after its grace period without asking other nodes.
     TombstoneByTime,

@@ -5,12 +5,13 @@ use std::{
     str::FromStr,
 };
 
-use dynkv_ring::{Change, Membership};
+use dynkv_ring::{Change, Layout, Membership};
 use serde::de::IgnoredAny;
 
 use crate::{
-    BUCKET_DELETE_WINS_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketDeleteWins, BucketError,
-    BucketQuota, BucketTtl, Conflict, DecodeError,
+    BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND,
+    BucketDeleteWins, BucketError, BucketQuorum, BucketQuota, BucketTtl, Conflict, DecodeError,
+    Quorum,
     array::array,
     frame::{from_cbor, to_cbor},
 };
@@ -281,6 +282,13 @@ impl BucketChange {
 }
 
 impl BucketProperties {
+    /// The properties with no quorum above `n`.
+    #[must_use]
+    pub fn capped(&self, n: u8) -> BucketProperties {
+        let (r, w, dw) = (self.r.min(n), self.w.min(n), self.dw.min(n));
+        BucketProperties { r, w, dw, pr: self.pr.min(n), pw: self.pw.min(n), ..self.clone() }
+    }
+
     /// Checks the quorums for a cluster with `n` replicas.
     ///
     /// # Errors
@@ -313,6 +321,8 @@ pub struct Buckets {
     delete_wins: BTreeMap<String, bool>,
     /// The quotas, in bytes.
     quotas: BTreeMap<String, u64>,
+    /// The named quorums.
+    quorums: BTreeMap<String, Quorum>,
     /// The buckets of `set` whose latest change has dropped them.
     dropped: BTreeSet<String>,
 }
@@ -322,14 +332,27 @@ impl Buckets {
     /// this version cannot read.
     pub fn fold(membership: &Membership) -> Buckets {
         let mut buckets = Buckets::default();
+        let mut n = membership.founding().map_or(membership.replicas(), |it| it.replicas);
         for entry in membership.other_entries() {
             if let Change::Other { kind: BUCKET_CHANGE_KIND, payload } = entry.change()
                 && let Ok(change) = BucketChange::from_payload(payload)
             {
                 buckets.apply(&change);
-                match change == BucketChange::dropping(&*change.bucket, membership.replicas()) {
-                    true => buckets.dropped.insert(change.bucket),
-                    false => buckets.dropped.remove(&change.bucket),
+                if change == BucketChange::dropping(&*change.bucket, n) {
+                    // The defaults must not stay capped when n rises.
+                    buckets.apply(&BucketChange::dropping(&*change.bucket, u8::MAX));
+                    buckets.dropped.insert(change.bucket);
+                } else {
+                    buckets.dropped.remove(&change.bucket);
+                }
+            } else if let Some(Layout::Replicas(replicas)) = Layout::of(entry.change()) {
+                n = replicas;
+            } else if let Change::Other { kind: BUCKET_QUORUM_KIND, payload } = entry.change()
+                && let Ok(change) = BucketQuorum::from_payload(payload)
+            {
+                match change.quorum {
+                    Quorum::None => buckets.quorums.remove(&change.bucket),
+                    quorum => buckets.quorums.insert(change.bucket, quorum),
                 };
             } else if let Change::Other { kind: BUCKET_TTL_KIND, payload } = entry.change()
                 && let Ok(BucketTtl { bucket, ttl_ms }) = BucketTtl::from_payload(payload)
@@ -372,6 +395,16 @@ impl Buckets {
     /// The buckets with a [quota](Buckets::quota_bytes), sorted by name.
     pub fn quotas(&self) -> impl Iterator<Item = (&str, u64)> {
         self.quotas.iter().map(|(name, bytes)| (name.as_str(), *bytes))
+    }
+
+    /// The quorum of requests that name none. [`BucketQuorum`] sets it.
+    pub fn quorum(&self, bucket: &str) -> Quorum {
+        self.quorums.get(bucket).copied().unwrap_or_default()
+    }
+
+    /// The buckets with a [named quorum](Buckets::quorum), sorted by name.
+    pub fn quorums(&self) -> impl Iterator<Item = (&str, Quorum)> {
+        self.quorums.iter().map(|(name, quorum)| (name.as_str(), *quorum))
     }
 
     /// Whether a delete in `bucket` wins over concurrent writes. [`BucketDeleteWins`] sets it.
@@ -430,13 +463,10 @@ impl Buckets {
                 wanted,
             }),
             _ => {
-                // The defaults of r and w may exceed the n of a small cluster. They are capped
-                // here, unlike values that the operator has set.
-                let capped = BucketProperties {
-                    r: change.r.unwrap_or(properties.r.min(n)),
-                    w: change.w.unwrap_or(properties.w.min(n)),
-                    ..properties.clone()
-                };
+                // The defaults may exceed the n of a small cluster, and so may earlier values after
+                // n has fallen. Only the values of this change must fit.
+                let mut capped = properties.capped(n);
+                change.apply(&mut capped, false);
                 capped.check(n).map(|()| properties)
             }
         }

@@ -10,7 +10,7 @@ use std::{
     str::FromStr,
 };
 
-use dynkv_ring::{Change, Membership, NodeId, Plan};
+use dynkv_ring::{Change, Layout, Membership, NodeId, Plan};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -43,6 +43,8 @@ pub enum Feature {
     Resilience,
     /// A node stores only the new entries of the history, instead of all of it for each change.
     LongHistory,
+    /// Changes of n, regions, and named quorums. It requires all earlier features.
+    Regions,
 }
 
 impl Feature {
@@ -60,6 +62,7 @@ impl Feature {
             Feature::Counters,
             Feature::Resilience,
             Feature::LongHistory,
+            Feature::Regions,
         ]
         .into_iter()
     }
@@ -74,6 +77,7 @@ impl Feature {
             Feature::Counters => 5,
             Feature::Resilience => 6,
             Feature::LongHistory => 7,
+            Feature::Regions => 8,
         }
     }
 
@@ -87,6 +91,7 @@ impl Feature {
             Feature::Counters => "counters",
             Feature::Resilience => "resilience",
             Feature::LongHistory => "long_history",
+            Feature::Regions => "regions",
         }
     }
 
@@ -100,6 +105,7 @@ impl Feature {
             Feature::Counters => "counters, touch, lifetimes of maps, and maps that never fill up",
             Feature::Resilience => "conditions and the freeing of space go on with a member down",
             Feature::LongHistory => "a change of the cluster does not rewrite the stored history",
+            Feature::Regions => "changes of n, regions, and the quorums majority, local and remote",
         }
     }
 
@@ -110,7 +116,7 @@ impl Feature {
             Feature::Data => "0.1.2",
             Feature::Revocation => "0.1.2",
             Feature::DeleteWins | Feature::Counters | Feature::Resilience => "0.1.3",
-            Feature::LongHistory => "0.1.4",
+            Feature::LongHistory | Feature::Regions => "0.1.4",
         }
     }
 
@@ -132,6 +138,7 @@ impl Feature {
             kinds::LIST_MANY | kinds::REPLICA_LIST_MANY => Some(Feature::Resilience),
             kinds::WATCH_START | kinds::WATCH_POLL => Some(Feature::Data),
             kinds::EDIT_MAP | kinds::TOUCH => Some(Feature::Counters),
+            kinds::SCOPED => Some(Feature::Regions),
             _ => None,
         }
     }
@@ -290,11 +297,15 @@ impl Features {
     ///
     /// # Errors
     /// [`FeatureDisabled`] if [`Feature::Moving`] is disabled, unless every member stores every
-    /// partition both before and after the plan.
+    /// partition both before and after the plan. A [`Layout`] needs [`Feature::Regions`].
     ///
     /// It does not matter whether this plan moves data: two plans that move none by themselves may
     /// do so together if two nodes accept them at the same time.
     pub fn check(&self, plan: &Plan) -> Result<(), FeatureDisabled> {
+        let has_layout = plan.changes().iter().any(|change| Layout::of(change).is_some());
+        if has_layout && !self.is_enabled(Feature::Regions) {
+            return Err(FeatureDisabled { feature: Feature::Regions });
+        }
         let on_the_ring = |membership: &Membership| -> BTreeSet<NodeId> {
             membership.ring().members().map(|member| member.id).collect()
         };

@@ -40,6 +40,7 @@ pub const CLOCK: u16 = 32;
 pub const LIST_ALL: u16 = 33;
 pub const EDIT_MAP: u16 = 34;
 pub const TOUCH: u16 = 35;
+pub const SCOPED: u16 = 36;
 pub const LIST_MANY: u16 = 39;
 pub const WATCH_START: u16 = 40;
 pub const WATCH_POLL: u16 = 41;

@@ -73,6 +73,7 @@ mod map;
 mod messages;
 mod reconfig;
 mod recovery;
+mod regions;
 mod restore;
 mod revocation;
 mod runs;
@@ -161,6 +162,10 @@ pub use reconfig::{
 };
 pub use recovery::{
     RECOVERY_CHANGE_KIND, Recoveries, RecoveryChange, Redundancy, RedundancyReply, Refill,
+};
+pub use regions::{
+    BUCKET_QUORUM_KIND, BucketQuorum, Quorum, REGIONS_READY_KIND, Scope, Scoped, StrictnessLost,
+    are_regions_ready,
 };
 pub use restore::Restore;
 pub use revocation::{REVOCATION_CHANGE_KIND, Revocation, Revocations};

@@ -49,6 +49,9 @@ array! {
 message! {
     /// Asks a replica to promise a ballot. From then on the replica is sealed: it does not count as
     /// a replica at this epoch any more.
+    ///
+    /// Body: the number of [layouts](dynkv_ring::Layout) in the proposer's history, as a big-endian
+    /// `u32`; nothing counts as 0. A replica that knows more layouts refuses.
     RECONFIG_PREPARE, ReconfigPrepare => ReconfigPrepareReply {
         /// The partition.
         partition: u32,

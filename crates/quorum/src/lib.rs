@@ -12,6 +12,10 @@
 
 extern crate alloc;
 
+mod groups;
+
+pub use groups::Groups;
+
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use core::fmt::Display;
 
@@ -58,6 +62,7 @@ pub enum Verdict {
 #[derive(Clone, Debug)]
 pub struct Quorum<'a, Id, C = Hosts<Id>> {
     need: Need,
+    groups: Groups<Id>,
     homes: &'a [Id],
     hosts: &'a C,
     answered: Vec<Contact<Id>>,
@@ -81,6 +86,7 @@ impl<'a, Id: Copy + Ord, C: Counting<Id>> Quorum<'a, Id, C> {
         let got = Need { replicas: 0, durable: 0, homes: 0 };
         Quorum {
             need,
+            groups: Groups::default(),
             homes,
             hosts,
             answered: Vec::new(),
@@ -88,6 +94,23 @@ impl<'a, Id: Copy + Ord, C: Counting<Id>> Quorum<'a, Id, C> {
             outstanding: Vec::new(),
             got,
         }
+    }
+
+    /// Also needs these groups of home replicas. The [need](Quorum::need) rises accordingly.
+    #[must_use]
+    pub fn with_groups(mut self, groups: Groups<Id>) -> Self {
+        self.need.homes = self.need.homes.max(groups.greatest() as u8);
+        self.need.replicas = self.need.replicas.max(self.need.homes);
+        Quorum { groups, ..self }
+    }
+
+    /// The first group with too few answers so far: see [`Groups::unmet`].
+    pub fn unmet_group(&self) -> Option<(usize, &[Id])> {
+        self.groups.unmet(|home| self.has_home(&self.answered, home))
+    }
+
+    fn has_home(&self, contacts: &[Contact<Id>], home: &Id) -> bool {
+        contacts.iter().any(|it| it.node == *home && it.is_home()) && !self.uncounted.contains(home)
     }
 
     /// The acknowledgements that the request needs.
@@ -193,7 +216,7 @@ impl<'a, Id: Copy + Ord, C: Counting<Id>> Quorum<'a, Id, C> {
 
     /// Whether the quorum is met. Asking a further node can undo [`Verdict::Missed`].
     pub fn verdict(&self) -> Verdict {
-        if self.got().covers(self.need) {
+        if self.got().covers(self.need) && self.unmet_group().is_none() {
             Verdict::Met
         } else if self.may_be_met() {
             Verdict::Waiting
@@ -211,6 +234,9 @@ impl<'a, Id: Copy + Ord, C: Counting<Id>> Quorum<'a, Id, C> {
             && (got.durable >= need.durable
                 || self.count(all.clone().filter(|it| it.durable)) >= need.durable)
             && (got.homes >= need.homes || self.count_homes(all) >= need.homes)
+            && self.groups.are_met(|home| {
+                self.has_home(&self.answered, home) || self.has_home(&self.outstanding, home)
+            })
     }
 
     /// Counts the answers of home replicas, except the uncounted ones.
@@ -428,6 +454,21 @@ mod tests {
         check((2, 2, 0), "a2/a! d/b!", "++", "..M");
         // Home replicas that still share a host.
         check((2, 2, 2), "a! a2!", "++", "..M");
+    }
+
+    #[test]
+    fn groups_count_only_their_serving_homes() {
+        let (homes, hosts) = (["a", "b", "c", "x", "y"], Hosts::default());
+        let mut quorum = Quorum::new(Need { replicas: 1, durable: 0, homes: 0 }, &homes, &hosts)
+            .with_groups(Groups::default().majority_of(&homes[..3]));
+        ["a", "a!", "x", "y", "d/b"].map(asked).into_iter().for_each(|it| quorum.answered(it));
+        quorum.answered_uncounted(asked("b"));
+        assert_eq!(quorum.verdict(), Verdict::Missed);
+        assert_eq!(quorum.unmet_group(), Some((2, &homes[..3])));
+        quorum.asked(asked("c"));
+        assert_eq!(quorum.verdict(), Verdict::Waiting);
+        quorum.answered(asked("c"));
+        assert_eq!(quorum.verdict(), Verdict::Met);
     }
 
     proptest! {

@@ -7,7 +7,7 @@ use core::cmp::Ordering;
 use core::fmt;
 
 use crate::member::{check_domains, check_weight};
-use crate::{DecodeError, Founding, InvalidMember, Member, NodeId, codec};
+use crate::{DecodeError, Founding, InvalidMember, Layout, Member, NodeId, codec};
 
 /// One change of the membership.
 ///
@@ -62,7 +62,7 @@ pub enum Change {
         disk: u64,
     },
     /// A change that the ring keeps in order and does not interpret: one of the application, or one
-    /// that only a newer version of this crate understands.
+    /// that only a newer version of this crate understands. The exception is a [`Layout`].
     Other {
         /// The kind. Applications use [`Change::FIRST_OTHER_KIND`] and above; the kinds below
         /// are this crate's.
@@ -105,6 +105,7 @@ impl Change {
             Self::Leave(_) | Self::Left(_) | Self::Remove(_) | Self::Disk { .. } => Ok(()),
             Self::Weight { node, weight } => Ok(check_weight(*node, *weight)?),
             Self::Place { node, zone, host } => Ok(check_domains(*node, zone, host)?),
+            Self::Other { .. } if Layout::of(self).is_some() => Ok(()),
             Self::Other { kind, .. } if *kind < Self::FIRST_OTHER_KIND => {
                 Err(InvalidChange::ReservedKind { kind: *kind })
             }
@@ -173,6 +174,8 @@ pub enum InvalidChange {
         /// Its length in bytes.
         len: usize,
     },
+    /// The names or the number of zones in a [`Layout::Regions`] are outside their limits.
+    Regions,
 }
 
 impl fmt::Display for InvalidChange {
@@ -197,6 +200,10 @@ impl fmt::Display for InvalidChange {
             Self::ReservedKind { kind } => {
                 write!(f, "kind {kind} is reserved for the ring; use 256 or above")
             }
+            Self::Regions => f.write_str(
+                "name the regions of 1 to 256 zones at once; the name of a region has 1 to 32 \
+                 letters, digits, '-' and '_', and that of a zone 1 to 64 bytes",
+            ),
             Self::Payload { len } => {
                 write!(f, "a payload of {len} bytes is too long; use at most 65536")
             }

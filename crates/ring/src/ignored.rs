@@ -40,6 +40,12 @@ pub enum IgnoredReason {
     NotLeaving,
     /// The last active node cannot leave, since the partitions need a home.
     LastNode,
+    /// The number of replicas would stay the same.
+    SameReplicas,
+    /// All of the zones have their region already.
+    NamedAlready,
+    /// A zone or a node would leave its region.
+    OtherRegion,
 }
 
 impl IgnoredReason {
@@ -66,6 +72,12 @@ impl fmt::Display for IgnoredReason {
             }
             Self::AlreadyMember => "the node is a member already",
             Self::AlreadyLeaving => "the node is leaving already",
+            Self::SameReplicas => "the cluster has this number of replicas already",
+            Self::NamedAlready => "these zones belong to these regions already",
+            Self::OtherRegion => {
+                "zones and nodes keep their region for good; a node can move only to a zone of \
+                 its region, and another region needs new zones and new nodes"
+            }
             Self::NotLeaving => "the node was not leaving",
             Self::LastNode => "the node is the last one on the ring; let another node join first",
         })

@@ -5,7 +5,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::{
-    Change, Entry, Founding, History, Ignored, IgnoredReason, Member, NodeId, PartitionCount, Ring,
+    Change, Entry, Founding, History, Ignored, IgnoredReason, Layout, Member, NodeId,
+    PartitionCount, Regions, Ring,
 };
 
 /// The state of a cluster's membership after a [`History`].
@@ -55,6 +56,7 @@ pub struct Membership {
     others: Vec<Entry>,
     ignored: Vec<Ignored>,
     ring: Ring,
+    regions: Regions,
     folded: Option<FoldedHistory>,
 }
 
@@ -121,6 +123,7 @@ impl Membership {
             others: Vec::new(),
             ignored: Vec::new(),
             ring: Ring::empty(PartitionCount::default(), Self::DEFAULT_REPLICAS),
+            regions: Regions::default(),
             folded: None,
         };
         unfounded.fold_rest(0, history)
@@ -250,12 +253,18 @@ impl Membership {
         &self.ring
     }
 
+    /// The regions of the zones and nodes.
+    #[must_use]
+    pub fn regions(&self) -> &Regions {
+        &self.regions
+    }
+
     /// Applies one entry, whatever its time, or returns why it has no effect.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<(), IgnoredReason> {
         match entry.change() {
             Change::Other { .. } => {
                 self.others.push(entry.clone());
-                Ok(())
+                Layout::of(entry.change()).map_or(Ok(()), |layout| self.lay_out(layout))
             }
             Change::Create(founding) => self.create(founding),
             _ if self.founding.is_none() => Err(IgnoredReason::NotFounded),
@@ -287,11 +296,25 @@ impl Membership {
         founding.members.iter().try_for_each(|member| self.join(member))
     }
 
+    fn lay_out(&mut self, layout: Layout) -> Result<(), IgnoredReason> {
+        match layout {
+            _ if self.founding.is_none() => Err(IgnoredReason::NotFounded),
+            Layout::Replicas(same) if same == self.replicas() => Err(IgnoredReason::SameReplicas),
+            Layout::Replicas(replicas) => {
+                self.ring.set_replica_count(replicas);
+                Ok(())
+            }
+            Layout::Regions(zones) => {
+                self.regions.name(zones)?;
+                self.members.values().try_for_each(|state| self.regions.place(&state.member))
+            }
+        }
+    }
+
     fn join(&mut self, member: &Member) -> Result<(), IgnoredReason> {
         self.check_unused(member.id)?;
         self.ring.join(member.clone()).map_err(IgnoredReason::of)?;
-        self.add_member(member);
-        Ok(())
+        self.add_member(member)
     }
 
     fn leave(&mut self, node: NodeId) -> Result<(), IgnoredReason> {
@@ -330,8 +353,7 @@ impl Membership {
         };
         replaced.map_err(IgnoredReason::of)?;
         self.depart(old, Departure::Replaced(new.id));
-        self.add_member(new);
-        Ok(())
+        self.add_member(new)
     }
 
     fn change(
@@ -339,16 +361,18 @@ impl Membership {
         node: NodeId,
         change: impl FnOnce(&mut Member),
     ) -> Result<(), IgnoredReason> {
+        let mut member = self.member_mut(node)?.member.clone();
+        change(&mut member);
+        self.regions.place(&member)?;
         let state = self.member_mut(node)?;
-        change(&mut state.member);
+        state.member = member.clone();
         if state.status == Status::Active {
-            let member = state.member.clone();
             self.ring.change(member).map_err(IgnoredReason::of)?;
         }
         Ok(())
     }
 
-    fn add_member(&mut self, member: &Member) {
+    fn add_member(&mut self, member: &Member) -> Result<(), IgnoredReason> {
         let state = MemberState {
             member: member.clone(),
             status: Status::Active,
@@ -356,6 +380,7 @@ impl Membership {
             first_disk: None,
         };
         self.members.insert(member.id, state);
+        self.regions.place(member)
     }
 
     fn depart(&mut self, node: NodeId, departure: Departure) {

@@ -179,6 +179,13 @@ impl Ring {
         Ok(())
     }
 
+    /// Stores each partition on this many nodes. 0 replicas count as 1. Partitions gain or lose
+    /// homes, and other replicas move only if the balance demands it.
+    pub fn set_replica_count(&mut self, replicas: u8) {
+        self.replicas = replicas.max(1);
+        self.resize(self.nodes.len().min(self.replicas.into()));
+    }
+
     fn check_new(&self, member: Member) -> Result<Member, RingError> {
         member.validate()?;
         match self.slot(&member.id) {

@@ -1,7 +1,7 @@
 //! The membership history and what follows from it.
 
-use dynkv_proto::{Buckets, Digest, Features, Recoveries};
-use dynkv_ring::{History, Membership};
+use dynkv_proto::{Buckets, Digest, Failure, FailureCode, Features, Recoveries, are_regions_ready};
+use dynkv_ring::{History, Layout, Membership};
 
 use super::Hosts;
 
@@ -16,6 +16,9 @@ pub(crate) struct View {
     pub(crate) hosts: Hosts,
     pub(crate) recoveries: Recoveries,
     pub(crate) digest: Digest,
+    /// The number of entries that change n or name regions.
+    pub(crate) layouts: u32,
+    pub(crate) are_regions_ready: bool,
 }
 
 impl View {
@@ -30,12 +33,40 @@ impl View {
         View::of(history, membership)
     }
 
+    /// Refuses the quorums `local` and `remote` until the regions are ready.
+    pub(crate) fn check_regions_ready(&self) -> Result<(), Failure> {
+        let (code, message) = match self.membership.regions().is_empty() {
+            _ if self.are_regions_ready => return Ok(()),
+            true => (
+                FailureCode::Invalid,
+                "the quorums local and remote need regions: name them with `dyn cluster plan --region NAME=ZONE,ZONE`",
+            ),
+            false => (
+                FailureCode::Stale,
+                "the quorums local and remote can be used once all members know the regions, no partition moves and no hint waits: see `dyn status`",
+            ),
+        };
+        Err(Failure { view: self.digest, ..Failure::not_done(code, message) })
+    }
+
     fn of(history: History, membership: Membership) -> View {
         let buckets = Buckets::fold(&membership);
         let features = Features::fold(&membership);
         let hosts = Hosts::fold(&membership, &features);
         let digest = Digest(u128::from_be_bytes(history.digest()));
         let recoveries = Recoveries::fold(&history);
-        View { history, membership, buckets, features, hosts, recoveries, digest }
+        let layouts = membership.other_entries().iter().filter_map(|it| Layout::of(it.change()));
+        let (layouts, are_regions_ready) = (layouts.count() as u32, are_regions_ready(&membership));
+        View {
+            history,
+            membership,
+            buckets,
+            features,
+            hosts,
+            recoveries,
+            digest,
+            layouts,
+            are_regions_ready,
+        }
     }
 }

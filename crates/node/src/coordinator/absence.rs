@@ -11,6 +11,7 @@
 //! `r` home replicas with their data.
 
 use dynkv_proto::Stamp;
+use dynkv_ring::NodeId;
 
 use crate::{
     coordinator::{
@@ -51,6 +52,11 @@ impl Read<'_> {
         } else {
             Verdict::Missed
         }
+    }
+
+    /// Whether `home` has answered, and has copied the partition.
+    pub(super) fn has_copy_of(&self, home: &NodeId) -> bool {
+        self.held.contains_key(home) && !self.without_data.contains(home)
     }
 
     /// The number of home replicas that have answered and have copied the partition.

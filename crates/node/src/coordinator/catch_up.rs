@@ -1,7 +1,8 @@
 //! Merges the copies of other replicas into this node's, for writes that depend on them.
 
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
-use dynkv_state::ReadFirst;
+use dynkv_state::{ReadFirst, State};
+use tokio::time::Instant;
 
 use crate::{
     coordinator::{
@@ -12,9 +13,13 @@ use crate::{
         retry::merge_here,
     },
     core::Core,
+    placement::is_up,
     planted::{self, Bug},
     record::{Incoming, Key},
 };
+
+/// With more expired versions than this, a write reads all regions, so that it may drop them.
+const EXPIRED_MAX: usize = 64;
 
 /// Carries out the read that a write needs. Returns whether a majority has answered.
 pub(super) async fn read_first(
@@ -25,26 +30,26 @@ pub(super) async fn read_first(
     quorum: &BucketProperties,
 ) -> Result<bool, Failure> {
     match read {
-        ReadFirst::Quorum => catch_up(core, context, key, 1).await,
-        ReadFirst::Majority => catch_up(core, context, key, majority(context)).await,
+        ReadFirst::Quorum => catch_up(core, context, key, false).await,
+        ReadFirst::Majority => catch_up(core, context, key, true).await,
         ReadFirst::MajorityIfPossible => try_catch_up(core, context, key, quorum).await,
     }
 }
 
-/// Reads the key with the bucket's quorums, but from at least `r_min` replicas, and stores the
-/// result here. Returns whether a majority of the home replicas has answered.
+/// Reads the key with the bucket's quorums, if necessary from a [`majority`], and stores the result
+/// here. Returns whether the [witnesses](Context::witnesses) of all touches have answered.
 async fn catch_up(
     core: &Core,
     context: &mut Context,
     key: &Key,
-    r_min: u8,
+    needs_majority: bool,
 ) -> Result<bool, Failure> {
-    let homes = context.members.homes.len();
-    let need = read_quorum(&effective_properties(context, homes, |it| it.r = it.r.max(r_min))?);
-    let (answered, merged) = loop {
+    let (is_whole, merged) = loop {
+        let r_min = if needs_majority { majority(context) } else { 1 };
+        let need = read_quorum(&effective_properties(context, |it| it.r = it.r.max(r_min))?);
         let mut read = Read::new(core, context, key, need);
         match read.until_met().await {
-            Ok(()) => break (read.proofs_of_absence(), read.merged),
+            Ok(()) => break (context.witnesses().are_met(|it| read.has_copy_of(it)), read.merged),
             Err(Missed::Failed(failure)) => return Err(failure),
             Err(Missed::Sealed(sealed)) => {
                 drop(read);
@@ -52,8 +57,23 @@ async fn catch_up(
             }
         }
     };
+    let widens = !is_whole && should_read_everywhere(core, context, &merged.state);
     store_read(core, context, key, merged).await?;
-    Ok(answered > context.members.homes.len() / 2)
+    if !widens {
+        return Ok(is_whole);
+    }
+    let mut wide = context.clone();
+    (wide.demand.everywhere, wide.deadline) = (true, Instant::now() + context.time_left() / 4);
+    Ok(Box::pin(catch_up(core, &mut wide, key, true)).await.unwrap_or(false))
+}
+
+/// Expired versions pile up while garbage collection waits for a member.
+fn should_read_everywhere(core: &Core, context: &Context, state: &State) -> bool {
+    let now_ms = core.passed_ms();
+    !context.view.membership.regions().is_empty()
+        && !context.demand.everywhere
+        && state.siblings().values().filter(|it| it.expires_by(now_ms)).count() > EXPIRED_MAX
+        && context.witnesses().are_met(|home| is_up(core, home))
 }
 
 /// Merges the result of a read into this node's copy.
@@ -90,15 +110,17 @@ async fn try_catch_up(
         return Ok(true);
     }
     let (limit, majority) = (context.time_left() / 3, majority(context));
-    let is_strict = quorum.pw >= majority.max(quorum.r);
+    let is_named = context.demand.majority || context.demand.local;
+    let needed = if is_named { quorum.pw.max(majority) } else { quorum.pw };
+    let is_strict = needed >= majority.max(quorum.r).min(context.quorum_max());
     if is_strict && !planted::is(Bug::StrictChangeAfterFailedRead) {
-        return catch_up(core, context, key, majority).await;
+        return catch_up(core, context, key, true).await;
     }
-    let read = tokio::time::timeout(limit, catch_up(core, context, key, majority)).await;
+    let read = tokio::time::timeout(limit, catch_up(core, context, key, true)).await;
     Ok(is_strict || matches!(read, Ok(Ok(true))))
 }
 
-/// More than half of the replicas.
+/// More than half of the replicas, or of those in the region to which the request is confined.
 pub(super) fn majority(context: &Context) -> u8 {
-    context.view.membership.replicas() / 2 + 1
+    context.read_homes().len() as u8 / 2 + 1
 }

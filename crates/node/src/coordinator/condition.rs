@@ -30,8 +30,9 @@ pub(super) fn has_promises(context: &Context) -> bool {
 
 /// The reachable home replicas that lead before this node, in their order.
 pub(super) fn ahead_of_me(core: &Core, context: &Context) -> Vec<NodeId> {
-    let homes = context.members.homes.iter().copied();
-    let ahead = homes.take_while(|home| *home != core.cluster.me.id);
+    let mut homes = context.members.homes.to_vec();
+    context.near_first(&mut homes);
+    let ahead = homes.into_iter().take_while(|home| *home != core.cluster.me.id);
     let mut ahead: Vec<NodeId> = ahead.filter(|home| core.peers.is_reachable(*home)).collect();
     if has_promises(context) {
         ahead.sort_by_key(|home| core.peers.is_failing(*home));

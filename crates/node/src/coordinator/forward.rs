@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{FailureCode, Frame, Hops};
+use dynkv_proto::{FailureCode, Frame, Hops, PutId};
 use dynkv_ring::NodeId;
 
 use crate::{
@@ -43,32 +43,17 @@ pub(super) async fn forward<R: Coordinated>(
         return answer.failed(&failure(&context.view, FailureCode::Invalid, message));
     };
     *envelope.hops = Hops(1);
-    let mut errors = Vec::new();
-    let mut moves = 0;
+    let (me, mut errors, mut moves) = (core.cluster.me.id, Vec::new(), 0);
     let mut homes = in_order(&core, &context, &request.envelope());
-    let me = core.cluster.me.id;
     while let Some(home) = homes.pop_front() {
-        let left = context.time_left();
-        *request.envelope().timeout_ms = left.as_millis() as u32;
+        *request.envelope().timeout_ms = context.time_left().as_millis() as u32;
         let frame = Frame::new(&request, body.clone());
-        context.trace.add(me, || format!("forwards the request to {home}"));
-        let answered = match conditional {
-            Some((put_id, attempt)) => {
-                if let Err(superseded) = core.replica.forwards.begin(put_id, attempt, home) {
-                    return answer.failed(&refusal(&core, &context, &superseded.into()));
-                }
-                let answered = condition::ask_leader(&core, &context, home, frame).await;
-                if answered.as_ref().is_err_and(PeerError::is_not_done) {
-                    core.replica.forwards.undo(put_id, home);
-                }
-                answered
-            }
-            None => {
-                let patience = Patience::WhileAlive;
-                core.peers.call_with(home, Class::Foreground, frame, left, patience).await
-            }
-        };
-        match answered {
+        if let Some((put_id, attempt)) = conditional
+            && let Err(superseded) = core.replica.forwards.begin(put_id, attempt, home)
+        {
+            return answer.failed(&refusal(&core, &context, &superseded.into()));
+        }
+        match ask(&core, &context, home, frame, conditional.map(|(id, _)| id)).await {
             Ok(frame) => return answer.end(RequestOutcome::Forwarded, frame),
             Err(PeerError::Refused(refusal))
                 if refusal.code == FailureCode::NotHome && moves < MOVES_MAX =>
@@ -109,6 +94,29 @@ pub(super) async fn forward<R: Coordinated>(
     answer.failed(&failure(&context.view, FailureCode::Quorum, message));
 }
 
+/// Sends the request to `home`. A conditional write has its id in `conditional`.
+async fn ask(
+    core: &Core,
+    context: &Context,
+    home: NodeId,
+    mut frame: Frame,
+    conditional: Option<PutId>,
+) -> Result<Frame, PeerError> {
+    context.trace.add(core.cluster.me.id, || format!("forwards the request to {home}"));
+    if let Some(scope) = &context.demand.scope {
+        frame = scope.wrap(frame);
+    }
+    let Some(put_id) = conditional else {
+        let (left, patience) = (context.time_left(), Patience::WhileAlive);
+        return core.peers.call_with(home, Class::Foreground, frame, left, patience).await;
+    };
+    let answered = condition::ask_leader(core, context, home, frame).await;
+    if answered.as_ref().is_err_and(PeerError::is_not_done) {
+        core.replica.forwards.undo(put_id, home);
+    }
+    answered
+}
+
 /// The home replicas to try, the fastest first.
 ///
 /// If this node can coordinate the request itself, unreachable replicas are left out. Waiting for
@@ -124,5 +132,6 @@ fn in_order(core: &Core, context: &Context, envelope: &Envelope<'_>) -> VecDeque
         })
         .collect();
     core.peers.sort_by_latency(&mut homes);
+    context.near_first(&mut homes);
     homes.into()
 }

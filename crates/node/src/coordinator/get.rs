@@ -28,8 +28,7 @@ pub(super) async fn get(core: Arc<Core>, mut context: Context, request: Get, ans
         Ok(key) => key,
         Err(failure) => return answer.failed(&failure),
     };
-    let homes = context.members.homes.len();
-    let properties = effective_properties(&context, homes, |properties| {
+    let properties = effective_properties(&context, |properties| {
         properties.r = request.r.unwrap_or(properties.r);
         properties.pr = request.pr.unwrap_or(properties.pr.min(properties.r));
     });

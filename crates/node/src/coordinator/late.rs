@@ -69,7 +69,7 @@ pub(super) async fn check_not_late(
 
 /// Asks the home replicas, until one remembers a repetition or a majority rules it out.
 async fn is_repeated_elsewhere(core: &Core, context: &Context, question: FindRepetition) -> bool {
-    let (me, homes) = (core.cluster.me.id, &context.members.homes);
+    let (me, homes) = (core.cluster.me.id, context.read_homes());
     let mut denials = match core.replica.find_repetition(&question) {
         // The transaction finds the version, or refuses the attempt.
         Some(true) => return false,

@@ -223,7 +223,7 @@ impl Leader<'_> {
         }
 
         let permit = WritePermit::new(self.write.key.position, ballot, is_promised && is_latest);
-        self.write.new.note_read(promisers.len() > self.context.members.homes.len() / 2);
+        self.write.new.note_read(self.context.witnesses().are_met(|it| promisers.contains(it)));
         let written = self.write_under(permit, merged).await?;
         Ok(written.map(|(written, before)| Proposal { written, ballot, promisers, needed, before }))
     }
@@ -238,8 +238,10 @@ impl Leader<'_> {
         // Taken before the read: a value that expires meanwhile may be prolonged meanwhile.
         let now = core.now();
         let homes = self.context.members.homes.clone();
-        let properties = effective_properties(&self.context, homes.len(), |_| {})?;
-        let is_strict = usize::from(properties.pr + self.write.quorum.pw) > homes.len();
+        let properties = effective_properties(&self.context, |_| {})?.capped(homes.len() as u8);
+        let pw = homes.len().min(self.write.quorum.pw.into());
+        let is_strict =
+            self.context.demand.majority || usize::from(properties.pr) + pw > homes.len();
         let round = PromiseRound {
             ballot,
             if_tag: self.write.new.operation.if_tag().unwrap_or_default(),

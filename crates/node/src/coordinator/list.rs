@@ -64,8 +64,8 @@ async fn page(
     ask: Ask,
 ) -> Result<ListReply, Failure> {
     let partition = PartitionId(request.partition);
-    let mut homes = context.members.homes.to_vec();
-    let wanted = replicas_wanted(context, homes.len(), ask)?;
+    let (wanted, mut homes) = replicas_wanted(context, ask)?;
+    let is_wanted = homes.contains(&core.cluster.me.id);
     let limit = request.limit.clamp(1, PAGE_KEYS_MAX);
     let own = core.replica.list(
         partition,
@@ -80,6 +80,7 @@ async fn page(
     let mut pages: Vec<Page> = Vec::new();
     let mut errors = Vec::new();
     match own {
+        _ if !is_wanted => {}
         Ok(_) if core.configurations.lacks_data(partition.0) => {
             errors.push(format!("{} has not copied the partition yet", core.cluster.me.id));
         }
@@ -134,13 +135,23 @@ async fn page(
     Ok(ListReply { keys, next, complete, view: context.view.digest })
 }
 
-/// How many of a partition's `homes` home replicas a complete page needs.
-pub(super) fn replicas_wanted(context: &Context, homes: usize, ask: Ask) -> Result<usize, Failure> {
-    let properties = effective_properties(context, homes, |_| {})?;
-    // An acknowledged write is on at least w home replicas, so any n - w + 1 of them include it.
-    let enough = usize::from(properties.r).max(homes + 1 - usize::from(properties.w));
-    let wanted = if ask == Ask::All { homes } else { enough };
-    Ok(if planted::is(Bug::SyncedFromOneCopy) { 1 } else { wanted })
+/// How many home replicas a complete page needs, and those from which it may choose.
+pub(super) fn replicas_wanted(
+    context: &Context,
+    ask: Ask,
+) -> Result<(usize, Vec<NodeId>), Failure> {
+    let all = &*context.members.homes;
+    let homes = if ask == Ask::All { all.to_vec() } else { context.read_homes().into_owned() };
+    let properties = effective_properties(context, |_| {})?.capped(homes.len() as u8);
+    let enough = match context.demand.majority || homes.len() < all.len() {
+        true => homes.len() / 2 + 1,
+        // An acknowledged write is on at least w home replicas, so any n - w + 1 of them have it.
+        false => {
+            (homes.len() + 1 - usize::from(properties.w)).max(context.groups(false).greatest())
+        }
+    };
+    let wanted = if ask == Ask::All { homes.len() } else { enough.max(properties.r.into()) };
+    Ok((if planted::is(Bug::SyncedFromOneCopy) { 1 } else { wanted }, homes))
 }
 
 async fn remote_page(

@@ -108,8 +108,9 @@ impl Listing<'_> {
         let ranks = self.ranks();
         for &partition in &partitions {
             let members = core.configurations.members(PartitionId(partition));
-            let wanted = replicas_wanted(context, members.homes.len(), ask)?.max(1);
-            let mut unasked = members.homes.to_vec();
+            let context = Context { members: members.clone(), ..context.clone() };
+            let (wanted, mut unasked) = replicas_wanted(&context, ask)?;
+            let wanted = wanted.max(1);
             unasked.sort_by_key(|home| ranks.get(home));
             let (sealed, held) = Default::default();
             let part = Part { members, wanted, unasked, awaited: 0, counted: 0, sealed, held };

@@ -27,6 +27,7 @@ mod replicate;
 mod reply;
 mod request;
 mod retry;
+mod scope;
 mod send;
 mod touch;
 mod trace;
@@ -40,14 +41,15 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Responder;
-use dynkv_proto::{Failure, FailureCode, Frame, FullClockReply, check_bucket_name};
-use tokio::sync::Semaphore;
+use dynkv_proto::{Failure, FailureCode, Frame, FullClockReply, Scope, check_bucket_name};
+use tokio::{sync::Semaphore, time::Instant};
 use tracing::Instrument;
 
 use crate::{
     coordinator::{
         answer::Answer,
-        request::{Context, Target, failure},
+        request::{Context, Envelope, Target, failure},
+        scope::Demand,
         trace::Trace,
         write_queue::WriteQueue,
     },
@@ -89,10 +91,42 @@ impl Coordinator {
         map::clock(&self.core, partition)
     }
 
+    /// The circumstances of a request, if it passes the checks that all requests share.
+    #[inline]
+    fn context(
+        &self,
+        envelope: &Envelope<'_>,
+        scope: Option<Arc<Scope>>,
+        arrived: Instant,
+        trace: Trace,
+    ) -> Result<Context, Failure> {
+        let (core, view) = (&self.core, self.core.cluster.view());
+        if let Err(reason) = core.cluster.serving(&view) {
+            return Err(failure(&view, FailureCode::NotServing, reason.to_string()));
+        }
+        if let Err(error) = check_bucket_name(envelope.bucket) {
+            return Err(failure(&view, FailureCode::Invalid, error.to_string()));
+        }
+        let timeout = Duration::from_millis(u64::from(*envelope.timeout_ms)).min(RETRY_WINDOW);
+        let members = envelope.partition(&view).map(|it| core.configurations.members(it));
+        Ok(Context {
+            deadline: arrived + timeout,
+            properties: view.buckets.get(envelope.bucket).clone(),
+            demand: Demand::new(&view, core.cluster.me.id, envelope, scope)?,
+            view,
+            members: members.unwrap_or_default(),
+            forwarded: envelope.hops.0 > 0,
+            is_once: false,
+            write_queue: self.write_queue.clone(),
+            trace,
+        })
+    }
+
     /// Checks a client's request, then coordinates or forwards it in a new task.
     pub(crate) fn accept<R: Coordinated + Send + 'static>(
         &self,
         mut request: R,
+        scope: Option<Arc<Scope>>,
         body: Bytes,
         responder: Responder,
         usage: Option<Usage>,
@@ -113,30 +147,11 @@ impl Coordinator {
         let (span, envelope) = (request.span(), request.envelope());
         let trace = Trace::new(envelope.trace);
         let answer = Answer::new(core, envelope.operation, permit, responder, trace.clone(), usage);
-        let view = core.cluster.view();
-        if let Err(reason) = core.cluster.serving(&view) {
-            return answer.failed(&failure(&view, FailureCode::NotServing, reason.to_string()));
-        }
-        if let Err(error) = check_bucket_name(envelope.bucket) {
-            return answer.failed(&failure(&view, FailureCode::Invalid, error.to_string()));
-        }
-        let timeout = Duration::from_millis(u64::from(*envelope.timeout_ms)).min(RETRY_WINDOW);
-        let forwarded = envelope.hops.0 > 0;
-        let properties = view.buckets.get(envelope.bucket).clone();
-        let members = match envelope.partition(&view) {
-            Some(partition) => core.configurations.members(partition),
-            None => Arc::default(),
+        let context = match self.context(&envelope, scope, answer.arrived, trace) {
+            Ok(context) => context,
+            Err(failure) => return answer.failed(&failure),
         };
-        let context = Context {
-            deadline: answer.arrived + timeout,
-            properties,
-            view,
-            members,
-            forwarded,
-            is_once: false,
-            write_queue: self.write_queue.clone(),
-            trace,
-        };
+        let forwarded = context.forwarded;
         let core = core.clone();
         let is_home = matches!(envelope.target, Target::Bucket)
             || context.members.homes.contains(&core.cluster.me.id);

@@ -34,7 +34,9 @@ const LATE_FACTOR: u32 = 4;
 
 /// Some nodes that would be sent the write.
 fn partners(core: &Core, context: &Context, key: &Key) -> Vec<NodeId> {
-    let homes = context.members.homes.iter().copied().filter(|home| *home != core.cluster.me.id);
+    let mut homes = context.members.homes.to_vec();
+    context.near_first(&mut homes);
+    let homes = homes.into_iter().filter(|home| *home != core.cluster.me.id);
     let all = homes.chain(fallbacks(core, context, key));
     all.filter(|node| core.peers.is_reachable(*node)).take(PARTNERS_MAX).collect()
 }
@@ -47,7 +49,8 @@ pub(super) async fn check_partners(
     quorum: &BucketProperties,
 ) -> Result<(), Failure> {
     let was_heard = |home: &NodeId| core.peers.has_answered_within(*home, HEARD_WITHIN);
-    if quorum.w < 2 || context.members.homes.iter().any(was_heard) {
+    let needed = context.groups(true).greatest().max(quorum.w.min(context.quorum_max()).into());
+    if needed < 2 || context.members.homes.iter().any(was_heard) {
         return Ok(());
     }
     let partners = partners(core, context, key);

@@ -120,14 +120,18 @@ impl<'a> Read<'a> {
         let homes = &context.members.homes;
         let mut unasked: Vec<NodeId> = homes.iter().copied().filter(|home| *home != me).collect();
         core.peers.sort_by_latency(&mut unasked);
+        if context.demand.local {
+            context.near_first(&mut unasked);
+        }
         unasked.reverse();
+        let quorum = context.quorum(need, false);
         let mut read = Read {
             core,
             context,
             key,
             conflict: context.properties.conflict,
-            need,
-            quorum: Quorum::new(need, homes, &context.view.hosts),
+            need: quorum.need(),
+            quorum,
             unasked,
             fallbacks: None,
             from_fallback: false,
@@ -437,6 +441,11 @@ impl<'a> Read<'a> {
         let empty = self.without_data.iter();
         let empty = empty.map(|home| format!("{home}: its disk is new and has no copy yet"));
         let why = self.quorum.why_missed(self.errors.iter().cloned().chain(empty));
+        if let Some(group) = self.quorum.unmet_group() {
+            let unmet = self.context.unmet(group);
+            let message = format!("{unmet}, and too few answer: {why}. See `dyn status`");
+            return failure(view, code, message);
+        }
         let (need, mut got) = (self.need, self.quorum.got());
         if !self.without_data.is_empty() {
             got.replicas = got.replicas.min(self.proofs_of_absence() as u8);

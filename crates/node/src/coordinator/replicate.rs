@@ -161,7 +161,14 @@ pub(super) async fn replicate(
         }
         need = need_in_next_epoch(need, replication.quorum.got());
         local = replication.restart();
+        let was_majority = usize::from(need.homes) > context.members.homes.len() / 2;
         wait_for_next_members(core, &mut context, key.partition, sealed).await;
+        // A conditional write needs a majority again, and there may be more replicas now.
+        if was_majority && local.claims.is_some() {
+            need.homes = need.homes.max(context.members.homes.len() as u8 / 2 + 1);
+            need.replicas = need.replicas.max(need.homes);
+            need.durable = if need.durable > 0 { need.durable.max(need.homes) } else { 0 };
+        }
     };
     let got = replication.quorum.got();
     match replication.quorum.verdict() {
@@ -237,6 +244,7 @@ impl<'a> Replication<'a> {
             OwnCopy::Pending { slot, .. } => Some(slot),
             OwnCopy::Rewrite => homes.contains(&me).then_some(me),
         };
+        let quorum = context.quorum(need, true);
         let mut replication = Replication {
             core,
             context,
@@ -251,8 +259,8 @@ impl<'a> Replication<'a> {
             },
             place: local.place,
             claims: local.claims,
-            need,
-            quorum: Quorum::new(need, homes, &context.view.hosts),
+            need: quorum.need(),
+            quorum,
             acks: FuturesUnordered::new(),
             fallbacks: None,
             tried_here: own.into_iter().collect(),
@@ -265,21 +273,7 @@ impl<'a> Replication<'a> {
             replication.quorum.asked(contact);
             replication.acks.push(match local.own {
                 OwnCopy::Pending { epoch, outcome, .. } => {
-                    let claim = replication.claim(me);
-                    async move {
-                        let written = outcome.await.unwrap_or(Err(StorageError::Closed));
-                        if let (Err(_), Some(claim)) = (&written, &claim) {
-                            core.replica.promises.release(key.position, claim.ballot);
-                        }
-                        let result = written.map(|()| match claim {
-                            Some(claim) => {
-                                core.replica.promises.end(key.position, &claim, true, epoch)
-                            }
-                            None => epoch,
-                        });
-                        Ack { contact, result: result.map_err(|error| error.to_string()) }
-                    }
-                    .boxed()
+                    replication.await_own(contact, epoch, outcome)
                 }
                 OwnCopy::Rewrite => replication.write_again(contact),
             });
@@ -301,6 +295,27 @@ impl<'a> Replication<'a> {
 
     fn claim(&self, home: NodeId) -> Option<Box<Claim>> {
         self.claims.as_ref().map(|claims| claims.of(home))
+    }
+
+    /// Waits for the write of this node's copy.
+    fn await_own(
+        &self,
+        contact: Contact,
+        epoch: u64,
+        outcome: oneshot::Receiver<Result<(), StorageError>>,
+    ) -> BoxFuture<'a, Ack> {
+        let (promises, key, claim) =
+            (&self.core.replica.promises, self.key, self.claim(contact.node));
+        async move {
+            let written = outcome.await.unwrap_or(Err(StorageError::Closed));
+            if let (Err(_), Some(claim)) = (&written, &claim) {
+                promises.release(key.position, claim.ballot);
+            }
+            let end = |claim: Box<Claim>| promises.end(key.position, &claim, true, epoch);
+            let result = written.map(|()| claim.map_or(epoch, end));
+            Ack { contact, result: result.map_err(|error| error.to_string()) }
+        }
+        .boxed()
     }
 
     /// Writes this node's copy again.
@@ -344,11 +359,9 @@ impl<'a> Replication<'a> {
 
     fn ask_home(&mut self, home: NodeId) {
         // The coordinator's own copy is durable. Further durable acknowledgements may come from any
-        // home replica.
-        self.ask(
-            Contact { node: home, slot: home, durable: self.need.durable > 1 },
-            self.context.time_left(),
-        );
+        // home replica. A `remote` write must stay durable without the coordinator's region.
+        let durable = self.need.durable > u8::from(!self.context.demand.remote);
+        self.ask(Contact { node: home, slot: home, durable }, self.context.time_left());
     }
 
     fn ask(&mut self, contact: Contact, timeout: Duration) {
@@ -518,7 +531,8 @@ impl<'a> Replication<'a> {
     /// The outcome is unknown: the version exists, but on fewer replicas than requested.
     fn missed(&self, code: FailureCode) -> Failure {
         let (need, got) = (self.need, self.quorum.got());
-        let why = self.quorum.why_missed(self.errors.iter().cloned());
+        let unmet = self.quorum.unmet_group().map(|group| self.context.unmet(group));
+        let why = self.quorum.why_missed(unmet.into_iter().chain(self.errors.iter().cloned()));
         let message = format!(
             "written to {} of {} replicas ({} of {} on disk, {} of {} home replicas) before the deadline: it may survive or not; {why}. See `dyn status`",
             got.replicas, need.replicas, got.durable, need.durable, got.homes, need.homes

@@ -15,7 +15,9 @@ use tracing::Span;
 
 use crate::{
     cluster::{View, configurations::Members},
-    coordinator::{answer::Answer, quorum::Quorum, trace::Trace, write_queue::WriteQueue},
+    coordinator::{
+        answer::Answer, quorum::Quorum, scope::Demand, trace::Trace, write_queue::WriteQueue,
+    },
     core::Core,
     env::ClusterTime,
     metrics::Operation,
@@ -93,6 +95,7 @@ pub(crate) struct Context {
     /// starts over with the next members.
     pub(crate) members: Arc<Members>,
     pub(crate) properties: BucketProperties,
+    pub(crate) demand: Demand,
     pub(crate) deadline: Instant,
     /// Whether another node has forwarded it.
     pub(crate) forwarded: bool,
@@ -176,6 +179,10 @@ pub(super) async fn wait_for_next_members(
         }
     }
     context.members = core.configurations.members(partition);
+    // The next members may have joined since the request began, and their regions count.
+    if context.demand.local {
+        context.view = core.cluster.view();
+    }
     Instant::now() < context.deadline
 }
 
@@ -213,32 +220,16 @@ pub(super) fn checked_key(view: &View, bucket: &str, key: &Bytes) -> Result<Key,
 }
 
 /// The bucket's properties after the overrides of a request (`set`), checked against the cluster's
-/// n. Quorums are capped at the number of home replicas.
+/// n. Quorums may exceed the number of home replicas, because the next epoch may have more of them.
 pub(super) fn effective_properties(
     context: &Context,
-    homes: usize,
-    set: impl FnOnce(&mut BucketProperties),
+    set: impl Fn(&mut BucketProperties),
 ) -> Result<BucketProperties, Failure> {
-    let n = context.view.membership.replicas();
-    let homes = homes.min(usize::from(n)) as u8;
-    let cap = |properties: &mut BucketProperties, n: u8| {
-        for quorum in [
-            &mut properties.r,
-            &mut properties.w,
-            &mut properties.dw,
-            &mut properties.pr,
-            &mut properties.pw,
-        ] {
-            *quorum = (*quorum).min(n);
-        }
-    };
-    let mut properties = context.properties.clone();
-    cap(&mut properties, n);
+    let n = context.view.membership.replicas().max(context.members.homes.len() as u8);
+    let (mut properties, mut capped) = (context.properties.clone(), context.properties.capped(n));
+    set(&mut capped);
+    capped.check(n).map_err(|it| failure(&context.view, FailureCode::Invalid, it.to_string()))?;
     set(&mut properties);
-    properties
-        .check(n)
-        .map_err(|error| failure(&context.view, FailureCode::Invalid, error.to_string()))?;
-    cap(&mut properties, homes);
     Ok(properties)
 }
 

@@ -51,70 +51,28 @@ pub(super) async fn find_earlier_attempts(
     new: &ToWrite,
     tried: Option<&[NodeId]>,
 ) -> Result<Earlier, Failure> {
-    let (attempt, conflict) = (new.attempt, new.facts.conflict);
-    let is_retry = !attempt.is_first && !planted::is(Bug::RetryWithoutLookup);
+    let is_retry = !new.attempt.is_first && !planted::is(Bug::RetryWithoutLookup);
     let Some(put_id) = new.operation.put_id().filter(|_| is_retry) else {
         return Ok(Earlier::default());
     };
-    let (me, homes) = (core.cluster.me.id, &context.members.homes);
+    let (me, homes, attempt) = (core.cluster.me.id, &context.members.homes, new.attempt.number);
     context.trace.add(me, || "asks the others what became of earlier attempts".into());
-    let place = context.place(me);
-    // This node may have coordinated an earlier attempt as well. After a restart or a failed write
-    // it does not know.
-    let (own_key, own_place) = (key.clone(), place.clone());
-    let begin = move |replica: &Replica| {
-        replica.begin_retry(&own_key, &own_place, conflict, put_id, attempt)
-    };
-    let mine = match core.replica.read_without_delay(begin).await {
-        Ok(seen) => seen,
-        Err(superseded @ WriteError::Superseded) => {
-            return Err(refusal(core, context, &superseded));
-        }
-        Err(_) => PutOutcome::Unknown,
-    };
+    let mine = lookup_here(core, context, key, new, put_id).await?;
     tracing::debug!(outcome = ?mine, "what this node knows of earlier attempts");
-    let question = PutLookup {
-        bucket: key.bucket.clone(),
-        key: key.key.clone().into(),
-        put_id,
-        attempt: attempt.number,
-        stamp: core.replica.stamp(key),
-    };
+    let (bucket, stamp) = (key.bucket.clone(), core.replica.stamp(key));
+    let question = PutLookup { bucket, key: key.key.clone().into(), put_id, attempt, stamp };
     let (frame, timeout) =
         (Frame::new(&question, Bytes::new()), context.time_left() / LOOKUP_FRACTION);
-    let tried = tried.filter(|tried| tried.len() <= TRIED_MAX);
-    // These nodes must name the receivers of a conditional put.
-    let forwarders = tried.filter(|_| new.operation.if_tag().is_some() && has_promises(context));
-    // The nodes whose answers must be certain.
-    let mut writers: BTreeSet<NodeId> = match (tried, forwarders) {
-        (_, Some(forwarders)) => forwarders.iter().copied().collect(),
-        (Some(tried), _) if new.operation.if_tag().is_none() => {
-            homes.iter().chain(tried).copied().chain([me]).collect()
-        }
-        _ => context.view.membership.members().map(|it| it.member.id).chain([me]).collect(),
-    };
-    let is_certain = |seen| matches!(seen, PutOutcome::Applied | PutOutcome::NotApplied);
-    let mut asked = BTreeSet::from([me]);
-    let mut certain = BTreeSet::from_iter(is_certain(mine).then_some(me));
-    let mut follow = |node, receivers: Option<Vec<NodeId>>, certain: &mut BTreeSet<NodeId>| {
-        if forwarders.is_some_and(|forwarders| forwarders.contains(&node)) {
-            match receivers {
-                Some(_) if planted::is(Bug::ConditionForgetsFormerLeader) => {}
-                Some(receivers) => writers.extend(receivers),
-                None => drop(certain.remove(&node)),
-            }
-        }
-        writers.clone()
-    };
-    let mut needed =
-        follow(me, core.replica.forwards.receivers(put_id, attempt.number), &mut certain);
+    let mut writers = Writers::new(context, me, new.operation.if_tag().is_some(), tried);
+    writers.note(me, mine, core.replica.forwards.receivers(put_id, attempt));
     // Other home replicas may know more of the put than a writer that is silent.
     let is_well = |home: &NodeId| core.peers.is_reachable(*home) && !core.peers.is_failing(*home);
     let mut witnesses: Vec<NodeId> = homes.iter().copied().filter(is_well).collect();
     let (mut answers, mut dots, mut has_won) = (FuturesUnordered::new(), BTreeSet::new(), false);
+    let mut asked = BTreeSet::from([me]);
     loop {
-        for node in witnesses.drain(..).chain(needed.iter().copied()).filter(|it| asked.insert(*it))
-        {
+        let nodes = witnesses.drain(..).chain(writers.possible.iter().copied());
+        for node in nodes.filter(|it| asked.insert(*it)) {
             answers.push(lookup(core, node, frame.clone(), timeout).map(move |it| (node, it)));
         }
         let Some((node, answer)) = answers.next().await else { break };
@@ -122,14 +80,72 @@ pub(super) async fn find_earlier_attempts(
         tracing::debug!(?outcome, "what another node knows of earlier attempts");
         let Ok((reply, state)) = answer else { continue };
         if matches!(reply.outcome, PutOutcome::Applied | PutOutcome::AppliedPerhapsTwice) {
-            adopt(core, context, key, &place, put_id, &reply, state).await?;
+            adopt(core, context, key, &context.place(me), put_id, &reply, state).await?;
             dots.insert(Dot { actor: reply.actor, counter: reply.counter });
         }
         has_won |= reply.has_won;
-        certain.extend(is_certain(reply.outcome).then_some(node));
-        needed = follow(node, reply.forwarded_to, &mut certain);
+        writers.note(node, reply.outcome, reply.forwarded_to);
     }
-    Ok(Earlier { is_uncertain: !certain.is_superset(&needed) || dots.len() > 1, has_won })
+    let is_uncertain = !writers.certain.is_superset(&writers.possible) || dots.len() > 1;
+    Ok(Earlier { is_uncertain, has_won })
+}
+
+/// The nodes that may have coordinated an earlier attempt.
+struct Writers<'a> {
+    possible: BTreeSet<NodeId>,
+    /// The nodes that know whether they have applied it.
+    certain: BTreeSet<NodeId>,
+    /// The nodes that must name the receivers of a conditional put.
+    forwarders: &'a [NodeId],
+}
+
+impl<'a> Writers<'a> {
+    fn new(
+        context: &Context,
+        me: NodeId,
+        is_conditional: bool,
+        tried: Option<&'a [NodeId]>,
+    ) -> Self {
+        let members = context.view.membership.members().map(|it| it.member.id);
+        let (possible, forwarders) = match tried.filter(|tried| tried.len() <= TRIED_MAX) {
+            Some(tried) if !is_conditional => {
+                (context.members.homes.iter().chain(tried).copied().chain([me]).collect(), &[][..])
+            }
+            Some(tried) if has_promises(context) => (tried.iter().copied().collect(), tried),
+            _ => (members.chain([me]).collect(), &[][..]),
+        };
+        Writers { possible, certain: BTreeSet::new(), forwarders }
+    }
+
+    fn note(&mut self, node: NodeId, outcome: PutOutcome, receivers: Option<Vec<NodeId>>) {
+        if self.forwarders.contains(&node) {
+            let Some(receivers) = receivers else { return };
+            if !planted::is(Bug::ConditionForgetsFormerLeader) {
+                self.possible.extend(receivers);
+            }
+        }
+        if matches!(outcome, PutOutcome::Applied | PutOutcome::NotApplied) {
+            self.certain.insert(node);
+        }
+    }
+}
+
+/// This node may have coordinated an earlier attempt as well. After a restart or a failed write it
+/// does not know.
+async fn lookup_here(
+    core: &Core,
+    context: &Context,
+    key: &Key,
+    new: &ToWrite,
+    put_id: PutId,
+) -> Result<PutOutcome, Failure> {
+    let (key, place) = (key.clone(), context.place(core.cluster.me.id));
+    let (attempt, conflict) = (new.attempt, new.facts.conflict);
+    let begin = move |it: &Replica| it.begin_retry(&key, &place, conflict, put_id, attempt);
+    match core.replica.read_without_delay(begin).await {
+        Err(superseded @ WriteError::Superseded) => Err(refusal(core, context, &superseded)),
+        outcome => Ok(outcome.unwrap_or(PutOutcome::Unknown)),
+    }
 }
 
 /// Asks one node. A client waits, so a node that is down or paused counts as unable to answer soon.

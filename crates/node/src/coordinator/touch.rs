@@ -28,7 +28,7 @@ pub(super) fn touch(
         };
         return Err(failure(&context.view, FailureCode::Invalid, message));
     };
-    context.properties = effective_properties(context, context.members.homes.len(), |it| {
+    context.properties = effective_properties(context, |it| {
         it.r = get.r.unwrap_or(it.r);
         it.pr = get.pr.unwrap_or(it.pr.min(it.r));
     })?;

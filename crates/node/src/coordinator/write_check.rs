@@ -108,7 +108,7 @@ pub(super) fn write_quorum(
     (w, dw, pw): (Option<u8>, Option<u8>, Option<u8>),
 ) -> Result<BucketProperties, Failure> {
     let (view, homes) = (&context.view, &context.members.homes);
-    let mut properties = effective_properties(context, homes.len(), |properties| {
+    let mut properties = effective_properties(context, |properties| {
         properties.w = w.unwrap_or(properties.w);
         // A lower w lowers dw and pw with it, unless the request sets them.
         properties.dw = dw.unwrap_or(properties.dw.min(properties.w));
@@ -123,7 +123,7 @@ pub(super) fn write_quorum(
         }
         properties.pw = properties.pw.max(1);
     }
-    check_reachable(core, context, key, homes, &properties)?;
+    check_reachable(core, context, key, homes, &properties.capped(context.quorum_max()))?;
     Ok(properties)
 }
 
@@ -137,6 +137,16 @@ fn check_reachable(
 ) -> Result<(), Failure> {
     let reachable = |id: &NodeId| *id == core.cluster.me.id || core.peers.is_reachable(*id);
     let homes_reachable = homes.iter().filter(|home| reachable(home)).count();
+    if homes_reachable < homes.len()
+        && let Some(group) = context.groups(true).unmet(reachable)
+    {
+        let message = format!(
+            "{}, and too few can be reached ({}): nothing was written; see `dyn status`",
+            context.unmet(group),
+            down(core, group.1)
+        );
+        return Err(failure(&context.view, FailureCode::Quorum, message));
+    }
     let wanted = usize::from(properties.w.max(properties.dw));
     let what = if homes_reachable < usize::from(properties.pw) {
         format!("{homes_reachable} of the {} home replicas", properties.pw)

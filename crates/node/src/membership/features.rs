@@ -73,11 +73,14 @@ pub(crate) fn check_enabling(core: &Core, view: &View, change: &Change) -> Resul
             "the feature {feature} is enabled already: there is nothing to do"
         )));
     }
-    // These rely on the time of the cluster, and on the floors of garbage collection.
-    if matches!(feature, Feature::DeleteWins | Feature::Counters | Feature::Resilience)
-        && !view.features.is_enabled(Feature::Data)
-    {
-        return Err(invalid(FeatureDisabled { feature: Feature::Data }.to_string()));
+    let is_required = |other: &Feature| match feature {
+        // These rely on the time of the cluster, and on the floors of garbage collection.
+        Feature::DeleteWins | Feature::Counters | Feature::Resilience => *other == Feature::Data,
+        _ => feature >= Feature::Regions && *other < feature,
+    };
+    let mut required = Feature::known().filter(is_required);
+    if let Some(feature) = required.find(|it| !view.features.is_enabled(*it)) {
+        return Err(invalid(FeatureDisabled { feature }.to_string()));
     }
     let members = view.membership.members().map(|state| state.member.id);
     let lacking: Vec<String> = members.filter_map(|member| lacks(core, member, feature)).collect();

@@ -7,6 +7,7 @@ mod founding;
 mod join;
 mod leave;
 mod propose;
+mod regions;
 mod search;
 mod service;
 

@@ -5,13 +5,14 @@ use std::{pin::pin, time::Duration};
 use bytes::Bytes;
 use dynkv_net::Expect;
 use dynkv_proto::{
-    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, Blob,
-    BucketChange, BucketDeleteWins, BucketError, BucketQuota, BucketTtl, Conflict, Digest,
-    FEATURE_CHANGE_KIND, Failure, FailureCode, Feature, FeatureDisabled, HISTORY_FILL_OF_BUCKETS,
-    Lifetime, NodeInfo, Propose, ProposeReply, RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND,
-    RecoveryChange, Revocation, check_bucket_name, history_fill,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
+    BUCKET_TTL_KIND, Blob, BucketChange, BucketDeleteWins, BucketError, BucketQuorum, BucketQuota,
+    BucketTtl, Conflict, Digest, FEATURE_CHANGE_KIND, Failure, FailureCode, Feature,
+    FeatureDisabled, HISTORY_FILL_OF_BUCKETS, Lifetime, NodeInfo, Propose, ProposeReply,
+    RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange, Revocation, check_bucket_name,
+    history_fill,
 };
-use dynkv_ring::{Change, Entry, Plan};
+use dynkv_ring::{Change, Entry, Layout, Plan};
 use dynkv_vclock::HybridTime;
 use tokio::time::timeout;
 
@@ -23,6 +24,7 @@ use crate::{
         service::MembershipChanges,
     },
     placement::losses::{Fate, fate},
+    planted::{self, Bug},
     storage::{DiskProblem, Space, write_durably},
 };
 
@@ -215,6 +217,7 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
         [Change::Other { kind: BUCKET_QUOTA_KIND, payload }] => {
             check_quota(view, payload).map_err(|error| invalid(error.to_string()))
         }
+        [Change::Other { kind: BUCKET_QUORUM_KIND, payload }] => check_quorum(view, payload),
         [change @ Change::Other { kind: FEATURE_CHANGE_KIND, .. }] => {
             features::check_enabling(core, view, change)
         }
@@ -228,8 +231,13 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
 
 /// Keeps the last part of the history for members, disks, features and revocations.
 fn check_room(view: &View, changes: &[Change]) -> Result<(), Failure> {
-    const OF_BUCKETS: [u16; 4] =
-        [BUCKET_CHANGE_KIND, BUCKET_TTL_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUOTA_KIND];
+    const OF_BUCKETS: [u16; 5] = [
+        BUCKET_CHANGE_KIND,
+        BUCKET_TTL_KIND,
+        BUCKET_DELETE_WINS_KIND,
+        BUCKET_QUOTA_KIND,
+        BUCKET_QUORUM_KIND,
+    ];
     let is_of_bucket = matches!(changes, [Change::Other { kind, .. }] if OF_BUCKETS.contains(kind));
     if is_of_bucket && history_fill(&view.history) >= HISTORY_FILL_OF_BUCKETS {
         return Err(invalid(format!(
@@ -255,6 +263,15 @@ fn check_quota(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Er
         return Err(FeatureDisabled { feature: Feature::Resilience }.into());
     }
     Ok(BucketQuota::from_payload(payload)?.check()?)
+}
+
+fn check_quorum(view: &View, payload: &[u8]) -> Result<(), Failure> {
+    if !view.features.is_enabled(Feature::Regions) {
+        return Err(invalid(FeatureDisabled { feature: Feature::Regions }.to_string()));
+    }
+    let change = BucketQuorum::from_payload(payload).map_err(|it| invalid(it.to_string()))?;
+    check_bucket_name(&change.bucket).map_err(|error| invalid(error.to_string()))?;
+    if change.quorum.is_regional() { view.check_regions_ready() } else { Ok(()) }
 }
 
 fn check_delete_wins(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
@@ -310,6 +327,7 @@ fn check_members(core: &Core, view: &View, changes: &[Change]) -> Result<(), Fai
             | Change::Replace { .. }
             | Change::Weight { .. }
             | Change::Place { .. } => {}
+            _ if Layout::of(change).is_some() => {}
             Change::Left(_) | Change::Disk { .. } => {
                 return Err(invalid("only the node itself can record this change".into()));
             }
@@ -320,6 +338,7 @@ fn check_members(core: &Core, view: &View, changes: &[Change]) -> Result<(), Fai
                     | BUCKET_TTL_KIND
                     | BUCKET_DELETE_WINS_KIND
                     | BUCKET_QUOTA_KIND
+                    | BUCKET_QUORUM_KIND
                     | FEATURE_CHANGE_KIND
                     | REVOCATION_CHANGE_KIND,
                 ..
@@ -338,6 +357,9 @@ fn check_members(core: &Core, view: &View, changes: &[Change]) -> Result<(), Fai
     let plan = Plan::from_membership(&view.membership, &view.history, changes.to_vec())
         .map_err(|error| invalid(error.to_string()))?;
     view.features.check(&plan).map_err(|error| invalid(error.to_string()))?;
+    if !planted::is(Bug::StrictnessEndsSilently) {
+        view.buckets.check_plan(&plan).map_err(|error| invalid(error.to_string()))?;
+    }
     features::check_newcomers(core, view, changes)
 }
 

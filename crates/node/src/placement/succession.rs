@@ -1,6 +1,8 @@
 //! Chooses the next replicas of a partition, and how many of the present ones must be sealed.
 
 use dynkv_proto::{BucketProperties, Holder};
+use dynkv_quorum::Groups;
+use dynkv_ring::NodeId;
 
 use crate::{
     cluster::View,
@@ -28,18 +30,40 @@ pub(crate) fn next(
     next
 }
 
-/// The smallest quorums that promise fresh reads, and the number of replicas of a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Whether the replicas that stay must read the sealed ones. They must if the partition or one of
+/// its regions loses replicas, because smaller quorums tolerate fewer replicas that lack a write.
+pub(crate) fn shrinks(view: &View, members: &[Holder], next: &[Holder]) -> bool {
+    let regions = view.membership.regions();
+    let loses = |region: Option<&str>| {
+        let count = |all: &[Holder]| all.iter().filter(|it| regions.of(&it.node) == region).count();
+        count(next) < count(members)
+    };
+    match planted::is(Bug::RegionShrinksWithoutSync) {
+        true => next.len() < members.len(),
+        false => members.iter().any(|holder| loses(regions.of(&holder.node))),
+    }
+}
+
+/// The smallest quorums that promise fresh reads, and the replicas of a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Freshness {
     members: usize,
     r: usize,
     w: usize,
+    /// A majority in each region.
+    regions: Groups<NodeId>,
 }
 
 impl Freshness {
     /// Takes the smallest r and the smallest w of all buckets with `r + w > n`.
-    pub(crate) fn of(view: &View, members: usize) -> Freshness {
-        let n = usize::from(view.membership.replicas());
+    pub(crate) fn of(view: &View, homes: &[NodeId]) -> Freshness {
+        let (members, named) = (homes.len(), view.membership.regions());
+        // Once n has changed, the history does not tell the n of this configuration.
+        let n = if view.layouts > 0 { members } else { view.membership.replicas().into() };
+        let regions = match named.is_empty() || planted::is(Bug::SealsIgnoreRegions) {
+            true => Groups::default(),
+            false => Groups::default().majority_of_each(&named.split(homes)),
+        };
         let quorums = |properties: &BucketProperties| {
             let (r, w) = (usize::from(properties.r), usize::from(properties.w));
             (r + w > n).then_some((r, w))
@@ -48,7 +72,7 @@ impl Freshness {
         let all = of_buckets.chain(quorums(view.buckets.get("")));
         let (r, w) =
             all.fold((n, n), |(r, w), (other_r, other_w)| (r.min(other_r), w.min(other_w)));
-        Freshness { members, r: r.clamp(1, members.max(1)), w: w.clamp(1, members.max(1)) }
+        Freshness { members, r: r.clamp(1, members.max(1)), w: w.clamp(1, members.max(1)), regions }
     }
 
     pub(crate) fn is_majority(&self, sealed: usize) -> bool {
@@ -60,8 +84,13 @@ impl Freshness {
     ///
     /// If so, the other replicas are too few for a quorum at this epoch, and each acknowledged
     /// write is on at least one sealed replica.
-    pub(crate) fn may_choose(&self, sealed: usize, gone: usize) -> bool {
-        let Freshness { members, r, w } = *self;
+    pub(crate) fn may_choose(&self, sealed: &[NodeId], gone: usize) -> bool {
+        let Freshness { members, r, w, .. } = *self;
+        // If a region has lost its majority, any one replica elsewhere may have its `remote` writes.
+        if !self.regions.are_met(|home| sealed.contains(home)) && sealed.len() + gone < members {
+            return false;
+        }
+        let sealed = sealed.len();
         let omitted = usize::from(planted::is(Bug::SealsOneFewer));
         let silent_min = match () {
             () if planted::is(Bug::SealsForWritesOnly) => members + 1 - w,

@@ -14,9 +14,15 @@ impl Reconfiguration {
     pub(crate) async fn answer_prepare(
         &self,
         request: ReconfigPrepare,
+        layouts: u32,
     ) -> Result<ReconfigPrepareReply, Failure> {
         let core = &self.core;
         let ReconfigPrepare { partition, epoch, ballot, replaced, all_members } = request;
+        // Such a proposer would go back to a former n, or seal too few replicas of a region.
+        if layouts < core.cluster.view().layouts {
+            let message = format!("node {} knows a later n, or more regions", core.cluster.me.id);
+            return Err(Failure::not_done(FailureCode::Stale, message));
+        }
         if !knows_disks(core, &replaced) {
             let message =
                 format!("node {} does not know the new disk of a member yet", core.cluster.me.id);

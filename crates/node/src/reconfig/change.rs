@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     Accepted, Configuration, Digest, Frame, Holder, Message, ReconfigAccept, ReconfigAcceptReply,
-    ReconfigJoin, ReconfigPrepare, ReconfigPrepareReply, Request, Round, Vote,
+    ReconfigJoin, ReconfigPrepare, ReconfigPrepareReply, Round, Vote,
 };
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
@@ -23,7 +23,7 @@ use crate::{
     placement::{
         exchange, has_its_disk,
         losses::{Fate, with_fate},
-        succession::Freshness,
+        succession::{Freshness, shrinks},
     },
     planted::{self, Bug},
     reconfig::{answer::knows_disks, service::Reconfiguration},
@@ -74,17 +74,16 @@ pub(super) struct Electorate {
 
 impl Electorate {
     pub(super) fn of(view: &View, members: &Members, gone: Gone) -> Electorate {
-        let left =
-            members.holders.iter().filter(|holder| !gone.nodes.contains(&holder.node)).count();
-        let voters =
-            match Freshness::of(view, members.holders.len()).may_choose(left, gone.nodes.len()) {
-                true => Voters::Members,
-                // A node that never had a disk has nothing to contribute.
-                false => {
-                    let known = view.membership.members().filter(|state| state.disk.is_some());
-                    Voters::Cluster(view.digest, known.map(|state| state.member.id).collect())
-                }
-            };
+        let left: Vec<NodeId> =
+            members.homes.iter().copied().filter(|home| !gone.nodes.contains(home)).collect();
+        let voters = match Freshness::of(view, &members.homes).may_choose(&left, gone.nodes.len()) {
+            true => Voters::Members,
+            // A node that never had a disk has nothing to contribute.
+            false => {
+                let known = view.membership.members().filter(|state| state.disk.is_some());
+                Voters::Cluster(view.digest, known.map(|state| state.member.id).collect())
+            }
+        };
         Electorate { voters, gone }
     }
 }
@@ -120,7 +119,7 @@ impl Reconfiguration {
                 .any(|holder| promises.sealed.contains(&holder.node) && has_its_disk(view, holder));
         let (chosen, aborted) = match promises.accepted {
             Some(accepted) if must_continue_accepted() => (accepted.members, false),
-            _ => match proposal.join(&wanted, &sources).await {
+            _ => match proposal.join(view, &wanted, &sources).await {
                 // A source that was restarted on another disk meanwhile has another view now.
                 true if is_by_all && proposal.prepare(view, highest).await.is_none() => {
                     return Attempted::Lost;
@@ -181,15 +180,15 @@ impl Proposal<'_> {
         // This node promises as well, even if it is not a replica. A later promise of its own then
         // invalidates this proposal.
         let own = core.configurations.prepare(partition, members.epoch, ballot, true);
-        let freshness = Freshness::of(view, members.holders.len());
+        let freshness = Freshness::of(view, &members.homes);
         let suffices = |voted: &[NodeId]| {
             let is_replica =
                 |node: &&NodeId| members.homes.contains(node) && !gone.nodes.contains(node);
-            let sealed = voted.iter().filter(is_replica).count();
-            all_members.is_none() && freshness.may_choose(sealed, gone.nodes.len())
+            let sealed: Vec<NodeId> = voted.iter().filter(is_replica).copied().collect();
+            all_members.is_none() && freshness.may_choose(&sealed, gone.nodes.len())
         };
-        let votes =
-            self.ask(&request, own, |reply: ReconfigPrepareReply| reply.vote, suffices).await;
+        let frame = Frame::new(&request, view.layouts.to_be_bytes().to_vec().into());
+        let votes = self.ask(frame, own, |reply: ReconfigPrepareReply| reply.vote, suffices).await;
         let mut promises = Promises { sealed: Vec::new(), accepted: None };
         let me = core.cluster.me.id;
         let mut promised = Vec::new();
@@ -220,15 +219,15 @@ impl Proposal<'_> {
             _ if all_members.is_some() => promised.len() == voters,
             // The proposer of the accepted value has checked the remaining conditions.
             Some(_) => freshness.is_majority(promises.sealed.len()),
-            None => freshness.may_choose(promises.sealed.len(), gone.count()),
+            None => freshness.may_choose(&promises.sealed, gone.count()),
         };
         enough.then_some(promises)
     }
 
-    /// Lets new replicas copy the partition. If the number of replicas falls, the old ones that
-    /// stay copy it, too, because each may lack writes.
-    async fn join(&self, wanted: &[Holder], sealed: &[NodeId]) -> bool {
-        let shrinks = self.must_synchronize(wanted);
+    /// Lets new replicas copy the partition. If it [`shrinks`], the old ones that stay copy it, too.
+    async fn join(&self, view: &View, wanted: &[Holder], sealed: &[NodeId]) -> bool {
+        let shrinks =
+            shrinks(view, &self.members.holders, wanted) && !planted::is(Bug::ShrinkWithoutSync);
         let readers: Vec<NodeId> = wanted
             .iter()
             .filter(|holder| shrinks || !self.members.holders.contains(holder))
@@ -253,12 +252,6 @@ impl Proposal<'_> {
             answer.is_ok()
         });
         join_all(asked).await.into_iter().all(|joined| joined)
-    }
-
-    /// Whether the old members that stay must copy the partition, too. They must if the number of
-    /// members falls.
-    fn must_synchronize(&self, wanted: &[Holder]) -> bool {
-        wanted.len() < self.members.holders.len() && !planted::is(Bug::ShrinkWithoutSync)
     }
 
     /// The number of votes that decide: a majority of the partition's members, or all members of
@@ -301,8 +294,8 @@ impl Proposal<'_> {
         let suffices = |voted: &[NodeId]| {
             !all_members && voted.iter().filter(|it| members.homes.contains(it)).count() >= needed
         };
-        let votes =
-            self.ask(&request, own, |reply: ReconfigAcceptReply| reply.vote, suffices).await;
+        let frame = Frame::new(&request, Bytes::new());
+        let votes = self.ask(frame, own, |reply: ReconfigAcceptReply| reply.vote, suffices).await;
         let is_mine = |vote: &Vote| {
             vote.configuration.epoch == members.epoch
                 && vote.accepted.first().is_some_and(|accepted| accepted.ballot == ballot)
@@ -323,16 +316,13 @@ impl Proposal<'_> {
 
     /// Asks all voters and this node. Adopts later configurations that they know. Once the nodes
     /// that have voted suffice, the others get only a moment, because the partition is sealed.
-    async fn ask<R: Request + Clone>(
+    async fn ask<R: Message>(
         &self,
-        request: &R,
+        frame: Frame,
         own: impl Future<Output = Result<Vote, crate::storage::StorageError>>,
-        vote: impl Fn(R::Reply) -> Vote,
+        vote: impl Fn(R) -> Vote,
         suffices: impl Fn(&[NodeId]) -> bool,
-    ) -> Vec<(NodeId, Vote)>
-    where
-        R::Reply: Message,
-    {
+    ) -> Vec<(NodeId, Vote)> {
         let me = self.reconfig.core.cluster.me.id;
         let voters = match &self.electorate.voters {
             Voters::Members => &*self.members.homes,
@@ -340,12 +330,12 @@ impl Proposal<'_> {
         };
         let others = voters.iter().filter(|voter| **voter != me);
         let asked = others.map(|voter| async {
-            let frame = Frame::new(request, Bytes::new());
+            let frame = frame.clone();
             let answer = self
                 .reconfig
                 .core
                 .peers
-                .request::<R::Reply>(*voter, Class::Foreground, frame, CALL_TIMEOUT)
+                .request::<R>(*voter, Class::Foreground, frame, CALL_TIMEOUT)
                 .await;
             (*voter, answer)
         });

@@ -45,7 +45,7 @@ use crate::{
     core::Core,
     placement::{
         all_placed, has_its_disk, is_up, losses, receives,
-        succession::{Freshness, next},
+        succession::{Freshness, next, shrinks},
         target,
     },
     planted::{self, Bug},
@@ -128,21 +128,26 @@ impl Reconfiguration {
         let candidates = self.ask_candidates(&view, &proposals).await;
         let attempts = proposals.into_iter().filter_map(|proposal| {
             let Proposal { partition, members, target } = proposal;
-            let wanted = next(&members.holders, &target, |holder| {
+            let mut wanted = next(&members.holders, &target, |holder| {
                 candidates.ready.contains(&(holder.node, partition.0))
             });
+            let is_usable = |it: &Holder| is_up(core, &it.node) && has_its_disk(&view, it);
+            // All next replicas must then read under the seal, so none of them may be missing.
+            if view.layouts > 0
+                && shrinks(&view, &members.holders, &wanted)
+                && !wanted.iter().all(|it| is_usable(it) && target.contains(it))
+            {
+                wanted.clone_from(&members.holders);
+            }
             let is_moved = wanted.len() != members.holders.len()
                 || wanted.iter().any(|holder| !members.holders.contains(holder));
             let electorate = Electorate::of(&view, &members, candidates.gone(&view, &members));
-            let up = members
-                .holders
-                .iter()
-                .filter(|holder| is_up(core, &holder.node) && has_its_disk(&view, holder))
-                .count();
+            let up: Vec<NodeId> =
+                members.holders.iter().filter(|it| is_usable(it)).map(|it| it.node).collect();
             // Do not seal members if no decision can follow: that would only stop requests.
             let may_decide = match &electorate.voters {
-                Voters::Members => Freshness::of(&view, members.holders.len())
-                    .may_choose(up, electorate.gone.nodes.len()),
+                Voters::Members => Freshness::of(&view, &members.homes)
+                    .may_choose(&up, electorate.gone.nodes.len()),
                 Voters::Cluster(_, nodes) => nodes.iter().all(|other| is_up(core, other)),
             };
             if !may_decide {

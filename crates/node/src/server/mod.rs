@@ -16,9 +16,9 @@ use dynkv_proto::{
     FullPutWith, GcAskBatch, GcClock, GcClockReply, GcDecideBatch, GcDropBatch, GcDropBefore,
     GcMarks, GcMarksReply, GcPrepareBatch, Get, Gossip as GossipRequest, Health, InspectKey,
     LimitTransfers, List, ListMany, Message, Metrics, MetricsReply, Progress, Propose, Put,
-    Redundancy, Refill, Repair, RepairStatus, SetBackgroundShare, SetBackgroundShareReply, Status,
-    StopRepair, StopVerify, Transfers as TransfersRequest, TreeCompare, TreeRoots, Verify,
-    VerifyStatus, View, WatchPoll, WatchStart, kinds::*,
+    Redundancy, Refill, Repair, RepairStatus, Scope, Scoped, SetBackgroundShare,
+    SetBackgroundShareReply, Status, StopRepair, StopVerify, Transfers as TransfersRequest,
+    TreeCompare, TreeRoots, Verify, VerifyStatus, View, WatchPoll, WatchStart, kinds::*,
 };
 use tokio::time::Instant;
 use tracing::Span;
@@ -72,8 +72,20 @@ pub(crate) struct Server {
 }
 
 impl Handler for Server {
-    fn handle(&self, peer: &Arc<PeerName>, frame: Frame, mut responder: Responder) {
+    fn handle(&self, peer: &Arc<PeerName>, frame: Frame, responder: Responder) {
         let _entered = self.span.enter();
+        self.route(peer, frame, None, responder);
+    }
+}
+
+impl Server {
+    fn route(
+        &self,
+        peer: &Arc<PeerName>,
+        frame: Frame,
+        scope: Option<Arc<Scope>>,
+        mut responder: Responder,
+    ) {
         let core = &self.core;
         // Newer clients recognise an older node by this failure.
         let unknown = || features::unknown_kind(&core.cluster, frame.kind);
@@ -98,21 +110,30 @@ impl Handler for Server {
                 }
             };
         }
+        let from = (&**peer, scope);
         // The bucket is known only after decoding, so the handlers check the right to a bucket.
         routes! {
-            GET, Connect => self.coordinate::<Get>(peer, frame, responder),
-            PUT, Connect => self.coordinate::<Put>(peer, frame, responder),
-            PUT_WITH, Connect, Data => self.coordinate::<FullPutWith>(peer, frame, responder),
-            CHANGE_MAP, Connect, Data => self.coordinate::<ChangeMap>(peer, frame, responder),
-            RESTORE, Administer, Data => self.coordinate::<proto::Restore>(peer, frame, responder),
-            EDIT_MAP, Connect, Counters => self.coordinate::<EditMap>(peer, frame, responder),
-            TOUCH, Connect, Counters => self.coordinate::<proto::Touch>(peer, frame, responder),
+            SCOPED, Connect, Regions => match decode(&frame) {
+                Ok(Scoped { kind: SCOPED, .. }) => send::<Failure>(responder, Err(unknown())),
+                Ok(Scoped { scope, kind, header, .. }) => {
+                    let inner = Frame { kind, header: header.0, body: frame.body };
+                    self.route(peer, inner, Some(Arc::new(scope)), responder);
+                }
+                Err(failure) => send::<Failure>(responder, Err(failure)),
+            },
+            GET, Connect => self.coordinate::<Get>(from, frame, responder),
+            PUT, Connect => self.coordinate::<Put>(from, frame, responder),
+            PUT_WITH, Connect, Data => self.coordinate::<FullPutWith>(from, frame, responder),
+            CHANGE_MAP, Connect, Data => self.coordinate::<ChangeMap>(from, frame, responder),
+            RESTORE, Administer, Data => self.coordinate::<proto::Restore>(from, frame, responder),
+            EDIT_MAP, Connect, Counters => self.coordinate::<EditMap>(from, frame, responder),
+            TOUCH, Connect, Counters => self.coordinate::<proto::Touch>(from, frame, responder),
             CLOCK, Connect, Data => inline(frame, responder, |Clock { partition }| {
                 Ok(bare(self.coordinator.clock(partition)))
             }),
-            LIST, Connect => self.coordinate::<List>(peer, frame, responder),
-            LIST_ALL, Connect, Data => self.coordinate::<proto::ListAll>(peer, frame, responder),
-            LIST_MANY, Connect, Resilience => self.coordinate::<ListMany>(peer, frame, responder),
+            LIST, Connect => self.coordinate::<List>(from, frame, responder),
+            LIST_ALL, Connect, Data => self.coordinate::<proto::ListAll>(from, frame, responder),
+            LIST_MANY, Connect, Resilience => self.coordinate::<ListMany>(from, frame, responder),
             WATCH_START, Connect, Data => inline(frame, responder, |request: WatchStart| {
                 check_right(peer, Right::Read(&request.bucket))?;
                 self.watches.start(&request).map(bare)
@@ -401,8 +422,9 @@ impl Handler for Server {
                 snapshots::handle(&self.snapshots, &self.redundancy, frame, responder);
             },
             RECONFIG_PREPARE, Replicate, Moving => {
+                let layouts = frame.body.first_chunk().copied().map_or(0, u32::from_be_bytes);
                 spawned(&self.reconfig, frame, responder, |reconfig, request| async move {
-                    reconfig.answer_prepare(request).await.map(bare)
+                    reconfig.answer_prepare(request, layouts).await.map(bare)
                 });
             },
             RECONFIG_ACCEPT, Replicate, Moving => {
@@ -428,13 +450,11 @@ impl Handler for Server {
             REPLICA_GET.., Replicate => send::<Failure>(responder, Err(unknown())),
         }
     }
-}
 
-impl Server {
     /// Passes a client's request to the coordinator, if the client may use the bucket.
     fn coordinate<R: Coordinated + Send + 'static>(
         &self,
-        peer: &PeerName,
+        (peer, scope): (&PeerName, Option<Arc<Scope>>),
         frame: Frame,
         responder: Responder,
     ) {
@@ -447,7 +467,7 @@ impl Server {
         let (bucket, key, is_write) = (envelope.bucket, envelope.key(), envelope.is_write());
         let usage = self.core.load.begin((bucket, key), &frame, is_write, is_forwarded);
         match check_right(peer, if is_write { Right::Write(bucket) } else { Right::Read(bucket) }) {
-            Ok(()) => self.coordinator.accept(request, frame.body, responder, usage),
+            Ok(()) => self.coordinator.accept(request, scope, frame.body, responder, usage),
             Err(failure) => send::<Failure>(responder, Err(failure)),
         }
     }

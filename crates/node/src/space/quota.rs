@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{BucketSizes, BucketSizesReply, Frame};
-use dynkv_ring::{NodeId, PartitionId};
+use dynkv_ring::{Founding, NodeId, PartitionId};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -92,7 +92,7 @@ async fn survey(core: &Core, buckets: Vec<String>) -> Survey {
     let all = core.cluster.view().membership.partitions().ids().map(|partition| partition.0);
     let mut open: BTreeSet<u32> = all.filter(|partition| !own.contains(partition)).collect();
     let mut elsewhere = BTreeMap::<String, u64>::new();
-    for turn in 0..core.cluster.view().membership.replicas() {
+    for turn in 0..Founding::MAX_REPLICAS {
         let mut shares = BTreeMap::<NodeId, Vec<u32>>::new();
         for &partition in &open {
             let home = core

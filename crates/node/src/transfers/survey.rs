@@ -88,11 +88,11 @@ impl Survey {
             // The first reachable member proposes the change.
             let left = members.holders.iter().filter(|holder| has_its_disk(view, holder));
             let left: Vec<NodeId> = left.map(|holder| holder.node).collect();
-            let freshness = Freshness::of(view, members.holders.len());
+            let freshness = Freshness::of(view, &members.homes);
             let may_choose =
-                |up: usize| freshness.may_choose(up, members.holders.len() - left.len());
+                |up: &[NodeId]| freshness.may_choose(up, members.holders.len() - left.len());
             let all = view.membership.members().map(|state| state.member.id);
-            let needed = if may_choose(left.len()) { left.clone() } else { all.collect() };
+            let needed = if may_choose(&left) { left.clone() } else { all.collect() };
             let missing: Vec<NodeId> =
                 needed.into_iter().filter(|home| !is_up(core, home)).collect();
             let first =
@@ -100,7 +100,8 @@ impl Survey {
             let received =
                 self.of(TransferState::Received, first.copied().unwrap_or(core.cluster.me.id));
             received.all.push(partition.0);
-            if !may_choose(left.len().saturating_sub(missing.len())) {
+            let up: Vec<NodeId> = left.iter().copied().filter(|it| !missing.contains(it)).collect();
+            if !may_choose(&up) {
                 received.missing.extend(missing);
             }
             return;

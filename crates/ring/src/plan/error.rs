@@ -1,5 +1,6 @@
 //! Why a plan is refused.
 
+use alloc::string::String;
 use core::fmt;
 
 use crate::{
@@ -57,6 +58,13 @@ pub enum PlanError {
     #[doc(hidden)]
     #[deprecated(note = "does not occur: placement uses as many zones as it can")]
     TooFewZones { partition: PartitionId, zones: usize, needed: usize, before: usize },
+    /// There are regions, and the zone of a member belongs to none.
+    NoRegion {
+        /// The member.
+        node: NodeId,
+        /// Its zone.
+        zone: String,
+    },
 }
 
 impl fmt::Display for PlanError {
@@ -69,7 +77,7 @@ impl fmt::Display for PlanError {
             Self::TooFewNodes { before, nodes, replicas } => write!(
                 f,
                 "{nodes} nodes would be left for {replicas} replicas of each partition, and there \
-                 are {before} now; let others join first"
+                 are {before} now; let others join first, or lower the number of replicas"
             ),
             Self::MoreNodesThanPartitions { nodes, partitions } => write!(
                 f,
@@ -80,6 +88,10 @@ impl fmt::Display for PlanError {
                 "{partitions} partitions, the first of them {first}, would have no replica to copy \
                  from, because all their home replicas are removed; bring one of these nodes back \
                  first"
+            ),
+            Self::NoRegion { node, zone } => write!(
+                f,
+                "the zone {zone:?} of node {node} belongs to no region; name its region, too"
             ),
             Self::Incomparable(error) => error.fmt(f),
             Self::History(error) => error.fmt(f),
@@ -116,8 +128,13 @@ impl PlanError {
     }
 }
 
-/// Checks that there are neither too few nodes nor too many.
+/// Checks that there are neither too few nodes nor too many, and that all or none have a region.
 pub(super) fn check(before: &Membership, after: &Membership) -> Result<(), PlanError> {
+    let mut members = after.members().map(|state| &state.member);
+    let unplaced = members.find(|member| after.regions().of(&member.id).is_none());
+    if let Some(member) = unplaced.filter(|_| !after.regions().is_empty()) {
+        return Err(PlanError::NoRegion { node: member.id, zone: member.zone_name().into() });
+    }
     let (before, nodes) = (before.ring().members().len(), after.ring().members().len());
     let (replicas, partitions) = (after.replicas(), after.partitions().get());
     if nodes < usize::from(replicas) && nodes < before {

@@ -144,6 +144,37 @@ impl Ring {
         self.balance();
     }
 
+    /// Adds or drops one home of each partition at a time, by diversity and then by balance.
+    pub(super) fn resize(&mut self, width: usize) {
+        while self.width != width {
+            // The half replicas that each node has gained in this round.
+            let (mut gained, mut slots) = (vec![0; self.nodes.len()], Vec::new());
+            for partition in 0..self.partitions.get() {
+                let mut row = self.row(partition).to_vec();
+                let rank = |slot: u32, half: i64| {
+                    let (at, node) = (slot as usize, &self.nodes[slot as usize]);
+                    let lot = scatter([partition.into(), slot.into(), self.width as u64]);
+                    (self.clash(partition, at, node), node.level(gained[at] + half), lot)
+                };
+                if self.width < width {
+                    let others = (0..self.nodes.len() as u32).filter(|slot| !row.contains(slot));
+                    let taker = others.min_by_key(|slot| rank(*slot, 1)).expect("a node is left");
+                    gained[taker as usize] += 2;
+                    row.push(taker);
+                } else {
+                    let giver = *row.iter().max_by_key(|slot| rank(**slot, -1)).expect("a home");
+                    gained[giver as usize] -= 2;
+                    row.retain(|slot| *slot != giver);
+                }
+                slots.extend(row);
+            }
+            self.fill(slots);
+        }
+        if width > 0 {
+            self.balance();
+        }
+    }
+
     /// Makes a node a home of all partitions if that makes them more diverse.
     fn enter_partitions(&mut self, slot: usize) -> bool {
         let mut taker = Takers::new(self, [slot]);
@@ -293,15 +324,17 @@ impl Ring {
 
     /// How much more diverse a partition becomes if `taker` replaces `giver`.
     fn gain(&self, partition: u32, giver: usize, taker: usize) -> i32 {
+        let clash = |slot: usize| self.clash(partition, giver, &self.nodes[slot]);
+        clash(giver) - clash(taker)
+    }
+
+    /// How much `node` has in common with the homes of a partition, except that in slot `without`.
+    fn clash(&self, partition: u32, without: usize, node: &Node) -> i32 {
+        let in_zone = self.others(partition, without).filter(|it| it.zone == node.zone).count();
+        let on_host = self.others(partition, without).any(|it| it.host == node.host);
         // There are at most 16 homes: a shared zone outweighs a shared host, and that the number of
         // homes in the zone.
-        let clash = |node: &Node| {
-            let in_zone =
-                self.others(partition, giver).filter(|other| other.zone == node.zone).count();
-            let on_host = self.others(partition, giver).any(|other| other.host == node.host);
-            (i32::from(in_zone > 0) << 16) + (i32::from(on_host) << 8) + in_zone as i32
-        };
-        clash(&self.nodes[giver]) - clash(&self.nodes[taker])
+        (i32::from(in_zone > 0) << 16) + (i32::from(on_host) << 8) + in_zone as i32
     }
 
     fn apply(&mut self, swap: Swap, partition: u32, takers: &mut Takers) {

@@ -75,18 +75,18 @@ impl Ring {
         best.is_some()
     }
 
-    /// Sets the homes of all partitions. Every node is a home of all of them or of none.
+    /// Sets the homes of all partitions.
     pub(super) fn fill(&mut self, slots: Vec<u32>) {
         self.width = slots.len() / self.partitions.get() as usize;
         self.homes = slots.iter().map(|&slot| self.nodes[slot as usize].member.id).collect();
         self.slots = slots;
-        for slot in 0..self.nodes.len() {
-            let is_home = self.row(0).contains(&(slot as u32));
-            let partitions = 0..if is_home { self.partitions.get() } else { 0 };
-            self.nodes[slot].partitions = partitions.collect();
-            self.nodes[slot].firsts = 0;
+        for node in &mut self.nodes {
+            (node.partitions, node.firsts) = (Vec::new(), 0);
         }
         for partition in 0..self.partitions.get() {
+            for at in self.row_range(partition) {
+                self.nodes[self.slots[at] as usize].partitions.push(partition);
+            }
             let first = self.row(partition)[0];
             self.nodes[first as usize].firsts += 1;
         }

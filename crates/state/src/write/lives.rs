@@ -6,7 +6,9 @@
 
 use dynkv_vclock::{CausalContext, Dot, Siblings};
 
-use crate::{Actor, ChangeId, Content, Facts, Lives, Put, State, Version, write::writer_context::isolated};
+use crate::{
+    Actor, ChangeId, Content, Facts, Lives, Put, State, Version, write::writer_context::isolated,
+};
 
 /// The lives that the writer of `put` knows after its write, if it has `read` this context.
 pub(super) fn after_write(
@@ -94,8 +96,7 @@ pub(super) fn may_be_forgotten(state: &State, put: &Put, facts: &Facts) -> bool 
         return false;
     }
     let (read, known, lives) = (&put.seen, Lives::of(state.context()), Lives::of(&put.seen));
-    let has_read_value =
-        (lives.begun > 0 || writers(read).next().is_some()) && !lives.is_between();
+    let has_read_value = (lives.begun > 0 || writers(read).next().is_some()) && !lives.is_between();
     // A known actor is not enough: a late delete of an earlier life can have brought it back.
     let is_as_old = |it: &Version| !it.tombstone && !it.is_element() && it.life() <= lives.begun;
     let knows_life = || {

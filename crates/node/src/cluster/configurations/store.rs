@@ -38,6 +38,8 @@ pub(super) struct State {
     pub(super) loaded: BTreeMap<u32, Stored>,
     /// This node's first disk.
     pub(super) first_disk: Option<u64>,
+    /// The nodes of this node's region, once the regions are ready.
+    pub(super) near: BTreeSet<NodeId>,
     /// Nodes that have confirmed, since this run began, that they know no later disk of this node.
     pub(super) confirmed_by: BTreeSet<NodeId>,
     /// Goes up with every change of a cell, promises included.
@@ -124,17 +126,22 @@ impl Configurations {
         self.changed.changes()
     }
 
-    /// Takes over two facts from the history: the founding, which gives the replicas at epoch 0,
-    /// and this node's first disk.
+    /// Takes over three facts from the history: the founding, which gives the replicas at epoch 0,
+    /// this node's first disk, and its region.
     pub(crate) fn follow(&self, view: &View) {
         let membership = &view.membership;
         let Some(founding) = membership.founding() else { return };
         let first_disk = membership.member(&self.me).and_then(|state| state.first_disk);
+        let region_of = |node: &NodeId| membership.regions().of(node);
+        let departed = membership.departed().map(|(node, _)| node);
+        let near: BTreeSet<NodeId> = (membership.members().map(|it| it.member.id).chain(departed))
+            .filter(|node| view.are_regions_ready && region_of(node) == region_of(&self.me))
+            .collect();
         self.change(|state| {
-            if !state.cells.is_empty() && state.first_disk == first_disk {
+            if !state.cells.is_empty() && state.first_disk == first_disk && state.near == near {
                 return;
             }
-            state.first_disk = first_disk;
+            (state.first_disk, state.near) = (first_disk, near);
             if state.cells.is_empty() {
                 let ring = founding_ring(founding, self.me);
                 let mut loaded = std::mem::take(&mut state.loaded);
@@ -164,14 +171,15 @@ impl Configurations {
     }
 
     fn review_all(&self, state: &mut State) {
-        let State { cells, first_disk, confirmed_by, .. } = state;
-        cells.iter_mut().for_each(|cell| self.review(cell, *first_disk, confirmed_by));
+        let State { cells, first_disk, near, confirmed_by, .. } = state;
+        cells.iter_mut().for_each(|cell| self.review(cell, *first_disk, near, confirmed_by));
     }
 
     pub(super) fn review(
         &self,
         cell: &mut Cell,
         first_disk: Option<u64>,
+        near: &BTreeSet<NodeId>,
         confirmed_by: &BTreeSet<NodeId>,
     ) {
         cell.is_member = cell.members.holders.iter().any(|holder| self.is_me(holder, first_disk));
@@ -182,6 +190,11 @@ impl Configurations {
         // Each majority without this node must contain a replica that has confirmed. Such a
         // majority has `members / 2 + 1` of the `members - 1` other replicas.
         cell.is_confirmed = confirmed + 1 + members / 2 >= members;
+        // A proposer seals a majority of this region, or all of its replicas that are left.
+        let near = cell.members.homes.iter().filter(|home| near.contains(home));
+        let members = near.clone().count();
+        let confirmed = near.filter(|home| confirmed_by.contains(home)).count();
+        cell.is_confirmed |= confirmed > 0 && confirmed + 1 + members / 2 >= members;
     }
 
     fn is_me(&self, holder: &Holder, first_disk: Option<u64>) -> bool {

@@ -199,10 +199,10 @@ impl Configurations {
         change: impl FnOnce(&mut Cell) -> T,
     ) -> Option<T> {
         let (result, cell) = self.change(|state| {
-            let State { cells, first_disk, confirmed_by, .. } = state;
+            let State { cells, first_disk, near, confirmed_by, .. } = state;
             let cell = cells.get_mut(partition as usize)?;
             let result = change(cell);
-            self.review(cell, *first_disk, confirmed_by);
+            self.review(cell, *first_disk, near, confirmed_by);
             Some((result, cell.clone()))
         })?;
         let Cell { members, promised, accepted, joining, holds, .. } = cell;

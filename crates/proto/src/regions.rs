@@ -1,0 +1,178 @@
+//! Named quorums, regions and changes of n. `docs/protocols/regions.md` has the rules.
+
+use std::{fmt, str::FromStr};
+
+use dynkv_ring::{Change, Membership, Plan};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::{
+    Blob, BucketError, Buckets, DecodeError, Frame,
+    array::{array, message},
+    frame::{from_cbor, to_cbor},
+};
+
+/// The kind of the history entries that set the property `quorum` of a bucket.
+pub const BUCKET_QUORUM_KIND: u16 = Change::FIRST_OTHER_KIND + 8;
+
+/// The kind of the history entry which says that all members know the regions. It has no payload.
+pub const REGIONS_READY_KIND: u16 = Change::FIRST_OTHER_KIND + 9;
+
+/// Whether the quorums [`Local`](Quorum::Local) and [`Remote`](Quorum::Remote) can be used.
+pub fn are_regions_ready(membership: &Membership) -> bool {
+    let mut changes = membership.other_entries().iter().map(|entry| entry.change());
+    changes.any(|change| matches!(change, Change::Other { kind: REGIONS_READY_KIND, .. }))
+}
+
+/// The home replicas that a request needs in addition to its `r` or `w`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Quorum {
+    /// No further replicas.
+    #[default]
+    None,
+    /// More than half of them. Such a read sees all such writes, for every n.
+    Majority,
+    /// More than half of those in the client's region. Such a read sees all such writes of that
+    /// region.
+    Local,
+    /// The same as `Local`, and a write also needs one replica in another region.
+    Remote,
+}
+
+impl Quorum {
+    /// The name in commands and messages.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Quorum::None => "none",
+            Quorum::Majority => "majority",
+            Quorum::Local => "local",
+            Quorum::Remote => "remote",
+        }
+    }
+
+    /// Whether the quorum depends on the client's region.
+    pub const fn is_regional(self) -> bool {
+        matches!(self, Quorum::Local | Quorum::Remote)
+    }
+}
+
+impl fmt::Display for Quorum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+impl FromStr for Quorum {
+    type Err = BucketError;
+    fn from_str(name: &str) -> Result<Quorum, BucketError> {
+        let all = [Quorum::None, Quorum::Majority, Quorum::Local, Quorum::Remote];
+        all.into_iter().find(|it| it.name() == name).ok_or_else(|| BucketError::Value {
+            property: "quorum".into(),
+            value: name.escape_debug().to_string(),
+            wanted: "none, majority, local or remote",
+        })
+    }
+}
+
+array! {
+    /// A history entry that sets the quorum of the requests that name none.
+    #[non_exhaustive]
+    pub BucketQuorum {
+        /// The bucket.
+        bucket: String,
+        /// The new value of the property.
+        quorum: Quorum,
+    }
+}
+
+impl BucketQuorum {
+    /// Creates the entry.
+    pub fn new(bucket: impl Into<String>, quorum: Quorum) -> BucketQuorum {
+        BucketQuorum { bucket: bucket.into(), quorum }
+    }
+
+    /// The change of the membership history that sets the property.
+    pub fn to_change(&self) -> Change {
+        Change::Other { kind: BUCKET_QUORUM_KIND, payload: to_cbor(self) }
+    }
+
+    /// Decodes the payload of a history entry of kind [`BUCKET_QUORUM_KIND`].
+    ///
+    /// # Errors
+    /// [`DecodeError::Header`].
+    pub fn from_payload(payload: &[u8]) -> Result<BucketQuorum, DecodeError> {
+        from_cbor(payload)
+    }
+}
+
+array! {
+    /// The quorum of a request, and the region of its client.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub Scope {
+        /// `None` for the quorum of the bucket.
+        quorum: Option<Quorum>,
+        /// `None` if the client has no region.
+        region: Option<String>,
+    }
+}
+
+impl Scope {
+    /// Creates the scope.
+    pub fn new(quorum: Option<Quorum>, region: Option<String>) -> Scope {
+        Scope { quorum, region }
+    }
+
+    /// Adds the scope to a request.
+    pub fn wrap(&self, Frame { kind, header, body }: Frame) -> Frame {
+        Frame::new(&Scoped { scope: self.clone(), kind, header: header.into() }, body)
+    }
+}
+
+message! {
+    /// Another request with a [`Scope`]. The body and the reply are those of that request.
+    #[non_exhaustive]
+    SCOPED, Scoped {
+        /// The scope.
+        scope: Scope,
+        /// The kind of the request.
+        kind: u16,
+        /// Its header.
+        header: Blob,
+    }
+}
+
+/// A plan would let the reads of a strict bucket miss its writes.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error(
+    "with {replicas} replicas, reads of bucket '{bucket}' could miss its writes, because pr + pw would no longer exceed n: first give the bucket quorum=majority with `dyn bucket set`, or pr=0 and pw=0 if it need not be strict"
+)]
+#[non_exhaustive]
+pub struct StrictnessLost {
+    /// The first such bucket.
+    pub bucket: String,
+    /// The n after the plan.
+    pub replicas: u8,
+}
+
+impl Buckets {
+    /// Whether every read of `bucket` sees every write that was acknowledged before, with `n`
+    /// replicas.
+    pub fn is_strict(&self, bucket: &str, n: u8) -> bool {
+        let properties = self.get(bucket);
+        self.quorum(bucket) == Quorum::Majority || properties.pr.min(n) + properties.pw.min(n) > n
+    }
+
+    /// Checks that all [strict](Buckets::is_strict) buckets stay strict after `plan`.
+    ///
+    /// # Errors
+    /// [`StrictnessLost`].
+    pub fn check_plan(&self, plan: &Plan) -> Result<(), StrictnessLost> {
+        let (before, replicas) = (plan.before().replicas(), plan.after().replicas());
+        let is_lost = |name: &&str| self.is_strict(name, before) && !self.is_strict(name, replicas);
+        let lost = self.iter().map(|(name, _)| name).find(is_lost);
+        lost.map_or(Ok(()), |bucket| Err(StrictnessLost { bucket: bucket.into(), replicas }))
+    }
+}

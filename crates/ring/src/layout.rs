@@ -1,0 +1,154 @@
+//! Changes of the number of replicas, and the regions of zones.
+//!
+//! Both are kinds of [`Change::Other`], which older versions keep without applying them.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::{Change, Founding, IgnoredReason, InvalidChange, Member, NodeId};
+
+/// The payload is one byte.
+const REPLICAS: u16 = 32;
+
+/// The payload has a zone and its region in turn. Each text follows one byte with its length.
+const REGIONS: u16 = 33;
+
+/// A change of the number of replicas, or of the regions.
+///
+/// # Examples
+///
+/// ```
+/// use dynkv_ring::Layout;
+///
+/// let change = Layout::Replicas(5).to_change()?;
+/// assert_eq!(Layout::of(&change), Some(Layout::Replicas(5)));
+/// # Ok::<(), dynkv_ring::InvalidChange>(())
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Layout {
+    /// Each partition gets this many replicas, from 1 to 16.
+    Replicas(u8),
+    /// Each of these zones belongs to its region for good. The ring ignores regions.
+    Regions(BTreeMap<String, String>),
+}
+
+impl Layout {
+    /// The change of a history that has this effect.
+    ///
+    /// # Errors
+    ///
+    /// If the number or a name is outside its limits.
+    pub fn to_change(&self) -> Result<Change, InvalidChange> {
+        match self {
+            Self::Replicas(replicas @ 1..=Founding::MAX_REPLICAS) => {
+                Ok(Change::Other { kind: REPLICAS, payload: [*replicas].into() })
+            }
+            Self::Replicas(replicas) => Err(InvalidChange::Replicas { replicas: *replicas }),
+            Self::Regions(zones) => {
+                let is_valid = |(zone, region): (&String, &String)| {
+                    (1..=Member::MAX_DOMAIN_LEN).contains(&zone.len()) && Regions::is_name(region)
+                };
+                if !(1..=256).contains(&zones.len()) || !zones.iter().all(is_valid) {
+                    return Err(InvalidChange::Regions);
+                }
+                let texts = zones.iter().flat_map(|(zone, region)| [zone, region]);
+                let bytes = texts.flat_map(|it| [it.len() as u8].into_iter().chain(it.bytes()));
+                Ok(Change::Other { kind: REGIONS, payload: bytes.collect() })
+            }
+        }
+    }
+
+    /// The effect of `change`, if [`to_change`](Self::to_change) has made it.
+    #[must_use]
+    pub fn of(change: &Change) -> Option<Self> {
+        let layout = match change {
+            Change::Other { kind: REPLICAS, payload } => Self::Replicas(*payload.first()?),
+            Change::Other { kind: REGIONS, payload } => {
+                let mut rest = &payload[..];
+                let mut text = || {
+                    let (len, tail) = rest.split_first()?;
+                    let (text, tail) = tail.split_at_checked(usize::from(*len))?;
+                    rest = tail;
+                    String::from_utf8(text.into()).ok()
+                };
+                Self::Regions(core::iter::from_fn(|| text().zip(text())).collect())
+            }
+            _ => return None,
+        };
+        (layout.to_change().as_ref() == Ok(change)).then_some(layout)
+    }
+}
+
+/// The regions of a cluster. A region is a set of zones that are near each other.
+///
+/// A zone and a node keep their region for good, and a node also after it has departed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Regions {
+    zones: BTreeMap<String, String>,
+    nodes: BTreeMap<NodeId, String>,
+}
+
+impl Regions {
+    /// Whether a region can have this name: 1 to 32 ASCII letters, digits, `-` and `_`.
+    #[must_use]
+    pub fn is_name(name: &str) -> bool {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        (1..=32).contains(&name.len()) && name.bytes().all(is_allowed)
+    }
+
+    /// Whether no region has been named.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.zones.is_empty()
+    }
+
+    /// The names of all regions, also of those without members.
+    #[must_use]
+    pub fn names(&self) -> BTreeSet<&str> {
+        self.zones.values().map(String::as_str).collect()
+    }
+
+    /// The region of a zone.
+    #[must_use]
+    pub fn of_zone(&self, zone: &str) -> Option<&str> {
+        self.zones.get(zone).map(String::as_str)
+    }
+
+    /// The region of a member, or of a node that has departed.
+    #[must_use]
+    pub fn of(&self, node: &NodeId) -> Option<&str> {
+        self.nodes.get(node).map(String::as_str)
+    }
+
+    /// The `nodes` of each region, ordered by its name. Each node without a region is a list of
+    /// its own.
+    #[must_use]
+    pub fn split(&self, nodes: &[NodeId]) -> Vec<Vec<NodeId>> {
+        let mut parts = BTreeMap::<_, Vec<NodeId>>::new();
+        for node in nodes {
+            parts.entry(self.of(node).ok_or(node)).or_default().push(*node);
+        }
+        parts.into_values().collect()
+    }
+
+    pub(crate) fn name(&mut self, zones: BTreeMap<String, String>) -> Result<(), IgnoredReason> {
+        if zones.iter().any(|(zone, new)| self.of_zone(zone).is_some_and(|old| old != new)) {
+            return Err(IgnoredReason::OtherRegion);
+        }
+        let before = self.zones.len();
+        self.zones.extend(zones);
+        if self.zones.len() > before { Ok(()) } else { Err(IgnoredReason::NamedAlready) }
+    }
+
+    /// Gives a member the region of its zone, unless it has another one.
+    pub(crate) fn place(&mut self, member: &Member) -> Result<(), IgnoredReason> {
+        let region = self.zones.get(member.zone_name());
+        if self.nodes.get(&member.id).is_some_and(|known| Some(known) != region) {
+            return Err(IgnoredReason::OtherRegion);
+        }
+        self.nodes.extend(region.map(|region| (member.id, region.clone())));
+        Ok(())
+    }
+}
