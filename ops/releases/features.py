@@ -76,6 +76,7 @@ FEATURES: dict[str, tuple[list[str], Callable[[Cluster, Path], None] | None]] = 
         ],
         check_counters,
     ),
+    "regions": (["bucket set strict quorum=majority", "put strict/a v --quorum majority"], None),
     # These refuse no command.
     "resilience": ([], None),
     "long_history": ([], None),

@@ -12,6 +12,7 @@ pub mod members;
 pub mod merkle;
 pub mod nodes;
 pub mod problems;
+pub mod regions;
 pub mod repairs;
 mod report;
 pub mod restart;

@@ -83,6 +83,9 @@ reports! {
         node: NodeId = *id,
         /// Its address; empty if unknown.
         address: String = address_of(view, id),
+        /// Its region.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        region: Option<String> = view.membership().regions().of(id).map(String::from),
     }
 
     /// The answer of one node, compared with `all` answers.

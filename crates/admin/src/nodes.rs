@@ -249,6 +249,7 @@ pub fn summary(client: &Client) -> String {
     let members = count(membership.members().len() as u64, "member");
     let (partitions, replicas) = (membership.partitions(), membership.replicas());
     format!("cluster {cluster}: {members}, {partitions} partitions, {replicas} replicas each")
+        + &crate::regions::suffix(membership)
 }
 
 /// Ends a command if a node refused it for a reason that concerns all nodes.

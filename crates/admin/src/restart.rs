@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynkv_client::proto::BucketProperties;
+use dynkv_client::proto::{BucketProperties, Quorum};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView};
 
@@ -34,6 +34,7 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
     let members = survey.status.iter().map(|row| row.info.id);
     let left = members.filter(|node| !nodes.contains(node) && !unfit.contains_key(node)).collect();
     let mut verdict = of_quorums(&survey.view, &left);
+    verdict.reasons.extend(of_named_quorums(&survey.view, &left, nodes));
     if !verdict.reasons.is_empty() {
         verdict.reasons.extend(unfit.iter().map(|(node, why)| format!("{node}: {why}")));
     }
@@ -128,6 +129,28 @@ fn of_quorums(view: &ClusterView, left: &BTreeSet<NodeId>) -> Verdict {
         ));
     }
     verdict
+}
+
+/// A bucket whose named quorum the members that are `left` cannot meet in some partition.
+fn of_named_quorums(
+    view: &ClusterView,
+    left: &BTreeSet<NodeId>,
+    restarting: &[NodeId],
+) -> Option<String> {
+    let (ring, regions) = (view.ring(), view.membership().regions());
+    let kept = |homes: &[NodeId]| homes.iter().filter(|home| left.contains(home)).count();
+    let is_met = |quorum: Quorum, homes: &[NodeId]| {
+        let all = if quorum.is_regional() { regions.split(homes) } else { vec![homes.to_vec()] };
+        let living = all.iter().filter(|part| kept(part) > 0).count();
+        let mut concerned = all.iter().filter(|part| part.iter().any(|it| restarting.contains(it)));
+        concerned.all(|part| kept(part) > part.len() / 2)
+            && (quorum != Quorum::Remote || living >= all.len().min(2))
+    };
+    let is_missed = |quorum| ring.partitions().ids().any(|it| !is_met(quorum, ring.homes(it)));
+    let (bucket, quorum) = view.buckets().quorums().find(|(_, quorum)| is_missed(*quorum))?;
+    Some(format!(
+        "too few home replicas would be left for the quorum {quorum} of bucket '{bucket}'"
+    ))
 }
 
 #[cfg(test)]

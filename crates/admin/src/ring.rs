@@ -5,6 +5,7 @@ use dynkv_client::{Client, ClusterView};
 
 use crate::error::AdminError;
 use crate::nodes::check_founded;
+use crate::regions;
 use crate::report::reports;
 
 /// The ring as the client knows it. Refused before the cluster is created.
@@ -28,6 +29,9 @@ reports! {
         /// The members.
         members: Vec<Share> =
             view.membership().members().map(|it| Share::of(view, &it.member, it.status)).collect(),
+        /// The regions.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        regions: Vec<regions::Region> = regions::all(view.membership()),
         /// Nodes that have left or were removed.
         departed: Vec<NodeId> = view.membership().departed().map(|(id, _)| id).collect(),
         /// The home replicas, by partition.
@@ -43,6 +47,9 @@ reports! {
         address: String = address_of(view, &member.id),
         /// Its zone.
         zone: String = member.zone_name().into(),
+        /// Its region.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        region: Option<String> = view.membership().regions().of(&member.id).map(String::from),
         /// Its host; may be empty.
         host: String = member.host.clone(),
         /// Its weight.

@@ -8,7 +8,7 @@ use dynkv_client::{Client, ClusterView, Error};
 
 use crate::nodes::{ANSWER_WITHIN, NodeStatus, PeerState, ask_status, peer_state};
 use crate::report::reports;
-use crate::{features, hosts, text};
+use crate::{features, hosts, regions, text};
 
 /// Asks all members for their state.
 pub async fn report(client: &Client) -> StatusReport {
@@ -33,6 +33,9 @@ reports! {
         features: Vec<String> = view.features().iter().map(|on| on.name.clone()).collect(),
         /// The hosts of the members.
         hosts: Vec<hosts::Host> = hosts::all(view.membership()),
+        /// The regions.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        regions: Vec<regions::Region> = regions::all(view.membership()),
         /// The members.
         nodes: Vec<Node> = rows.iter().map(|row| Node::of(row, view.features())).collect(),
     }

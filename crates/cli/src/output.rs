@@ -100,6 +100,17 @@ pub(crate) fn table<const N: usize>(
     table_of(header, numbers, rows.into_iter().map(Vec::from).collect())
 }
 
+/// A [`table`] without its last column, if that is empty in all rows.
+pub(crate) fn table_with_optional<const N: usize>(
+    header: [&str; N],
+    numbers: &[usize],
+    rows: Vec<[String; N]>,
+) -> String {
+    let width = N - usize::from(rows.iter().all(|row| row[N - 1].is_empty()));
+    let rows = rows.iter().map(|row| row[..width].to_vec()).collect();
+    table_of(header.map(str::to_uppercase)[..width].to_vec(), numbers, rows)
+}
+
 /// A [`table`] whose number of columns is known only at run time. Headings stay as they are.
 pub(crate) fn table_of(header: Vec<String>, numbers: &[usize], rows: Vec<Vec<String>>) -> String {
     let has_notes = header.last().is_some_and(|title| NOTE_TITLES.contains(&title.as_str()));

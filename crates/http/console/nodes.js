@@ -29,7 +29,7 @@ export function render() {
 }
 
 function card(member, top) {
-    const { node, address, zone, seen } = member;
+    const { node, address, zone, region, seen } = member;
     const cuts = strangers(node);
     return h(
         "section",
@@ -41,6 +41,7 @@ function card(member, top) {
             { class: "soft" },
             [
                 address,
+                region && `region ${region}`,
                 zone !== "default" && `zone ${zone}`,
                 seen.answers && `up for ${duration(seen.uptime_ms)}`,
             ]

@@ -92,8 +92,9 @@ function caption(mark) {
 
 function table(all, choose) {
     const zones = new Set(all.map(({ zone }) => zone)).size > 1;
+    const regions = all.some(({ region }) => region);
     const row = (member) => {
-        const { node, zone, share, partitions } = member;
+        const { node, zone, region, share, partitions } = member;
         const pressed = view.chosen === node;
         return h(
             "tr",
@@ -108,6 +109,7 @@ function table(all, choose) {
                 ),
             ),
             h("td", {}, badge(stateOf(member))),
+            regions && h("td", {}, region),
             zones && h("td", {}, zone),
             h("td", { class: "number" }, percent(share)),
             h("td", { class: "number wide" }, partitions),
@@ -128,6 +130,7 @@ function table(all, choose) {
                     {},
                     h("th", { scope: "col" }, "Node"),
                     h("th", { scope: "col" }, "State"),
+                    regions && h("th", { scope: "col" }, "Region"),
                     zones && h("th", { scope: "col" }, "Zone"),
                     h("th", { scope: "col", class: "number" }, "Share"),
                     h("th", { scope: "col", class: "number wide" }, "Partitions"),

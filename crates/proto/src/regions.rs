@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use dynkv_ring::{Change, Membership, Plan};
+use dynkv_ring::{Change, Entry, Membership, Plan};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -20,7 +20,7 @@ pub const REGIONS_READY_KIND: u16 = Change::FIRST_OTHER_KIND + 9;
 
 /// Whether the quorums [`Local`](Quorum::Local) and [`Remote`](Quorum::Remote) can be used.
 pub fn are_regions_ready(membership: &Membership) -> bool {
-    let mut changes = membership.other_entries().iter().map(|entry| entry.change());
+    let mut changes = membership.other_entries().iter().map(Entry::change);
     changes.any(|change| matches!(change, Change::Other { kind: REGIONS_READY_KIND, .. }))
 }
 

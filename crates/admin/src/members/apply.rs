@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dynkv_client::proto::FailureCode;
+use dynkv_client::proto::{FailureCode, REGIONS_READY_KIND};
 use dynkv_client::ring::{Change, Entry, NodeId, Plan, PlanId};
 use dynkv_client::{Client, Error};
 use serde::{Serialize, Serializer};
@@ -84,8 +84,11 @@ pub async fn apply(client: &Client, order: &Order) -> Result<Applied, AdminError
     // Another node may have accepted changes at the same moment.
     let view = client.view();
     let others = view.history().entries().filter(|entry| {
-        // New members announce their disks.
-        let expected = matches!(entry.change(), Change::Disk { .. });
+        // New members announce their disks, and a member declares new regions ready.
+        let expected = matches!(
+            entry.change(),
+            Change::Disk { .. } | Change::Other { kind: REGIONS_READY_KIND, .. }
+        );
         !expected && !before.contains(entry) && !entries.contains(entry)
     });
     Ok(Applied::of(client, &plan, &entries, others.count(), late))

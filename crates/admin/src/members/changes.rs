@@ -6,10 +6,11 @@ use std::str::FromStr;
 
 use dynkv_client::ClusterView;
 use dynkv_client::proto::NodeInfo;
-use dynkv_client::ring::{Change, Member, Membership, NodeId};
+use dynkv_client::ring::{Change, Layout, Member, Membership, NodeId};
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
+use super::layout::{self, Naming};
 use super::spec::{MemberError, MemberSpec, shared_host};
 use crate::error::AdminError;
 
@@ -18,6 +19,8 @@ use crate::error::AdminError;
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Changes {
+    /// The regions of zones.
+    pub region: Vec<Naming>,
     /// Nodes to add.
     pub join: Vec<Newcomer>,
     /// Nodes to remove at once, with those that take their places.
@@ -28,6 +31,8 @@ pub struct Changes {
     pub host: Vec<Setting<String>>,
     /// New weights.
     pub weight: Vec<Setting<u32>>,
+    /// The new number of replicas.
+    pub replicas: Option<u8>,
     /// Nodes that hand over their data and leave.
     pub leave: Vec<NodeId>,
     /// Dead nodes to remove at once.
@@ -122,6 +127,11 @@ impl Changes {
         let mut changes = Changes::default();
         for (name, list) in members(request)? {
             match name.as_str() {
+                "region" => changes.region = values(&name, list)?,
+                "replicas" => match values(&name, list)?[..] {
+                    [replicas] => changes.replicas = Some(replicas),
+                    _ => return Err(AdminError::Invalid("replicas: give one number".into())),
+                },
                 "join" => changes.join = values(&name, list)?,
                 "replace" => changes.replace = values(&name, list)?,
                 "zone" => changes.zone = values(&name, list)?,
@@ -131,7 +141,7 @@ impl Changes {
                 "remove" => changes.remove = values(&name, list)?,
                 _ => {
                     return Err(AdminError::Invalid(format!(
-                        "there is no change {name:?}: use join, replace, zone, host, weight, leave or remove"
+                        "there is no change {name:?}: use join, replace, zone, host, weight, leave, remove, replicas or region"
                     )));
                 }
             }
@@ -152,6 +162,9 @@ impl Changes {
             member
         };
         let mut changes = Vec::new();
+        if !self.region.is_empty() {
+            changes.push(layout::change(Layout::Regions(layout::zones(&self.region)?))?);
+        }
         let mut new = BTreeSet::new();
         for Newcomer { node, .. } in &self.join {
             new.insert(*node);
@@ -180,6 +193,7 @@ impl Changes {
         }
         let weights = self.weight.iter().filter(|Setting(node, _)| !new.contains(node));
         changes.extend(weights.map(|&Setting(node, weight)| Change::Weight { node, weight }));
+        changes.extend(self.replicas.map(Layout::Replicas).map(layout::change).transpose()?);
         changes.extend(self.leave.iter().copied().map(Change::Leave));
         changes.extend(self.remove.iter().copied().map(Change::Remove));
         if changes.is_empty() {
@@ -210,7 +224,7 @@ impl Changes {
     }
 
     /// The options by name, with all their values.
-    fn options(&self) -> [(&'static str, Vec<String>); 7] {
+    fn options(&self) -> [(&'static str, Vec<String>); 9] {
         fn texts<T>(values: &[T], text: impl Fn(&T) -> String) -> Vec<String> {
             values.iter().map(text).collect()
         }
@@ -220,11 +234,13 @@ impl Changes {
         };
         let replacement = |Setting(old, new): &Replacement| format!("{old}={}", newcomer(new));
         [
+            ("region", texts(&self.region, Naming::to_string)),
             ("join", texts(&self.join, newcomer)),
             ("replace", texts(&self.replace, replacement)),
             ("zone", texts(&self.zone, |Setting(node, zone)| format!("{node}={zone}"))),
             ("host", texts(&self.host, |Setting(node, host)| format!("{node}={host}"))),
             ("weight", texts(&self.weight, |Setting(node, weight)| format!("{node}={weight}"))),
+            ("replicas", texts(self.replicas.as_slice(), u8::to_string)),
             ("leave", texts(&self.leave, NodeId::to_string)),
             ("remove", texts(&self.remove, NodeId::to_string)),
         ]
@@ -391,7 +407,7 @@ mod tests {
 
     #[test]
     fn printed_options_can_be_parsed() {
-        let line = "--join n4=10.0.0.4:7400 --join n5 --replace n1=n6=[::1]:1 --zone n2=b --host n2=h --weight n3=4 --leave n7 --remove n8";
+        let line = "--region eu=a,b --join n4=10.0.0.4:7400 --join n5 --replace n1=n6=[::1]:1 --zone n2=b --host n2=h --weight n3=4 --replicas 5 --leave n7 --remove n8";
         assert_eq!(parse(line).unwrap().arguments(), line);
         let odd =
             Changes { host: vec![Setting(id("n2"), "rack 7's".into())], ..Changes::default() };
@@ -410,12 +426,19 @@ mod tests {
             "--weight n1=x",
             "--weight n1=-1",
             "--leave N1",
+            "--region eu",
+            "--region eu=a,",
+            "--region e/u=a",
+            "--replicas 3 --replicas 4",
         ] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
-        for twice in
-            ["--join n4 --replace n1=n4", "--leave n1 --remove n1", "--zone n1=a --zone n1=b"]
-        {
+        for twice in [
+            "--join n4 --replace n1=n4",
+            "--leave n1 --remove n1",
+            "--zone n1=a --zone n1=b",
+            "--region eu=a --region us=a",
+        ] {
             let error = parse(twice).unwrap().resolve(&membership()).unwrap_err();
             assert!(error.to_string().contains("named twice"), "{error}");
         }

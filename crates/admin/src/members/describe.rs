@@ -1,11 +1,11 @@
 //! Changes of the history, as text and as JSON.
 
 use dynkv_client::proto::{
-    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange,
-    BucketDeleteWins, BucketQuota, BucketTtl, FEATURE_CHANGE_KIND, FeatureChange, RecoveryChange,
-    Revocation,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
+    BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketQuorum, BucketQuota, BucketTtl,
+    FEATURE_CHANGE_KIND, FeatureChange, REGIONS_READY_KIND, RecoveryChange, Revocation,
 };
-use dynkv_client::ring::{Change, Member};
+use dynkv_client::ring::{Change, Layout, Member};
 use serde::Serializer;
 use serde_json::{Value, json};
 
@@ -13,7 +13,18 @@ use crate::text;
 
 /// A change as a short sentence.
 pub fn text(change: &Change) -> String {
+    match Layout::of(change) {
+        Some(Layout::Replicas(n)) => {
+            return format!("each partition gets {}", text::count(n.into(), "replica"));
+        }
+        Some(Layout::Regions(zones)) => {
+            let zones = zones.iter().map(|(zone, region)| format!("{zone} in {region}"));
+            return format!("zones get their regions: {}", text::join(zones));
+        }
+        _ => {}
+    }
     match change {
+        Change::Other { kind: REGIONS_READY_KIND, .. } => "the regions are ready".into(),
         Change::Create(founding) => {
             format!(
                 "cluster {} is founded: {}, {} replicas, by {}",
@@ -86,6 +97,10 @@ fn properties_in(change: &Change) -> Option<(String, Vec<(&'static str, String)>
     if let Change::Other { kind: BUCKET_QUOTA_KIND, payload } = change {
         let change = BucketQuota::from_payload(payload).ok()?;
         return Some((change.bucket, vec![("quota", text::quota(change.quota_bytes))]));
+    }
+    if let Change::Other { kind: BUCKET_QUORUM_KIND, payload } = change {
+        let change = BucketQuorum::from_payload(payload).ok()?;
+        return Some((change.bucket, vec![("quorum", change.quorum.to_string())]));
     }
     bucket(change).map(|change| (change.bucket.clone(), set_properties(&change)))
 }
@@ -189,9 +204,13 @@ pub fn as_json(change: &Change) -> Value {
             (None, Some(change)) => {
                 json!({"change": "feature", "feature": change.name, "number": change.number, "since": change.since})
             }
-            (None, None) => {
-                json!({"change": "other", "kind": kind, "bytes": payload.len(), "text": text(change)})
-            }
+            (None, None) => match Layout::of(change) {
+                Some(Layout::Replicas(n)) => json!({"change": "replicas", "replicas": n}),
+                Some(Layout::Regions(zones)) => json!({"change": "regions", "zones": zones}),
+                _ => {
+                    json!({"change": "other", "kind": kind, "bytes": payload.len(), "text": text(change)})
+                }
+            },
         },
     }
 }

@@ -3,6 +3,7 @@
 mod apply;
 mod changes;
 pub mod describe;
+mod layout;
 mod plan;
 mod risk;
 pub mod spec;
@@ -10,5 +11,6 @@ mod whole_hosts;
 
 pub use self::apply::{Applied, Order, apply};
 pub use self::changes::{Changes, Newcomer, Replacement, Setting};
+pub use self::layout::Naming;
 pub use self::plan::*;
 pub use self::risk::Risk;

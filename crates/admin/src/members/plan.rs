@@ -13,7 +13,7 @@ use crate::error::AdminError;
 use crate::nodes::{ANSWER_WITHIN, NodeStatus, ask_status, check_founded};
 use crate::report::reports;
 use crate::sizes::Sizes;
-use crate::text;
+use crate::{regions, text};
 
 /// The assumed transfer rate of a node in an idle cluster, in bytes per second.
 const RATE_IDLE: u64 = 32 << 20;
@@ -56,7 +56,9 @@ pub async fn plan_hosts(
     let count = changes.replace.len() + changes.remove.len();
     let nodes_go = count + changes.leave.len() > 0;
     let (before, after) = report.plan.spread();
-    if after.hosts < before.hosts && (names_hosts || nodes_go) {
+    if after.hosts < before.hosts.min(report.plan.after().replicas().into())
+        && (names_hosts || nodes_go)
+    {
         return Err(AdminError::Refused(format!(
             "this plan is not possible: the replicas of a key would be on only {} in place of {}: add a host first. To accept that, name each node and add --only-nodes",
             text::count(after.hosts as u64, "host"),
@@ -76,8 +78,9 @@ pub(super) fn make(client: &Client, changes: &Changes) -> Result<Plan, AdminErro
     let view = client.view();
     let changes = changes.resolve(view.membership())?;
     let plan = Plan::new(view.history(), changes).map_err(refusal)?;
-    let possible = view.features().check(&plan);
-    possible.map_err(|off| AdminError::Refused(format!("this plan is not possible: {off}")))?;
+    let refused = |why: String| AdminError::Refused(format!("this plan is not possible: {why}"));
+    view.features().check(&plan).map_err(|off| refused(off.to_string()))?;
+    view.buckets().check_plan(&plan).map_err(|lost| refused(lost.to_string()))?;
     Ok(plan)
 }
 
@@ -111,6 +114,9 @@ pub struct PlanReport {
     pub shares: Vec<Share>,
     /// How well the replicas of a partition are spread.
     pub spread: Spreads,
+    /// The regions afterwards.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<regions::Region>,
     /// All points to consider, for people.
     pub warnings: Vec<String>,
     /// The data at risk on each node that is removed at once.
@@ -143,6 +149,7 @@ impl PlanReport {
         let unanswered = rows.iter().filter(|row| row.answer.is_err());
         let unanswered: Vec<NodeId> = unanswered.map(|row| row.info.id).collect();
         let mut warnings: Vec<String> = plan.warnings().iter().map(ToString::to_string).collect();
+        warnings.extend(super::layout::warnings(&plan));
         warnings.extend(risks.iter().flat_map(Risk::lines));
         if !without_address.is_empty() {
             warnings.push(format!(
@@ -164,6 +171,7 @@ impl PlanReport {
             traffic: Traffic::of(&plan, &moves(&plan, sizes), rate.unwrap_or(RATE_IDLE)),
             shares: plan.shares().iter().map(Share::of).collect(),
             spread: Spreads::of(plan.spread()),
+            regions: regions::all(plan.after()),
             command: format!("dyn cluster apply --plan {id} {arguments}{confirm}"),
             apply: Order { plan: id, changes, yes_remove: Vec::new() },
             partitions: plan

@@ -35,6 +35,7 @@ impl Changes {
             weight: for_each(&self.weight, named),
             leave: going(membership, &self.leave, true),
             remove: going(membership, &self.remove, false),
+            ..self.clone()
         };
         for Setting(old, new) in &self.replace {
             let (old, new) = (nodes_of(membership, *old), arriving(new));

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use dynkv_client::proto::{Buckets, HISTORY_FILL_OF_BUCKETS, history_fill};
-use dynkv_client::ring::{History, NodeId, Ring};
+use dynkv_client::proto::{
+    Buckets, HISTORY_FILL_OF_BUCKETS, Quorum, are_regions_ready, history_fill,
+};
+use dynkv_client::ring::{History, Membership, NodeId, Ring};
 
 use super::Problem;
 use super::Severity::{Advice, Warning};
 use crate::nodes::NodeStatus;
+use crate::regions::{self, EVEN_OUT, Region};
 use crate::text;
 use crate::usage::Usage;
 
@@ -74,6 +77,29 @@ pub(super) fn of_placement(ring: &Ring) -> Vec<Problem> {
     problems
 }
 
+/// Regions that cannot be used yet, or that hold uneven numbers of replicas.
+pub(super) fn of_regions(membership: &Membership) -> Vec<Problem> {
+    let named = membership.regions();
+    if named.is_empty() {
+        return Vec::new();
+    }
+    let uneven = regions::all(membership).iter().find_map(Region::unevenness);
+    let help = format!("with `dyn cluster plan`, {EVEN_OUT}");
+    let mut problems =
+        Vec::from_iter(uneven.map(|it| Problem::of(Advice, "regions", None, it, help)));
+    if !are_regions_ready(membership) {
+        let text = "the regions are not ready, so the quorums local and remote are refused";
+        let help = "they become ready when all members are up, nothing moves and no hint waits";
+        problems.push(Problem::of(Warning, "regions", None, text, help));
+    }
+    // A join and the first naming may have been accepted at the same time.
+    for node in membership.members().map(|it| it.member.id).filter(|it| named.of(it).is_none()) {
+        let text = "has no region, so the quorum local waits for all regions";
+        problems.push(Problem::of(Warning, "regions", node, text, "`dyn cluster plan --region`"));
+    }
+    problems
+}
+
 /// Zones that store over one and a half times the share that their weights call for.
 pub fn of_zones(ring: &Ring) -> Vec<Problem> {
     let mut zones: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
@@ -109,7 +135,9 @@ pub(super) fn of_buckets(buckets: &Buckets, ring: &Ring) -> Vec<Problem> {
                 format!("`dyn bucket set {bucket} dw=1`"),
             ));
         }
-        if usize::from(properties.r) + usize::from(properties.w) <= replicas {
+        if usize::from(properties.r) + usize::from(properties.w) <= replicas
+            && buckets.quorum(bucket) == Quorum::None
+        {
             problems.push(Problem::of(
                 Advice,
                 "settings",
@@ -118,7 +146,7 @@ pub(super) fn of_buckets(buckets: &Buckets, ring: &Ring) -> Vec<Problem> {
                     "bucket {bucket} has r + w = {}, and {replicas} replicas: a get may miss the latest put",
                     properties.r + properties.w
                 ),
-                format!("`dyn bucket set {bucket} r=2 w=2`"),
+                format!("`dyn bucket set {bucket} r={0} w={0}`, or set its quorum", replicas / 2 + 1),
             ));
         }
     }
@@ -156,9 +184,7 @@ pub(super) fn of_client(expiry_s: u64, now_s: u64) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use dynkv_client::proto::{BucketChange, StatusReply};
-    use dynkv_client::ring::{
-        Change, Entry, Founding, FoundingId, Member, Membership, PartitionCount,
-    };
+    use dynkv_client::ring::{Change, Entry, Founding, FoundingId, Member, PartitionCount};
 
     use super::super::tests::names;
     use super::*;

@@ -131,6 +131,14 @@ pub(crate) struct DevHttp {
     cors_origin: Vec<String>,
 }
 
+impl DevHttp {
+    /// The options of a further gateway.
+    pub(crate) fn at_next_port(self) -> DevHttp {
+        let next = |port: u16| if port == 0 { 0 } else { port.wrapping_add(1) };
+        DevHttp { http_port: self.http_port.map(next), ..self }
+    }
+}
+
 fn parse_origin(text: &str) -> Result<String, &'static str> {
     let origin = text.trim_end_matches('/');
     match origin.split_once("://") {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use dynkv_client::net::certs::CertificateAuthority;
 use dynkv_client::proto::{Create, FirstMember};
-use dynkv_client::ring::{Member, NodeId, PartitionCount};
+use dynkv_client::ring::{NodeId, PartitionCount};
 use dynkv_client::{Client, ClusterFile};
 use dynkv_http::Playground;
 use dynkv_node::NodeConfig;
@@ -19,6 +19,7 @@ use tokio::task::spawn_blocking;
 use super::folder::Folder;
 use super::host::Host;
 use super::load::RunningLoad;
+use super::regions::Regions;
 use super::state::{Action, Cut, Load, Run, SharedState, Slow, State};
 use crate::error::CliError;
 use crate::text;
@@ -56,7 +57,7 @@ impl DevCluster {
         ended: mpsc::UnboundedSender<NodeId>,
     ) -> Result<DevCluster, CliError> {
         let ca = folder.authority()?;
-        let shared = Arc::new(SharedState::new(folder.shown()));
+        let shared = Arc::new(SharedState::new(folder.shown(), folder.regions.clone()));
         let nodes = Nodes {
             folder,
             ca,
@@ -81,12 +82,12 @@ impl DevCluster {
             && hosts.all(|host| !host.founded)
         {
             let member = |host: &Host| FirstMember {
-                member: Member::new(host.info.id),
+                member: self.regions().member(host.info.id),
                 address: host.info.address.clone(),
             };
             let request = Create {
                 partitions: PartitionCount::default(),
-                replicas: 3,
+                replicas: self.regions().replicas(),
                 members: nodes.hosts.values().map(member).collect(),
                 seeds: Vec::new(),
             };
@@ -95,7 +96,13 @@ impl DevCluster {
         for host in nodes.hosts.values() {
             host.serving().await?;
         }
-        nodes.save_cluster_file()
+        let file = nodes.save_cluster_file()?;
+        self.regions().name(&file).await?;
+        Ok(file)
+    }
+
+    pub(crate) fn regions(&self) -> &Regions {
+        &self.shared.regions
     }
 
     pub(crate) fn state(&self) -> State {
@@ -203,13 +210,17 @@ impl Nodes {
             },
             Action::Wipe { node } => self.wipe(node).await,
             Action::Cut { from, to, one_way } => {
-                self.check_known(from)?;
-                self.check_known(to)?;
-                if from == to {
-                    return Err(refused(format!("{from} cannot be cut off from itself")));
+                let (senders, receivers) = (self.nodes_of(from)?, self.nodes_of(to)?);
+                let mut cuts = Vec::new();
+                for (from, &to) in
+                    senders.iter().flat_map(|from| receivers.iter().map(|to| (*from, to)))
+                {
+                    if from == to {
+                        return Err(refused(format!("{from} cannot be cut off from itself")));
+                    }
+                    cuts.push(Cut { from, to });
+                    cuts.extend((!one_way).then_some(Cut { from: to, to: from }));
                 }
-                let both = [Cut { from, to }, Cut { from: to, to: from }];
-                let cuts = if one_way { &both[..1] } else { &both[..] };
                 self.shared.change(|state| {
                     state.cuts.retain(|cut| !cuts.contains(cut));
                     state.cuts.extend(cuts);
@@ -288,6 +299,13 @@ impl Nodes {
         }
         self.shared.change(|state| state.load = (per_second > 0).then_some(Load { per_second }));
         Ok(())
+    }
+
+    /// The nodes of a region, or else the node with this name.
+    fn nodes_of(&self, name: NodeId) -> Result<Vec<NodeId>, CliError> {
+        let mut nodes = self.folder.ids();
+        nodes.retain(|node| self.shared.regions.of(*node) == Some(name));
+        if nodes.is_empty() { self.check_known(name).map(|_| vec![name]) } else { Ok(nodes) }
     }
 
     fn check_known(&self, node: NodeId) -> Result<Run, CliError> {

@@ -1,7 +1,7 @@
 //! The folder in which `dyn dev` keeps its cluster between runs.
 //!
 //! ```text
-//! DIR/dev.toml       the number of nodes
+//! DIR/dev.toml       the number of nodes, and the regions
 //! DIR/dev.lock       locked while the cluster runs
 //! DIR/dev.http       where it answers HTTP, while it runs
 //! DIR/cluster.toml   the cluster file for clients, with an admin's certificate
@@ -23,6 +23,7 @@ use dynkv_client::ring::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::CLUSTER;
+use super::regions::Regions;
 use crate::authority::{load_ca, save_ca};
 use crate::error::CliError;
 use crate::files::{self, Access};
@@ -38,6 +39,7 @@ const RENEW_BEFORE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 pub(crate) struct Folder {
     path: PathBuf,
     nodes: u8,
+    pub(crate) regions: Regions,
     /// Unlocked when dropped, and by the system when the process ends.
     _lock: File,
 }
@@ -47,13 +49,18 @@ pub(crate) struct Folder {
 #[serde(deny_unknown_fields)]
 struct DevFile {
     nodes: u8,
+    #[serde(default)]
+    regions: Regions,
 }
 
 impl Folder {
     /// Opens the folder at `path`, or creates it for `nodes` nodes. An existing folder keeps its
-    /// number of nodes, and another number is refused.
-    pub(crate) fn open(path: &Path, nodes: Option<u8>) -> Result<Folder, CliError> {
-        const NODES_DEFAULT: u8 = 3;
+    /// number of nodes and its regions, and others are refused.
+    pub(crate) fn open(
+        path: &Path,
+        nodes: Option<u8>,
+        regions: Option<Regions>,
+    ) -> Result<Folder, CliError> {
         let shown = path.display();
         let made_path = path.join("dev.toml");
         fs::create_dir_all(path).map_err(CliError::file("create the folder", path))?;
@@ -70,11 +77,16 @@ impl Folder {
             }
             Err(error) => return Err(CliError::file("read", made_path)(error)),
         };
-        if let (Some(DevFile { nodes: existing }), Some(wanted)) = (&existing, nodes)
+        if let (Some(DevFile { nodes: existing, .. }), Some(wanted)) = (&existing, nodes)
             && *existing != wanted
         {
             return Err(CliError::Usage(format!(
                 "the cluster in {shown} has {existing} nodes, not {wanted}: use --nodes {existing}, or create another cluster with --dir"
+            )));
+        }
+        if existing.iter().zip(&regions).any(|(file, wanted)| file.regions != *wanted) {
+            return Err(CliError::Usage(format!(
+                "the cluster in {shown} does not have these regions: create another cluster with --dir"
             )));
         }
 
@@ -91,18 +103,26 @@ impl Folder {
                 return Err(CliError::file("lock", lock_path)(error));
             }
         }
-        let mut folder = Folder { path: path.to_owned(), nodes: 0, _lock: lock };
+        let mut folder = Folder {
+            path: path.to_owned(),
+            nodes: 0,
+            regions: regions.unwrap_or_default(),
+            _lock: lock,
+        };
         // Left behind if the last run was killed.
         folder.withdraw();
         match existing {
-            Some(DevFile { nodes }) => folder.nodes = nodes,
-            None => folder.set_nodes(nodes.unwrap_or(NODES_DEFAULT))?,
+            Some(DevFile { nodes, regions }) => (folder.nodes, folder.regions) = (nodes, regions),
+            None => folder.set_nodes(nodes.unwrap_or(folder.regions.replicas()))?,
         }
         Ok(folder)
     }
 
     fn set_nodes(&mut self, nodes: u8) -> Result<(), CliError> {
-        let text = format!("nodes = {nodes}\n");
+        let mut text = format!("nodes = {nodes}\n");
+        if !self.regions.names().is_empty() {
+            text += &format!("regions = {:?}\n", String::from(self.regions.clone()));
+        }
         files::write(&self.path.join("dev.toml"), text.as_bytes(), Access::Public)?;
         self.nodes = nodes;
         Ok(())
@@ -266,7 +286,7 @@ mod tests {
     use super::*;
 
     fn open(path: &Path, nodes: Option<u8>) -> Result<Folder, CliError> {
-        Folder::open(path, nodes)
+        Folder::open(path, nodes, None)
     }
 
     #[test]

@@ -266,7 +266,8 @@ impl Running {
     /// Executes commands until the node is to end.
     async fn execute(&mut self, node: &Node, may_restart: bool) -> End {
         let serves = &self.serves;
-        let mut served = pin!(serve(node, serves, may_restart));
+        let mut served =
+            pin!(serve(node, self.shared.regions.member(self.node), serves, may_restart));
         let mut refused = pin!(async {
             match node.refused().await {
                 reason @ NotServing::OldDisk { .. } if may_restart => reason,
@@ -304,9 +305,14 @@ impl Running {
 }
 
 /// Joins the cluster if the node is no member yet, and reports when it serves.
-async fn serve(node: &Node, serves: &watch::Sender<Serving>, may_restart: bool) -> Infallible {
+async fn serve(
+    node: &Node,
+    member: Member,
+    serves: &watch::Sender<Serving>,
+    may_restart: bool,
+) -> Infallible {
     let joined = async {
-        node.join(Member::new(node.id())).await?;
+        node.join(member).await?;
         node.serving().await.map_err(JoinError::NotServing)
     };
     let serving = match joined.await {

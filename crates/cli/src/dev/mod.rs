@@ -5,6 +5,7 @@ mod faults;
 pub(crate) mod folder;
 mod host;
 pub(crate) mod load;
+pub(crate) mod regions;
 pub(crate) mod remote;
 pub(crate) mod state;
 

@@ -9,6 +9,7 @@ use dynkv_client::ring::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::regions::{DELAY_MS, Regions};
 use crate::text::parse_duration;
 
 /// The processes of a development cluster, and their faults.
@@ -99,7 +100,7 @@ pub(crate) enum Action {
     },
     /// Cut the connection between two nodes, and wait until they notice it
     ///
-    /// Clients still reach both nodes.
+    /// Clients still reach both nodes. The name of a region stands for all its nodes.
     Cut {
         /// One node
         #[arg(value_name = "NODE")]
@@ -170,12 +171,13 @@ pub(crate) struct SharedState {
     state: Mutex<State>,
     /// Without a fault, a datagram costs no lock.
     has_faults: AtomicBool,
+    pub(crate) regions: Regions,
 }
 
 impl SharedState {
-    pub(crate) fn new(dir: String) -> SharedState {
+    pub(crate) fn new(dir: String, regions: Regions) -> SharedState {
         let state = State { dir, ..State::default() };
-        SharedState { state: Mutex::new(state), has_faults: AtomicBool::new(false) }
+        SharedState { state: Mutex::new(state), has_faults: AtomicBool::new(false), regions }
     }
 
     pub(crate) fn get(&self) -> State {
@@ -213,7 +215,7 @@ impl SharedState {
     /// The delay of a datagram that `from` sends to the address `to`, in milliseconds. `None` if it
     /// is lost. Only datagrams between nodes are lost: clients have other addresses.
     pub(crate) fn delay_ms(&self, from: NodeId, to: SocketAddr) -> Option<u64> {
-        if !self.has_faults.load(Ordering::Relaxed) {
+        if !self.has_faults.load(Ordering::Relaxed) && self.regions.names().is_empty() {
             return Some(0);
         }
         let state = self.state.lock();
@@ -221,7 +223,9 @@ impl SharedState {
         if target.is_some_and(|to| state.cuts.contains(&Cut { from, to })) {
             return None;
         }
-        Some(state.slow.iter().find(|slow| slow.node == from).map_or(0, |slow| slow.by_ms))
+        let is_far = target.is_some_and(|to| self.regions.of(to) != self.regions.of(from));
+        let slow = state.slow.iter().find(|slow| slow.node == from);
+        Some(slow.map_or(0, |slow| slow.by_ms) + if is_far { DELAY_MS } else { 0 })
     }
 }
 
@@ -237,7 +241,7 @@ mod tests {
 
     #[test]
     fn cuts_lose_datagrams_between_nodes_only() {
-        let shared = SharedState::new("dir".into());
+        let shared = SharedState::new("dir".into(), Regions::default());
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
         for (node, port) in [("n1", 1), ("n2", 2), ("n3", 3)] {
             shared.set_running(id(node), at(port));
@@ -262,7 +266,7 @@ mod tests {
 
     #[test]
     fn json_is_as_documented() {
-        let shared = SharedState::new("/d".into());
+        let shared = SharedState::new("/d".into(), Regions::default());
         shared.set_running(id("n1"), SocketAddr::from(([127, 0, 0, 1], 41001)));
         shared.change(|state| state.load = Some(Load { per_second: 20 }));
         assert_eq!(

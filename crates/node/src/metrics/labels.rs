@@ -40,6 +40,13 @@ pub(crate) struct OperationLabel {
 /// Limit for the buckets that a metric of sizes names.
 pub(crate) const BUCKET_LABELS_MAX: usize = 64;
 
+/// The label of metrics by region.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub(crate) struct RegionLabel {
+    /// The name of the region.
+    pub(crate) region: String,
+}
+
 /// The label of metrics by bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct BucketLabel {

@@ -26,7 +26,7 @@ mod unusual_keys;
 pub(crate) use self::{
     labels::{
         Abandoned, AbandonedLabel, BUCKET_LABELS_MAX, BucketLabel, Operation, OperationLabel,
-        RequestLabels, RequestOutcome, Work, WorkLabel,
+        RegionLabel, RequestLabels, RequestOutcome, Work, WorkLabel,
     },
     load::{Load, Usage},
     unusual_keys::UnusualKeys,
@@ -116,6 +116,7 @@ metrics! {
     hints: Gauge = Gauge::default(), "Hints stored for other nodes";
     hint_bytes: Gauge = Gauge::default(), "Bytes of the states in the hints stored for other nodes";
     oldest_hint_seconds: Gauge = Gauge::default(), "Age of the oldest hint that this node stores; 0 without hints";
+    region_lag_seconds: Family<RegionLabel, Gauge<f64, AtomicU64>> = Family::default(), "How far the slowest node of a region is behind this node: the age of the oldest hint for it, or else the usual time of its writes";
     hints_kept: Counter = Counter::default(), "States stored as hints";
     hints_delivered: Counter = Counter::default(), "Hints delivered to the disks of their targets, and removed";
     hints_changed: Counter = Counter::default(), "Hints that changed during their delivery, and were kept";

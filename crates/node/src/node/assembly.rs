@@ -42,7 +42,7 @@ use crate::{
 /// speak in the name of a node that is started after it.
 pub(super) struct Tasks {
     core: Arc<Core>,
-    handles: [JoinHandle<()>; 27],
+    handles: [JoinHandle<()>; 28],
 }
 
 impl Drop for Tasks {

@@ -12,6 +12,7 @@ use crate::{
     cluster::View,
     core::Core,
     gossip::others,
+    metrics::RegionLabel,
     peers::expiry_s,
     placement::{is_up, losses},
     space::set_size_metrics,
@@ -80,6 +81,7 @@ pub(super) fn key_warnings(core: &Core) -> Vec<Warning> {
 pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy) -> String {
     let (view, metrics) = (core.cluster.view(), &core.metrics);
     set_size_metrics(core);
+    set_region_lags(core, &view);
     core.load.publish();
     metrics.history_entries.set(view.history.len() as i64);
     metrics.history_fill.set(dynkv_proto::history_fill(&view.history));
@@ -103,6 +105,21 @@ pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy) -> String {
     metrics.request_bytes_max.set(i64::try_from(max).unwrap_or(i64::MAX));
     metrics.requests_refused_memory.set(refused as i64);
     metrics.text()
+}
+
+fn set_region_lags(core: &Core, view: &View) {
+    let lags = &core.metrics.region_lag_seconds;
+    lags.clear();
+    for node in view.membership.members().map(|state| state.member.id) {
+        let Some(region) = view.membership.regions().of(&node) else { continue };
+        let (hints, _) = core.replica.hints.page(&node, None, 1, u64::MAX).unwrap_or_default();
+        let seconds = match hints.first() {
+            Some(oldest) => core.env.wall_ms().saturating_sub(oldest.since_ms) as f64 / 1000.0,
+            None => core.peers.write_latency(node).as_secs_f64(),
+        };
+        let lag = lags.get_or_create(&RegionLabel { region: region.into() });
+        lag.set(lag.get().max(seconds));
+    }
 }
 
 /// The number of partitions of which this node reaches no majority of the replicas.

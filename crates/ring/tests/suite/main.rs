@@ -3,6 +3,7 @@
 mod codec;
 mod common;
 mod history;
+mod layout;
 mod load_balance;
 mod membership;
 mod placement;

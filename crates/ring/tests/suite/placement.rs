@@ -13,6 +13,7 @@ enum Step {
     Leave(NodeId),
     Replace(NodeId, Member),
     Change(Member),
+    Replicas(u8),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -22,6 +23,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => node().prop_map(Step::Leave),
         2 => (node(), member()).prop_map(|(old, new)| Step::Replace(old, new)),
         3 => member().prop_map(Step::Change),
+        2 => (1..=5_u8).prop_map(Step::Replicas),
     ]
 }
 
@@ -32,6 +34,10 @@ fn apply(ring: &mut Ring, step: &Step) -> bool {
         Step::Leave(node) => ring.leave(node).is_ok(),
         Step::Replace(old, new) => ring.replace(old, new).is_ok(),
         Step::Change(member) => ring.change(member).is_ok(),
+        Step::Replicas(replicas) => {
+            ring.set_replica_count(replicas);
+            true
+        }
     }
 }
 
@@ -337,6 +343,8 @@ fn placement_never_changes() {
         Step::Change(Member::new(node("n0004")).with_weight(5)),
         Step::Replace(node("n0005"), Member::new(id(2)).with_host("h")),
         Step::Change(Member::new(id(1)).with_zone("z4")),
+        Step::Replicas(5),
+        Step::Replicas(2),
     ] {
         assert!(apply(&mut ring, &step));
         found.push(fingerprint(&ring));

@@ -72,6 +72,10 @@ fn next_steps(plan: &Plan) -> Vec<String> {
     }));
     let dropped = Vec::from_iter(plan.removed_at_once());
     match plan.moves().len() {
+        0 if !plan.keeps_placement() => {
+            lines
+                .push("partitions give up replicas now: `dyn transfers` shows the progress".into());
+        }
         0 => lines.push("no data has to move".into()),
         moves => lines.push(format!(
             "{} of partitions move now: `dyn transfers` shows the progress",

@@ -1,7 +1,7 @@
 //! Changes of members on the command line.
 
 use clap::Args;
-use dynkv_admin::members::{Changes, Newcomer, Replacement, Setting};
+use dynkv_admin::members::{Changes, Naming, Newcomer, Replacement, Setting};
 use dynkv_client::ring::NodeId;
 
 /// The changes by kind, in the order in which they are made. Nodes join before others go, so that
@@ -31,6 +31,14 @@ pub(super) struct ChangeOptions {
     /// Remove a dead node at once
     #[arg(long, value_name = "NODE", help_heading = "Changes")]
     remove: Vec<NodeId>,
+    /// Store each partition on this many nodes, 1 to 16
+    #[arg(long, value_name = "N", help_heading = "Changes")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=16))]
+    replicas: Option<u8>,
+    /// Name the region of some zones, for good. Once there are regions, the zone of each member
+    /// needs one
+    #[arg(long, value_name = "REGION=ZONE,ZONE", help_heading = "Changes")]
+    region: Vec<Naming>,
 }
 
 impl From<ChangeOptions> for Changes {
@@ -39,6 +47,7 @@ impl From<ChangeOptions> for Changes {
         (all.join, all.replace) = (given.join, given.replace);
         (all.zone, all.host, all.weight) = (given.zone, given.host, given.weight);
         (all.leave, all.remove) = (given.leave, given.remove);
+        (all.replicas, all.region) = (given.replicas, given.region);
         all
     }
 }

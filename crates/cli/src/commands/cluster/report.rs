@@ -18,6 +18,9 @@ pub(super) fn as_text(report: &PlanReport, partitions: bool, has_rate: bool) -> 
         parts.push(moves.into_iter().chain([total(traffic, has_rate)]).collect());
     }
     parts.push(vec![shares_table(report), spread_text(plan.spread())]);
+    if !report.regions.is_empty() {
+        parts.push(vec![format!("replicas of each partition: {}", text::join(&report.regions))]);
+    }
     parts.push(report.warnings.iter().map(|warning| format!("warning: {warning}")).collect());
     let parts = parts.iter().filter(|lines| !lines.is_empty());
     let (text, id): (String, _) = (parts.map(|it| it.join("\n") + "\n\n").collect(), plan.id());

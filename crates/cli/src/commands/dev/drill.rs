@@ -43,7 +43,7 @@ pub(super) fn prepare(from: &Path, dir: &Path, nodes: Option<u8>) -> Result<Fold
         refuse_foreign(dir)?;
     }
     let mut backup = Backup::open(from)?;
-    let folder = Folder::open(dir, nodes)?;
+    let folder = Folder::open(dir, nodes, None)?;
     let path = dir.join(EXPORT);
     // Like the backup, its copy is only for its owner.
     #[cfg(unix)]

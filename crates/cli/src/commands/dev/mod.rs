@@ -4,13 +4,13 @@ mod drill;
 mod play;
 mod rest;
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
 use clap::Args;
 use dynkv_client::ClusterFile;
+use futures_util::future::join_all;
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -22,6 +22,7 @@ use crate::daemon::logging::LogOptions;
 use crate::dev::CLUSTER;
 use crate::dev::cluster::DevCluster;
 use crate::dev::folder::Folder;
+use crate::dev::regions::{DELAY_MS, Regions};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::signals::Stop;
@@ -42,6 +43,10 @@ pub(crate) struct Dev {
     /// The number of nodes [default: 3, or as many as the existing cluster has]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16))]
     nodes: Option<u8>,
+    /// Run these regions, 80 ms apart. Each has three nodes, three replicas of every key, and a
+    /// gateway. Further gateways take the next ports
+    #[arg(long, value_name = "NAME,NAME", conflicts_with_all = ["nodes", "from"])]
+    regions: Option<Regions>,
     /// The folder for certificates and data [default: $XDG_DATA_HOME/dynkv/dev; subcommands use the
     /// folder of the file that $DYN_CLUSTER names, if it is set]
     #[arg(long, value_name = "DIR", global = true, value_parser = crate::typed::place_parser())]
@@ -83,7 +88,7 @@ impl Dev {
         let folder = match &self.from {
             Some(backup) => drill::prepare(backup, &dir, self.nodes)?,
             None => {
-                let folder = Folder::open(&dir, self.nodes)?;
+                let folder = Folder::open(&dir, self.nodes, self.regions.clone())?;
                 drill::check_filled(&dir)?;
                 folder
             }
@@ -97,15 +102,15 @@ impl Dev {
                 signal = stop.recv() => Ok(signal),
                 ready = start(&cluster, self.http.clone(), to_fill) => match ready {
                     Err(error) => Err(error),
-                    Ok(http) => {
-                        self.report_ready(&cluster, &dir, http.address, begun, drill);
+                    Ok(gateways) => {
+                        self.report_ready(&cluster, &dir, &gateways, begun, drill);
                         let ended = tokio::select! {
                             signal = stop.recv() => Ok(signal),
                             Some(node) = endings.recv() => Err(dev::stopped(node)),
                         };
                         // Before the nodes, which its last requests need.
                         tokio::select! {
-                            () = http.stop() => {}
+                            _ = join_all(gateways.into_iter().map(Http::stop)) => {}
                             _ = stop.recv() => {}
                         }
                         ended
@@ -134,10 +139,12 @@ impl Dev {
         &self,
         cluster: &DevCluster,
         dir: &Path,
-        http: SocketAddr,
+        gateways: &[Http],
         begun: Instant,
         drill: Option<Drill>,
     ) {
+        let (http, regions) = (gateways[0].address, cluster.regions());
+        let gateways = regions.names().iter().zip(gateways.iter().map(|it| it.address));
         if let Some(drill) = &drill {
             drill.warn(http);
         }
@@ -154,14 +161,25 @@ impl Dev {
                 "nodes": nodes.collect::<Vec<_>>(),
                 "ready_ms": ready_ms,
             });
+            for (region, http) in gateways {
+                ready["gateways"][region.as_str()] = json!(http);
+            }
             if let Some(drill) = drill {
                 ready["backup"] = json!(drill);
             }
             output::json(&ready)
         } else {
             let count = text::count(nodes.len() as u64, "node");
-            let list: String =
+            let mut list: String =
                 nodes.iter().map(|it| format!("  {}  {}\n", it.node, it.address)).collect();
+            for (region, http) in gateways {
+                let here =
+                    nodes.iter().map(|it| it.node).filter(|it| regions.of(*it) == Some(*region));
+                let (here, away) = (text::join(here), 2 * DELAY_MS);
+                list += &format!(
+                    "  region {region}: {here}, gateway http://{http}, {away} ms from the others\n"
+                );
+            }
             // Other commands find the default path by themselves.
             let export = if path == ClusterFile::default_path() {
                 String::new()
@@ -179,22 +197,29 @@ impl Dev {
     }
 }
 
-/// Starts the nodes and the HTTP gateway. In between, imports the backup in the folder `to_fill`.
+/// Starts the nodes, and one HTTP gateway or one for each region. In between, imports the backup in
+/// the folder `to_fill`.
 async fn start(
     cluster: &Arc<DevCluster>,
-    options: DevHttp,
+    mut options: DevHttp,
     to_fill: Option<&Path>,
-) -> Result<Http, CliError> {
+) -> Result<Vec<Http>, CliError> {
     let file = cluster.start().await?;
     if let Some(dir) = to_fill {
         drill::fill(dir).await?;
     }
-    let nodes = cluster.state().running().collect();
-    let listen = Listen::Dev(cluster.playground(), options);
-    let identity = file.identity().map_err(CliError::ClusterFile)?;
-    let http = Http::start(listen, Upstream::Node { identity, seeds: file.seeds }, nodes).await?;
-    cluster.announce(http.address).await?;
-    Ok(http)
+    let (regions, mut gateways) = (cluster.regions(), Vec::new());
+    for at in 0..regions.names().len().max(1) {
+        let region = regions.names().get(at).copied();
+        let nodes = cluster.state().running().filter(|it| regions.of(*it) == region).collect();
+        let listen = Listen::Dev(cluster.playground(), options.clone());
+        let identity = file.identity().map_err(CliError::ClusterFile)?;
+        let upstream = Upstream::Node { identity, seeds: file.seeds.clone() };
+        gateways.push(Http::start(listen, upstream, nodes).await?);
+        options = options.at_next_port();
+    }
+    cluster.announce(gateways[0].address).await?;
+    Ok(gateways)
 }
 
 /// The folder of the cluster that other commands use now.

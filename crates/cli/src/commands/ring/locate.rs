@@ -66,7 +66,13 @@ fn as_table(view: &ClusterView, place: &Place) -> String {
     let rows =
         homes.chain(place.fallbacks.iter().map(|node| ("fallback", node))).map(|(role, it)| {
             let zone = view.ring().member(&it.node).map_or("", |member| member.zone_name());
-            [role.into(), it.node.to_string(), it.address.clone(), zone.into()]
+            [
+                role.into(),
+                it.node.to_string(),
+                it.address.clone(),
+                zone.into(),
+                it.region.clone().unwrap_or_default(),
+            ]
         });
-    output::table(["role", "node", "address", "zone"], &[], rows.collect())
+    output::table_with_optional(["role", "node", "address", "zone", "region"], &[], rows.collect())
 }

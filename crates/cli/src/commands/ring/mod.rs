@@ -82,8 +82,10 @@ fn show_table(members: Vec<Share>) -> String {
         let Share { node, address, zone, host, status, .. } = member;
         let [weight, partitions] = [member.weight, member.partitions].map(|n| n.to_string());
         let share = format!("{:.1} %", member.share * 100.0);
-        [node.to_string(), address, zone, host, weight, status.into(), partitions, share]
+        let region = member.region.unwrap_or_default();
+        [node.to_string(), address, zone, host, weight, status.into(), partitions, share, region]
     });
-    let header = ["node", "address", "zone", "host", "weight", "status", "partitions", "share"];
-    output::table(header, &[4, 6, 7], rows.collect())
+    let header =
+        ["node", "address", "zone", "host", "weight", "status", "partitions", "share", "region"];
+    output::table_with_optional(header, &[4, 6, 7], rows.collect())
 }

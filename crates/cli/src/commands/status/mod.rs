@@ -1,6 +1,7 @@
 //! `dyn status`
 
 mod hosts;
+mod regions;
 
 use clap::Args;
 use dynkv_admin::Survey;
@@ -28,7 +29,8 @@ const MATRIX_NODES_MAX: usize = 12;
 /// of the failure detector: 2 for each failed request, and 8 if the other nodes cannot reach the
 /// peer either. A peer with a phi of 8 or more is suspect.
 ///
-/// If hosts run several nodes, there is one line for each host, with the sums of its nodes.
+/// If hosts run several nodes, there is one line for each host, with the sums of its nodes. A
+/// region is behind by the age of the oldest hint for one of its nodes.
 #[derive(Debug, Args)]
 pub(crate) struct Status {
     /// Ask only this node, and show in detail how it sees the others
@@ -68,7 +70,8 @@ impl Status {
         if self.json {
             return Ok(compat::extend(Output::Status, report(client).await).to_string());
         }
-        let Survey { view, status: rows, health, transfers, .. } = Survey::take(client).await;
+        let Survey { view, status: rows, health, transfers, hints, .. } =
+            Survey::take(client).await;
         let mut problems = of_nodes(view.digest(), view.features(), &rows, &health);
         problems.extend(of_copies(&transfers));
         let hosts = dynkv_admin::hosts::all(view.membership());
@@ -77,6 +80,10 @@ impl Status {
             false => (as_table(&rows, &problems), None),
         };
         let mut text = format!("{}\n{table}", summary(client));
+        let regions = dynkv_admin::regions::all(view.membership());
+        if !regions.is_empty() {
+            text += &format!("\n\n{}", regions::table(&regions, &rows, &hints));
+        }
         if let Some(peers) = matrix.or_else(|| peers_summary(&rows)) {
             text += &format!("\n\n{peers}");
         }
