@@ -140,6 +140,7 @@ pub(super) fn replicas_wanted(
     context: &Context,
     ask: Ask,
 ) -> Result<(usize, Vec<NodeId>), Failure> {
+    let ask = if context.lacks_regions() { Ask::All } else { ask };
     let all = &*context.members.homes;
     let homes = if ask == Ask::All { all.to_vec() } else { context.read_homes().into_owned() };
     let properties = effective_properties(context, |_| {})?.capped(homes.len() as u8);

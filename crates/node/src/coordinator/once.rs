@@ -86,7 +86,8 @@ pub(super) async fn withdraw(
 ) -> Failure {
     let me = core.cluster.me.id;
     if let Some(decided) = decided {
-        let others = context.members.homes.iter().filter(|home| **home != me);
+        let homes = context.read_homes();
+        let others = homes.iter().filter(|home| **home != me);
         let others = others.filter(|home| core.peers.is_reachable(**home));
         if let Some(usual) = others.map(|home| core.peers.write_latency(*home)).max() {
             sleep(LATE_MIN.max(usual * LATE_FACTOR)).await;

@@ -543,7 +543,9 @@ impl<'a> Replication<'a> {
 
 /// The time after which a home replica is late with a write of `bytes`.
 pub(super) fn late_after(core: &Core, context: &Context, bytes: usize) -> Duration {
-    let usual = context.members.homes.iter().map(|home| core.peers.write_latency(*home)).max();
+    let homes =
+        if context.demand.remote { (*context.members.homes).into() } else { context.read_homes() };
+    let usual = homes.iter().map(|home| core.peers.write_latency(*home)).max();
     let usual = (usual.unwrap_or_default() * LATE_FACTOR).clamp(LATE_MIN, LATE_MAX);
     // Leave the fallbacks enough time to answer before the deadline.
     (usual + LATE_PER_BYTE * bytes as u32).min(context.time_left() / 3)

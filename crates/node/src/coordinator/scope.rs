@@ -102,6 +102,13 @@ impl Context {
         if near.is_empty() { homes.into() } else { near.into() }
     }
 
+    /// Whether a `local` request cannot tell which home replicas are near. A configuration can
+    /// arrive before the history that names its nodes.
+    pub(super) fn lacks_regions(&self) -> bool {
+        let regions = self.view.membership.regions();
+        self.demand.local && self.members.homes.iter().any(|home| regions.of(home).is_none())
+    }
+
     /// The home replicas of which a majority has every write that a read must see.
     pub(super) fn read_homes(&self) -> Cow<'_, [NodeId]> {
         let Demand { local, majority, everywhere, .. } = self.demand;
@@ -132,8 +139,7 @@ impl Context {
         }
         if demand.local {
             groups = groups.majority_of(&self.near());
-            // A configuration can arrive before the history that names its nodes. They may be near.
-            if homes.iter().any(|home| membership.regions().of(home).is_none()) {
+            if self.lacks_regions() {
                 return groups.majority_of_each(&membership.regions().split(homes));
             }
         }

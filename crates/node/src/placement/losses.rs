@@ -54,9 +54,16 @@ pub(crate) fn with_fate<'a>(
 
 /// Whether a partition waits: its missing disks may hold the last copies of acknowledged writes.
 pub(crate) fn waits(view: &View, members: &Members) -> bool {
-    let missing = with_fate(view, members, Fate::Missing).count();
-    missing > 0
-        && missing + with_fate(view, members, Fate::GivenUp).count() > members.holders.len() / 2
+    let has_lost_most = |nodes: &[NodeId]| {
+        let count =
+            |fate| with_fate(view, members, fate).filter(|it| nodes.contains(&it.node)).count();
+        count(Fate::Missing) > 0 && count(Fate::Missing) + count(Fate::GivenUp) > nodes.len() / 2
+    };
+    // A `local` write on the only replica of a region counts like one with `w = 1`.
+    let regions = || view.membership.regions().split(&members.homes);
+    with_fate(view, members, Fate::Missing).next().is_some()
+        && (has_lost_most(&members.homes)
+            || regions().iter().any(|it| it.len() > 1 && has_lost_most(it)))
         && !planted::is(Bug::PartitionGivenUpUnasked)
 }
 
