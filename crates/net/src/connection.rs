@@ -19,6 +19,9 @@ use crate::options::Options;
 use crate::verify::CertificateError;
 use crate::wire::{Class, FrameReader, Lane, close_code, too_large};
 
+/// A node is far if no round trip to it was shorter than this.
+pub const FAR: Duration = Duration::from_millis(10);
+
 /// A connection to a node, over which you send requests.
 ///
 /// Clones share the connection. It closes when the last clone is dropped. See
@@ -179,7 +182,13 @@ impl Connection {
 
     /// The shortest round trip so far, which shows the distance of the node.
     pub(crate) fn rtt_min(&self) -> Duration {
-        self.0.quinn.stats().path.min_rtt
+        self.0.quinn.min_rtt()
+    }
+
+    /// The shortest round trip so far if the node is [far](FAR), and otherwise zero. It never
+    /// grows, so a near node stays near however busy it becomes.
+    pub fn distance(&self) -> Duration {
+        Some(self.rtt_min()).filter(|least| *least >= FAR && !self.is_direct()).unwrap_or_default()
     }
 
     /// A number that grows whenever the node reacts: its datagrams, or the requests that it has

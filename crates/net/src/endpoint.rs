@@ -14,6 +14,7 @@ use quinn::{AsyncUdpSocket, Incoming, Runtime, TokioRuntime};
 use rustls::pki_types::CertificateDer;
 use socket2::{Domain, Protocol, Socket, Type};
 use thiserror::Error;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -28,11 +29,12 @@ use crate::gate::Gate;
 use crate::identity::{Identity, IdentityError};
 use crate::name::PeerName;
 use crate::names::Names;
-use crate::options::Options;
+use crate::options::{Options, STREAM_WINDOW_BYTES};
 use crate::serve::{Handler, Service, serve_connection};
 use crate::tls;
 use crate::verify::{CertificateError, Expect};
 use crate::versions::{self, TWO_LANES};
+use crate::wide;
 use crate::wire::{FrameReader, Lane, close_code};
 
 /// The size of the kernel's send and receive buffers, in bytes. Large enough for a burst from many
@@ -97,7 +99,7 @@ struct Inner {
     /// For new connections: see [`Endpoint::set_identity`].
     identity: Mutex<Identity>,
     /// The configuration of the server side, if the endpoint can serve.
-    server: Option<quinn::ServerConfig>,
+    server: Option<Mutex<quinn::ServerConfig>>,
     options: Arc<Options>,
     /// For new connections: see [`Endpoint::set_keep_alive`].
     keep_alive: Mutex<Duration>,
@@ -110,6 +112,7 @@ struct Inner {
     gate: Arc<Gate>,
     /// Shared by all connections that the endpoint serves.
     budget: Arc<ByteBudget>,
+    wide_permits: Arc<Semaphore>,
     /// The founding that new connections are told.
     founding: Foundings,
     revocations: Arc<RevocationList>,
@@ -194,7 +197,7 @@ impl Endpoint {
         let server = serves
             .then(|| -> Result<quinn::ServerConfig, BindError> {
                 let mut server = quinn::ServerConfig::with_crypto(server_crypto(&identity)?);
-                server.transport_config(options.server_transport());
+                server.transport_config(options.server_transport(STREAM_WINDOW_BYTES));
                 Ok(server)
             })
             .transpose()?;
@@ -211,7 +214,8 @@ impl Endpoint {
         Ok(Endpoint(Arc::new(Inner {
             quinn,
             identity: Mutex::new(identity),
-            server,
+            server: server.map(Mutex::new),
+            wide_permits: wide::permits(&options),
             options,
             keep_alive: Mutex::default(),
             allows_direct: AtomicBool::new(false),
@@ -252,10 +256,10 @@ impl Endpoint {
             return Err(IdentityError::OtherName { expected, found });
         }
         if let Some(server) = &self.0.server {
-            let mut server = server.clone();
+            let mut server = server.lock();
             server.crypto = server_crypto(&identity)
                 .map_err(|error| IdentityError::Tls { reason: error.to_string() })?;
-            self.0.quinn.set_server_config(Some(server));
+            self.0.quinn.set_server_config(Some(server.clone()));
         }
         *current = identity;
         Ok(())
@@ -330,13 +334,42 @@ impl Endpoint {
         addr: SocketAddr,
         expect: Expect,
     ) -> Result<Connection, ConnectError> {
+        self.connect_with(addr, expect, None).await
+    }
+
+    /// Like [`connect`](Endpoint::connect), from one node to a [far](crate::FAR) one: each stream
+    /// has a window of 2 MiB instead of 128 KiB.
+    ///
+    /// An endpoint has at most one such connection, opened or accepted, for each 12 MiB of
+    /// [`request_bytes_max`](Options::request_bytes_max). Returns `None` if this endpoint has
+    /// reached that limit, and an error if the peer has.
+    pub async fn connect_wide(
+        &self,
+        addr: SocketAddr,
+        expect: Expect,
+    ) -> Option<Result<Connection, ConnectError>> {
+        let permit = self.0.wide_permits.clone().try_acquire_owned().ok()?;
+        Some(self.connect_with(addr, expect, Some(permit)).await)
+    }
+
+    async fn connect_with(
+        &self,
+        addr: SocketAddr,
+        expect: Expect,
+        wide_permit: Option<OwnedSemaphorePermit>,
+    ) -> Result<Connection, ConnectError> {
         let Inner { quinn, options, keep_alive, revocations, .. } = &*self.0;
         let options = &options.with_keep_alive(*keep_alive.lock());
         let verdict = Arc::new(OnceLock::new());
         let crypto = tls::client_config(&self.identity(), expect, verdict.clone())
             .map_err(|error| ConnectError::Tls { reason: error.to_string() })?;
         let mut config = quinn::ClientConfig::new(Arc::new(crypto));
-        config.transport_config(options.client_transport());
+        match wide_permit {
+            Some(_) => config
+                .transport_config(options.client_transport(wide::WINDOW_BYTES))
+                .initial_dst_cid_provider(Arc::new(wide::marked_id)),
+            None => config.transport_config(options.client_transport(STREAM_WINDOW_BYTES)),
+        };
         let attempt = async {
             // "dynkv" is a placeholder: the host name is neither sent nor checked.
             let connection = quinn.connect_with(config, addr, "dynkv")?.await?;
@@ -369,6 +402,9 @@ impl Endpoint {
                 }
                 // The cluster may have been founded between the two answers.
                 founding = founding.or(head.founding);
+            }
+            if let Some(permit) = wide_permit {
+                wide::hold(permit, connection.clone());
             }
             let revocations = revocations.clone();
             Ok(Connection::start(connection, peer, revocations, founding, options, streams, ends))
@@ -591,9 +627,19 @@ struct Foundings {
 }
 
 async fn accept(incoming: Incoming, handler: Arc<dyn Handler>, endpoint: Endpoint) {
-    let Inner { options, gate, budget, founding, revocations, .. } = &*endpoint.0;
+    let Inner { options, gate, budget, founding, revocations, server, wide_permits, .. } =
+        &*endpoint.0;
     let remote = canonical(incoming.remote_address());
-    let accepted = timeout(options.connect_timeout(), async { incoming.accept()?.await }).await;
+    let is_wide = wide::is_marked(&incoming);
+    let connecting = match server {
+        Some(server) if is_wide => {
+            let mut server = server.lock().clone();
+            server.transport_config(options.server_transport(wide::WINDOW_BYTES));
+            incoming.accept_with(Arc::new(server))
+        }
+        _ => incoming.accept(),
+    };
+    let accepted = timeout(options.connect_timeout(), async { connecting?.await }).await;
     let connection = match accepted {
         Ok(Ok(connection)) => connection,
         // Our refusal is worth a warning, unlike a peer that disconnects.
@@ -616,6 +662,10 @@ async fn accept(incoming: Incoming, handler: Arc<dyn Handler>, endpoint: Endpoin
         return close_for(&connection, &error);
     }
     let peer = credential.name().clone();
+    let permit = (is_wide && peer.is_node()).then(|| wide_permits.try_acquire().ok()).flatten();
+    if is_wide && permit.is_none() {
+        return connection.close(close_code::DONE, b"no room for a wide connection of this peer");
+    }
     let founding = if peer.is_node() { &founding.for_nodes } else { &founding.for_clients };
     let service = Service {
         // A node's gateway connects with the certificate of that node.

@@ -110,11 +110,12 @@ mod silence;
 mod tls;
 mod verify;
 mod versions;
+mod wide;
 mod wire;
 
 pub use call_error::CallError;
 pub use connect::{ConnectError, Refusal};
-pub use connection::Connection;
+pub use connection::{Connection, FAR};
 pub use credential::{Credential, RevocationList};
 pub use endpoint::{BindError, Endpoint, RequestBytes};
 pub use identity::{Identity, IdentityError};

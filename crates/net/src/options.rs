@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quinn::congestion::CubicConfig;
 use quinn::{AckFrequencyConfig, EndpointConfig, IdleTimeout, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
 use ring::hmac;
@@ -18,7 +19,7 @@ use crate::wire::Lane;
 /// KB. With larger windows, datagrams of large values overflow it, and small requests wait behind
 /// them. The window limits a stream to 128 MB/s at a round-trip time of 1 ms. Frames may be longer,
 /// because the reader takes their bytes as they arrive.
-const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
 
 /// The shortest time between two stateless resets. After a restart, each peer needs one.
 const RESET_INTERVAL: Duration = Duration::from_millis(1);
@@ -28,7 +29,7 @@ const RESET_INTERVAL: Duration = Duration::from_millis(1);
 const KEEP_ALIVE_MAX: Duration = Duration::from_secs(10);
 
 /// The number of streams of a connection.
-const STREAMS: u32 = Lane::ALL.len() as u32;
+pub(crate) const STREAMS: u32 = Lane::ALL.len() as u32;
 
 /// Limits and timeouts of an [`Endpoint`](crate::Endpoint). The defaults suit nodes and clients.
 ///
@@ -56,7 +57,8 @@ pub struct Options {
     /// endpoint serves.
     ///
     /// Beyond it, requests are refused with the failure `Overloaded`. Clients may use half of it,
-    /// nodes all of it. Frames up to 4 KiB are always accepted. Default: 1 GiB.
+    /// nodes all of it. Frames up to 4 KiB are always accepted. The windows of
+    /// [wide connections](crate::Endpoint::connect_wide) may hold as much again. Default: 1 GiB.
     pub request_bytes_max: usize,
     /// The maximum number of connections that an endpoint serves. It refuses further ones.
     /// Default: 4096.
@@ -159,8 +161,8 @@ impl Options {
     }
 
     /// The transport configuration for connections that the endpoint accepts.
-    pub(crate) fn server_transport(&self) -> Arc<TransportConfig> {
-        let mut transport = self.transport();
+    pub(crate) fn server_transport(&self, window: u32) -> Arc<TransportConfig> {
+        let mut transport = self.transport(window);
         transport.max_concurrent_bidi_streams(STREAMS.into());
         // QUIC takes the shorter timeout of the two sides, so the connecting side decides.
         let longest = self.with_keep_alive(KEEP_ALIVE_MAX).idle_timeout_ms;
@@ -171,14 +173,14 @@ impl Options {
     /// The transport configuration for connections that the endpoint opens.
     ///
     /// Only this side sends pings. The answers tell both sides that the other one is alive.
-    pub(crate) fn client_transport(&self) -> Arc<TransportConfig> {
-        let mut transport = self.transport();
+    pub(crate) fn client_transport(&self, window: u32) -> Arc<TransportConfig> {
+        let mut transport = self.transport(window);
         transport.max_concurrent_bidi_streams(0u32.into());
         transport.keep_alive_interval(Some(Duration::from_millis(self.keep_alive_ms.into())));
         Arc::new(transport)
     }
 
-    fn transport(&self) -> TransportConfig {
+    fn transport(&self, window: u32) -> TransportConfig {
         // One acknowledgement for 25 packets instead of 2 saves 15 to 20 % of the CPU time of a
         // call.
         let mut acks = AckFrequencyConfig::default();
@@ -189,15 +191,21 @@ impl Options {
             .max_concurrent_uni_streams(0u32.into())
             .datagram_receive_buffer_size(None)
             .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(self.idle_timeout_ms))))
-            .stream_receive_window(STREAM_WINDOW_BYTES.into())
+            .stream_receive_window(window.into())
             // The sum of the streams' windows, so that a stream whose reader has stopped does not
             // block the others.
-            .receive_window((STREAMS * STREAM_WINDOW_BYTES).into())
-            .send_window(u64::from(STREAMS * STREAM_WINDOW_BYTES))
+            .receive_window((STREAMS * window).into())
+            .send_window(u64::from(STREAMS * window))
             // With quinn's default of 333 ms, losing the first packet costs a second. The first
             // answer replaces this estimate.
             .initial_rtt(Duration::from_millis(100))
             .ack_frequency_config(Some(acks));
+        if window > STREAM_WINDOW_BYTES {
+            // With quinn's default of 12 KB, a far connection needs seconds to reach its rate.
+            let mut cubic = CubicConfig::default();
+            cubic.initial_window(STREAM_WINDOW_BYTES.into());
+            transport.congestion_controller_factory(Arc::new(cubic));
+        }
         transport
     }
 }

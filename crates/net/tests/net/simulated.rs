@@ -325,3 +325,34 @@ async fn distant_node_is_not_taken_for_silent() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn distance_ignores_a_stall() {
+    for (delay_ms, distance_ms) in [(4, 0), (40, 80)] {
+        let world = world(delay_ms, 0).await;
+        *world.network.delay.lock().unwrap() = Duration::from_millis(500);
+        ask(&world.connection, Duration::from_secs(5)).await.unwrap();
+        assert_eq!(world.connection.distance(), Duration::from_millis(distance_ms));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn wide_connections_are_limited_and_for_nodes_only() {
+    let (cluster, network) = (Cluster::new(), Network::new(Duration::from_millis(40), 0));
+    let room_for_one = Options { request_bytes_max: 23 << 20, ..Options::default() };
+    let open = |name, host| network.endpoint(&cluster, &name, addr(host), room_for_one.clone());
+    let _node = Node::serving(open(node_name("n1"), 1), echo);
+    let (second, third) = (open(node_name("n2"), 2), open(node_name("n3"), 3));
+    let wide = async |from: &Endpoint| from.connect_wide(addr(1), Expect::AnyNode).await;
+
+    assert!(wide(&open(client_name(Role::Admin), 4)).await.unwrap().is_err());
+    let connection = wide(&second).await.unwrap().unwrap();
+    assert!(wide(&second).await.is_none());
+    assert!(wide(&third).await.unwrap().is_err());
+    third.connect(addr(1), Expect::AnyNode).await.unwrap();
+    drop(connection);
+    for from in [&third, &second] {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        ask(&wide(from).await.unwrap().unwrap(), Duration::from_secs(1)).await.unwrap();
+    }
+}
