@@ -116,6 +116,10 @@ struct NodeError {
 /// not asked after others have failed: the answer would come too late.
 pub(crate) const ATTEMPT_LIMIT_MIN: Duration = Duration::from_millis(20);
 
+/// An attempt also has time for so many round trips to the farthest node, as a conditional write
+/// may need them.
+const ATTEMPT_ROUND_TRIPS: u32 = 6;
+
 /// A request that cannot be repeated gives up on a node after so much silence. Less would turn
 /// each lost datagram into an unknown outcome.
 const SILENCE_MAX: Duration = Duration::from_millis(140);
@@ -211,14 +215,15 @@ impl Attempts {
     ///
     /// Unless this is the only attempt, time remains for another node. Reads move on sooner than
     /// puts, because repeating a read costs little, and each further read attempt may take longer.
-    pub(crate) fn limit(&self, left: Duration) -> Duration {
+    /// But no attempt is made too short for a node at the distance `farthest`.
+    pub(crate) fn limit(&self, left: Duration, farthest: Duration) -> Duration {
         let share = match self.policy {
             RetryPolicy::Read => 2 << 2u32.saturating_sub(self.count),
             RetryPolicy::Put if self.asks_same_node => 4,
             RetryPolicy::Put | RetryPolicy::Conditional | RetryPolicy::Promised => 2,
             RetryPolicy::Once | RetryPolicy::AtMostOnce => 1,
         };
-        (left / share).max(ATTEMPT_LIMIT_MIN).min(left)
+        (left / share).max(ATTEMPT_LIMIT_MIN + farthest * ATTEMPT_ROUND_TRIPS).min(left)
     }
 
     /// Records a failed attempt at `node` and decides what to do next.
@@ -616,16 +621,16 @@ mod tests {
     fn attempt_leaves_time_for_the_next() {
         let mut attempts = Attempts::new(RetryPolicy::Put);
         let second = Duration::from_secs(1);
-        assert_eq!(attempts.limit(second), second / 2);
+        assert_eq!(attempts.limit(second, Duration::ZERO), second / 2);
         attempts.record(node(1), perhaps(FailureCode::Quorum));
-        assert_eq!(attempts.limit(second), second / 4);
+        assert_eq!(attempts.limit(second, Duration::ZERO), second / 4);
         attempts.record(node(1), silence());
-        assert_eq!(attempts.limit(second), second / 2);
-        assert_eq!(attempts.limit(ATTEMPT_LIMIT_MIN / 2), ATTEMPT_LIMIT_MIN / 2);
+        assert_eq!(attempts.limit(second, Duration::ZERO), second / 2);
+        assert_eq!(attempts.limit(ATTEMPT_LIMIT_MIN / 2, Duration::ZERO), ATTEMPT_LIMIT_MIN / 2);
 
         let mut attempts = Attempts::new(RetryPolicy::Read);
         for share in [8, 4, 2, 2] {
-            assert_eq!(attempts.limit(second), second / share);
+            assert_eq!(attempts.limit(second, Duration::ZERO), second / share);
             attempts.begin();
         }
     }

@@ -196,7 +196,7 @@ impl Call<'_> {
         if left.is_zero() || left < ATTEMPT_LIMIT_MIN && self.attempts.count() > 0 {
             return Err(NextStep::GiveUp);
         }
-        let limit = self.attempts.limit(left);
+        let limit = self.attempts.limit(left, inner.pool.farthest());
         let connection = match self.connect(view, node, limit).await {
             Ok(connection) => connection,
             Err(error) => {
@@ -277,7 +277,8 @@ impl Call<'_> {
                         continue;
                     }
                     let may_overtake = || {
-                        self.inner.health.lock().may_overtake(asked.node, waited, asked.transfer)
+                        let extra = asked.transfer + self.inner.pool.farthest();
+                        self.inner.health.lock().may_overtake(asked.node, waited, extra)
                     };
                     if is_silent || may_overtake() {
                         tracing::debug!(node = %asked.node, ?waited, "another node is asked as well");

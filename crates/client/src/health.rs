@@ -1,8 +1,9 @@
-//! Which node to ask first, by latency and recent failures. No I/O, no clock.
+//! Which node to ask first, by distance, latency and recent failures. No I/O, no clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dynkv_net::FAR;
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
@@ -25,6 +26,10 @@ const PENALTY_MIN: Duration = Duration::from_millis(50);
 /// A node in the client's process is asked first unless it takes this many times as long as
 /// another one. Latencies vary by more than the hop that it saves.
 const DIRECT_FACTOR: u32 = 4;
+
+/// A node counts as this much slower if another one is nearer. It answers from the replicas around
+/// it, which the client's latest writes may not have reached yet.
+const FARTHER_COST: Duration = Duration::from_millis(300);
 
 /// A request goes to another node as well if the first one is slow: if it takes longer than this
 /// multiple of its usual latency, and than the minimum.
@@ -128,15 +133,10 @@ impl Health {
     }
 
     /// Whether a request that `node` has not answered for `waited` may go to another node as well.
-    /// It may take `transfer` longer than usual, because of its length.
-    pub(crate) fn may_overtake(
-        &mut self,
-        node: NodeId,
-        waited: Duration,
-        transfer: Duration,
-    ) -> bool {
+    /// It may take `extra` longer than usual, because of its length and of far replicas.
+    pub(crate) fn may_overtake(&mut self, node: NodeId, waited: Duration, extra: Duration) -> bool {
         let usual = self.nodes.get(&node).map_or(Duration::ZERO, |node| node.latency);
-        if waited < (usual * SLOW_FACTOR).max(SLOW_MIN) + transfer || self.extra_percent < 100 {
+        if waited < (usual * SLOW_FACTOR).max(SLOW_MIN) + extra || self.extra_percent < 100 {
             return false;
         }
         self.extra_percent -= 100;
@@ -159,18 +159,31 @@ impl Health {
         self.nodes.get(&node).is_some_and(|node| node.penalty(now) >= PENALTY_MIN)
     }
 
-    /// Sorts `candidates`, best first: connected nodes before the others, then by latency and
-    /// penalty.
+    /// Sorts `candidates`, best first: connected nodes before the others, then by latency,
+    /// penalty and distance.
     ///
     /// `preferred` comes first, unless it is down or has failed recently. Without a preferred node,
-    /// a node with a stale latency occasionally comes first, to be measured again.
+    /// a node with a stale latency occasionally comes first, to be measured again, unless another
+    /// node is nearer.
     pub(crate) fn rank(
         &mut self,
         candidates: &mut [(NodeId, Reach)],
         preferred: Option<NodeId>,
+        distance: impl Fn(NodeId) -> Duration,
         now: Instant,
     ) {
-        let cost = |id: NodeId| self.nodes.get(&id).map_or(Duration::ZERO, |node| node.cost(now));
+        let well = candidates
+            .iter()
+            .filter(|(id, reach)| *reach == Reach::Up && !self.is_suspect(*id, now));
+        let farther = match candidates.iter().all(|(id, _)| distance(*id).is_zero()) {
+            true => FAR,
+            false => FAR + well.map(|(id, _)| distance(*id)).min().unwrap_or_default(),
+        };
+        let cost = |id: NodeId| {
+            let cost = self.nodes.get(&id).map_or(Duration::ZERO, |node| node.cost(now));
+            let distance = distance(id);
+            if distance < farther { cost } else { cost.max(distance) + FARTHER_COST }
+        };
         candidates.sort_by_cached_key(|&(id, reach)| (reach, cost(id)));
         let preferred = preferred.filter(|&id| !self.is_suspect(id, now)).and_then(|id| {
             candidates.iter().position(|&(other, reach)| other == id && reach != Reach::Down)
@@ -180,7 +193,9 @@ impl Health {
             return;
         }
         let needs_trial = |&(id, reach): &(NodeId, Reach)| {
-            reach == Reach::Up && self.nodes.get(&id).is_none_or(|node| node.is_stale(now))
+            reach == Reach::Up
+                && self.nodes.get(&id).is_none_or(|node| node.is_stale(now))
+                && distance(id) < farther
         };
         if let Some(at) = candidates.iter().position(needs_trial) {
             self.nodes.entry(candidates[at].0).or_default().tried_at = Some(now);
@@ -205,7 +220,7 @@ mod tests {
 
     fn order(health: &mut Health, preferred: Option<usize>, now: Instant) -> Vec<NodeId> {
         let mut nodes = [1, 2, 3].map(|n| (node(n), Reach::Up));
-        health.rank(&mut nodes, preferred.map(node), now);
+        health.rank(&mut nodes, preferred.map(node), |_| ms(0), now);
         nodes.map(|(id, _)| id).to_vec()
     }
 
@@ -241,6 +256,22 @@ mod tests {
         assert_eq!(order(&mut health, Some(9), now), [node(3), node(2), node(1)]);
         health.failed(node(1), now);
         assert_eq!(order(&mut health, Some(1), now), [node(3), node(2), node(1)]);
+    }
+
+    #[test]
+    fn farther_node_comes_first_only_if_the_nearest_is_sick() {
+        let now = Instant::now();
+        let first = |health: &mut Health| {
+            let mut nodes = [3, 2, 1].map(|n| (node(n), Reach::Up));
+            let distances = BTreeMap::from([1, 2, 3].map(|n| (node(n), ms(40) * n as u32)));
+            health.rank(&mut nodes, None, |id| distances[&id], now);
+            nodes[0].0
+        };
+        let mut health = Health::default();
+        health.answered(node(1), ms(250), now);
+        assert_eq!(first(&mut health), node(1));
+        health.failed(node(1), now);
+        assert_eq!(first(&mut health), node(2));
     }
 
     #[test]
@@ -331,7 +362,7 @@ mod tests {
             let before: Vec<_> =
                 reach.iter().enumerate().map(|(n, &r)| (node(n), reaches[usize::from(r)])).collect();
             let mut after = before.clone();
-            health.rank(&mut after, preferred.map(node), now);
+            health.rank(&mut after, preferred.map(node), |_| ms(0), now);
             let sorted = |mut nodes: Vec<_>| { nodes.sort(); nodes };
             prop_assert_eq!(sorted(before), sorted(after.clone()));
             // The first node may be preferred or stale, but is down only if all nodes are.

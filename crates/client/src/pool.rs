@@ -1,6 +1,7 @@
 //! The client's connections: one for each node, shared by all requests.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
 use crate::health::Reach;
+use crate::reaction::reacts;
 
 /// The pause after a failed attempt to connect. It doubles with each failure, up to the maximum.
 const BACKOFF_FIRST: Duration = Duration::from_millis(100);
@@ -43,6 +45,15 @@ enum Link {
     },
 }
 
+impl Link {
+    /// The open connection and its distance, if the node is far.
+    fn far(&self) -> Option<(&Connection, Duration)> {
+        let Link::Up(connection) = self else { return None };
+        let distance = connection.distance();
+        (!distance.is_zero() && !connection.is_closed()).then_some((connection, distance))
+    }
+}
+
 /// The connections of a client.
 #[derive(Debug)]
 pub(crate) struct Pool {
@@ -51,6 +62,8 @@ pub(crate) struct Pool {
     /// that needs them first.
     runtime: Handle,
     links: Mutex<BTreeMap<NodeId, Link>>,
+    /// False only if no link is far, which saves requests the search. Changed under that lock.
+    may_have_far: AtomicBool,
     /// The node that answered at each address for which no node id was known, such as a seed.
     node_at: Mutex<BTreeMap<String, NodeId>>,
     /// The nodes with which the latest attempt failed because of a certificate or the protocol.
@@ -67,6 +80,7 @@ impl Pool {
             endpoint,
             runtime,
             links: Mutex::default(),
+            may_have_far: AtomicBool::new(false),
             node_at: Mutex::default(),
             refused: Mutex::default(),
             lost: Arc::default(),
@@ -147,6 +161,38 @@ impl Pool {
             Some(Link::Down { .. } | Link::Connecting { failures: 1.., .. }) => Reach::Down,
             _ => Reach::Unknown,
         }
+    }
+
+    /// The distance of `node`; zero if it is near or not connected.
+    pub(crate) fn distance(&self, node: NodeId) -> Duration {
+        if !self.may_have_far.load(Ordering::Relaxed) {
+            return Duration::ZERO;
+        }
+        self.links().get(&node).and_then(Link::far).map_or(Duration::ZERO, |(_, distance)| distance)
+    }
+
+    /// The distance of the farthest node. A near coordinator may have to wait for that node.
+    pub(crate) fn farthest(&self) -> Duration {
+        if !self.may_have_far.load(Ordering::Relaxed) {
+            return Duration::ZERO;
+        }
+        let links = self.links();
+        let farthest = links.values().filter_map(Link::far).map(|(_, distance)| distance).max();
+        self.may_have_far.store(farthest.is_some(), Ordering::Relaxed);
+        farthest.unwrap_or_default()
+    }
+
+    /// Measures the far nodes again, which get no requests. A node may only have been busy.
+    pub(crate) fn probe_far_nodes(&self) {
+        for (connection, _) in self.links().values().filter_map(Link::far) {
+            let connection = connection.clone();
+            self.runtime.spawn(async move { reacts(&connection).await });
+        }
+    }
+
+    fn set_link(&self, links: &mut BTreeMap<NodeId, Link>, node: NodeId, link: Link) {
+        self.may_have_far.fetch_or(link.far().is_some(), Ordering::Relaxed);
+        links.insert(node, link);
     }
 
     /// Why the latest attempt to connect to `node` failed, if on a certificate or the protocol.
@@ -239,7 +285,7 @@ impl Pool {
                     Link::Down { failures, retry_at, address, reason: reason.clone() }
                 }
             };
-            pool.links().insert(node, link);
+            pool.set_link(&mut pool.links(), node, link);
             // Fails if no request waits any more.
             let _ = sender.send(connected);
         });
@@ -277,9 +323,7 @@ impl Pool {
             Some(Link::Up(other)) if self.is_usable(other) => return Ok((id, other.clone())),
             // The task that is connecting will set the link.
             Some(Link::Connecting { .. }) => {}
-            _ => {
-                links.insert(id, Link::Up(connection.clone()));
-            }
+            _ => self.set_link(&mut links, id, Link::Up(connection.clone())),
         }
         Ok((id, connection))
     }

@@ -91,6 +91,7 @@ impl Inner {
             let answered = async {
                 let connection = self.connect(&view, node, &routing, limit).await?;
                 let request = Frame::new(&View { view: view.digest() }, Bytes::new());
+                let limit = limit + connection.distance();
                 self.ask(connection, node, &routing, limit, request).await
             };
             match answered.await.and_then(|frame| self.merge_view(&frame)) {
@@ -158,6 +159,7 @@ impl Inner {
                     () = async { lost.notified().await; sleep_until(earliest).await } => {}
                 }
                 let Some(client) = weak_self.upgrade() else { return };
+                client.pool.probe_far_nodes();
                 let deadline = Instant::now() + client.options.timeout;
                 if let Err(error) = client.refresh(None, deadline).await {
                     tracing::debug!(%error, "the view was not refreshed");

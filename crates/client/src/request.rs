@@ -103,7 +103,11 @@ impl Inner {
                 let homes = view.ring().homes(partition);
                 let Routes { direct, forwarding } =
                     self.redirects.lock().routes(partition, homes, Instant::now());
-                let preferred = routing.preferred.filter(|node| direct.contains(node));
+                // A leader is worth a long way, unlike the node that has read a write's context.
+                let is_plain = matches!(routing.retry, RetryPolicy::Put | RetryPolicy::AtMostOnce);
+                let preferred = routing.preferred.filter(|node| {
+                    direct.contains(node) && (!is_plain || self.pool.distance(*node).is_zero())
+                });
                 let mut nodes = match routing.target {
                     Target::Leader(_) => self.sick_last(direct),
                     _ => self.rank(direct, preferred),
@@ -151,7 +155,8 @@ impl Inner {
     fn rank(&self, nodes: Vec<NodeId>, preferred: Option<NodeId>) -> Vec<(NodeId, Reach)> {
         let mut nodes: Vec<_> =
             nodes.into_iter().map(|node| (node, self.pool.reach(node))).collect();
-        self.health.lock().rank(&mut nodes, preferred, Instant::now());
+        let distance = |node| self.pool.distance(node);
+        self.health.lock().rank(&mut nodes, preferred, distance, Instant::now());
         nodes
     }
 
