@@ -73,6 +73,13 @@ impl Gossip {
                     // The connection may lead to the former process. A message reveals that, and
                     // the next ping may be seconds away.
                     spawn_exchange(core, info.id);
+                } else if core.peers.begin_resize(info.id) {
+                    let (core, id) = (core.clone(), info.id);
+                    tasks::spawn(async move {
+                        if let Err(error) = core.peers.resize(id).await {
+                            tracing::debug!(peer = %id, %error, "the connection keeps its windows");
+                        }
+                    });
                 }
             }
             core.peers.review(others.iter().map(|info| info.id));

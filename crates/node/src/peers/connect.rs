@@ -165,6 +165,28 @@ impl Peers {
         false
     }
 
+    /// Replaces the connection to `node` by one whose windows suit its distance. The old one serves
+    /// meanwhile, stays if this fails, and otherwise closes after its last call.
+    pub(crate) async fn resize(&self, node: NodeId) -> Result<(), String> {
+        let peer = self.peer(node);
+        let Some(old) = peer.connected() else { return Ok(()) };
+        let (address, expect) = (old.remote_address(), Expect::Node(node));
+        let (is_wide, begun) = (!old.distance().is_zero(), peer.state().resized_at);
+        let new = match is_wide {
+            true => self.endpoint.connect_wide(address, expect).await.ok_or("too little memory")?,
+            false => self.endpoint.connect(address, expect).await,
+        };
+        let new = new.map_err(|error| error.to_string())?;
+        new.founding().ok_or("it has lost its disk")?;
+        let new = self.same_founding(&address.to_string(), new).await?;
+        let mut state = peer.state();
+        // The node may have moved meanwhile, or have a newer connection, which resets the state.
+        if state.connection.is_some() && state.resized_at == begun {
+            (state.connection, state.is_wide) = (self.kept(&new), is_wide);
+        }
+        Ok(())
+    }
+
     /// Connects to the node at the address `seed`, unless that is the address of one of `others`.
     /// Returns the id of the node, and the connection if a new one was made.
     pub(crate) async fn connect_seed(

@@ -70,7 +70,7 @@ impl Peers {
     /// Passes the latest answers of `nodes` to the failure detector, and updates which of them are
     /// up.
     pub(crate) fn review(&self, nodes: impl Iterator<Item = NodeId>) {
-        let (mut up, mut suspected) = (0, 0);
+        let (mut up, mut suspected, mut throttled) = (0, 0, 0);
         for node in nodes {
             let peer = self.peer(node);
             let answered_us = peer.answered_us.swap(0, Ordering::Relaxed);
@@ -79,15 +79,18 @@ impl Peers {
                 self.gossip.call_succeeded(node, Duration::from_micros(answered_us));
             }
             self.review_one(&peer);
+            throttled += i64::from(peer.is_throttled());
             up += i64::from(peer.up.load(Ordering::Relaxed));
             suspected += i64::from(peer.suspected.load(Ordering::Relaxed));
         }
+        self.metrics.peers_throttled.set(throttled);
         self.metrics.peers_up.set(up);
         self.metrics.peers_suspected.set(suspected);
     }
 
     pub(super) fn review_one(&self, peer: &Peer) {
         peer.suspected.store(self.gossip.is_suspect(peer.id), Ordering::Relaxed);
+        peer.review_distance();
         let up = peer.is_up();
         if peer.up.swap(up, Ordering::Relaxed) != up {
             self.log_change(peer, up);
@@ -177,14 +180,16 @@ impl Peers {
         full.is_none_or(|at| at.elapsed() >= HINTS_FULL_FOR)
     }
 
-    /// The usual duration of a read at `node`.
+    /// The usual duration of a read at `node`, without its distance.
     pub(crate) fn read_latency(&self, node: NodeId) -> Duration {
-        self.peer(node).read_latency.get()
+        let peer = self.peer(node);
+        peer.read_latency.get().saturating_sub(peer.distance())
     }
 
-    /// The usual duration of a write at `node`.
+    /// The usual duration of a write at `node`, and at least its distance.
     pub(crate) fn write_latency(&self, node: NodeId) -> Duration {
-        self.peer(node).write_latency.get()
+        let peer = self.peer(node);
+        peer.write_latency.get().max(peer.distance())
     }
 
     /// Whether the latest call to `node` got no answer.
@@ -193,10 +198,12 @@ impl Peers {
     }
 
     /// Sorts `nodes`: reachable ones before the others, then those that have answered the latest
-    /// call before the others, then by the duration of their reads.
+    /// call before the others, then by the duration of their reads, or their distance if greater.
     pub(crate) fn sort_by_latency(&self, nodes: &mut [NodeId]) {
         nodes.sort_by_cached_key(|&node| {
-            (!self.is_reachable(node), self.is_failing(node), self.read_latency(node))
+            let peer = self.peer(node);
+            let latency = peer.read_latency.get().max(peer.distance());
+            (!self.is_reachable(node), self.is_failing(node), latency)
         });
     }
 

@@ -3,6 +3,7 @@
 mod certificates;
 pub(crate) mod clocks;
 mod connect;
+mod distance;
 mod error;
 pub(crate) mod gossip;
 mod health;

@@ -21,6 +21,8 @@ pub(super) struct Peer {
     pub(super) read_latency: UsualLatency,
     /// The same for writes. They take longer, above all those of large values.
     pub(super) write_latency: UsualLatency,
+    /// See [`Peer::distance`].
+    pub(super) distance_us: AtomicU64,
     /// When it last refused a hint because it had no room.
     pub(super) hints_full: Mutex<Option<Instant>>,
     /// Since when it is down; `None` if it is up, or was never up.
@@ -38,6 +40,10 @@ pub(super) struct Peer {
 #[derive(Default)]
 pub(super) struct PeerState {
     pub(super) connection: Option<Connection>,
+    /// Whether the connection has large windows.
+    pub(super) is_wide: bool,
+    /// When the latest attempt to change that began.
+    pub(super) resized_at: Option<Instant>,
     /// The known address of the node when the connection was made; `None` if it was reached
     /// through a seed before its address was known.
     pub(super) address: Option<String>,

@@ -135,6 +135,7 @@ impl Peers {
                 connecting: tokio::sync::Mutex::new(()),
                 read_latency: UsualLatency::default(),
                 write_latency: UsualLatency::default(),
+                distance_us: AtomicU64::new(0),
                 hints_full: Mutex::new(None),
                 down_since: Mutex::new(None),
                 answered_us: AtomicU64::new(0),

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    slice,
     sync::Arc,
     time::Duration,
 };
@@ -114,8 +113,8 @@ impl Reconfiguration {
 
     /// The partitions to copy next from each reachable member.
     ///
-    /// A partition is copied from one member first, and the members take turns. The others then
-    /// only add the few states that the first one lacked.
+    /// A partition is copied from one member first, and the nearest members take turns. The others
+    /// then only add the few states that the first one lacked.
     fn uncopied(&self) -> BTreeMap<NodeId, BTreeSet<u32>> {
         let core = &self.core;
         let view = core.cluster.view();
@@ -139,11 +138,11 @@ impl Reconfiguration {
                 .filter(|home| core.peers.is_reachable(*home))
                 .collect();
             let next = match up.iter().any(|home| sources_done.contains(home)) {
-                true => &up[..],
-                false => up
-                    .get(partition.0 as usize % up.len().max(1))
-                    .map(slice::from_ref)
-                    .unwrap_or_default(),
+                true => up,
+                false => {
+                    let near = core.peers.nearest(&up);
+                    Vec::from_iter(near.get(partition.0 as usize % near.len().max(1)).copied())
+                }
             };
             for home in next.iter().filter(|home| !sources_done.contains(home)) {
                 uncopied.entry(*home).or_default().insert(partition.0);
