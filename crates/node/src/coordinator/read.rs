@@ -341,7 +341,7 @@ impl<'a> Read<'a> {
                         true => fallbacks_at.max(late_at),
                         false if self.awaits_silent_node() => begun,
                         false => late_at,
-                    };
+                    } + self.travel_time();
                     if Instant::now() < earliest {
                         hedge_at = earliest;
                         continue;
@@ -350,7 +350,7 @@ impl<'a> Read<'a> {
                     if may_hedge {
                         self.core.metrics.hedged_reads.inc();
                     }
-                    hedge_at = Instant::now() + self.hedge_after();
+                    hedge_at = Instant::now() + self.hedge_after() + self.travel_time();
                 }
             }
         }
@@ -360,6 +360,10 @@ impl<'a> Read<'a> {
     fn awaits_silent_node(&self) -> bool {
         let mut others = self.quorum.outstanding().filter(|it| it.node != self.core.cluster.me.id);
         others.any(|contact| !self.core.peers.has_answered_within(contact.node, SILENT_AFTER))
+    }
+
+    fn travel_time(&self) -> Duration {
+        self.core.peers.travel_time(self.quorum.outstanding().map(|contact| contact.node))
     }
 
     fn hedge_after(&self) -> Duration {
