@@ -97,6 +97,11 @@ struct State {
     cut: BTreeMap<(IpAddr, IpAddr), u32>,
     /// Additional latency of all datagrams from and to a host.
     slow: BTreeMap<IpAddr, Duration>,
+    /// The hosts beyond the long link, each with the latency that the link adds.
+    far: BTreeMap<IpAddr, Duration>,
+    crossed_bytes: u64,
+    /// The datagrams on their way, by sender and receiver, if they keep their order.
+    ordered: Option<BTreeMap<[SocketAddr; 2], VecDeque<Vec<u8>>>>,
     inboxes: BTreeMap<SocketAddr, Inbox>,
     bindings: u64,
     sent: u64,
@@ -123,6 +128,9 @@ impl Network {
                 weather: Weather::FAIR,
                 cut: BTreeMap::new(),
                 slow: BTreeMap::new(),
+                far: BTreeMap::new(),
+                crossed_bytes: 0,
+                ordered: None,
                 inboxes: BTreeMap::new(),
                 bindings: 0,
                 sent: 0,
@@ -158,6 +166,22 @@ impl Network {
     /// Adds `delay` to the latency of all datagrams from and to `host`.
     pub fn slow_down(&self, host: IpAddr, delay: Duration) {
         self.state().slow.insert(host, delay);
+    }
+
+    /// Moves `host` beyond a long link. Such hosts are near each other.
+    pub fn move_far(&self, host: IpAddr, round_trip: Duration) {
+        self.state().far.insert(host, round_trip / 2);
+    }
+
+    /// The bytes that have crossed the long link so far.
+    pub fn crossed_bytes(&self) -> u64 {
+        self.state().crossed_bytes
+    }
+
+    /// Keeps the datagrams between two sockets in order, as most real paths do. Tests of rates need
+    /// this, because QUIC takes an overtaken datagram for a sign of congestion. Call it first.
+    pub fn keep_order(&self) {
+        self.state().ordered = Some(BTreeMap::new());
     }
 
     /// Restores good weather and all links.
@@ -197,6 +221,9 @@ impl Network {
             let weather = state.weather;
             let copies =
                 if state.random.random_range(0..100) < weather.duplicated_percent { 2 } else { 1 };
+            let [here, there] = [from, to].map(|end| state.far.get(&end.ip()).copied());
+            let long = here.xor(there);
+            state.crossed_bytes += long.map_or(0, |_| contents.len() as u64);
             let mut ways = Vec::new();
             for _ in 0..copies {
                 let lost = state.random.random_range(0..100) < weather.lost_percent;
@@ -204,7 +231,10 @@ impl Network {
                 let delay: Duration =
                     [from, to].iter().filter_map(|end| state.slow.get(&end.ip())).sum();
                 if !lost && !state.cut.contains_key(&(from.ip(), to.ip())) {
-                    ways.push(way + delay);
+                    ways.push(way + delay + long.unwrap_or_default());
+                    if let Some(ordered) = &mut state.ordered {
+                        ordered.entry([from, to]).or_default().push_back(contents.to_vec());
+                    }
                 }
             }
             ways
@@ -220,6 +250,8 @@ impl Network {
 
     fn deliver(&self, from: SocketAddr, to: SocketAddr, contents: Vec<u8>) {
         let mut state = self.state();
+        let oldest = state.ordered.as_mut().and_then(|all| all.get_mut(&[from, to])?.pop_front());
+        let contents = oldest.unwrap_or(contents);
         // A cut also loses the datagrams on their way.
         if state.cut.contains_key(&(from.ip(), to.ip())) {
             return;

@@ -8,6 +8,7 @@ mod conditions;
 mod counters;
 mod data;
 mod disks;
+mod distance;
 mod empty_replica;
 mod failover;
 mod founding;
