@@ -2,8 +2,8 @@
 
 use bytesize::ByteSize;
 use dynkv_client::proto::{
-    BucketChange, BucketDeleteWins, BucketError, BucketQuota, BucketTtl, Conflict, Feature,
-    FeatureDisabled,
+    BucketChange, BucketDeleteWins, BucketError, BucketQuorum, BucketQuota, BucketTtl, Conflict,
+    Feature, FeatureDisabled, Quorum,
 };
 use dynkv_client::{Client, ClusterView, Error};
 
@@ -26,6 +26,10 @@ pub struct BucketSettings {
     ///
     /// `Some(None)` removes it.
     pub quota_bytes: Option<Option<u64>>,
+    /// The home replicas that a request needs in addition to `r` or `w`, unless it names a quorum
+    /// itself: `none`, a `majority` of all, a majority in the client's region (`local`), or that
+    /// and, for writes, one replica in another region (`remote`).
+    pub quorum: Option<Quorum>,
 }
 
 impl BucketSettings {
@@ -36,10 +40,11 @@ impl BucketSettings {
             ttl_ms: None,
             delete_wins: None,
             quota_bytes: None,
+            quorum: None,
         }
     }
 
-    /// Like [`BucketChange::set`], and also for `delete_wins`, and for `quota` or `quota_bytes`.
+    /// Like [`BucketChange::set`], and also for `delete_wins`, `quorum`, and `quota` or `quota_bytes`.
     /// A quota is a size such as `10GiB`, or `none`.
     ///
     /// # Errors
@@ -52,6 +57,10 @@ impl BucketSettings {
             };
             BucketQuota::new(&*self.change.bucket, quota_bytes).check()?;
             self.quota_bytes = Some(quota_bytes);
+            return Ok(());
+        }
+        if property == "quorum" {
+            self.quorum = Some(value.parse()?);
             return Ok(());
         }
         if property != "delete_wins" {
@@ -80,6 +89,7 @@ impl BucketSettings {
             ("ttl", self.ttl_ms.flatten().is_some(), Feature::Data),
             ("delete_wins", wins, Feature::DeleteWins),
             ("quota", self.quota_bytes.flatten().is_some(), Feature::Resilience),
+            ("quorum", self.quorum.is_some_and(|it| it != Quorum::None), Feature::Regions),
         ];
         let mut needed = needs.into_iter().filter(|(_, is_set, _)| *is_set);
         match needed.find(|(.., feature)| !view.features().is_enabled(*feature)) {
@@ -90,24 +100,31 @@ impl BucketSettings {
         }
     }
 
-    /// Proposes the settings. A `ttl`, `delete_wins` or quota that the client's view has already is
-    /// left out, so that the properties can be set again in a cluster without the features.
+    /// Proposes the settings. A `ttl`, `delete_wins`, quota or quorum that the client's view has
+    /// already is left out, so that they can be set again in a cluster without the features.
     ///
     /// # Errors
     /// [`Error`]. Its outcome is unknown if some of the properties are set.
     pub async fn apply(&self, client: &Client) -> Result<(), Error> {
         let (bucket, view) = (&self.change.bucket, client.view());
-        let has_own_entries =
-            self.ttl_ms.is_some() || self.delete_wins.is_some() || self.quota_bytes.is_some();
+        let has_own_entries = self.ttl_ms.is_some()
+            || self.delete_wins.is_some()
+            || self.quota_bytes.is_some()
+            || self.quorum.is_some();
         let has_others = !has_own_entries || self.change != BucketChange::new(bucket);
         let ttl_ms = self.ttl_ms.filter(|ttl_ms| *ttl_ms != view.buckets().ttl_ms(bucket));
         let wins = self.delete_wins.filter(|wins| *wins != view.buckets().delete_wins(bucket));
         let quota = self.quota_bytes.filter(|bytes| *bytes != view.buckets().quota_bytes(bucket));
+        let quorum = self.quorum.filter(|quorum| *quorum != view.buckets().quorum(bucket));
+        let quorum_entry = |quorum| BucketQuorum::new(bucket, quorum).to_change();
+        // A bucket stays strict while a named quorum takes the place of pr and pw, or the reverse.
         let changes = [
+            quorum.filter(|it| *it != Quorum::None).map(quorum_entry),
             has_others.then(|| self.change.to_change()),
             ttl_ms.map(|ttl_ms| BucketTtl { bucket: bucket.clone(), ttl_ms }.to_change()),
             wins.map(|wins| BucketDeleteWins::new(bucket, wins).to_change()),
             quota.map(|bytes| BucketQuota::new(bucket, bytes).to_change()),
+            quorum.filter(|it| *it == Quorum::None).map(quorum_entry),
         ];
         for (done, change) in changes.into_iter().flatten().enumerate() {
             client.propose(change, vec![]).await.map_err(|error| match done {

@@ -205,6 +205,7 @@ impl Call<'_> {
             }
         };
         let frame = (self.request)(millis(limit - limit / ANSWER_SHARE), &self.attempts);
+        let frame = inner.scoped(view, frame);
         self.attempts.begin();
         self.trace(|trace| {
             let is_read = routing.retry == RetryPolicy::Read;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use dynkv_net::Endpoint;
-use dynkv_proto::{Create, Feature, NodeInfo};
+use dynkv_proto::{Create, Feature, NodeInfo, Quorum};
 use dynkv_ring::{Change, FoundingId, NodeId, Plan};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::inner::Inner;
 use crate::pool::Pool;
+use crate::scope::Location;
 use crate::watch::Watch;
 use crate::{
     Apply, ClusterFile, ClusterView, ConnectError, CreateCluster, CreateSnapshot, Delete, Diff,
@@ -84,7 +85,8 @@ impl Client {
     ) -> Result<Client, ConnectError> {
         let identity = file.identity()?;
         let endpoint = Endpoint::client(identity, options.net.clone())?;
-        Client::start(endpoint, file.seeds.clone(), file.founding, options).await
+        let location = file.region().map_or(Location::Unknown, |it| Location::Region(it.into()));
+        Client::start(endpoint, file.seeds.clone(), file.founding, location, options).await
     }
 
     /// Connects through an existing endpoint, for example one over a simulated network.
@@ -101,13 +103,14 @@ impl Client {
         seeds: Vec<String>,
         options: Options,
     ) -> Result<Client, ConnectError> {
-        Client::start(endpoint, seeds, None, options).await
+        Client::start(endpoint, seeds, None, Location::Unknown, options).await
     }
 
     async fn start(
         endpoint: Endpoint,
         seeds: Vec<String>,
         founding: Option<FoundingId>,
+        location: Location,
         options: Options,
     ) -> Result<Client, ConnectError> {
         let cluster = endpoint.identity().name().cluster().to_owned();
@@ -119,7 +122,7 @@ impl Client {
         if let Some(founding) = founding {
             pool.set_founding(founding);
         }
-        let inner = Inner::new(pool, cluster, seeds.clone(), options);
+        let inner = Inner::new(pool, cluster, seeds.clone(), options, location);
         // All seeds at once, so that a dead one delays nothing.
         let mut asked = JoinSet::new();
         for (index, seed) in seeds.iter().cloned().enumerate() {
@@ -241,7 +244,7 @@ impl Client {
 
     /// Follows the keys of a bucket and their changes. See [`Watch`].
     pub fn watch(&self, bucket: impl Into<String>) -> Watch {
-        Watch::new(self.inner.clone(), bucket.into())
+        Watch::new(self.inner.with_quorum(Quorum::None), bucket.into())
     }
 
     /// Returns the client's current view of the cluster. Asks no node.
@@ -480,10 +483,9 @@ impl Client {
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Inner { cluster, seeds, .. } = &*self.inner;
         f.debug_struct("Client")
-            .field("cluster", cluster)
-            .field("seeds", &*seeds.read())
+            .field("cluster", &self.inner.cluster)
+            .field("seeds", &*self.inner.seeds.read())
             .finish_non_exhaustive()
     }
 }

@@ -11,6 +11,12 @@ use dynkv_ring::FoundingId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::scope::check_region;
+
+/// Programs build a [`ClusterFile`] from its fields, so it cannot get another one. The region is
+/// therefore a line before the certificate, where PEM allows any text.
+const REGION_LINE: &str = "Region: ";
+
 /// All that a client needs to reach a cluster: name, addresses, certificate and key.
 ///
 /// It is one TOML file, so that it can be copied or mounted as a whole. `dyn dev` and
@@ -19,6 +25,7 @@ use thiserror::Error;
 /// ```toml
 /// cluster = "dev"
 /// seeds = ["127.0.0.1:7401", "127.0.0.1:7402"]
+/// region = "eu" # optional
 /// ca = '''
 /// -----BEGIN CERTIFICATE-----
 /// ...
@@ -45,7 +52,7 @@ use thiserror::Error;
 /// # Ok::<(), dynkv_client::ClusterFileError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(try_from = "Settings", into = "Settings")]
 pub struct ClusterFile {
     /// The name of the cluster, as in its certificates.
     pub cluster: String,
@@ -61,11 +68,69 @@ pub struct ClusterFile {
     /// The id that the cluster got when it was founded. The client refuses nodes with another id,
     /// such as those of a new cluster with the same name. Without this setting, the client keeps
     /// the id of the first cluster that it reaches. `dyn cluster create` writes it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<FoundingId>,
 }
 
+/// The settings as they are in the file.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Settings {
+    cluster: String,
+    seeds: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    region: Option<String>,
+    ca: String,
+    certificate: String,
+    key: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    founding: Option<FoundingId>,
+}
+
+impl TryFrom<Settings> for ClusterFile {
+    type Error = String;
+
+    fn try_from(settings: Settings) -> Result<ClusterFile, String> {
+        let Settings { cluster, seeds, region, ca, certificate, key, founding } = settings;
+        let file = ClusterFile { cluster, seeds, ca, certificate, key, founding };
+        match region {
+            Some(name) => file.in_region(&name),
+            None => Ok(file),
+        }
+    }
+}
+
+impl From<ClusterFile> for Settings {
+    fn from(file: ClusterFile) -> Settings {
+        let (region, certificate) = file.region_and_certificate();
+        let (region, certificate) = (region.map(String::from), certificate.to_owned());
+        let ClusterFile { cluster, seeds, ca, key, founding, .. } = file;
+        Settings { cluster, seeds, region, ca, certificate, key, founding }
+    }
+}
+
 impl ClusterFile {
+    /// The setting `region`: where the client runs. The client asks the nodes of that region first,
+    /// and the quorums `local` and `remote` refer to it.
+    pub fn region(&self) -> Option<&str> {
+        self.region_and_certificate().0
+    }
+
+    /// Sets the [region](ClusterFile::region). It is kept as a line of text in
+    /// [`certificate`](ClusterFile::certificate), so set it again if you replace that field.
+    ///
+    /// # Errors
+    /// Why no region can have this name.
+    pub fn in_region(self, name: &str) -> Result<ClusterFile, String> {
+        check_region(name)?;
+        let certificate = format!("{REGION_LINE}{name}\n{}", self.region_and_certificate().1);
+        Ok(ClusterFile { certificate, ..self })
+    }
+
+    fn region_and_certificate(&self) -> (Option<&str>, &str) {
+        let parts = self.certificate.strip_prefix(REGION_LINE).and_then(|it| it.split_once('\n'));
+        parts.map_or((None, &*self.certificate), |(region, rest)| (Some(region), rest))
+    }
+
     /// The path of the file that `dyn dev` writes, and that `dyn` reads by default.
     ///
     /// It is `$XDG_DATA_HOME/dynkv/dev/cluster.toml`, or
@@ -136,7 +201,7 @@ impl ClusterFile {
     /// the CA in the file. [`ClusterFileError::OtherCluster`] if it belongs to another cluster than
     /// the file says.
     pub fn identity(&self) -> Result<Identity, ClusterFileError> {
-        let identity = Identity::from_pem(&self.ca, &self.certificate, &self.key)?;
+        let identity = Identity::from_pem(&self.ca, self.region_and_certificate().1, &self.key)?;
         let certified = identity.name().cluster();
         if certified == self.cluster {
             Ok(identity)
@@ -292,6 +357,18 @@ mod tests {
         assert_eq!(left.len(), 1, "a temporary file was left behind");
         let text = fs::read_to_string(&path).unwrap();
         assert!(text.contains("\nSECRET\n"), "PEM is not written as a literal string:\n{text}");
+    }
+
+    #[test]
+    fn region_is_a_setting_of_its_own() {
+        let plain = toml::to_string(&sample()).unwrap();
+        let file = sample().in_region("us").unwrap().in_region("eu").unwrap();
+        let text = toml::to_string(&file).unwrap();
+        assert_eq!(text.replace("region = \"eu\"\n", ""), plain);
+        assert_eq!(parse(&text).unwrap().region(), Some("eu"));
+        assert_eq!(parse(&plain).unwrap().region(), None);
+        let error = parse(&text.replace("\"eu\"", "\"e u\"")).unwrap_err();
+        assert!(error.contains("'e u' cannot name a region"), "{error}");
     }
 
     #[cfg(unix)]

@@ -1,11 +1,12 @@
 //! The state that all clones of a client share.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use dynkv_proto::{Digest, FullClockReply, PutId};
+use dynkv_proto::{Digest, FullClockReply, PutId, Quorum};
 use dynkv_ring::PartitionId;
 use parking_lot::{Mutex, RwLock};
 use rand::rngs::StdRng;
@@ -18,10 +19,29 @@ use crate::busy_maps::BusyMaps;
 use crate::health::Health;
 use crate::pool::Pool;
 use crate::redirects::Redirects;
+use crate::scope::Location;
 use crate::time::Sample;
 use crate::view::ClusterView;
 
 pub(crate) struct Inner {
+    shared: Arc<Shared>,
+    /// `None` for the quorum of each bucket.
+    pub(crate) quorum: Option<Quorum>,
+    pub(crate) location: Location,
+    /// Keeps `weak_self` valid while only derived clients are left.
+    _root: Option<Arc<Inner>>,
+}
+
+impl Deref for Inner {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+/// The part that clients with another quorum or region share, too.
+pub(crate) struct Shared {
     /// For background tasks, which must not keep an unused client alive.
     pub(crate) weak_self: Weak<Inner>,
     pub(crate) pool: Arc<Pool>,
@@ -58,12 +78,13 @@ impl Inner {
         cluster: String,
         seeds: Vec<String>,
         options: Options,
+        location: Location,
     ) -> Arc<Inner> {
         let random = match options.seed {
             Some(seed) => StdRng::seed_from_u64(seed),
             None => rand::make_rng(),
         };
-        Arc::new_cyclic(|weak_self| Inner {
+        let shared = |weak_self: &Weak<Inner>| Shared {
             weak_self: weak_self.clone(),
             pool,
             options,
@@ -83,7 +104,18 @@ impl Inner {
             listings: Arc::default(),
             random: Mutex::new(random),
             refresher: OnceLock::new(),
+        };
+        Arc::new_cyclic(|weak_self| Inner {
+            shared: Arc::new(shared(weak_self)),
+            quorum: None,
+            location,
+            _root: None,
         })
+    }
+
+    pub(crate) fn derive(&self, quorum: Option<Quorum>, location: Location) -> Arc<Inner> {
+        let shared = self.shared.clone();
+        Arc::new(Inner { shared, quorum, location, _root: self.weak_self.upgrade() })
     }
 
     pub(crate) fn new_put_id(&self) -> PutId {
@@ -111,7 +143,7 @@ impl Inner {
     }
 }
 
-impl Drop for Inner {
+impl Drop for Shared {
     fn drop(&mut self) {
         if let Some(refresher) = self.refresher.get() {
             refresher.abort();

@@ -6,6 +6,7 @@
 //! - **Read and write**: [`Client::get`], [`Client::put`], [`Client::delete`], [`Client::list`].
 //!   Each returns a builder; await it to send the request.
 //! - **Change without merge code**: [`Client::update`], [`Client::change`], [`Fetched::map`].
+//! - **Choose the replicas**: [`Client::with_quorum`], [`Client::in_region`].
 //! - **Follow changes**: [`Client::watch`].
 //! - **Pass on what was read**: [`Context`].
 //! - **Read what people type**: [`typed`] has times, lifetimes and tags.
@@ -51,6 +52,7 @@ mod redirects;
 mod redundancy;
 mod refresh;
 mod request;
+mod scope;
 mod sizes;
 pub mod text_file;
 mod time;
@@ -68,6 +70,7 @@ pub use cluster_file::{ClusterFile, ClusterFileError};
 #[doc(hidden)]
 pub use compat::*;
 pub use context::{Context, ParseContextError};
+pub use dynkv_proto::Quorum;
 pub use error::{ConnectError, Error, SeedFailure};
 pub use get::{Fetched, Get, Sibling};
 pub use list::List;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use dynkv_net::{CallError, Class, Connection};
 use dynkv_proto::{
-    Digest, Failure, FailureCode, Feature, FeatureDisabled, Frame, Message, TraceStep, kinds,
+    Digest, Failure, FailureCode, Feature, FeatureDisabled, Frame, Message, Quorum, TraceStep,
+    kinds,
 };
 use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
@@ -112,6 +113,7 @@ impl Inner {
                     Target::Leader(_) => self.sick_last(direct),
                     _ => self.rank(direct, preferred),
                 };
+                self.near_first(view, &mut nodes);
                 if !forwarding.is_empty() {
                     nodes.extend(self.rank(forwarding, None));
                 }
@@ -135,13 +137,14 @@ impl Inner {
     }
 
     /// The home replica that should lead conditional writes: the first one in good health. All
-    /// clients choose alike, because two leaders of a key delay each other.
+    /// clients of a region choose alike, because two leaders of a key delay each other.
     pub(crate) fn leader(&self, partition: PartitionId) -> Option<NodeId> {
-        let is_well = |home: &NodeId| {
-            self.pool.reach(*home) != Reach::Down
-                && !self.health.lock().is_suspect(*home, Instant::now())
-        };
-        self.view().ring().homes(partition).iter().copied().find(is_well)
+        let view = self.view();
+        let mut homes = self.sick_last(view.ring().homes(partition).to_vec());
+        self.near_first(&view, &mut homes);
+        let &(home, reach) = homes.first()?;
+        (reach != Reach::Down && !self.health.lock().is_suspect(home, Instant::now()))
+            .then_some(home)
     }
 
     fn sick_last(&self, nodes: Vec<NodeId>) -> Vec<(NodeId, Reach)> {
@@ -174,20 +177,24 @@ impl Inner {
         let is_sick =
             |(id, reach): &(NodeId, Reach)| *reach == Reach::Down || health.is_suspect(*id, now);
         hosts::take_in_turn(&mut nodes, host_of, is_sick);
+        drop(health);
+        self.near_first(view, &mut nodes);
         nodes.sort_by_key(|(id, _)| Some(*id) != first);
         nodes
     }
 
-    /// Returns an error unless the cluster has been founded.
+    /// Returns an error unless the cluster has been founded, and knows the client's quorum.
     ///
     /// The client may have connected before that, so an empty view is refreshed first.
     pub(crate) async fn ensure_founded(&self, deadline: Instant) -> Result<(), Error> {
-        if self.view().membership().is_founded() {
-            return Ok(());
+        if !self.view().membership().is_founded() {
+            self.refresh(None, deadline).await?;
         }
-        self.refresh(None, deadline).await?;
         if self.view().membership().is_founded() {
-            return Ok(());
+            return match self.quorum {
+                None | Some(Quorum::None) => Ok(()),
+                Some(_) => self.ensure_enabled(Feature::Regions, deadline).await,
+            };
         }
         let message = format!(
             "no node that answers belongs to cluster '{}' yet: `dyn status` shows what each waits for",

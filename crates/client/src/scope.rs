@@ -1,0 +1,113 @@
+//! The named quorum and the region of a client (`docs/protocols/regions.md`).
+
+use std::sync::Arc;
+
+use dynkv_proto::{FailureCode, Feature, Frame, Quorum, Scope, kinds};
+use dynkv_ring::{NodeId, Regions};
+use tokio::time::Instant;
+
+use crate::health::Reach;
+use crate::inner::Inner;
+use crate::{Client, ClusterView, Error};
+
+/// Where a client runs.
+#[derive(Clone)]
+pub(crate) enum Location {
+    Unknown,
+    Region(Arc<str>),
+    Beside(NodeId),
+}
+
+impl Client {
+    /// A client whose reads, writes and listings need `quorum` instead of that of their bucket. It
+    /// shares the connections of this one, so it is cheap enough for a single request.
+    ///
+    /// All quorums but [`Quorum::None`] need the feature `regions`. Watches ignore the quorum.
+    ///
+    /// ```no_run
+    /// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
+    /// use dynkv_client::Quorum;
+    ///
+    /// let cart = client.with_quorum(Quorum::Majority).get("carts", "alice").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_quorum(&self, quorum: Quorum) -> Client {
+        Client { inner: self.inner.with_quorum(quorum) }
+    }
+
+    /// A client in the region `name`, whatever the [cluster file](crate::ClusterFile::region) says.
+    /// It shares the connections of this one, and asks the nodes of that region first.
+    ///
+    /// The cluster may name the region later. Until then, the quorums `local` and `remote` fail.
+    ///
+    /// # Errors
+    /// [`Error`] if no region can have this name.
+    pub fn in_region(&self, name: impl AsRef<str>) -> Result<Client, Error> {
+        check_region(name.as_ref()).map_err(|it| Error::refused(FailureCode::Invalid, it))?;
+        let location = Location::Region(name.as_ref().into());
+        Ok(Client { inner: self.inner.derive(self.inner.quorum, location) })
+    }
+
+    /// Like [`in_region`](Client::in_region), with the region that `node` has now or gets later.
+    #[must_use]
+    pub fn beside(&self, node: NodeId) -> Client {
+        Client { inner: self.inner.derive(self.inner.quorum, Location::Beside(node)) }
+    }
+}
+
+pub(crate) fn check_region(name: &str) -> Result<(), String> {
+    if Regions::is_name(name) {
+        return Ok(());
+    }
+    let shown: String = name.escape_debug().take(40).collect();
+    Err(format!("'{shown}' cannot name a region: use 1 to 32 letters, digits, - and _"))
+}
+
+impl Inner {
+    pub(crate) fn with_quorum(&self, quorum: Quorum) -> Arc<Inner> {
+        self.derive(Some(quorum), self.location.clone())
+    }
+
+    /// The client's region, if the cluster has regions.
+    fn region<'a>(&'a self, view: &'a ClusterView) -> Option<&'a str> {
+        let regions = view.membership().regions();
+        match &self.location {
+            Location::Unknown => None,
+            Location::Region(name) => (!regions.is_empty()).then_some(&**name),
+            Location::Beside(node) => regions.of(node),
+        }
+    }
+
+    /// Adds the quorum and the region to a request for data, if the client has one of them.
+    pub(crate) fn scoped(&self, view: &ClusterView, frame: Frame) -> Frame {
+        use kinds::*;
+        let region = self.region(view);
+        let needs_scope = match frame.kind {
+            GET | PUT | PUT_WITH | CHANGE_MAP | RESTORE | EDIT_MAP | TOUCH | LIST | LIST_ALL
+            | LIST_MANY => match self.quorum {
+                None => region.is_some(),
+                // Without the feature, no bucket has a quorum to override.
+                Some(Quorum::None) => view.features().is_enabled(Feature::Regions),
+                Some(_) => true,
+            },
+            _ => false,
+        };
+        match needs_scope {
+            true => Scope::new(self.quorum, region.map(String::from)).wrap(frame),
+            false => frame,
+        }
+    }
+
+    /// Puts the healthy nodes of the client's region first, and otherwise keeps the order.
+    pub(crate) fn near_first(&self, view: &ClusterView, nodes: &mut [(NodeId, Reach)]) {
+        let Some(region) = self.region(view) else { return };
+        let (health, now) = (self.health.lock(), Instant::now());
+        nodes.sort_by_key(|(node, reach)| {
+            view.membership().regions().of(node) != Some(region)
+                || *reach == Reach::Down
+                || health.is_suspect(*node, now)
+        });
+    }
+}
