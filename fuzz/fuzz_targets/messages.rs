@@ -41,7 +41,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     Transfers TransfersReply TreeCompare TreeCompareReply TreeRoots TreeRootsReply Trees TreesReply
     Verify VerifyReply VerifyStatus VerifyStatusReply View ViewReply
     FullPutLookupReply Promise PromiseReply PromisedPut
-    EditMap EditMapReply FullClockReply Touch
+    EditMap EditMapReply FullClockReply Scoped Touch
 );
 
 fn decode<M: Message>(header: &[u8]) {

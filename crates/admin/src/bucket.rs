@@ -44,8 +44,8 @@ impl BucketSettings {
         }
     }
 
-    /// Like [`BucketChange::set`], and also for `delete_wins`, `quorum`, and `quota` or `quota_bytes`.
-    /// A quota is a size such as `10GiB`, or `none`.
+    /// Like [`BucketChange::set`], and also for `delete_wins`, `quorum`, and `quota` or
+    /// `quota_bytes`. A quota is a size such as `10GiB`, or `none`.
     ///
     /// # Errors
     /// [`BucketError`] if there is no such property, or it cannot have this value.

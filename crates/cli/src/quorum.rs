@@ -1,7 +1,44 @@
 //! The quorum options of commands that read or write.
 
 use clap::Args;
-use dynkv_client::Get;
+use dynkv_client::{Client, ClusterFile, Get, Quorum};
+
+use crate::connection::Connection;
+use crate::error::CliError;
+
+/// A [`Connection`] for reads and writes, with their named quorum and the client's region.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct DataConnection {
+    /// The home replicas that are needed in addition: none, majority, local or remote [default: the
+    /// bucket's]
+    #[arg(long, value_name = "NAME", help_heading = "Quorum")]
+    pub(crate) quorum: Option<Quorum>,
+    /// The region in which this command runs [default: that of the cluster file]
+    #[arg(
+        long,
+        env = "DYN_REGION",
+        hide_env_values = true,
+        value_name = "NAME",
+        help_heading = "Connection"
+    )]
+    region: Option<String>,
+    #[command(flatten)]
+    pub(crate) plain: Connection,
+}
+
+impl DataConnection {
+    pub(crate) async fn client(&self) -> Result<Client, CliError> {
+        self.client_of(self.plain.file()?).await
+    }
+
+    pub(crate) async fn client_of(&self, mut file: ClusterFile) -> Result<Client, CliError> {
+        if let Some(name) = self.region.as_ref().filter(|name| !name.is_empty()) {
+            file = file.in_region(name).map_err(CliError::Usage)?;
+        }
+        let client = self.plain.client_of(&file).await?;
+        Ok(self.quorum.map(|quorum| client.with_quorum(quorum)).unwrap_or(client))
+    }
+}
 
 /// How many replicas must answer a read.
 #[derive(Clone, Copy, Debug, Args)]

@@ -7,17 +7,20 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynkv_proto::{Blob, CreateSnapshotReply, FailureCode, FreezeReply, SnapshotsReply};
+use dynkv_proto::{
+    Blob, CreateSnapshotReply, Digest, FailureCode, Frame, FreezeReply, SnapshotsReply,
+};
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::admin::{Recipient, into_future};
+use crate::admin::{Recipient, ask, into_future};
 use crate::attempts::RetryPolicy;
 use crate::inner::{Inner, deadline};
 use crate::maintenance::ask_node;
-use crate::{ClusterView, Error};
+use crate::request::Answer;
+use crate::{Client, ClusterView, Error};
 
 /// A request for the buckets that contain keys. Created by
 /// [`Client::list_buckets`](crate::Client::list_buckets); await it to send it.
@@ -68,6 +71,11 @@ impl ListBuckets {
         let ListBuckets { inner, timeout } = self;
         inner.ensure_founded(deadline(&inner, timeout)).await?;
         let view = inner.view();
+        let is_changing = Client { inner: inner.clone() }.is_n_changing().await;
+        let is_enough = |missing: &[NodeId]| {
+            let has_same_n = inner.view().membership().replicas() == view.membership().replicas();
+            missing.is_empty() || has_same_n && !is_changing && suffices(&view, missing)
+        };
         let mut asked = JoinSet::new();
         for state in view.membership().members() {
             let (inner, node) = (inner.clone(), state.member.id);
@@ -82,7 +90,7 @@ impl ListBuckets {
             let joined = tokio::select! {
                 biased;
                 joined = asked.join_next() => joined,
-                () = until_silent(&inner, &open), if suffices(&view, &missing) => {
+                () = until_silent(&inner, &open), if is_enough(&missing) => {
                     let silent = || Error::refused(FailureCode::NoAnswer, "no answer in time");
                     names.unanswered.extend(open.iter().map(|node| (*node, silent())));
                     None
@@ -104,7 +112,7 @@ impl ListBuckets {
             }
         }
         names.unanswered.sort_by_key(|(node, _)| *node);
-        names.complete = suffices(&view, &missing);
+        names.complete = is_enough(&missing);
         Ok(names)
     }
 }
@@ -124,9 +132,30 @@ impl fmt::Debug for ListBuckets {
     }
 }
 
+impl Client {
+    /// Whether a partition may still have its number of replicas from before a change of n. If n
+    /// has ever changed, this asks a node, and needs the right to read all buckets.
+    pub async fn is_n_changing(&self) -> bool {
+        let (inner, view) = (&self.inner, self.view());
+        if !view.has_n_changed() {
+            return false;
+        }
+        let (ring, until) = (view.ring(), deadline(inner, None));
+        let read = |frame: &Frame| Ok(Answer::new(frame.body.clone(), Digest::default()));
+        let counts =
+            ask(inner, &Recipient::AnyNode, RetryPolicy::Read, until, &empty_page(), read).await;
+        let wanted = ring.partitions().ids().map(|partition| ring.homes(partition).len() as u8);
+        !counts.is_ok_and(|counts| wanted.eq(counts))
+    }
+}
+
+fn empty_page() -> dynkv_proto::ListBuckets {
+    dynkv_proto::ListBuckets { after: Some(vec![u8::MAX; 8].into()) }
+}
+
 /// Returns when none of `nodes` answers even for an empty page: they are not merely slow.
 async fn until_silent(inner: &Arc<Inner>, nodes: &[NodeId]) {
-    let request = dynkv_proto::ListBuckets { after: Some(vec![u8::MAX; 8].into()) };
+    let request = empty_page();
     loop {
         sleep(LATE).await;
         let until = Instant::now() + LATE * 2;

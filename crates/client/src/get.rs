@@ -45,6 +45,7 @@ pub struct Get {
     key: Bytes,
     r: Option<u8>,
     pr: Option<u8>,
+    all_but: Option<u8>,
     timeout: Option<Duration>,
     trace: Option<Trace>,
     touch: Option<Lifetime>,
@@ -59,6 +60,7 @@ impl Get {
             key,
             r: None,
             pr: None,
+            all_but: None,
             timeout: None,
             trace: None,
             touch: None,
@@ -106,8 +108,16 @@ impl Get {
         self
     }
 
+    /// Needs all home replicas of the key except `spare`, and at least one, in place of `r` and
+    /// `pr`. Unlike a number, this stays right while n changes. With `w - 1`, the read sees every
+    /// write that `w` home replicas have acknowledged, in any region.
+    pub fn all_but(mut self, spare: u8) -> Get {
+        self.all_but = Some(spare);
+        self
+    }
+
     async fn run(self) -> Result<Fetched, Error> {
-        let Get { inner, bucket, key, r, pr, timeout, trace, touch, w } = self;
+        let Get { inner, bucket, key, mut r, mut pr, all_but, timeout, trace, touch, w } = self;
         check_key(&bucket, &key)?;
         let deadline = deadline(&inner, timeout);
         inner.ensure_founded(deadline).await?;
@@ -116,6 +126,17 @@ impl Get {
             inner.ensure_enabled(Feature::Counters, deadline).await?;
         }
         let partition = Position::of(&bucket, &key).partition(inner.view().ring().partitions());
+        let mut scope = None;
+        if let Some(spare) = all_but {
+            let view = inner.view();
+            r = Some(view.membership().replicas().saturating_sub(spare).max(1));
+            // Only the coordinator knows how many replicas the partition has at the moment.
+            if view.has_n_changed() {
+                scope.insert(inner.scope(&view)).all_but = all_but;
+                r = Some(1);
+            }
+            pr = r;
+        }
         let mut message = dynkv_proto::Get {
             bucket,
             key: key.into(),
@@ -135,10 +156,18 @@ impl Get {
         };
         let request = |timeout_ms, _: &Attempts| {
             message.timeout_ms = timeout_ms;
-            let Some(lifetime) = touch else { return Frame::new(&message, Bytes::new()) };
-            let mut touch = Touch::new(message.clone(), lifetime);
-            touch.w = w;
-            Frame::new(&touch, Bytes::new())
+            let frame = match touch {
+                None => Frame::new(&message, Bytes::new()),
+                Some(lifetime) => {
+                    let mut touch = Touch::new(message.clone(), lifetime);
+                    touch.w = w;
+                    Frame::new(&touch, Bytes::new())
+                }
+            };
+            match &scope {
+                Some(scope) => scope.wrap(frame),
+                None => frame,
+            }
         };
         inner.call(routing, request, read).await
     }

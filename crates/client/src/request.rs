@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dynkv_net::{CallError, Class, Connection};
 use dynkv_proto::{
-    Digest, Failure, FailureCode, Feature, FeatureDisabled, Frame, Message, Quorum, TraceStep,
-    kinds,
+    Digest, Failure, FailureCode, Feature, FeatureDisabled, Frame, Message, Quorum, Scope,
+    TraceStep, kinds,
 };
 use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
@@ -246,9 +246,17 @@ impl Inner {
     ) -> Result<Frame, AttemptError> {
         let asked_at = Instant::now();
         let left = limit.min(routing.deadline.saturating_duration_since(asked_at));
+        let may_lack_scope = Scope::is_required(frame.kind);
         let frame = connection.call(routing.class, frame, left).await.map_err(attempt_error)?;
         if frame.kind == kinds::FAILURE {
-            let failure: Failure = read_reply(&frame)?;
+            let mut failure: Failure = read_reply(&frame)?;
+            // The client has not heard of a change of n yet, and must refresh its view.
+            if may_lack_scope
+                && failure.code == FailureCode::Forbidden
+                && failure.view != Digest::default()
+            {
+                failure.code = FailureCode::NotHome;
+            }
             self.note_digest(node, failure.view);
             return Err(AttemptError::Failure(failure));
         }

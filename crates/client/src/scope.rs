@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dynkv_proto::{FailureCode, Feature, Frame, Quorum, Scope, kinds};
+use dynkv_proto::{FailureCode, Frame, Quorum, Scope, kinds};
 use dynkv_ring::{NodeId, Regions};
 use tokio::time::Instant;
 
@@ -80,7 +80,11 @@ impl Inner {
         }
     }
 
-    /// Adds the quorum and the region to a request for data, if the client has one of them.
+    pub(crate) fn scope(&self, view: &ClusterView) -> Scope {
+        Scope::new(self.quorum, self.region(view).map(String::from))
+    }
+
+    /// Adds the scope to a request that needs it.
     pub(crate) fn scoped(&self, view: &ClusterView, frame: Frame) -> Frame {
         use kinds::*;
         let region = self.region(view);
@@ -88,14 +92,14 @@ impl Inner {
             GET | PUT | PUT_WITH | CHANGE_MAP | RESTORE | EDIT_MAP | TOUCH | LIST | LIST_ALL
             | LIST_MANY => match self.quorum {
                 None => region.is_some(),
-                // Without the feature, no bucket has a quorum to override.
-                Some(Quorum::None) => view.features().is_enabled(Feature::Regions),
+                // It needs no feature as long as there is no quorum to override.
+                Some(Quorum::None) => region.is_some() || view.buckets().quorums().next().is_some(),
                 Some(_) => true,
             },
             _ => false,
         };
-        match needs_scope {
-            true => Scope::new(self.quorum, region.map(String::from)).wrap(frame),
+        match needs_scope || view.has_n_changed() && Scope::is_required(frame.kind) {
+            true => self.scope(view).wrap(frame),
             false => frame,
         }
     }

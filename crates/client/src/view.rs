@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use dynkv_proto::{Buckets, Digest, Features, NodeInfo, Recoveries, ViewReply};
+use dynkv_proto::{Buckets, Digest, Features, NodeInfo, Recoveries, ViewReply, has_n_changed};
 use dynkv_ring::{DecodeError, History, HistoryError, Membership, NodeId, Ring};
 use thiserror::Error;
 
@@ -27,6 +27,7 @@ pub struct ClusterView {
     membership: Membership,
     buckets: Buckets,
     features: Features,
+    has_n_changed: bool,
     nodes: BTreeMap<NodeId, NodeInfo>,
 }
 
@@ -53,7 +54,8 @@ impl ClusterView {
     ) -> ClusterView {
         let buckets = Buckets::fold(&membership);
         let features = Features::fold(&membership);
-        ClusterView { history, membership, buckets, features, nodes }
+        let has_n_changed = has_n_changed(&membership);
+        ClusterView { history, membership, buckets, features, has_n_changed, nodes }
     }
 
     /// This view merged with a node's, or `None` if that adds nothing.
@@ -119,10 +121,16 @@ impl ClusterView {
     }
 
     /// The smallest `w` of any bucket, also of those that were never set.
+    /// A write may be on fewer nodes while [n is changing](crate::Client::is_n_changing).
     pub fn smallest_w(&self) -> usize {
         let set = self.buckets.iter().map(|(_, properties)| properties.w);
         let smallest = set.chain([self.buckets.get("").w]).min().unwrap_or(1);
         usize::from(smallest.min(self.membership().replicas())).max(1)
+    }
+
+    /// Whether n has ever changed, so that a partition may still have another number of replicas.
+    pub fn has_n_changed(&self) -> bool {
+        self.has_n_changed
     }
 
     /// The protocol features that are enabled.

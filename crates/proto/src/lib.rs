@@ -165,7 +165,7 @@ pub use recovery::{
 };
 pub use regions::{
     BUCKET_QUORUM_KIND, BucketQuorum, Quorum, REGIONS_READY_KIND, Scope, Scoped, StrictnessLost,
-    are_regions_ready,
+    are_regions_ready, has_n_changed,
 };
 pub use restore::Restore;
 pub use revocation::{REVOCATION_CHANGE_KIND, Revocation, Revocations};

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use dynkv_ring::{Change, Entry, Membership, Plan};
+use dynkv_ring::{Change, Entry, Layout, Membership, Plan};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -10,6 +10,7 @@ use crate::{
     Blob, BucketError, Buckets, DecodeError, Frame,
     array::{array, message},
     frame::{from_cbor, to_cbor},
+    kinds,
 };
 
 /// The kind of the history entries that set the property `quorum` of a bucket.
@@ -22,6 +23,13 @@ pub const REGIONS_READY_KIND: u16 = Change::FIRST_OTHER_KIND + 9;
 pub fn are_regions_ready(membership: &Membership) -> bool {
     let mut changes = membership.other_entries().iter().map(Entry::change);
     changes.any(|change| matches!(change, Change::Other { kind: REGIONS_READY_KIND, .. }))
+}
+
+/// Whether n has ever changed. A partition may then have another number of replicas than the ring
+/// says, and clients before 0.1.4 have the wrong ring.
+pub fn has_n_changed(membership: &Membership) -> bool {
+    let mut layouts = membership.other_entries().iter().filter_map(|it| Layout::of(it.change()));
+    layouts.any(|layout| matches!(layout, Layout::Replicas(_)))
 }
 
 /// The home replicas that a request needs in addition to its `r` or `w`.
@@ -116,13 +124,22 @@ array! {
         quorum: Option<Quorum>,
         /// `None` if the client has no region.
         region: Option<String>,
+        /// A read needs all home replicas except so many, and at least one.
+        all_but: Option<u8>,
     }
 }
 
 impl Scope {
     /// Creates the scope.
     pub fn new(quorum: Option<Quorum>, region: Option<String>) -> Scope {
-        Scope { quorum, region }
+        Scope { quorum, region, all_but: None }
+    }
+
+    /// Whether a request of this kind needs a scope once [n has changed](has_n_changed). Watches
+    /// and exports begin with these kinds, and those of older clients would count wrongly.
+    pub const fn is_required(kind: u16) -> bool {
+        use kinds::*;
+        matches!(kind, LIST | LIST_ALL | LIST_MANY | LIST_BUCKETS | WATCH_START | WATCH_POLL)
     }
 
     /// Adds the scope to a request.

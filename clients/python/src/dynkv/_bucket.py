@@ -498,6 +498,7 @@ class Bucket(Generic[T]):
         self, op: str, key: str | bytes, members: Mapping[str, Any], put_id: str | None = None
     ) -> Operation:
         line = {"op": op, "bucket": self.name, "key_hex": _bytes(key).hex(), **members}
+        line["quorum"] = self._transport.quorum
         if op != "get":
             line["put_id"] = put_id or os.urandom(16).hex()
         return Operation(line, is_repeated=put_id is not None)

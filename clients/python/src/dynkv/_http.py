@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import random
 import ssl
@@ -134,6 +135,19 @@ class Transport:
         # The gateway that answered last.
         self._preferred = 0
         self.busy_maps = BusyMaps()
+        self.quorum: str | None = None
+        # They are kept, so that each remembers which gateway has answered last.
+        self._with_quorum: dict[str | None, Transport] = {}
+
+    def with_quorum(self, quorum: str | None) -> Transport:
+        """A transport with the same connections, whose requests for keys name `quorum`."""
+        if quorum == self.quorum:
+            return self
+        if quorum not in ("none", "majority", "local", "remote"):
+            raise ValueError(f"quorum cannot be {quorum!r}: use none, majority, local or remote")
+        other = copy.copy(self)
+        other.quorum = quorum
+        return self._with_quorum.setdefault(quorum, other)
 
     def on(self, runtime: Runtime) -> Transport:
         """A transport to the same gateways, with another runtime."""
@@ -188,6 +202,8 @@ class Transport:
         attempt: Callable[[_Gateway, Request, float], Awaitable[T]],
         attempt_s: float,
     ) -> T:
+        if self.quorum and request.path.startswith(_TIMED):
+            request.parameters = request.parameters | {"quorum": self.quorum}
         begun = time.monotonic()
         deadline = begun + self.timeout_s
         timeout_s = attempt_s

@@ -29,6 +29,7 @@ class Store:
         merge: Callable[[Sequence[Any]], Any] | None = None,
         *,
         delete_wins: bool = False,
+        quorum: str | None = None,
     ) -> Bucket[Any]: ...
 
     @overload
@@ -39,6 +40,7 @@ class Store:
         *,
         codec: Codec[T],
         delete_wins: bool = False,
+        quorum: str | None = None,
     ) -> Bucket[T]: ...
 
     def bucket(
@@ -48,6 +50,7 @@ class Store:
         *,
         codec: Codec[Any] = JSON,
         delete_wins: bool = False,
+        quorum: str | None = None,
     ) -> Bucket[Any]:
         """A set of keys whose values have one type: JSON, unless `codec` says otherwise.
 
@@ -57,8 +60,11 @@ class Store:
         With `delete_wins`, a key that was deleted and written at the same time is absent for `get`,
         `edit`, `update` and watches. `keys` still lists it, and `if_absent` fails: create it anew
         with `update` and a default.
+
+        `quorum` is "none", "majority", "local" or "remote". It replaces the bucket's property for
+        the reads, writes and listings of this object. The region is that of the gateway.
         """
-        return Bucket(self._transport, name, merge, codec, delete_wins)
+        return Bucket(self._transport.with_quorum(quorum), name, merge, codec, delete_wins)
 
     @operation
     async def buckets(self) -> dict[str, dict[str, Any]]:

@@ -123,6 +123,7 @@ class Store:
         merge: Callable[[Sequence[Any]], Any] | None = None,
         *,
         delete_wins: bool = False,
+        quorum: str | None = None,
     ) -> Bucket[Any]: ...
 
     @overload
@@ -133,6 +134,7 @@ class Store:
         *,
         codec: Codec[T],
         delete_wins: bool = False,
+        quorum: str | None = None,
     ) -> Bucket[T]: ...
 
     def bucket(
@@ -142,8 +144,11 @@ class Store:
         *,
         codec: Codec[Any] = JSON,
         delete_wins: bool = False,
+        quorum: str | None = None,
     ) -> Bucket[Any]:
-        blocking = self._blocking.bucket(name, merge, codec=codec, delete_wins=delete_wins)
+        blocking = self._blocking.bucket(
+            name, merge, codec=codec, delete_wins=delete_wins, quorum=quorum
+        )
         return Bucket(blocking, self._runtime)
 
     def close(self) -> None:

@@ -10,9 +10,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use dynkv_client::proto::{
-    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange,
-    BucketDeleteWins, BucketQuota, BucketTtl, FailureCode, Feature, FeatureDisabled,
-    check_bucket_name,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
+    BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketQuorum, BucketQuota, BucketTtl,
+    FailureCode, Feature, FeatureDisabled, Quorum, check_bucket_name,
 };
 use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
@@ -227,9 +227,8 @@ impl Emptying {
 
     /// Returns whether the key had a value.
     async fn delete(&self, client: &Client, key: Vec<u8>, asks_all: bool) -> Result<bool, Error> {
-        let n = client.view().membership().replicas();
         let get = client.get(&self.bucket, key.clone()).timeout(self.timeout);
-        let read = if asks_all { get.r(n).pr(n) } else { get }.await?;
+        let read = if asks_all { get.all_but(0) } else { get }.await?;
         if read.is_absent() {
             return Ok(false);
         }
@@ -250,6 +249,11 @@ impl Emptying {
         }
         if view.buckets().quota_bytes(&self.bucket).is_some() {
             client.propose(BucketQuota::new(&*self.bucket, None).to_change(), vec![]).await?;
+        }
+        if view.buckets().quorum(&self.bucket) != Quorum::None {
+            client
+                .propose(BucketQuorum::new(&*self.bucket, Quorum::None).to_change(), vec![])
+                .await?;
         }
         if view.buckets().is_set(&self.bucket) {
             let change = BucketChange::dropping(&*self.bucket, view.membership().replicas());
@@ -289,7 +293,8 @@ fn member_entries(view: &ClusterView) -> usize {
                 kind: BUCKET_CHANGE_KIND
                     | BUCKET_TTL_KIND
                     | BUCKET_DELETE_WINS_KIND
-                    | BUCKET_QUOTA_KIND,
+                    | BUCKET_QUOTA_KIND
+                    | BUCKET_QUORUM_KIND,
                 ..
             }
         )

@@ -70,6 +70,8 @@ struct Run<'a> {
     silent: Vec<(NodeId, String)>,
     /// The disks of `members` before the snapshot. A refill may end while the files are written.
     disks: Vec<NodeAnswer<RedundancyReply>>,
+    /// Whether n was changing before the snapshot.
+    was_n_changing: bool,
     destination: Destination,
     progress: &'a Progress,
     removed: Vec<String>,
@@ -181,6 +183,7 @@ pub async fn back_up(
         members,
         silent,
         disks,
+        was_n_changing: client.is_n_changing().await,
         destination,
         progress,
         removed: Vec::new(),
@@ -332,7 +335,9 @@ impl Run<'_> {
         }
         let mut disks = self.disks.clone();
         disks.retain(|row| !absent.contains_key(&row.node));
-        folder.note(judge(&view, absent, doubt(&disks)))
+        let is_changing = self.was_n_changing || self.client.is_n_changing().await;
+        let changing = is_changing.then(|| "the number of replicas is changing".into());
+        folder.note(judge(&view, absent, doubt(&disks).or(changing)))
     }
 
     /// Fetches the snapshot, and deletes it on the nodes. If it can never become a backup, discards

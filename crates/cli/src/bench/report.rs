@@ -37,6 +37,7 @@ fn settings_json(settings: &Settings) -> Value {
         "w": quorum.w,
         "dw": quorum.dw,
         "pw": quorum.pw,
+        "quorum": settings.quorum,
         "seed": settings.seed,
     })
 }
@@ -197,6 +198,7 @@ mod tests {
             r: None,
             pr: None,
             write_quorum: WriteQuorum { w: Some(2), dw: None, pw: None },
+            quorum: None,
             seed: 1,
         }
     }

@@ -25,5 +25,6 @@ pub(crate) struct Settings {
     pub(crate) r: Option<u8>,
     pub(crate) pr: Option<u8>,
     pub(crate) write_quorum: WriteQuorum,
+    pub(crate) quorum: Option<dynkv_client::Quorum>,
     pub(crate) seed: u64,
 }

@@ -15,11 +15,11 @@ use crate::bench::values::{ValueBytes, ValueBytesError};
 use crate::bench::workload::{Phase, UnknownPhase};
 use crate::bench::{Popularity, chart, report};
 use crate::compat::{self, Output};
-use crate::connection::{Connection, block_on};
+use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
-use crate::quorum::WriteQuorum;
+use crate::quorum::{DataConnection, WriteQuorum};
 use crate::signals::Stop;
 use crate::{output, text};
 
@@ -114,7 +114,7 @@ pub(crate) struct Bench {
     #[command(flatten)]
     quorum: WriteQuorum,
     #[command(flatten)]
-    connection: Connection,
+    connection: DataConnection,
 }
 
 impl Bench {
@@ -136,11 +136,12 @@ impl Bench {
     async fn measure(&self) -> Result<Exit, CliError> {
         let (mut temporary, file) = if self.dev {
             let cluster =
-                TemporaryCluster::start(self.nodes, self.dir.as_deref(), &self.connection).await?;
+                TemporaryCluster::start(self.nodes, self.dir.as_deref(), &self.connection.plain)
+                    .await?;
             let file = cluster.file().clone();
             (Some(cluster), file)
         } else {
-            (None, self.connection.file()?)
+            (None, self.connection.plain.file()?)
         };
         let clients = self.connect(&file).await?;
         let cluster = {
@@ -185,7 +186,7 @@ impl Bench {
     async fn connect(&self, file: &ClusterFile) -> Result<Vec<Client>, CliError> {
         let mut clients = Vec::with_capacity(self.connections.into());
         for _ in 0..self.connections {
-            clients.push(self.connection.client_of(file).await?);
+            clients.push(self.connection.client_of(file.clone()).await?);
         }
         Ok(clients)
     }
@@ -204,6 +205,7 @@ impl Bench {
             r: self.r,
             pr: self.pr,
             write_quorum: self.quorum,
+            quorum: self.connection.quorum,
             seed: self.seed,
         }
     }

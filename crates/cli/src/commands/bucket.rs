@@ -9,7 +9,7 @@ use dynkv_admin::text::quota;
 use dynkv_admin::usage::{self, Accuracy, Overview, overview};
 use dynkv_client::proto::{BucketChange, BucketProperties, Buckets, Lifetime, check_bucket_name};
 use dynkv_client::typed::{parse_time, parse_ttl};
-use dynkv_client::{BucketNames, Client};
+use dynkv_client::{BucketNames, Client, Quorum};
 use dynkv_http::json::{buckets_with_sizes, plain_text};
 use serde_json::Value;
 
@@ -37,7 +37,7 @@ enum BucketCommand {
     /// Delete all keys of a bucket, and reset its properties
     ///
     /// Like `dyn bucket empty`. If that is complete, the bucket gets the default properties, and
-    /// no ttl or quota; only `conflict` stays. Needs an admin's certificate.
+    /// no ttl, quota or quorum; only `conflict` stays. Needs an admin's certificate.
     Drop(Deletion),
 }
 
@@ -53,6 +53,10 @@ enum BucketCommand {
 ///
 /// With delete_wins=true, a put that has read a value before its delete never brings the key back.
 /// Use it for sessions. It does not apply to the changes of maps.
+///
+/// With quorum=majority, reads see all acknowledged writes, for every n. With quorum=local, they
+/// see those of their region, and no request waits for another region. With quorum=remote, writes
+/// also wait for one replica in another region. quorum=none ends this.
 ///
 /// With --quota 10GiB or quota=10GiB, writes that would take the bucket beyond that size are
 /// refused. Deletes go on. The quota is approximate, and `none` removes it.
@@ -204,6 +208,7 @@ impl Show {
             let view = client.view();
             let is_named = view.buckets().iter().any(|(name, _)| name == self.bucket)
                 || view.buckets().delete_wins(&self.bucket)
+                || view.buckets().quorum(&self.bucket) != Quorum::None
                 || view.buckets().quota_bytes(&self.bucket).is_some();
             if !self.json && !is_named && view.buckets().ttl_ms(&self.bucket).is_none() {
                 output::note(format_args!(
@@ -245,8 +250,8 @@ impl List {
     }
 }
 
-/// The table of `dyn bucket list`. It has a column for a quota, a ttl or `delete_wins` only if a
-/// bucket has that property. Unless the search for keys `is_complete`, any bucket may have some.
+/// The table of `dyn bucket list`. It has a column for a quota, a ttl, `delete_wins` or a quorum
+/// only if a bucket has one. Unless the search for keys `is_complete`, any bucket may have some.
 /// A table that `is_short` has one column for all properties.
 fn table(buckets: &[Value], is_complete: bool, is_short: bool) -> String {
     let is_used = |name: &&str| buckets.iter().any(|it| it[name].is_number() || it[name] == true);
@@ -255,6 +260,8 @@ fn table(buckets: &[Value], is_complete: bool, is_short: bool) -> String {
     let names = names.chain(["tombstones", "expired_bytes", "requests_per_second"]);
     let properties =
         BucketChange::PROPERTIES.into_iter().chain(used("ttl_ms")).chain(used("delete_wins"));
+    let has_quorum = buckets.iter().any(|it| named_quorum(it).is_some());
+    let properties = properties.chain(has_quorum.then_some("quorum"));
     let names: Vec<&str> = match is_short {
         true => names.chain(["properties"]).collect(),
         false => names.chain(properties).collect(),
@@ -274,6 +281,7 @@ fn table(buckets: &[Value], is_complete: bool, is_short: bool) -> String {
         "require_context",
         "ttl_ms",
         "delete_wins",
+        "quorum",
         "properties",
     ];
     let numbers: Vec<usize> = (0..names.len()).filter(|at| !texts.contains(&names[*at])).collect();
@@ -313,7 +321,12 @@ fn changed_properties(bucket: &Value) -> String {
     });
     let ttl = bucket["ttl_ms"].as_u64().map(|ms| format!("ttl={}", text::ttl(Some(ms))));
     let delete_wins = (bucket["delete_wins"] == true).then(|| "delete_wins=true".into());
-    Vec::from_iter(changed.chain(ttl).chain(delete_wins)).join(" ")
+    let quorum = named_quorum(bucket).map(|name| format!("quorum={name}"));
+    Vec::from_iter(changed.chain(ttl).chain(delete_wins).chain(quorum)).join(" ")
+}
+
+fn named_quorum(bucket: &Value) -> Option<&str> {
+    bucket["quorum"].as_str().filter(|name| *name != Quorum::None.name())
 }
 
 /// Fails if buckets may be missing in `found`.
@@ -348,6 +361,9 @@ fn print(bucket: &str, buckets: &Buckets, json: bool) -> Result<Exit, CliError> 
         }
         if buckets.delete_wins(bucket) {
             output::line("delete_wins=true")?;
+        }
+        if buckets.quorum(bucket) != Quorum::None {
+            output::line(format_args!("quorum={}", buckets.quorum(bucket)))?;
         }
     }
     Ok(Exit::Ok)

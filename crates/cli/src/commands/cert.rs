@@ -114,6 +114,10 @@ struct Client {
     /// The address of a node; may be repeated, and one that answers is enough
     #[arg(long, required = true, value_name = "HOST:PORT", value_parser = check_address)]
     seed: Vec<String>,
+    /// The region in which the client runs. Clients before 0.1.4 refuse a file with a region
+    /// [default: that of the file that is replaced]
+    #[arg(long, value_name = "NAME")]
+    region: Option<String>,
     /// The cluster file to write
     #[arg(long, value_name = "FILE.toml", value_parser = place_parser())]
     out: PathBuf,
@@ -296,10 +300,11 @@ impl Client {
         let name =
             PeerName::client(ca.cluster(), &self.name, self.role)?.limited_to(self.bucket)?;
         refuse_existing(std::slice::from_ref(&self.out), self.issue.force)?;
-        let old = ClusterFile::load(&self.out).ok().map(|file| file.certificate);
-        let hosts = self.hosts.or_those_of(old);
+        let old = ClusterFile::load(&self.out).ok();
+        let region = self.region.or_else(|| Some(old.as_ref()?.region()?.to_owned()));
+        let hosts = self.hosts.or_those_of(old.map(|file| file.certificate));
         let issued = ca.issue_for(&name, &hosts, self.issue.validity(2 * 365))?;
-        let file = ClusterFile {
+        let mut file = ClusterFile {
             founding: None,
             cluster: ca.cluster().to_owned(),
             seeds: self.seed,
@@ -307,6 +312,9 @@ impl Client {
             certificate: issued.cert_pem,
             key: issued.key_pem,
         };
+        if let Some(name) = region {
+            file = file.in_region(&name).map_err(CliError::Usage)?;
+        }
         file.save(&self.out).map_err(CliError::ClusterFile)?;
         output::line(self.out.display())?;
         output::confirm(format_args!("next: dyn status --cluster {}", self.out.display()));

@@ -7,10 +7,10 @@ use dynkv_client::typed::parse_tag;
 
 use crate::address::Address;
 use crate::commands::put::{note_duplicate, read_current};
-use crate::connection::{Connection, block_on};
+use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::quorum::{WriteQuorum, with_quorum};
+use crate::quorum::{DataConnection, WriteQuorum, with_quorum};
 use crate::trace::{self, TraceOption};
 use crate::value::context_text;
 use crate::{json, output, text};
@@ -43,7 +43,7 @@ pub(crate) struct Delete {
     #[command(flatten)]
     trace: TraceOption,
     #[command(flatten)]
-    connection: Connection,
+    connection: DataConnection,
 }
 
 impl Delete {

@@ -10,13 +10,13 @@ use dynkv_client::{Fetched, Sibling};
 
 use crate::address::Address;
 use crate::commands::touch;
-use crate::connection::{Connection, block_on};
+use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::expiry::{self, time_left};
 use crate::fields;
 use crate::files::{self, Access};
-use crate::quorum::ReadQuorum;
+use crate::quorum::{DataConnection, ReadQuorum};
 use crate::trace::{self, TraceOption};
 use crate::{json, output, text};
 
@@ -51,7 +51,7 @@ pub(crate) struct Get {
     #[command(flatten)]
     trace: TraceOption,
     #[command(flatten)]
-    connection: Connection,
+    connection: DataConnection,
 }
 
 impl Get {

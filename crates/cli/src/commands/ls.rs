@@ -9,9 +9,10 @@ use dynkv_client::proto::{DEFAULT_BUCKET, check_bucket_name};
 use serde_json::{Map, Value};
 
 use crate::address::key_cell;
-use crate::connection::{Connection, block_on};
+use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
+use crate::quorum::DataConnection;
 use crate::{json, output, text};
 
 /// List the keys of a bucket
@@ -50,7 +51,7 @@ pub(crate) struct Ls {
     #[arg(long, conflicts_with = "key_hex")]
     json: bool,
     #[command(flatten)]
-    connection: Connection,
+    connection: DataConnection,
 }
 
 impl Ls {

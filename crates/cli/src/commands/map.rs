@@ -6,11 +6,11 @@ use dynkv_client::{ChangeMap, Client, Error, Fetched, MapContext, Stored};
 use serde_json::{Value, json};
 
 use crate::address::Address;
-use crate::connection::{Connection, block_on};
+use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::expiry::{self, MapLifetime};
-use crate::quorum::{ReadQuorum, WriteQuorum, with_quorum};
+use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum, with_quorum};
 use crate::value::{ValueSource, context_text};
 use crate::{fields, json, output, text};
 
@@ -98,7 +98,7 @@ pub(crate) struct Target {
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
-    pub(crate) connection: Connection,
+    pub(crate) connection: DataConnection,
 }
 
 impl Target {

@@ -6,10 +6,10 @@ use dynkv_client::typed::{parse_tag, parse_ttl};
 use dynkv_client::{Client, Context, Fetched, Trace};
 
 use crate::address::Address;
-use crate::connection::{Connection, block_on};
+use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::quorum::{WriteQuorum, with_quorum};
+use crate::quorum::{DataConnection, WriteQuorum, with_quorum};
 use crate::trace::{self, TraceOption};
 use crate::value::{ValueSource, context_text};
 use crate::{json, output, text};
@@ -65,7 +65,7 @@ pub(crate) struct Put {
     #[command(flatten)]
     trace: TraceOption,
     #[command(flatten)]
-    connection: Connection,
+    connection: DataConnection,
 }
 
 impl Put {

@@ -166,8 +166,13 @@ impl Upstream {
                 let endpoint = Endpoint::client(identity.clone(), options.net.clone())
                     .map_err(dynkv_client::ConnectError::from)?;
                 endpoint.allow_direct();
-                let connect =
-                    || Client::with_endpoint(endpoint.clone(), seeds.clone(), options.clone());
+                let connect = || async {
+                    let client =
+                        Client::with_endpoint(endpoint.clone(), seeds.clone(), options.clone())
+                            .await;
+                    let node = identity.name().node_id();
+                    client.map(|client| node.map(|node| client.beside(*node)).unwrap_or(client))
+                };
                 for _ in 1..OWN_NODE_ATTEMPTS {
                     let silent_at =
                         Instant::now() + Duration::from_millis(CONNECT_TIMEOUT_MS.into());

@@ -10,12 +10,15 @@ pub(crate) const OF_VALUES: u32 = 1;
 pub(crate) const OF_DATA: u32 = 2;
 
 /// Also maps that expire, and buckets with `delete_wins` or a quota.
-pub(crate) const LATEST: u32 = 3;
+pub(crate) const OF_COUNTERS: u32 = 3;
+
+/// Also buckets with a named quorum.
+pub(crate) const LATEST: u32 = 4;
 
 /// The format for a key. Each of its `versions` says whether it is an element, and if it expires.
 pub(crate) fn of_key(versions: impl Iterator<Item = (bool, bool)>, concurrent_delete: bool) -> u32 {
     let formats = versions.map(|version| match version {
-        (true, true) => LATEST,
+        (true, true) => OF_COUNTERS,
         (false, false) => OF_VALUES,
         _ => OF_DATA,
     });
@@ -25,7 +28,7 @@ pub(crate) fn of_key(versions: impl Iterator<Item = (bool, bool)>, concurrent_de
 /// The highest format that a key can need in a cluster with these features.
 pub(crate) fn of_any_key(features: &Features) -> u32 {
     match (features.is_enabled(Feature::Counters), features.is_enabled(Feature::Data)) {
-        (true, _) => LATEST,
+        (true, _) => OF_COUNTERS,
         (false, true) => OF_DATA,
         (false, false) => OF_VALUES,
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Chain, Cursor, Read};
 
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
+use dynkv_client::Quorum;
 use dynkv_client::proto::{Lifetime, RESERVED_META_PREFIX, parse_dot};
 use dynkv_client::typed::{parse_lifetime, parse_ms};
 use serde::Deserialize;
@@ -45,6 +46,9 @@ pub(crate) struct Header {
     /// The quotas of buckets.
     #[serde(default)]
     pub(crate) quotas_bytes: BTreeMap<String, u64>,
+    /// The named quorums of buckets.
+    #[serde(default)]
+    pub(crate) quorums: BTreeMap<String, Quorum>,
     /// When the export began.
     #[serde(default)]
     pub(crate) time_ms: u64,
@@ -60,7 +64,8 @@ impl Header {
     /// no entries.
     pub(crate) fn renamed(mut self, from: Option<&str>, to: &str) -> Header {
         let names = self.buckets.iter().filter_map(|properties| properties.get("bucket")?.as_str());
-        let names = names.chain(self.quotas_bytes.keys().map(String::as_str));
+        let names =
+            names.chain(self.quotas_bytes.keys().chain(self.quorums.keys()).map(String::as_str));
         let names: BTreeSet<&str> =
             names.chain(self.ttls_ms.keys().chain(&self.delete_wins).map(String::as_str)).collect();
         let only = names.first().copied().filter(|_| names.len() == 1);
@@ -71,6 +76,7 @@ impl Header {
         let ttl_ms = self.ttls_ms.get(&from).map(|ttl_ms| (to.to_owned(), *ttl_ms));
         let quota = self.quotas_bytes.get(&from).map(|bytes| (to.to_owned(), *bytes));
         Header {
+            quorums: self.quorums.get(&from).map(|it| (to.to_owned(), *it)).into_iter().collect(),
             quotas_bytes: quota.into_iter().collect(),
             ttls_ms: ttl_ms.into_iter().collect(),
             delete_wins: self.delete_wins.get(&from).map(|_| to.to_owned()).into_iter().collect(),
@@ -625,7 +631,7 @@ mod tests {
         }
         let items = read_export(&format!("{header}\n{end}\n{header}\n"));
         assert!(matches!(items[0].entry, Err(ItemError::Syntax { .. })), "{items:?}");
-        assert!(read_header(&br#"{"dynkv_export":4}"#[..]).is_err());
+        assert!(read_header(&br#"{"dynkv_export":5}"#[..]).is_err());
     }
 
     #[test]

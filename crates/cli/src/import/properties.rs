@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use dynkv_admin::text::quota;
 use dynkv_client::proto::{
-    BUCKET_QUOTA_KIND, BucketChange, BucketDeleteWins, BucketQuota, Conflict, FailureCode, Feature,
-    check_bucket_name,
+    BUCKET_QUOTA_KIND, BucketChange, BucketDeleteWins, BucketQuorum, BucketQuota, Conflict,
+    FailureCode, Feature, are_regions_ready, check_bucket_name,
 };
 use dynkv_client::ring::Change;
-use dynkv_client::{Client, ClusterView, Error};
+use dynkv_client::{Client, ClusterView, Error, Quorum};
 use dynkv_http::json::plain_text;
 use serde_json::{Map, Value};
 
@@ -64,6 +64,17 @@ pub(crate) async fn set(
         if !is_set(bucket) && !view.buckets().delete_wins(bucket) && can_have {
             let what = format!("import: delete_wins of bucket {bucket} must be set first");
             let change = BucketDeleteWins::new(bucket, true).to_change();
+            check(what, client.propose(change, vec![]).await.map(drop))?;
+            has_changed = true;
+        }
+    }
+    for (bucket, quorum) in &header.quorums {
+        // Otherwise the keys are imported all the same, with a warning.
+        let can_have = view.features().is_enabled(Feature::Regions)
+            && (!quorum.is_regional() || are_regions_ready(view.membership()));
+        if !is_set(bucket) && view.buckets().quorum(bucket) == Quorum::None && can_have {
+            let what = format!("import: the quorum of bucket {bucket} must be set first");
+            let change = BucketQuorum::new(bucket, *quorum).to_change();
             check(what, client.propose(change, vec![]).await.map(drop))?;
             has_changed = true;
         }
@@ -200,6 +211,9 @@ fn warn_of_differences(view: &ClusterView, header: &Header) {
     }
     for (bucket, ttl_ms) in &header.ttls_ms {
         warn(bucket, "ttl", text::ttl(view.buckets().ttl_ms(bucket)), text::ttl(Some(*ttl_ms)));
+    }
+    for (bucket, quorum) in &header.quorums {
+        warn(bucket, "quorum", view.buckets().quorum(bucket).to_string(), quorum.to_string());
     }
     let named = header.buckets.iter().map(name_of).chain(header.delete_wins.iter().cloned());
     for bucket in named.collect::<BTreeSet<String>>() {

@@ -54,7 +54,11 @@ impl Writer<'_> {
             let disabled = FeatureDisabled { feature: Feature::Counters };
             return Err(invalid(format!("the map expires: {disabled}")));
         }
-        let get = client.get(bucket, key.clone()).timeout(timeout);
+        let mut get = client.get(bucket, key.clone()).timeout(timeout);
+        // Another region may have newer data.
+        if client.view().buckets().quorum(bucket).is_regional() {
+            get = get.all_but(client.view().buckets().get(bucket).w.saturating_sub(1));
+        }
         // An earlier import may have left the map on a single home replica. If this one missed it,
         // each increment would count twice.
         let has_increments = entry.elements().any(|element| element.value.is_none());
@@ -101,8 +105,7 @@ impl Writer<'_> {
     /// Reads from all home replicas. It waits long for one that is slow, but not for one that is
     /// down: that would hold up every such key.
     async fn read_all_replicas(&self, get: Get) -> Result<Fetched, Error> {
-        let n = self.client.view().membership().replicas();
-        let get = get.r(n).pr(n);
+        let get = get.all_but(0);
         match get.clone().timeout(self.timeout.min(DOWN_WAIT)).await {
             Err(error) if error.code() != Some(FailureCode::Quorum) => get.await,
             read => read,

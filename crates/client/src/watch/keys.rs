@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_proto::{ContextToken, CursorToken, FailureCode};
+use dynkv_proto::{ContextToken, CursorToken, FailureCode, Quorum};
 use dynkv_ring::{NodeId, PartitionId, Position};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -79,11 +79,20 @@ struct Delivered {
     read: u64,
 }
 
+/// The home replicas from which a key is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    One,
+    Majority,
+    /// Any `n - w + 1`, and at least a majority.
+    AllWrites,
+}
+
 /// A read that has ended.
 pub(super) struct Read {
     key: Bytes,
-    /// For a listed key, the number of home replicas from which it is read.
-    listed: Option<u8>,
+    /// For a listed key, the home replicas from which it is read.
+    listed: Option<Need>,
     result: Result<Fetched, Error>,
 }
 
@@ -94,7 +103,7 @@ pub(super) struct Keys {
     /// Keys that wait for more reports, ordered by their deadline. Some may be decided already.
     held: VecDeque<(Instant, Bytes)>,
     ready: VecDeque<Bytes>,
-    listed: VecDeque<(Bytes, u8)>,
+    listed: VecDeque<(Bytes, Need)>,
     /// The keys that are being read, with the reports that the read answers.
     reading: BTreeMap<Bytes, Option<Reported>>,
     reads: FuturesUnordered<BoxFuture<'static, Read>>,
@@ -180,7 +189,7 @@ impl Keys {
         self.open.range((node, 0)..=(node, u64::MAX)).next().map(|((_, from), _)| *from)
     }
 
-    pub(super) fn add_listed(&mut self, keys: Vec<Bytes>, quorum: u8) {
+    pub(super) fn add_listed(&mut self, keys: Vec<Bytes>, quorum: Need) {
         self.listed.extend(keys.into_iter().map(|key| (key, quorum)));
     }
 
@@ -251,10 +260,10 @@ impl Keys {
         let is_known = delivered.is_some_and(|delivered| all_are(delivered.digest));
         // Reports that were under way during a read may be older than its result.
         let read = delivered.map_or(0, |delivered| delivered.read);
-        let is_agreed = reports.len() >= count.prompt.max(coverage.majority())
+        let is_agreed = reports.len() >= count.prompt.max(count.majority())
             && reports.first().is_some_and(|first| all_are(first.digest))
             && reports.iter().all(|report| report.reads_done >= read);
-        if is_known || is_agreed || count.up < coverage.majority() {
+        if is_known || is_agreed || count.up < count.majority() {
             let reports = self.reported.remove(&key).map(|reported| reported.reports);
             self.deliver(key, reports.unwrap_or_default(), None, coverage);
         } else if !reported.is_ready && reports.len() >= count.prompt {
@@ -279,11 +288,11 @@ impl Keys {
     }
 
     /// Waits until a read ends. You can drop the future.
-    pub(super) async fn next(&mut self, majority: usize) -> Read {
+    pub(super) async fn next(&mut self) -> Read {
         loop {
             let now = Instant::now();
             self.end_holds(now);
-            self.begin_reads(majority as u8);
+            self.begin_reads();
             let held_until = self.held.front().map(|(until, _)| *until);
             tokio::select! {
                 biased;
@@ -294,7 +303,7 @@ impl Keys {
         }
     }
 
-    fn begin_reads(&mut self, majority: u8) {
+    fn begin_reads(&mut self) {
         while self.reading.len() - self.reads_of_listed
             < self.reads_at_once.min(self.scope.share_of(READS_MAX))
             && let Some(key) = self.ready.pop_front()
@@ -303,7 +312,7 @@ impl Keys {
             let is_ready = self.reported.get(&key).is_some_and(|reported| reported.is_ready);
             if is_ready && !self.reading.contains_key(&key) {
                 self.reading.insert(key.clone(), self.reported.remove(&key));
-                self.read(key, majority, None);
+                self.read(key, None);
             }
         }
         while self.reads_of_listed < self.reads_at_once
@@ -313,13 +322,27 @@ impl Keys {
         {
             self.reads_of_listed += 1;
             self.reading.insert(key.clone(), None);
-            self.read(key, quorum, Some(quorum));
+            self.read(key, Some(quorum));
         }
     }
 
-    fn read(&mut self, key: Bytes, quorum: u8, listed: Option<u8>) {
+    fn read(&mut self, key: Bytes, listed: Option<Need>) {
         let Scope { inner, bucket, .. } = &*self.scope;
-        let get = Get::new(inner.clone(), bucket.clone(), key.clone()).r(quorum).pr(quorum);
+        let (view, need) = (inner.view(), listed.unwrap_or(Need::Majority));
+        let spare = match need {
+            Need::AllWrites => view.buckets().get(bucket).w.saturating_sub(1),
+            Need::One | Need::Majority => u8::MAX,
+        };
+        let get = |inner| Get::new(inner, bucket.clone(), key.clone());
+        let get = if need == Need::One {
+            get(inner.clone()).r(1).pr(1)
+        } else if view.has_n_changed() {
+            get(inner.with_quorum(Quorum::Majority)).all_but(spare)
+        } else {
+            let n = view.ring().homes(PartitionId(0)).len() as u8;
+            let quorum = n.saturating_sub(spare).max(n / 2 + 1);
+            get(inner.clone()).r(quorum).pr(quorum)
+        };
         self.reads.push(self.scope.apart(async move {
             let not_before = Instant::now() + FAILURE_PAUSE;
             let result = get.await;
@@ -381,7 +404,9 @@ impl Keys {
         let (hash, digest) = (CursorToken::hash([&key[..]]), digest_of(&state));
         let before = self.delivered.get(&hash).copied();
         let is_repeated = before.is_some_and(|before| before.digest == digest);
-        self.note_reporters(hash, reporters, is_repeated, coverage.majority());
+        let partitions = self.scope.inner.view().ring().partitions();
+        let count = coverage.of(Position::of(&self.scope.bucket, &key).partition(partitions));
+        self.note_reporters(hash, reporters, is_repeated, count.majority());
         let read = number.or(before.map(|before| before.read)).unwrap_or(0);
         self.delivered.insert(hash, Delivered { digest, read });
         if before.is_none() {

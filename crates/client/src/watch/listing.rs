@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
 use crate::list_page::page;
+use crate::watch::keys::Need;
 use crate::watch::source::{FAILURE_PAUSE, Scope};
 use crate::watch::sources::Coverage;
 
@@ -38,8 +39,8 @@ pub(super) struct Paged {
 
 /// The outcome of [`Listing::take`].
 pub(super) enum Listed {
-    /// Keys, and the number of home replicas from which they must be read.
-    Keys(Vec<Bytes>, u8),
+    /// Keys, and the home replicas from which they must be read.
+    Keys(Vec<Bytes>, Need),
     /// The missing replicas are back. The keys listed without them may be stale or incomplete, so
     /// the watch must reset.
     CanBeComplete,
@@ -107,12 +108,13 @@ impl Listing {
 
     pub(super) fn take(&mut self, Paged { part, reply }: Paged, coverage: &Coverage) -> Listed {
         self.failed -= usize::from(part.has_failed);
-        let (partition, n) = (part.partition, coverage.replicas as u8);
+        let (partition, count) = (part.partition, coverage.of(part.partition));
+        let n = count.replicas as u8;
         let view = self.scope.inner.view();
         let properties = view.buckets().get(&self.scope.bucket);
         // Each acknowledged write is on at least one of any n - w + 1 home replicas.
         let enough = (n + 1).saturating_sub(properties.w).clamp(1, n.max(1));
-        let is_short = coverage.of(partition).prompt < enough.max(properties.r.min(n)).into();
+        let is_short = count.prompt < enough.max(properties.r.min(n)).into();
         let missing = || {
             let sick = view.ring().homes(partition).iter().filter(|it| coverage.sick.contains(it));
             let sick: Vec<String> = sick.map(ToString::to_string).collect();
@@ -120,7 +122,7 @@ impl Listing {
                 true => "too few replicas answer".into(),
                 false => format!("too few replicas answer (silent or sick: {})", sick.join(", ")),
             };
-            let (w, r, majority) = (properties.w, properties.r.min(n), coverage.majority() as u8);
+            let (w, r, majority) = (properties.w, properties.r.min(n), count.majority() as u8);
             let why = match enough.max(r) {
                 needed if needed <= majority => String::new(),
                 needed if needed == enough => format!(", and with w={w} it needs {needed} of {n}"),
@@ -134,11 +136,11 @@ impl Listing {
         let (reply, quorum) = match reply {
             Ok(reply) if self.is_probing && reply.complete => return Listed::CanBeComplete,
             _ if self.is_probing => return Listed::Nothing,
-            Ok(reply) if reply.complete => (reply, enough.max(coverage.majority() as u8)),
+            Ok(reply) if reply.complete => (reply, Need::AllWrites),
             // An incomplete page costs a reset later, so it is taken only if replicas are down.
             Ok(reply) if is_short => {
                 (self.incomplete, self.problem) = (Some(partition), missing());
-                (reply, 1)
+                (reply, Need::One)
             }
             failed => {
                 let refused = |error| format!("partition {partition} cannot be listed: {error}");

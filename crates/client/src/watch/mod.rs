@@ -229,7 +229,7 @@ impl Run {
     async fn step(&mut self) -> Result<(), Error> {
         let Run { sources, keys, listing, .. } = self;
         sources.begin_polls(keys.reads_done(), |node| keys.has_room_for(node));
-        let (wants_keys, majority) = (keys.has_room_for_listed(), sources.coverage().majority());
+        let wants_keys = keys.has_room_for_listed();
         // Polls have priority over reads and the listing. They cannot starve those, because a
         // source is not polled while too many of its keys are undecided.
         tokio::select! {
@@ -241,7 +241,7 @@ impl Run {
                 Step::Reset => self.reset(),
                 Step::Other => {}
             },
-            read = keys.next(majority) => keys.take(read, sources.coverage()),
+            read = keys.next() => keys.take(read, sources.coverage()),
             Some(paged) = async { Some(listing.as_mut()?.next().await) }, if wants_keys => {
                 match listing.as_mut().map(|listing| listing.take(paged, sources.coverage())) {
                     Some(Listed::Keys(listed, quorum)) => keys.add_listed(listed, quorum),

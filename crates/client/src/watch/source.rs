@@ -77,6 +77,8 @@ pub(super) struct Source {
     pub(super) node: NodeId,
     /// The node's latest offer: the id and the end of its log, and the partitions that it has.
     pub(super) offer: Option<WatchStartReply>,
+    /// The numbers of replicas in that offer.
+    pub(super) replicas: Bytes,
     /// How far the watch has read the log. A resumed watch knows this before the offer arrives.
     pub(super) place: Option<Place>,
     /// The requests in a row that have failed.
@@ -85,10 +87,13 @@ pub(super) struct Source {
     pub(super) is_awaited: bool,
     /// Whether polls must wait for a new offer: at the start, and after a failure or a gap.
     pub(super) needs_offer: bool,
-    offering: Option<BoxFuture<'static, Result<WatchStartReply, Error>>>,
+    offering: Option<BoxFuture<'static, Result<Offer, Error>>>,
     /// One at a time, so that the states of a key arrive in the order in which they were read.
     polling: Option<Polling>,
 }
+
+/// An offer, and the number of replicas of each partition if n has ever changed.
+pub(super) type Offer = (WatchStartReply, Bytes);
 
 type Polling = BoxFuture<'static, Result<Polled, AttemptError>>;
 
@@ -119,7 +124,7 @@ pub(super) struct Polled {
 
 /// The result of a request to a source.
 pub(super) enum Answered {
-    Offer(Result<WatchStartReply, Error>),
+    Offer(Result<Offer, Error>),
     Poll(Result<Polled, AttemptError>),
 }
 
@@ -138,6 +143,7 @@ impl Source {
         Source {
             node,
             offer: None,
+            replicas: Bytes::new(),
             place: None,
             failures: 0,
             is_awaited: true,
@@ -150,6 +156,12 @@ impl Source {
     /// The partitions that the watch follows at this node.
     pub(super) fn partitions(&self) -> Option<&PartitionSet> {
         self.place.and(self.offer.as_ref()).map(|offer| &offer.partitions)
+    }
+
+    /// How many replicas `partition` has, if the node is up and has said so.
+    pub(super) fn replicas_of(&self, partition: u32) -> Option<usize> {
+        let count = self.replicas.get(partition as usize).filter(|_| self.failures < FAILURES_MAX);
+        count.map(|count| usize::from(*count))
     }
 
     /// Gives up the log and its poll. Returns whether the watch had followed it.
@@ -200,13 +212,13 @@ fn ended<T>(request: &mut Option<BoxFuture<'static, T>>, context: &mut Context<'
     Some(answer)
 }
 
-async fn offer(scope: Arc<Scope>, node: NodeId) -> Result<WatchStartReply, Error> {
+async fn offer(scope: Arc<Scope>, node: NodeId) -> Result<Offer, Error> {
     let request = WatchStart { bucket: scope.bucket.clone() };
     let frame = |_, _: &Attempts| Frame::new(&request, Bytes::new());
     let read = |frame: &Frame| {
         let reply: WatchStartReply = read_reply(frame)?;
         let view = reply.view;
-        Ok(Answer::new(reply, view))
+        Ok(Answer::new((reply, frame.body.clone()), view))
     };
     scope.inner.call(routing(node), frame, read).await
 }
@@ -232,8 +244,8 @@ async fn poll(
     let routing = routing(node);
     let connection = inner.connect(&inner.view(), node, &routing, OFFER_TIME).await?;
     // `Inner::ask` is avoided, because it would record the poll's wait as the node's latency.
-    let call =
-        connection.call(routing.class, Frame::new(&request, Bytes::new()), WAIT + ANSWER_TIME);
+    let frame = inner.scoped(&inner.view(), Frame::new(&request, Bytes::new()));
+    let call = connection.call(routing.class, frame, WAIT + ANSWER_TIME);
     let frame = call.await.map_err(attempt_error)?;
     let mut reply: WatchPollReply = read_reply(&frame)?;
     let (mut body, mut keys) = (frame.body, Vec::new());

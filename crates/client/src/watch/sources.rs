@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use dynkv_proto::{CursorToken, Digest, FailureCode, WatchStartReply};
+use dynkv_proto::{CursorToken, Digest, FailureCode};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -18,7 +18,7 @@ use crate::attempts::AttemptError;
 use crate::error::Error;
 use crate::watch::keys::Keys;
 use crate::watch::source::{
-    Answered, FAILURE_PAUSE, FAILURES_MAX, Place, Polled, RELIED_ON, Scope, Source, name_of,
+    Answered, FAILURE_PAUSE, FAILURES_MAX, Offer, Place, Polled, RELIED_ON, Scope, Source, name_of,
 };
 
 /// How long a start waits for the last members, if a majority of each partition has answered.
@@ -41,6 +41,8 @@ const BEHIND_MAX: u64 = 1024;
 /// The sources of one partition.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Count {
+    /// All replicas. While n changes, their number differs from that in the ring.
+    pub(super) replicas: usize,
     /// Followed since the latest reset, although they may be down now.
     unbroken: usize,
     /// Not down.
@@ -49,11 +51,15 @@ pub(super) struct Count {
     pub(super) prompt: usize,
 }
 
+impl Count {
+    pub(super) fn majority(&self) -> usize {
+        self.replicas / 2 + 1
+    }
+}
+
 /// The sources of all partitions.
 #[derive(Default)]
 pub(super) struct Coverage {
-    /// The home replicas of each partition.
-    pub(super) replicas: usize,
     counts: Vec<Count>,
     /// The members that do not answer, or say that they miss writes.
     pub(super) sick: Vec<NodeId>,
@@ -64,10 +70,6 @@ impl Coverage {
         self.counts.get(partition.0 as usize).copied().unwrap_or_default()
     }
 
-    pub(super) fn majority(&self) -> usize {
-        self.replicas / 2 + 1
-    }
-
     /// Whether each partition has a log that was followed since the latest reset.
     pub(super) fn is_unbroken(&self) -> bool {
         self.counts.iter().all(|count| count.unbroken > 0)
@@ -75,12 +77,12 @@ impl Coverage {
 
     /// The number of partitions of which no majority is up.
     fn short(&self) -> usize {
-        self.counts.iter().filter(|count| count.up < self.majority()).count()
+        self.counts.iter().filter(|count| count.up < count.majority()).count()
     }
 
     /// Whether a partition has too few unbroken logs, and a reset would give it more.
     fn gains_by_reset(&self) -> bool {
-        self.counts.iter().any(|count| count.unbroken < count.up.min(self.majority()))
+        self.counts.iter().any(|count| count.unbroken < count.up.min(count.majority()))
     }
 }
 
@@ -342,11 +344,7 @@ impl Sources {
         }
     }
 
-    fn offer_ended(
-        &mut self,
-        node: NodeId,
-        offer: Result<WatchStartReply, Error>,
-    ) -> Result<Step, Error> {
+    fn offer_ended(&mut self, node: NodeId, offer: Result<Offer, Error>) -> Result<Step, Error> {
         let step = offer.map(|offer| self.take_offer(node, offer));
         let Err(error) = step else {
             self.review();
@@ -368,8 +366,9 @@ impl Sources {
     }
 
     /// Continues the log of a source if the offer names the same one, or else begins the new one.
-    fn take_offer(&mut self, node: NodeId, offer: WatchStartReply) -> Step {
+    fn take_offer(&mut self, node: NodeId, (offer, replicas): Offer) -> Step {
         let Some(source) = self.all.get_mut(&node) else { return Step::Other };
+        source.replicas = replicas;
         let name = name_of(&offer);
         let is_broken = source.place.is_some_and(|place| place.name != name) && source.leave_log();
         if source.place.is_none() {
@@ -445,12 +444,15 @@ impl Sources {
         let needy = self.all.values().filter(|source| source.needs_offer);
         self.wanted = needy.map(|source| source.node).collect();
         // Poll replies do not report newly copied partitions, so ask a home replica for a new offer
-        // while its latest offer lacks one of its partitions.
+        // while its latest offer lacks one of its partitions, or the partition has its former n.
         for partition in view.ring().partitions().ids() {
-            for home in view.ring().homes(partition) {
+            let homes = view.ring().homes(partition);
+            let n = view.has_n_changed().then_some(homes.len());
+            for home in homes {
+                let has_n = self.all.get(home).and_then(|it| it.replicas_of(partition.0)) == n;
                 let partitions = self.all.get(home).and_then(Source::partitions);
                 let has_it = partitions.is_some_and(|all| all.contains(partition.0));
-                if !has_it && !self.wanted.contains(home) {
+                if !(has_it && has_n || self.wanted.contains(home)) {
                     self.wanted.push(*home);
                 }
             }
@@ -474,16 +476,19 @@ impl Sources {
             let (Some(offer), Some(place)) = (&source.offer, source.place) else { continue };
             for partition in offer.partitions.iter() {
                 let Some(count) = counts.get_mut(partition as usize) else { break };
+                count.replicas = count.replicas.max(source.replicas_of(partition).unwrap_or(0));
                 count.unbroken += usize::from(place.is_unbroken);
                 count.up += usize::from(source.failures < FAILURES_MAX);
                 count.prompt += usize::from(source.failures == 0 && !offer.is_isolated);
             }
         }
+        for count in counts.iter_mut().filter(|count| count.replicas == 0) {
+            count.replicas = view.ring().homes(PartitionId(0)).len();
+        }
         let is_sick =
             |it: &&Source| it.failures > 0 || it.offer.as_ref().is_none_or(|it| it.is_isolated);
         let sick = self.all.values().filter(is_sick).map(|source| source.node).collect();
-        self.coverage =
-            Coverage { replicas: view.ring().homes(PartitionId(0)).len(), counts, sick };
+        self.coverage = Coverage { counts, sick };
     }
 }
 

@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use axum::http::header::{HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use bytes::Bytes;
 use dynkv_client::proto::{ChangeId, DEFAULT_BUCKET, Field, Lifetime, Outcome, check_bucket_name};
-use dynkv_client::{Context, Fetched, Map, MapContext, Sibling, Stored};
+use dynkv_client::{Context, Fetched, Map, MapContext, Quorum, Sibling, Stored};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
@@ -42,6 +42,10 @@ fn quorum(name: &str, number: Option<u32>) -> Result<Option<u8>, Problem> {
     number.map(small).transpose()
 }
 
+pub(super) fn named_quorum(name: &str) -> Result<Option<Quorum>, Problem> {
+    (!name.is_empty()).then(|| crate::kv::quorum::parse(name)).transpose()
+}
+
 fn context(text: &str) -> Result<Option<Context>, Problem> {
     (!text.is_empty()).then(|| parse_context(text)).transpose()
 }
@@ -59,9 +63,13 @@ impl TryFrom<message::GetRequest> for (Address, ReadOptions) {
     type Error = Problem;
 
     fn try_from(request: message::GetRequest) -> Result<(Address, ReadOptions), Problem> {
-        let message::GetRequest { bucket, key, r, pr } = request;
-        let options =
-            ReadOptions { r: quorum("r", r)?, pr: quorum("pr", pr)?, ..ReadOptions::default() };
+        let message::GetRequest { bucket, key, r, pr, quorum: name } = request;
+        let options = ReadOptions {
+            r: quorum("r", r)?,
+            pr: quorum("pr", pr)?,
+            quorum: named_quorum(&name)?,
+            ..ReadOptions::default()
+        };
         Ok((address(bucket, key)?, options))
     }
 }
@@ -70,8 +78,9 @@ impl TryFrom<message::TouchRequest> for (Address, ReadOptions) {
     type Error = Problem;
 
     fn try_from(request: message::TouchRequest) -> Result<(Address, ReadOptions), Problem> {
-        let message::TouchRequest { bucket, key, r, pr, w, ttl_ms } = request;
-        let (address, options): Self = message::GetRequest { bucket, key, r, pr }.try_into()?;
+        let message::TouchRequest { bucket, key, r, pr, w, ttl_ms, quorum: name } = request;
+        let (address, options): Self =
+            message::GetRequest { bucket, key, r, pr, quorum: name }.try_into()?;
         let touch = lifetime::checked(ttl_ms.map_or(Lifetime::OfBucket, Lifetime::ForMs))?;
         Ok((address, ReadOptions { touch: Some(touch), w: quorum("w", w)?, ..options }))
     }
@@ -98,7 +107,7 @@ impl TryFrom<message::PutRequest> for Write {
             id: write_id(&request.put_id, &request.retry_of)?,
             condition: None,
             if_tag: request.if_tag.as_deref().map(parse_tag).transpose()?,
-            options: write_options(w, dw, pw)?,
+            options: write_options(w, dw, pw, &request.quorum)?,
         })
     }
 }
@@ -116,7 +125,7 @@ impl TryFrom<message::DeleteRequest> for Write {
             id: write_id(&request.put_id, &request.retry_of)?,
             condition: None,
             if_tag: request.if_tag.as_deref().map(parse_tag).transpose()?,
-            options: write_options(w, dw, pw)?,
+            options: write_options(w, dw, pw, &request.quorum)?,
         })
     }
 }
@@ -133,7 +142,7 @@ impl TryFrom<message::ChangeMapRequest> for Change {
             id: Id::of(id, request.unless_busy, request.without_id)?,
             context: map_context(&context)?,
             lifetime: map_lifetime(request.lifetime)?,
-            options: write_options(w, dw, pw)?,
+            options: write_options(w, dw, pw, &request.quorum)?,
         })
     }
 }
@@ -148,7 +157,7 @@ impl TryFrom<message::ChangeCounterRequest> for Change {
             id: Id::Without,
             context: map_context(&request.context)?,
             lifetime: map_lifetime(request.lifetime)?,
-            options: write_options(request.w, request.dw, request.pw)?,
+            options: write_options(request.w, request.dw, request.pw, &request.quorum)?,
         })
     }
 }
@@ -237,9 +246,10 @@ fn write_options(
     w: Option<u32>,
     dw: Option<u32>,
     pw: Option<u32>,
+    name: &str,
 ) -> Result<WriteOptions, Problem> {
     let (w, dw, pw) = (quorum("w", w)?, quorum("dw", dw)?, quorum("pw", pw)?);
-    Ok(WriteOptions { w, dw, pw, timeout: None, times: None })
+    Ok(WriteOptions { w, dw, pw, quorum: named_quorum(name)?, timeout: None, times: None })
 }
 
 impl TryFrom<message::Operation> for Operation {

@@ -33,6 +33,7 @@ use crate::kv::batch::{self, Ended, Operation};
 use crate::kv::empty::{self, Step};
 use crate::kv::list::{End, Piece, pieces};
 use crate::kv::map::{Change, read_map};
+use crate::kv::quorum;
 use crate::kv::read::{CHANGE_INTERVAL, ReadOptions, read};
 use crate::kv::write::{Write, WriteOptions};
 use crate::late;
@@ -198,11 +199,12 @@ impl store_server::Store for Store {
         request: Request<ListRequest>,
     ) -> Result<Response<Self::ListStream>, Status> {
         let caller = caller(&request);
-        let ListRequest { bucket, prefix, after, limit, ordered, from, before } =
+        let ListRequest { bucket, prefix, after, limit, ordered, from, before, quorum } =
             request.into_inner();
         let bucket = convert::bucket(bucket)?;
         caller.check(Right::Read(&bucket))?;
-        let mut list = self.gateway.client.list(bucket).prefix(prefix);
+        let client = quorum::client(&self.gateway.client, convert::named_quorum(&quorum)?);
+        let mut list = client.list(bucket).prefix(prefix);
         if !after.is_empty() {
             list = list.after(after);
         }

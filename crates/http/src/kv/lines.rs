@@ -28,6 +28,7 @@ use crate::json;
 use crate::kv::batch::{self, Ended, Operation};
 use crate::kv::lifetime;
 use crate::kv::list::NDJSON;
+use crate::kv::quorum;
 use crate::kv::read::ReadOptions;
 use crate::kv::write::{NewValue, Write, WriteOptions};
 use crate::limits::{BODY_TIME, held};
@@ -64,6 +65,7 @@ struct Line {
     w: Option<u8>,
     dw: Option<u8>,
     pw: Option<u8>,
+    quorum: Option<String>,
     timeout_ms: Option<u64>,
 }
 
@@ -91,6 +93,7 @@ fn parse(line: &[u8]) -> Result<Operation, Problem> {
     let value = json::bytes_of(("value", line.value), ("value_base64", line.value_base64), base64);
     let value = value.map_err(Problem::invalid)?.map(Bytes::from);
     let timeout = line.timeout_ms.map(|ms| Duration::from_millis(ms.clamp(1, 60_000)));
+    let quorum = line.quorum.as_deref().map(quorum::parse).transpose()?;
     let op = line.op.ok_or_else(|| {
         Problem::invalid("the operation has no op: write \"op\": \"get\", \"put\" or \"delete\"")
     })?;
@@ -110,7 +113,7 @@ fn parse(line: &[u8]) -> Result<Operation, Problem> {
         (Op::Get, None) => {
             let touch = line.touch.as_ref().map(json::plain_text);
             let touch = touch.map(|text| lifetime::time_or_bucket("touch", &text)).transpose()?;
-            let options = ReadOptions { r: line.r, pr: line.pr, timeout, touch, w: line.w };
+            let options = ReadOptions { r: line.r, pr: line.pr, quorum, timeout, touch, w: line.w };
             return Ok(Operation::Get(address, options));
         }
         (Op::Put, None) => return Err(Problem::invalid("the put has no value")),
@@ -136,7 +139,7 @@ fn parse(line: &[u8]) -> Result<Operation, Problem> {
         id,
         condition: None,
         if_tag: line.if_tag.as_deref().map(headers::parse_tag).transpose()?,
-        options: WriteOptions { w: line.w, dw: line.dw, pw: line.pw, timeout, times: None },
+        options: WriteOptions { w: line.w, dw: line.dw, pw: line.pw, quorum, timeout, times: None },
     })))
 }
 

@@ -14,6 +14,7 @@ use serde_json::{Map, Value, json};
 use crate::address::Query;
 use crate::gateway::Inner;
 use crate::json::add_key;
+use crate::kv::quorum;
 use crate::problem::Problem;
 
 /// The keys that a node returns at once.
@@ -122,14 +123,15 @@ pub(crate) async fn list(
     bucket: &str,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let known = ["prefix", "ordered", "from", "before", "after", "limit", "timeout"];
+    let known = ["prefix", "ordered", "from", "before", "after", "limit", "quorum", "timeout"];
     let query = Query::parse(&request.uri, &known)?;
     let limit = query.number("limit")?;
     if limit == Some(0) {
         return Err(Problem::invalid("limit is 0: ask for one key or more"));
     }
     let bytes = |name| query.bytes(name).map(Bytes::copy_from_slice);
-    let mut list = gateway.client.list(bucket).prefix(bytes("prefix").unwrap_or_default());
+    let client = quorum::client(&gateway.client, quorum::of(&query)?);
+    let mut list = client.list(bucket).prefix(bytes("prefix").unwrap_or_default());
     if query.flag("ordered")? {
         list = list.ordered();
     } else if query.bytes("ordered").and(bytes("from").or(bytes("before"))).is_some() {

@@ -19,6 +19,7 @@ use crate::gateway::Inner;
 use crate::headers::{IDEMPOTENCY_KEY, header_of_put};
 use crate::json::{self, Expiry, json_response};
 use crate::kv::lifetime::MapLifetime;
+use crate::kv::quorum;
 use crate::kv::read::{ReadOptions, read};
 use crate::kv::write::{WriteOptions, with_options};
 use crate::late;
@@ -42,7 +43,8 @@ const DO_NOT_REPEAT: &str = "The change has no id, so a second one could count t
 const NO_ID: &str = "none";
 
 /// The parameters of a read of a map or a counter.
-pub(crate) const READ_PARAMETERS: &[&str] = &["r", "read_quorum", "pr", "timeout", "touch"];
+pub(crate) const READ_PARAMETERS: &[&str] =
+    &["r", "read_quorum", "pr", "quorum", "timeout", "touch"];
 
 /// A step of a [`Change`].
 #[derive(Debug, PartialEq, Eq)]
@@ -127,6 +129,7 @@ pub(crate) async fn read_map(
 
 impl Change {
     pub(crate) async fn run(mut self, client: &Client) -> Result<Stored, Problem> {
+        let client = &*quorum::client(client, self.options.quorum);
         if !(1..=EDITS_MAX).contains(&self.edits.len()) {
             let count = self.edits.len();
             return Err(Problem::invalid(format!(
@@ -287,7 +290,7 @@ pub(crate) async fn read_change<T: DeserializeOwned>(
     request: &Parts,
     body: Body,
 ) -> Result<(T, WriteOptions, OwnedSemaphorePermit), Problem> {
-    let query = Query::parse(&request.uri, &["w", "dw", "pw", "timeout"])?;
+    let query = Query::parse(&request.uri, &["w", "dw", "pw", "quorum", "timeout"])?;
     let options = WriteOptions::of(&query, &request.headers)?;
     if let Some(name) = header_of_put(&request.headers) {
         return Err(Problem::invalid(format!(

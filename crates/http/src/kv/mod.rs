@@ -8,6 +8,7 @@ pub(crate) mod lifetime;
 pub(crate) mod lines;
 pub(crate) mod list;
 pub(crate) mod map;
+pub(crate) mod quorum;
 pub(crate) mod read;
 pub(crate) mod touch;
 pub(crate) mod watch;

@@ -11,7 +11,7 @@ use axum::http::{Response, StatusCode};
 use axum::response::IntoResponse;
 use dynkv_client::net::Right;
 use dynkv_client::proto::{Lifetime, Outcome};
-use dynkv_client::{Client, Fetched};
+use dynkv_client::{Client, Fetched, Quorum};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -22,7 +22,7 @@ use crate::headers::{
     etag,
 };
 use crate::json;
-use crate::kv::lifetime;
+use crate::kv::{lifetime, quorum};
 use crate::problem::Problem;
 
 /// How often a request that waits for a change reads the key.
@@ -33,6 +33,7 @@ pub(crate) const CHANGE_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct ReadOptions {
     pub(crate) r: Option<u8>,
     pub(crate) pr: Option<u8>,
+    pub(crate) quorum: Option<Quorum>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) touch: Option<Lifetime>,
     /// How many nodes must acknowledge a touch.
@@ -52,6 +53,7 @@ impl ReadOptions {
         Ok(ReadOptions {
             r,
             pr: query.number("pr")?,
+            quorum: quorum::of(query)?,
             timeout: query.duration("timeout")?,
             touch: touch.transpose()?,
             w: query.number("w")?,
@@ -69,8 +71,8 @@ pub(crate) async fn read(
     address: &Address,
     options: ReadOptions,
 ) -> Result<Fetched, Problem> {
-    let ReadOptions { r, pr, timeout, touch, w } = options;
-    let mut get = client.get(&address.bucket, address.key.clone());
+    let ReadOptions { r, pr, quorum, timeout, touch, w } = options;
+    let mut get = quorum::client(client, quorum).get(&address.bucket, address.key.clone());
     if let Some(r) = r {
         get = get.r(r);
     }
@@ -100,7 +102,7 @@ pub(crate) async fn get(
     address: Address,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let known = ["r", "read_quorum", "pr", "timeout", "wait", "touch"];
+    let known = ["r", "read_quorum", "pr", "quorum", "timeout", "wait", "touch"];
     let query = Query::parse(&request.uri, &known)?;
     let options = ReadOptions::of(&query)?;
     // A wait would touch again and again, and status 412 would deny a touch that is done.

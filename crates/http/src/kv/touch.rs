@@ -20,7 +20,7 @@ pub(crate) async fn post(
     request: &Parts,
     body: Body,
 ) -> Result<Response<Body>, Problem> {
-    let known = ["ttl", "expires_ms", "r", "read_quorum", "pr", "w", "timeout"];
+    let known = ["ttl", "expires_ms", "r", "read_quorum", "pr", "w", "quorum", "timeout"];
     let query = Query::parse(&request.uri, &known)?;
     let (ttl, expires_ms) = (query.text("ttl"), query.text("expires_ms"));
     let touch = Some(lifetime::parse(ttl.as_deref(), None, expires_ms.as_deref())?);

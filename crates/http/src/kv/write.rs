@@ -11,12 +11,13 @@ use bytes::Bytes;
 use dynkv_client::proto::{
     AttemptTimes, ContextToken, Digest, FailureCode, Feature, Lifetime, parse_dot,
 };
-use dynkv_client::{Client, Context, Error, Fetched, Sibling, Stored};
+use dynkv_client::{Client, Context, Error, Fetched, Quorum, Sibling, Stored};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::address::Address;
 use crate::headers::{ABSENT, Condition, TAG, WriteId, etag, etag_of_dot};
+use crate::kv::quorum;
 use crate::kv::read::{ReadOptions, absent, read};
 use crate::late;
 use crate::problem::Problem;
@@ -39,6 +40,7 @@ pub(crate) struct WriteOptions {
     pub(crate) w: Option<u8>,
     pub(crate) dw: Option<u8>,
     pub(crate) pw: Option<u8>,
+    pub(crate) quorum: Option<Quorum>,
     pub(crate) timeout: Option<Duration>,
     /// When the caller may repeat this attempt, and when it gives it up.
     pub(crate) times: Option<AttemptTimes>,
@@ -100,7 +102,7 @@ struct Plan {
 
 impl Write {
     pub(crate) async fn run(self, client: &Client) -> Result<Written, Problem> {
-        let run = self.run_once(client).await;
+        let run = self.run_once(&quorum::client(client, self.options.quorum)).await;
         if let Ok(Written { stored, .. }) = &run {
             tracing::debug!(put_id = %stored.put_id, "a write is done");
         }

@@ -10,6 +10,7 @@ use crate::gateway::Inner;
 use crate::headers::{self, CONTEXT, Condition, context_value, etag_of_dot};
 use crate::json::json_response;
 use crate::kv::lifetime;
+use crate::kv::quorum;
 use crate::kv::write::{NewValue, Write, WriteOptions};
 use crate::late;
 use crate::limits::read_body;
@@ -23,7 +24,7 @@ pub(crate) async fn put(
     request: &Parts,
     body: Body,
 ) -> Result<Response<Body>, Problem> {
-    let known = ["w", "dw", "pw", "timeout", "blind", "if_tag", "ttl", "expires_ms"];
+    let known = ["w", "dw", "pw", "quorum", "timeout", "blind", "if_tag", "ttl", "expires_ms"];
     let query = Query::parse(&request.uri, &known)?;
     let mut write = of_request(address, request, &query)?;
     let (ttl, expires_ms) = (query.text("ttl"), query.text("expires_ms"));
@@ -50,7 +51,8 @@ pub(crate) async fn delete(
     address: Address,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let query = Query::parse(&request.uri, &["w", "dw", "pw", "timeout", "blind", "if_tag"])?;
+    let query =
+        Query::parse(&request.uri, &["w", "dw", "pw", "quorum", "timeout", "blind", "if_tag"])?;
     respond(gateway, of_request(address, request, &query)?).await
 }
 
@@ -94,6 +96,7 @@ impl WriteOptions {
             w: query.number("w")?,
             dw: query.number("dw")?,
             pw: query.number("pw")?,
+            quorum: quorum::of(query)?,
             timeout: query.duration("timeout")?,
             times: late::times(headers)?,
         })

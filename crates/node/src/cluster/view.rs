@@ -1,6 +1,8 @@
 //! The membership history and what follows from it.
 
-use dynkv_proto::{Buckets, Digest, Failure, FailureCode, Features, Recoveries, are_regions_ready};
+use dynkv_proto::{
+    Buckets, Digest, Failure, FailureCode, Features, Recoveries, are_regions_ready, has_n_changed,
+};
 use dynkv_ring::{History, Layout, Membership};
 
 use super::Hosts;
@@ -19,6 +21,7 @@ pub(crate) struct View {
     /// The number of entries that change n or name regions.
     pub(crate) layouts: u32,
     pub(crate) are_regions_ready: bool,
+    pub(crate) has_n_changed: bool,
 }
 
 impl View {
@@ -58,6 +61,7 @@ impl View {
         let layouts = membership.other_entries().iter().filter_map(|it| Layout::of(it.change()));
         let (layouts, are_regions_ready) = (layouts.count() as u32, are_regions_ready(&membership));
         View {
+            has_n_changed: has_n_changed(&membership),
             history,
             membership,
             buckets,

@@ -73,6 +73,10 @@ impl Demand {
         Err(failure(view, code, message))
     }
 
+    fn all_but(&self) -> Option<u8> {
+        self.scope.as_ref()?.all_but
+    }
+
     fn region(&self) -> Option<&str> {
         self.scope.as_ref()?.region.as_deref()
     }
@@ -130,6 +134,9 @@ impl Context {
         let (demand, homes, membership) =
             (&self.demand, &*self.members.homes, &self.view.membership);
         let mut groups = if demand.everywhere { self.witnesses() } else { Groups::default() };
+        if let Some(spare) = demand.all_but().filter(|_| !is_write) {
+            groups = groups.at_least(homes.len().saturating_sub(spare.into()).max(1), homes);
+        }
         if demand.majority {
             let n = match planted::is(Bug::MajorityOfHistory) {
                 true => homes.len().min(membership.replicas().into()),
@@ -165,7 +172,7 @@ impl Context {
         }
         let quorum = Quorum::new(need, &self.members.homes, &self.view.hosts);
         let Demand { local, majority, everywhere, .. } = self.demand;
-        if local || majority || everywhere {
+        if local || majority || everywhere || self.demand.all_but().is_some() {
             quorum.with_groups(self.groups(is_write))
         } else {
             quorum
@@ -180,6 +187,8 @@ impl Context {
             _ => Named::Local,
         };
         let homes: Vec<&str> = homes.iter().map(NodeId::as_str).collect();
-        format!("the quorum {name} needs {count} of the home replicas {}", homes.join(", "))
+        let what =
+            self.demand.all_but().map_or(format!("the quorum {name}"), |_| "the read".into());
+        format!("{what} needs {count} of the home replicas {}", homes.join(", "))
     }
 }

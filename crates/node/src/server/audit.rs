@@ -4,10 +4,11 @@ use std::fmt::Debug;
 
 use dynkv_net::{AUDIT_TARGET, Responder};
 use dynkv_proto::{
-    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange,
-    BucketDeleteWins, BucketQuota, BucketTtl, Create, CreateSnapshot, DrainHints,
-    FEATURE_CHANGE_KIND, Failure, FeatureChange, Frame, LimitTransfers, Message, Outcome, Propose,
-    RecoveryChange, Repair, Restore, Revocation, SetBackgroundShare, Verify, kinds,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
+    BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketQuorum, BucketQuota, BucketTtl, Create,
+    CreateSnapshot, DrainHints, FEATURE_CHANGE_KIND, Failure, FeatureChange, Frame, LimitTransfers,
+    Message, Outcome, Propose, RecoveryChange, Repair, Restore, Revocation, SetBackgroundShare,
+    Verify, kinds,
 };
 use dynkv_ring::{Change, Entry};
 
@@ -79,6 +80,9 @@ fn of_change(change: &Change) -> String {
         }
         Change::Other { kind: BUCKET_QUOTA_KIND, payload } => {
             BucketQuota::from_payload(payload).ok().map(|quota| format!("{quota:?}"))
+        }
+        Change::Other { kind: BUCKET_QUORUM_KIND, payload } => {
+            BucketQuorum::from_payload(payload).ok().map(|quorum| format!("{quorum:?}"))
         }
         Change::Other { kind: FEATURE_CHANGE_KIND, payload } => {
             FeatureChange::from_payload(payload).ok().map(|it| format!("enable {}", it.name))

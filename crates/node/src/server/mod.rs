@@ -5,6 +5,7 @@ mod answer;
 mod audit;
 mod inspect_key;
 mod replica;
+mod resizing;
 mod snapshots;
 mod status;
 
@@ -110,6 +111,11 @@ impl Server {
                 }
             };
         }
+        if scope.is_none()
+            && let Err(failure) = resizing::check_unscoped(core, frame.kind)
+        {
+            return send::<Failure>(responder, Err(failure));
+        }
         let from = (&**peer, scope);
         // The bucket is known only after decoding, so the handlers check the right to a bucket.
         routes! {
@@ -136,7 +142,7 @@ impl Server {
             LIST_MANY, Connect, Resilience => self.coordinate::<ListMany>(from, frame, responder),
             WATCH_START, Connect, Data => inline(frame, responder, |request: WatchStart| {
                 check_right(peer, Right::Read(&request.bucket))?;
-                self.watches.start(&request).map(bare)
+                Ok((self.watches.start(&request)?, resizing::replica_counts(core)))
             }),
             WATCH_POLL, Connect, Data => {
                 let may =
@@ -214,9 +220,9 @@ impl Server {
                 request.buckets.iter().try_for_each(|name| check_right(peer, Right::Read(name)))?;
                 bucket_sizes(core, &request).map(bare)
             }),
-            LIST_BUCKETS, Inspect => {
-                inline(frame, responder, |request| replica::list_buckets(core, request));
-            },
+            LIST_BUCKETS, Inspect => inline(frame, responder, |request| {
+                Ok((replica::list_buckets(core, request)?.0, resizing::replica_counts(core)))
+            }),
             INSPECT_KEY, Connect => {
                 inline(frame, responder, |request: InspectKey| {
                     check_right(peer, Right::Read(&request.bucket))?;

@@ -29,6 +29,7 @@ mod reference;
 mod refusals;
 mod rights;
 mod routing;
+mod scopes;
 mod security;
 mod siblings;
 mod sizes;

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use dynkv_net::{PeerName, Right, Role};
 use dynkv_proto::{
     BucketSizes, ChangeId, ChangeMap, EditMap, Failure, FailureCode, Frame, Hops, InspectKey,
-    Lifetime, List, ListAll, ListMany, Message, PutWith, Touch, WatchPoll, WatchStart, kinds,
+    Lifetime, List, ListAll, ListMany, Message, PutWith, Scope, Touch, WatchPoll, WatchStart,
+    kinds,
 };
 use dynkv_tests::{
     cluster::{CLUSTER, Cluster, client_name, id},
@@ -15,7 +16,7 @@ const BUCKET: &str = "b";
 
 /// The kinds of `dynkv_proto::kinds` by the right that they need.
 const RIGHTS: [(Right<'static>, &str); 6] = [
-    (Right::Connect, "VIEW STATUS CLOCK"),
+    (Right::Connect, "VIEW STATUS CLOCK SCOPED"),
     (
         Right::Read(BUCKET),
         "GET LIST LIST_ALL LIST_MANY INSPECT_KEY WATCH_START WATCH_POLL KEY_LOAD BUCKET_SIZES",
@@ -116,8 +117,8 @@ fn request(kind: u16) -> Frame {
     }
 }
 
-async fn failure_code(peer: &Peer, kind: u16) -> Option<FailureCode> {
-    let answer = peer.call(request(kind)).await;
+async fn failure_code(peer: &Peer, request: Frame) -> Option<FailureCode> {
+    let answer = peer.call(request).await;
     (answer.kind == kinds::FAILURE).then(|| answer.message::<Failure>().unwrap().code)
 }
 
@@ -141,10 +142,16 @@ async fn each_kind_needs_its_right() {
         for (kind, number) in declared() {
             let listed = RIGHTS.iter().find(|(_, kinds)| kinds.split(' ').any(|it| it == kind));
             let (right, _) = listed.unwrap_or_else(|| panic!("say here which right {kind} needs"));
-            let code = failure_code(&peer, number).await;
+            let code = failure_code(&peer, request(number)).await;
             assert_ne!(code, Some(FailureCode::UnknownKind), "give {kind} a row in server/mod.rs");
             let is_forbidden = code == Some(FailureCode::Forbidden);
             assert_eq!(is_forbidden, name.check(*right).is_err(), "{kind} of {name}: {code:?}");
+            let code = failure_code(&peer, Scope::default().wrap(request(number))).await;
+            assert_eq!(
+                code == Some(FailureCode::Forbidden),
+                is_forbidden,
+                "scoped {kind} of {name}"
+            );
         }
     }
 }
@@ -155,7 +162,7 @@ async fn kind_without_a_right_is_refused_for_all() {
     for name in names() {
         let peer = cluster.connect_as(id("n1"), &name).await;
         for kind in (1..kinds::REPLICA_GET).filter(|kind| declared.iter().all(|it| it.1 != *kind)) {
-            let code = failure_code(&peer, kind).await;
+            let code = failure_code(&peer, request(kind)).await;
             assert_eq!(code, Some(FailureCode::UnknownKind), "{kind} of {name}");
         }
     }

@@ -43,6 +43,7 @@ mod own_network;
 mod partitions;
 mod playground;
 mod proxy;
+mod quorums;
 mod refusals;
 mod releases;
 mod restores;

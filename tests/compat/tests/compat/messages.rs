@@ -419,6 +419,13 @@ fn messages_keep_their_numbers_and_bytes() {
     let held = ReplicaListManyReply::new(Sample::sample(many), Sample::sample(many), vec![1]);
     message(&mut pins, "ReplicaListManyReply", held);
     pins.text("BUCKET_QUOTA_KIND", BUCKET_QUOTA_KIND);
+    pins.text("BUCKET_QUORUM_KIND", BUCKET_QUORUM_KIND);
+    pins.text("REGIONS_READY_KIND", REGIONS_READY_KIND);
+    part(&mut pins, "BucketQuorum", BucketQuorum::new("b", Quorum::Majority));
+    let mut scope = Scope::new(Some(Quorum::Local), Some("eu".into()));
+    scope.all_but = Some(1);
+    let scoped = scope.wrap(Frame::new(&Clock { partition: 1 }, Default::default()));
+    message(&mut pins, "Scoped", scoped.message::<Scoped>().unwrap());
     message(&mut pins, "BucketLoad", BucketLoad::default());
     let (mut load, mut row) = (BucketLoadReply::default(), BucketRequests::default());
     (row.bucket, row.reads, row.writes) = ("b".into(), 2, 3);

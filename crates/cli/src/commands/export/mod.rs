@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use clap::Args;
 use dynkv_client::proto::{Buckets, check_bucket_name};
-use dynkv_client::{Client, Error, Fetched};
+use dynkv_client::{Client, Error, Fetched, Quorum};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -146,10 +146,13 @@ fn header(source: Value, buckets: &Buckets, chosen: &[String]) -> Value {
     }
     let delete_wins: Vec<&str> = buckets.with_delete_wins().filter(|it| is_chosen(it)).collect();
     if !delete_wins.is_empty() {
-        (format, rest["delete_wins"]) = (format::LATEST, delete_wins.into());
+        (format, rest["delete_wins"]) = (format::OF_COUNTERS, delete_wins.into());
     }
     for (name, bytes) in buckets.quotas().filter(|(name, _)| is_chosen(name)) {
-        (format, rest["quotas_bytes"][name]) = (format::LATEST, bytes.into());
+        (format, rest["quotas_bytes"][name]) = (format::OF_COUNTERS, bytes.into());
+    }
+    for (name, quorum) in buckets.quorums().filter(|(name, _)| is_chosen(name)) {
+        (format, rest["quorums"][name]) = (format::LATEST, quorum.name().into());
     }
     json::merged(json::merged(json!({"dynkv_export": format}), source), rest)
 }
@@ -250,13 +253,17 @@ impl Run {
         let keys_before = self.keys;
         let view = self.client.view();
         let (properties, n) = (view.buckets().get(bucket), view.membership().replicas());
-        // Any n - w + 1 home replicas have each acknowledged write.
-        let enough = (n + 1).saturating_sub(properties.w);
+        // Any n - w + 1 home replicas have each acknowledged write, but those of a region may not.
+        let (quorum, enough) = match view.buckets().quorum(bucket) {
+            Quorum::Majority if self.r.is_none_or(|r| r > n / 2) => (Quorum::Majority, n / 2 + 1),
+            _ => (Quorum::None, (n + 1).saturating_sub(properties.w)),
+        };
+        let client = self.client.with_quorum(quorum);
         let r = self.r.unwrap_or(properties.r.max(enough)).min(n);
         if r < enough {
             self.note(format!("{bucket}: with -r {r}, values may be missing, old or deleted"));
         }
-        let mut list = self.client.list(bucket).timeout(self.timeout(n.saturating_sub(1)));
+        let mut list = client.list(bucket).timeout(self.timeout(n.saturating_sub(1)));
         let mut is_listed = false;
         let mut keys: VecDeque<Bytes> = VecDeque::new();
         let mut gets: JoinSet<(Bytes, Result<Fetched, Error>)> = JoinSet::new();
@@ -264,9 +271,15 @@ impl Run {
             while gets.len() < self.concurrency
                 && let Some(key) = keys.pop_front()
             {
-                let get = self.client.get(bucket, key.clone()).r(r).timeout(self.timeout(n - r));
-                // A sole survivor that has restarted cannot confirm that it is a home replica.
-                let get = if r < enough { get.pr(0) } else { get.pr(properties.pr.min(r)) };
+                let get = client.get(bucket, key.clone()).timeout(self.timeout(n - r));
+                let get = match quorum {
+                    // A sole survivor that has restarted cannot confirm that it is a home replica.
+                    _ if r < enough => get.r(r).pr(0),
+                    Quorum::None if client.view().has_n_changed() => {
+                        get.all_but(properties.w.saturating_sub(1))
+                    }
+                    _ => get.r(r).pr(properties.pr.min(r)),
+                };
                 gets.spawn(async move { (key, get.await) });
             }
             if is_listed && gets.is_empty() {
@@ -382,7 +395,7 @@ impl Writer {
         });
         Writer {
             header: None,
-            format_max: format::LATEST,
+            format_max: format::OF_COUNTERS,
             piece: Vec::new(),
             pieces: Some(pieces),
             thread: Some(thread),

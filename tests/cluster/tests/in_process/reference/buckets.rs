@@ -23,9 +23,9 @@ Properties that the command does not name stay as they are. Sizes and times may 
 `none` removes a property whose default is none. Over [HTTP](../http.md), `PUT /v1/buckets/BUCKET`
 takes the properties as a JSON object.
 
-In the table, `n` is the number of nodes that store each key: 3, unless `dyn cluster create` was
-given another `--replicas`. If `n` is 1, so are the defaults of `r` and `w`. A single request can
-override the quorums `r`, `w`, `dw`, `pr` and `pw`.
+In the table, `n` is the number of nodes that store each key: 3, unless the cluster was given
+another `--replicas`. If `n` is 1, so are the defaults of `r` and `w`. A single request can override
+`r`, `w`, `dw`, `pr`, `pw` and `quorum`.
 ";
 
 pub(super) fn page() -> Page {
