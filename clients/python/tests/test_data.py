@@ -79,6 +79,22 @@ class Data(unittest.TestCase):
         self.addCleanup(store.close)
         return store
 
+    def test_quorum_reaches_every_request_of_a_bucket(self):
+        calls = [
+            lambda it: it.put("k", 1),
+            lambda it: it.get("k"),
+            lambda it: it.read("k", meta=True),
+            lambda it: list(it.keys()),
+            lambda it: it.map("m").read(),
+            lambda it: it.counter("c").add(1),
+        ]
+        for call in calls:
+            call(self.store.bucket("quorums", quorum="majority"))
+            with self.assertRaisesRegex(dynkv.RequestError, "need regions"):
+                call(self.store.bucket("quorums", quorum="local"))
+        self.assertEqual(self.store.bucket("quorums").get("k"), 1)
+        self.assertRaises(ValueError, self.store.bucket, "quorums", quorum="most")
+
     def test_each_block_of_the_readme_has_a_test(self):
         recipes = Path(__file__).read_text().count('self.recipe(' '"')
         self.assertEqual(README.count("```python"), 1 + recipes)

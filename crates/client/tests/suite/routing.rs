@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dynkv_client::proto::{FailureCode, Frame, GetReply, Outcome, PutId, PutReply, kinds};
-use dynkv_client::ring::{Change, Member, NodeId};
+use dynkv_client::proto::{
+    Failure, FailureCode, Feature, Frame, GetReply, Outcome, PutId, PutReply, kinds,
+};
+use dynkv_client::ring::{Change, Layout, Member, NodeId};
 use dynkv_client::{Client, Context, Error, Options};
 
 use crate::support::*;
@@ -50,6 +52,34 @@ async fn put_goes_to_the_fastest_replica_of_the_read() {
     cluster.with(|shared| shared.log.clear());
     client.put("b", "k", "v").context(&context).await.unwrap();
     assert!(homes.contains(&cluster.asked(kinds::PUT)[0]));
+}
+
+#[tokio::test]
+async fn near_replica_is_asked_first_and_leads() {
+    let cluster = FakeCluster::founded(3).await;
+    let zone = |id: NodeId| Change::Place { node: id, zone: id.to_string(), host: String::new() };
+    let nodes = [1, 2, 3].map(node);
+    let regions = Layout::Regions(nodes.map(|id| (id.to_string(), id.to_string())).into());
+    let changes = Feature::known().map(Feature::to_change).chain(nodes.map(zone));
+    for (time, change) in (2..).zip(changes.chain(regions.to_change())) {
+        cluster.with(|shared| add(&mut shared.history, time, change));
+    }
+    for near in nodes {
+        cluster.script(near, move |frame| {
+            let refusal = Frame::new(&Failure::not_done(FailureCode::Invalid, "no"), Bytes::new());
+            (frame.kind == kinds::SCOPED).then_some(Reaction::Answer(refusal))
+        });
+    }
+    for near in nodes {
+        let client = cluster.client().await.beside(near);
+        client.status(near).await.unwrap();
+        cluster.with(|shared| shared.log.clear());
+        client.get("b", "k").await.unwrap_err();
+        client.put("b", "k", "v").if_tag(dynkv_client::proto::Digest(1)).await.unwrap_err();
+        client.count("b", "k", 1).await.unwrap_err();
+        client.list("b").ordered().next().await.unwrap().unwrap_err();
+        assert_eq!(cluster.asked(kinds::SCOPED), [near; 4]);
+    }
 }
 
 /// Makes `id` answer reads and puts as if it had forwarded them to `coordinator`.
