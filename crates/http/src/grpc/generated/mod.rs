@@ -12,6 +12,10 @@ pub struct GetRequest {
     /// How many home replicas must answer. Default: the bucket's `pr`.
     #[prost(uint32, optional, tag = "4")]
     pub pr: ::core::option::Option<u32>,
+    /// `none`, `majority`, `local` or `remote`: the home replicas that are needed in addition.
+    /// Default: the bucket's `quorum`. Gateways before 0.1.4 ignore it.
+    #[prost(string, tag = "20")]
+    pub quorum: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TouchRequest {
@@ -30,6 +34,9 @@ pub struct TouchRequest {
     /// What expires lives at least this many milliseconds from now. Default: the bucket's `ttl`.
     #[prost(uint64, optional, tag = "14")]
     pub ttl_ms: ::core::option::Option<u64>,
+    /// As in `GetRequest`.
+    #[prost(string, tag = "20")]
+    pub quorum: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetReply {
@@ -146,6 +153,9 @@ pub struct PutRequest {
     /// them. 32 zeros stand for an absent key. Otherwise the error is FAILED_PRECONDITION.
     #[prost(string, optional, tag = "13")]
     pub if_tag: ::core::option::Option<::prost::alloc::string::String>,
+    /// As in `GetRequest`.
+    #[prost(string, tag = "20")]
+    pub quorum: ::prost::alloc::string::String,
     /// Default: the bucket's `ttl`.
     #[prost(oneof = "put_request::Lifetime", tags = "14, 15, 16")]
     pub lifetime: ::core::option::Option<put_request::Lifetime>,
@@ -187,6 +197,9 @@ pub struct DeleteRequest {
     pub pw: ::core::option::Option<u32>,
     #[prost(string, optional, tag = "13")]
     pub if_tag: ::core::option::Option<::prost::alloc::string::String>,
+    /// As in `GetRequest`.
+    #[prost(string, tag = "20")]
+    pub quorum: ::prost::alloc::string::String,
 }
 /// The result of a put or a delete.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -284,6 +297,9 @@ pub struct ChangeMapRequest {
     /// Default: the bucket's `ttl`, sliding. Without that, new elements expire with the others.
     #[prost(message, optional, tag = "13")]
     pub lifetime: ::core::option::Option<MapLifetime>,
+    /// As in `GetRequest`.
+    #[prost(string, tag = "20")]
+    pub quorum: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MapLifetime {
@@ -398,6 +414,9 @@ pub struct ChangeCounterRequest {
     pub pw: ::core::option::Option<u32>,
     #[prost(message, optional, tag = "13")]
     pub lifetime: ::core::option::Option<MapLifetime>,
+    /// As in `GetRequest`.
+    #[prost(string, tag = "20")]
+    pub quorum: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeCounterReply {
@@ -473,6 +492,9 @@ pub struct ListRequest {
     /// Only keys that are less than this one. Implies `ordered`. Empty: no end.
     #[prost(bytes = "bytes", tag = "7")]
     pub before: ::prost::bytes::Bytes,
+    /// As in `GetRequest`.
+    #[prost(string, tag = "20")]
+    pub quorum: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListReply {
