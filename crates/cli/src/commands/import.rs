@@ -16,6 +16,7 @@ use crate::exit::Exit;
 use crate::import::ndjson::Header;
 use crate::import::origin::origin;
 use crate::import::pass::{self, End, Limits, Processed};
+use crate::import::replicas::{Replicas, homes};
 use crate::import::room::Room;
 use crate::import::rows::options::RowOptions;
 use crate::import::rows::{Manifests, Rows};
@@ -139,6 +140,7 @@ impl Import {
                 exported_by.is_some_and(|it| Some(it) == origin(&client.view()).as_ref());
             let writer = Writer {
                 client: &client,
+                replicas: Replicas::default(),
                 room: is_export.then_some(&room),
                 timeout: self.connection.timeout().unwrap_or(TIMEOUT),
                 replace_newer: self.replace_newer,
@@ -262,8 +264,11 @@ impl Import {
     ) -> End {
         // Skipped: these entries were not accepted, so the keys may hold anything.
         let not_written = std::mem::take(&mut tally.not_written);
+        let awaited = tally.awaited.clone();
         let read_back = |entry: Entry| {
-            let skip = not_written.contains(&entry.address);
+            let skip = not_written.contains(&entry.address)
+                || entry.has_increments()
+                    && !awaited.is_disjoint(&homes(writer.client, &entry.address));
             async move { if skip { Ok(None) } else { writer.read_back(entry).await.map(Some) } }
         };
         let report = |processed: Processed<Result<Option<bool>, Error>>| {
@@ -306,6 +311,8 @@ impl Import {
                 "missing": tally.missing,
                 "expired": tally.expired,
                 "refused": tally.refused,
+                "waiting": tally.waiting,
+                "waiting_for": tally.awaited,
                 "unknown": tally.unknown,
                 "siblings_replaced": tally.siblings_replaced,
                 "siblings_expired": tally.siblings_expired,
@@ -341,6 +348,13 @@ impl Import {
                 line += &format!("; verified {}", tally.verified);
             }
             output::note(line);
+        }
+        if tally.waiting > 0 {
+            output::note(format_args!(
+                "{} with increments not imported: without an answer from {}, they could count twice. When `dyn diag` finds nothing wrong there, import these lines again: see \"While a member is down\" in docs/export.md",
+                text::count(tally.waiting, "key"),
+                text::join(&tally.awaited)
+            ));
         }
         tally.advice().into_iter().for_each(output::note);
         let again = "repeat the command to continue";

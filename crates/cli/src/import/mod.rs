@@ -7,6 +7,7 @@ pub(crate) mod packed;
 pub(crate) mod pass;
 pub(crate) mod preview;
 pub(crate) mod properties;
+pub(crate) mod replicas;
 pub(crate) mod restore;
 pub(crate) mod room;
 pub(crate) mod rows;
@@ -132,6 +133,10 @@ pub(crate) enum ItemError {
 }
 
 impl Entry {
+    pub(crate) fn has_increments(&self) -> bool {
+        self.elements().any(|element| element.value.is_none())
+    }
+
     /// Its versions that are part of a map.
     pub(crate) fn elements(&self) -> impl Iterator<Item = &Element> {
         self.versions.iter().filter_map(|version| version.element.as_ref())

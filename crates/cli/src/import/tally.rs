@@ -5,12 +5,13 @@ use std::ops::ControlFlow;
 
 use dynkv_client::Error;
 use dynkv_client::proto::{FailureCode, Outcome};
+use dynkv_client::ring::NodeId;
 
 use super::ItemError;
 use super::pass::Processed;
 use crate::address::Address;
 use crate::exit::Exit;
-use crate::text::{count, one_line};
+use crate::text::{count, join, one_line};
 
 /// After this many consecutive failures the cause is the cluster or the file, not the entries.
 const FAILURES_IN_A_ROW_MAX: u32 = 50;
@@ -20,7 +21,7 @@ const FAILED_KEYS_MAX: usize = 10_000;
 /// A message is cut here, because that of a parser may quote a whole line.
 const PROBLEM_CHARS_MAX: usize = 1000;
 
-/// What a successful write did.
+/// The outcome for an entry whose requests have succeeded.
 pub(crate) enum Written {
     Stored {
         siblings_replaced: usize,
@@ -32,6 +33,8 @@ pub(crate) enum Written {
     Missing,
     /// All values of the entry have expired.
     Expired,
+    /// Nothing was written, because the entry has increments and needs these replicas.
+    Waits(BTreeSet<NodeId>),
 }
 
 /// The result for an entry that was accepted.
@@ -59,6 +62,9 @@ pub(crate) struct Tally {
     pub(crate) missing: u64,
     pub(crate) expired: u64,
     pub(crate) refused: u64,
+    /// Those of `refused` that wait for the members `awaited`. No number of them stops the import.
+    pub(crate) waiting: u64,
+    pub(crate) awaited: BTreeSet<NodeId>,
     pub(crate) unknown: u64,
     pub(crate) siblings_replaced: u64,
     /// Expired siblings of entries that have others.
@@ -106,6 +112,15 @@ impl Tally {
                         self.missing += 1;
                     }
                     Written::Expired => self.expired += 1,
+                    Written::Waits(nodes) => {
+                        self.refused += 1;
+                        self.waiting += 1;
+                        self.awaited.extend(&nodes);
+                        let (key, nodes) = (address?, join(nodes));
+                        return Some(one_line(&format!(
+                            "{place}: not imported: {key} waits for {nodes}"
+                        )));
+                    }
                     Written::Stored { siblings_replaced } => {
                         self.stored += 1;
                         self.stored_bytes += value_bytes;

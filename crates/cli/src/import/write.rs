@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use dynkv_client::proto::{
     Conflict, ContextToken, FailureCode, Feature, FeatureDisabled, Lifetime, Lives,
 };
-use dynkv_client::{ChangeMap, Client, Context, Error, Fetched, Get};
+use dynkv_client::{ChangeMap, Client, Context, Error, Fetched};
 
+use super::replicas::Replicas;
 use super::restore::restore;
 use super::room::Room;
 use super::rule::{Decision, Known, decide, holds};
@@ -14,14 +15,12 @@ use super::tally::{Imported, LeftOut, Written};
 use super::{Entry, Version};
 use crate::address::Address;
 
-/// The wait for a home replica that is down.
-const DOWN_WAIT: Duration = Duration::from_secs(1);
-
 /// Writes the entries of one import.
 pub(crate) struct Writer<'a> {
     pub(crate) client: &'a Client,
     /// `None` unless the source is an export.
     pub(crate) room: Option<&'a Room>,
+    pub(crate) replicas: Replicas,
     /// The time limit of each request.
     pub(crate) timeout: Duration,
     pub(crate) replace_newer: bool,
@@ -59,12 +58,13 @@ impl Writer<'_> {
         if client.view().buckets().quorum(bucket).is_regional() {
             get = get.all_but(client.view().buckets().get(bucket).w.saturating_sub(1));
         }
-        // An earlier import may have left the map on a single home replica. If this one missed it,
-        // each increment would count twice.
-        let has_increments = entry.elements().any(|element| element.value.is_none());
-        let mut current = match has_increments {
-            true => self.read_all_replicas(get.clone()).await?,
-            false => get.clone().await?,
+        let (mut current, awaited) = match entry.has_increments() {
+            true => match self.replicas.read_all(client, &entry.address, timeout).await? {
+                Ok(current) => (current, None),
+                // A key that needs no write does not wait.
+                Err(awaited) => (get.clone().await?, Some(awaited)),
+            },
+            false => (get.clone().await?, None),
         };
         match decide(&entry, &self.known(bucket, &current), replace_newer) {
             Decision::Unchanged => return Ok(Written::Unchanged),
@@ -75,6 +75,9 @@ impl Writer<'_> {
             Decision::Newer | Decision::Touch(_) => return Ok(Written::Newer),
             Decision::Write if self.is_deleted_if_missing(&entry) => return Ok(Written::Missing),
             Decision::Write => {}
+        }
+        if let Some(awaited) = awaited {
+            return Ok(Written::Waits(awaited));
         }
         let siblings = current.siblings.iter().filter(|sibling| sibling.element.is_none()).count();
         let stored = Written::Stored { siblings_replaced: if siblings > 1 { siblings } else { 0 } };
@@ -100,16 +103,6 @@ impl Writer<'_> {
         }
         self.store(entry, &current).await.map_err(failed)?;
         Ok(stored)
-    }
-
-    /// Reads from all home replicas. It waits long for one that is slow, but not for one that is
-    /// down: that would hold up every such key.
-    async fn read_all_replicas(&self, get: Get) -> Result<Fetched, Error> {
-        let get = get.all_but(0);
-        match get.clone().timeout(self.timeout.min(DOWN_WAIT)).await {
-            Err(error) if error.code() != Some(FailureCode::Quorum) => get.await,
-            read => read,
-        }
     }
 
     /// Writes a map, or all values, in place of the versions in `current`.

@@ -181,3 +181,30 @@ fn forgotten_changes_are_not_undone() {
     says(&import(&fleet, &export, "--restore-missing"), 0, "stored 1");
     assert_eq!(run(&fleet, "ls b").ok(), "session\n");
 }
+
+#[test]
+fn increments_wait_for_a_member_and_other_keys_do_not() {
+    let mut fleet = Fleet::start();
+    let counter = |key| {
+        json!({"key": format!("c{key}"), "siblings": [{"value": "2", "field": "f", "amount": 2}]})
+            .to_string()
+            + "\n"
+    };
+    says(&import(&fleet, &counter(0), "--bucket b"), 0, "stored 1");
+    fleet.kill(2);
+    // More than the failures in a row that stop an import.
+    let lines = String::from_iter((0..100).map(counter)) + r#"{"key":"tea","value":"4"}"#;
+    let ran = import(&fleet, &lines, "--bucket b --verify --json");
+    says(&ran, 3, "line 100: not imported: b/c99 waits for n3");
+    assert!(!ran.stderr.contains("--pr"), "{ran:?}");
+    let told: Value = serde_json::from_slice(&ran.stdout).unwrap();
+    let counts = ["stored", "unchanged", "waiting", "waiting_for"].map(|name| &told[name]);
+    assert_eq!(json!(counts), json!([1, 1, 99, ["n3"]]));
+
+    fleet.start_node(2);
+    run(&fleet, "node removable n1 --wait").ok();
+    runtime().block_on(eventually("all keys are imported", async || {
+        (import(&fleet, &lines, "--bucket b").code == Some(0)).then_some(())
+    }));
+    says(&import(&fleet, &lines, "--bucket b"), 0, "unchanged 101");
+}
