@@ -113,39 +113,51 @@ pub(crate) fn table_with_optional<const N: usize>(
 
 /// A [`table`] whose number of columns is known only at run time. Headings stay as they are.
 pub(crate) fn table_of(header: Vec<String>, numbers: &[usize], rows: Vec<Vec<String>>) -> String {
-    let has_notes = header.last().is_some_and(|title| NOTE_TITLES.contains(&title.as_str()));
+    let rows: Vec<Vec<String>> =
+        rows.into_iter().map(|row| row.iter().map(|cell| one_line(cell)).collect()).collect();
     // Unit tests inherit the terminal of `cargo test`.
-    let folds = has_notes && io::stdout().is_terminal() && !cfg!(test);
-    let notes: Vec<String> =
-        rows.iter().filter_map(|row| row.last().filter(|_| folds)).map(|it| one_line(it)).collect();
+    match io::stdout().is_terminal() && !cfg!(test) {
+        true => fitted(&header, numbers, &rows, screen::width()),
+        false => aligned(&header, numbers, &rows),
+    }
+}
+
+/// The columns of `rows` for which `header` has a title.
+fn aligned(header: &[String], numbers: &[usize], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(header);
-    table.add_rows(rows.into_iter().map(|row| row.into_iter().map(|cell| one_line(&cell))));
+    table.add_rows(rows.iter().map(|row| row.iter().take(header.len())));
     for (index, column) in table.column_iter_mut().enumerate() {
         column.set_padding((0, 2));
         if numbers.contains(&index) {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
-    if folds { fold_notes(&table.trim_fmt(), &notes, screen::width()) } else { table.trim_fmt() }
+    table.trim_fmt()
 }
 
-/// The titles of last columns that have text of any length.
-const NOTE_TITLES: [&str; 3] = ["NOTE", "PROPERTIES", "FILE"];
-
-/// Moves the note at the end of each row below that row, if the row is longer than `width`.
-fn fold_notes(table: &str, notes: &[String], width: usize) -> String {
-    const BREAK: &str = "\n    ";
-    let fold = |(line, note): (&str, &String)| match line.strip_suffix(note) {
-        Some(row) if !note.is_empty() && line.chars().count() > width => {
-            let note = wrapped(note, width.saturating_sub(BREAK.len())).join(BREAK);
-            format!("{}{BREAK}{note}", row.trim_end())
-        }
-        _ => line.to_owned(),
-    };
-    let mut lines = table.lines();
-    let header = lines.next().map(String::from);
-    Vec::from_iter(header.into_iter().chain(lines.zip(notes).map(fold))).join("\n")
+/// A table of at most `width` columns, unless a single word is longer. The cells at the end of a
+/// longer row move below it, each with its title.
+fn fitted(header: &[String], numbers: &[usize], rows: &[Vec<String>], width: usize) -> String {
+    const INDENT: &str = "    ";
+    let fits = |line: &str| line.chars().count() <= width;
+    // Each line in its forms with one column, two columns and so on.
+    let tables = Vec::from_iter((1..=header.len()).map(|n| aligned(&header[..n], numbers, rows)));
+    let forms = Vec::from_iter(tables.iter().map(|table| Vec::from_iter(table.split('\n'))));
+    let last_column =
+        |line: usize, max: usize| (0..max).rfind(|n| fits(forms[*n][line])).unwrap_or(0);
+    let last_title = last_column(0, header.len());
+    let mut lines = vec![forms[last_title][0].to_owned()];
+    for (line, row) in (1..).zip(rows) {
+        let last = last_column(line, last_title + 1);
+        lines.push(forms[last][line].to_owned());
+        let moved = header.iter().zip(row).skip(last + 1).filter(|(_, cell)| !cell.is_empty());
+        let moved =
+            Vec::from_iter(moved.map(|(title, cell)| format!("{title}: {cell}"))).join("  ");
+        let below = wrapped(&moved, width - INDENT.len()).into_iter().filter(|it| !it.is_empty());
+        lines.extend(below.map(|text| format!("{INDENT}{}", text.trim())));
+    }
+    lines.join("\n")
 }
 
 /// A progress bar on stderr; invisible unless that is a terminal.
@@ -173,9 +185,17 @@ mod tests {
     }
 
     #[test]
-    fn long_notes_move_below_their_rows() {
-        let notes = ["is down or cut off", "ok"].map(String::from);
-        let folded = fold_notes("NODE  NOTE\nn1    is down or cut off\nn2    ok", &notes, 16);
-        assert_eq!(folded, "NODE  NOTE\nn1\n    is down or\n    cut off\nn2    ok");
+    fn cells_that_do_not_fit_move_below_their_rows() {
+        let [header, rows @ ..] =
+            [["NODE", "ADDRESS", "NOTE"], ["n1", "a:1", "is down or cut off"], ["n2", "b:1", "ok"]]
+                .map(|row| row.map(String::from).to_vec());
+        let fitted = |width| fitted(&header, &[], &rows, width);
+        assert_eq!(fitted(100), aligned(&header, &[], &rows));
+        assert_eq!(
+            fitted(20),
+            "NODE  ADDRESS  NOTE\nn1    a:1\n    NOTE: is down or\n    cut off\nn2    b:1      ok"
+        );
+        assert!(fitted(18).ends_with("n2    b:1\n    NOTE: ok"));
+        assert!((12..40).all(|width| fitted(width).lines().all(|line| line.len() <= width)));
     }
 }
