@@ -27,14 +27,9 @@ pub struct Host {
 pub fn all(membership: &Membership) -> Vec<Host> {
     let mut hosts: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
     for member in members(membership) {
-        hosts.entry(host_of(member)).or_default().push(member.id);
+        hosts.entry(member.host_id()).or_default().push(member.id);
     }
-    hosts.into_iter().map(|((name, _), nodes)| Host { name: name.into(), nodes }).collect()
-}
-
-/// The name of a member's host, and whether that is only the id of a member without a host.
-fn host_of(member: &Member) -> (&str, bool) {
-    member.host_name().map_or((member.id.as_str(), true), |host| (host, false))
+    hosts.into_iter().map(|(host, nodes)| Host { name: host.name().into(), nodes }).collect()
 }
 
 /// Counts nodes as coordinators do for a quorum: see "Quorums count hosts" in `docs/nodes.md`.
@@ -43,7 +38,7 @@ pub(crate) fn quorum_counter(view: &ClusterView) -> impl Fn(&[NodeId]) -> usize 
     let counts_hosts = view.features().is_enabled(Feature::Resilience)
         && view.ring().member_spread().hosts >= membership.replicas().into();
     move |nodes| {
-        let hosts = nodes.iter().filter_map(|node| Some(host_of(&membership.member(node)?.member)));
+        let hosts = nodes.iter().filter_map(|node| Some(membership.member(node)?.member.host_id()));
         if counts_hosts { hosts.collect::<BTreeSet<_>>().len() } else { nodes.len() }
     }
 }

@@ -83,7 +83,7 @@ impl Member {
     /// Whether both members run on one machine.
     #[must_use]
     pub fn shares_host_with(&self, other: &Self) -> bool {
-        self.id == other.id || (!self.host.is_empty() && self.host == other.host)
+        self.id == other.id || self.host_id() == other.host_id()
     }
 
     /// Checks weight and lengths.

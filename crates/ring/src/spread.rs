@@ -24,8 +24,7 @@ impl Spread {
         for member in members {
             nodes.insert(member.id);
             zones.insert(member.zone_name());
-            // A member without a host is a machine of its own.
-            hosts.insert((member.host.as_str(), member.host.is_empty().then_some(member.id)));
+            hosts.insert(member.host_id());
         }
         Self { nodes: nodes.len(), zones: zones.len(), hosts: hosts.len() }
     }

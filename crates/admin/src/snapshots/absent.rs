@@ -1,9 +1,9 @@
 //! Decides whether a backup without some members has every acknowledged write.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_client::ClusterView;
-use dynkv_client::ring::{NodeId, Ring};
+use dynkv_client::ring::{HostId, NodeId, Ring};
 
 use super::manifest::{Absence, AbsentNode};
 use crate::text;
@@ -20,10 +20,7 @@ pub(super) fn judge(
         AbsentNode { node, host: host.unwrap_or_default(), reason }
     });
     let nodes: Vec<AbsentNode> = nodes.collect();
-    let is_first = |(at, one): &(usize, &AbsentNode)| {
-        one.host.is_empty() || nodes[..*at].iter().all(|other| other.host != one.host)
-    };
-    let hosts = nodes.iter().enumerate().filter(is_first).count();
+    let hosts = BTreeSet::from_iter(nodes.iter().map(|it| HostId::of(&it.node, &it.host))).len();
     Absence { incomplete: shortage(view.ring(), &ids, hosts, view.smallest_w()).or(doubt), nodes }
 }
 

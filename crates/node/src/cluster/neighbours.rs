@@ -30,7 +30,7 @@ pub(crate) fn warnings(membership: &Membership, me: NodeId, nodes: &[NodeId]) ->
 /// The options of a plan that gives all `members` the host and the zone of the first one.
 fn options_for_one_host(members: &[&Member]) -> String {
     let Some(first) = members.first() else { return String::new() };
-    let (host, zone) = (first.host_name().unwrap_or(first.id.as_str()), first.zone_name());
+    let (host, zone) = (first.host_id().name(), first.zone_name());
     let mut options = Vec::new();
     for member in members {
         if member.host != host {

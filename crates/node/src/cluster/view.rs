@@ -3,7 +3,7 @@
 use dynkv_proto::{
     Buckets, Digest, Failure, FailureCode, Features, Recoveries, are_regions_ready, has_n_changed,
 };
-use dynkv_ring::{History, Layout, Membership};
+use dynkv_ring::{History, Layout, Membership, NodeId, most_hosts};
 
 use super::Hosts;
 
@@ -50,6 +50,11 @@ impl View {
             ),
         };
         Err(Failure { view: self.digest, ..Failure::not_done(code, message) })
+    }
+
+    /// Whether the members that agree are a majority, if each host has one vote.
+    pub(crate) fn most_hosts(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
+        most_hosts(self.membership.members().map(|state| &state.member), agrees)
     }
 
     fn of(history: History, membership: Membership) -> View {

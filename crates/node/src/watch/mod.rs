@@ -126,8 +126,7 @@ impl Watches {
     fn check_standing(&self) -> Arc<Standing> {
         let Core { cluster, configurations, peers, replica, .. } = &*self.core;
         let view = cluster.view();
-        let members: Vec<_> = view.membership.members().map(|state| state.member.id).collect();
-        let up = members.iter().filter(|id| **id == cluster.me.id || peers.is_up(**id)).count();
+        let reaches_most = view.most_hosts(|id| id == cluster.me.id || peers.is_up(id));
         let version = cluster.serving(&view).is_ok().then(|| configurations.changes());
         let (known, old) = self.standing.lock().clone();
         let partitions = match version {
@@ -138,7 +137,7 @@ impl Watches {
                 all.filter(|partition| self.has(*partition)).collect()
             }
         };
-        let misses_writes = 2 * up <= members.len() || replica.storage.problem().is_some();
+        let misses_writes = !reaches_most || replica.storage.problem().is_some();
         let is_isolated = misses_writes && !planted::is(Bug::WatchOfIsolatedNode);
         let new = Arc::new(Standing { partitions, is_isolated });
         *self.standing.lock() = (version, new.clone());
