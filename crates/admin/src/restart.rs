@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynkv_client::proto::{BucketProperties, Quorum};
+use dynkv_client::proto::{BucketProperties, Obstacle, Quorum};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView};
 
@@ -10,9 +10,6 @@ use crate::hosts::quorum_counter;
 use crate::nodes::{NodeAnswer, NodeStatus, PeerState, peer_state};
 use crate::survey::Survey;
 use crate::text;
-
-/// How nodes word the one obstacle to a removal that does not concern a restart.
-const KEEPS_HINTS: &str = "it keeps hints for ";
 
 /// Whether nodes may restart now.
 #[derive(Clone, Debug, Default)]
@@ -41,7 +38,9 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
     // The ring tells where the replicas are only while no partition moves.
     let replies = survey.redundancy.iter().filter_map(NodeAnswer::answered);
     for (node, reply) in replies.filter(|(node, _)| left.contains(node)) {
-        let obstacles = reply.obstacles.iter().filter(|text| !text.starts_with(KEEPS_HINTS));
+        let obstacles = reply.obstacles.iter().map(|text| Obstacle::of(text));
+        // Hints survive a restart.
+        let obstacles = obstacles.filter(|it| !matches!(it, Obstacle::Hints(_)));
         verdict.reasons.extend(obstacles.map(|text| format!("{node}: {text}")));
         if reply.view != survey.view.digest() {
             verdict.reasons.push(format!("{node}: a change of the cluster is still spreading"));

@@ -6,7 +6,8 @@
 //! - The first disk of a founding member may hold data as soon as the member itself has stored the
 //!   entry. No round was ever decided without this member.
 //! - Any other disk must be admitted: a majority of the other members that may hold data must have
-//!   stored its entry. After that, rounds that were started without the entry cannot be decided.
+//!   stored its entry, where each host has one vote. After that, rounds that were started without
+//!   the entry cannot be decided.
 //!
 //! A disk that was restored from a snapshot has a new id. It keeps its data, unless a round was
 //! decided since the snapshot. So does a store that returns after its node has used another one.
@@ -20,7 +21,7 @@ use dynkv_net::Class;
 use dynkv_proto::{
     Admit, AdmitReply, Failure, FailureCode, Frame, Marks, PartitionMarks, RecoveryChange,
 };
-use dynkv_ring::{Change, History, NodeId};
+use dynkv_ring::{Change, History, NodeId, most_hosts};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::{
     sync::oneshot,
@@ -59,6 +60,7 @@ impl Admission {
     /// turns out to be an old copy.
     pub(crate) async fn run(self: Arc<Self>) {
         let core = &self.core;
+        meet_most_hosts(core).await;
         while !core.cluster.is_admitted() {
             let mut changes = core.cluster.subscribe();
             match self.admit().await {
@@ -158,7 +160,8 @@ impl Admission {
         let view = core.cluster.view();
         match core.cluster.serving(&view) {
             Ok(()) => {}
-            Err(NotServing::Admitting { .. }) => {
+            // A restored disk that waits for most hosts holds data, so it is no newcomer.
+            Err(NotServing::Admitting { .. }) if !core.cluster.is_admitted() => {
                 let history = view.history.to_bytes().into();
                 return Ok(AdmitReply { marks: Vec::new(), history, is_newcomer: true });
             }
@@ -196,6 +199,18 @@ impl Admission {
                 Err(refused(FailureCode::Stale, reason))
             }
             Err(error) => Err(refused(FailureCode::Storage, error.to_string())),
+        }
+    }
+}
+
+/// After a restore of the whole cluster, waits until this node is connected to most hosts. Only
+/// nodes with the same past connect, so at most one of several restores begins to serve.
+async fn meet_most_hosts(core: &Core) {
+    let Core { cluster, peers, .. } = core;
+    while cluster.awaits_most_hosts() {
+        let has_met = cluster.view().most_hosts(|id| id == cluster.me.id || peers.is_connected(id));
+        if !has_met || cluster.note_most_hosts_met().await.is_err() {
+            sleep(RETRY_PAUSE).await;
         }
     }
 }
@@ -253,8 +268,8 @@ fn is_awaited(core: &Core) -> bool {
 /// Why a disk was not admitted.
 #[derive(Debug, thiserror::Error)]
 enum AdmitError {
-    #[error("{got} members have admitted it, and {needed} are needed")]
-    TooFew { got: usize, needed: usize },
+    #[error("only {got} members have admitted it")]
+    TooFew { got: usize },
     #[error("the history could not be updated: {0}")]
     History(String),
     #[error(transparent)]
@@ -267,10 +282,9 @@ enum AdmitError {
 /// they are a majority.
 async fn ask(core: &Core, view: &View, disk: u64) -> Result<Vec<PartitionMarks>, AdmitError> {
     let me = core.cluster.me.id;
-    let others: Vec<NodeId> =
-        view.membership.members().map(|state| state.member.id).filter(|id| *id != me).collect();
-    let mut holders = others.len();
-    let asked = others.into_iter().map(|other| async move {
+    let members = || view.membership.members().map(|state| &state.member);
+    let others: Vec<NodeId> = members().map(|it| it.id).filter(|id| *id != me).collect();
+    let asked = others.iter().copied().map(|other| async move {
         let frame = Frame::new(&Admit { node: me, disk }, Bytes::new());
         let asked = core.peers.request::<AdmitReply>(other, Class::Background, frame, CALL_TIMEOUT);
         tokio::select! {
@@ -279,8 +293,9 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<Vec<PartitionMarks>,
             () = core.peers.until_silent(other) => Err(PeerError::Unreachable(format!("{other} is silent"))),
         }
     });
-    let (mut got, mut greatest) = (0, std::collections::BTreeMap::<u32, Marks>::new());
-    for answer in join_all(asked).await {
+    let (mut admitting, mut newcomers) = (Vec::new(), vec![me]);
+    let mut greatest = std::collections::BTreeMap::<u32, Marks>::new();
+    for (other, answer) in others.iter().zip(join_all(asked).await) {
         let (reply, _) = match answer {
             Ok(reply) => reply,
             Err(error) => {
@@ -295,10 +310,10 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<Vec<PartitionMarks>,
             .await
             .map_err(|error| AdmitError::History(error.to_string()))?;
         if reply.is_newcomer {
-            holders -= 1;
+            newcomers.push(*other);
             continue;
         }
-        got += 1;
+        admitting.push(*other);
         for PartitionMarks { partition, marks } in reply.marks {
             let greatest = greatest.entry(partition).or_default();
             greatest.promise = greatest.promise.max(marks.promise);
@@ -308,19 +323,15 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<Vec<PartitionMarks>,
     }
     // Members that wait for admission do not count. Otherwise, several new disks would wait for
     // each other.
-    let needed = admissions_needed(holders);
-    if got < needed {
-        return Err(AdmitError::TooFew { got, needed });
+    let holders: Vec<_> = members().filter(|it| !newcomers.contains(&it.id)).collect();
+    let suffices = match planted::is(Bug::AdmittedByOne) {
+        true => !admitting.is_empty(),
+        false => holders.is_empty() || most_hosts(holders, |id| admitting.contains(&id)),
+    };
+    if !suffices {
+        return Err(AdmitError::TooFew { got: admitting.len() });
     }
     Ok(greatest.into_iter().map(|(partition, marks)| PartitionMarks { partition, marks }).collect())
-}
-
-/// How many members must admit a disk, of the `holders` others that may hold data.
-fn admissions_needed(holders: usize) -> usize {
-    match planted::is(Bug::AdmittedByOne) {
-        true => 1,
-        false => (holders / 2 + 1).min(holders),
-    }
 }
 
 /// Whether this disk holds records or hints, because it was restored from a snapshot.

@@ -106,7 +106,8 @@ pub use memory::{MEMORY_BYTES_MIN, available_memory_bytes};
 pub use node::{HINT_BYTES_MAX, Node, NodeConfig, Parts, StartError, StoreEnd};
 pub use notify::ChangeListener;
 pub use snapshots::{
-    RestoreError, Restored, restore_elsewhere, restore_generation, restore_snapshot, snapshot_node,
+    RestoreError, Restored, restore_absent, restore_elsewhere, restore_generation,
+    restore_snapshot, snapshot_node,
 };
 
 pub use dynkv_net as net;

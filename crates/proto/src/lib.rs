@@ -161,7 +161,8 @@ pub use reconfig::{
     ReconfigReady, ReconfigReadyReply, Vote,
 };
 pub use recovery::{
-    RECOVERY_CHANGE_KIND, Recoveries, RecoveryChange, Redundancy, RedundancyReply, Refill,
+    Obstacle, Past, RECOVERY_CHANGE_KIND, Recoveries, RecoveryChange, Redundancy, RedundancyReply,
+    Refill,
 };
 pub use regions::{
     BUCKET_QUORUM_KIND, BucketQuorum, Quorum, REGIONS_READY_KIND, Scope, Scoped, StrictnessLost,

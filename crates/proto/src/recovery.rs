@@ -1,6 +1,7 @@
 //! History entries and messages about lost, returned and restored disks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use dynkv_ring::{Change, FoundingId, History, NodeId};
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,9 @@ pub enum RecoveryChange {
         generation: u16,
         /// The number that the files of these snapshots have in common.
         set: u64,
+        /// A random number, which tells this restore of the entry's issuer from any other.
+        #[serde(default)]
+        nonce: u32,
     },
 }
 
@@ -54,15 +58,40 @@ impl RecoveryChange {
     }
 }
 
+/// The latest restore of a whole cluster, as far as one history knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Past {
+    generation: u16,
+    set: Option<u64>,
+    nonces: BTreeMap<NodeId, u32>,
+}
+
+impl Past {
+    /// Whether both may describe one restore: they have the same generation and backup, and no
+    /// node was restored once for each. Version 0.1.3 recorded only the generation.
+    pub fn agrees_with(&self, other: &Past) -> bool {
+        let is_same = |(node, own)| other.nonces.get(node).is_none_or(|theirs| theirs == own);
+        self.generation == other.generation
+            && self.set.zip(other.set).is_none_or(|(own, theirs)| own == theirs)
+            && self.nonces.iter().all(is_same)
+    }
+
+    /// Moves on to `generation` if that is later. Returns whether it is the latest one.
+    fn advance(&mut self, generation: u16) -> bool {
+        if generation > self.generation {
+            *self = Past { generation, ..Past::default() };
+        }
+        generation == self.generation
+    }
+}
+
 /// All [`RecoveryChange`]s of a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recoveries {
     /// The former id of each returned disk.
     returned: BTreeMap<(NodeId, u64), u64>,
     accepted: BTreeSet<(NodeId, u64)>,
-    generation: u16,
-    /// The latest generation whose snapshots are known, and their set.
-    source: Option<(u16, u64)>,
+    past: Past,
 }
 
 impl Recoveries {
@@ -78,10 +107,14 @@ impl Recoveries {
                     all.accepted.extend(disks.iter().map(|lost| (lost.node, lost.disk)));
                 }
                 Some(RecoveryChange::Restored(generation)) => {
-                    all.generation = all.generation.max(generation);
+                    all.past.advance(generation);
                 }
-                Some(RecoveryChange::RestoredFrom { generation, set }) => {
-                    all.source = all.source.max(Some((generation, set)));
+                Some(RecoveryChange::RestoredFrom { generation, set, nonce }) => {
+                    let is_latest = all.past.advance(generation);
+                    if is_latest {
+                        all.past.set = all.past.set.max(Some(set));
+                        all.past.nonces.insert(entry.issuer(), nonce);
+                    }
                 }
                 None => {}
             }
@@ -102,18 +135,23 @@ impl Recoveries {
 
     /// 0 at the founding, and greater after each restore of the whole cluster.
     pub fn generation(&self) -> u16 {
-        self.generation
+        self.past.generation
     }
 
     /// The set of the snapshots that began this generation, if the restore has recorded it.
     pub fn restored_set(&self) -> Option<u64> {
-        self.source.filter(|(generation, _)| *generation == self.generation).map(|(_, set)| set)
+        self.past.set
+    }
+
+    /// The restore that began this generation.
+    pub fn past(&self) -> &Past {
+        &self.past
     }
 
     /// The founding that nodes of this generation tell each other. So nodes of another generation
     /// refuse them, whatever their version.
     pub fn founding_among_nodes(&self, founding: FoundingId) -> FoundingId {
-        FoundingId::new(founding.get() ^ u64::from(self.generation))
+        FoundingId::new(founding.get() ^ u64::from(self.generation()))
     }
 
     /// The generation of a node that has `told` this to another node. `None` if it does not belong
@@ -150,6 +188,36 @@ message! {
     }
 }
 
+/// One of the [`RedundancyReply::obstacles`]. They travel as sentences, so the words that this type
+/// writes and reads are part of the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Obstacle<'a> {
+    /// The node keeps hints for this member.
+    Hints(NodeId),
+    /// A reason that only operators need to understand.
+    Other(&'a str),
+}
+
+const KEEPS_HINTS: &str = "it keeps hints for ";
+
+impl<'a> Obstacle<'a> {
+    /// Reads a sentence of a node.
+    pub fn of(text: &'a str) -> Obstacle<'a> {
+        let target = text.strip_prefix(KEEPS_HINTS).and_then(|target| target.parse().ok());
+        target.map_or(Obstacle::Other(text), Obstacle::Hints)
+    }
+}
+
+impl fmt::Display for Obstacle<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Obstacle::Hints(target) => write!(f, "{KEEPS_HINTS}{target}"),
+            Obstacle::Other(text) => f.write_str(text),
+        }
+    }
+}
+
 message! {
     /// A question of a node with a new disk. The member passes it if its reply has no obstacles.
     #[non_exhaustive]
@@ -174,6 +242,12 @@ mod tests {
     use dynkv_ring::Entry;
 
     use super::*;
+
+    #[test]
+    fn obstacle_has_the_words_of_released_nodes() {
+        let (text, obstacle) = ("it keeps hints for n1", Obstacle::Hints("n1".parse().unwrap()));
+        assert_eq!((Obstacle::of(text), &*obstacle.to_string()), (obstacle, text));
+    }
 
     #[test]
     fn store_is_followed_through_its_ids() {

@@ -115,7 +115,7 @@ fn recovery(change: &Change) -> Option<String> {
             format!("the former disks of {} are given up", nodes.join(", "))
         }
         RecoveryChange::Restored(number) => format!("restored, as generation {number}"),
-        RecoveryChange::RestoredFrom { generation, set } => {
+        RecoveryChange::RestoredFrom { generation, set, .. } => {
             format!("generation {generation} comes from the snapshots of set {set:016x}")
         }
         _ => return None,

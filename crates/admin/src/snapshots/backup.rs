@@ -210,6 +210,14 @@ pub async fn back_up(
     }
     if let Some(keep) = options.keep.filter(|_| told.finished) {
         run.prune(&told.name, INCOMPLETE_KEPT, Kind::Incomplete);
+        let others = run.destination.backups_of_other_pasts().filter(rotates);
+        let others = BTreeSet::from_iter(others.map(|folder| folder.manifest.name));
+        if !others.is_empty() {
+            run.warnings.push(format!(
+                "--keep neither counts nor deletes {}, which a restore separates from this cluster: see docs/backup.md",
+                text::join(others)
+            ));
+        }
         match doubt(&run.disks) {
             _ if !told.complete => {}
             None => run.prune(&told.name, keep.get(), Kind::Complete),

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dynkv_client::Client;
+use dynkv_client::proto::{Past, Recoveries};
 
 use super::manifest::{Absence, FINISHED, FORMAT, Manifest, Origin, UNFINISHED, inside, target};
 use crate::error::AdminError;
@@ -84,6 +85,7 @@ pub(super) struct Destination {
     pub(super) path: PathBuf,
     cluster: String,
     founding: String,
+    past: Past,
     _lock: File,
 }
 
@@ -107,7 +109,8 @@ impl Destination {
         })?;
         let founding = client.view().membership().founding().map(|it| it.id.to_string());
         let (cluster, founding) = (client.cluster().into(), founding.unwrap_or_default());
-        Ok(Destination { path: path.into(), cluster, founding, _lock: lock })
+        let past = Recoveries::fold(client.view().history()).past().clone();
+        Ok(Destination { path: path.into(), cluster, founding, past, _lock: lock })
     }
 
     /// The folder `name`, if an earlier command has begun it. Refuses any other content.
@@ -135,6 +138,7 @@ impl Destination {
             name: name.into(),
             cluster: self.cluster.clone(),
             founding: self.founding.clone(),
+            past: Some(self.past.clone()).filter(|past| *past != Past::default()),
             backup,
             nodes: Vec::new(),
             absent: None,
@@ -148,9 +152,22 @@ impl Destination {
 
     /// The folders that backups of this cluster have written, and that still have their names.
     pub(super) fn backups(&self) -> Vec<Folder> {
+        self.of_founding().filter(|folder| self.has_same_past(folder)).collect()
+    }
+
+    /// The backups that a restore separates from this cluster. Their cluster may still run.
+    pub(super) fn backups_of_other_pasts(&self) -> impl Iterator<Item = Folder> {
+        self.of_founding().filter(|folder| !self.has_same_past(folder))
+    }
+
+    fn has_same_past(&self, folder: &Folder) -> bool {
+        self.past.agrees_with(folder.manifest.past.as_ref().unwrap_or(&Past::default()))
+    }
+
+    fn of_founding(&self) -> impl Iterator<Item = Folder> {
         let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
         let folders = entries.filter_map(|entry| self.open(entry.file_name().to_str()?).ok()?);
-        folders.filter(|folder| folder.manifest.backup.is_some()).collect()
+        folders.filter(|folder| folder.manifest.backup.is_some())
     }
 }
 

@@ -5,12 +5,12 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use dynkv_client::proto::{is_snapshot_name, is_store_name};
-use dynkv_client::ring::NodeId;
+use dynkv_client::proto::{Past, is_snapshot_name, is_store_name};
+use dynkv_client::ring::{HostId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
-use crate::hosts::stem;
+use crate::hosts::is_named_after;
 use crate::text;
 
 /// The name of the manifest in a folder whose files are all fetched, and before that.
@@ -35,6 +35,9 @@ pub struct Manifest {
     pub cluster: String,
     /// The id of the cluster's founding.
     pub founding: String,
+    /// The latest restore of the whole cluster, if there was one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub past: Option<Past>,
     /// Present if [`back_up`](super::back_up) took the snapshot.
     pub backup: Option<Origin>,
     /// The files of each node.
@@ -270,15 +273,15 @@ impl Manifest {
 
     /// The nodes of [`parts_of`](Manifest::parts_of), and the absent ones that `name` stands for.
     pub fn nodes_of(&self, name: NodeId) -> Vec<NodeId> {
-        let absent = self.absent_nodes().iter().map(|it| (it.node, it.host.as_str()));
-        let all = self.nodes.iter().map(|part| (part.node, part.host.as_str())).chain(absent);
+        let absent = self.absent_nodes().iter().map(|it| (&it.node, &it.host));
+        let all = self.nodes.iter().map(|part| (&part.node, &part.host)).chain(absent);
+        let all = all.map(|(node, host)| (*node, HostId::of(node, host)));
         let first = all.clone().find(|(node, _)| *node == name);
-        let belongs = |(node, host): &(NodeId, &str)| match first {
-            None => *host == name.as_str(),
-            Some((_, first)) => {
-                let is_beside = !host.is_empty() && [name.as_str(), first].contains(host);
-                *node == name || is_beside && stem(node) == Some(name.as_str())
-            }
+        let belongs = |(node, host): &(NodeId, HostId<'_>)| {
+            let has_name = host.name() == name.as_str();
+            first.map_or(has_name, |(_, first)| {
+                is_named_after(*node, name) && (has_name || *host == first)
+            })
         };
         all.filter(belongs).map(|(node, _)| node).collect()
     }

@@ -23,9 +23,9 @@ pub enum NotServing {
         /// The address of the other process.
         address: String,
     },
-    /// Its disk is new, and not enough other members know of it yet.
+    /// Its disk is new or restored, and not enough other members know of it yet.
     #[error(
-        "node {node} has a new disk and waits until a majority of the other members know of it: if that takes longer than seconds, check that it reaches them"
+        "node {node} has a new or restored disk and waits until most hosts know of it: if that takes longer than seconds, check that it reaches them. After a restore of the whole cluster, more than half of the hosts must run with the same backup"
     )]
     Admitting {
         /// This node.
@@ -172,7 +172,7 @@ fn conflict(node: NodeId, peer: NodeId, founding: FoundingId, is_empty: bool) ->
             "node {node} has accepted a founding that cannot be completed, because {peer} belongs to founding {founding}. This node has never stored data: stop it, empty its data directory, and start it again"
         ),
         false => format!(
-            "the data of node {node} has another past than that of {peer} and most other hosts: they were not all restored from one backup. Delete no data directory. If this node was restored by mistake, start it on its former directory. Otherwise restore the same backup as on the others, or start it on an empty directory. A rehearsal on spare machines needs --new-addresses"
+            "the data of node {node} has another past than that of {peer} and most other hosts: they were not all restored together, from one backup. Delete no data directory. If this node was restored by mistake, start it on its former directory. If it has missed the restore, restore the same backup as on the others. Otherwise start it on an empty directory. A rehearsal on spare machines needs --new-addresses, and seeds of its own"
         ),
     }
 }

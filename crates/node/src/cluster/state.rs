@@ -23,7 +23,7 @@ use crate::{
         view::View,
     },
     notify::{ChangeListener, ChangeNotifier},
-    storage::{Space, Storage, StorageError},
+    storage::{Space, Storage, StorageError, write_durably},
 };
 
 /// Why a change of the history did not take effect.
@@ -99,6 +99,7 @@ pub(crate) struct Cluster {
     pub(crate) outdated: tokio::sync::SetOnce<()>,
     /// Whether this node's disk is admitted, so that it may store records.
     admitted: AtomicBool,
+    awaits_hosts: AtomicBool,
     /// Held while the history or `record` is changed and stored, so that two changes at the same
     /// time cannot lose each other's entries.
     pub(super) merging: tokio::sync::Mutex<StoredHistory>,
@@ -123,6 +124,7 @@ impl Cluster {
         let changed = ChangeNotifier::default();
         let addresses = Addresses::load(storage.clone(), &mut me, changed.clone())?;
         let admitted = AtomicBool::new(disk::is_admitted(&*storage, me.disk)?);
+        let awaits_hosts = storage.get(Space::Meta, &disk::AWAITS_HOSTS)?.is_some().into();
         let configurations = Arc::new(Configurations::load(storage.clone(), me.id, me.disk)?);
         let view = View::new(history);
         configurations.follow(&view);
@@ -138,6 +140,7 @@ impl Cluster {
             revocations: OnceLock::new(),
             outdated: tokio::sync::SetOnce::new(),
             admitted,
+            awaits_hosts,
             merging: tokio::sync::Mutex::new(stored),
             record: Mutex::new(record),
             search: Mutex::default(),
@@ -185,7 +188,7 @@ impl Cluster {
                     .join(", "),
             });
         }
-        if !self.is_admitted() {
+        if !self.is_admitted() || self.awaits_most_hosts() {
             return Err(NotServing::Admitting { node: self.me.id });
         }
         Ok(())
@@ -200,6 +203,19 @@ impl Cluster {
     pub(crate) fn set_admitted(&self) {
         self.admitted.store(true, Ordering::SeqCst);
         self.changed.notify();
+    }
+
+    /// Whether the whole cluster was restored, and this node has not met most hosts since.
+    pub(crate) fn awaits_most_hosts(&self) -> bool {
+        self.awaits_hosts.load(Ordering::SeqCst)
+    }
+
+    /// Ends that wait, also for later runs.
+    pub(crate) async fn note_most_hosts_met(&self) -> Result<(), StorageError> {
+        write_durably(&*self.storage, vec![(Space::Meta, disk::AWAITS_HOSTS, None)]).await?;
+        self.awaits_hosts.store(false, Ordering::SeqCst);
+        self.changed.notify();
+        Ok(())
     }
 
     /// Notifies of changes of the view, the addresses, and the reasons not to serve.

@@ -1,6 +1,6 @@
 //! Connects to peers, and checks that they belong to the same founding.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::{CertificateError, Class, ConnectError, Connection, Expect, Refusal};
@@ -264,12 +264,12 @@ impl Peers {
                 let error = match Recoveries::generation_of(theirs, ours) {
                     Some(_) if planted::is(Bug::GenerationsMixed) => return Ok(connection),
                     Some(other) if other == own => {
-                        let Some(set) = self.other_backup(&connection).await? else {
+                        let Some(other) = self.other_restore(&connection).await? else {
                             return Ok(connection);
                         };
-                        self.give_way_to_majority(id, theirs, (own, Some(set)));
+                        self.give_way_to_majority(id, theirs, (own, other.restored_set()));
                         format!(
-                            "{id} at {address} was restored from another backup than this node: nothing is exchanged with it"
+                            "{id} at {address} was restored from another backup than this node, or in another restore: nothing is exchanged with it"
                         )
                     }
                     Some(other) => {
@@ -298,31 +298,26 @@ impl Peers {
         }
     }
 
-    /// The set of snapshots from which the peer was restored, if this node comes from another one.
-    async fn other_backup(&self, connection: &Connection) -> Result<Option<u64>, String> {
+    /// The recoveries of a peer of this generation, if it comes from another restore.
+    async fn other_restore(&self, connection: &Connection) -> Result<Option<Recoveries>, String> {
         let view = self.cluster.view();
-        let Some(own) = view.recoveries.restored_set() else { return Ok(None) };
+        if view.recoveries.restored_set().is_none() {
+            return Ok(None);
+        }
         let reply = ask(connection, &View { view: view.digest }).await?;
         let Some(history) = reply.history else { return Ok(None) };
         let history = History::from_bytes(&history).map_err(|error| error.to_string())?;
-        Ok(Recoveries::fold(&history).restored_set().filter(|set| *set != own))
+        Ok(Some(Recoveries::fold(&history))
+            .filter(|it| !it.past().agrees_with(view.recoveries.past())))
     }
 
-    /// Notes that `peer` has another generation or backup, and stops serving if most hosts have it.
-    /// In a tie the later generation wins. So a host restored by mistake stops only itself.
+    /// Notes that `peer` has another past, and stops serving if most hosts have it.
+    /// So a host that is restored by mistake stops only itself.
     fn give_way_to_majority(&self, peer: NodeId, founding: FoundingId, past: (u16, Option<u64>)) {
         self.peer(peer).state().other_past = Some(past);
         let (view, node) = (self.cluster.view(), self.cluster.me.id);
-        let mut hosts = BTreeMap::<_, Vec<bool>>::new();
-        for member in view.membership.members().map(|state| &state.member) {
-            let agrees = member.id != node && self.peer(member.id).state().other_past == Some(past);
-            hosts.entry(member.host_name().ok_or(member.id)).or_default().push(agrees);
-        }
-        let tie =
-            usize::from(past > (view.recoveries.generation(), view.recoveries.restored_set()));
-        let is_most =
-            |votes: Vec<bool>| 2 * votes.iter().filter(|it| **it).count() + tie > votes.len();
-        if is_most(hosts.into_values().map(is_most).collect()) && self.cluster.refused().is_none() {
+        let agrees = |id| id != node && self.peer(id).state().other_past == Some(past);
+        if view.most_hosts(agrees) && self.cluster.refused().is_none() {
             let conflict = Unfounded::Conflict { node, peer, founding, is_empty: false };
             self.cluster.refuse(NotServing::NotFounded(conflict));
         }

@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Frame, Redundancy, RedundancyReply};
+use dynkv_proto::{Frame, Obstacle, Redundancy, RedundancyReply};
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -136,5 +136,5 @@ impl RedundancyWatch {
 }
 
 fn keeps_hints(target: &NodeId) -> String {
-    format!("it keeps hints for {target}")
+    Obstacle::Hints(*target).to_string()
 }

@@ -11,8 +11,9 @@ use dynkv_ring::{Entry, History, NodeId};
 use thiserror::Error;
 
 use crate::{
-    cluster::{HISTORY, NODES, merge_piece},
+    cluster::{HISTORY, NODES, disk::AWAITS_HOSTS, merge_piece},
     data_dir::{self, DataDirError},
+    env::Env,
     snapshots::file::Reader,
     storage::{Filler, FjallOptions, FjallStorage, Space, StorageError, explain},
 };
@@ -89,7 +90,7 @@ pub fn restore_snapshot(
     data_dir: &Path,
     new_disk: Option<u64>,
 ) -> Result<Restored, RestoreError> {
-    restore(file, data_dir, new_disk, None, true)
+    restore(file, data_dir, new_disk, None, true, None)
 }
 
 /// Makes the data directory of one node of a cluster whose nodes all return to the same moment.
@@ -104,7 +105,7 @@ pub fn restore_generation(
     data_dir: &Path,
     generation: u16,
 ) -> Result<Restored, RestoreError> {
-    restore(file, data_dir, None, Some(generation), true)
+    restore(file, data_dir, None, Some(generation), true, None)
 }
 
 /// Like [`restore_generation`], by default with the next generation, but the node forgets the
@@ -118,7 +119,24 @@ pub fn restore_elsewhere(
     data_dir: &Path,
     generation: Option<u16>,
 ) -> Result<Restored, RestoreError> {
-    restore(file, data_dir, None, generation, false)
+    restore(file, data_dir, None, generation, false, None)
+}
+
+/// Makes the data directory of `node`, which was absent from a backup of the whole cluster.
+///
+/// It gets a new disk with only the history in `file`, the snapshot of any other node. So it joins
+/// no other cluster than the restored one. `is_elsewhere` is as for [`restore_elsewhere`].
+///
+/// # Errors
+/// [`RestoreError`].
+pub fn restore_absent(
+    file: &Path,
+    data_dir: &Path,
+    node: NodeId,
+    generation: Option<u16>,
+    is_elsewhere: bool,
+) -> Result<Restored, RestoreError> {
+    restore(file, data_dir, None, generation, !is_elsewhere, Some(node))
 }
 
 /// Adds the start of a generation, by default the next one, to the stored history of `node`.
@@ -157,11 +175,16 @@ fn restore(
     new_disk: Option<u64>,
     generation: Option<u16>,
     keeps_addresses: bool,
+    absent: Option<NodeId>,
 ) -> Result<Restored, RestoreError> {
     let unreadable = |error| RestoreError::File { path: file.into(), error };
     let mut reader = Reader::open(file).map_err(unreadable)?;
     let mut identity = reader.header.identity.clone();
     identity.disk = new_disk.unwrap_or(identity.disk);
+    let env = Env::system();
+    if let Some(node) = absent {
+        (identity.node, identity.disk) = (node.to_string(), env.random().max(1));
+    }
     let set = Some(reader.header.set).filter(|set| *set != 0 && new_disk.is_none());
     let format = if set.is_some() { data_dir::FORMAT } else { data_dir::FORMAT_OF_COUNTERS };
     identity.format = identity.format.max(format);
@@ -179,8 +202,10 @@ fn restore(
                 merge_piece(&mut history, &value).map_err(damaged)?;
                 continue;
             }
-            restored.records += u64::from(space == Space::Records);
-            if keeps_addresses || space != Space::Meta || key != NODES {
+            let are_addresses = space == Space::Meta && key == NODES;
+            let is_kept = if are_addresses { keeps_addresses } else { absent.is_none() };
+            if is_kept {
+                restored.records += u64::from(space == Space::Records);
                 new.put(space, key, value)?;
             }
         }
@@ -192,11 +217,12 @@ fn restore(
                 append(
                     &mut history,
                     &identity.node,
-                    &RecoveryChange::RestoredFrom { generation, set },
+                    &RecoveryChange::RestoredFrom { generation, set, nonce: env.random() as u32 },
                 )?;
                 base = history.to_bytes().into();
             }
             new.put(Space::Meta, HISTORY, base)?;
+            new.put(Space::Meta, AWAITS_HOSTS, Bytes::from_static(b"1"))?;
         }
         new.write()?;
         Ok::<(), RestoreError>(())

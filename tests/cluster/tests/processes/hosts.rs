@@ -158,6 +158,23 @@ fn large_host_that_is_restored_by_mistake_stops_only_itself() {
 
 #[test]
 #[cfg(target_os = "linux")]
+fn new_disk_is_admitted_while_a_large_host_is_down() {
+    let shop = Shop::new();
+    let large = format!("db4={}.4,cores=4", shop.network);
+    let small = [1, 2, 3].map(|n| format!("db{n}={}.{n}", shop.network)).join(" ");
+    let steps = shop.run(&format!("cluster init shop {small} {large} --port {PORT}")).ok();
+    let mut hosts = [1, 2, 3, 4].map(|number| shop.start(number, ""));
+    hosts.iter_mut().zip([1, 1, 1, 2]).for_each(|(host, nodes)| wait_for(host, "listens", nodes));
+    shop.create(&steps);
+    hosts[3].kill();
+    hosts[0].kill();
+    fs::remove_dir_all(shop.dir.path().join("data1")).unwrap();
+    // Two of the four other nodes answer, and two of the three other hosts.
+    shop.start(1, "").wait_for("node db1 serves at");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
 fn host_is_shown_replaced_and_leaves_as_one() {
     let shop = Shop::new();
     let steps = shop.init(&[1, 2, 3], "--cores 4").ok();

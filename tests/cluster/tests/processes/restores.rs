@@ -20,6 +20,40 @@ fn back_up(fleet: &Fleet, name: &str) {
     fleet.run(&["snapshot", "backup", name, "--to", &fleet.text("backups")]).ok();
 }
 
+/// Stops a node, and replaces its data by a backup.
+fn restore_in_place(fleet: &mut Fleet, backup: &str, node: usize) {
+    fleet.kill(node);
+    let data = fleet.text(&format!("data-n{}", node + 1));
+    fs::remove_dir_all(&data).unwrap();
+    restore(fleet, backup, node, &data, &[]);
+}
+
+/// Three stopped nodes with the certificates of `live`, restored from its backup `s`.
+fn spare_of(live: &Fleet, more: &[&str]) -> Fleet {
+    let spare = Fleet::stopped(3);
+    for name in ["ca", "certs", "keys.ndjson"] {
+        std::os::unix::fs::symlink(live.path(name), spare.path(name)).unwrap();
+    }
+    for node in 0..3 {
+        restore(live, "s", node, &spare.text(&format!("data-n{}", node + 1)), more);
+    }
+    spare
+}
+
+fn start_all(fleet: &mut Fleet) {
+    (0..3).for_each(|node| fleet.start_node(node));
+    fleet.write_cluster_file();
+    fleet.run(&["node", "removable", "n1", "--wait"]).ok();
+}
+
+/// Starts n3 of `spare` with the seeds of `live`, and expects that it gives way.
+fn stray_is_refused(live: &Fleet, spare: &mut Fleet) {
+    let seeds = ["--seed", live.address(0), "--seed", live.address(1)];
+    spare.start_node_with(2, "127.0.0.1:0", &seeds);
+    assert!(spare.process(2).wait_for("refusing").contains("another past"));
+    spare.kill(2);
+}
+
 #[test]
 fn host_with_another_backup_spreads_no_delete() {
     let mut fleet = filled();
@@ -27,10 +61,7 @@ fn host_with_another_backup_spreads_no_delete() {
     fleet.run(&["delete", "b/k1", "-w", "3"]).ok();
     back_up(&fleet, "tuesday");
     for (node, backup) in ["monday", "monday", "tuesday"].into_iter().enumerate() {
-        fleet.kill(node);
-        let data = fleet.text(&format!("data-n{}", node + 1));
-        fs::remove_dir_all(&data).unwrap();
-        restore(&fleet, backup, node, &data, &[]);
+        restore_in_place(&mut fleet, backup, node);
     }
     (0..3).for_each(|node| fleet.start_node(node));
     fleet.process(2).wait_for("refusing");
@@ -45,21 +76,10 @@ fn host_with_another_backup_spreads_no_delete() {
 
 #[test]
 fn rehearsal_runs_beside_the_live_cluster() {
-    let (mut live, mut spare) = (filled(), Fleet::stopped(3));
+    let mut live = filled();
     back_up(&live, "s");
     live.run(&["put", "b/k1", "live"]).ok();
-    for name in ["ca", "certs", "keys.ndjson"] {
-        std::os::unix::fs::symlink(live.path(name), spare.path(name)).unwrap();
-    }
-    for node in 0..3 {
-        restore(
-            &live,
-            "s",
-            node,
-            &spare.text(&format!("data-n{}", node + 1)),
-            &["--new-addresses"],
-        );
-    }
+    let mut spare = spare_of(&live, &["--new-addresses"]);
     (0..2).for_each(|node| spare.start_node(node));
     spare.write_cluster_file();
     // The address of n3 is not known yet.
@@ -81,4 +101,64 @@ fn rehearsal_runs_beside_the_live_cluster() {
     run(&mut start).fails(3, "set data_dir to");
     fs::rename(live.path("data-n1/restored"), live.path("elsewhere")).unwrap();
     live.start_node(0);
+}
+
+#[test]
+fn spare_of_an_absent_host_joins_only_the_rehearsal() {
+    let mut live = filled();
+    live.kill(2);
+    back_up(&live, "s");
+    let mut spare = spare_of(&live, &["--new-addresses"]);
+    let history = live.run(&["cluster", "history"]).ok();
+    stray_is_refused(&live, &mut spare);
+    assert_eq!(live.run(&["cluster", "history"]).ok(), history);
+    start_all(&mut spare);
+    check_all(&spare);
+}
+
+#[test]
+fn two_restores_of_one_backup_stay_apart() {
+    let rotate = |fleet: &Fleet, to: &str| {
+        fleet.run(&["snapshot", "backup", "--to", to, "--keep", "1"]).ok();
+        fs::read_dir(to).unwrap().flatten().filter(|entry| entry.path().is_dir()).count()
+    };
+    let mut live = filled();
+    let shared = live.text("shared");
+    back_up(&live, "s");
+    assert_eq!(rotate(&live, &shared), 1);
+    (0..3).for_each(|node| restore_in_place(&mut live, "s", node));
+    start_all(&mut live);
+    stray_is_refused(&live, &mut spare_of(&live, &[]));
+    check_all(&live);
+
+    // Each past keeps one backup.
+    let mut spare = spare_of(&live, &["--new-addresses"]);
+    start_all(&mut spare);
+    assert_eq!([&live, &spare, &live, &spare].map(|fleet| rotate(fleet, &shared)), [2, 3, 3, 3]);
+}
+
+#[test]
+fn no_backup_serves_without_most_hosts() {
+    let mut fleet = Fleet::waiting();
+    (0..2).for_each(|_| _ = fleet.add_node(&[]));
+    fleet.write_cluster_file();
+    fleet.create().ok();
+    back_up(&fleet, "monday");
+    back_up(&fleet, "tuesday");
+    for (node, backup) in ["monday", "monday", "tuesday", "tuesday", "monday"].iter().enumerate() {
+        restore_in_place(&mut fleet, backup, node);
+    }
+    (0..4).for_each(|node| fleet.start_node(node));
+    (0..4).for_each(|node| _ = fleet.process(node).wait_for("more than half of the hosts"));
+    fleet.write_cluster_file();
+    fleet.run(&["put", "b/k", "x", "--blind", "-w", "1", "--dw", "1"]).fails(3, "same backup");
+
+    fleet.start_node(4);
+    for node in [0, 1, 4] {
+        fleet.process(node).wait_for("\"serving\"");
+    }
+    // The wait has ended for good.
+    (0..5).for_each(|node| fleet.kill(node));
+    fleet.start_node(0);
+    fleet.process(0).wait_for("\"serving\"");
 }

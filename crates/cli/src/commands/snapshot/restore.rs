@@ -6,7 +6,7 @@ use clap::Args;
 use dynkv_admin::snapshots::{Manifest, verify, verify_parts};
 use dynkv_client::ring::NodeId;
 use dynkv_node::{
-    DataDirError, RestoreError, note_backup, restore_elsewhere, restore_generation,
+    DataDirError, RestoreError, note_backup, restore_absent, restore_elsewhere, restore_generation,
     restore_snapshot, snapshot_node, snapshot_set,
 };
 
@@ -23,8 +23,8 @@ use crate::{output, text};
 /// deleted values could come back.
 ///
 /// If all nodes have lost their data, restore the same backup on all of them, with --whole-cluster.
-/// The command then checks first that the folder has the undamaged files of all nodes. A host that
-/// has another backup than most others does not serve.
+/// The command then checks first that the folder has the undamaged files of all nodes. The nodes
+/// serve once more than half of the hosts run with the same backup.
 #[derive(Debug, Args)]
 pub(super) struct Restore {
     /// The folder of a backup. Or a snapshot file, or the files of all nodes of a host. Several
@@ -50,6 +50,13 @@ pub(super) struct Restore {
     new_addresses: bool,
 }
 
+/// The backup from which the whole cluster is restored.
+struct WholeBackup {
+    time_ms: u64,
+    /// Absent nodes get the history in this snapshot.
+    any_file: PathBuf,
+}
+
 impl Restore {
     pub(super) fn run(self) -> Result<Exit, CliError> {
         match &self.paths[..] {
@@ -57,7 +64,10 @@ impl Restore {
                 let manifest = Manifest::read(folder)?;
                 let files = self.checked_files(folder, &manifest)?;
                 let absent = self.absent(&manifest);
-                self.restore(&files, &absent, self.whole_cluster.then(|| manifest.time_ms()))
+                let all = manifest.nodes.iter().flat_map(|part| &part.files);
+let smallest = all.min_by_key(|file| file.bytes).filter(|_| self.whole_cluster);
+let whole = smallest.map(|file| WholeBackup { time_ms: manifest.time_ms(), any_file: folder.join(&file.path) });
+self.restore(&files, &absent, whole)
             }
             files if self.node.is_none() => {
                 self.check_together(files)?;
@@ -147,19 +157,19 @@ impl Restore {
         nodes
     }
 
-    /// With `backup_ms`, the nodes know the age of their backup from the start.
     fn restore(
         &self,
         files: &[PathBuf],
         absent: &[NodeId],
-        backup_ms: Option<u64>,
+        whole: Option<WholeBackup>,
     ) -> Result<Exit, CliError> {
+        let folder_of = |node: NodeId| match files.len() + absent.len() {
+            1 => self.data_dir.clone(),
+            _ => self.data_dir.join(node.as_str()),
+        };
         let mut folders = Vec::new();
         for file in files {
-            let folder = match files.len() + absent.len() {
-                1 => self.data_dir.clone(),
-                _ => self.data_dir.join(snapshot_node(file)?.as_str()),
-            };
+            let folder = folder_of(snapshot_node(file)?);
             if folders.contains(&folder) {
                 return Err(CliError::Usage(format!(
                     "nothing was restored, because {} is a second snapshot of its node: give one file for each node",
@@ -185,8 +195,8 @@ impl Restore {
                 Some(generation) => restore_generation(file, folder, generation)?,
                 None => restore_snapshot(file, folder, new_disk)?,
             };
-            if let Some(time_ms) = backup_ms {
-                note_backup(folder, time_ms).map_err(CliError::file("write to", folder))?;
+            if let Some(whole) = &whole {
+                note_backup(folder, whole.time_ms).map_err(CliError::file("write to", folder))?;
             }
             output::note(format_args!(
                 "restored {} of node {} as of {} to {}: start the node on this directory",
@@ -198,15 +208,16 @@ impl Restore {
             generation = restored.generation;
         }
         for node in absent {
+            if let Some(WholeBackup { any_file, .. }) = &whole {
+                let folder = folder_of(*node);
+                generation =
+                    restore_absent(any_file, &folder, *node, self.generation, self.new_addresses)?
+                        .generation;
+            }
             output::note(format_args!(
                 "node {node} was absent from the backup: start it on {}, and it copies its data from the other nodes",
                 self.data_dir.display()
             ));
-        }
-        if self.new_addresses && !absent.is_empty() {
-            output::note(
-                "warning: an empty node joins the cluster of its seeds: before you start this host, remove the live cluster from its seeds",
-            );
         }
         if let Some(generation) = generation {
             output::note(format_args!(
