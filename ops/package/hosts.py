@@ -8,7 +8,7 @@ from pathlib import Path
 
 from network import TARGET, WAIT_S, Network, children, run, wait
 
-PACKAGES = "systemd-sysv,dbus,sudo,openssh-server,curl,python3,python3-httptools,prometheus,man-db"
+PACKAGES = "systemd-sysv,dbus,sudo,openssh-server,curl,python3,prometheus,man-db"
 USER = "alice"
 
 
