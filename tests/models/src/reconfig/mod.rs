@@ -8,6 +8,7 @@ mod bug;
 mod change;
 mod check;
 mod handoff;
+pub mod regions;
 mod replicas;
 mod requests;
 mod show;

@@ -7,3 +7,4 @@ mod folded;
 mod founding;
 mod late;
 mod reconfig;
+mod regions;
