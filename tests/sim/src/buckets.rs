@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dynkv_proto::BucketChange;
+use dynkv_proto::{BucketChange, Quorum};
 use serde::{Deserialize, Serialize};
 
 /// A bucket, named after its special property.
@@ -26,6 +26,12 @@ pub enum Bucket {
     Each,
     /// Like `Strict`, and values expire after [`TTL_MS`] unless their put says otherwise.
     Timed,
+    /// quorum = majority, with r = 1 and w = dw = 2.
+    Majority,
+    /// The same with quorum = local.
+    Local,
+    /// The same with quorum = remote.
+    Remote,
 }
 
 /// The lifetime of values in [`Bucket::Timed`].
@@ -62,6 +68,17 @@ impl Bucket {
             Bucket::Wide => "wide",
             Bucket::Each => "each",
             Bucket::Timed => "timed",
+            Bucket::Majority | Bucket::Local | Bucket::Remote => self.quorum().name(),
+        }
+    }
+
+    /// The named quorum of the bucket.
+    pub fn quorum(self) -> Quorum {
+        match self {
+            Bucket::Majority => Quorum::Majority,
+            Bucket::Local => Quorum::Local,
+            Bucket::Remote => Quorum::Remote,
+            _ => Quorum::None,
         }
     }
 
@@ -78,6 +95,7 @@ impl Bucket {
             Bucket::Fast => &[("dw", "0")],
             Bucket::Wide => &[("w", "3"), ("dw", dw)],
             Bucket::Each => &[("w", "1"), ("dw", "1"), ("pw", "1"), ("r", "3"), ("pr", "3")],
+            Bucket::Majority | Bucket::Local | Bucket::Remote => &[("r", "1"), ("dw", "2")],
         };
         let mut change = BucketChange::new(self.name());
         for (property, value) in properties {
@@ -92,7 +110,8 @@ impl Bucket {
         match self {
             Bucket::Plain | Bucket::Strict | Bucket::Lww | Bucket::Fast | Bucket::Timed => 2,
             Bucket::All | Bucket::Wide => 3,
-            Bucket::One | Bucket::Each => 1,
+            Bucket::Majority | Bucket::Remote => 2,
+            Bucket::One | Bucket::Each | Bucket::Local => 1,
         }
     }
 
@@ -101,6 +120,7 @@ impl Bucket {
         match self {
             Bucket::Plain | Bucket::Lww | Bucket::Wide => 1 + u32::from(two_disks),
             Bucket::Strict | Bucket::Timed => 2,
+            Bucket::Majority | Bucket::Local | Bucket::Remote => 2,
             Bucket::All => 3,
             Bucket::One | Bucket::Each => 1,
             Bucket::Fast => 0,
@@ -111,11 +131,13 @@ impl Bucket {
     /// hints count, so a read may miss a write until its hints are delivered.
     pub fn quorums_meet(self) -> bool {
         matches!(self, Bucket::Strict | Bucket::All | Bucket::Each | Bucket::Timed)
+            || self.quorum() != Quorum::None
     }
 
     /// Whether write quorums are on disk, so that fresh reads survive power losses.
     pub fn is_durable(self) -> bool {
         matches!(self, Bucket::Strict | Bucket::All | Bucket::Each | Bucket::Timed)
+            || self.quorum() != Quorum::None
     }
 }
 

@@ -11,6 +11,7 @@ use dynkv_vclock::{Dot, HybridTime};
 use crate::{
     buckets::{Bucket, SIBLINGS_MAX},
     history::{GetRecord, History, Key, PutOutcome, PutRecord, StoredVersion},
+    regions::region_of,
     run::REPLICAS,
 };
 
@@ -107,6 +108,8 @@ pub fn check(
         }
         let fresh =
             key.bucket.quorums_meet() && !disk_replaced && (key.bucket.is_durable() || !power_lost);
+        // A `local` write may be on a single home replica.
+        let fresh = fresh && !(key.bucket == Bucket::Local && disk_lost);
         if fresh {
             reads_are_fresh(ops, collects_garbage).map_err(|what| {
                 violation("a read returns every write acknowledged before", what)
@@ -299,6 +302,14 @@ fn acknowledged_has_all_copies(key: &Key, ops: &Operations<'_>) -> Result<(), St
     }
 }
 
+/// A regional quorum promises only the writes of the reader's region. The last read asks all
+/// replicas.
+fn must_see(ops: &Operations<'_>, get: &GetRecord, put: &PutRecord) -> bool {
+    !get.key.bucket.quorum().is_regional()
+        || region_of(get.session) == region_of(put.session)
+        || ops.last.is_some_and(|last| std::ptr::eq(last, get))
+}
+
 /// A replaced value never comes back, not even after the tombstone that replaced it was dropped.
 fn replaced_stays_replaced(ops: &Operations<'_>, gets: &[&GetRecord]) -> Result<(), String> {
     for get in gets {
@@ -306,7 +317,7 @@ fn replaced_stays_replaced(ops: &Operations<'_>, gets: &[&GetRecord]) -> Result<
             let replaced = ops.puts.iter().find(|put| {
                 let done = matches!(put.outcome, PutOutcome::Done { .. })
                     && put.ended_at.is_some_and(|ended_at| ended_at <= get.began_at);
-                done && put.context.contains(&version.dot)
+                done && must_see(ops, get, put) && put.context.contains(&version.dot)
             });
             if let Some(put) = replaced {
                 return Err(format!(
@@ -382,7 +393,11 @@ fn reads_are_fresh(ops: &Operations<'_>, collects_garbage: bool) -> Result<(), S
             };
             let gone =
                 collects_garbage && (put.value.is_none() || is_covered(ops, dot, put.put_id));
-            if ended_at <= get.began_at && !get.context.contains(dot) && !gone {
+            if ended_at <= get.began_at
+                && must_see(ops, get, put)
+                && !get.context.contains(dot)
+                && !gone
+            {
                 return Err(format!(
                     "s{} read without {dot} ({:?}), which s{} had been acknowledged before",
                     get.session, put.value, put.session

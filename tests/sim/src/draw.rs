@@ -14,6 +14,7 @@ use crate::{
         Fault, FaultKind, MemberChange, Place, Plan, PlannedFault, Release, SessionPlan,
         WARM_UP_MS_MIN, Work,
     },
+    regions::WEST,
 };
 
 /// From this seed on, some plans have watchers.
@@ -23,12 +24,18 @@ const WATCHING_SEEDS: u64 = 6_000_000;
 /// they have once found bugs.
 const MOVING_SEEDS: u64 = 1_000_000;
 
+/// From this seed on, some plans have regions.
+const REGIONAL_SEEDS: u64 = 7_000_000;
+
 impl Plan {
     /// Draws the plan of `seed` with random kinds of faults.
     pub fn draw(seed: u64) -> Plan {
         let mut random = StdRng::seed_from_u64(seed);
         let kinds: Vec<FaultKind> =
             FaultKind::ALL.into_iter().filter(|_| random.random_bool(0.35)).collect();
+        if seed >= REGIONAL_SEEDS && seed % 11 == 1 {
+            return Plan::draw_regional(seed, &kinds);
+        }
         Plan::draw_with(seed, &kinds)
     }
 
@@ -44,6 +51,7 @@ impl Plan {
             spares: 0,
             old: 0,
             zones: 0,
+            regional_n: None,
             machines: 0,
             respelled_seeds: false,
             seedless: false,
@@ -67,6 +75,51 @@ impl Plan {
         // Only with a short grace period does a run wait for the collection of garbage.
         if seed >= data::FIRST_SEED && seed % 5 == 2 && plan.grace_ms.is_some() {
             data::draw(&mut plan);
+        }
+        plan
+    }
+
+    /// Draws a plan with two regions and cuts between them. In one of four, a region is given up.
+    /// In the others, n changes.
+    pub fn draw_regional(seed: u64, kinds: &[FaultKind]) -> Plan {
+        let mut random = StdRng::seed_from_u64(seed ^ 0x7265_6769);
+        let loses_region = seed % 8 < 2;
+        let nodes = if loses_region { 6 } else { random.random_range(4..=6) };
+        let buckets = [Bucket::Majority, Bucket::Remote, Bucket::Local, Bucket::Plain];
+        // Only the first two outlive a region.
+        let buckets = buckets.into_iter().take(if loses_region { 2 } else { 4 });
+        let keys: Vec<Key> =
+            buckets.flat_map(|it| ["k0", "k1"].map(|name| Key::shared(it, name))).collect();
+        let duration_ms = random.random_range(10_000..25_000);
+        let mut plan = Plan::quiet(seed, nodes, duration_ms).zones(6).random_sessions(4, &keys);
+        (plan.grace_ms, plan.two_disks) = (draw_grace(seed), true);
+        let mut kinds = kinds.to_vec();
+        kinds.retain(|kind| !(loses_region && kind.loses_disk()));
+        plan.draw_faults(&mut random, &kinds);
+        for cut in [Fault::Split(WEST.into()), Fault::Island(WEST.into(), vec![1, 3])] {
+            plan = plan.fault(
+                random.random_range(0..duration_ms),
+                random.random_range(100..6_000),
+                cut,
+            );
+        }
+        let mut n = if loses_region { 6 } else { random.random_range(3..=nodes as u8) };
+        plan.regional_n = Some(n);
+        let mut at_ms = random.random_range(100..duration_ms / 2);
+        if loses_region {
+            let changes =
+                WEST.map(MemberChange::Remove).into_iter().chain([MemberChange::Replicas(3)]);
+            return changes.fold(plan, |plan, it| plan.fault(2 * at_ms, 0, Fault::Change(it)));
+        }
+        if seed.is_multiple_of(3) {
+            plan.draw_changes();
+        }
+        let least = if plan.loses_disk() { 3 } else { 2 };
+        while at_ms < duration_ms {
+            let other = random.random_range(least..nodes as u8);
+            n = other + u8::from(other >= n);
+            plan = plan.fault(at_ms, 0, Fault::Change(MemberChange::Replicas(n)));
+            at_ms += random.random_range(100..duration_ms);
         }
         plan
     }

@@ -12,6 +12,7 @@ use crate::{
     disk::{Snapshot, Speed},
     network::Weather,
     plan::{Fault, FaultKind, MemberChange, Place, Plan, PlannedFault},
+    regions,
     report::Coverage,
     world::World,
 };
@@ -340,6 +341,7 @@ fn change_of(world: &World, change: MemberChange) -> Change {
         MemberChange::Remove(node) | MemberChange::Exclude(node) => Change::Remove(id(node)),
         MemberChange::Replace(old, new) => Change::Replace { old: id(old), new: world.member(new) },
         MemberChange::Weight(node, weight) => Change::Weight { node: id(node), weight },
+        MemberChange::Replicas(n) => regions::set_n(n),
     }
 }
 

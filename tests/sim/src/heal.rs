@@ -15,7 +15,6 @@ use crate::{
     operators::accept_losses,
     plan::Plan,
     replicas::{self, Records},
-    run::REPLICAS,
     workload::Session,
     world::World,
 };
@@ -185,7 +184,7 @@ async fn read_until_answered(
     key: &Key,
 ) -> Result<(), Violation> {
     let begun = Instant::now();
-    while session.get(key, Some(REPLICAS)).await.is_none() {
+    while session.get(key, Some(world.membership().replicas())).await.is_none() {
         // A read may reveal an old disk, and its node must restart.
         world.restart_refusing();
         if begun.elapsed() >= READABLE_WITHIN {

@@ -26,6 +26,7 @@
 //! - [`gc_rounds`]: messages of garbage collection that a member must refuse
 //! - [`founding`]: clusters are founded at the same time, too late, or by mistake
 //! - [`operators`]: missing volumes, partial restores, and disks that are replaced in turn
+//! - [`regions`]: two regions, changes of n, and the named quorums
 //! - [`watcher`]: clients that keep a copy of a bucket by watching it
 //! - [`sick`]: one member stays sick, and every operation is judged meanwhile
 //! - [`planted`]: bugs that the checker must catch
@@ -60,6 +61,7 @@ pub mod plan;
 pub mod plan_file;
 pub mod plans;
 pub mod planted;
+pub mod regions;
 pub mod replicas;
 pub mod report;
 pub mod run;

@@ -15,7 +15,7 @@ use crate::{buckets::Bucket, disk::DiskErrors, history::Key, network::Weather, w
 pub struct Plan {
     /// Seed for everything that the plan does not name, such as latencies and what a crash loses.
     pub seed: u64,
-    /// Number of nodes. Three of them are the home replicas of a key.
+    /// Number of nodes. Without regions, three of them are the home replicas of a key.
     pub nodes: usize,
     /// How many of the last nodes are not members at first.
     pub spares: usize,
@@ -23,6 +23,9 @@ pub struct Plan {
     pub old: usize,
     /// Number of zones, assigned to the nodes in turn; 0 for none.
     pub zones: usize,
+    /// The first n of a cluster with two [regions](crate::regions); `None` without regions.
+    #[serde(default)]
+    pub regional_n: Option<u8>,
     /// Number of machines, assigned to the nodes in turn; 0 if each node has its own. The nodes of
     /// a machine share its clock.
     #[serde(default)]
@@ -152,7 +155,7 @@ pub enum Fault {
     Change(MemberChange),
 }
 
-/// A change of members, or of a member's weight.
+/// A change of members, of a member's weight, or of n.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
     /// A node joins.
@@ -167,6 +170,8 @@ pub enum MemberChange {
     Replace(usize, usize),
     /// A node gets another weight.
     Weight(usize, u32),
+    /// Each partition gets this many replicas.
+    Replicas(u8),
 }
 
 impl MemberChange {
@@ -358,6 +363,7 @@ impl Plan {
             spares: 0,
             old: 0,
             zones: 0,
+            regional_n: None,
             machines: 0,
             respelled_seeds: false,
             seedless: false,
@@ -419,7 +425,7 @@ impl Plan {
 
     /// All buckets in use.
     pub fn buckets(&self) -> Vec<Bucket> {
-        let own = Bucket::OWN.into_iter().filter(|_| !self.sessions.is_empty());
+        let own = self.own_buckets().into_iter().filter(|_| !self.sessions.is_empty());
         let mut buckets: Vec<Bucket> =
             self.all_keys().iter().map(|key| key.bucket).chain(own).collect();
         buckets.sort();
@@ -427,10 +433,14 @@ impl Plan {
         buckets
     }
 
+    fn own_buckets(&self) -> Vec<Bucket> {
+        if self.regional_n.is_some() { vec![Bucket::Remote] } else { Bucket::OWN.into() }
+    }
+
     /// The keys that only the random session with this number uses.
-    pub fn own_keys(number: usize) -> Vec<Key> {
+    pub fn own_keys(&self, number: usize) -> Vec<Key> {
         let own = |bucket| Key { bucket, name: format!("own{number}"), owner: Some(number) };
-        Bucket::OWN.into_iter().map(own).collect()
+        self.own_buckets().into_iter().map(own).collect()
     }
 
     /// All keys that a client may write.
@@ -438,7 +448,7 @@ impl Plan {
         let mut keys = self.keys.clone();
         for session in &self.sessions {
             match &session.work {
-                Work::Random => keys.extend(Plan::own_keys(session.number)),
+                Work::Random => keys.extend(self.own_keys(session.number)),
                 Work::Steps(steps) => keys.extend(steps.iter().map(|step| step.key.clone())),
             }
         }

@@ -12,6 +12,7 @@ use crate::{
     operators,
     plan::{FaultKind, Plan},
     plans::{self, data, garbage, membership, moving},
+    regions::scenarios as regions,
     report::Report,
     run::run_plan,
     sick::{Fault, Layout, Operation, Row},
@@ -292,6 +293,14 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::SyncedFromOneCopy => Some(watcher::sick_member::synced_beside_a_returned_node),
         Bug::WatchStaysAtSickNode => Some(watcher::sick_member::changes_pass_a_full_disk),
         Bug::WithdrawnChangeWritten => Some(crate::data::withdrawn_change_is_not_written),
+        Bug::SealsIgnoreRegions => Some(regions::move_waits_for_each_region),
+        Bug::RegionShrinksWithoutSync => Some(regions::one_region_shrinks_as_another_grows),
+        Bug::RegionOfCoordinator => Some(regions::client_fails_over_to_far_nodes),
+        Bug::MajorityOfHistory | Bug::CappedAtHistory => Some(regions::n_falls_during_a_cut),
+        Bug::StrictnessEndsSilently => Some(regions::n_rises_under_a_strict_bucket),
+        Bug::RegionForgotten => Some(regions::most_of_a_region_is_removed),
+        Bug::ConditionIgnoresRegion => Some(regions::majority_has_one_near_replica),
+        Bug::RemoteStaysLocal => Some(regions::region_is_given_up),
         Bug::MapKeepsEveryId => Some(|seed| {
             Row { fault: Fault::Killed, layout: Layout::Unrelated, seed }.check(Operation::Map)
         }),

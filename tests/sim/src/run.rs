@@ -9,7 +9,7 @@ use std::{
 };
 
 use dynkv_client::Client;
-use dynkv_proto::BucketTtl;
+use dynkv_proto::{BucketQuorum, BucketTtl, Quorum};
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
@@ -26,7 +26,7 @@ use crate::{
     history::{GetRecord, History, PutOutcome},
     log::Log,
     plan::{Plan, Release, SessionPlan, Work},
-    replicas,
+    regions, replicas,
     report::{Coverage, Report},
     watcher::Watchers,
     workload::Session,
@@ -106,10 +106,13 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
     for host in world.hosts.iter_mut().take(plan.old) {
         host.features = Release::Old.features();
     }
-    world.create_cluster(plan.partitions(), REPLICAS, plan.spares).await;
+    world.create_cluster(plan.partitions(), plan.regional_n.unwrap_or(REPLICAS), plan.spares).await;
     world.seedless = plan.seedless;
     let admin = world.client(Duration::from_secs(10)).await;
     let admin_at = world.latest_client_ip();
+    if plan.regional_n.is_some() {
+        regions::name(&world, &admin).await;
+    }
     set_buckets(&admin, plan).await;
     tokio::time::sleep(Duration::from_millis(plan.warm_up_ms)).await;
     ballast::load(&admin, plan.ballast).await;
@@ -120,9 +123,12 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
     let mut clients = BTreeMap::new();
     let mut sessions = Vec::new();
     for session in &plan.sessions {
-        let client = world.client(Duration::from_millis(session.timeout_ms)).await;
+        let mut client = world.client(Duration::from_millis(session.timeout_ms)).await;
+        if plan.regional_n.is_some() {
+            client = regions::beside(&client, session.number);
+        }
         clients.insert(session.number, world.latest_client_ip());
-        let keys = [&plan.keys[..], &Plan::own_keys(session.number)].concat();
+        let keys = [&plan.keys[..], &plan.own_keys(session.number)].concat();
         let mut worker = Session::new(
             session.number,
             client,
@@ -300,6 +306,10 @@ async fn set_buckets(admin: &Client, plan: &Plan) {
     for bucket in plan.buckets() {
         let change = bucket.change(plan.two_disks, plan.grace_ms).to_change();
         admin.propose(change, Vec::new()).await.expect("no faults yet");
+        if bucket.quorum() != Quorum::None {
+            let change = BucketQuorum::new(bucket.name(), bucket.quorum()).to_change();
+            admin.propose(change, Vec::new()).await.expect("no faults yet");
+        }
         if bucket == Bucket::Timed {
             let ttl = BucketTtl { bucket: bucket.name().into(), ttl_ms: Some(TTL_MS) };
             admin.propose(ttl.to_change(), Vec::new()).await.expect("no faults yet");

@@ -443,8 +443,10 @@ impl World {
     /// The members according to the longest history of a running node.
     pub fn membership(&self) -> Membership {
         let all = self.running().map(|(_, node)| node.membership());
-        all.max_by_key(|membership| membership.members().len() + 2 * membership.departed().len())
-            .expect("some node runs")
+        all.max_by_key(|it| {
+            (it.members().len() + 2 * it.departed().len(), it.other_entries().len())
+        })
+        .expect("some node runs")
     }
 
     /// All running nodes.

@@ -279,7 +279,8 @@ impl Model for World {
             steps.push(Step::Lose);
         } else if state.epoch == 0 {
             // Rule 8.
-            let refusing = if self.is_naming { unless(Bug::AnyProposer, !state.ignorant) } else { 0 };
+            let refusing =
+                if self.is_naming { unless(Bug::AnyProposer, !state.ignorant) } else { 0 };
             steps.extend(each(self.serving(state, 0) & !refusing).map(Step::Seal));
             steps.extend(self.may_decide(state).then_some(Step::Decide));
         } else if state.returned.count_ones() < self.returns {

@@ -108,6 +108,7 @@ impl fmt::Display for Fault {
             Fault::Change(MemberChange::Replace(old, new)) => {
                 write!(f, "{} dies and is replaced by {}", node(*old), node(*new))
             }
+            Fault::Change(MemberChange::Replicas(n)) => write!(f, "n becomes {n}"),
             Fault::Change(MemberChange::Weight(index, weight)) => {
                 write!(f, "{} gets the weight {weight}", node(*index))
             }
@@ -135,6 +136,9 @@ impl fmt::Display for Plan {
             keys.join(" "),
             if self.two_disks { ", every write to two disks" } else { "" }
         )?;
+        if let Some(n) = self.regional_n {
+            writeln!(f, "  n = {n}; nodes and clients are in two regions in turn, n1 beside s0")?;
+        }
         if self.ballast > 0 {
             writeln!(f, "  {} large records exist before the work", self.ballast)?;
         }

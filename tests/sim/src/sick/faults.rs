@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use crate::{
     disk::{Sickness, Speed},
+    regions::EAST,
     world::World,
 };
 
@@ -59,6 +60,9 @@ pub enum Layout {
     Unrelated,
     /// It is one of three hosts with two nodes each.
     Host,
+    /// It is one of two regions with three nodes each, and is cut off. Buckets have the quorum
+    /// `local`. With `restarting`, the nodes of the clients' region also restart in turn.
+    Region,
 }
 
 impl Layout {
@@ -68,7 +72,13 @@ impl Layout {
             Layout::Home => (3, 3),
             Layout::Unrelated => (5, 5),
             Layout::Host => (6, 3),
+            Layout::Region => (6, 6),
         }
+    }
+
+    /// Whether the table has a row for this fault.
+    pub(super) fn has(self, fault: Fault) -> bool {
+        self != Layout::Region || matches!(fault, Fault::CutOff | Fault::Restarting)
     }
 }
 
@@ -99,6 +109,21 @@ impl Fault {
             parties.sick.iter().for_each(|node| world.start(*node));
             sleep(RESTARTS.1).await;
             parties.sick.iter().for_each(|node| world.kill(*node));
+        }
+    }
+
+    /// Like [`last`](Fault::last), for [`Layout::Region`].
+    pub(super) async fn last_in_region(self, world: &mut World, parties: &Parties) {
+        parties.sick.iter().for_each(|node| Fault::CutOff.begin(world, *node, parties));
+        if self != Fault::Restarting {
+            return std::future::pending().await;
+        }
+        // Each quorum needs the node that has restarted last.
+        for node in EAST.into_iter().cycle() {
+            world.kill(node);
+            sleep(RESTARTS.0).await;
+            world.start(node);
+            sleep(RESTARTS.1).await;
         }
     }
 

@@ -61,7 +61,8 @@ impl Sick {
         let (operations, seed) = (chosen(&self.operation), self.seed);
         let of_layout =
             |layout| chosen(&self.fault).into_iter().map(move |fault| Row { fault, layout, seed });
-        let rows: Vec<Row> = chosen(&self.layout).into_iter().flat_map(of_layout).collect();
+        let mut rows: Vec<Row> = chosen(&self.layout).into_iter().flat_map(of_layout).collect();
+        rows.retain(|row| row.layout.has(row.fault));
         let rows = in_parallel(&rows, cores(), |row| {
             plant(self.bug);
             let filter = self.log.as_deref().unwrap_or_default();
@@ -114,6 +115,7 @@ impl fmt::Display for Table {
         }
         writeln!(f, "A number is the longest wait for a right answer, in simulated milliseconds.")?;
         writeln!(f, "\"?\": a request that cannot be repeated met the failure, and was unknown.")?;
+        writeln!(f, "\"-\": the operation is not judged in this row.")?;
         write!(f, "\"named\": the operation needs the sick member, and says so.")?;
         self.failures().iter().try_for_each(|failure| write!(f, "\nFAILED {failure}"))
     }

@@ -34,6 +34,8 @@ pub enum Cell {
     },
     /// The operation needs the sick member, and has named it in time.
     Named,
+    /// The row does not judge the operation.
+    Skipped,
     /// An answer was wrong, late or missing.
     Failed(String),
 }
@@ -45,6 +47,7 @@ impl fmt::Display for Cell {
                 write!(f, "{}{}", longest.as_millis(), if *had_unknown { "?" } else { "" })
             }
             Cell::Named => f.write_str("named"),
+            Cell::Skipped => f.write_str("-"),
             Cell::Failed(_) => f.write_str("FAIL"),
         }
     }

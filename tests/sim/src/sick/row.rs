@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use clap::ValueEnum;
 use dynkv_client::Client;
+use dynkv_proto::{BucketQuorum, Quorum};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -11,13 +12,14 @@ use super::{
     Cell, Fault, Layout,
     faults::Parties,
     operator::{self, Site},
-    probe::{Judged, Probe},
+    probe::{BUCKETS, Judged, Probe},
     requests, watching,
 };
 use crate::{
     buckets::Bucket,
     checker::Violation,
     plan::WARM_UP_MS_MIN,
+    regions::{self, ROUND_TRIP, WEST},
     run::REPLICAS,
     world::{World, machine_of, simulate},
 };
@@ -100,6 +102,12 @@ impl Operation {
         }
     }
 
+    /// Whether the quorum `local` confines the operation to its region.
+    fn is_local(self) -> bool {
+        use Operation::*;
+        matches!(self, Get | Put | Delete | Ttl | Map | Counter | Limit | List)
+    }
+
     async fn judge(self, probe: &Probe, site: &Site) -> Judged {
         match self {
             Operation::Get => requests::get(probe).await,
@@ -158,13 +166,29 @@ impl Row {
         let (members, hosts) = self.layout.size();
         let mut world = World::new(self.seed, members as u8 + 1);
         world.machines = if hosts < members { hosts } else { 0 };
-        world.create_cluster(PARTITIONS, REPLICAS, 1).await;
+        let has_regions = self.layout == Layout::Region;
+        if has_regions {
+            world.zones = members;
+            WEST.iter()
+                .for_each(|it| world.network.move_far(world.hosts[*it].address.ip(), ROUND_TRIP));
+        }
+        let locate = |client| if has_regions { regions::beside(&client, 0) } else { client };
+        world.create_cluster(PARTITIONS, if has_regions { 6 } else { REPLICAS }, 1).await;
         // The node that joins later has the index `members`, and so shares the first host.
         let sick_host = 1 + self.seed as usize % (hosts - 1);
-        let (sick, well) = (0..=members)
-            .partition(|node| *node < members && machine_of(*node, hosts) == sick_host);
+        let (sick, well) = (0..=members).partition(|node| match has_regions {
+            true => WEST.contains(node),
+            false => *node < members && machine_of(*node, hosts) == sick_host,
+        });
         let mut parties = Parties { sick, well, clients: Vec::new() };
-        let writer = world.client(TIMEOUT).await;
+        let writer = locate(world.client(TIMEOUT).await);
+        if has_regions {
+            regions::name(&world, &writer).await;
+            for bucket in BUCKETS.into_iter().chain([CATALOG]) {
+                let change = BucketQuorum::new(bucket, Quorum::Local).to_change();
+                writer.propose(change, Vec::new()).await.expect(WELL);
+            }
+        }
         writer
             .propose(Bucket::Strict.change(true, None).to_change(), Vec::new())
             .await
@@ -175,7 +199,7 @@ impl Row {
         for operation in operations {
             let mut own = Vec::new();
             for _ in 0..operation.clients() {
-                own.push(world.client(TIMEOUT).await);
+                own.push(locate(world.client(TIMEOUT).await));
                 parties.clients.push(world.latest_client_ip());
                 if *operation == Operation::Revoke {
                     site.serials.push(world.latest_serial.clone());
@@ -196,13 +220,19 @@ impl Row {
         let sick: Vec<_> = parties.sick.iter().map(|node| world.hosts[*node].id).collect();
         let cells = operations.iter().zip(clients).map(async |(operation, clients)| {
             let probe = Probe::new(self, clients, sick.clone(), onset);
-            let cell = probe.verdict(operation.judge(&probe, &site).await);
+            let cell = match has_regions && !operation.is_local() {
+                true => Cell::Skipped,
+                false => probe.verdict(operation.judge(&probe, &site).await),
+            };
             join_all(probe.clients.iter().map(Client::close)).await;
             cell
         });
         let fault = async {
             sleep_until(onset).await;
-            self.fault.last(&mut world, &parties).await;
+            match has_regions {
+                true => self.fault.last_in_region(&mut world, &parties).await,
+                false => self.fault.last(&mut world, &parties).await,
+            }
         };
         tokio::select! {
             biased;

@@ -22,6 +22,7 @@ mod listing;
 mod membership;
 mod network;
 mod processes;
+mod regions;
 mod repair;
 mod replay;
 mod seeds;
