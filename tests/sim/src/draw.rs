@@ -14,7 +14,7 @@ use crate::{
         Fault, FaultKind, MemberChange, Place, Plan, PlannedFault, Release, SessionPlan,
         WARM_UP_MS_MIN, Work,
     },
-    regions::WEST,
+    regions::{self, WEST},
 };
 
 /// From this seed on, some plans have watchers.
@@ -24,16 +24,13 @@ const WATCHING_SEEDS: u64 = 6_000_000;
 /// they have once found bugs.
 const MOVING_SEEDS: u64 = 1_000_000;
 
-/// From this seed on, some plans have regions.
-const REGIONAL_SEEDS: u64 = 7_000_000;
-
 impl Plan {
     /// Draws the plan of `seed` with random kinds of faults.
     pub fn draw(seed: u64) -> Plan {
         let mut random = StdRng::seed_from_u64(seed);
         let kinds: Vec<FaultKind> =
             FaultKind::ALL.into_iter().filter(|_| random.random_bool(0.35)).collect();
-        if seed >= REGIONAL_SEEDS && seed % 11 == 1 {
+        if seed >= regions::FIRST_SEED && seed % 11 == 1 {
             return Plan::draw_regional(seed, &kinds);
         }
         Plan::draw_with(seed, &kinds)

@@ -18,6 +18,7 @@ use dynkv_sim::{
     plan::Plan,
     plan_file,
     planted::{Caught, HOW_TO_BUILD, fault_at, hunt_all, named, plan},
+    regions,
     report::{Report, missing},
     run::run_plan,
     scale::Scale,
@@ -40,6 +41,9 @@ struct Arguments {
     /// Skip the seeds whose plans have no expiry, maps and conditions.
     #[arg(long, conflicts_with_all = ["seed", "plan", "planted"])]
     data: bool,
+    /// Skip the seeds whose plans have no regions.
+    #[arg(long, conflicts_with_all = ["seed", "plan", "planted", "data"])]
+    regions: bool,
     /// Run the cluster of one seed.
     #[arg(long, conflicts_with_all = ["seeds", "start"])]
     seed: Option<u64>,
@@ -146,7 +150,8 @@ fn main() -> ExitCode {
         (Some(seed), _) => run_seed(seed, &filter.join(","), shrink_for),
         (None, Some(path)) => run_file(&path, &filter.join(",")),
         (None, None) if filter.is_empty() => {
-            run_batch(arguments.seeds, arguments.start, arguments.data, jobs, shrink_for)
+            let only = (arguments.data, arguments.regions);
+            run_batch(arguments.seeds, arguments.start, only, jobs, shrink_for)
         }
         (None, None) => fail("--log and --trace need --seed or --plan"),
     }
@@ -173,14 +178,18 @@ fn run_operators(seeds: std::ops::Range<u64>, only: &str) -> ExitCode {
 fn run_batch(
     seeds: usize,
     start: Option<u64>,
-    only_data: bool,
+    (only_data, only_regions): (bool, bool),
     jobs: usize,
     shrink_for: Duration,
 ) -> ExitCode {
     let start = start.unwrap_or_else(|| rand::random::<u64>() >> 16);
     println!("{seeds} clusters from seed {start}, {jobs} at once");
     let begun = Instant::now();
-    let wanted = |seed: &u64| !only_data || !data::keys(&Plan::draw(*seed)).is_empty();
+    let wanted = |seed: &u64| {
+        (!only_data || !data::keys(&Plan::draw(*seed)).is_empty())
+            && (!only_regions || Plan::draw(*seed).regional_n.is_some())
+    };
+    let start = if only_regions { start.max(regions::FIRST_SEED) } else { start };
     let start = if only_data { start.max(data::FIRST_SEED) } else { start };
     let seeds: Vec<u64> =
         (0..).map(|at| start.wrapping_add(at)).filter(wanted).take(seeds).collect();
@@ -191,7 +200,7 @@ fn run_batch(
         return show_shrunk(*report, shrink_for);
     }
     let missing = missing(&coverage);
-    if runs >= REQUIRED_FROM && !missing.is_empty() {
+    if runs >= REQUIRED_FROM && !only_regions && !missing.is_empty() {
         println!("required events that never happened: {}", missing.join(", "));
         return ExitCode::FAILURE;
     }

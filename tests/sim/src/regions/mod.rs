@@ -11,6 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::world::World;
 
+/// From this seed on, some random plans have regions.
+pub const FIRST_SEED: u64 = 7_000_000;
+
 /// The first three nodes in the east.
 pub const EAST: [usize; 3] = [0, 2, 4];
 

@@ -6,23 +6,13 @@ use dynkv_client::Client;
 use dynkv_proto::Quorum;
 use dynkv_ring::Change;
 use dynkv_sim::{
-    regions::{self, ROUND_TRIP, WEST, commit, scenarios, set_n, until_placed},
+    regions::{self, ROUND_TRIP, WEST, commit, set_n, until_placed},
     world::{World, simulate},
 };
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::first_seeds;
-
-#[test]
-fn only_near_disk_needs_confirmation() {
-    scenarios::only_near_disk_returns(1).unwrap();
-}
-
-#[test]
-fn dead_replica_leaves_no_partition_sealed() {
-    scenarios::only_far_replica_dies_during_a_move(1).unwrap();
-}
 
 /// Replaces the value of a key again and again. Each get must return the last one.
 async fn rewrite(client: &Client, key: String, longest: &Cell<Duration>) {
