@@ -287,6 +287,8 @@ bugs! {
     ConditionIgnoresRegion,
     /// A `remote` write needs no replica in another region.
     RemoteStaysLocal,
+    /// With one replica in each of two regions, a restarted disk needs no confirmation.
+    PairUnconfirmed,
     // The bugs from here on concern garbage collection: see `Bug::is_of_gc`.
     /// A tombstone is removed after its grace period without asking other nodes.
     TombstoneByTime,

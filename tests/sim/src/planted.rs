@@ -301,6 +301,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::RegionForgotten => Some(regions::most_of_a_region_is_removed),
         Bug::ConditionIgnoresRegion => Some(regions::majority_has_one_near_replica),
         Bug::RemoteStaysLocal => Some(regions::region_is_given_up),
+        Bug::PairUnconfirmed => Some(regions::only_near_disk_returns),
         Bug::MapKeepsEveryId => Some(|seed| {
             Row { fault: Fault::Killed, layout: Layout::Unrelated, seed }.check(Operation::Map)
         }),

@@ -193,6 +193,10 @@ impl Configurations {
         // A proposer seals a majority of this region, or all of its replicas that are left.
         let near = cell.members.homes.iter().filter(|home| near.contains(home));
         let members = near.clone().count();
+        // The only replica of a region is a `local` quorum by itself.
+        if members == 1 && cell.members.homes.len() > 1 && !planted::is(Bug::PairUnconfirmed) {
+            cell.is_confirmed &= confirmed > 0;
+        }
         let confirmed = near.filter(|home| confirmed_by.contains(home)).count();
         cell.is_confirmed |= confirmed > 0 && confirmed + 1 + members / 2 >= members;
     }
