@@ -18,11 +18,7 @@ impl Reconfiguration {
     ) -> Result<ReconfigPrepareReply, Failure> {
         let core = &self.core;
         let ReconfigPrepare { partition, epoch, ballot, replaced, all_members } = request;
-        // Such a proposer would go back to a former n, or seal too few replicas of a region.
-        if layouts < core.cluster.view().layouts {
-            let message = format!("node {} knows a later n, or more regions", core.cluster.me.id);
-            return Err(Failure::not_done(FailureCode::Stale, message));
-        }
+        check_layouts(core, layouts)?;
         if !knows_disks(core, &replaced) {
             let message =
                 format!("node {} does not know the new disk of a member yet", core.cluster.me.id);
@@ -48,6 +44,8 @@ impl Reconfiguration {
         }
         let vote =
             core.configurations.prepare(partition, epoch, ballot, all_members.is_some()).await;
+        // While the promise waited for the disk, this node may have reported that nothing moves.
+        check_layouts(core, layouts)?;
         vote.map(|vote| ReconfigPrepareReply { vote })
             .map_err(|error| storage_failure(core, &error))
     }
@@ -90,6 +88,15 @@ impl Reconfiguration {
             disk,
         }
     }
+}
+
+/// Refuses a proposer that would go back to a former n, or seal too few replicas of a region.
+fn check_layouts(core: &Core, layouts: u32) -> Result<(), Failure> {
+    if layouts < core.cluster.view().layouts {
+        let message = format!("node {} knows a later n, or more regions", core.cluster.me.id);
+        return Err(Failure::not_done(FailureCode::Stale, message));
+    }
+    Ok(())
 }
 
 /// Whether this node's history lists these disks as the present ones.
