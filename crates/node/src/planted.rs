@@ -289,6 +289,8 @@ bugs! {
     RemoteStaysLocal,
     /// With one replica in each of two regions, a restarted disk needs no confirmation.
     PairUnconfirmed,
+    /// A seal ends only with a majority in each region, even if the replicas stay the same.
+    SealWaitsForEachRegion,
     // The bugs from here on concern garbage collection: see `Bug::is_of_gc`.
     /// A tombstone is removed after its grace period without asking other nodes.
     TombstoneByTime,

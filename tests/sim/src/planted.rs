@@ -302,6 +302,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::ConditionIgnoresRegion => Some(regions::majority_has_one_near_replica),
         Bug::RemoteStaysLocal => Some(regions::region_is_given_up),
         Bug::PairUnconfirmed => Some(regions::only_near_disk_returns),
+        Bug::SealWaitsForEachRegion => Some(regions::only_far_replica_dies_during_a_move),
         Bug::MapKeepsEveryId => Some(|seed| {
             Row { fault: Fault::Killed, layout: Layout::Unrelated, seed }.check(Operation::Map)
         }),

@@ -75,6 +75,15 @@ impl Freshness {
         Freshness { members, r: r.clamp(1, members.max(1)), w: w.clamp(1, members.max(1)), regions }
     }
 
+    /// The rule for an epoch whose replicas stay the same. A region that is not sealed goes on at
+    /// the old epoch, with quorums that overlap those of the new one.
+    pub(crate) fn without_move(self) -> Freshness {
+        match planted::is(Bug::SealWaitsForEachRegion) {
+            true => self,
+            false => Freshness { regions: Groups::default(), ..self },
+        }
+    }
+
     pub(crate) fn is_majority(&self, sealed: usize) -> bool {
         sealed > self.members / 2
     }

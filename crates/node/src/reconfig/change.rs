@@ -104,8 +104,15 @@ impl Reconfiguration {
         let core = &self.core;
         let known = core.configurations.promised(partition.0).max(*highest);
         let ballot = Round(known.0.saturating_add(1), core.env.random());
-        let proposal =
-            Proposal { reconfig: self, partition: partition.0, members, ballot, electorate };
+        let is_move = wanted != members.holders;
+        let proposal = Proposal {
+            reconfig: self,
+            partition: partition.0,
+            members,
+            ballot,
+            electorate,
+            is_move,
+        };
         let Some(promises) = proposal.prepare(view, highest).await else { return Attempted::Lost };
         let is_by_all = matches!(proposal.electorate.voters, Voters::Cluster(..));
         // A returned store has all writes of its former id, and acknowledges none under that id.
@@ -146,6 +153,7 @@ struct Proposal<'a> {
     members: &'a Arc<Members>,
     ballot: Round,
     electorate: Electorate,
+    is_move: bool,
 }
 
 /// The answers to a prepare request.
@@ -164,6 +172,7 @@ impl Proposal<'_> {
             members,
             ballot,
             electorate: Electorate { voters, gone },
+            is_move,
         } = self;
         let core = &reconfig.core;
         let (partition, ballot) = (*partition, *ballot);
@@ -181,6 +190,7 @@ impl Proposal<'_> {
         // invalidates this proposal.
         let own = core.configurations.prepare(partition, members.epoch, ballot, true);
         let freshness = Freshness::of(view, &members.homes);
+        let freshness = if *is_move { freshness } else { freshness.without_move() };
         let suffices = |voted: &[NodeId]| {
             let is_replica =
                 |node: &&NodeId| members.homes.contains(node) && !gone.nodes.contains(node);

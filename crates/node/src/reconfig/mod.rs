@@ -139,20 +139,27 @@ impl Reconfiguration {
             {
                 wanted.clone_from(&members.holders);
             }
-            let is_moved = wanted.len() != members.holders.len()
-                || wanted.iter().any(|holder| !members.holders.contains(holder));
             let electorate = Electorate::of(&view, &members, candidates.gone(&view, &members));
             let up: Vec<NodeId> =
                 members.holders.iter().filter(|it| is_usable(it)).map(|it| it.node).collect();
             // Do not seal members if no decision can follow: that would only stop requests.
             let may_decide = match &electorate.voters {
-                Voters::Members => Freshness::of(&view, &members.homes)
-                    .may_choose(&up, electorate.gone.nodes.len()),
+                Voters::Members => {
+                    let (rule, gone) =
+                        (Freshness::of(&view, &members.homes), electorate.gone.nodes.len());
+                    // A move may have to wait for a region, but the end of a seal must not.
+                    if !rule.may_choose(&up, gone) {
+                        wanted.clone_from(&members.holders);
+                    }
+                    rule.without_move().may_choose(&up, gone)
+                }
                 Voters::Cluster(_, nodes) => nodes.iter().all(|other| is_up(core, other)),
             };
             if !may_decide {
                 return None;
             }
+            let is_moved = wanted.len() != members.holders.len()
+                || wanted.iter().any(|holder| !members.holders.contains(holder));
             let view = &view;
             let mut highest = pace.highest.get(&partition.0).copied().unwrap_or_default();
             (is_moved || core.configurations.is_sealed(partition.0)).then_some(async move {
