@@ -291,6 +291,8 @@ bugs! {
     PairUnconfirmed,
     /// A seal ends only with a majority in each region, even if the replicas stay the same.
     SealWaitsForEachRegion,
+    /// A returned store is not read if its region has lost its majority, but the partition has not.
+    ReturnedNearDiskNotRead,
     // The bugs from here on concern garbage collection: see `Bug::is_of_gc`.
     /// A tombstone is removed after its grace period without asking other nodes.
     TombstoneByTime,

@@ -303,6 +303,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::RemoteStaysLocal => Some(regions::region_is_given_up),
         Bug::PairUnconfirmed => Some(regions::only_near_disk_returns),
         Bug::SealWaitsForEachRegion => Some(regions::only_far_replica_dies_during_a_move),
+        Bug::ReturnedNearDiskNotRead => Some(regions::one_of_two_near_volumes_returns),
         Bug::MapKeepsEveryId => Some(|seed| {
             Row { fault: Fault::Killed, layout: Layout::Unrelated, seed }.check(Operation::Map)
         }),

@@ -84,6 +84,11 @@ impl Freshness {
         }
     }
 
+    /// Whether `nodes` are a majority in each region.
+    pub(crate) fn has_each_region(&self, nodes: &[NodeId]) -> bool {
+        self.regions.are_met(|home| nodes.contains(home))
+    }
+
     pub(crate) fn is_majority(&self, sealed: usize) -> bool {
         sealed > self.members / 2
     }
@@ -96,7 +101,7 @@ impl Freshness {
     pub(crate) fn may_choose(&self, sealed: &[NodeId], gone: usize) -> bool {
         let Freshness { members, r, w, .. } = *self;
         // If a region has lost its majority, any one replica elsewhere may have its `remote` writes.
-        if !self.regions.are_met(|home| sealed.contains(home)) && sealed.len() + gone < members {
+        if !self.has_each_region(sealed) && sealed.len() + gone < members {
             return false;
         }
         let sealed = sealed.len();

@@ -76,7 +76,13 @@ impl Electorate {
     pub(super) fn of(view: &View, members: &Members, gone: Gone) -> Electorate {
         let left: Vec<NodeId> =
             members.homes.iter().copied().filter(|home| !gone.nodes.contains(home)).collect();
-        let voters = match Freshness::of(view, &members.homes).may_choose(&left, gone.nodes.len()) {
+        let freshness = Freshness::of(view, &members.homes);
+        // Only a vote of all members reads a returned store, which may have the last copy of a
+        // `local` write.
+        let needs_returned = !freshness.has_each_region(&left)
+            && with_fate(view, members, Fate::Returned).next().is_some()
+            && !planted::is(Bug::ReturnedNearDiskNotRead);
+        let voters = match freshness.may_choose(&left, gone.nodes.len()) && !needs_returned {
             true => Voters::Members,
             // A node that never had a disk has nothing to contribute.
             false => {

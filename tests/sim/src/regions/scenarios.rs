@@ -269,3 +269,35 @@ pub fn only_far_replica_dies_during_a_move(seed: u64) -> Verdict {
         Ok(())
     })
 }
+
+/// Rule 6: both nodes with a put start without their volumes, and one volume returns.
+pub fn one_of_two_near_volumes_returns(seed: u64) -> Verdict {
+    simulate(async {
+        let mut stage = Stage::new(seed, Quorum::Local).await;
+        stage.isolate(&[2, 4]).await;
+        // Only node 4 coordinates the put, so its hints are lost with it.
+        stage.cut(stage.client_at, 2);
+        assert!(stage.put().await);
+        [2, 4].into_iter().for_each(|node| stage.world.kill(node));
+        let volume = stage.world.hosts[2].disk.snapshot();
+        stage.world.network.clear();
+        for node in [2, 4] {
+            stage.world.hosts[node].disk.wipe();
+            stage.world.start(node);
+        }
+        sleep(SETTLE).await;
+        stage.world.kill(2);
+        stage.world.hosts[2].disk.restore(&volume);
+        stage.world.start(2);
+        // The end of a refill would spread the put, so the get comes before it.
+        for _ in 0..3_000 {
+            if stage.world.running().all(|(_, node)| node.misplaced().is_none()) {
+                break;
+            }
+            sleep(Duration::from_millis(20)).await;
+            stage.world.restart_old_disks(6);
+        }
+        stage.isolate(&[0, 4]).await;
+        fresh(stage.client.get(BUCKET, "k").await.expect("the partition has moved").is_absent())
+    })
+}
