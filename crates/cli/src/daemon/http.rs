@@ -166,13 +166,8 @@ impl Upstream {
                 let endpoint = Endpoint::client(identity.clone(), options.net.clone())
                     .map_err(dynkv_client::ConnectError::from)?;
                 endpoint.allow_direct();
-                let connect = || async {
-                    let client =
-                        Client::with_endpoint(endpoint.clone(), seeds.clone(), options.clone())
-                            .await;
-                    let node = identity.name().node_id();
-                    client.map(|client| node.map(|node| client.beside(*node)).unwrap_or(client))
-                };
+                let connect =
+                    || Client::with_endpoint(endpoint.clone(), seeds.clone(), options.clone());
                 for _ in 1..OWN_NODE_ATTEMPTS {
                     let silent_at =
                         Instant::now() + Duration::from_millis(CONNECT_TIMEOUT_MS.into());
@@ -288,6 +283,7 @@ impl Http {
             match bound.await {
                 Err(error) => drop(ready.send(Err(error))),
                 Ok((listener, address, client)) => {
+                    let client = nodes.first().map(|node| client.beside(*node)).unwrap_or(client);
                     let (playground, cors) = match listen {
                         Listen::Dev(playground, dev) => (Some(playground), dev.cors_origin),
                         Listen::Https(_, https) => (None, https.cors_origin),

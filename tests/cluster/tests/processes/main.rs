@@ -45,6 +45,7 @@ mod playground;
 mod proxy;
 mod quorums;
 mod refusals;
+mod regions;
 mod releases;
 mod restores;
 mod rollouts;
