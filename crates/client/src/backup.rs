@@ -20,7 +20,7 @@ use crate::attempts::RetryPolicy;
 use crate::inner::{Inner, deadline};
 use crate::maintenance::ask_node;
 use crate::request::Answer;
-use crate::{Client, ClusterView, Error};
+use crate::{ClusterView, Error};
 
 /// A request for the buckets that contain keys. Created by
 /// [`Client::list_buckets`](crate::Client::list_buckets); await it to send it.
@@ -71,7 +71,7 @@ impl ListBuckets {
         let ListBuckets { inner, timeout } = self;
         inner.ensure_founded(deadline(&inner, timeout)).await?;
         let view = inner.view();
-        let is_changing = Client { inner: inner.clone() }.is_n_changing().await;
+        let is_changing = is_n_changing(&inner).await;
         let is_enough = |missing: &[NodeId]| {
             let has_same_n = inner.view().membership().replicas() == view.membership().replicas();
             missing.is_empty() || has_same_n && !is_changing && suffices(&view, missing)
@@ -132,21 +132,17 @@ impl fmt::Debug for ListBuckets {
     }
 }
 
-impl Client {
-    /// Whether a partition may still have its number of replicas from before a change of n. If n
-    /// has ever changed, this asks a node, and needs the right to read all buckets.
-    pub async fn is_n_changing(&self) -> bool {
-        let (inner, view) = (&self.inner, self.view());
-        if !view.has_n_changed() {
-            return false;
-        }
-        let (ring, until) = (view.ring(), deadline(inner, None));
-        let read = |frame: &Frame| Ok(Answer::new(frame.body.clone(), Digest::default()));
-        let counts =
-            ask(inner, &Recipient::AnyNode, RetryPolicy::Read, until, &empty_page(), read).await;
-        let wanted = ring.partitions().ids().map(|partition| ring.homes(partition).len() as u8);
-        !counts.is_ok_and(|counts| wanted.eq(counts))
+pub(crate) async fn is_n_changing(inner: &Arc<Inner>) -> bool {
+    let view = inner.view();
+    if !view.has_n_changed() {
+        return false;
     }
+    let (ring, until) = (view.ring(), deadline(inner, None));
+    let read = |frame: &Frame| Ok(Answer::new(frame.body.clone(), Digest::default()));
+    let counts =
+        ask(inner, &Recipient::AnyNode, RetryPolicy::Read, until, &empty_page(), read).await;
+    let wanted = ring.partitions().ids().map(|partition| ring.homes(partition).len() as u8);
+    !counts.is_ok_and(|counts| wanted.eq(counts))
 }
 
 fn empty_page() -> dynkv_proto::ListBuckets {

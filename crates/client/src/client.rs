@@ -13,9 +13,8 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::inner::Inner;
+use crate::inner::{Inner, Location};
 use crate::pool::Pool;
-use crate::scope::Location;
 use crate::watch::Watch;
 use crate::{
     Apply, ClusterFile, ClusterView, ConnectError, CreateCluster, CreateSnapshot, Delete, Diff,

@@ -7,11 +7,9 @@ use std::path::{Path, PathBuf};
 use std::{env, fmt, process};
 
 use dynkv_net::{Identity, IdentityError};
-use dynkv_ring::FoundingId;
+use dynkv_ring::{FoundingId, Regions};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-
-use crate::scope::check_region;
 
 /// Programs build a [`ClusterFile`] from its fields, so it cannot get another one. The region is
 /// therefore a line before the certificate, where PEM allows any text.
@@ -212,6 +210,14 @@ impl ClusterFile {
             })
         }
     }
+}
+
+pub(crate) fn check_region(name: &str) -> Result<(), String> {
+    if Regions::is_name(name) {
+        return Ok(());
+    }
+    let shown: String = name.escape_debug().take(40).collect();
+    Err(format!("'{shown}' cannot name a region: use 1 to 32 letters, digits, - and _"))
 }
 
 fn default_path_from(data_home: Option<OsString>, home: Option<PathBuf>) -> PathBuf {

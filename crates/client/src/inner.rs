@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use dynkv_proto::{Digest, FullClockReply, PutId, Quorum};
-use dynkv_ring::PartitionId;
+use dynkv_ring::{NodeId, PartitionId};
 use parking_lot::{Mutex, RwLock};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -19,9 +19,16 @@ use crate::busy_maps::BusyMaps;
 use crate::health::Health;
 use crate::pool::Pool;
 use crate::redirects::Redirects;
-use crate::scope::Location;
 use crate::time::Sample;
 use crate::view::ClusterView;
+
+/// Where a client runs.
+#[derive(Clone)]
+pub(crate) enum Location {
+    Unknown,
+    Region(Arc<str>),
+    Beside(NodeId),
+}
 
 pub(crate) struct Inner {
     shared: Arc<Shared>,

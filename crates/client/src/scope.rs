@@ -3,20 +3,14 @@
 use std::sync::Arc;
 
 use dynkv_proto::{FailureCode, Frame, Quorum, Scope, kinds};
-use dynkv_ring::{NodeId, Regions};
+use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
+use crate::backup::is_n_changing;
+use crate::cluster_file::check_region;
 use crate::health::Reach;
-use crate::inner::Inner;
+use crate::inner::{Inner, Location};
 use crate::{Client, ClusterView, Error};
-
-/// Where a client runs.
-#[derive(Clone)]
-pub(crate) enum Location {
-    Unknown,
-    Region(Arc<str>),
-    Beside(NodeId),
-}
 
 impl Client {
     /// A client whose reads, writes and listings need `quorum` instead of that of their bucket. It
@@ -55,14 +49,12 @@ impl Client {
     pub fn beside(&self, node: NodeId) -> Client {
         Client { inner: self.inner.derive(self.inner.quorum, Location::Beside(node)) }
     }
-}
 
-pub(crate) fn check_region(name: &str) -> Result<(), String> {
-    if Regions::is_name(name) {
-        return Ok(());
+    /// Whether a partition may still have its number of replicas from before a change of n. If n
+    /// has ever changed, this asks a node, and needs the right to read all buckets.
+    pub async fn is_n_changing(&self) -> bool {
+        is_n_changing(&self.inner).await
     }
-    let shown: String = name.escape_debug().take(40).collect();
-    Err(format!("'{shown}' cannot name a region: use 1 to 32 letters, digits, - and _"))
 }
 
 impl Inner {

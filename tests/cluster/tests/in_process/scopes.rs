@@ -100,9 +100,9 @@ async fn quorum_reaches_every_part_of_a_request() {
         are_regions_ready(admin.refresh().await.ok()?.membership()).then_some(())
     })
     .await;
-    let set = expect(at, 200, "PUT /v1/buckets/all", r#"{"quorum":"majority"}"#).await;
+    let set = expect(at, 200, "PUT buckets/all", r#"{"quorum":"majority"}"#).await;
     assert_eq!(set.json()["quorum"], "majority");
-    expect(at, 200, "PUT /v1/buckets/near", r#"{"quorum":"local"}"#).await;
+    expect(at, 200, "PUT buckets/near", r#"{"quorum":"local"}"#).await;
     until_known(&cluster, &admin).await;
     let unplaced = admin.with_quorum(Quorum::Local).get("all", "k").await.unwrap_err();
     assert!(unplaced.to_string().contains("needs the client's region"), "{unplaced}");
@@ -122,21 +122,21 @@ async fn quorum_reaches_every_part_of_a_request() {
     local.reset_count("all", "c").await.unwrap();
 
     for (request, body) in [
-        ("PUT /v1/kv/all/k", "v"),
-        ("GET /v1/kv/all/k", ""),
-        ("POST /v1/counter/all/c", r#"{"reset":true,"add":2}"#),
-        ("GET /v1/counter/all/c", ""),
-        ("GET /v1/map/all/c", ""),
-        ("DELETE /v1/kv/all/k", ""),
+        ("PUT kv/all/k", "v"),
+        ("GET kv/all/k", ""),
+        ("POST counter/all/c", r#"{"reset":true,"add":2}"#),
+        ("GET counter/all/c", ""),
+        ("GET map/all/c", ""),
+        ("DELETE kv/all/k", ""),
     ] {
         expect(at, 200, &format!("{request}?quorum=local"), body).await;
         expect(at, 400, &format!("{request}?quorum=most"), body).await;
     }
-    expect(at, 200, "POST /v1/touch/all/c?ttl=1h&quorum=local", "").await;
-    let listed = expect(at, 200, "GET /v1/kv/all?quorum=local", "").await.json_lines();
+    expect(at, 200, "POST touch/all/c?ttl=1h&quorum=local", "").await;
+    let listed = expect(at, 200, "GET kv/all?quorum=local", "").await.json_lines();
     assert_eq!(listed.last().unwrap()["complete"], true);
     let line = r#"{"op":"put","bucket":"all","key":"b","value":"v","quorum":"local"}"#;
-    assert_eq!(expect(at, 200, "POST /v1/batch", line).await.json().get("error"), None);
+    assert_eq!(expect(at, 200, "POST batch", line).await.json().get("error"), None);
 
     let mut grpc = Http2::new(TcpStream::connect(at).await.unwrap(), "localhost").await.unwrap();
     for method in ["Put", "Get", "List", "Delete"] {
