@@ -249,7 +249,7 @@ impl Inner {
         let may_lack_scope = Scope::is_required(frame.kind);
         let frame = connection.call(routing.class, frame, left).await.map_err(attempt_error)?;
         if frame.kind == kinds::FAILURE {
-            let mut failure: Failure = read_reply(&frame)?;
+            let mut failure: Failure = frame.message().map_err(unreadable)?;
             // The client has not heard of a change of n yet, and must refresh its view.
             if may_lack_scope
                 && failure.code == FailureCode::Forbidden
@@ -257,7 +257,6 @@ impl Inner {
             {
                 failure.code = FailureCode::NotHome;
             }
-            self.note_digest(node, failure.view);
             return Err(AttemptError::Failure(failure));
         }
         let now = Instant::now();
@@ -352,11 +351,12 @@ pub(crate) fn attempt_error(error: CallError) -> AttemptError {
 
 /// Decodes an answer, which may be a failure.
 pub(crate) fn read_reply<M: Message>(frame: &Frame) -> Result<M, AttemptError> {
-    let unreadable = |error: dynkv_proto::DecodeError| {
-        AttemptError::NoAnswer(format!("its answer cannot be read ({error})"))
-    };
     if frame.kind == kinds::FAILURE {
         return Err(AttemptError::Failure(frame.message().map_err(unreadable)?));
     }
     frame.message().map_err(unreadable)
+}
+
+fn unreadable(error: dynkv_proto::DecodeError) -> AttemptError {
+    AttemptError::NoAnswer(format!("its answer cannot be read ({error})"))
 }
