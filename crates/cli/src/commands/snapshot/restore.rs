@@ -65,9 +65,12 @@ impl Restore {
                 let files = self.checked_files(folder, &manifest)?;
                 let absent = self.absent(&manifest);
                 let all = manifest.nodes.iter().flat_map(|part| &part.files);
-let smallest = all.min_by_key(|file| file.bytes).filter(|_| self.whole_cluster);
-let whole = smallest.map(|file| WholeBackup { time_ms: manifest.time_ms(), any_file: folder.join(&file.path) });
-self.restore(&files, &absent, whole)
+                let smallest = all.min_by_key(|file| file.bytes).filter(|_| self.whole_cluster);
+                let whole = smallest.map(|file| WholeBackup {
+                    time_ms: manifest.time_ms(),
+                    any_file: folder.join(&file.path),
+                });
+                self.restore(&files, &absent, whole)
             }
             files if self.node.is_none() => {
                 self.check_together(files)?;
