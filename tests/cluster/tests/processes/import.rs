@@ -202,6 +202,7 @@ fn increments_wait_for_a_member_and_other_keys_do_not() {
     assert_eq!(json!(counts), json!([1, 1, 99, ["n3"]]));
 
     fleet.start_node(2);
+    fleet.write_cluster_file();
     run(&fleet, "node removable n1 --wait").ok();
     runtime().block_on(eventually("all keys are imported", async || {
         (import(&fleet, &lines, "--bucket b").code == Some(0)).then_some(())
