@@ -65,6 +65,18 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::ForwardedAgainAfterSilence
         | Bug::CutoffOfOneClock
         | Bug::ChangeBelowFloor
+        | Bug::SealsIgnoreRegions
+        | Bug::RegionShrinksWithoutSync
+        | Bug::RegionOfCoordinator
+        | Bug::MajorityOfHistory
+        | Bug::CappedAtHistory
+        | Bug::StrictnessEndsSilently
+        | Bug::RegionForgotten
+        | Bug::ConditionIgnoresRegion
+        | Bug::RemoteStaysLocal
+        | Bug::PairUnconfirmed
+        | Bug::SealWaitsForEachRegion
+        | Bug::ReturnedNearDiskNotRead
         | Bug::YoungChangesForgotten => 5,
         Bug::ContextOfCoordinator
         | Bug::FailingDiskCountsAsDamaged

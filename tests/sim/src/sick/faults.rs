@@ -118,6 +118,8 @@ impl Fault {
         if self != Fault::Restarting {
             return std::future::pending().await;
         }
+        // A retried put asks the far replicas, too, until the cut is noticed.
+        sleep(RESTARTS.0 + RESTARTS.1).await;
         // Each quorum needs the node that has restarted last.
         for node in EAST.into_iter().cycle() {
             world.kill(node);

@@ -1,4 +1,4 @@
-//! Regions and changes of n. `dynkv-sim --planted` runs the other scenarios of `regions`.
+//! Regions and changes of n. `dynkv-sim --planted` runs the directed scenarios.
 
 use std::{cell::Cell, time::Duration};
 
@@ -51,7 +51,7 @@ fn local_requests_outlive_growth_and_loss() {
                 sleep(Duration::from_secs(3)).await;
                 let waited: Duration = longest.take();
                 println!("seed {seed}, {phase}: {waited:?}");
-                assert!((1..5_000).contains(&waited.as_millis()), "{phase}: {waited:?}");
+                assert!((1..1_000).contains(&waited.as_millis()), "{phase}: {waited:?}");
             };
             let operate = async {
                 end("n = 1", &world).await;
