@@ -212,7 +212,7 @@ pub fn one_region_shrinks_as_another_grows(seed: u64) -> Verdict {
         let joins = [5, 7].map(|node| Change::Join(stage.world.member(node)));
         let leaves = [2, 4].map(|node| Change::Leave(stage.world.hosts[node].id));
         commit(&stage.client, [joins, leaves].concat()).await;
-        sleep(2 * SETTLE).await;
+        sleep(SETTLE / 4).await;
         stage.isolate(&[0]).await;
         stage.get(true).await?;
         stage.finish().await
@@ -277,7 +277,7 @@ pub fn one_of_two_near_volumes_returns(seed: u64) -> Verdict {
         stage.isolate(&[2, 4]).await;
         // Only node 4 coordinates the put, so its hints are lost with it.
         stage.cut(stage.client_at, 2);
-        assert!(stage.put().await);
+        stage.client.put(BUCKET, "k", "v").dw(2).await.expect("two near replicas answer");
         [2, 4].into_iter().for_each(|node| stage.world.kill(node));
         let volume = stage.world.hosts[2].disk.snapshot();
         stage.world.network.clear();
