@@ -7,7 +7,6 @@ mod founding;
 mod join;
 mod leave;
 mod propose;
-mod regions;
 mod search;
 mod service;
 

@@ -199,7 +199,7 @@ fn spawn(
         spawn_measured(core, Work::Joining, server.reconfig.clone().run_copies()),
         tasks::spawn(server.membership.clone().leave_when_empty()),
         tasks::spawn(server.membership.clone().find_founding()),
-        tasks::spawn(server.membership.clone().declare_regions_ready(server.redundancy.clone())),
+        tasks::spawn(server.redundancy.clone().declare_regions_ready(server.membership.clone())),
         tasks::spawn(server.transfers.clone().run()),
         tasks::spawn(server.snapshots.clone().run()),
         tasks::spawn(server.watches.clone().run()),

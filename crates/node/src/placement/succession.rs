@@ -100,7 +100,7 @@ impl Freshness {
     /// write is on at least one sealed replica.
     pub(crate) fn may_choose(&self, sealed: &[NodeId], gone: usize) -> bool {
         let Freshness { members, r, w, .. } = *self;
-        // If a region has lost its majority, any one replica elsewhere may have its `remote` writes.
+        // If a region has lost its majority, any replica elsewhere may have its `remote` writes.
         if !self.has_each_region(sealed) && sealed.len() + gone < members {
             return false;
         }

@@ -240,7 +240,7 @@ impl Proposal<'_> {
         enough.then_some(promises)
     }
 
-    /// Lets new replicas copy the partition. If it [`shrinks`], the old ones that stay copy it, too.
+    /// Lets new replicas copy the partition. If it [`shrinks`], those that stay copy it, too.
     async fn join(&self, view: &View, wanted: &[Holder], sealed: &[NodeId]) -> bool {
         let shrinks =
             shrinks(view, &self.members.holders, wanted) && !planted::is(Bug::ShrinkWithoutSync);

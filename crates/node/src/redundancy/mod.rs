@@ -8,6 +8,7 @@
 
 mod duties;
 mod refill;
+mod regions;
 
 use std::{sync::Arc, time::Duration};
 

@@ -356,6 +356,8 @@ fn placement_never_changes() {
         0x1d10_10a8_df88_46c3,
         0xc2b7_f7f7_8974_cdec,
         0x1c25_4e76_1de9_e686,
+        0x2927_cf9c_d21e_a8d3,
+        0x89d2_b44b_6ff3_4201,
     ];
     assert_eq!(found, pinned, "{found:#018x?}");
 }

@@ -1,16 +1,21 @@
 //! The commands of `docs/regions.md`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use dynkv_client::{Client, ClusterFile};
 use dynkv_tests::process::{CommandOutput, Process, command};
 use dynkv_tests::wait::eventually;
+use futures_util::future::select;
+use tokio::sync::oneshot;
 
 use crate::DYN;
 use crate::dev::{Home, stop};
 use crate::documents::check_examples;
 use crate::fleet::Fleet;
+use crate::survival::runtime;
 
 const PAGE: &str = include_str!("../../../../docs/regions.md");
 
@@ -43,48 +48,52 @@ async fn apply(fleet: &Fleet, first: &str) {
     eventually("nothing moves", is_still).await;
 }
 
-/// Writes and reads key after key until it is stopped. No request may fail.
+/// Writes and reads key after key, until it is stopped or a request fails.
 struct Load {
     done: Arc<AtomicUsize>,
-    stops: Arc<AtomicBool>,
-    task: tokio::task::JoinHandle<()>,
+    stops: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
 }
 
 impl Load {
-    fn start(client: Client, bucket: &'static str) -> Load {
-        let (done, stops) = <(Arc<AtomicUsize>, Arc<AtomicBool>)>::default();
-        let (count, stop) = (done.clone(), stops.clone());
-        let task = tokio::spawn(async move {
-            while !stop.load(SeqCst) {
+    fn start(file: &ClusterFile, region: &str, bucket: &'static str) -> Load {
+        let (done, (stops, stop)) = (Arc::<AtomicUsize>::default(), oneshot::channel());
+        let (count, file) = (done.clone(), file.clone().in_region(region).unwrap());
+        let work = async move {
+            let client = Client::connect(&file).await.unwrap();
+            loop {
                 let key = count.load(SeqCst).to_string();
                 client.put(bucket, key.clone(), "v").await.unwrap();
-                assert!(!client.get(bucket, key.clone()).await.unwrap().siblings.is_empty());
+                assert!(!client.get(bucket, key.clone()).await.unwrap().is_absent());
                 client.change(bucket, format!("map-{key}")).assign("f", "v").await.unwrap();
                 count.fetch_add(1, SeqCst);
-                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+                tokio::time::sleep(Duration::from_millis(20)).await;
             }
-        });
-        Load { done, stops, task }
+        };
+        let until_stopped = async { drop(select(Box::pin(work), stop).await) };
+        let thread = thread::spawn(|| runtime().block_on(until_stopped));
+        Load { done, stops, thread }
     }
 
     async fn goes_on(&self) {
         let goal = self.done.load(SeqCst) + 20;
         eventually("the load goes on", async || {
-            assert!(!self.task.is_finished(), "a request has failed");
+            assert!(!self.thread.is_finished(), "a request has failed");
             (self.done.load(SeqCst) >= goal).then_some(())
         })
         .await;
     }
 
+    /// Stops in the middle of a request, and returns the number of acknowledged keys.
     async fn stop(self) -> usize {
         self.goes_on().await;
-        self.stops.store(true, SeqCst);
-        self.task.await.unwrap();
+        drop(self.stops);
+        self.thread.join().unwrap();
         self.done.load(SeqCst)
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test]
 async fn cluster_grows_to_two_regions_and_loses_one() {
     let mut fleet = Fleet::stopped(6);
     run(&fleet, "cert ca --cluster fleet --dir ~ca").ok();
@@ -99,8 +108,8 @@ async fn cluster_grows_to_two_regions_and_loses_one() {
     let backup = run(&fleet, "snapshot backup --to ~backups --json").ok();
     run(&fleet, "cluster plan --replicas 3").fails(3, "quorum=majority");
     run(&fleet, "bucket set strict quorum=majority").ok();
-    let client = Client::connect(&ClusterFile::load(fleet.cluster_file()).unwrap()).await.unwrap();
-    let strict = Load::start(client.clone(), "strict");
+    let file = ClusterFile::load(fleet.cluster_file()).unwrap();
+    let strict = Load::start(&file, "eu", "strict");
     (1..3).for_each(|node| fleet.start_node(node));
     apply(&fleet, "--join n2").await;
 
@@ -109,22 +118,18 @@ async fn cluster_grows_to_two_regions_and_loses_one() {
         async || (run(&fleet, "bucket set carts quorum=local").code == Some(0)).then_some(());
     eventually("the regions are ready", is_set).await;
     run(&fleet, "bucket set orders quorum=remote").ok();
-    client.refresh().await.unwrap();
-    let local = Load::start(client.in_region("eu").unwrap(), "carts");
+    let local = Load::start(&file, "eu", "carts");
     (3..6).for_each(|node| fleet.start_node(node));
     apply(&fleet, "--region us").await;
     let strict = strict.stop().await;
-    let remote = Load::start(client.in_region("us").unwrap(), "orders");
-    remote.goes_on().await;
+    let remote = Load::start(&file, "us", "orders").stop().await;
 
-    // The region dies together with its client, in the middle of its writes.
-    remote.task.abort();
     (3..6).for_each(|node| fleet.kill(node));
     local.goes_on().await;
     run(&fleet, "get strict/early").fails(3, "the quorum majority needs 4");
     apply(&fleet, "--remove n4").await;
-    let written =
-        [("strict", strict), ("orders", remote.done.load(SeqCst)), ("carts", local.stop().await)];
+    let written = [("strict", strict), ("orders", remote), ("carts", local.stop().await)];
+    let client = Client::connect(&file).await.unwrap();
     for (bucket, key) in written.into_iter().flat_map(|(it, n)| (0..n).map(move |key| (it, key))) {
         assert!(!client.get(bucket, key.to_string()).await.unwrap().siblings.is_empty(), "{key}");
     }

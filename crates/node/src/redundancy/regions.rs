@@ -9,13 +9,13 @@ use dynkv_proto::REGIONS_READY_KIND;
 use dynkv_ring::Change;
 use tokio::time::sleep;
 
-use crate::{membership::service::MembershipChanges, redundancy::RedundancyWatch};
+use crate::{membership::MembershipChanges, redundancy::RedundancyWatch};
 
 const PERIOD: Duration = Duration::from_millis(250);
 
-impl MembershipChanges {
+impl RedundancyWatch {
     /// Adds the entry once regions are named, all members have one history, and nothing moves.
-    pub(crate) async fn declare_regions_ready(self: Arc<Self>, watch: Arc<RedundancyWatch>) {
+    pub(crate) async fn declare_regions_ready(self: Arc<Self>, membership: Arc<MembershipChanges>) {
         let cluster = &self.core.cluster;
         let mut changes = cluster.subscribe();
         while !cluster.view().are_regions_ready {
@@ -27,8 +27,8 @@ impl MembershipChanges {
                 continue;
             }
             let ready = [Change::Other { kind: REGIONS_READY_KIND, payload: Vec::new() }];
-            let obstacle = match watch.missing_copies().await {
-                None => self.commit(&ready, |_| Ok(())).await.err().map(|it| it.message),
+            let obstacle = match self.missing_copies().await {
+                None => membership.commit(&ready, |_| Ok(())).await.err().map(|it| it.message),
                 obstacle => obstacle,
             };
             if let Some(obstacle) = obstacle {
