@@ -205,7 +205,7 @@ fn increments_wait_for_a_member_and_other_keys_do_not() {
     fleet.write_cluster_file();
     run(&fleet, "node removable n1 --wait").ok();
     runtime().block_on(eventually("all keys are imported", async || {
-        (dbg!(import(&fleet, &lines, "--bucket b")).code == Some(0)).then_some(())
+        (import(&fleet, &lines, "--bucket b").code == Some(0)).then_some(())
     }));
     says(&import(&fleet, &lines, "--bucket b"), 0, "unchanged 101");
 }
