@@ -5,9 +5,10 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use dynkv_client::Client;
+use dynkv_client::{Client, Fetched};
 use dynkv_proto::{BucketChange, BucketQuorum, Quorum};
 use dynkv_ring::Change;
+use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::{EAST, WEST, beside, commit, name, set_n, until_placed};
@@ -275,9 +276,12 @@ pub fn one_of_two_near_volumes_returns(seed: u64) -> Verdict {
     simulate(async {
         let mut stage = Stage::new(seed, Quorum::Local).await;
         stage.isolate(&[2, 4]).await;
-        // Only node 4 coordinates the put, so its hints are lost with it.
+        // Only node 4 coordinates the puts, so their hints are lost with it.
         stage.cut(stage.client_at, 2);
-        stage.client.put(BUCKET, "k", "v").dw(2).await.expect("two near replicas answer");
+        let keys = ["k", "l", "m", "n", "o", "p", "q", "r"];
+        for key in keys {
+            stage.client.put(BUCKET, key, "v").dw(2).await.expect("two near replicas answer");
+        }
         [2, 4].into_iter().for_each(|node| stage.world.kill(node));
         let volume = stage.world.hosts[2].disk.snapshot();
         stage.world.network.clear();
@@ -289,15 +293,15 @@ pub fn one_of_two_near_volumes_returns(seed: u64) -> Verdict {
         stage.world.kill(2);
         stage.world.hosts[2].disk.restore(&volume);
         stage.world.start(2);
-        // The end of a refill would spread the put, so the get comes before it.
-        for _ in 0..3_000 {
-            if stage.world.running().all(|(_, node)| node.misplaced().is_none()) {
-                break;
-            }
-            sleep(Duration::from_millis(20)).await;
+        // Otherwise copies in the background would spread the puts.
+        stage.cut(stage.ip(2), 4);
+        for _ in 0..15 {
+            sleep(Duration::from_secs(1)).await;
             stage.world.restart_old_disks(6);
         }
         stage.isolate(&[0, 4]).await;
-        fresh(stage.client.get(BUCKET, "k").await.expect("the partition has moved").is_absent())
+        let reads = join_all(keys.map(async |key| stage.client.get(BUCKET, key).await)).await;
+        fresh(reads.iter().flatten().any(Fetched::is_absent))?;
+        stage.finish().await
     })
 }
