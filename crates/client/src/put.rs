@@ -15,14 +15,13 @@ use dynkv_proto::{
 };
 use dynkv_ring::{NodeId, Position};
 use dynkv_vclock::Dot;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep_until;
 use tracing::Instrument;
 
 use crate::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::inner::{Inner, deadline};
 use crate::key::check_key;
 use crate::request::{Answer, Routing, Target, read_reply};
-use crate::time::REPEAT_AFTER;
 use crate::{Context, Error, Fetched, Trace};
 
 /// The common part of puts and deletes.
@@ -123,7 +122,7 @@ impl Write {
         if depends_on_arrival {
             inner.learn_time().await;
         }
-        let (mut first_sent_at, mut is_repeated) = (None, false);
+        let (mut repeat_after, mut is_repeated) = (None, false);
         let (preferred, retry) = match if_tag {
             Some(_) if inner.view().features().is_enabled(Feature::Resilience) => {
                 (inner.leader(partition), RetryPolicy::Promised)
@@ -170,11 +169,12 @@ impl Write {
             message.tried = (attempts.is_retry() && !self.retry).then(|| attempts.tried().to_vec());
             is_repeated |= attempts.is_retry();
             let own = depends_on_arrival.then(|| {
-                let sent_at = *first_sent_at.get_or_insert_with(Instant::now);
+                let moment =
+                    *repeat_after.get_or_insert_with(|| inner.repeat_after(if_tag.is_some()));
                 match attempts.is_late() {
                     // The call has time left, so its estimate of the cluster's time is wrong.
                     true => AttemptTimes::new(0, None),
-                    false => inner.attempt_times(sent_at, deadline),
+                    false => inner.attempt_times(moment, deadline),
                 }
             });
             let times = own.into_iter().chain(self.times).reduce(AttemptTimes::earliest);
@@ -189,10 +189,10 @@ impl Write {
         let span = tracing::debug_span!("put", %put_id);
         let stored = inner.call_overtaking(routing, request, read).instrument(span).await;
         // Until then a coordinator would carry out an abandoned attempt without any question.
-        if let Some(sent_at) = first_sent_at
+        if let Some(moment) = repeat_after
             && (is_repeated || stored.as_ref().is_err_and(|it| it.outcome() == Outcome::Unknown))
         {
-            sleep_until(sent_at + REPEAT_AFTER).await;
+            sleep_until(moment).await;
         }
         let stored = stored.map(|(stored, is_overtaken)| Stored {
             put_id,

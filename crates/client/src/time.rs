@@ -12,7 +12,10 @@ use crate::inner::Inner;
 use crate::request::Target;
 
 /// A call whose attempt may still be on its way ends no sooner than this after it was first sent.
-pub(crate) const REPEAT_AFTER: Duration = Duration::from_millis(50);
+const REPEAT_AFTER: Duration = Duration::from_millis(50);
+
+/// The most that far replicas add to this. Nodes look for a repetition 1 s before that moment.
+const FAR_MAX: Duration = Duration::from_millis(750);
 
 /// A slower answer is not used: deadlines that count from it would be too early.
 const DELAY_MAX: Duration = Duration::from_millis(250);
@@ -41,9 +44,16 @@ impl Inner {
         Some(ms.saturating_add(between_ms(at, moment)).saturating_sub(between_ms(moment, at)))
     }
 
-    /// The times of a write that was first sent at `sent_at`.
-    pub(crate) fn attempt_times(&self, sent_at: Instant, deadline: Instant) -> AttemptTimes {
-        let repeat_after_ms = self.time_ms_at(sent_at + REPEAT_AFTER).unwrap_or(0);
+    /// Until when a write that is first sent now accepts no repetition. The leader of a condition
+    /// checks this moment after a round trip, by a time that far nodes make less exact.
+    pub(crate) fn repeat_after(&self, is_conditional: bool) -> Instant {
+        let far = if is_conditional { 3 * self.pool.farthest() } else { Duration::ZERO };
+        Instant::now() + REPEAT_AFTER + far.min(FAR_MAX)
+    }
+
+    /// Both moments in the time of the cluster.
+    pub(crate) fn attempt_times(&self, repeat_after: Instant, deadline: Instant) -> AttemptTimes {
+        let repeat_after_ms = self.time_ms_at(repeat_after).unwrap_or(0);
         AttemptTimes::new(repeat_after_ms, self.time_ms_at(deadline))
     }
 

@@ -37,3 +37,11 @@ fn quorum_is_set_exported_imported_and_dropped() {
         assert_eq!(run(&format!("get {quorum}/k")).ok(), "v");
     }
 }
+
+#[test]
+fn export_of_format_4_is_imported() {
+    let fleet = Fleet::start();
+    fleet.run(&["import", concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/export-4.ndjson")]).ok();
+    assert_eq!(report(&fleet, "bucket show b")["quorum"], "majority");
+    assert_eq!(run(&fleet, "get b/k").ok(), "v");
+}

@@ -14,6 +14,15 @@ use tokio::time::{Instant, sleep};
 
 use crate::first_seeds;
 
+fn far_world(seed: u64) -> World {
+    let mut world = World::new(seed, 6);
+    world.zones = 6;
+    for node in WEST {
+        world.network.move_far(world.hosts[node].address.ip(), ROUND_TRIP);
+    }
+    world
+}
+
 /// Replaces the value of a key again and again. Each get must return the last one.
 async fn rewrite(client: &Client, key: String, longest: &Cell<Duration>) {
     let mut last = None;
@@ -36,11 +45,7 @@ async fn rewrite(client: &Client, key: String, longest: &Cell<Duration>) {
 fn local_requests_outlive_growth_and_loss() {
     for seed in first_seeds(3) {
         simulate(async {
-            let mut world = World::new(seed, 6);
-            world.zones = 6;
-            for node in WEST {
-                world.network.move_far(world.hosts[node].address.ip(), ROUND_TRIP);
-            }
+            let mut world = far_world(seed);
             world.create_cluster(8, 1, 5).await;
             let operator = regions::beside(&world.client(Duration::from_secs(5)).await, 0);
             regions::name(&world, &operator).await;
@@ -74,4 +79,25 @@ fn local_requests_outlive_growth_and_loss() {
             }
         });
     }
+}
+
+#[test]
+fn each_quorum_has_its_long_round_trips() {
+    simulate(async {
+        let mut world = far_world(1);
+        world.create_cluster(8, 6, 0).await;
+        let client = regions::beside(&world.client(Duration::from_secs(5)).await, 0);
+        regions::name(&world, &client).await;
+        sleep(Duration::from_secs(5)).await;
+        client.put("b", "first", "v").if_absent().await.unwrap();
+        for (quorum, trips) in [(Quorum::Local, 0), (Quorum::Remote, 1), (Quorum::Majority, 2)] {
+            for key in 0..8 {
+                let put = client.with_quorum(quorum).put("b", format!("{quorum}{key}"), "v");
+                let put = if quorum == Quorum::Majority { put.if_absent() } else { put };
+                let begun = Instant::now();
+                put.await.unwrap();
+                assert_eq!(begun.elapsed().as_millis() / ROUND_TRIP.as_millis(), trips, "{quorum}");
+            }
+        }
+    });
 }
