@@ -121,6 +121,6 @@ async fn try_catch_up(
 }
 
 /// More than half of the replicas, or of those in the region to which the request is confined.
-pub(super) fn majority(context: &Context) -> u8 {
+fn majority(context: &Context) -> u8 {
     context.read_homes().len() as u8 / 2 + 1
 }

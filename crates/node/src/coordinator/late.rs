@@ -8,12 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{AttemptTimes, Failure, FailureCode, FindRepetition, FindRepetitionReply, Frame};
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use dynkv_quorum::Groups;
+use dynkv_ring::NodeId;
+use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::time::Instant;
 
 use crate::{
     coordinator::{
-        catch_up::majority,
         request::{Context, failure},
         retry::{LOOKUP_FRACTION, refusal},
     },
@@ -58,8 +59,14 @@ pub(super) async fn check_not_late(
         return Ok(());
     }
     let within_ms = (latest_ms - times.repeat_after_ms).saturating_add(HEAD_START_MS);
+    // Far nodes make the time inexact, so `local` waits for them only if the moment has passed.
+    let needed = match now.is_some_and(|now| now.earliest_ms < times.repeat_after_ms) {
+        true => Groups::default().majority_of(&context.read_homes()),
+        false => context.witnesses(),
+    };
     if let Some(put_id) = new.operation.put_id()
-        && is_repeated_elsewhere(core, context, FindRepetition::new(put_id, within_ms)).await
+        && is_repeated_elsewhere(core, context, FindRepetition::new(put_id, within_ms), needed)
+            .await
     {
         core.metrics.puts_refused_late.inc();
         return Err(refusal(core, context, &WriteError::Superseded));
@@ -67,14 +74,19 @@ pub(super) async fn check_not_late(
     Ok(())
 }
 
-/// Asks the home replicas, until one remembers a repetition or a majority rules it out.
-async fn is_repeated_elsewhere(core: &Core, context: &Context, question: FindRepetition) -> bool {
-    let (me, homes) = (core.cluster.me.id, context.read_homes());
+/// Asks the home replicas, until one remembers a repetition or the `needed` ones rule it out.
+async fn is_repeated_elsewhere(
+    core: &Core,
+    context: &Context,
+    question: FindRepetition,
+    needed: Groups<NodeId>,
+) -> bool {
+    let (me, homes) = (core.cluster.me.id, &context.members.homes);
     let mut denials = match core.replica.find_repetition(&question) {
         // The transaction finds the version, or refuses the attempt.
         Some(true) => return false,
-        Some(false) => u8::from(homes.contains(&me)),
-        None => 0,
+        Some(false) => vec![me],
+        None => Vec::new(),
     };
     core.metrics.repetitions_sought.inc();
     context.trace.add(me, || "asks the others whether the write has been repeated".into());
@@ -82,16 +94,18 @@ async fn is_repeated_elsewhere(core: &Core, context: &Context, question: FindRep
         (Frame::new(&question, Bytes::new()), context.time_left() / LOOKUP_FRACTION);
     let others = homes.iter().filter(|home| **home != me && core.peers.is_reachable(**home));
     let ask = |home| {
-        core.peers.call_with(home, Class::Foreground, frame.clone(), timeout, Patience::Suspicious)
+        core.peers
+            .call_with(home, Class::Foreground, frame.clone(), timeout, Patience::Suspicious)
+            .map(move |answer| (home, answer))
     };
     let mut answers: FuturesUnordered<_> = others.copied().map(ask).collect();
-    while denials < majority(context)
-        && let Some(answer) = answers.next().await
+    while !needed.are_met(|home| denials.contains(home))
+        && let Some((home, answer)) = answers.next().await
     {
         let reply = answer.ok().and_then(|frame| frame.message::<FindRepetitionReply>().ok());
         match reply.and_then(|reply| reply.is_repeated) {
             Some(true) => return true,
-            Some(false) => denials += 1,
+            Some(false) => denials.push(home),
             None => {}
         }
     }

@@ -182,7 +182,9 @@ impl Context {
     /// Names the group of home replicas that a request has missed.
     pub(super) fn unmet(&self, (count, homes): (usize, &[NodeId])) -> String {
         let name = match self.demand {
-            Demand { majority: true, .. } => Named::Majority,
+            Demand { majority: true, .. } if homes.len() == self.members.homes.len() => {
+                Named::Majority
+            }
             Demand { remote: true, .. } => Named::Remote,
             _ => Named::Local,
         };

@@ -6,7 +6,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use dynkv_client::{Client, Fetched};
-use dynkv_proto::{BucketChange, BucketQuorum, Quorum};
+use dynkv_proto::{AttemptTimes, BucketChange, BucketQuorum, PutId, Quorum};
 use dynkv_ring::Change;
 use futures_util::future::join_all;
 use tokio::time::sleep;
@@ -303,5 +303,25 @@ pub fn one_of_two_near_volumes_returns(seed: u64) -> Verdict {
         let reads = join_all(keys.map(async |key| stage.client.get(BUCKET, key).await)).await;
         fresh(reads.iter().flatten().any(Fetched::is_absent))?;
         stage.finish().await
+    })
+}
+
+/// A put is repeated and deleted in the west during a cut. Then its first attempt reaches the east.
+pub fn held_attempt_arrives_after_a_cut(seed: u64) -> Verdict {
+    simulate(async {
+        let stage = Stage::new(seed, Quorum::Local).await;
+        let (east, west) = (&stage.client, beside(&stage.client, 1));
+        stage.isolate(&WEST).await;
+        west.learn_time().await;
+        let times = AttemptTimes::new(west.time_ms().expect("the nodes agree"), None);
+        let put = west.put(BUCKET, "k", "v").retry_of(PutId(7)).await.expect("the west is well");
+        west.delete(BUCKET, "k").context(&put.context).await.expect("the west is well");
+        stage.world.network.clear();
+        sleep(SETTLE).await;
+        drop(east.put(BUCKET, "k", "v").put_id(PutId(7)).attempt_times(times).await);
+        match east.get(BUCKET, "k").await.expect("all is well").is_absent() {
+            true => Ok(()),
+            false => Err(Violation { promise: "a delete stays", key: None, what: "found".into() }),
+        }
     })
 }

@@ -101,3 +101,8 @@ fn each_quorum_has_its_long_round_trips() {
         }
     });
 }
+
+#[test]
+fn late_attempt_asks_the_other_region() {
+    regions::scenarios::held_attempt_arrives_after_a_cut(1).unwrap();
+}
