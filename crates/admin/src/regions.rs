@@ -41,8 +41,9 @@ reports! {
 impl Region {
     /// A warning if the partitions have different numbers of replicas here.
     pub(crate) fn unevenness(&self) -> Option<String> {
+        let risk = if self.replicas_min == 0 { ", so some keys have no copy there" } else { "" };
         (self.replicas_min != self.replicas_max)
-            .then(|| format!("the partitions differ in their numbers of replicas: {self}"))
+            .then(|| format!("the partitions differ in their numbers of replicas: {self}{risk}"))
     }
 }
 

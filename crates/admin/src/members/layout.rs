@@ -83,11 +83,17 @@ pub(super) fn warnings(plan: &Plan) -> Vec<String> {
             "reads will be sure to see only the writes of their own region in",
         );
     }
+    let (known, named) = (plan.before().regions().names(), plan.after().regions().names());
+    let is_empty = |name: &&str| !after.iter().any(|it| it.region == *name);
+    warn(
+        named.difference(&known).copied().filter(is_empty).collect(),
+        "check the zones, because a naming is final and this region has no member",
+    );
     let removed: Vec<_> = plan.removed_at_once().collect();
     let is_lost = |region: &&Region| region.nodes.iter().all(|node| removed.contains(node));
     warn(
         before.iter().filter(is_lost).map(|it| &*it.region).collect(),
-        "all remaining members must be up, and writes that have not reached another region are lost with",
+        "all remaining members must be up, and every write is lost that exists only in this region",
     );
     if n > was {
         warnings.push(format!(

@@ -125,7 +125,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
         problems.extend(nodes::of_writes(status, w.into(), quorum_counter(view)));
         problems.extend(data::of_partitions(status, health));
         problems.extend(settings::of_placement(view.ring()));
-        problems.extend(settings::of_regions(view.membership()));
+        problems.extend(settings::of_regions(view.membership(), status));
         problems.extend(of_zones(view.ring()));
         problems.extend(settings::of_buckets(view.buckets(), view.ring()));
         problems.extend(settings::of_history(view.history()));

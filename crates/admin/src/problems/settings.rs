@@ -77,8 +77,8 @@ pub(super) fn of_placement(ring: &Ring) -> Vec<Problem> {
     problems
 }
 
-/// Regions that cannot be used yet, or that hold uneven numbers of replicas.
-pub(super) fn of_regions(membership: &Membership) -> Vec<Problem> {
+/// Regions that cannot be used yet, are silent, or hold uneven numbers of replicas.
+pub(super) fn of_regions(membership: &Membership, rows: &[NodeStatus]) -> Vec<Problem> {
     let named = membership.regions();
     if named.is_empty() {
         return Vec::new();
@@ -91,6 +91,13 @@ pub(super) fn of_regions(membership: &Membership) -> Vec<Problem> {
         let text = "the regions are not ready, so the quorums local and remote are refused";
         let help = "they become ready when all members are up, nothing moves and no hint waits";
         problems.push(Problem::of(Warning, "regions", None, text, help));
+    }
+    for Region { region, nodes, .. } in regions::all(membership) {
+        if !rows.iter().any(|row| nodes.contains(&row.info.id) && row.answer.is_ok()) {
+            let text = format!("no node of region {region} answers");
+            let help = "repair the link; if the region is gone for good, see docs/regions.md";
+            problems.push(Problem::of(Warning, "regions", None, text, help));
+        }
     }
     // A join and the first naming may have been accepted at the same time.
     for node in membership.members().map(|it| it.member.id).filter(|it| named.of(it).is_none()) {

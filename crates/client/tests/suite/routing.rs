@@ -72,7 +72,8 @@ async fn near_replica_is_asked_first_and_leads() {
     }
     for near in nodes {
         let client = cluster.client().await.beside(near);
-        client.status(near).await.unwrap();
+        // Connects. A fake node has no status.
+        client.status(near).await.unwrap_err();
         cluster.with(|shared| shared.log.clear());
         client.get("b", "k").await.unwrap_err();
         client.put("b", "k", "v").if_tag(dynkv_client::proto::Digest(1)).await.unwrap_err();

@@ -446,7 +446,7 @@ impl<'a> Read<'a> {
         let empty = empty.map(|home| format!("{home}: its disk is new and has no copy yet"));
         let why = self.quorum.why_missed(self.errors.iter().cloned().chain(empty));
         if let Some(group) = self.quorum.unmet_group() {
-            let unmet = self.context.unmet(group);
+            let unmet = self.context.unmet(self.core.cluster.me.id, group);
             let message = format!("{unmet}, and too few answer: {why}. See `dyn status`");
             return failure(view, code, message);
         }

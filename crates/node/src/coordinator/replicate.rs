@@ -531,7 +531,10 @@ impl<'a> Replication<'a> {
     /// The outcome is unknown: the version exists, but on fewer replicas than requested.
     fn missed(&self, code: FailureCode) -> Failure {
         let (need, got) = (self.need, self.quorum.got());
-        let unmet = self.quorum.unmet_group().map(|group| self.context.unmet(group));
+        let unmet = self
+            .quorum
+            .unmet_group()
+            .map(|group| self.context.unmet(self.core.cluster.me.id, group));
         let why = self.quorum.why_missed(unmet.into_iter().chain(self.errors.iter().cloned()));
         let message = format!(
             "written to {} of {} replicas ({} of {} on disk, {} of {} home replicas) before the deadline: it may survive or not; {why}. See `dyn status`",

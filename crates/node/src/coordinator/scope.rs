@@ -69,7 +69,9 @@ impl Demand {
             _ => return Ok(demand),
         };
         let names = Vec::from_iter(regions.names()).join(", ");
-        let message = format!("{problem}: set `region` in the cluster file to one of {names}");
+        let message = format!(
+            "{problem}: choose one of {names}, as `region` in the cluster file or with --region"
+        );
         Err(failure(view, code, message))
     }
 
@@ -180,7 +182,7 @@ impl Context {
     }
 
     /// Names the group of home replicas that a request has missed.
-    pub(super) fn unmet(&self, (count, homes): (usize, &[NodeId])) -> String {
+    pub(super) fn unmet(&self, me: NodeId, (count, homes): (usize, &[NodeId])) -> String {
         let name = match self.demand {
             Demand { majority: true, .. } if homes.len() == self.members.homes.len() => {
                 Named::Majority
@@ -191,6 +193,11 @@ impl Context {
         let homes: Vec<&str> = homes.iter().map(NodeId::as_str).collect();
         let what =
             self.demand.all_but().map_or(format!("the quorum {name}"), |_| "the read".into());
-        format!("{what} needs {count} of the home replicas {}", homes.join(", "))
+        let is_unplaced = self.demand.local && self.demand.region().is_none();
+        let why = if is_unplaced { " (the client has no region)" } else { "" };
+        format!(
+            "at coordinator {me}, {what} needs {count} of the home replicas {}{why}",
+            homes.join(", ")
+        )
     }
 }

@@ -142,7 +142,7 @@ fn check_reachable(
     {
         let message = format!(
             "{}, and too few can be reached ({}): nothing was written; see `dyn status`",
-            context.unmet(group),
+            context.unmet(core.cluster.me.id, group),
             down(core, group.1)
         );
         return Err(failure(&context.view, FailureCode::Quorum, message));

@@ -27,6 +27,7 @@ fn dev_runs_two_regions() {
     check_examples(PAGE, &home.path(""), &format!("exec 2>&1; dyn() {{ '{DYN}' \"$@\"; }}"));
     assert!(home.run(&["status"]).ok().contains("6 replicas each (3 in eu, 3 in us)"));
     assert_eq!(home.json(&["ring", "show"])["members"][5]["region"], "us");
+    assert!(home.run(&["cluster", "plan", "--region", "ap=typo"]).ok().contains("no member: ap"));
     stop(dev);
     home.run(&["dev", "--regions", "eu,asia"]).fails(2, "does not have these regions");
 }
@@ -127,6 +128,8 @@ async fn cluster_grows_to_two_regions_and_loses_one() {
     (3..6).for_each(|node| fleet.kill(node));
     local.goes_on().await;
     run(&fleet, "get strict/early").fails(3, "the quorum majority needs 4");
+    let diag = run(&fleet, "diag --json");
+    assert!(String::from_utf8_lossy(&diag.stdout).contains("no node of region us"), "{diag:?}");
     apply(&fleet, "--remove n4").await;
     let written = [("strict", strict), ("orders", remote), ("carts", local.stop().await)];
     let client = Client::connect(&file).await.unwrap();
