@@ -78,7 +78,7 @@ async fn requests_have_their_answers() {
         ("GET", "/v1/kv/d%C3%BC/%ff%00%2fx", &[], "", 200, "bytes"),
         // The answer names the mistake in the request.
         ("GET", "/v1/kv/b/k?r=4", &[], "", 400, "above n = 3"),
-        ("GET", "/v1/kv/b/k?R=1", &[], "", 400, "use r, read_quorum, pr, timeout, wait"),
+        ("GET", "/v1/kv/b/k?R=1", &[], "", 400, "use r, read_quorum, pr, quorum, timeout"),
         ("GET", "/v1/kv/b/", &[], "", 400, "the key is empty"),
         ("GET", "/v1/kv/b/k?wait=1s", &[], "", 400, "If-None-Match"),
         ("PUT", "/v1/kv/b/k", &[("dynkv-context", "x")], "v", 400, "context"),
