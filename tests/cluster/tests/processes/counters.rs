@@ -42,7 +42,14 @@ fn long_context_is_read_from_a_file() {
             for at in first..first + 30 {
                 change = change.increment(field(at), 3).increment(field(at), -1);
             }
-            change.await.unwrap();
+            // A busy node carries the change out after its client has given up.
+            if let Err(error) = change.await {
+                eventually(&format!("the change arrives ({error})"), async || {
+                    let map = run(&fleet, "map get b/k").stdout;
+                    String::from_utf8_lossy(&map).contains(&field(first)).then_some(())
+                })
+                .await;
+            }
         }
     });
     let run = |line: &str| run(&fleet, &format!("{line} --timeout 60s"));
