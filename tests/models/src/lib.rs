@@ -9,6 +9,7 @@
 //! - [`disks`]: only an operator gives up the last copy of a write.
 //! - [`folded`]: why a put without a context needs two requests.
 //! - [`founding`]: how a cluster is created at most once.
+//! - [`keepers`]: a round of garbage collection skips no node that may hold its partition.
 //! - [`late`]: no late attempt of a repeated write undoes a later write.
 //! - [`reconfig`]: which replicas serve a partition while nodes join, leave, fail and are replaced.
 
@@ -18,5 +19,6 @@ pub mod disks;
 pub mod engine;
 pub mod folded;
 pub mod founding;
+pub mod keepers;
 pub mod late;
 pub mod reconfig;

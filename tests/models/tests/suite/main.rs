@@ -5,6 +5,7 @@ mod conditions;
 mod disks;
 mod folded;
 mod founding;
+mod keepers;
 mod late;
 mod reconfig;
 mod regions;
