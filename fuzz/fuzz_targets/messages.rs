@@ -31,7 +31,8 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     RepairStatus RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList ReplicaListReply
     BucketSizes BucketSizesReply
     Redundancy RedundancyReply DiskUse DiskUseReply
-    Refill GcOffer GcOfferReply
+    Refill GcOffer GcOfferReply Enrol EnrolReply RollCall RollCallReply KeeperList KeeperListReply
+    GcAskKeeper GcAskKeeperReply
     BucketLoad BucketLoadReply KeyLoad KeyLoadReply
     TakeSnapshot StoresAside StoresAsideReply BeginFetch BeginFetchReply FetchPiece FetchPieceReply
     EndFetch NoteBackup NotedReply DeleteSnapshot DeleteSnapshotReply

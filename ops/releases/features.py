@@ -80,6 +80,7 @@ FEATURES: dict[str, tuple[list[str], Callable[[Cluster, Path], None] | None]] = 
     # These refuse no command.
     "resilience": ([], None),
     "long_history": ([], None),
+    "keepers": ([], None),
 }
 
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use dynkv_client::proto::{InspectKeyReply, StoredState, StoredVersion, VersionDetails};
+use dynkv_client::proto::{
+    InspectKeyReply, StoredState, StoredVersion, VersionDetails, are_keepers_limited,
+};
 use dynkv_client::ring::{NodeId, Position};
 use dynkv_client::{Client, ClusterView};
 use serde::Serialize;
@@ -26,7 +28,10 @@ pub async fn report(
     let view = client.view();
     let partition = Position::of(bucket, key).partition(view.ring().partitions());
     let (homes, nodes) = (view.ring().homes(partition), view.ring().preference_list(partition));
-    let mut place = Place::of(&view, bucket, key, partition.0, homes, &nodes);
+    let few =
+        are_keepers_limited(view.membership()).then(|| view.membership().fallbacks(partition));
+    let mut place =
+        Place::of(&view, bucket, key, partition.0, homes, few.as_ref().unwrap_or(&nodes));
     if versions {
         let limit = answer_time(client);
         let ask = |node| -> Question<_> {

@@ -12,31 +12,30 @@
 //! A disk that was restored from a snapshot has a new id. It keeps its data, unless a round was
 //! decided since the snapshot. So does a store that returns after its node has used another one.
 //!
-//! See `docs/protocols/garbage-collection.md`.
+//! See `docs/protocols/garbage-collection.md`. In a large cluster, an admitted disk must also enrol
+//! for each partition: see `keepers`.
 
-use std::{ops::ControlFlow, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     Admit, AdmitReply, Failure, FailureCode, Frame, Marks, PartitionMarks, RecoveryChange,
 };
-use dynkv_ring::{Change, History, NodeId, most_hosts};
+use dynkv_ring::{Change, History, NodeId, PartitionId, most_hosts};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
-use tokio::{
-    sync::oneshot,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 use crate::{
     cluster::{NotServing, View, disk},
     core::Core,
     membership::MembershipChanges,
     peers::PeerError,
-    placement::losses,
+    placement::losses::is_awaited,
     planted::{self, Bug},
-    replica::marks::{MergeError, Written},
-    storage::{Apply, Done, Durability, Space, StorageError},
+    record::partition_prefix,
+    replica::marks::{MergeError, Written, latest_marks},
+    storage::{Space, StorageError},
 };
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -125,11 +124,10 @@ impl Admission {
         // have been decided without it.
         let is_first =
             state.first_disk == Some(disk) && founding.iter().any(|member| member.id == me);
-        let mut marks = if is_first { Vec::new() } else { ask(core, &view, disk).await? };
-        if holds_data(core)? && !planted::is(Bug::RestoredTakenForEmpty) {
-            keep_own_marks(core, &mut marks)?;
-        }
-        enter(core, disk, marks, state.first_disk != Some(disk)).await?;
+        let marks = if is_first { BTreeMap::new() } else { ask(core, &view, disk).await? };
+        // The answers may have brought the limit.
+        let must_enrol = !is_first && core.cluster.view().are_keepers_limited;
+        enter(core, marks, must_enrol, state.first_disk != Some(disk)).await?;
         if !is_first {
             core.metrics.disks_admitted.inc();
             tracing::info!(%me, disk, "this node's disk is admitted");
@@ -151,8 +149,12 @@ impl Admission {
         announced.map(drop).map_err(|failure| AdmitError::History(failure.message))
     }
 
-    /// Answers a node that asks for the admission of its disk.
-    pub(crate) async fn answer(self: Arc<Self>, request: Admit) -> Result<AdmitReply, Failure> {
+    /// Answers a node that asks for the admission of its disk, or only for a confirmation.
+    pub(crate) async fn answer(
+        self: Arc<Self>,
+        request: Admit,
+        confirms: bool,
+    ) -> Result<AdmitReply, Failure> {
         let core = &self.core;
         let refused = |code, reason: String| {
             Failure::not_done(code, format!("node {}: {reason}", core.cluster.me.id))
@@ -162,34 +164,27 @@ impl Admission {
             Ok(()) => {}
             // A restored disk that waits for most hosts holds data, so it is no newcomer.
             Err(NotServing::Admitting { .. }) if !core.cluster.is_admitted() => {
-                let history = view.history.to_bytes().into();
+                let history = if confirms { Vec::new() } else { view.history.to_bytes() }.into();
                 return Ok(AdmitReply { marks: Vec::new(), history, is_newcomer: true });
             }
             Err(reason) => return Err(refused(FailureCode::NotServing, reason.to_string())),
         }
-        let (sender, answered) = oneshot::channel();
-        let shared = core.clone();
         // Answer from within a transaction. The answer then contains every round that was promised
         // before it. A round that arrives later is refused if its history lacks the disk.
-        let apply: Apply = Box::new(move |_| {
-            let view = shared.cluster.view();
+        let stored = core.transact(move |core, _| {
+            let view = core.cluster.view();
             let named = view.membership.member(&request.node).and_then(|state| state.disk);
-            let reply = (named == Some(request.disk)).then(|| AdmitReply {
-                marks: (shared.replica.marks.all_written().into_iter())
-                    .map(|(partition, marks)| PartitionMarks { partition, marks })
-                    .collect(),
-                history: view.history.to_bytes().into(),
-                is_newcomer: false,
-            });
-            Box::new(move |outcome: Result<(), StorageError>| {
-                drop(sender.send(outcome.map(|()| reply)));
-            }) as Done
+            let (marks, history) = match confirms {
+                true => Default::default(),
+                false => (core.replica.marks.all_written(), view.history.to_bytes()),
+            };
+            let marks =
+                marks.into_iter().map(|(partition, marks)| PartitionMarks { partition, marks });
+            let reply =
+                AdmitReply { marks: marks.collect(), history: history.into(), is_newcomer: false };
+            (named == Some(request.disk)).then_some(reply)
         });
-        let stored = match core.replica.storage.submit(Durability::Disk, apply) {
-            Ok(()) => answered.await.unwrap_or(Err(StorageError::Closed)),
-            Err(error) => Err(error),
-        };
-        match stored {
+        match stored.await {
             Ok(Some(reply)) => Ok(reply),
             Ok(None) => {
                 let reason = format!(
@@ -238,7 +233,7 @@ async fn confirm(core: &Core) {
         let others: Vec<NodeId> = members.filter(|id| !confirmed.contains(id)).collect();
         let all = others.is_empty();
         let asked = others.into_iter().map(|other| async move {
-            let frame = Frame::new(&Admit { node: me, disk }, Bytes::new());
+            let frame = Frame::new(&Admit { node: me, disk }, Bytes::from_static(&[1]));
             let answer = core
                 .peers
                 .request::<AdmitReply>(other, Class::Background, frame, CALL_TIMEOUT)
@@ -259,12 +254,6 @@ async fn confirm(core: &Core) {
     }
 }
 
-/// Whether a partition waits for a former disk of this node.
-fn is_awaited(core: &Core) -> bool {
-    let (_, awaited) = losses::waiting(core, &core.cluster.view());
-    awaited.iter().any(|disk| disk.node == core.cluster.me.id)
-}
-
 /// Why a disk was not admitted.
 #[derive(Debug, thiserror::Error)]
 enum AdmitError {
@@ -280,7 +269,7 @@ enum AdmitError {
 
 /// Asks the other members for admission. Returns the latest marks of those that have answered, if
 /// they are a majority.
-async fn ask(core: &Core, view: &View, disk: u64) -> Result<Vec<PartitionMarks>, AdmitError> {
+async fn ask(core: &Core, view: &View, disk: u64) -> Result<BTreeMap<u32, Marks>, AdmitError> {
     let me = core.cluster.me.id;
     let members = || view.membership.members().map(|state| &state.member);
     let others: Vec<NodeId> = members().map(|it| it.id).filter(|id| *id != me).collect();
@@ -294,7 +283,7 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<Vec<PartitionMarks>,
         }
     });
     let (mut admitting, mut newcomers) = (Vec::new(), vec![me]);
-    let mut greatest = std::collections::BTreeMap::<u32, Marks>::new();
+    let mut greatest = BTreeMap::<u32, Marks>::new();
     for (other, answer) in others.iter().zip(join_all(asked).await) {
         let (reply, _) = match answer {
             Ok(reply) => reply,
@@ -316,9 +305,7 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<Vec<PartitionMarks>,
         admitting.push(*other);
         for PartitionMarks { partition, marks } in reply.marks {
             let greatest = greatest.entry(partition).or_default();
-            greatest.promise = greatest.promise.max(marks.promise);
-            greatest.decided = greatest.decided.max(marks.decided);
-            greatest.agreed = greatest.promise;
+            *greatest = latest_marks(*greatest, marks);
         }
     }
     // Members that wait for admission do not count. Otherwise, several new disks would wait for
@@ -331,58 +318,63 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<Vec<PartitionMarks>,
     if !suffices {
         return Err(AdmitError::TooFew { got: admitting.len() });
     }
-    Ok(greatest.into_iter().map(|(partition, marks)| PartitionMarks { partition, marks }).collect())
+    Ok(greatest)
 }
 
-/// Whether this disk holds records or hints, because it was restored from a snapshot.
-fn holds_data(core: &Core) -> Result<bool, StorageError> {
+fn has_any(core: &Core, space: Space, prefix: &[u8]) -> Result<bool, StorageError> {
     let mut found = false;
-    for space in [Space::Records, Space::Hints] {
-        core.replica.storage.scan(space, &[], &[], &mut |_, _| {
-            found = true;
-            ControlFlow::Break(())
-        })?;
+    core.replica.storage.scan(space, prefix, &[], &mut |_, _| {
+        found = true;
+        ControlFlow::Break(())
+    })?;
+    Ok(found)
+}
+
+/// The partitions for which a restored or returned disk keeps its own agreement, sorted. A disk
+/// that need not enrol keeps all partitions.
+fn partitions_with_data(core: &Core, must_enrol: bool) -> Result<Vec<u32>, StorageError> {
+    let mut found = Vec::new();
+    let has_data = has_any(core, Space::Records, &[])? || has_any(core, Space::Hints, &[])?;
+    if has_data && !planted::is(Bug::RestoredTakenForEmpty) {
+        for partition in 0..core.cluster.view().membership.partitions().get() {
+            if !must_enrol
+                || !core.replica.hints.has_none_in(partition)
+                || has_any(core, Space::Records, &partition_prefix(PartitionId(partition)))?
+            {
+                found.push(partition);
+            }
+        }
     }
     Ok(found)
 }
 
-/// Replaces the marks for an empty disk by those for a restored one. An empty disk has agreed to
-/// every round, since it holds nothing that a round has removed. A restored disk has agreed to
-/// nothing since its snapshot.
-fn keep_own_marks(core: &Core, marks: &mut [PartitionMarks]) -> Result<(), MergeError> {
-    for PartitionMarks { partition, marks } in marks {
-        core.replica.marks.check_disk_current(*partition, marks)?;
-        let own = core.replica.marks.durable(*partition);
-        marks.promise = marks.promise.max(own.promise);
-        marks.decided = marks.decided.max(own.decided);
-        marks.agreed = own.agreed;
-    }
-    Ok(())
-}
-
-/// Stores the marks, and that the disk is admitted.
+/// Stores that the disk is admitted, unless its data has missed a round. It takes over the `latest`
+/// marks now, or when it enrols.
 async fn enter(
-    core: &Core,
-    disk: u64,
-    marks: Vec<PartitionMarks>,
+    core: &Arc<Core>,
+    mut latest: BTreeMap<u32, Marks>,
+    must_enrol: bool,
     replaces_disk: bool,
-) -> Result<(), StorageError> {
-    let (sender, entered) = oneshot::channel();
-    let book = core.replica.marks.clone();
-    let apply: Apply = Box::new(move |tx| {
-        let begin = |PartitionMarks { partition, marks }| book.begin_with(tx, partition, marks);
-        let written: Vec<Written> = marks.into_iter().map(begin).collect();
-        disk::note_admitted(tx, disk);
+) -> Result<(), AdmitError> {
+    let with_data = partitions_with_data(core, must_enrol)?;
+    for (partition, marks) in with_data.iter().filter_map(|it| latest.get_key_value(it)) {
+        core.replica.marks.check_not_missed(*partition, marks)?;
+    }
+    let written = core.transact(move |core, tx| {
+        let book = &core.replica.marks;
+        disk::note_admitted(tx, core.cluster.me.disk);
         if replaces_disk {
             tx.put(Space::Meta, disk::REFILLING, Bytes::from_static(b"1"));
         }
-        Box::new(move |outcome: Result<(), StorageError>| {
-            if outcome.is_ok() {
-                written.into_iter().for_each(Written::synced);
-            }
-            drop(sender.send(outcome));
-        }) as Done
+        if must_enrol {
+            book.roles.begin(tx, &with_data);
+            latest.clear();
+        }
+        let inherit = |(partition, marks)| {
+            book.inherit(tx, partition, marks, with_data.binary_search(&partition).is_ok())
+        };
+        latest.into_iter().map(inherit).collect::<Vec<_>>()
     });
-    core.replica.storage.submit(Durability::Disk, apply)?;
-    entered.await.unwrap_or(Err(StorageError::Closed))
+    written.await?.into_iter().for_each(Written::synced);
+    Ok(())
 }

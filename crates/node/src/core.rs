@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use dynkv_proto::{Feature, Recoveries, Warning, WarningKind};
 use dynkv_ring::{FoundingId, NodeId};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
     background::{Background, Work},
@@ -16,7 +16,7 @@ use crate::{
     peers::{Peers, expiry_warnings, gossip::GossipState},
     planted::{self, Bug},
     replica::Replica,
-    storage::{ReadFor, StorageError, read_apart},
+    storage::{Apply, Durability, ReadFor, StorageError, Transaction, read_apart},
 };
 
 /// This node, its cluster and its peers. Each field has its own locks, and no lock is held while
@@ -73,6 +73,20 @@ impl Core {
             read_apart(&*self.replica.storage, ReadFor::Background, measured).await?;
         self.background.charge(work, took);
         Ok(read)
+    }
+
+    /// Runs `apply` as a transaction, and returns its result when the transaction is on disk.
+    pub(crate) async fn transact<T: Send + 'static>(
+        self: &Arc<Self>,
+        apply: impl FnOnce(&Core, &mut Transaction<'_>) -> T + Send + 'static,
+    ) -> Result<T, StorageError> {
+        let (core, (sender, done)) = (self.clone(), oneshot::channel());
+        let apply: Apply = Box::new(move |tx| {
+            let result = apply(&core, tx);
+            Box::new(move |outcome| drop(sender.send(outcome.map(|()| result))))
+        });
+        self.replica.storage.submit(Durability::Disk, apply)?;
+        done.await.unwrap_or(Err(StorageError::Closed))
     }
 
     /// Notes in the data directory to which founding this node belongs, so that it does not forget

@@ -18,6 +18,7 @@
 //! - `watch` tells clients which keys of a bucket have changed.
 //! - `gc` removes tombstones and old context entries; `space` frees the bytes of expired values,
 //!   and reports the sizes of buckets.
+//! - `keepers` limits the nodes that may hold a partition, and that `gc` has to ask.
 //! - `snapshots` copies the store while the node serves; `migration` and `conversion` update an old
 //!   one, and `salvage` rebuilds a damaged one.
 //! - `reconfig` moves partitions to the nodes that should hold them, `transfers` reports on it.
@@ -32,6 +33,7 @@
 //! node
 //! server conversion migration salvage
 //! coordinator hints trees heal admission reconfig redundancy snapshots space watch
+//! keepers
 //! anti_entropy gc membership
 //! transfers gossip
 //! placement remote
@@ -64,6 +66,7 @@ mod gc;
 mod gossip;
 mod heal;
 mod hints;
+mod keepers;
 mod membership;
 mod memory;
 mod metrics;

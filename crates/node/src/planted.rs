@@ -341,4 +341,24 @@ bugs! {
     EditOutlivesCollectedDelete,
     /// A node uses an empty tally again after a round has forgotten it.
     TallyOutlivesRound,
+    /// A round asks the nodes that the ring names now, and ignores the lists.
+    KeepersOfRingOnly,
+    /// One replica is enough to enrol a keeper.
+    EnrolledByOne,
+    /// A new keeper does not take over the latest marks.
+    KeeperWithoutMarks,
+    /// A node that is no keeper stores states and compares marks.
+    StrangerComparesMarks,
+    /// A keeper resigns although it has hints.
+    ResignsWithHints,
+    /// A keeper that cannot be reached is struck off.
+    SilentKeeperStruckOff,
+    /// A new replica does not take over the lists of keepers.
+    ListsStayBehind,
+    /// The lists of a minority of the replicas count as complete.
+    ListsOfMinority,
+    /// A restored disk enrols like an empty one.
+    RestoredEnrolsAsEmpty,
+    /// A refill asks only the keepers that the ring names now.
+    RefillIgnoresLists,
 }

@@ -45,6 +45,9 @@ pub enum Feature {
     LongHistory,
     /// Changes of n, regions, and named quorums. It requires all earlier features.
     Regions,
+    /// With more than nine hosts, only a few nodes may hold each partition, and garbage collection
+    /// asks only them. It requires all earlier features.
+    Keepers,
 }
 
 impl Feature {
@@ -63,6 +66,7 @@ impl Feature {
             Feature::Resilience,
             Feature::LongHistory,
             Feature::Regions,
+            Feature::Keepers,
         ]
         .into_iter()
     }
@@ -78,6 +82,7 @@ impl Feature {
             Feature::Resilience => 6,
             Feature::LongHistory => 7,
             Feature::Regions => 8,
+            Feature::Keepers => 9,
         }
     }
 
@@ -92,6 +97,7 @@ impl Feature {
             Feature::Resilience => "resilience",
             Feature::LongHistory => "long_history",
             Feature::Regions => "regions",
+            Feature::Keepers => "keepers",
         }
     }
 
@@ -106,6 +112,7 @@ impl Feature {
             Feature::Resilience => "conditions and the freeing of space go on with a member down",
             Feature::LongHistory => "a change of the cluster does not rewrite the stored history",
             Feature::Regions => "changes of n, regions, and the quorums majority, local and remote",
+            Feature::Keepers => "a large cluster collects garbage while some hosts are down",
         }
     }
 
@@ -116,7 +123,7 @@ impl Feature {
             Feature::Data => "0.1.2",
             Feature::Revocation => "0.1.2",
             Feature::DeleteWins | Feature::Counters | Feature::Resilience => "0.1.3",
-            Feature::LongHistory | Feature::Regions => "0.1.4",
+            Feature::LongHistory | Feature::Regions | Feature::Keepers => "0.1.4",
         }
     }
 
@@ -138,6 +145,7 @@ impl Feature {
             kinds::LIST_MANY | kinds::REPLICA_LIST_MANY => Some(Feature::Resilience),
             kinds::WATCH_START | kinds::WATCH_POLL => Some(Feature::Data),
             kinds::EDIT_MAP | kinds::TOUCH => Some(Feature::Counters),
+            kinds::ENROL..=kinds::GC_ASK_KEEPER => Some(Feature::Keepers),
             kinds::SCOPED => Some(Feature::Regions),
             _ => None,
         }

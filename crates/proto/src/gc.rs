@@ -105,6 +105,8 @@ message! {
 
 message! {
     /// Asks a member to admit a new disk.
+    ///
+    /// Body: one byte if the disk is admitted already, and needs neither marks nor the history.
     ADMIT, Admit => AdmitReply {
         /// The node that asks, and to which the disk belongs.
         node: NodeId,

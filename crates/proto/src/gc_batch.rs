@@ -42,6 +42,9 @@ impl GcAskBatchReply {
 
 message! {
     /// Phase 1 of several rounds.
+    ///
+    /// Body, once the [keepers are limited](crate::are_keepers_limited): the epoch of each round,
+    /// as a big-endian `u64`.
     #[non_exhaustive]
     GC_PREPARE_BATCH, GcPrepareBatch => GcVotesReply {
         /// The rounds. The member refuses a round without keys unless it has neither records nor

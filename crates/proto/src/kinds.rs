@@ -91,6 +91,10 @@ pub const GC_PREPARE_BATCH: u16 = 162;
 pub const GC_DECIDE_BATCH: u16 = 163;
 pub const GC_DROP_BATCH: u16 = 164;
 pub const GC_OFFER: u16 = 165;
+pub const ENROL: u16 = 170;
+pub const ROLL_CALL: u16 = 171;
+pub const KEEPER_LIST: u16 = 172;
+pub const GC_ASK_KEEPER: u16 = 173;
 
 pub const REPLY: u16 = 0x8000;
 pub const GET_REPLY: u16 = REPLY | GET;
@@ -165,6 +169,10 @@ pub const RECONFIG_JOIN_REPLY: u16 = REPLY | RECONFIG_JOIN;
 pub const RECONFIG_EXCHANGE_REPLY: u16 = REPLY | RECONFIG_EXCHANGE;
 pub const RECONFIG_READY_REPLY: u16 = REPLY | RECONFIG_READY;
 pub const PROMISE_REPLY: u16 = REPLY | PROMISE;
+pub const ENROL_REPLY: u16 = REPLY | ENROL;
+pub const ROLL_CALL_REPLY: u16 = REPLY | ROLL_CALL;
+pub const KEEPER_LIST_REPLY: u16 = REPLY | KEEPER_LIST;
+pub const GC_ASK_KEEPER_REPLY: u16 = REPLY | GC_ASK_KEEPER;
 pub const FAILURE: u16 = 0xffff;
 
 #[doc(hidden)]

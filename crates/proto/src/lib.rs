@@ -65,6 +65,7 @@ mod hints;
 mod history;
 mod ids;
 mod inspect;
+mod keepers;
 pub mod kinds;
 mod list_all;
 mod list_many;
@@ -144,6 +145,10 @@ pub use inspect::{
     Diff, DiffKey, DiffReply, DiffSide, FullInspectKey, FullInspectKeyReply, InspectKey,
     InspectKeyReply, Relation, StoredState, StoredVersion, TreeStatus, Trees, TreesReply,
     VersionDetails,
+};
+pub use keepers::{
+    Enrol, EnrolReply, GcAskKeeper, GcAskKeeperReply, KEEPERS_LIMIT_KIND, KeeperList,
+    KeeperListReply, RollCall, RollCallReply, are_keepers_limited,
 };
 pub use list_all::ListAll;
 pub use list_many::{ListMany, ListManyReply, ReplicaListMany, ReplicaListManyReply};

@@ -220,6 +220,8 @@ impl fmt::Display for Obstacle<'_> {
 
 message! {
     /// A question of a node with a new disk. The member passes it if its reply has no obstacles.
+    ///
+    /// Body: one byte if it concerns only the partitions that want the node as a keeper.
     #[non_exhaustive]
     REFILL, Refill => RedundancyReply {
         /// Identifies the refill. The member does its part once for each id.

@@ -67,6 +67,19 @@ fn lookup(c: &mut Criterion) {
     c.bench_function("preference list, Q=4096 S=1000", |b| {
         b.iter(|| ring.preference_list(black_box(PartitionId(17))).len());
     });
+    for members in [12, 300] {
+        let mut history = History::new();
+        let members: Vec<_> =
+            (0..members).map(|it| member(it).with_host(format!("h{}", it % 100))).collect();
+        let name = format!("fallbacks, Q=4096 S={}", members.len());
+        let founding = Founding { members, ..membership.founding().expect("founded").clone() };
+        let entry = Entry::new(1, member(0).id, Change::Create(founding)).expect("valid");
+        history.insert(entry).expect("room");
+        let membership = Membership::fold(&history);
+        c.bench_function(&name, |b| {
+            b.iter(|| membership.fallbacks(next().partition(ring.partitions())))
+        });
+    }
 }
 
 fn change(c: &mut Criterion) {

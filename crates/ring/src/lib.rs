@@ -8,6 +8,7 @@ mod codec;
 mod compat;
 mod decode_error;
 mod diff;
+mod fallbacks;
 mod founding;
 mod history;
 mod host;

@@ -9,6 +9,7 @@ use crate::{
     data,
     disk::{DiskErrors, Operation},
     history::Key,
+    keepers,
     network::{Latency, Weather},
     plan::{
         Fault, FaultKind, MemberChange, Place, Plan, PlannedFault, Release, SessionPlan,
@@ -30,6 +31,9 @@ impl Plan {
         let mut random = StdRng::seed_from_u64(seed);
         let kinds: Vec<FaultKind> =
             FaultKind::ALL.into_iter().filter(|_| random.random_bool(0.35)).collect();
+        if seed >= keepers::FIRST_SEED && seed % 37 == 3 {
+            return Plan::draw_large(seed, &kinds);
+        }
         if seed >= regions::FIRST_SEED && seed % 11 == 1 {
             return Plan::draw_regional(seed, &kinds);
         }
@@ -117,6 +121,32 @@ impl Plan {
             n = other + u8::from(other >= n);
             plan = plan.fault(at_ms, 0, Fault::Change(MemberChange::Replicas(n)));
             at_ms += random.random_range(100..duration_ms);
+        }
+        plan
+    }
+
+    /// Draws a plan with twelve or more hosts, in which keepers change and garbage is collected. In
+    /// one of five, the cluster grows from nine hosts, so that the limit begins under faults.
+    fn draw_large(seed: u64, kinds: &[FaultKind]) -> Plan {
+        let mut random = StdRng::seed_from_u64(seed ^ 0x6b65_6570);
+        let (grows, keys) = (seed.is_multiple_of(5), draw_keys(&mut random));
+        let duration_ms = random.random_range(20_000..40_000);
+        let mut plan = Plan::quiet(seed, 12, duration_ms).random_sessions(3, &keys);
+        plan.grace_ms = draw_grace(seed).or(Some(0));
+        plan.two_disks = kinds.iter().any(|kind| kind.loses_disk());
+        plan.draw_faults(&mut random, kinds);
+        if grows {
+            plan.spares = 3;
+            for node in 9..12 {
+                let join = Fault::Change(MemberChange::Join(node));
+                plan = plan.fault(random.random_range(0..duration_ms / 2), 0, join);
+            }
+        } else {
+            plan.draw_changes();
+        }
+        if seed % 5 == 2 {
+            data::draw(&mut plan);
+            plan.machines = plan.machines.min(1) * 12;
         }
         plan
     }

@@ -27,6 +27,7 @@
 //! - [`founding`]: clusters are founded at the same time, too late, or by mistake
 //! - [`operators`]: missing volumes, partial restores, and disks that are replaced in turn
 //! - [`regions`]: two regions, changes of n, and the named quorums
+//! - [`keepers`]: only a few nodes may hold a partition, and they change
 //! - [`watcher`]: clients that keep a copy of a bucket by watching it
 //! - [`sick`]: one member stays sick, and every operation is judged meanwhile
 //! - [`planted`]: bugs that the checker must catch
@@ -52,6 +53,7 @@ pub mod gate;
 pub mod gc_rounds;
 mod heal;
 pub mod history;
+pub mod keepers;
 pub mod log;
 pub mod members;
 pub mod network;

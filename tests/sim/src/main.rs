@@ -12,7 +12,7 @@ use dynkv_sim::{
     batch::{Batch, cores, run_all},
     cart::Cart,
     cost::Cost,
-    data,
+    data, keepers,
     members::Members,
     node_log, operators,
     plan::Plan,
@@ -44,6 +44,9 @@ struct Arguments {
     /// Skip the seeds whose plans have no regions.
     #[arg(long, conflicts_with_all = ["seed", "plan", "planted", "data"])]
     regions: bool,
+    /// Skip the seeds whose plans have fewer than twelve hosts.
+    #[arg(long, conflicts_with_all = ["seed", "plan", "planted", "regions"])]
+    large: bool,
     /// Run the cluster of one seed.
     #[arg(long, conflicts_with_all = ["seeds", "start"])]
     seed: Option<u64>,
@@ -150,7 +153,7 @@ fn main() -> ExitCode {
         (Some(seed), _) => run_seed(seed, &filter.join(","), shrink_for),
         (None, Some(path)) => run_file(&path, &filter.join(",")),
         (None, None) if filter.is_empty() => {
-            let only = (arguments.data, arguments.regions);
+            let only = (arguments.data, arguments.regions, arguments.large);
             run_batch(arguments.seeds, arguments.start, only, jobs, shrink_for)
         }
         (None, None) => fail("--log and --trace need --seed or --plan"),
@@ -178,7 +181,7 @@ fn run_operators(seeds: std::ops::Range<u64>, only: &str) -> ExitCode {
 fn run_batch(
     seeds: usize,
     start: Option<u64>,
-    (only_data, only_regions): (bool, bool),
+    (only_data, only_regions, only_large): (bool, bool, bool),
     jobs: usize,
     shrink_for: Duration,
 ) -> ExitCode {
@@ -188,7 +191,9 @@ fn run_batch(
     let wanted = |seed: &u64| {
         (!only_data || !data::keys(&Plan::draw(*seed)).is_empty())
             && (!only_regions || Plan::draw(*seed).regional_n.is_some())
+            && (!only_large || Plan::draw(*seed).nodes >= 12)
     };
+    let start = if only_large { start.max(keepers::FIRST_SEED) } else { start };
     let start = if only_regions { start.max(regions::FIRST_SEED) } else { start };
     let start = if only_data { start.max(data::FIRST_SEED) } else { start };
     let seeds: Vec<u64> =
@@ -200,7 +205,7 @@ fn run_batch(
         return show_shrunk(*report, shrink_for);
     }
     let missing = missing(&coverage);
-    if runs >= REQUIRED_FROM && !only_regions && !missing.is_empty() {
+    if runs >= REQUIRED_FROM && !only_regions && !only_large && !missing.is_empty() {
         println!("required events that never happened: {}", missing.join(", "));
         return ExitCode::FAILURE;
     }

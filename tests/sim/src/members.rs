@@ -5,11 +5,13 @@ use std::{fmt, time::Duration};
 
 use clap::Args;
 use dynkv_client::Client;
+use dynkv_proto::are_keepers_limited;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::{
     buckets::Bucket,
+    keepers,
     replicas::{self, Replica},
     world::{World, simulate},
 };
@@ -24,9 +26,8 @@ const IDLE: Duration = Duration::from_secs(20);
 /// How long the same members stay down.
 const TURN: Duration = Duration::from_secs(10);
 
-/// Each step writes, reads and deletes so many new keys.
-const KEYS_PER_STEP: u64 = 5;
-const STEP: Duration = Duration::from_millis(100);
+/// Each step writes, reads and deletes one new key for each member.
+const STEP: Duration = Duration::from_millis(500);
 
 const COLLECTED_WITHIN: Duration = Duration::from_secs(180);
 
@@ -39,10 +40,13 @@ pub struct Members {
     /// Number of members.
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u16).range(4..=1_000))]
     pub nodes: u16,
-    /// Number of members that are down at any time; at most a quarter of all.
+    /// Number of members on each host.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    pub per_host: u16,
+    /// Number of hosts that are down at any time; at most a quarter of all.
     #[arg(long, default_value_t = 3)]
     pub down: u16,
-    /// Number of turns of 10 s. In each turn other members are down.
+    /// Number of turns of 10 s. In each turn other hosts are down.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub turns: u16,
 }
@@ -64,10 +68,15 @@ pub struct Figures {
     pub deleted: u64,
     /// Copies of tombstones that were removed during the turns.
     pub collected_meanwhile: u64,
-    /// Time from the return of the last member until no tombstone is left, if that happened.
+    /// Time from the last delete until all tombstones were gone whose keepers are up, if they did.
+    pub unrelated_after: Option<Duration>,
+    /// Time from then until no tombstone is left, if that happened. The turns go on if the keepers
+    /// are limited. Otherwise all hosts are up.
     pub collected_after: Option<Duration>,
-    /// Batches of garbage collection in that time. Each costs every member three or four messages.
+    /// Batches of garbage collection in that time.
     pub batches: u64,
+    /// The marks that an average node has written.
+    pub marks: u64,
 }
 
 impl fmt::Display for Figures {
@@ -80,19 +89,38 @@ impl fmt::Display for Figures {
         let (failed, slowest_ms) = (failures.len(), self.slowest.as_millis());
         writeln!(f, "requests: {failed} of {requests} failed, the slowest took {slowest_ms} ms")?;
         failures.iter().take(SHOWN_MAX).try_for_each(|error| writeln!(f, "  {error}"))?;
-        let Figures { deleted, collected_meanwhile, batches, .. } = self;
-        write!(
+        let Figures { deleted, collected_meanwhile, batches, marks, .. } = self;
+        let [unrelated, all] = [self.unrelated_after, self.collected_after].map(|wait| {
+            wait.map_or("NOT in time".into(), |wait| format!("{} s later", wait.as_secs()))
+        });
+        writeln!(
             f,
-            "tombstones of {deleted} keys: {collected_meanwhile} copies removed during the turns, "
+            "tombstones of {deleted} keys: {collected_meanwhile} copies removed meanwhile"
         )?;
-        match self.collected_after {
-            Some(wait) => write!(
-                f,
-                "all {} s after the last member's return, in {batches} batches",
-                wait.as_secs()
-            ),
-            None => write!(f, "NOT all within {} s after them", COLLECTED_WITHIN.as_secs()),
-        }
+        writeln!(f, "  those whose keepers are up: {unrelated}")?;
+        writeln!(f, "  the rest: {all}, in {batches} batches")?;
+        write!(f, "marks written by a node: {marks}")
+    }
+}
+
+/// The hosts that are down in turn, beginning with the last ones.
+struct Turns {
+    count: usize,
+    done: usize,
+    down: Vec<usize>,
+}
+
+impl Turns {
+    /// Kills the next hosts before the previous ones start again, so that never all are up.
+    fn next(&mut self, world: &mut World) {
+        let hosts = world.machines;
+        let chosen: Vec<usize> =
+            (0..hosts).rev().cycle().skip(self.done).take(self.count).collect();
+        self.done += self.count;
+        let next =
+            Vec::from_iter((0..world.hosts.len()).filter(|it| chosen.contains(&(it % hosts))));
+        next.iter().for_each(|node| world.kill(*node));
+        std::mem::replace(&mut self.down, next).into_iter().for_each(|node| world.start(node));
     }
 }
 
@@ -101,10 +129,10 @@ impl Members {
     pub fn run(self) -> Figures {
         simulate(async {
             let mut world = World::large(1, self.nodes);
-            // The turns begin with the last members, so the seeds stay up.
+            world.machines = self.nodes.div_ceil(self.per_host).into();
             let seeds = world.addresses()[..3].to_vec();
             world.hosts.iter_mut().for_each(|host| host.seeds = Some(seeds.clone()));
-            world.create_cluster((u32::from(self.nodes) * 4).next_power_of_two(), 3, 0).await;
+            world.create_cluster((u32::from(self.nodes) * 5 / 2).next_power_of_two(), 3, 0).await;
             let client = world.client_of(seeds, TIMEOUT).await;
             let change = Bucket::Plain.change(true, Some(1_000)).to_change();
             client.propose(change, Vec::new()).await.expect("no faults yet");
@@ -116,30 +144,38 @@ impl Members {
             figures.idle_per_s = traffic.per_node_and_s(&world);
 
             let traffic = Traffic::begin(&world);
-            self.take_turns(&mut world, &client, &mut figures).await;
+            let count = usize::from(self.down).min(world.machines / 4);
+            let mut turns = Turns { count, done: 0, down: Vec::new() };
+            self.take_turns(&mut world, &mut turns, &client, &mut figures).await;
             figures.busy_per_s = traffic.per_node_and_s(&world);
 
+            if are_keepers_limited(&world.membership()) {
+                figures.unrelated_after = wait_for_collection(&mut world, None).await;
+            } else {
+                turns.count = 0;
+            }
             let batches = world.counters()["gc_batches"];
-            figures.collected_after = wait_for_collection(&world).await;
+            figures.collected_after = wait_for_collection(&mut world, Some(turns)).await;
+            figures.marks = world.counters()["gc_votes"] / u64::from(self.nodes);
             figures.batches = world.counters()["gc_batches"] - batches;
             figures
         })
     }
 
-    /// Kills the next members before the previous ones start again, so that never all are up.
-    async fn take_turns(self, world: &mut World, client: &Client, figures: &mut Figures) {
-        let nodes = world.hosts.len();
-        let count = usize::from(self.down).min(nodes / 4);
-        let (mut order, mut down) = ((0..nodes).rev().cycle(), Vec::new());
-        let mut next_key = 0;
+    async fn take_turns(
+        self,
+        world: &mut World,
+        turns: &mut Turns,
+        client: &Client,
+        figures: &mut Figures,
+    ) {
+        let (mut next_key, per_step) = (0, u64::from(self.nodes));
         for _ in 0..self.turns {
-            let next: Vec<usize> = order.by_ref().take(count).collect();
-            next.iter().for_each(|node| world.kill(*node));
-            std::mem::replace(&mut down, next).into_iter().for_each(|node| world.start(node));
+            turns.next(world);
             let until = Instant::now() + TURN;
             while Instant::now() < until {
-                let keys = (next_key..next_key + KEYS_PER_STEP).map(|key| use_key(client, key));
-                next_key += KEYS_PER_STEP;
+                let keys = (next_key..next_key + per_step).map(|key| use_key(client, key));
+                next_key += per_step;
                 for requests in tokio::join!(join_all(keys), sleep(STEP)).0 {
                     figures.deleted += u64::from(matches!(requests[..], [_, _, (None, _)]));
                     for (error, took) in requests {
@@ -151,7 +187,6 @@ impl Members {
             }
         }
         figures.collected_meanwhile = world.counters()["tombstones_dropped"];
-        down.into_iter().for_each(|node| world.start(node));
     }
 }
 
@@ -179,18 +214,27 @@ async fn use_key(client: &Client, number: u64) -> Vec<(Option<String>, Duration)
     requests
 }
 
-/// Waits until no record has a tombstone.
-async fn wait_for_collection(world: &World) -> Option<Duration> {
+/// Waits until no record has a tombstone. Without further `turns`, keys whose keepers are not all up
+/// do not count.
+async fn wait_for_collection(world: &mut World, mut turns: Option<Turns>) -> Option<Duration> {
     let has_tombstone =
         |replica: &Replica| replica.state.siblings().values().any(|version| version.tombstone);
-    let begun = Instant::now();
-    while replicas::all(world, world.hosts.len()).values().flatten().any(has_tombstone) {
-        if begun.elapsed() >= COLLECTED_WITHIN {
-            return None;
+    let (membership, up) = (world.membership(), Vec::from_iter(world.running().map(|(id, _)| id)));
+    for second in 0..COLLECTED_WITHIN.as_secs() {
+        if let Some(turns) = turns.as_mut().filter(|_| second % TURN.as_secs() == 0) {
+            turns.next(world);
+        }
+        let mut left = replicas::all(world, world.hosts.len());
+        left.retain(|(bucket, key), _| {
+            turns.is_some()
+                || keepers::of_key(&membership, bucket, key).iter().all(|it| up.contains(it))
+        });
+        if !left.values().flatten().any(has_tombstone) {
+            return Some(Duration::from_secs(second));
         }
         sleep(Duration::from_secs(1)).await;
     }
-    Some(begun.elapsed())
+    None
 }
 
 /// Counts datagrams from a moment on.

@@ -9,7 +9,7 @@ use crate::{
     buckets::Bucket,
     founding, gc_rounds,
     history::Key,
-    operators,
+    keepers, operators,
     plan::{FaultKind, Plan},
     plans::{self, data, garbage, membership, moving},
     regions::scenarios as regions,
@@ -78,6 +78,7 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::SealWaitsForEachRegion
         | Bug::ReturnedNearDiskNotRead
         | Bug::YoungChangesForgotten => 5,
+        _ if bug >= Bug::KeepersOfRingOnly => 3,
         Bug::ContextOfCoordinator
         | Bug::FailingDiskCountsAsDamaged
         | Bug::GcAnyView
@@ -316,6 +317,16 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::PairUnconfirmed => Some(regions::only_near_disk_returns),
         Bug::SealWaitsForEachRegion => Some(regions::only_far_replica_dies_during_a_move),
         Bug::ReturnedNearDiskNotRead => Some(regions::one_of_two_near_volumes_returns),
+        Bug::KeepersOfRingOnly | Bug::SilentKeeperStruckOff | Bug::ListsStayBehind => {
+            Some(keepers::displaced_fallback_outlasts_a_move)
+        }
+        Bug::ResignsWithHints => Some(keepers::displaced_fallback_keeps_its_hint),
+        Bug::EnrolledByOne => Some(keepers::only_witness_of_an_enrolment_is_lost),
+        Bug::ListsOfMinority => Some(keepers::both_witnesses_of_an_enrolment_are_lost),
+        Bug::KeeperWithoutMarks => Some(keepers::new_fallback_joins_a_round),
+        Bug::StrangerComparesMarks => Some(keepers::stranger_is_asked_to_stand_in),
+        Bug::RestoredEnrolsAsEmpty => Some(keepers::strangers_admit_an_old_snapshot),
+        Bug::RefillIgnoresLists => Some(keepers::refill_waits_for_a_displaced_fallback),
         Bug::MapKeepsEveryId => Some(|seed| {
             Row { fault: Fault::Killed, layout: Layout::Unrelated, seed }.check(Operation::Map)
         }),

@@ -325,6 +325,8 @@ fn count_members(coverage: &mut Coverage, world: &World) {
         homes.map(|state| state.member.zone.clone()).collect::<BTreeSet<_>>().len()
     };
     coverage.insert("members at the end".into(), membership.members().len() as u64);
+    let limited = world.gauges("partitions_kept").into_iter().filter(|(_, kept)| *kept > 0);
+    coverage.insert("nodes with limited partitions".into(), limited.count() as u64);
     coverage.insert("members gone".into(), membership.departed().len() as u64);
     let narrowest = ring.partitions().ids().map(zones).min().unwrap_or_default();
     coverage.insert("zones of the narrowest partition".into(), narrowest as u64);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dynkv_client::proto::{FailureCode, REGIONS_READY_KIND};
+use dynkv_client::proto::{FailureCode, KEEPERS_LIMIT_KIND, REGIONS_READY_KIND};
 use dynkv_client::ring::{Change, Entry, NodeId, Plan, PlanId};
 use dynkv_client::{Client, Error};
 use serde::{Serialize, Serializer};
@@ -87,7 +87,8 @@ pub async fn apply(client: &Client, order: &Order) -> Result<Applied, AdminError
         // New members announce their disks, and a member declares new regions ready.
         let expected = matches!(
             entry.change(),
-            Change::Disk { .. } | Change::Other { kind: REGIONS_READY_KIND, .. }
+            Change::Disk { .. }
+                | Change::Other { kind: REGIONS_READY_KIND | KEEPERS_LIMIT_KIND, .. }
         );
         !expected && !before.contains(entry) && !entries.contains(entry)
     });

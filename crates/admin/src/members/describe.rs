@@ -3,7 +3,8 @@
 use dynkv_client::proto::{
     BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
     BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketQuorum, BucketQuota, BucketTtl,
-    FEATURE_CHANGE_KIND, FeatureChange, REGIONS_READY_KIND, RecoveryChange, Revocation,
+    FEATURE_CHANGE_KIND, FeatureChange, KEEPERS_LIMIT_KIND, REGIONS_READY_KIND, RecoveryChange,
+    Revocation,
 };
 use dynkv_client::ring::{Change, Layout, Member};
 use serde::Serializer;
@@ -25,6 +26,9 @@ pub fn text(change: &Change) -> String {
     }
     match change {
         Change::Other { kind: REGIONS_READY_KIND, .. } => "the regions are ready".into(),
+        Change::Other { kind: KEEPERS_LIMIT_KIND, .. } => {
+            "only its keepers may hold a partition".into()
+        }
         Change::Create(founding) => {
             format!(
                 "cluster {} is founded: {}, {} replicas, by {}",

@@ -63,7 +63,7 @@ pub fn of_nodes(
                     "gc_paused",
                     node,
                     format!("garbage collection is paused: {}", status.gc_paused),
-                    format!("see `dyn status --from {node}`: all members must be in reach"),
+                    format!("see `dyn status --from {node}`: all keepers must be in reach"),
                 )
             });
         }

@@ -59,3 +59,8 @@ pub(crate) async fn rename(storage: &dyn Storage, disk: u64, new: u64) -> Result
     let ids = ids(storage, disk)?.into_iter().chain([new]).flat_map(u64::to_be_bytes).collect();
     write_durably(storage, vec![(Space::Meta, IDS, Some(ids))]).await
 }
+
+/// Whether this disk replaces a lost one, whose copies are not all made again.
+pub(crate) fn is_refilling(storage: &dyn Storage) -> bool {
+    !matches!(storage.get(Space::Meta, &REFILLING), Ok(None))
+}

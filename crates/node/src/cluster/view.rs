@@ -1,7 +1,8 @@
 //! The membership history and what follows from it.
 
 use dynkv_proto::{
-    Buckets, Digest, Failure, FailureCode, Features, Recoveries, are_regions_ready, has_n_changed,
+    Buckets, Digest, Failure, FailureCode, Features, Recoveries, are_keepers_limited,
+    are_regions_ready, has_n_changed,
 };
 use dynkv_ring::{History, Layout, Membership, NodeId, most_hosts};
 
@@ -22,6 +23,7 @@ pub(crate) struct View {
     pub(crate) layouts: u32,
     pub(crate) are_regions_ready: bool,
     pub(crate) has_n_changed: bool,
+    pub(crate) are_keepers_limited: bool,
 }
 
 impl View {
@@ -66,6 +68,7 @@ impl View {
         let layouts = membership.other_entries().iter().filter_map(|it| Layout::of(it.change()));
         let (layouts, are_regions_ready) = (layouts.count() as u32, are_regions_ready(&membership));
         View {
+            are_keepers_limited: are_keepers_limited(&membership),
             has_n_changed: has_n_changed(&membership),
             history,
             membership,

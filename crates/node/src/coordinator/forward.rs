@@ -84,11 +84,12 @@ pub(super) async fn forward<R: Coordinated>(
             }
         }
     }
-    if falls_back {
+    if falls_back && core.replica.marks.check_keeper(partition.0).is_ok() {
         // No home replica has begun, so this node may coordinate as a fallback: writes stay
         // possible.
         return request.run(core, context, body, answer).await;
     }
+    errors.extend(falls_back.then(|| format!("{me} is none of the key's fallbacks")));
     let message =
         format!("no replica of this key can be reached ({}): see `dyn status`", errors.join("; "));
     answer.failed(&failure(&context.view, FailureCode::Quorum, message));
@@ -122,7 +123,10 @@ async fn ask(
 /// If this node can coordinate the request itself, unreachable replicas are left out. Waiting for
 /// them could take all the time that the request has.
 fn in_order(core: &Core, context: &Context, envelope: &Envelope<'_>) -> VecDeque<NodeId> {
-    if envelope.conditional.is_some() {
+    // A home replica that has not enrolled cannot lead, and has to ask those behind it, too.
+    let cannot_lead = context.members.homes.contains(&core.cluster.me.id)
+        && !envelope.is_kept(core, &context.view);
+    if envelope.conditional.is_some() && !cannot_lead {
         return condition::ahead_of_me(core, context).into();
     }
     let mut homes: Vec<NodeId> = (context.members.homes.iter().copied())

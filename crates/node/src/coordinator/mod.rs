@@ -157,11 +157,14 @@ impl Coordinator {
             || context.members.homes.contains(&core.cluster.me.id);
         let leads = |(_, attempt)| condition::leads(&core, &context, attempt);
         let yields = !forwarded && !envelope.conditional.is_none_or(leads);
-        if is_home && !yields {
+        if is_home && !yields && envelope.is_kept(&core, &context.view) {
             // Boxed, because the task has several kilobytes, and Tokio would copy it several times.
             tasks::spawn(Box::pin(request.run(core, context, body, answer).instrument(span)));
         } else if !forwarded {
             tasks::spawn(forward::forward(core, context, request, body, answer).instrument(span));
+        } else if is_home {
+            let message = format!("node {} is no keeper of this key yet", core.cluster.me.id);
+            answer.failed(&failure(&context.view, FailureCode::NotServing, message));
         } else {
             let message = format!(
                 "node {} is not a home replica of this key in its view",

@@ -21,7 +21,7 @@ use crate::{
     core::Core,
     env::ClusterTime,
     metrics::Operation,
-    placement::exchange,
+    placement::{exchange, wanted::preference_list},
     record::{Key, Place},
     replica::put_ids::Attempt,
 };
@@ -57,6 +57,12 @@ impl Envelope<'_> {
 
     pub(crate) fn key(&self) -> Option<&Bytes> {
         if let Target::Key(key) = self.target { Some(key) } else { None }
+    }
+
+    /// Whether this node may coordinate it. Even a home replica must enrol if its disk is new.
+    pub(super) fn is_kept(&self, core: &Core, view: &View) -> bool {
+        !view.are_keepers_limited
+            || self.partition(view).is_none_or(|it| core.replica.marks.roles.keeps(it.0))
     }
 
     /// The partition of the request; `None` if it does not exist.
@@ -248,7 +254,7 @@ pub(super) fn fallbacks(core: &Core, context: &Context, key: &Key) -> VecDeque<N
     let (me, homes) = (core.cluster.me.id, &members.homes);
     let is_up = |id: &NodeId| *id == me || core.peers.is_reachable(*id);
     let mut taken: BTreeSet<_> = homes.iter().chain([&me]).map(|id| view.hosts.of(*id)).collect();
-    let mut list = view.membership.ring().preference_list(key.partition);
+    let mut list = preference_list(view, key.partition);
     list.retain(|id| match is_up(id) {
         true => taken.insert(view.hosts.of(*id)),
         // It may be reachable by the time it is needed.

@@ -3,16 +3,21 @@
 use std::sync::Arc;
 
 use dynkv_proto::{
-    Digest, Failure, FailureCode, GcAskBatchReply, GcDecide, GcDecideReply, GcDrop, GcDropReply,
-    GcKey, GcPrepare, GcPrepareReply, GcVotesReply, Marks, Round,
+    Digest, Failure, FailureCode, GcAskBatchReply, GcAskKeeper, GcAskKeeperReply, GcDecide,
+    GcDecideReply, GcDrop, GcDropReply, GcKey, GcPrepare, GcPrepareReply, GcVotesReply, Marks,
+    Round,
 };
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use crate::{
+    cluster::{View, disk::is_refilling},
     core::Core,
-    placement::losses::disk_that_may_return,
+    placement::{
+        losses::disk_that_may_return,
+        wanted::{self, are_all_asked, has_no_records},
+    },
     planted::{self, Bug},
     record::{Key, Record, RecordAt},
     replica::{
@@ -70,19 +75,44 @@ type Vote = Option<(Vec<u32>, Written)>;
 
 /// Answers the question before a batch of rounds.
 pub(crate) fn marks(core: &Core, partitions: &[u32]) -> Result<GcAskBatchReply, Refusal> {
+    check_unlimited(core)?;
+    marks_of(core, partitions)
+}
+
+/// Refuses an issuer that has not heard that the keepers are limited.
+pub(crate) fn check_unlimited(core: &Core) -> Result<(), Refusal> {
+    if core.cluster.view().are_keepers_limited { Err(Refusal::View) } else { Ok(()) }
+}
+
+/// Answers the same question once the keepers are limited.
+pub(crate) fn marks_of_keeper(
+    core: &Core,
+    asked: GcAskKeeper,
+) -> Result<GcAskKeeperReply, Refusal> {
+    let (view, partitions) =
+        (core.cluster.view(), Vec::from_iter(asked.rounds.iter().map(|it| it.0)));
+    check_view(&view, asked.view)?;
+    check_size(partitions.len(), 0)?;
+    // Its former disk may be a replica of a partition that no keeper of these rounds knows about.
+    let is_refilling = is_refilling(&*core.replica.storage);
+    let refused = asked.rounds.into_iter().filter(|&(partition, epoch)| {
+        is_refilling || !are_all_asked(core, &view, partition, epoch)
+    });
+    let refused = refused.map(|(partition, _)| partition).collect();
+    Ok(GcAskKeeperReply { refused, batch: marks_of(core, &partitions)? })
+}
+
+fn marks_of(core: &Core, partitions: &[u32]) -> Result<GcAskBatchReply, Refusal> {
     check_size(partitions.len(), 0)?;
     let marks = partitions.iter().map(|partition| core.replica.marks.announced(*partition));
-    let targets = hint_targets(&core.replica)?;
-    let empty = partitions.iter().filter(|partition| is_empty(core, **partition, &targets));
+    hint_targets(&core.replica)?;
+    let empty = partitions.iter().filter(|partition| is_empty(core, **partition));
     Ok(GcAskBatchReply::new(marks.collect(), core.env.wall_ms(), empty.copied().collect()))
 }
 
-/// Whether this node has neither a record nor a hint of a partition. Any hint counts, because hints
-/// are not ordered by partition, and are rare while all members are up.
-fn is_empty(core: &Core, partition: u32, targets: &[NodeId]) -> bool {
-    (targets.is_empty() || planted::is(Bug::GcKeylessDespiteHints))
-        && !core.configurations.holds(partition)
-        && core.swept.lock().contains(&partition)
+fn is_empty(core: &Core, partition: u32) -> bool {
+    let ignores_hints = planted::is(Bug::GcKeylessDespiteHints) || planted::is(Bug::GcIgnoresHints);
+    if ignores_hints { has_no_records(core, partition) } else { wanted::is_empty(core, partition) }
 }
 
 pub(super) fn check_size(rounds: usize, keys: usize) -> Result<(), Refusal> {
@@ -94,6 +124,7 @@ pub(super) fn check_size(rounds: usize, keys: usize) -> Result<(), Refusal> {
 pub(crate) async fn prepare(
     core: &Arc<Core>,
     rounds: Vec<GcPrepare>,
+    epochs: Vec<u64>,
 ) -> Result<GcVotesReply, Refusal> {
     check_size(rounds.len(), rounds.iter().map(|round| round.keys.len()).sum())?;
     let rounds = rounds.into_iter().map(|mut round| {
@@ -101,7 +132,8 @@ pub(crate) async fn prepare(
         Ok((round, keys))
     });
     let rounds = rounds.collect::<Result<Vec<_>, Refusal>>()?;
-    vote(core, agreement_durability(), move |core, tx| prepare_within(core, tx, &rounds)).await
+    vote(core, agreement_durability(), move |core, tx| prepare_within(core, tx, &rounds, &epochs))
+        .await
 }
 
 /// Promises the rounds, and finds the keys that this member cannot agree to.
@@ -109,19 +141,25 @@ fn prepare_within(
     core: &Core,
     tx: &mut Transaction<'_>,
     rounds: &[(GcPrepare, Vec<Candidate>)],
+    epochs: &[u64],
 ) -> Result<Vec<Vote>, Refusal> {
-    let replica = &core.replica;
+    let (replica, view) = (&core.replica, core.cluster.view());
     // Checked within the transaction. Requests for the admission of a disk are also answered from a
     // transaction, so each comes either before this one or after it.
-    rounds.iter().try_for_each(|(round, _)| check_view(core, round.view))?;
+    rounds.iter().try_for_each(|(round, _)| check_view(&view, round.view))?;
     // The issuer may know fewer configurations.
-    if disk_that_may_return(core, &core.cluster.view()).is_some() {
+    if disk_that_may_return(core, &view).is_some() {
         return Err(Refusal::View);
     }
     let targets = hint_targets(replica)?;
+    let mut epochs = epochs.iter().copied();
     let votes = rounds.iter().map(|&(GcPrepare { partition, round, decided, .. }, ref keys)| {
+        let are_all_asked = |epoch| are_all_asked(core, &view, partition, epoch);
+        if view.are_keepers_limited && !epochs.next().is_some_and(are_all_asked) {
+            return None;
+        }
         // A hint or a record may have arrived since the issuer has asked.
-        if keys.is_empty() && !is_empty(core, partition, &targets) {
+        if keys.is_empty() && !is_empty(core, partition) {
             return None;
         }
         let written = replica.marks.agree(tx, partition, round, decided).ok()?;
@@ -144,6 +182,7 @@ async fn vote(
         Box::new(move |outcome: Result<(), StorageError>| {
             let synced = |(differing, written): (Vec<u32>, Written)| {
                 written.synced();
+                shared.metrics.gc_votes.inc();
                 differing
             };
             let answer = votes.and_then(|votes| {
@@ -163,7 +202,7 @@ pub(crate) async fn prepare_one(
     round: GcPrepare,
 ) -> Result<GcPrepareReply, Refusal> {
     let partition = round.partition;
-    let differing = only_vote(&core, partition, prepare(&core, vec![round]).await?)?;
+    let differing = only_vote(&core, partition, prepare(&core, vec![round], Vec::new()).await?)?;
     Ok(GcPrepareReply { differing })
 }
 
@@ -202,8 +241,8 @@ fn is_unchanged(held: Digest, agreed: Digest) -> bool {
     held == agreed || planted::is(Bug::GcUnchecked)
 }
 
-fn check_view(core: &Core, view: Digest) -> Result<(), Refusal> {
-    let same = core.cluster.view().digest == view || planted::is(Bug::GcAnyView);
+fn check_view(own: &View, view: Digest) -> Result<(), Refusal> {
+    let same = own.digest == view || planted::is(Bug::GcAnyView);
     if same { Ok(()) } else { Err(Refusal::View) }
 }
 
@@ -214,7 +253,7 @@ pub(crate) async fn decide(
 ) -> Result<GcVotesReply, Refusal> {
     check_size(rounds.len(), 0)?;
     vote(core, Durability::Disk, move |core, tx| {
-        rounds.iter().try_for_each(|round| check_view(core, round.view))?;
+        rounds.iter().try_for_each(|round| check_view(&core.cluster.view(), round.view))?;
         let decide = |&GcDecide { partition, round, .. }: &GcDecide| {
             Some((Vec::new(), core.replica.marks.decide(tx, partition, round).ok()?))
         };

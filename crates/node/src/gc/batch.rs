@@ -13,7 +13,6 @@ use crate::{
         answer::{KEYS_MAX, PIECES_MAX},
         candidates::{BYTES_MAX, Walk},
     },
-    planted::{self, Bug},
     storage::StorageError,
 };
 
@@ -59,10 +58,10 @@ pub(super) struct Limits {
 impl Limits {
     pub(super) fn of(core: &Core, view: &View) -> Limits {
         let piece = core.background.piece(KEYS_MAX);
-        if !may_share(view) {
+        if !view.features.is_enabled(Feature::Resilience) {
             return Limits { keys_of_round: piece, keys: piece, rounds: 1 };
         }
-        let pieces = (view.membership.members().len() / MEMBERS_PER_PIECE).clamp(1, PIECES_MAX);
+        let pieces = (round_size(view) / MEMBERS_PER_PIECE).clamp(1, PIECES_MAX);
         Limits { keys_of_round: piece, keys: piece * pieces, rounds: piece }
     }
 
@@ -95,14 +94,14 @@ struct Source {
 /// The partitions that a pass has yet to finish.
 pub(super) struct Batches {
     sources: VecDeque<Source>,
-    /// One error for each partition whose index cannot be read.
-    pub(super) unreadable: Vec<StorageError>,
+    /// The number of partitions whose index cannot be read.
+    pub(super) unreadable: usize,
 }
 
 impl Batches {
     pub(super) fn new(walks: impl Iterator<Item = Walk>) -> Batches {
         let sources = walks.map(|walk| Source { walk, found: Vec::new(), is_read: false });
-        Batches { sources: sources.collect(), unreadable: Vec::new() }
+        Batches { sources: sources.collect(), unreadable: 0 }
     }
 
     /// The next batch, which may be empty. `None` at the end of the pass.
@@ -129,7 +128,7 @@ impl Batches {
                 }
                 Err(error) => {
                     tracing::warn!(partition, %error, "the digest index cannot be read: no garbage is collected in this partition");
-                    self.unreadable.push(error);
+                    self.unreadable += 1;
                     continue;
                 }
             }
@@ -142,11 +141,9 @@ impl Batches {
         Some(batch)
     }
 
-    /// Leaves the rest of the partitions of `batch` to the next pass.
-    pub(super) fn skip(&mut self, batch: &Batch) {
-        while self.sources.front().is_some_and(|source| batch.has(source.walk.partition())) {
-            self.sources.pop_front();
-        }
+    /// Leaves the rest of a partition to the next pass.
+    pub(super) fn skip(&mut self, partition: u32) {
+        self.sources.retain(|source| source.walk.partition() != partition);
     }
 }
 
@@ -185,11 +182,9 @@ pub(super) async fn permit(core: &Core, is_backlog: bool) -> Option<Permit<'_>> 
     }
 }
 
-/// Whether a batch may have several rounds. The planted bugs ask the homes of one partition.
-fn may_share(view: &View) -> bool {
-    view.features.is_enabled(Feature::Resilience)
-        && !planted::is(Bug::GcHomesOnly)
-        && !planted::is(Bug::GcSomeHomes)
+/// About how many members a round asks.
+pub(super) fn round_size(view: &View) -> usize {
+    if view.are_keepers_limited { MEMBERS_PER_PIECE } else { view.membership.members().len() }
 }
 
 fn name_bytes(keys: &[GcKey]) -> usize {

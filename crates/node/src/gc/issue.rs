@@ -1,22 +1,26 @@
 //! The issuer's part in garbage collection rounds. The first home replica of a partition issues its
 //! rounds, one at a time. This only avoids duplicate work: rounds of several issuers are safe.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dynkv_proto::GcKey;
-use dynkv_ring::NodeId;
+use dynkv_ring::PartitionId;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     cluster::View,
     core::Core,
     gc::{
-        batch::{Batches, permit},
+        batch::{Batches, permit, round_size},
         candidates::{Walk, expected_cutoff_ms, is_due},
         rounds::collect,
         service::GarbageCollector,
     },
-    placement::losses::disk_that_may_return,
+    placement::{
+        is_up,
+        losses::disk_that_may_return,
+        wanted::{awaited, wanted},
+    },
     planted::{self, Bug},
     record::{Key, parse_record_key},
     replica::{
@@ -86,32 +90,32 @@ impl GarbageCollector {
         });
         let mut batches =
             Batches::new(issued.filter_map(|partition| Walk::new(&view, partition.0)));
-        let (mut paused, mut reason) = (0, String::new());
-        while let Some(batch) = batches.next(core, &view).await {
+        let mut paused = Vec::new();
+        while let Some(mut batch) = batches.next(core, &view).await {
             if batch.rounds.is_empty() {
                 continue;
             }
             let _permit = permit(core, batch.is_backlog).await;
-            match missing(core, &view) {
-                Some(why) => {
-                    (paused, reason) = (paused + batch.rounds.len() as i64, why);
-                    batches.skip(&batch);
-                }
-                None if self.offer(&view, &batch).await => {}
-                None => collect(core, &view, batch.rounds).await,
+            let all_wait = disk_that_may_return(core, &view).is_some();
+            let waits = |(it, _): &mut (u32, _)| all_wait || absent(core, &view, &[*it]).is_some();
+            for (partition, _) in batch.rounds.extract_if(.., waits) {
+                paused.push(partition);
+                batches.skip(partition);
+            }
+            if !batch.rounds.is_empty() && !self.offer(&view, &batch).await {
+                collect(core, &view, batch.rounds).await;
             }
         }
-        for error in batches.unreadable {
-            (paused, reason) = (paused + 1, error.to_string());
-        }
-        core.metrics.gc_paused.set(paused);
-        self.paused.set(reason);
+        core.metrics.gc_paused.set((paused.len() + batches.unreadable) as i64);
+        *self.paused.lock() = paused;
         period_of(&view)
     }
 
-    /// Why no round can succeed now.
-    pub(super) fn missing(&self) -> Option<String> {
-        missing(&self.core, &self.core.cluster.view())
+    /// Why the garbage of some partitions cannot be collected now. Empty if all can.
+    pub(crate) fn paused(&self) -> String {
+        // The next pass may be minutes away, and the member may be back by now.
+        let paused = self.paused.lock().clone();
+        missing(&self.core, &self.core.cluster.view(), &paused).unwrap_or_default()
     }
 
     /// Collects `key` if this node has a damaged record of it that consists of garbage only, and
@@ -143,7 +147,10 @@ impl GarbageCollector {
         else {
             return Ok(());
         };
-        if is_time(garbage) && core.cluster.serving(view).is_ok() && missing(core, view).is_none() {
+        if is_time(garbage)
+            && core.cluster.serving(view).is_ok()
+            && missing(core, view, &[key.partition.0]).is_none()
+        {
             let asked = GcKey { bucket: key.bucket.clone(), key: key.key.clone().into(), digest };
             collect(core, view, vec![(key.partition.0, vec![asked])]).await;
         }
@@ -157,23 +164,37 @@ fn period_of(view: &View) -> Duration {
     // Expired values wait for a pass at most as long as they have lived, or as the margin.
     let ttls_ms = view.buckets.ttls_ms().map(|(_, ttl_ms)| ttl_ms.max(CUTOFF_MARGIN_MS));
     let period = Duration::from_millis(ttls_ms.fold(grace_ms / 16, u64::min));
-    let of_members = PERIOD_PER_MEMBER * view.membership.members().len() as u32;
+    let of_members = PERIOD_PER_MEMBER * round_size(view) as u32;
     period.max(of_members).clamp(PERIOD_MIN, PERIOD_MAX)
 }
 
-/// Why no round can succeed now: a missing disk, or a member that cannot be reached.
-fn missing(core: &Core, view: &View) -> Option<String> {
-    if let Some(node) = disk_that_may_return(core, view) {
+/// Why a round of one of these partitions cannot succeed now.
+pub(super) fn missing(core: &Core, view: &View, partitions: &[u32]) -> Option<String> {
+    if let Some(node) = partitions.first().and_then(|_| disk_that_may_return(core, view)) {
         return Some(format!(
             "{node} has a new disk: tombstones and old context entries stay until it is refilled"
         ));
     }
-    let members = view.membership.members().map(|state| state.member.id);
-    let down: Vec<NodeId> =
-        members.filter(|id| *id != core.cluster.me.id && !core.peers.is_reachable(*id)).collect();
-    let first = down
-        .first()
-        .filter(|_| !planted::is(Bug::GcReachableOnly) && !planted::is(Bug::TombstoneByTime))?;
+    absent(core, view, partitions)
+}
+
+/// Names a keeper of these partitions that cannot be reached, or that a round would not ask.
+fn absent(core: &Core, view: &View, partitions: &[u32]) -> Option<String> {
+    let (mut down, mut former) = (BTreeSet::new(), BTreeSet::new());
+    for &partition in partitions {
+        down.extend(wanted(view, partition, &core.configurations.members(PartitionId(partition))));
+        former.extend(awaited(core, view, partition, &core.replica.marks.lists.get(partition)));
+    }
+    former.retain(|_| !planted::is(Bug::KeepersOfRingOnly));
+    down.extend(&former);
+    let waits = !planted::is(Bug::GcReachableOnly) && !planted::is(Bug::TombstoneByTime);
+    down.retain(|node| waits && !is_up(core, node));
+    let Some(first) = down.first() else {
+        let node = former.iter().find(|node| **node != core.cluster.me.id)?;
+        return Some(format!(
+            "{node} may still hold a partition that it no longer needs: tombstones and old context entries stay until it has handed over its records and hints"
+        ));
+    };
     Some(format!(
         "{} of the members cannot be reached, {first} for one: tombstones and old context entries stay until it is back or removed",
         down.len()

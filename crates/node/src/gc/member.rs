@@ -7,8 +7,9 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Feature, Frame, GcAskBatch, GcAskBatchReply, GcClock, GcDecide, GcDecideBatch, GcDrop,
-    GcDropBatch, GcDropBefore, GcKey, GcMarks, GcPrepare, GcPrepareBatch, Message, Request,
+    Feature, Frame, GcAskBatch, GcAskBatchReply, GcAskKeeper, GcAskKeeperReply, GcClock, GcDecide,
+    GcDecideBatch, GcDrop, GcDropBatch, GcDropBefore, GcKey, GcMarks, GcPrepare, GcPrepareBatch,
+    Message, Request,
 };
 use dynkv_ring::NodeId;
 
@@ -29,7 +30,7 @@ pub(super) type Votes = Vec<Option<Vec<u32>>>;
 pub(super) struct Member<'a> {
     core: &'a Arc<Core>,
     view: &'a View,
-    id: NodeId,
+    pub(super) id: NodeId,
     /// The partitions of which it has reported neither records nor hints.
     empty: BTreeSet<u32>,
 }
@@ -53,9 +54,27 @@ impl<'a> Member<'a> {
         if self.needs_keys(partition) { keys.to_vec() } else { Vec::new() }
     }
 
-    /// Its marks and its clock. Without the feature `data`, the clock is 0.
-    pub(super) async fn ask(&mut self, partitions: &[u32]) -> Result<GcAskBatchReply, Abandoned> {
-        let reply = match *partitions {
+    /// Its marks and its clock, before the rounds of these partitions and epochs.
+    pub(super) async fn ask(
+        &mut self,
+        rounds: Vec<(u32, u64)>,
+    ) -> Result<GcAskKeeperReply, Abandoned> {
+        let partitions: Vec<u32> = rounds.iter().map(|(partition, _)| *partition).collect();
+        let request = GcAskKeeper { view: self.view.digest, rounds };
+        let reply = match self.view.are_keepers_limited {
+            true if self.is_me() => answer::marks_of_keeper(self.core, request).map_err(refused)?,
+            true => self.call(&request).await?,
+            false => {
+                GcAskKeeperReply { batch: self.ask_any(&partitions).await?, refused: Vec::new() }
+            }
+        };
+        self.empty = reply.batch.empty.iter().copied().collect();
+        (reply.batch.marks.len() == partitions.len()).then_some(reply).ok_or(Abandoned::Refused)
+    }
+
+    /// The question while all members are keepers. Without the feature `data`, the clock is 0.
+    async fn ask_any(&self, partitions: &[u32]) -> Result<GcAskBatchReply, Abandoned> {
+        Ok(match *partitions {
             _ if self.is_me() => answer::marks(self.core, partitions).map_err(refused)?,
             [partition] if !self.has(Feature::Data) => {
                 let reply = self.call(&GcMarks { partition }).await?;
@@ -66,23 +85,33 @@ impl<'a> Member<'a> {
                 GcAskBatchReply::new(vec![reply.marks], reply.wall_ms, Vec::new())
             }
             _ => self.call(&GcAskBatch::new(partitions.to_vec())).await?,
-        };
-        self.empty = reply.empty.iter().copied().collect();
-        (reply.marks.len() == partitions.len()).then_some(reply).ok_or(Abandoned::Refused)
+        })
     }
 
-    pub(super) async fn prepare(&self, rounds: Vec<GcPrepare>) -> Result<Votes, Abandoned> {
+    pub(super) async fn prepare(
+        &self,
+        rounds: Vec<GcPrepare>,
+        epochs: Vec<u64>,
+    ) -> Result<Votes, Abandoned> {
         Ok(match &rounds[..] {
-            _ if self.is_me() => answer::prepare(self.core, rounds).await.map_err(refused)?.votes,
+            [] => Vec::new(),
+            _ if self.is_me() => {
+                answer::prepare(self.core, rounds, epochs).await.map_err(refused)?.votes
+            }
             [round] if !self.has(Feature::Resilience) => {
                 vec![Some(self.call(round).await?.differing)]
             }
-            _ => self.call(&GcPrepareBatch::new(rounds)).await?.votes,
+            _ => {
+                let epochs = epochs.into_iter().filter(|_| self.view.are_keepers_limited);
+                let body = epochs.flat_map(u64::to_be_bytes).collect();
+                self.call_with(&GcPrepareBatch::new(rounds), body).await?.votes
+            }
         })
     }
 
     pub(super) async fn decide(&self, rounds: Vec<GcDecide>) -> Result<Votes, Abandoned> {
         Ok(match &rounds[..] {
+            [] => Vec::new(),
             _ if self.is_me() => answer::decide(self.core, rounds).await.map_err(refused)?.votes,
             [round] if !self.has(Feature::Resilience) => {
                 self.call(round).await?;
@@ -112,11 +141,16 @@ impl<'a> Member<'a> {
         self.view.features.is_enabled(feature)
     }
 
-    async fn call<R: Request>(&self, request: &R) -> Result<R::Reply, Abandoned>
-    where
-        R::Reply: Message,
-    {
-        let frame = Frame::new(request, Bytes::new());
+    async fn call<R: Request<Reply: Message>>(&self, request: &R) -> Result<R::Reply, Abandoned> {
+        self.call_with(request, Bytes::new()).await
+    }
+
+    async fn call_with<R: Request<Reply: Message>>(
+        &self,
+        request: &R,
+        body: Bytes,
+    ) -> Result<R::Reply, Abandoned> {
+        let frame = Frame::new(request, body);
         let answer = self.core.peers.request(self.id, Class::Background, frame, CALL_TIMEOUT).await;
         answer.map(|(reply, _)| reply).map_err(|error| {
             tracing::debug!(peer = %self.id, %error, "a step of garbage collection has failed");

@@ -1,6 +1,7 @@
 //! Garbage collection: removes tombstones and old context entries once all members agree that no
 //! older version exists. `docs/protocols/garbage-collection.md` has the argument, and the
-//! interleavings that break simpler rules.
+//! interleavings that break simpler rules. In a large cluster, the members of a round are only the
+//! keepers of its partition.
 //!
 //! `issue` decides when to collect. `candidates` finds keys with garbage, `batch` gathers them, and
 //! `pool` joins the small batches of several nodes. `rounds` runs rounds for them through `member`,

@@ -1,4 +1,4 @@
-//! Pools the small batches of a large cluster at one member, which runs them together.
+//! Pools the small batches of many nodes at one member, while all members keep all partitions.
 //!
 //! A batch costs every member the same messages, however few keys it has. If each node ran its own,
 //! the cost of a pass would grow with the square of the cluster. Any member may issue any round, so
@@ -16,6 +16,7 @@ use crate::{
     gc::{
         answer::{Refusal, check_size},
         batch::{Batch, Limits, permit},
+        issue::missing,
         rounds::collect,
         service::GarbageCollector,
     },
@@ -64,9 +65,9 @@ impl GarbageCollector {
 
     async fn run_pooled(&self, batch: Batch) {
         let core = &self.core;
-        if !batch.rounds.is_empty()
+        if let Some(&(first, _)) = batch.rounds.first()
             && let Some(_permit) = permit(core, false).await
-            && self.missing().is_none()
+            && missing(core, &core.cluster.view(), &[first]).is_none()
         {
             collect(core, &core.cluster.view(), batch.rounds).await;
         }

@@ -1,6 +1,7 @@
 //! Runs a batch of rounds, one for each partition, through their phases.
 //!
-//! The rounds share messages and syncs, and nothing else: a member's refusal ends only one round.
+//! The rounds share messages and syncs, and nothing else: a member's refusal ends only one round,
+//! and its silence only the rounds of the partitions that it keeps.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,10 +10,11 @@ use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
 
 use crate::{
-    cluster::View,
+    cluster::{View, configurations::Members},
     core::Core,
     gc::member::{Member, Votes},
     metrics::{Abandoned, AbandonedLabel},
+    placement::wanted::wanted,
     planted::{self, Bug},
     replica::garbage::CUTOFF_MARGIN_MS,
 };
@@ -20,6 +22,9 @@ use crate::{
 /// The round of one partition.
 struct Attempt {
     partition: u32,
+    epoch: u64,
+    /// The members that must agree.
+    keepers: BTreeSet<NodeId>,
     round: Round,
     /// The last round that any member knows to be decided.
     decided: Round,
@@ -32,25 +37,27 @@ struct Rounds<'a> {
     view: &'a View,
     members: Vec<Member<'a>>,
     attempts: Vec<Attempt>,
-    /// A time that has passed on the clocks of all members; 0 if they were not asked.
+    /// A time that has passed on the clocks of all keepers; 0 if they were not asked.
     cutoff_ms: u64,
 }
 
 /// Collects the garbage of these keys, in one round for each partition.
 pub(super) async fn collect(core: &Arc<Core>, view: &View, batch: Vec<(u32, Vec<GcKey>)>) {
-    let Some(&(first, _)) = batch.first() else { return };
     core.metrics.gc_batches.inc();
     core.metrics.gc_rounds.inc_by(batch.len() as u64);
-    let members = members_to_ask(core, view, first).map(|id| Member::new(core, view, id)).collect();
-    let attempts = batch.into_iter().map(|(partition, keys)| {
-        let round = Round(0, core.env.random());
-        Attempt { partition, round, decided: Round::default(), keys }
-    });
-    let mut rounds = Rounds { core, view, members, attempts: attempts.collect(), cutoff_ms: 0 };
+    let attempts =
+        batch.into_iter().filter(|(_, keys)| !keys.is_empty()).map(|(partition, keys)| {
+            let members = core.configurations.members(PartitionId(partition));
+            let (epoch, keepers) = (members.epoch, keepers_to_ask(core, view, partition, &members));
+            let round = Round(0, core.env.random());
+            Attempt { partition, epoch, keepers, round, decided: Round::default(), keys }
+        });
+    let attempts: Vec<Attempt> = attempts.collect();
+    let asked: BTreeSet<NodeId> = attempts.iter().flat_map(|it| &it.keepers).copied().collect();
+    let members = asked.into_iter().map(|id| Member::new(core, view, id)).collect();
+    let mut rounds = Rounds { core, view, members, attempts, cutoff_ms: 0 };
     if must_agree() {
-        if let Err(reason) = rounds.ask().await {
-            return rounds.attempts.iter_mut().for_each(|attempt| attempt.abandon(core, reason));
-        }
+        rounds.ask().await;
         rounds.prepare().await;
         if must_decide() {
             rounds.decide().await;
@@ -60,17 +67,16 @@ pub(super) async fn collect(core: &Arc<Core>, view: &View, batch: Vec<(u32, Vec<
     rounds.drop_everywhere().await;
 }
 
-/// All members, not only home replicas.
-fn members_to_ask(core: &Core, view: &View, partition: u32) -> impl Iterator<Item = NodeId> {
-    let homes = core.configurations.members(PartitionId(partition)).homes.clone();
-    let is_asked = move |id: &NodeId| {
+/// All keepers, not only home replicas.
+fn keepers_to_ask(core: &Core, view: &View, partition: u32, members: &Members) -> BTreeSet<NodeId> {
+    let (mut keepers, homes) = (wanted(view, partition, members), &members.homes);
+    keepers.retain(|id| {
         let left_out = planted::is(Bug::GcHomesOnly) && !homes.contains(id)
             || planted::is(Bug::GcSomeHomes) && !homes.iter().take(2).any(|home| home == id)
             || planted::is(Bug::GcReachableOnly) && !core.peers.is_reachable(*id);
-        *id != core.cluster.me.id && !left_out
-    };
-    let others = view.membership.members().map(|state| state.member.id).filter(is_asked);
-    std::iter::once(core.cluster.me.id).chain(others)
+        *id == core.cluster.me.id || !left_out
+    });
+    keepers
 }
 
 impl Rounds<'_> {
@@ -79,63 +85,97 @@ impl Rounds<'_> {
         self.attempts.iter().filter(|attempt| !attempt.keys.is_empty())
     }
 
+    /// The open rounds that need the agreement of `member`.
+    fn open_at(&self, member: NodeId) -> impl Iterator<Item = &Attempt> {
+        self.open().filter(move |attempt| attempt.keepers.contains(&member))
+    }
+
     /// Chooses the cutoff, and for each round a number above all promises.
     ///
     /// The marks of all members are compared before any of them agrees. This reveals old disks,
     /// also that of this node.
-    async fn ask(&mut self) -> Result<(), Abandoned> {
-        let partitions: Vec<u32> = self.attempts.iter().map(|attempt| attempt.partition).collect();
-        let replies = join_all(self.members.iter_mut().map(|member| member.ask(&partitions))).await;
+    async fn ask(&mut self) {
+        let kept = |member: &Member<'_>| {
+            self.open_at(member.id).map(|it| (it.partition, it.epoch)).collect()
+        };
+        let kept: Vec<Vec<_>> = self.members.iter().map(kept).collect();
+        let asked = self.members.iter_mut().zip(kept).map(|(member, kept)| member.ask(kept));
+        let replies = join_all(asked).await;
         let mut slowest_ms = u64::MAX;
         for (member, reply) in self.members.iter().zip(replies) {
-            let reply = reply?;
+            let attempts = self.attempts.iter_mut().filter(|it| it.keepers.contains(&member.id));
+            let reply = match reply {
+                Ok(reply) => reply,
+                Err(reason) => {
+                    let open = attempts.filter(|attempt| !attempt.keys.is_empty());
+                    open.for_each(|attempt| attempt.abandon(self.core, reason));
+                    continue;
+                }
+            };
             if member.is_me() || !planted::is(Bug::CutoffOfOneClock) {
-                slowest_ms = slowest_ms.min(reply.wall_ms);
+                slowest_ms = slowest_ms.min(reply.batch.wall_ms);
             }
-            for (attempt, marks) in self.attempts.iter_mut().zip(reply.marks) {
+            for (attempt, marks) in attempts.zip(reply.batch.marks) {
+                if reply.refused.contains(&attempt.partition) && !attempt.keys.is_empty() {
+                    attempt.abandon(self.core, Abandoned::Refused);
+                }
                 attempt.decided = attempt.decided.max(marks.decided);
                 attempt.round.0 = attempt.round.0.max(marks.promise.0.saturating_add(1));
             }
         }
+        self.attempts.retain(|attempt| !attempt.keys.is_empty());
         if self.view.features.is_enabled(Feature::Data) {
             self.cutoff_ms = slowest_ms.saturating_sub(CUTOFF_MARGIN_MS);
             for attempt in &mut self.attempts {
                 attempt.round.0 = attempt.round.0.max(Round::counter_at(self.cutoff_ms));
             }
         }
-        Ok(())
     }
 
     /// Asks all members at once. Until the last one has promised, the others refuse its states.
     async fn prepare(&mut self) {
         let view = self.view.digest;
         let asked = self.members.iter().map(|member| {
-            let rounds = self.open().map(|&Attempt { partition, round, decided, ref keys }| {
-                GcPrepare { partition, round, view, decided, keys: member.keys(partition, keys) }
-            });
-            member.prepare(rounds.collect())
+            let rounds = self.open_at(member.id).map(
+                |&Attempt { partition, round, decided, ref keys, .. }| GcPrepare {
+                    partition,
+                    round,
+                    view,
+                    decided,
+                    keys: member.keys(partition, keys),
+                },
+            );
+            member.prepare(rounds.collect(), self.open_at(member.id).map(|it| it.epoch).collect())
         });
         let votes = join_all(asked).await;
-        self.count(&votes);
+        self.count(votes);
     }
 
     async fn decide(&mut self) {
         let view = self.view.digest;
         let decide =
             |&Attempt { partition, round, .. }: &Attempt| GcDecide { partition, round, view };
-        let rounds: Vec<GcDecide> = self.open().map(decide).collect();
-        if !rounds.is_empty() {
-            let votes =
-                join_all(self.members.iter().map(|member| member.decide(rounds.clone()))).await;
-            self.count(&votes);
-        }
+        let asked =
+            self.members.iter().map(|it| it.decide(self.open_at(it.id).map(decide).collect()));
+        let votes = join_all(asked).await;
+        self.count(votes);
     }
 
-    /// Keeps the rounds and the keys to which all members have agreed.
-    fn count(&mut self, votes: &[Result<Votes, Abandoned>]) {
-        let open = self.attempts.iter_mut().filter(|attempt| !attempt.keys.is_empty());
-        for (at, attempt) in open.enumerate() {
-            if let Err(reason) = attempt.count(at, votes) {
+    /// Keeps the rounds and the keys to which all their keepers have agreed.
+    fn count(&mut self, votes: Vec<Result<Votes, Abandoned>>) {
+        let mut votes: Vec<_> = votes.into_iter().map(|it| it.map(Vec::into_iter)).collect();
+        for attempt in self.attempts.iter_mut().filter(|attempt| !attempt.keys.is_empty()) {
+            let of_keepers = self
+                .members
+                .iter()
+                .zip(&mut votes)
+                .filter(|(it, _)| attempt.keepers.contains(&it.id));
+            // Each keeper's next vote is taken, also after another keeper has refused.
+            let cast = of_keepers.map(|(_, votes)| match votes {
+                Ok(votes) => votes.next().flatten().ok_or(Abandoned::Refused),
+                Err(reason) => Err(*reason),
+            });
+            if let Err(reason) = attempt.count(cast.collect()) {
                 attempt.abandon(self.core, reason);
             }
         }
@@ -144,7 +184,8 @@ impl Rounds<'_> {
     /// Has the members remove the garbage, and tells them which rounds are abandoned.
     async fn drop_everywhere(&self) {
         let asked = self.members.iter().map(|member| {
-            let held = self.attempts.iter().filter(|attempt| member.needs_keys(attempt.partition));
+            let kept = self.attempts.iter().filter(|it| it.keepers.contains(&member.id));
+            let held = kept.filter(|attempt| member.needs_keys(attempt.partition));
             let rounds = held.map(|&Attempt { partition, round, ref keys, .. }| GcDrop {
                 partition,
                 round,
@@ -157,12 +198,11 @@ impl Rounds<'_> {
 }
 
 impl Attempt {
-    /// Removes the keys that a member has named in its vote number `at`.
-    fn count(&mut self, at: usize, votes: &[Result<Votes, Abandoned>]) -> Result<(), Abandoned> {
+    /// Removes the keys that a keeper has named in its vote.
+    fn count(&mut self, votes: Vec<Result<Vec<u32>, Abandoned>>) -> Result<(), Abandoned> {
         let mut differing = BTreeSet::<u32>::new();
-        for votes in votes {
-            let vote = votes.as_ref().map_err(|reason| *reason)?.get(at);
-            differing.extend(vote.and_then(Option::as_ref).ok_or(Abandoned::Refused)?);
+        for vote in votes {
+            differing.extend(vote?);
         }
         let keys = (0..).zip(std::mem::take(&mut self.keys));
         self.keys = keys.filter(|(at, _)| !differing.contains(at)).map(|(_, key)| key).collect();

@@ -132,8 +132,10 @@ metrics! {
     gc_rounds: Counter = Counter::default(), "Rounds of garbage collection started by this node";
     gc_decided: Counter = Counter::default(), "Rounds of garbage collection in which all members agreed on some keys";
     gc_batches: Counter = Counter::default(), "Batches of garbage collection rounds that this node has begun";
+    gc_votes: Counter = Counter::default(), "Agreements and decisions of garbage collection that this node has written to disk";
     gc_abandoned: Family<AbandonedLabel, Counter> = Family::default(), "Rounds of garbage collection that were abandoned, by reason";
     gc_paused: Gauge = Gauge::default(), "Partitions without garbage collection because a member is unreachable";
+    partitions_kept: Gauge = Gauge::default(), "Partitions that this node may hold as a keeper; 0 while every member may hold all";
     tombstones_dropped: Counter = Counter::default(), "Deleted keys whose last record or hint was removed here";
     expired_bytes_freed: Counter = Counter::default(), "Bytes of expired values that this node has freed by itself, in records and hints";
     contexts_compacted: Counter = Counter::default(), "Records and hints whose old context entries were removed here";

@@ -21,6 +21,7 @@ use crate::{
     gossip::{Gossip, catch_up},
     heal::Healer,
     hints::HintDelivery,
+    keepers,
     membership::MembershipChanges,
     metrics::{Load, Metrics, UnusualKeys},
     node::config::Parts,
@@ -42,7 +43,7 @@ use crate::{
 /// speak in the name of a node that is started after it.
 pub(super) struct Tasks {
     core: Arc<Core>,
-    handles: [JoinHandle<()>; 28],
+    handles: [JoinHandle<()>; 29],
 }
 
 impl Drop for Tasks {
@@ -204,6 +205,11 @@ fn spawn(
         tasks::spawn(server.snapshots.clone().run()),
         tasks::spawn(server.watches.clone().run()),
         spawn_measured(core, Work::AntiEntropy, server.redundancy.clone().run()),
+        spawn_measured(
+            core,
+            Work::GarbageCollection,
+            keepers::run(core.clone(), server.membership.clone()),
+        ),
     ];
     Tasks { core: core.clone(), handles }
 }

@@ -101,3 +101,9 @@ pub(crate) fn disk_that_may_return(core: &Core, view: &View) -> Option<NodeId> {
         with_fate(view, &members, Fate::Missing).next().map(|replica| replica.node)
     })
 }
+
+/// Whether a partition waits for a former disk of this node.
+pub(crate) fn is_awaited(core: &Core) -> bool {
+    let (_, awaited) = waiting(core, &core.cluster.view());
+    awaited.iter().any(|disk| disk.node == core.cluster.me.id)
+}

@@ -3,6 +3,7 @@
 pub(crate) mod exchange;
 pub(crate) mod losses;
 pub(crate) mod succession;
+pub(crate) mod wanted;
 
 use dynkv_proto::Holder;
 use dynkv_ring::{NodeId, PartitionId};

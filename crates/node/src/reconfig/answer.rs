@@ -83,10 +83,9 @@ impl Reconfiguration {
     pub(crate) fn answer_ready(&self, request: &ReconfigReady) -> ReconfigReadyReply {
         let core = &self.core;
         let disk = core.cluster.is_admitted().then_some(core.cluster.me.disk);
-        ReconfigReadyReply {
-            partitions: self.transfers.copied.complete(core, &request.partitions),
-            disk,
-        }
+        let mut partitions = self.transfers.copied.complete(core, &request.partitions);
+        partitions.retain(|partition| core.replica.marks.roles.keeps(*partition));
+        ReconfigReadyReply { partitions, disk }
     }
 }
 

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::{
     anti_entropy::CompareError,
+    keepers::succeed::take_lists,
     placement::{all_placed, holder},
     planted::{self, Bug},
     reconfig::service::Reconfiguration,
@@ -130,7 +131,7 @@ impl Reconfiguration {
                 && view.membership.ring().homes(*partition).contains(&me.node)
         }) {
             let members = core.configurations.members(partition);
-            if members.holders.contains(&me) {
+            if members.holders.contains(&me) || !core.replica.marks.roles.keeps(partition.0) {
                 continue;
             }
             let sources_done = copied.get(&partition.0).unwrap_or(&nothing);
@@ -190,6 +191,11 @@ impl Reconfiguration {
             Err(error) => Err(JoinError::Storage(error)),
         };
         record_join().await?;
+        // It cannot resign any more, because it holds the partition.
+        if !core.replica.marks.roles.keeps(partition) {
+            return Err(JoinError::NoKeeper);
+        }
+        take_lists(core, partition, epoch, &sources).await?;
         if must_copy_before_joining() {
             let read = sources.iter().map(async |source| {
                 tokio::select! {
@@ -238,6 +244,8 @@ fn next_partitions(uncopied: &BTreeSet<u32>, after: Option<u32>) -> BTreeSet<u32
 pub(crate) enum JoinError {
     #[error("this node is not admitted")]
     NotAdmitted,
+    #[error("this node is no keeper of the partition yet")]
+    NoKeeper,
     #[error("it could not copy the data of node {0} in time")]
     Unread(NodeId),
     #[error("the partition has other members by now")]

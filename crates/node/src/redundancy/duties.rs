@@ -12,9 +12,13 @@ use tokio::{sync::Notify, time::sleep};
 
 use crate::{
     background::Work,
-    placement::is_up,
+    cluster::View,
+    placement::{
+        is_up,
+        wanted::{awaited, wanting},
+    },
     planted::{self, Bug},
-    redundancy::{HINTS_UNKNOWN, PERIOD, RedundancyWatch, SPREADING, keeps_hints},
+    redundancy::{FORMER_KEEPERS, HINTS_UNKNOWN, PERIOD, RedundancyWatch, SPREADING, keeps_hints},
     replica::hints::Moment,
 };
 
@@ -23,19 +27,29 @@ use crate::{
 pub(super) struct Duties {
     /// The id of the refill, and when it first asked about hints.
     asked: Mutex<BTreeMap<NodeId, (u64, Moment)>>,
-    /// The id of the refill, and whether this node has spread its data for it.
-    spreads: Mutex<BTreeMap<NodeId, (u64, bool)>>,
+    spreads: Mutex<BTreeMap<NodeId, Spread>>,
     spread_wanted: Notify,
+}
+
+/// The partitions that a refill concerns. `None` stands for all.
+type Concerned = Option<BTreeSet<u32>>;
+
+#[derive(Clone)]
+struct Spread {
+    /// The id of the refill.
+    id: u64,
+    partitions: Concerned,
+    is_done: bool,
 }
 
 impl Duties {
     /// Begins to spread this node's data, once for each refill. Returns whether that is done.
-    pub(super) fn spread_for(&self, node: NodeId, id: u64) -> bool {
+    pub(super) fn spread_for(&self, node: NodeId, id: u64, partitions: Concerned) -> bool {
         let mut spreads = self.spreads.lock();
         match spreads.get(&node) {
-            Some((known, is_done)) if *known == id => *is_done,
+            Some(known) if known.id == id => known.is_done,
             _ => {
-                spreads.insert(node, (id, false));
+                spreads.insert(node, Spread { id, partitions, is_done: false });
                 self.spread_wanted.notify_one();
                 false
             }
@@ -43,28 +57,58 @@ impl Duties {
     }
 
     pub(super) fn is_spreading(&self) -> bool {
-        self.spreads.lock().values().any(|(_, is_done)| !is_done)
+        self.spreads.lock().values().any(|spread| !spread.is_done)
     }
 }
 
 impl RedundancyWatch {
     /// Answers a question of the refill of `node`. This node passes if there are no obstacles.
-    pub(crate) async fn answer_refill(&self, node: NodeId, refill: &Refill) -> RedundancyReply {
-        let obstacle = match refill.spreads {
-            true => (!self.duties.spread_for(node, refill.id)).then(|| SPREADING.into()),
-            false => self.undelivered_hints(node, refill.id).await,
+    pub(crate) async fn answer_refill(
+        &self,
+        node: NodeId,
+        refill: &Refill,
+        is_narrow: bool,
+    ) -> RedundancyReply {
+        let view = self.core.cluster.view();
+        let partitions = is_narrow.then(|| wanting(&view, node));
+        let obstacle = if partitions.as_ref().is_some_and(|it| self.lists_others(&view, node, it)) {
+            Some(FORMER_KEEPERS.into())
+        } else if refill.spreads {
+            (!self.duties.spread_for(node, refill.id, partitions)).then(|| SPREADING.into())
+        } else {
+            self.undelivered_hints(node, refill.id, partitions).await
         };
         self.reply(obstacle)
     }
 
+    /// Whether the lost disk of `node` may have kept other partitions than those `wanting` it, or
+    /// these may have other keepers than they want.
+    fn lists_others(&self, view: &View, node: NodeId, wanting: &BTreeSet<u32>) -> bool {
+        let core = &self.core;
+        core.configurations.held().into_iter().any(|partition| {
+            let awaited = awaited(core, view, partition, &core.replica.marks.lists.get(partition));
+            awaited.contains(&node) || wanting.contains(&partition) && !awaited.is_empty()
+        }) && !planted::is(Bug::RefillIgnoresLists)
+    }
+
     /// Names hints from before the refill's first question. Later hints hold writes that the lost
     /// disk never had.
-    async fn undelivered_hints(&self, node: NodeId, id: u64) -> Option<String> {
+    async fn undelivered_hints(
+        &self,
+        node: NodeId,
+        id: u64,
+        partitions: Concerned,
+    ) -> Option<String> {
         if planted::is(Bug::RefilledDespiteHints) {
             return None;
         }
         let hints = &self.core.replica.hints;
-        let Some(targets) = hints.targets() else { return Some(HINTS_UNKNOWN.into()) };
+        let targets = match partitions {
+            None => hints.targets(),
+            Some(all) => Option::from_iter(all.into_iter().map(|it| hints.targets_in(it)))
+                .map(|each: Vec<_>| each.concat()),
+        };
+        let Some(targets) = targets else { return Some(HINTS_UNKNOWN.into()) };
         let asked = {
             let mut asked = self.duties.asked.lock();
             asked.retain(|other, (known, _)| *other != node || *known == id);
@@ -81,23 +125,31 @@ impl RedundancyWatch {
             self.duties.spread_wanted.notified().await;
             let wanted = self.duties.spreads.lock().clone();
             let mut pushed = BTreeSet::new();
-            while !self.spread(&mut pushed).await {
+            let is_concerned = |partition: &u32| {
+                let mut open = wanted.values().filter(|spread| !spread.is_done);
+                open.any(|it| it.partitions.as_ref().is_none_or(|all| all.contains(partition)))
+            };
+            while !self.spread(is_concerned, &mut pushed).await {
                 sleep(PERIOD).await;
             }
-            for (node, (id, is_done)) in self.duties.spreads.lock().iter_mut() {
-                *is_done = wanted.get(node).is_some_and(|(before, _)| before == id);
+            for (node, spread) in self.duties.spreads.lock().iter_mut() {
+                spread.is_done = wanted.get(node).is_some_and(|before| before.id == spread.id);
             }
         }
     }
 
     /// Sends the other replicas of this node's partitions what they lack, and notes each success in
     /// `pushed`. So the replicas need not be up at the same time. Returns whether none is left.
-    async fn spread(&self, pushed: &mut BTreeSet<(u32, NodeId)>) -> bool {
+    async fn spread(
+        &self,
+        is_concerned: impl Fn(&u32) -> bool,
+        pushed: &mut BTreeSet<(u32, NodeId)>,
+    ) -> bool {
         let core = &self.core;
         let (me, mut is_done) = (core.cluster.me.id, true);
         for partition in core.cluster.view().membership.partitions().ids() {
             let members = core.configurations.members(partition);
-            if !members.homes.contains(&me) {
+            if !members.homes.contains(&me) || !is_concerned(&partition.0) {
                 continue;
             }
             let is_left = |home: &&NodeId| **home != me && !pushed.contains(&(partition.0, **home));

@@ -22,12 +22,12 @@ use parking_lot::Mutex;
 use self::duties::Duties;
 use crate::{
     anti_entropy::AntiEntropy,
-    cluster::disk::REFILLING,
+    cluster::disk::is_refilling,
     core::Core,
     data_dir::DataDir,
     placement::{all_placed, losses},
     planted::{self, Bug},
-    storage::{DiskProblem, Space},
+    storage::DiskProblem,
 };
 
 /// The pause before a question or a transfer is repeated.
@@ -36,6 +36,8 @@ const PERIOD: Duration = Duration::from_millis(500);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 const HINTS_UNKNOWN: &str = "it does not know its hints at the moment";
+/// A refill that meets this obstacle asks all members about all partitions.
+const FORMER_KEEPERS: &str = "it lists former keepers";
 const SPREADING: &str = "it sends other replicas what they lack";
 
 pub(crate) struct RedundancyWatch {
@@ -59,7 +61,7 @@ impl RedundancyWatch {
     /// Reports all missing copies. Begins to spread this node's data if `refill` is new to it.
     pub(crate) fn answer(&self, refill: Option<(NodeId, u64)>) -> RedundancyReply {
         if let Some((node, id)) = refill {
-            self.duties.spread_for(node, id);
+            self.duties.spread_for(node, id, None);
         }
         let hints = match self.core.replica.hints.targets() {
             None => Some(HINTS_UNKNOWN.into()),
@@ -117,7 +119,7 @@ impl RedundancyWatch {
         let obstacles = [
             core.cluster.serving(&view).err().map(|reason| reason.to_string()),
             disk_problem.map(|problem| problem.to_string()),
-            (!all_placed(core)).then(|| moves.into()),
+            (!all_placed(core) || core.replica.marks.roles.is_returning()).then(|| moves.into()),
         ];
         let is_refilling = self.is_refilling();
         let data_dir = core.data_dir.lock();
@@ -132,7 +134,7 @@ impl RedundancyWatch {
     }
 
     fn is_refilling(&self) -> bool {
-        !matches!(self.core.replica.storage.get(Space::Meta, &REFILLING), Ok(None))
+        is_refilling(&*self.core.replica.storage)
     }
 }
 

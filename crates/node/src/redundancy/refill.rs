@@ -1,7 +1,7 @@
-//! Ends the refill of this node's disk, once every member has passed two questions.
+//! Ends the refill of this node's disk, once the members have passed two questions.
 //!
-//! Members need not be up at the same time, because the refill remembers which have passed. None is
-//! skipped, because it may hold the only other copy of a write.
+//! Members need not be up at the same time, because the refill remembers which have passed. No
+//! fellow keeper is skipped, because it may hold the only other copy of a write.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +18,9 @@ use tokio::time::sleep;
 use crate::{
     cluster::{View, disk::REFILLING},
     peers::PeerError,
+    placement::wanted::wanted,
     planted::{self, Bug},
-    redundancy::{CALL_TIMEOUT, PERIOD, RedundancyWatch},
+    redundancy::{CALL_TIMEOUT, FORMER_KEEPERS, PERIOD, RedundancyWatch},
     storage::{Space, write_durably},
 };
 
@@ -46,15 +47,24 @@ impl RedundancyWatch {
         while !core.cluster.is_admitted() {
             changes.changed().await;
         }
-        let mut question = Refill::new(self.refill_id(&core.cluster.view()), false);
+        // A narrow refill concerns only the partitions that want this node as a keeper.
+        let mut is_narrow = core.cluster.view().are_keepers_limited;
+        let mut question = Refill::new(self.refill_id(&core.cluster.view(), is_narrow), false);
         let mut passed = BTreeSet::new();
         while self.is_refilling() {
             let view = core.cluster.view();
-            if question.id != self.refill_id(&view) {
-                question = Refill::new(self.refill_id(&view), false);
+            if question.id != self.refill_id(&view, is_narrow) {
+                question = Refill::new(self.refill_id(&view, is_narrow), false);
                 passed.clear();
             }
-            if self.ask_the_rest(&view, &question, &mut passed).await {
+            let mut awaited = self.ask_the_rest(&view, &question, is_narrow, &mut passed).await;
+            is_narrow &= awaited.iter().all(|(_, why)| why != FORMER_KEEPERS);
+            if is_narrow {
+                let needed = self.needed(&view, &passed);
+                awaited.retain(|(member, _)| needed.contains(member));
+            }
+            self.awaited.lock().clone_from(&awaited);
+            if awaited.is_empty() {
                 // First all hints reach a home replica, then the home replicas pass them on.
                 if !question.spreads && !planted::is(Bug::RefilledWithoutSpreading) {
                     question.spreads = true;
@@ -62,7 +72,7 @@ impl RedundancyWatch {
                     continue;
                 }
                 let end = vec![(Space::Meta, REFILLING, None)];
-                if question.id == self.refill_id(&core.cluster.view())
+                if question.id == self.refill_id(&core.cluster.view(), is_narrow)
                     && write_durably(&*core.replica.storage, end).await.is_ok()
                 {
                     return tracing::info!("this node's disk is refilled");
@@ -75,25 +85,44 @@ impl RedundancyWatch {
 
     /// Identifies this refill under the present members and disks. Answers do not outlast a change
     /// of these, because it moves partitions. They do outlast a change of a bucket.
-    fn refill_id(&self, view: &View) -> u64 {
+    fn refill_id(&self, view: &View, is_narrow: bool) -> u64 {
         let moves = view.history.entries().filter(|entry| match entry.change() {
             Change::Other { kind, .. } => *kind == RECOVERY_CHANGE_KIND,
             _ => true,
         });
-        self.core.cluster.me.disk.wrapping_add(moves.count() as u64)
+        self.core.cluster.me.disk.wrapping_add(moves.count() as u64) ^ (u64::from(is_narrow) << 63)
     }
 
-    /// Asks the members that have not `passed` the question. Returns whether all have now.
+    /// The members that a narrow refill needs: this node's fellow keepers, and a majority of each
+    /// other partition, whose lists tell that the lost disk has not kept it.
+    fn needed(&self, view: &View, passed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let me = self.core.cluster.me.id;
+        let mut needed = BTreeSet::from([me]);
+        for partition in view.membership.partitions().ids() {
+            let members = self.core.configurations.members(partition);
+            let (keepers, homes) = (wanted(view, partition.0, &members), &members.homes);
+            if keepers.contains(&me) {
+                needed.extend(keepers);
+            } else if homes.iter().filter(|home| passed.contains(home)).count() <= homes.len() / 2 {
+                needed.extend(homes.iter());
+            }
+        }
+        needed
+    }
+
+    /// Asks the members that have not `passed` the question. Returns the rest, with their obstacles.
     async fn ask_the_rest(
         &self,
         view: &View,
         question: &Refill,
+        is_narrow: bool,
         passed: &mut BTreeSet<NodeId>,
-    ) -> bool {
+    ) -> Vec<(NodeId, String)> {
         let members = view.membership.members().map(|state| state.member.id);
         let rest = members.filter(|member| !passed.contains(member));
-        let asked =
-            rest.map(|member| async move { (member, self.ask(view, member, question).await) });
+        let asked = rest.map(|member| async move {
+            (member, self.ask(view, member, question, is_narrow).await)
+        });
         let mut awaited = Vec::new();
         for (member, obstacle) in join_all(asked).await {
             match obstacle {
@@ -104,21 +133,25 @@ impl RedundancyWatch {
         }
         // The other members often wait for an absent one, too.
         awaited.sort_by_key(|(_, why)| why != UNREACHABLE);
-        let all_have_passed = awaited.is_empty();
-        *self.awaited.lock() = awaited;
-        all_have_passed
+        awaited
     }
 
     /// Why `member` does not pass the question; `None` if it does.
-    async fn ask(&self, view: &View, member: NodeId, question: &Refill) -> Option<String> {
+    async fn ask(
+        &self,
+        view: &View,
+        member: NodeId,
+        question: &Refill,
+        is_narrow: bool,
+    ) -> Option<String> {
         let core = &self.core;
         let reply = if member == core.cluster.me.id {
-            self.answer_refill(member, question).await
+            self.answer_refill(member, question, is_narrow).await
         } else {
             // The older question is stricter: a member passes only while it has no hint at all.
             let older = Redundancy { spread_for: question.spreads.then_some(question.id) };
             let frame = match view.features.is_enabled(Feature::Resilience) {
-                true => Frame::new(question, Bytes::new()),
+                true => Frame::new(question, Bytes::from_iter(is_narrow.then_some(1))),
                 false => Frame::new(&older, Bytes::new()),
             };
             let asked = core.peers.request::<RedundancyReply>(

@@ -25,7 +25,11 @@ use tokio::{
 
 use thiserror::Error;
 
-use crate::storage::{Apply, Done, Durability, Space, Storage, StorageError, Transaction};
+use crate::{
+    planted::{self, Bug},
+    replica::{lists::Lists, roles::Roles},
+    storage::{Apply, Done, Durability, Space, Storage, StorageError, Transaction},
+};
 
 /// The prefix of the keys of marks in [`Space::Meta`]. The partition (u16) follows.
 pub(crate) const MARKS: &[u8] = b"marks/";
@@ -49,6 +53,9 @@ pub(crate) enum MergeError {
         /// The partition.
         partition: u32,
     },
+    /// This node may not even keep hints of the partition.
+    #[error("this node is no keeper of partition {0}")]
+    NoKeeper(u32),
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -66,10 +73,22 @@ pub(crate) fn merged_marks(a: Marks, b: Marks) -> Option<Marks> {
     (marks.agreed >= marks.decided).then_some(marks)
 }
 
+/// The later one of each mark.
+pub(crate) fn latest_marks(a: Marks, b: Marks) -> Marks {
+    Marks {
+        promise: a.promise.max(b.promise),
+        agreed: a.agreed.max(b.agreed),
+        decided: a.decided.max(b.decided),
+    }
+}
+
 /// The marks of all partitions.
 pub(crate) struct MarksBook {
     storage: Arc<dyn Storage>,
     cells: Mutex<BTreeMap<u32, Cell>>,
+    /// The marks of a partition are up to date only while this node is its keeper.
+    pub(crate) roles: Roles,
+    pub(crate) lists: Lists,
     /// Whether this node's disk has turned out to be an old copy.
     old: AtomicBool,
     /// Notified when `old` is set.
@@ -103,9 +122,7 @@ impl Written {
         let mut cells = self.book.cells();
         let durable = &mut cells.entry(self.partition).or_default().durable;
         // The writes of one batch may be reported in any order.
-        durable.promise = durable.promise.max(self.marks.promise);
-        durable.agreed = durable.agreed.max(self.marks.agreed);
-        durable.decided = durable.decided.max(self.marks.decided);
+        *durable = latest_marks(*durable, self.marks);
     }
 }
 
@@ -138,7 +155,8 @@ impl MarksBook {
             });
         }
         let (old, found_old) = (AtomicBool::new(false), Notify::new());
-        Ok(MarksBook { storage, cells: Mutex::new(cells), old, found_old })
+        let (roles, lists) = (Roles::load(&*storage)?, Lists::load(&*storage)?);
+        Ok(MarksBook { storage, cells: Mutex::new(cells), roles, lists, old, found_old })
     }
 
     fn cells(&self) -> MutexGuard<'_, BTreeMap<u32, Cell>> {
@@ -170,9 +188,16 @@ impl MarksBook {
         self.cell(partition).written.promise
     }
 
+    /// Only a keeper stores states and compares marks.
+    pub(crate) fn check_keeper(&self, partition: u32) -> Result<(), MergeError> {
+        let keeps = self.roles.keeps(partition) || planted::is(Bug::StrangerComparesMarks);
+        if keeps { Ok(()) } else { Err(MergeError::NoKeeper(partition)) }
+    }
+
     /// Checks the marks `sender` of an incoming state. Must run in the transaction that merges the
     /// state.
     pub(crate) fn check(&self, partition: u32, sender: &Marks) -> Result<(), MergeError> {
+        self.check_keeper(partition)?;
         let mut cells = self.cells();
         let Some(cell) = cells.get_mut(&partition) else {
             // This node has never promised a round for the partition.
@@ -200,6 +225,16 @@ impl MarksBook {
 
     /// Checks whether the marks of another member show that this disk is an old copy.
     pub(crate) fn check_disk_current(
+        &self,
+        partition: u32,
+        theirs: &Marks,
+    ) -> Result<(), MergeError> {
+        self.check_keeper(partition)?;
+        self.check_not_missed(partition, theirs)
+    }
+
+    /// The same check for a disk that has data of the partition, and is no keeper yet.
+    pub(crate) fn check_not_missed(
         &self,
         partition: u32,
         theirs: &Marks,
@@ -295,7 +330,7 @@ impl MarksBook {
 
     /// Whether another member has promised a later round. A promise whose write failed is none.
     pub(crate) fn is_behind(&self, partition: u32, theirs: &Marks) -> bool {
-        self.durable(partition).promise < theirs.promise
+        self.durable(partition).promise < theirs.promise && self.roles.keeps(partition)
     }
 
     /// Whether comparisons of the partition are suspended.
@@ -304,13 +339,23 @@ impl MarksBook {
         until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// Sets the first marks of a newly admitted disk.
-    pub(crate) fn begin_with(
+    /// Ends this node's agreement to an undecided round.
+    pub(crate) fn void_agreement(&self, partition: u32) {
+        self.cells().entry(partition).and_modify(|cell| cell.pending = None);
+    }
+
+    /// Takes over the `latest` marks of other nodes, for a new disk or a new keeper. Without data
+    /// it has agreed to every round, because it holds nothing that a round removes.
+    pub(crate) fn inherit(
         self: &Arc<Self>,
         tx: &mut Transaction<'_>,
         partition: u32,
-        marks: Marks,
+        latest: Marks,
+        has_data: bool,
     ) -> Written {
+        let own = self.cell(partition).written;
+        let mut marks = latest_marks(own, latest);
+        marks.agreed = if has_data { own.agreed } else { marks.promise };
         self.cells().entry(partition).or_default().written = marks;
         self.write(tx, partition, marks)
     }
@@ -333,6 +378,22 @@ impl MarksBook {
         Ok(written.await.unwrap_or(Err(StorageError::Closed))?)
     }
 
+    /// Promises `round`, unless a later one is promised.
+    pub(crate) fn promise_within(
+        self: &Arc<Self>,
+        tx: &mut Transaction<'_>,
+        partition: u32,
+        round: Round,
+    ) -> Written {
+        let marks = {
+            let mut cells = self.cells();
+            let cell = cells.entry(partition).or_default();
+            cell.written.promise = cell.written.promise.max(round);
+            cell.written
+        };
+        self.write(tx, partition, marks)
+    }
+
     /// Like [`promise`](MarksBook::promise), but does not wait for the outcome.
     pub(crate) fn submit_promise(
         self: &Arc<Self>,
@@ -342,13 +403,7 @@ impl MarksBook {
     ) -> Result<(), StorageError> {
         let book = self.clone();
         let apply: Apply = Box::new(move |tx| {
-            let marks = {
-                let mut cells = book.cells();
-                let cell = cells.entry(partition).or_default();
-                cell.written.promise = cell.written.promise.max(round);
-                cell.written
-            };
-            let written = book.write(tx, partition, marks);
+            let written = book.promise_within(tx, partition, round);
             Box::new(move |outcome: Result<(), StorageError>| {
                 if outcome.is_ok() {
                     written.synced();

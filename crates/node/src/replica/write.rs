@@ -157,7 +157,9 @@ impl Replica {
         request: ToWrite,
     ) -> Result<(WrittenVersion, Option<StoredChange>), WriteError> {
         let partition = partition_of(&at.record);
-        if *place == Place::Home && !self.configurations.holds(partition) {
+        if *place == Place::Home && !self.configurations.holds(partition)
+            || self.marks.check_keeper(partition).is_err()
+        {
             return Err(WriteError::NotHeld { partition });
         }
         // Taken before the record is read: see `marks`.

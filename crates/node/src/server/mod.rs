@@ -37,6 +37,7 @@ use crate::{
     gc::{self, GarbageCollector},
     gossip::Gossip,
     hints::HintDelivery,
+    keepers,
     membership::{MembershipChanges, features},
     placement::exchange,
     reconfig::Reconfiguration,
@@ -335,9 +336,22 @@ impl Server {
                     self.gossip.answer(sender()?, &message)
                 });
             },
+            ENROL, Replicate, Keepers => {
+                let from = sender();
+                spawned(core, frame, responder, |core, request| async move {
+                    keepers::enrol::answer(&core, from?, request).await.map(bare)
+                });
+            },
+            ROLL_CALL, Replicate, Keepers => inline(frame, responder, |request| {
+                keepers::roll_call::answer(core, request).map(bare)
+            }),
+            KEEPER_LIST, Replicate, Keepers => inline(frame, responder, |request| {
+                Ok(bare(keepers::succeed::answer(core, &request)))
+            }),
             ADMIT, Replicate => {
+                let confirms = !frame.body.is_empty();
                 spawned(&self.admission, frame, responder, |admission, request| async move {
-                    admission.answer(request).await.map(bare)
+                    admission.answer(request, confirms).await.map(bare)
                 });
             },
 
@@ -346,9 +360,16 @@ impl Server {
                 let marks = gc::answer::marks(core, &request.partitions);
                 marks.map(bare).map_err(|refusal| gc::answer::failure(core, refusal))
             }),
+            GC_ASK_KEEPER, Replicate, Keepers => {
+                self.collect(frame, responder, |core, request| async move {
+                    gc::answer::marks_of_keeper(&core, request)
+                });
+            },
             GC_PREPARE_BATCH, Replicate, Resilience => {
+                let epochs = frame.body.as_chunks().0.iter().copied().map(u64::from_be_bytes);
+                let epochs = epochs.collect();
                 self.collect(frame, responder, |core, request: GcPrepareBatch| async move {
-                    gc::answer::prepare(&core, request.rounds).await
+                    gc::answer::prepare(&core, request.rounds, epochs).await
                 });
             },
             GC_DECIDE_BATCH, Replicate, Resilience => {
@@ -381,11 +402,13 @@ impl Server {
             },
             GC_CLOCK, Replicate, Data => inline(frame, responder, |request: GcClock| {
                 let marks = core.replica.marks.announced(request.partition);
+                gc::answer::check_unlimited(core).map_err(|it| gc::answer::failure(core, it))?;
                 core.cluster.serving(&core.cluster.view())?;
                 Ok(bare(GcClockReply { marks, wall_ms: core.env.wall_ms() }))
             }),
             GC_MARKS, Replicate => inline(frame, responder, |request: GcMarks| {
                 let marks = core.replica.marks.announced(request.partition);
+                gc::answer::check_unlimited(core).map_err(|it| gc::answer::failure(core, it))?;
                 core.cluster.serving(&core.cluster.view())?;
                 Ok(bare(GcMarksReply { marks }))
             }),
@@ -415,9 +438,9 @@ impl Server {
                 Ok(bare(self.redundancy.answer(new_disk.transpose()?)))
             }),
             REFILL, Replicate, Resilience => {
-                let from = sender();
+                let (from, is_narrow) = (sender(), !frame.body.is_empty());
                 spawned(&self.redundancy, frame, responder, |watch, request: Refill| async move {
-                    Ok(bare(watch.answer_refill(from?, &request).await))
+                    Ok(bare(watch.answer_refill(from?, &request, is_narrow).await))
                 });
             },
             SNAPSHOTS | STORES_ASIDE, Inspect => {

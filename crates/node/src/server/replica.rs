@@ -255,7 +255,9 @@ fn take_failure(core: &Core, error: &MergeError) -> Failure {
         MergeError::Behind(marks) => {
             Failure { marks: *marks, ..Failure::not_done(FailureCode::Behind, message) }
         }
-        MergeError::OldDisk(_) => Failure::not_done(FailureCode::NotServing, message),
+        MergeError::OldDisk(_) | MergeError::NoKeeper(_) => {
+            Failure::not_done(FailureCode::NotServing, message)
+        }
         MergeError::NotHeld { .. } => Failure::not_done(FailureCode::NotHome, message),
         MergeError::Storage(error) => storage_failure(core, error),
     }

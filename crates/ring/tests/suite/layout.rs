@@ -60,3 +60,23 @@ fn only_canonical_layouts_are_valid() {
         assert!(other(32, wrong).validate().is_err() && other(33, wrong).validate().is_err());
     }
 }
+
+#[test]
+fn each_region_has_fallbacks_on_six_further_hosts() {
+    let on_host = |number: u8| member(number).with_host(format!("h{}", number / 2));
+    let joins = (40..100).map(on_host).map(Change::Join);
+    let regions = [region("eu", "1234"), region("us", "56789")];
+    for n in [3, 5] {
+        let replicas = Layout::Replicas(n).to_change().into_iter().filter(|_| n != 3);
+        let plan = plan(regions.clone().into_iter().chain(joins.clone()).chain(replicas)).unwrap();
+        let after = plan.after();
+        for partition in after.partitions().ids() {
+            let fallbacks = after.fallbacks(partition);
+            let parts = after.regions().split(&fallbacks);
+            assert_eq!(parts.iter().map(Vec::len).collect::<Vec<_>>(), [6, 6]);
+            let nodes = fallbacks.iter().chain(after.ring().homes(partition));
+            let hosts = nodes.map(|node| after.member(node).unwrap().member.host_id());
+            assert_eq!(std::collections::BTreeSet::from_iter(hosts).len(), 12 + usize::from(n));
+        }
+    }
+}

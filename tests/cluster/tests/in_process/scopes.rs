@@ -151,7 +151,7 @@ async fn quorum_reaches_every_part_of_a_request() {
 
 #[tokio::test]
 async fn quorum_needs_the_feature_but_a_region_does_not() {
-    let older = Feature::known().filter(|it| *it != Feature::Regions);
+    let older = Feature::known().filter(|it| *it < Feature::Regions);
     let cluster = Cluster::unfounded_with(3, older.collect()).await;
     cluster.create_cluster().await;
     let client = cluster.client(Role::Writer).await.in_region("eu").unwrap();

@@ -187,6 +187,11 @@ structs! {
 
 structs! {
     messages with message:
+    Enrol { view partitions }
+    EnrolReply { stamps }
+    RollCall { view partitions }
+    KeeperList { partition epoch }
+    KeeperListReply { nodes is_open sealed_of promise }
     Admit { node disk }
     AdmitReply { marks history is_newcomer }
     CopyRecords { partition after marks bytes_max }
@@ -421,6 +426,11 @@ fn messages_keep_their_numbers_and_bytes() {
     pins.text("BUCKET_QUOTA_KIND", BUCKET_QUOTA_KIND);
     pins.text("BUCKET_QUORUM_KIND", BUCKET_QUORUM_KIND);
     pins.text("REGIONS_READY_KIND", REGIONS_READY_KIND);
+    pins.text("KEEPERS_LIMIT_KIND", KEEPERS_LIMIT_KIND);
+    message(&mut pins, "RollCallReply", RollCallReply { denied: vec![(1, Round(2, 3))] });
+    message(&mut pins, "GcAskKeeper", GcAskKeeper { view: Digest(1), rounds: vec![(2, 3)] });
+    let batch = GcAskBatchReply::new(Vec::new(), 1, vec![2]);
+    message(&mut pins, "GcAskKeeperReply", GcAskKeeperReply { batch, refused: vec![3] });
     part(&mut pins, "BucketQuorum", BucketQuorum::new("b", Quorum::Majority));
     let mut scope = Scope::new(Some(Quorum::Local), Some("eu".into()));
     scope.all_but = Some(1);

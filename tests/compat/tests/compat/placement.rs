@@ -89,6 +89,14 @@ fn partitions_keep_their_replicas() {
             assert_eq!(membership.ignored(), []);
             pins.text(name, table(membership.ring()));
         }
+        // All keepers of a round must compute the same fallbacks.
+        let membership = Membership::fold(&history);
+        let fallbacks = membership.partitions().ids().flat_map(|it| membership.fallbacks(it));
+        let names: String = fallbacks.map(|node| node.to_string()).collect();
+        pins.text(
+            format!("{partitions} x {replicas} in '{zones}', fallbacks"),
+            Position::from(&names),
+        );
     }
     let member = |n: u32| {
         Member::new(id(&format!("n{n}"))).with_zone(format!("z{}", n % 4)).with_weight(1 + n % 3)

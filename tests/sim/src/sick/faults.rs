@@ -63,6 +63,8 @@ pub enum Layout {
     /// It is one of two regions with three nodes each, and is cut off. Buckets have the quorum
     /// `local`. With `restarting`, the nodes of the clients' region also restart in turn.
     Region,
+    /// It is one of twelve hosts, so that each partition has only nine keepers.
+    Large,
 }
 
 impl Layout {
@@ -73,12 +75,17 @@ impl Layout {
             Layout::Unrelated => (5, 5),
             Layout::Host => (6, 3),
             Layout::Region => (6, 6),
+            Layout::Large => (12, 12),
         }
     }
 
     /// Whether the table has a row for this fault.
     pub(super) fn has(self, fault: Fault) -> bool {
-        self != Layout::Region || matches!(fault, Fault::CutOff | Fault::Restarting)
+        match self {
+            Layout::Region => matches!(fault, Fault::CutOff | Fault::Restarting),
+            Layout::Large => matches!(fault, Fault::Killed | Fault::Paused | Fault::EmptyDisk),
+            _ => true,
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use super::{
     requests::{check, list_catalog},
     row::{CATALOG, some_item},
 };
-use crate::{disk::Disk, world::World};
+use crate::{buckets::Bucket, disk::Disk, keepers, world::World};
 
 /// The longest wait for a proposal. A node needs 2 s to be sure that its disk hangs.
 const PROPOSAL_MAX: Duration = Duration::from_millis(2_500);
@@ -184,4 +184,29 @@ pub(super) async fn space(probe: &Probe, site: &Site) -> Judged {
         probe.waited(&format!("freeing the bytes on {node}"), expired, FREED_MAX)?;
     }
     Ok(())
+}
+
+pub(super) async fn garbage(probe: &Probe, site: &Site) -> Judged {
+    const NAME: &str = "garbage";
+    let (client, bucket, view) = (probe.client(), Bucket::Lww.name(), probe.client().view());
+    let mut keys = (0..10_000).map(|number| format!("{NAME}{number}")).filter(|key| {
+        keepers::of_key(view.membership(), bucket, key).iter().all(|it| !probe.sick.contains(it))
+    });
+    let is_stored = || {
+        let mut records = site.well.iter().flat_map(|(_, disk)| disk.content(Space::Records, &[]));
+        records.any(|(key, _)| key.windows(NAME.len()).any(|part| part == NAME.as_bytes()))
+    };
+    let round = async |_| {
+        let key = keys.next().ok_or("the sick member keeps every partition")?;
+        let written = probe.done("a put", client.put(bucket, key.clone(), "v")).await?;
+        probe.same("a disk holds the key", is_stored(), true)?;
+        probe.done("a delete", client.delete(bucket, key).context(&written.context)).await?;
+        let deleted = Instant::now();
+        while is_stored() {
+            sleep(Duration::from_millis(500)).await;
+            probe.waited("the removal of a tombstone", deleted, Duration::from_secs(15))?;
+        }
+        Ok(())
+    };
+    probe.repeat(1, round).await
 }

@@ -30,6 +30,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The operations begin so long before the fault, so that it hits requests and open connections.
 const LEAD: Duration = Duration::from_millis(500);
 
+/// After this time, the replicas of a large cluster know their keepers.
+const LISTS_CLOSED: Duration = Duration::from_secs(10);
+
 /// The bucket that gets, listings and watches read. No client writes to it during the fault.
 pub(super) const CATALOG: &str = "catalog";
 
@@ -91,6 +94,8 @@ pub enum Operation {
     Join,
     /// The bytes of expired values leave the other disks.
     Space,
+    /// Tombstones go from the partitions of which the sick member is no keeper.
+    Garbage,
 }
 
 impl Operation {
@@ -102,10 +107,17 @@ impl Operation {
         }
     }
 
-    /// Whether the quorum `local` confines the operation to its region.
-    fn is_local(self) -> bool {
+    fn is_judged_in(self, layout: Layout) -> bool {
         use Operation::*;
-        matches!(self, Get | Put | Delete | Ttl | Map | Counter | Limit | List)
+        match layout {
+            // The quorum `local` confines these to their region.
+            Layout::Region => {
+                matches!(self, Get | Put | Delete | Ttl | Map | Counter | Limit | List)
+            }
+            // A join would change the keepers.
+            Layout::Large => self != Join,
+            _ => self != Garbage,
+        }
     }
 
     async fn judge(self, probe: &Probe, site: &Site) -> Judged {
@@ -128,6 +140,7 @@ impl Operation {
             Operation::Revoke => operator::revoke(probe, site).await,
             Operation::Join => operator::join(probe, site).await,
             Operation::Space => operator::space(probe, site).await,
+            Operation::Garbage => operator::garbage(probe, site).await,
         }
     }
 }
@@ -194,6 +207,13 @@ impl Row {
             .await
             .expect(WELL);
         sleep(Duration::from_millis(WARM_UP_MS_MIN)).await;
+        if self.layout == Layout::Large {
+            writer
+                .propose(Bucket::Lww.change(true, Some(0)).to_change(), Vec::new())
+                .await
+                .expect(WELL);
+            sleep(LISTS_CLOSED).await;
+        }
         let mut site = Site::new(&world, &parties.well);
         let mut clients = Vec::new();
         for operation in operations {
@@ -220,7 +240,7 @@ impl Row {
         let sick: Vec<_> = parties.sick.iter().map(|node| world.hosts[*node].id).collect();
         let cells = operations.iter().zip(clients).map(async |(operation, clients)| {
             let probe = Probe::new(self, clients, sick.clone(), onset);
-            let cell = match has_regions && !operation.is_local() {
+            let cell = match !operation.is_judged_in(self.layout) {
                 true => Cell::Skipped,
                 false => probe.verdict(operation.judge(&probe, &site).await),
             };

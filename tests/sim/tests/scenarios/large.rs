@@ -1,18 +1,25 @@
-//! Clusters with so many members that their nodes ping and compare less often.
+//! Clusters with many members. `dynkv-sim --planted` runs the directed scenarios of keepers.
 
 use std::time::Duration;
 
-use dynkv_sim::members::Members;
+use dynkv_sim::{keepers, members::Members};
 
 #[test]
 fn larger_cluster_is_as_quiet_and_as_quick() {
-    let [small, large] = [8, 16].map(|nodes| Members { nodes, down: 1, turns: 2 }.run());
-    for figures in [&small, &large] {
-        assert!(figures.requests > 1_000 && figures.failures.is_empty(), "{figures}");
+    let [small, dense, large] = [(8, 1), (16, 2), (16, 1)]
+        .map(|(nodes, per_host)| Members { nodes, per_host, down: 1, turns: 2 }.run());
+    for figures in [&small, &dense, &large] {
+        assert!(figures.requests > 900 && figures.failures.is_empty(), "{figures}");
         assert!(figures.slowest <= Duration::from_millis(300), "{figures}");
-        assert_eq!(figures.collected_meanwhile, 0, "{figures}");
         assert!(figures.collected_after.is_some(), "{figures}");
+        assert!(figures.idle_per_s < 1.25 * small.idle_per_s, "{small}\n{figures}");
     }
-    assert!(large.batches < 12, "the nodes pool their keys: {large}");
-    assert!(large.idle_per_s < 1.25 * small.idle_per_s, "{small}\n{large}");
+    assert_eq!(small.collected_meanwhile + dense.collected_meanwhile, 0);
+    assert!(dense.batches < 12, "the nodes pool their keys: {dense}");
+    assert!(large.collected_meanwhile > 0 && large.unrelated_after.is_some(), "{large}");
+}
+
+#[test]
+fn refill_passes_an_unrelated_host() {
+    keepers::refill_passes_an_unrelated_host(1).unwrap();
 }

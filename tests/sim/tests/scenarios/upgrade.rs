@@ -141,3 +141,20 @@ fn new_requests_wait_for_the_upgrade() {
         },
     );
 }
+
+/// Rounds run before, while and after the keepers of twelve hosts become limited.
+#[test]
+fn keepers_are_enabled_under_load() {
+    let keys = ["a", "b", "c"].map(|name| Key::shared(Bucket::Strict, name));
+    let plan = |seed| {
+        let mut plan = Plan::quiet(seed, 12, 40_000).old().random_sessions(2, &keys);
+        plan.grace_ms = Some(0);
+        let upgrade = |plan, node| restart(plan, 2_000 * node as u64, node, Release::New);
+        (0..12).fold(plan, upgrade).fault(27_000, 0, Fault::EnableFeatures)
+    };
+    check_some(2, plan, |report| {
+        assert_some(&report.coverage, "nodes: gc_decided");
+        assert_some(&report.coverage, "nodes with limited partitions");
+        assert_none(&report.coverage, "puts refused");
+    });
+}

@@ -261,6 +261,11 @@ impl Configurations {
         self.state().cells.get(partition as usize).is_some_and(|cell| cell.holds)
     }
 
+    /// The partitions that this node [holds](Configurations::holds).
+    pub(crate) fn held(&self) -> Vec<u32> {
+        (0..).zip(&self.state().cells).filter(|(_, cell)| cell.holds).map(|(at, _)| at).collect()
+    }
+
     /// Whether this node is a sealed member of a partition.
     pub(crate) fn is_sealed(&self, partition: u32) -> bool {
         self.state()

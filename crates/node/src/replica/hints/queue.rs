@@ -151,7 +151,7 @@ impl Hints {
             }
             tx.delete(Space::Hints, hint_key(&record_key, &target));
             tx.delete(Space::Hints, queue_key(&target, sequence));
-            let delta = HintChange::new(&hints, target, -1, -(bytes as i64));
+            let delta = HintChange::new(&hints, &record_key, target, -1, -(bytes as i64));
             Box::new(move |result| {
                 if result.is_ok() {
                     delta.committed();

@@ -17,11 +17,13 @@ use tokio::sync::Notify;
 
 use crate::{
     metrics::Metrics,
-    record::Record,
+    record::{Record, partition_of},
     replica::{
         expiring::Expiring,
         hints::{
-            layout::{Hint, QUEUE, QueueEntry, hint_key, parse_queue_key, queue_key},
+            layout::{
+                Hint, QUEUE, QueueEntry, hint_key, parse_queue_key, queue_key, record_key_of,
+            },
             queue::{Moment, QueueRange},
         },
         marks::MergeError,
@@ -76,9 +78,15 @@ pub(crate) struct HintChange {
 }
 
 impl HintChange {
-    pub(super) fn new(store: &Arc<Hints>, target: NodeId, hints: i64, bytes: i64) -> HintChange {
+    pub(super) fn new(
+        store: &Arc<Hints>,
+        record_key: &[u8],
+        target: NodeId,
+        hints: i64,
+        bytes: i64,
+    ) -> HintChange {
         store.writes_under_way.fetch_add(1, Ordering::SeqCst);
-        let first = store.count(target, hints, bytes);
+        let first = store.count(partition_of(record_key), target, hints, bytes);
         HintChange { store: store.clone(), first, committed: false }
     }
 
@@ -106,6 +114,8 @@ pub(crate) struct Hints {
     pub(super) storage: Arc<dyn Storage>,
     pub(super) metrics: Arc<Metrics>,
     book: Mutex<BTreeMap<NodeId, Totals>>,
+    /// The number of hints for each partition and target.
+    by_partition: Mutex<BTreeMap<u32, BTreeMap<NodeId, u64>>>,
     /// Whether a write failed, so that the totals may be wrong.
     stale: AtomicBool,
     /// Writes whose outcome is not known yet.
@@ -139,6 +149,7 @@ impl Hints {
             storage,
             metrics,
             book: Mutex::default(),
+            by_partition: Mutex::default(),
             stale: AtomicBool::new(true),
             writes_under_way: AtomicU64::new(0),
             writes: AtomicU64::new(0),
@@ -166,12 +177,16 @@ impl Hints {
             return Ok(());
         }
         let mut counted: BTreeMap<NodeId, Totals> = BTreeMap::new();
+        let mut by_partition = BTreeMap::<u32, BTreeMap<NodeId, u64>>::new();
         let (mut next_sequence, mut unreadable) = (1, 0);
         self.storage.scan(Space::Hints, QUEUE, &[], &mut |key, value| {
             match parse_queue_key(&key).and_then(|key| Ok((key, QueueEntry::decode(value)?))) {
                 Ok(((target, sequence), entry)) => {
                     let totals = counted.entry(target).or_default();
                     totals.hints += 1;
+                    let partition =
+                        partition_of(&record_key_of(&entry.hint_key).unwrap_or_default());
+                    *by_partition.entry(partition).or_default().entry(target).or_default() += 1;
                     totals.bytes += u64::from(entry.bytes);
                     next_sequence = next_sequence.max(sequence.saturating_add(1));
                 }
@@ -196,6 +211,7 @@ impl Hints {
         self.next_sequence.fetch_max(next_sequence, Ordering::SeqCst);
         self.gauge(&counted);
         *book = counted;
+        *self.by_partition.lock() = by_partition;
         self.stale.store(false, Ordering::SeqCst);
         Ok(())
     }
@@ -240,9 +256,24 @@ impl Hints {
 
     /// All targets with hints, as of the transactions that have run. `None` while that is unknown.
     pub(crate) fn targets(&self) -> Option<Vec<NodeId>> {
-        let known =
-            !self.stale.load(Ordering::SeqCst) && self.unreadable.load(Ordering::SeqCst) == 0;
-        known.then(|| self.book().keys().copied().collect())
+        self.are_known().then(|| self.book().keys().copied().collect())
+    }
+
+    /// Like [`targets`](Hints::targets), for the hints of one partition.
+    pub(crate) fn targets_in(&self, partition: u32) -> Option<Vec<NodeId>> {
+        self.are_known().then(|| {
+            let by_partition = self.by_partition.lock();
+            by_partition.get(&partition).into_iter().flat_map(BTreeMap::keys).copied().collect()
+        })
+    }
+
+    /// Whether this node certainly has no hint of a partition.
+    pub(crate) fn has_none_in(&self, partition: u32) -> bool {
+        self.targets_in(partition).is_some_and(|targets| targets.is_empty())
+    }
+
+    fn are_known(&self) -> bool {
+        !self.stale.load(Ordering::SeqCst) && self.unreadable.load(Ordering::SeqCst) == 0
     }
 
     /// Replaces the record of `hint` by `record`, from which garbage or expired bytes were removed.
@@ -261,7 +292,7 @@ impl Hints {
             &target,
             Hint { record, sequence: hint.sequence, since_ms: hint.since_ms },
         );
-        HintChange::new(self, target, 0, bytes)
+        HintChange::new(self, record_key, target, 0, bytes)
     }
 
     fn write(&self, tx: &mut Transaction<'_>, record_key: &[u8], target: &NodeId, hint: Hint) {
@@ -283,7 +314,7 @@ impl Hints {
     ) -> HintChange {
         tx.delete(Space::Hints, hint_key(record_key, &target));
         tx.delete(Space::Hints, queue_key(&target, hint.sequence));
-        HintChange::new(self, target, -1, -(hint.record.state.len() as i64))
+        HintChange::new(self, record_key, target, -1, -(hint.record.state.len() as i64))
     }
 
     /// Writes `record` as the hint for `target`, in place of `before`.
@@ -312,7 +343,13 @@ impl Hints {
         }
         let state = self.expiring.is_on().then(|| record.decode_state().ok()).flatten();
         self.write(tx, record_key, &target, Hint { sequence, since_ms, record });
-        let change = HintChange::new(self, target, i64::from(before.is_none()), bytes - old_bytes);
+        let change = HintChange::new(
+            self,
+            record_key,
+            target,
+            i64::from(before.is_none()),
+            bytes - old_bytes,
+        );
         // After the totals, so that the note is not taken for that of a delivered hint.
         let at_ms = state.as_ref().map_or(0, dynkv_proto::State::first_freeable_ms);
         self.expiring.note(QueueRange::of(target, sequence), at_ms);
@@ -328,8 +365,13 @@ impl Hints {
     }
 
     /// Changes the totals. Returns whether this is the first hint for `target`.
-    fn count(&self, target: NodeId, hints: i64, bytes: i64) -> bool {
-        let mut book = self.book();
+    fn count(&self, partition: u32, target: NodeId, hints: i64, bytes: i64) -> bool {
+        let (mut book, mut by_partition) = (self.book(), self.by_partition.lock());
+        let targets = by_partition.entry(partition).or_default();
+        match targets.get(&target).unwrap_or(&0).saturating_add_signed(hints) {
+            0 => targets.remove(&target),
+            count => targets.insert(target, count),
+        };
         let totals = book.entry(target).or_default();
         let first = totals.hints == 0;
         totals.hints = totals.hints.saturating_add_signed(hints);

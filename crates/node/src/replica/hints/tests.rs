@@ -184,14 +184,14 @@ fn totals_ignore_order_of_acknowledgements() {
     let hints = store(&Arc::default());
     // A hint is delivered while its own write still waits for the disk. Its removal does not wait,
     // so it is acknowledged first.
-    let begun = HintChange::new(&hints, target(), 1, 5);
-    let ended = HintChange::new(&hints, target(), -1, -5);
+    let begun = HintChange::new(&hints, b"key", target(), 1, 5);
+    let ended = HintChange::new(&hints, b"key", target(), -1, -5);
     ended.committed();
     begun.committed();
     assert_eq!((totals(&hints), hints.totals().len()), ((0, 0), 0));
     // A change with an unknown outcome leads to a new count.
     put(&hints, "k", state("one")).expect("there is room");
-    drop(HintChange::new(&hints, target(), 1, 7));
+    drop(HintChange::new(&hints, b"key", target(), 1, 7));
     hints.recount_if_stale().expect("the store can be read");
     assert_eq!(totals(&hints), (1, 3));
 }
