@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynkv_client::proto::{BucketProperties, Obstacle, Quorum};
+use dynkv_client::proto::{BucketProperties, Obstacle, Quorum, are_keepers_limited};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView};
 
@@ -52,7 +52,7 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
 /// The members that cannot stand in for the `restarting` nodes, each with the reason.
 fn unfit(survey: &Survey, restarting: &[NodeId]) -> BTreeMap<NodeId, &'static str> {
     let totals = survey.hints.iter().flat_map(|row| &row.answer).flat_map(|reply| &reply.totals);
-    // A keeper that is cut off has hints for healthy members, too.
+    // A fallback that is cut off has hints for healthy members, too.
     let behind: BTreeSet<NodeId> =
         totals.filter(|it| it.hints > 0 && it.reachable).map(|it| it.target).collect();
     let (mut unfit, mut fit) = (BTreeMap::new(), Vec::new());
@@ -97,7 +97,11 @@ fn of_quorums(view: &ClusterView, left: &BTreeSet<NodeId>) -> Verdict {
     let count = |nodes: &[NodeId]| {
         counter(&Vec::from_iter(nodes.iter().copied().filter(|node| left.contains(node))))
     };
-    let hosts = count(&Vec::from_iter(ring.members().map(|member| member.id)));
+    let keepers = |it| count(&[ring.homes(it), &view.membership().fallbacks(it)].concat());
+    let hosts = match are_keepers_limited(view.membership()) {
+        true => ring.partitions().ids().map(keepers).min().unwrap_or(0),
+        false => count(&Vec::from_iter(ring.members().map(|member| member.id))),
+    };
     let homes = ring.partitions().ids().map(|it| count(ring.homes(it))).min().unwrap_or(0);
     let n = usize::from(ring.replica_count()).min(ring.members().len());
     // The bucket that needs the most, and how many. Coordinators cap quorums at `n`.

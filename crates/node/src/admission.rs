@@ -337,8 +337,10 @@ fn partitions_with_data(core: &Core, must_enrol: bool) -> Result<Vec<u32>, Stora
     let has_data = has_any(core, Space::Records, &[])? || has_any(core, Space::Hints, &[])?;
     if has_data && !planted::is(Bug::RestoredTakenForEmpty) {
         for partition in 0..core.cluster.view().membership.partitions().get() {
+            let hints = core.replica.hints.targets_in(partition);
+            let was_kept = core.replica.marks.roles.of(partition).is_some();
             if !must_enrol
-                || !core.replica.hints.has_none_in(partition)
+                || hints.map_or(was_kept, |targets| !targets.is_empty())
                 || has_any(core, Space::Records, &partition_prefix(PartitionId(partition)))?
             {
                 found.push(partition);

@@ -11,8 +11,7 @@ use tokio::time::sleep;
 use crate::{
     buckets::Bucket,
     checker::Violation,
-    disk::Sickness,
-    operators::accept_losses,
+    disk::{Disk, Sickness},
     regions::{commit, until_placed},
     replicas,
     world::{World, simulate},
@@ -138,15 +137,11 @@ impl Stage {
         *self.keepers()[3..].iter().find(|node| !before.contains(node)).expect("six fallbacks")
     }
 
-    async fn wipe(&mut self, nodes: &[usize]) {
-        for node in nodes {
-            self.world.kill(*node);
-            self.world.hosts[*node].disk.wipe();
-            self.world.start(*node);
-        }
-        sleep(SETTLE).await;
-        accept_losses(&self.world, &self.client).await;
-        sleep(SETTLE).await;
+    async fn wipe(&mut self, node: usize) {
+        self.world.kill(node);
+        self.world.hosts[node].disk.wipe();
+        self.world.start(node);
+        sleep(4 * SETTLE).await;
     }
 
     async fn is_refilling(&self, node: usize) -> bool {
@@ -194,12 +189,12 @@ pub fn displaced_fallback_keeps_its_hint(seed: u64) -> Verdict {
     })
 }
 
-/// Rule 3: a fallback wants to enrol while one replica is up, which later loses its disk.
+/// Rule 3: a fallback wants to enrol while one replica is up, which is later removed.
 pub fn only_witness_of_an_enrolment_is_lost(seed: u64) -> Verdict {
     witnesses_are_lost(seed, 1)
 }
 
-/// Rule 7: both replicas that have listed a fallback lose their disks, and all members vote.
+/// Rule 7: both replicas that have listed a fallback are removed, and all members vote.
 pub fn both_witnesses_of_an_enrolment_are_lost(seed: u64) -> Verdict {
     witnesses_are_lost(seed, 2)
 }
@@ -217,7 +212,12 @@ fn witnesses_are_lost(seed: u64, count: usize) -> Verdict {
         // It takes part in the vote, and keeps its hints for the replicas that were absent.
         stage.cut(stage.world.hosts[new].address.ip(), absent.iter().copied());
         absent.iter().chain([&new]).for_each(|node| stage.world.start(*node));
-        stage.wipe(witnesses).await;
+        sleep(SETTLE).await;
+        witnesses.iter().for_each(|node| stage.world.kill(*node));
+        stage.world.retired.extend(witnesses);
+        let removals = witnesses.iter().map(|node| Change::Remove(stage.world.hosts[*node].id));
+        commit(&stage.client, removals).await;
+        sleep(2 * SETTLE).await;
         stage.finish(is_written).await
     })
 }
@@ -270,7 +270,7 @@ pub fn refill_waits_for_a_displaced_fallback(seed: u64) -> Verdict {
         let mut stage = Stage::new(seed, 12).await;
         let keepers = stage.keepers();
         stage.displace(keepers[3]).await;
-        stage.wipe(&keepers[..1]).await;
+        stage.wipe(keepers[0]).await;
         ensure(stage.is_refilling(keepers[0]).await, "a refill waits for every keeper")?;
         stage.finish(true).await?;
         ensure(!stage.is_refilling(keepers[0]).await, "a refill ends")
@@ -289,8 +289,47 @@ pub fn refill_passes_an_unrelated_host(seed: u64) -> Verdict {
         let mut pairs = (0..20).flat_map(|one| (0..one).map(move |other| [one, other]));
         let [wiped, down] = pairs.find(|pair| !share(pair)).expect("an unrelated pair");
         stage.world.kill(down);
-        stage.wipe(&[wiped]).await;
+        stage.wipe(wiped).await;
         assert_eq!(stage.world.counters()["disks_admitted"], 1);
         ensure(!stage.is_refilling(wiped).await, "a refill ends")
+    })
+}
+
+/// All replicas start without their volumes. These return while another member is down, so that
+/// they cannot enrol.
+pub fn returned_disks_answer_reads(seed: u64) -> Verdict {
+    simulate(async {
+        let mut stage = Stage::new(seed, 12).await;
+        let keepers = stage.keepers();
+        let disks =
+            Vec::from_iter(keepers[..3].iter().map(|it| stage.world.hosts[*it].disk.clone()));
+        let volumes = Vec::from_iter(disks.iter().map(Disk::snapshot));
+        stage.world.kill(keepers[8]);
+        for is_mounted in [false, true] {
+            for ((node, disk), volume) in keepers.iter().zip(&disks).zip(&volumes) {
+                stage.world.kill(*node);
+                if is_mounted {
+                    disk.restore(volume)
+                } else {
+                    disk.wipe()
+                }
+                stage.world.start(*node);
+            }
+            sleep(SETTLE).await;
+        }
+        stage.world.restart_old_disks(12);
+        sleep(SETTLE).await;
+        for is_down in [true, false] {
+            let read = stage.client.get(BUCKET, stage.doomed.clone()).await;
+            ensure(read.is_ok_and(|read| !read.is_absent()), "a returned disk keeps its data")?;
+            if is_down {
+                stage.world.start(keepers[8]);
+                until_placed(&stage.world).await;
+                sleep(SETTLE).await;
+            }
+        }
+        stage.delete(&stage.doomed).await;
+        ensure(stage.world.counters()["disks_set_aside"] == 0, "no good disk is set aside")?;
+        ensure(!stage.is_stored(&stage.doomed), "tombstones go while all keepers are up")
     })
 }

@@ -173,12 +173,9 @@ async fn adopt(
     let refuse = |message: String| failure(&context.view, FailureCode::Storage, message);
     let incoming =
         Incoming::verify(state, reply.stamp.1).map_err(|error| refuse(error.to_string()))?;
-    // A former keeper has no state, and its marks are old.
-    if !incoming.state.context().is_empty() {
-        merge_here(core, context, key, place, incoming)
-            .await
-            .map_err(|error| refuse(error.to_string()))?;
-    }
+    merge_here(core, context, key, place, incoming)
+        .await
+        .map_err(|error| refuse(error.to_string()))?;
     core.replica.remember(vec![(put_id, Dot { actor: reply.actor, counter: reply.counter })]);
     Ok(())
 }

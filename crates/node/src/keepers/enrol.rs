@@ -31,6 +31,7 @@ pub(super) async fn follow(
     core: &Arc<Core>,
     view: &View,
     preferring: &BTreeSet<u32>,
+    may_ask_all: bool,
 ) -> Result<(), StorageError> {
     let (book, count) = (&core.replica.marks.roles, view.membership.partitions().get());
     let roles = book.all(count);
@@ -39,8 +40,8 @@ pub(super) async fn follow(
     let unwanted = roles.keys().filter(|it| !preferring.contains(it) && may_resign(core, **it));
     resign(core, unwanted.copied().collect()).await?;
     let returning = roles.keys().filter(|it| book.of(**it) == Some(Role::Returning));
-    let needed = returning.chain(preferring).copied().chain(core.configurations.held());
-    enrol(core, view, needed.filter(|it| !book.keeps(*it)).collect()).await
+    let needed = returning.chain(preferring).copied();
+    enrol(core, view, needed.filter(|it| !book.keeps(*it)).collect(), may_ask_all).await
 }
 
 fn may_resign(core: &Core, partition: u32) -> bool {
@@ -73,7 +74,12 @@ struct Attempt {
 }
 
 /// The nodes to ask, if enough of them are up.
-fn begin(core: &Core, view: &View, partition: u32) -> Option<(Vec<NodeId>, Attempt)> {
+fn begin(
+    core: &Core,
+    view: &View,
+    partition: u32,
+    may_ask_all: bool,
+) -> Option<(Vec<NodeId>, Attempt)> {
     let members = core.configurations.members(PartitionId(partition));
     let with = |mut nodes: Vec<NodeId>, epoch, missing| {
         nodes.retain(|node| is_up(core, node));
@@ -83,7 +89,7 @@ fn begin(core: &Core, view: &View, partition: u32) -> Option<(Vec<NodeId>, Attem
     // A vote of all members needs its next replicas and the returned disks as keepers.
     let has_most = has_most_disks(view, &members);
     let may_vote = !has_most || with_fate(view, &members, Fate::Returned).next().is_some();
-    let by_all = (may_vote && core.configurations.holds(partition)).then(|| {
+    let by_all = (may_ask_all && may_vote && core.configurations.holds(partition)).then(|| {
         let known = view.membership.members().filter(|state| state.disk.is_some());
         let all: Vec<NodeId> = known.map(|state| state.member.id).collect();
         with(all.clone(), None, all.len())
@@ -93,11 +99,16 @@ fn begin(core: &Core, view: &View, partition: u32) -> Option<(Vec<NodeId>, Attem
     by_all.flatten().or_else(|| by_most().filter(|_| has_most))
 }
 
-async fn enrol(core: &Arc<Core>, view: &View, needed: BTreeSet<u32>) -> Result<(), StorageError> {
+async fn enrol(
+    core: &Arc<Core>,
+    view: &View,
+    needed: BTreeSet<u32>,
+    may_ask_all: bool,
+) -> Result<(), StorageError> {
     let (me, marks) = (core.cluster.me.id, &core.replica.marks);
     let (mut attempts, mut asked) = (BTreeMap::new(), BTreeMap::<NodeId, Vec<u32>>::new());
     for partition in needed {
-        let Some((nodes, attempt)) = begin(core, view, partition) else { continue };
+        let Some((nodes, attempt)) = begin(core, view, partition, may_ask_all) else { continue };
         marks.roles.set(&[partition], marks.roles.of(partition).or(Some(Role::Changing)));
         nodes.into_iter().for_each(|node| asked.entry(node).or_default().push(partition));
         attempts.insert(partition, attempt);

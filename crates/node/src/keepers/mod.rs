@@ -27,7 +27,7 @@ use crate::{
     placement::{is_up, wanted::wanting},
 };
 
-/// How often a node checks its roles. It holds a roll call every fourth time.
+/// How often a node checks its roles. Only every fourth time may it ask all members.
 const PERIOD: Duration = Duration::from_millis(500);
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,8 +44,9 @@ pub(crate) async fn run(core: Arc<Core>, membership: Arc<MembershipChanges>) {
                 (digest, preferring, turns) = (view.digest, wanting(&view, core.cluster.me.id), 0);
             }
             turns += 1;
-            let mut outcome = enrol::follow(&core, &view, &preferring).await;
-            if turns.is_multiple_of(4) {
+            let may_ask_all = turns.is_multiple_of(4);
+            let mut outcome = enrol::follow(&core, &view, &preferring, may_ask_all).await;
+            if may_ask_all {
                 outcome = outcome.and(roll_call::hold(&core, view).await);
             }
             if let Err(error) = outcome {

@@ -13,19 +13,23 @@ use crate::{
     storage::StorageError,
 };
 
-/// Adds the lists of `sources`, which are sealed at `epoch`, to this node's list.
+/// Adds the lists of `sources`, which are sealed at `epoch`, to this node's list. Returns a source
+/// that has not answered, because the list would then be open without need.
 pub(crate) async fn take_lists(
     core: &Arc<Core>,
     partition: u32,
     epoch: u64,
     sources: &[NodeId],
-) -> Result<(), StorageError> {
+) -> Result<Option<NodeId>, StorageError> {
     // Before the limit, this node's list is open anyway.
     if !core.cluster.view().are_keepers_limited {
-        return Ok(());
+        return Ok(None);
     }
     let request = KeeperList { partition, epoch };
     let others = join_all(sources.iter().map(|source| ask(core, *source, &request))).await;
+    if let Some(silent) = others.iter().position(Option::is_none) {
+        return Ok(Some(sources[silent]));
+    }
     let mut replies: Vec<_> =
         others.into_iter().flatten().chain([answer(core, &request)]).collect();
     replies.retain(|reply| reply.sealed_of.is_some());
@@ -46,7 +50,7 @@ pub(crate) async fn take_lists(
         core.replica.marks.promise_within(tx, partition, promise)
     });
     written.await?.synced();
-    Ok(())
+    Ok(None)
 }
 
 pub(crate) fn answer(

@@ -195,7 +195,9 @@ impl Reconfiguration {
         if !core.replica.marks.roles.keeps(partition) {
             return Err(JoinError::NoKeeper);
         }
-        take_lists(core, partition, epoch, &sources).await?;
+        if let Some(silent) = take_lists(core, partition, epoch, &sources).await? {
+            return Err(JoinError::Unread(silent));
+        }
         if must_copy_before_joining() {
             let read = sources.iter().map(async |source| {
                 tokio::select! {

@@ -36,7 +36,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 const HINTS_UNKNOWN: &str = "it does not know its hints at the moment";
-/// A refill that meets this obstacle asks all members about all partitions.
+/// A refill that keeps meeting this obstacle asks all members about all partitions.
 const FORMER_KEEPERS: &str = "it lists former keepers";
 const SPREADING: &str = "it sends other replicas what they lack";
 

@@ -27,6 +27,9 @@ use crate::{
 /// Limit for the members that a warning names.
 const NAMED_MAX: usize = 3;
 
+/// How often a narrow refill meets former keepers before it asks all members. Most resign soon.
+const HINDERED_MAX: u32 = 60;
+
 const UNREACHABLE: &str = "it cannot be reached";
 
 impl RedundancyWatch {
@@ -50,7 +53,7 @@ impl RedundancyWatch {
         // A narrow refill concerns only the partitions that want this node as a keeper.
         let mut is_narrow = core.cluster.view().are_keepers_limited;
         let mut question = Refill::new(self.refill_id(&core.cluster.view(), is_narrow), false);
-        let mut passed = BTreeSet::new();
+        let (mut passed, mut hindered) = (BTreeSet::new(), 0);
         while self.is_refilling() {
             let view = core.cluster.view();
             if question.id != self.refill_id(&view, is_narrow) {
@@ -58,10 +61,11 @@ impl RedundancyWatch {
                 passed.clear();
             }
             let mut awaited = self.ask_the_rest(&view, &question, is_narrow, &mut passed).await;
-            is_narrow &= awaited.iter().all(|(_, why)| why != FORMER_KEEPERS);
+            hindered += u32::from(awaited.iter().any(|(_, why)| why == FORMER_KEEPERS));
+            is_narrow &= hindered < HINDERED_MAX;
             if is_narrow {
                 let needed = self.needed(&view, &passed);
-                awaited.retain(|(member, _)| needed.contains(member));
+                awaited.retain(|(member, why)| needed.contains(member) || why == FORMER_KEEPERS);
             }
             self.awaited.lock().clone_from(&awaited);
             if awaited.is_empty() {
@@ -90,7 +94,8 @@ impl RedundancyWatch {
             Change::Other { kind, .. } => *kind == RECOVERY_CHANGE_KIND,
             _ => true,
         });
-        self.core.cluster.me.disk.wrapping_add(moves.count() as u64) ^ (u64::from(is_narrow) << 63)
+        self.core.cluster.me.disk.wrapping_add(moves.count() as u64 + u64::from(view.layouts))
+            ^ (u64::from(is_narrow) << 63)
     }
 
     /// The members that a narrow refill needs: this node's fellow keepers, and a majority of each

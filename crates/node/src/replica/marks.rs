@@ -27,7 +27,10 @@ use thiserror::Error;
 
 use crate::{
     planted::{self, Bug},
-    replica::{lists::Lists, roles::Roles},
+    replica::{
+        lists::Lists,
+        roles::{Role, Roles},
+    },
     storage::{Apply, Done, Durability, Space, Storage, StorageError, Transaction},
 };
 
@@ -243,6 +246,12 @@ impl MarksBook {
             true => Err(self.found_old(*theirs)),
             false => Ok(()),
         }
+    }
+
+    /// Whether this disk has yet to enrol, and has data that has missed no round of `theirs`.
+    pub(crate) fn has_returned_in_time(&self, partition: u32, theirs: &Marks) -> bool {
+        self.roles.of(partition) == Some(Role::Returning)
+            && self.durable(partition).agreed >= theirs.decided
     }
 
     fn found_old(&self, theirs: Marks) -> MergeError {

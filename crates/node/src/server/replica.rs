@@ -99,10 +99,16 @@ fn read_replica(core: &Core, request: ReplicaGet) -> Result<(ReplicaGetReply, By
     let (key, place, conflict) = key(core, request.bucket, request.key.0)?;
     // If the requester knows of a decision that this disk has missed, the disk is outdated: do not
     // answer from it.
-    core.replica
-        .marks
-        .check_disk_current(key.partition.0, &request.stamp.1)
-        .map_err(|error| take_failure(core, &error))?;
+    let (marks, partition, theirs) = (&core.replica.marks, key.partition.0, request.stamp.1);
+    match marks.check_disk_current(partition, &theirs) {
+        Err(MergeError::NoKeeper(_)) if marks.has_returned_in_time(partition, &theirs) => {}
+        // A refusal would let a fallback prove that the key is absent.
+        Err(MergeError::NoKeeper(_)) => {
+            let (same, stamp) = (request.have.is_none(), Stamp(Stamp::LACKS_DATA, theirs));
+            return Ok((ReplicaGetReply { same, stamp }, Bytes::new()));
+        }
+        checked => checked.map_err(|error| take_failure(core, &error))?,
+    }
     // Read the stamp first: marks that are too low cost a retry, marks that are too high let
     // removed versions return.
     let stamp = core.replica.stamp(&key);

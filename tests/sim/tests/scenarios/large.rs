@@ -23,3 +23,8 @@ fn larger_cluster_is_as_quiet_and_as_quick() {
 fn refill_passes_an_unrelated_host() {
     keepers::refill_passes_an_unrelated_host(1).unwrap();
 }
+
+#[test]
+fn returned_disks_answer_reads() {
+    keepers::returned_disks_answer_reads(1).unwrap();
+}
