@@ -16,6 +16,8 @@ from nodes import ROOT
 HOST = "127.0.0.77"
 # The fixture that the checkout writes when it has raised the format.
 CHECKOUT = "format-6"
+# A second fixture of the checkout, whose cluster has another shape.
+REGIONS = "regions"
 
 
 def write(cluster: Cluster, name: str, count: int) -> list[str]:
@@ -169,6 +171,37 @@ def fill(cluster: Cluster) -> None:
     cluster.close()
 
 
+def fill_regions(cluster: Cluster) -> None:
+    """n rises from 3 to 5 for a second region. Then that region misses writes, and a fall to 4."""
+
+    def apply(changes: str) -> None:
+        cluster.run(cluster.run(f"cluster plan {changes}").rsplit("  dyn ", 1)[1])
+
+    cluster.create(NODES[:3])
+    cluster.run("bucket set times conflict=lww quorum=majority")
+    cluster.run("bucket set plain siblings_max=7 grace_ms=3153600000000")
+    cluster.run("bucket set sessions ttl=36500d")
+    keys = write(cluster, "first", 120) + write_data(cluster, "first")
+    apply("--zone n1=a --zone n2=b --zone n3=c")
+    apply("--region eu=a,b,c")
+    wait("the regions", lambda: "not ready" not in cluster.run("diag", codes=tuple(range(8))))
+    cluster.run("bucket set carts quorum=local")
+    cluster.run("bucket set orders quorum=remote")
+    for node in NODES[3:]:
+        cluster.start(node, cluster.dyn)
+    joins = " ".join(f"--join {node}={cluster.nodes.addresses[node]}" for node in NODES[3:])
+    apply(f"--region us=d,e {joins} --zone n4=d --zone n5=e --replicas 5")
+    cluster.settle()
+    cluster.run("put orders/far paid --region us -w 5")
+    for node in NODES[3:]:
+        cluster.stop(node)
+    keys += ["orders/far", *write(cluster, "hinted", 10)]
+    (cluster.folder / "keys.json").write_text(json.dumps([cluster.get(key) for key in keys]))
+    apply("--replicas 4")
+    cluster.stop("n1")
+    cluster.close()
+
+
 def fill_dev(cluster: Cluster) -> None:
     """Makes a folder of `dyn dev`."""
     cluster.nodes.spawn("dev", "dev --dir dev --nodes 5")
@@ -181,7 +214,7 @@ def fill_dev(cluster: Cluster) -> None:
 def main() -> None:
     """Writes the fixture of one release."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("release", choices=[*COMMITS, CHECKOUT])
+    parser.add_argument("release", choices=[*COMMITS, CHECKOUT, REGIONS])
     parser.add_argument("--old", type=Path, help="`dyn` of that release, instead of building it")
     args = parser.parse_args()
     is_release = args.release in COMMITS
@@ -189,7 +222,7 @@ def main() -> None:
     out = ROOT / "tests" / "cluster" / "fixtures" / f"{args.release}.tar.gz"
     with tempfile.TemporaryDirectory() as folder:
         with closing(Cluster(args.release, dyn, Path(folder), HOST)) as cluster:
-            fill(cluster)
+            (fill_regions if args.release == REGIONS else fill)(cluster)
             if is_release:
                 fill_dev(cluster)
         options = ["--sparse", "--numeric-owner", "--exclude=*.log", "--exclude=*.out"]

@@ -7,7 +7,7 @@ use dynkv_proto::{
     Digest, Failure, FailureCode, Feature, FeatureDisabled, Frame, Message, Quorum, Scope,
     TraceStep, kinds,
 };
-use dynkv_ring::{NodeId, PartitionId};
+use dynkv_ring::{NodeId, PartitionId, Status};
 use tokio::time::Instant;
 
 use crate::attempts::{AttemptError, RetryPolicy};
@@ -101,7 +101,7 @@ impl Inner {
             }
             (Target::Node(_) | Target::Any, Tier::Forwarding) => Vec::new(),
             (Target::Partition(partition) | Target::Leader(partition), Tier::Direct) => {
-                let homes = view.ring().homes(partition);
+                let homes = &*self.first_choices(view, partition);
                 let Routes { direct, forwarding } =
                     self.redirects.lock().routes(partition, homes, Instant::now());
                 // A leader is worth a long way, unlike the node that has read a write's context.
@@ -128,8 +128,11 @@ impl Inner {
                 nodes
             }
             (Target::Partition(partition) | Target::Leader(partition), Tier::Forwarding) => {
-                let homes = view.ring().homes(partition);
+                let homes = self.first_choices(view, partition);
                 let mut others = view.ring().preference_list(partition);
+                // They are not on the ring, but serve until their partitions have moved.
+                let leaving = view.membership().members().filter(|it| it.status == Status::Leaving);
+                others.extend(leaving.map(|state| state.member.id));
                 others.retain(|node| !homes.contains(node));
                 self.rank_by_host(view, others, None)
             }

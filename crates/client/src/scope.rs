@@ -1,9 +1,11 @@
 //! The named quorum and the region of a client (`docs/protocols/regions.md`).
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dynkv_proto::{FailureCode, Frame, Quorum, Scope, kinds};
-use dynkv_ring::NodeId;
+use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
 use crate::backup::is_n_changing;
@@ -11,6 +13,9 @@ use crate::cluster_file::check_region;
 use crate::health::Reach;
 use crate::inner::{Inner, Location};
 use crate::{Client, ClusterView, Error};
+
+/// How many near hosts are asked before the home replicas of other regions.
+const NEAR_HOSTS_MAX: usize = 3;
 
 impl Client {
     /// A client whose reads, writes and listings need `quorum` instead of that of their bucket. It
@@ -94,6 +99,28 @@ impl Inner {
             true => self.scope(view).wrap(frame),
             false => frame,
         }
+    }
+
+    /// The home replicas on the ring. If none is in the client's region, also some members there.
+    ///
+    /// The ring names the future replicas. Until the partition has moved, which a cut prevents, a
+    /// `local` request needs the present ones, and any near member is one or forwards to one.
+    pub(crate) fn first_choices<'a>(
+        &self,
+        view: &'a ClusterView,
+        partition: PartitionId,
+    ) -> Cow<'a, [NodeId]> {
+        let (homes, region) = (view.ring().homes(partition), self.region(view));
+        let is_near = |node: &NodeId| view.membership().regions().of(node) == region;
+        if region.is_none() || homes.iter().any(is_near) {
+            return homes.into();
+        }
+        let members = view.membership().members().map(|state| &state.member);
+        let mut near = Vec::from_iter(members.filter(|member| is_near(&member.id)));
+        let (first, mut hosts) = (partition.0 as usize % near.len().max(1), BTreeSet::new());
+        near.rotate_left(first);
+        let apart = near.iter().filter(|member| hosts.insert(member.host_id()));
+        apart.take(NEAR_HOSTS_MAX).map(|member| member.id).chain(homes.iter().copied()).collect()
     }
 
     /// Puts the healthy nodes of the client's region first, and otherwise keeps the order.

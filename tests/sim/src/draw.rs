@@ -100,6 +100,10 @@ impl Plan {
                 cut,
             );
         }
+        plan.watchers = seed % 7 < 3;
+        if seed % 5 < 3 && plan.grace_ms.is_some() {
+            data::draw_regional(&mut plan, loses_region);
+        }
         let mut n = if loses_region { 6 } else { random.random_range(3..=nodes as u8) };
         plan.regional_n = Some(n);
         let mut at_ms = random.random_range(100..duration_ms / 2);

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use dynkv_proto::{ContextToken, CursorToken, FailureCode, Quorum};
 use dynkv_ring::{NodeId, PartitionId, Position};
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
@@ -124,6 +124,9 @@ pub(super) struct Keys {
     changes: Vec<(Bytes, Fetched)>,
     /// A key whose latest read has failed, and why.
     failure: Option<(Bytes, String)>,
+    /// Present while the replicas of a reported key cannot form a majority: the reason, and a
+    /// future that ends when they can. The key may never be reported again.
+    cut: Option<(String, BoxFuture<'static, ()>)>,
 }
 
 impl Keys {
@@ -146,6 +149,7 @@ impl Keys {
             relied_on: BTreeMap::new(),
             changes: Vec::new(),
             failure: None,
+            cut: None,
         }
     }
 
@@ -160,7 +164,8 @@ impl Keys {
 
     /// Why a key cannot be delivered at the moment.
     pub(super) fn problem(&self) -> Option<&str> {
-        self.failure.as_ref().map(|(_, reason)| reason.as_str())
+        let of_cut = self.cut.as_ref().map(|(reason, _)| reason.as_str());
+        self.failure.as_ref().map(|(_, reason)| reason.as_str()).or(of_cut)
     }
 
     /// Whether the watch has delivered a state from `node` that no majority is known to have. The
@@ -287,8 +292,8 @@ impl Keys {
         }
     }
 
-    /// Waits until a read ends. You can drop the future.
-    pub(super) async fn next(&mut self) -> Read {
+    /// Waits until a read ends, or returns `None` when a cut ends. You can drop the future.
+    pub(super) async fn next(&mut self) -> Option<Read> {
         loop {
             let now = Instant::now();
             self.end_holds(now);
@@ -296,7 +301,11 @@ impl Keys {
             let held_until = self.held.front().map(|(until, _)| *until);
             tokio::select! {
                 biased;
-                Some(read) = self.reads.next() => return read,
+                Some(read) = self.reads.next() => return Some(read),
+                Some(()) = OptionFuture::from(self.cut.as_mut().map(|(_, end)| end)) => {
+                    self.cut = None;
+                    return None;
+                }
                 () = sleep_until(held_until.unwrap_or(now)), if held_until.is_some() => {}
                 else => pending().await,
             }
@@ -312,7 +321,7 @@ impl Keys {
             let is_ready = self.reported.get(&key).is_some_and(|reported| reported.is_ready);
             if is_ready && !self.reading.contains_key(&key) {
                 self.reading.insert(key.clone(), self.reported.remove(&key));
-                self.read(key, None);
+                self.reads.push(read(&self.scope, key, None));
             }
         }
         while self.reads_of_listed < self.reads_at_once
@@ -322,35 +331,8 @@ impl Keys {
         {
             self.reads_of_listed += 1;
             self.reading.insert(key.clone(), None);
-            self.read(key, Some(quorum));
+            self.reads.push(read(&self.scope, key, Some(quorum)));
         }
-    }
-
-    fn read(&mut self, key: Bytes, listed: Option<Need>) {
-        let Scope { inner, bucket, .. } = &*self.scope;
-        let (view, need) = (inner.view(), listed.unwrap_or(Need::Majority));
-        let spare = match need {
-            Need::AllWrites => view.buckets().get(bucket).w.saturating_sub(1),
-            Need::One | Need::Majority => u8::MAX,
-        };
-        let get = |inner| Get::new(inner, bucket.clone(), key.clone());
-        let get = if need == Need::One {
-            get(inner.clone()).r(1).pr(1)
-        } else if view.has_n_changed() {
-            get(inner.with_quorum(Quorum::Majority)).all_but(spare)
-        } else {
-            let n = view.ring().homes(PartitionId(0)).len() as u8;
-            let quorum = n.saturating_sub(spare).max(n / 2 + 1);
-            get(inner.clone()).r(quorum).pr(quorum)
-        };
-        self.reads.push(self.scope.apart(async move {
-            let not_before = Instant::now() + FAILURE_PAUSE;
-            let result = get.await;
-            if result.is_err() {
-                sleep_until(not_before).await;
-            }
-            Read { key, listed, result }
-        }));
     }
 
     pub(super) fn take(&mut self, Read { key, listed, result }: Read, coverage: &Coverage) {
@@ -371,6 +353,11 @@ impl Keys {
             // The replicas reach the watch but not each other, so deliver the newest report.
             (Err(error), Some(reported)) if error.code() == Some(FailureCode::Quorum) => {
                 self.deliver(key.clone(), reported.reports, None, coverage);
+                let (scope, key) = (self.scope.clone(), key.clone());
+                let end =
+                    async move { while read(&scope, key.clone(), None).await.result.is_err() {} };
+                let reason = format!("a key cannot be read from most of its replicas: {error}");
+                self.cut = Some((reason, Box::pin(end)));
             }
             (Err(error), reported) => {
                 self.failure = Some((key.clone(), format!("a key cannot be read: {error}")));
@@ -450,6 +437,34 @@ impl Keys {
             self.minorities.insert(hash, all);
         }
     }
+}
+
+/// Reads a key. A failure takes at least [`FAILURE_PAUSE`].
+fn read(scope: &Scope, key: Bytes, listed: Option<Need>) -> BoxFuture<'static, Read> {
+    let Scope { inner, bucket, .. } = scope;
+    let (view, need) = (inner.view(), listed.unwrap_or(Need::Majority));
+    let spare = match need {
+        Need::AllWrites => view.buckets().get(bucket).w.saturating_sub(1),
+        Need::One | Need::Majority => u8::MAX,
+    };
+    let get = |inner| Get::new(inner, bucket.clone(), key.clone());
+    let get = if need == Need::One {
+        get(inner.clone()).r(1).pr(1)
+    } else if view.has_n_changed() {
+        get(inner.with_quorum(Quorum::Majority)).all_but(spare)
+    } else {
+        let n = view.ring().homes(PartitionId(0)).len() as u8;
+        let quorum = n.saturating_sub(spare).max(n / 2 + 1);
+        get(inner.clone()).r(quorum).pr(quorum)
+    };
+    scope.apart(async move {
+        let not_before = Instant::now() + FAILURE_PAUSE;
+        let result = get.await;
+        if result.is_err() {
+            sleep_until(not_before).await;
+        }
+        Read { key, listed, result }
+    })
 }
 
 /// Chooses the state to deliver, and returns it with its reporters (none if the read is chosen).

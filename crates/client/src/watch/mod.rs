@@ -241,7 +241,9 @@ impl Run {
                 Step::Reset => self.reset(),
                 Step::Other => {}
             },
-            read = keys.next() => keys.take(read, sources.coverage()),
+            read = keys.next() => if let Some(read) = read {
+                keys.take(read, sources.coverage());
+            },
             Some(paged) = async { Some(listing.as_mut()?.next().await) }, if wants_keys => {
                 match listing.as_mut().map(|listing| listing.take(paged, sources.coverage())) {
                     Some(Listed::Keys(listed, quorum)) => keys.add_listed(listed, quorum),

@@ -332,6 +332,27 @@ fn backup_without_a_host_is_read() {
     assert!(all.len() > 10 && keys("backups/without-n2") == all);
 }
 
+#[test]
+fn regions_and_a_changed_n_are_opened() {
+    let (_turn, mut fleet) = unpack("regions");
+    let keys = file(&fleet, "keys.json");
+    start(&mut fleet, &[0, 1, 2]);
+    compare(&fleet, &keys, 3);
+    for (bucket, quorum) in [("carts", "local"), ("orders", "remote"), ("times", "majority")] {
+        assert_eq!(report(&fleet, &["bucket", "show", bucket])["quorum"], quorum);
+    }
+    fleet.run(&["put", "carts/new", "v", "--region", "eu"]).ok();
+
+    start(&mut fleet, &[3, 4]);
+    settle(&fleet);
+    let ring = report(&fleet, &["ring", "show"]);
+    let regions = [0, 1, 2, 3, 4].map(|node| &ring["members"][node]["region"]);
+    assert_eq!(json!([ring["replicas"], regions]), json!([4, ["eu", "eu", "eu", "us", "us"]]));
+    assert_eq!(fleet.run(&["get", "carts/new", "-r", "1", "--region", "us"]).ok(), "v");
+    compare(&fleet, &keys, 4);
+    use_data(&fleet);
+}
+
 fn restore_snapshots(release: &str) {
     let (_turn, mut fleet) = unpack(release);
     for node in 1..=5 {

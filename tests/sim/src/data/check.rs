@@ -75,6 +75,11 @@ fn views_agree(plan: &Plan) -> bool {
     })
 }
 
+/// Whether the quorums of all clients meet. Those of both regions use the same keys.
+fn is_strict(key: &Key) -> bool {
+    key.bucket.quorums_meet() && !key.bucket.quorum().is_regional()
+}
+
 /// Checks all promises.
 pub(crate) fn check(
     journal: &Requests,
@@ -86,8 +91,7 @@ pub(crate) fn check(
     for (key, requests) in &journal.of_key {
         // Strict quorums order conditional writes under every fault that spares the disks.
         let Circumstances { disks_lost, disk_replaced, .. } = circumstances;
-        let is_ordered =
-            views_agree || key.bucket.quorums_meet() && disks_lost == 0 && !disk_replaced;
+        let is_ordered = views_agree || is_strict(key) && disks_lost == 0 && !disk_replaced;
         let verdict = match requests.counts.is_empty() {
             true => Checker::new(key, requests, circumstances, slack, clock)
                 .check(is_ordered, views_agree),
@@ -142,7 +146,7 @@ impl<'a> Checker<'a> {
                 replaced.entry(seen.name.as_str()).or_default().push((write, seen));
             }
         }
-        let is_fresh = key.bucket.quorums_meet() && !disk_replaced;
+        let is_fresh = is_strict(key) && !disk_replaced;
         Checker {
             requests,
             added,

@@ -45,6 +45,23 @@ pub fn draw(plan: &mut Plan) {
     }
 }
 
+/// Like [`draw`], with named quorums, because the numbers of the other buckets assume n = 3.
+pub fn draw_regional(plan: &mut Plan, loses_region: bool) {
+    draw(plan);
+    // A machine would lie in both regions.
+    plan.machines = 0;
+    for session in &mut plan.sessions {
+        let Work::Steps(steps) = &mut session.work else { continue };
+        for Step { key, .. } in steps {
+            key.bucket = match key.bucket {
+                Bucket::Strict | Bucket::Timed => Bucket::Majority,
+                Bucket::Plain if !loses_region => Bucket::Local,
+                _ => Bucket::Remote,
+            };
+        }
+    }
+}
+
 /// Random steps of all kinds for `duration_ms`, with pauses of up to `pause_ms_max`.
 pub fn random_steps(seed: u64, duration_ms: u64, pause_ms_max: u64) -> Vec<Step> {
     let mut random = StdRng::seed_from_u64(seed);

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{check::check, sizes::match_disks};
 pub use self::{
-    draw::{draw, random_steps},
+    draw::{draw, draw_regional, random_steps},
     fields::{
         change_keeps_a_lifetime_that_its_node_has_missed, change_touches_only_its_fields,
         clocks_return_from_the_future,

@@ -15,7 +15,6 @@ use crate::{
     },
     history::Key,
     log::{Log, Time},
-    run::REPLICAS,
     workload::Session,
 };
 
@@ -122,7 +121,8 @@ impl Worker {
     async fn get(&self, key: &Key, is_last: bool) -> Option<Fetched> {
         let began_at = Instant::now();
         let get = self.client.get(key.bucket.name(), key.name.clone());
-        let fetched = if is_last { get.r(REPLICAS).pr(REPLICAS) } else { get }.await;
+        let n = self.client.view().membership().replicas();
+        let fetched = if is_last { get.r(n).pr(n) } else { get }.await;
         let fetched = fetched.map_err(|error| self.note(key, "get", &error.to_string())).ok()?;
         self.record(key, "get", &fetched, began_at, is_last);
         Some(fetched)

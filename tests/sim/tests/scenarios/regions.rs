@@ -1,16 +1,16 @@
 //! Regions and changes of n. `dynkv-sim --planted` runs the directed scenarios.
 
-use std::{cell::Cell, time::Duration};
+use std::{cell::Cell, net::IpAddr, time::Duration};
 
-use dynkv_client::Client;
+use dynkv_client::{Client, Watch, WatchEvent};
 use dynkv_proto::Quorum;
 use dynkv_ring::Change;
 use dynkv_sim::{
-    regions::{self, ROUND_TRIP, WEST, commit, set_n, until_placed},
+    regions::{self, EAST, ROUND_TRIP, WEST, commit, set_n, until_placed},
     world::{World, simulate},
 };
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::first_seeds;
 
@@ -105,4 +105,100 @@ fn each_quorum_has_its_long_round_trips() {
 #[test]
 fn late_attempt_asks_the_other_region() {
     regions::scenarios::held_attempt_arrives_after_a_cut(1).unwrap();
+}
+
+/// Three replicas in each region, and a client in the west with the quorum `local`.
+async fn two_regions(seed: u64) -> (World, Client) {
+    let mut world = far_world(seed);
+    world.create_cluster(8, 6, 0).await;
+    let client = regions::beside(&world.client(Duration::from_secs(5)).await, 1);
+    world.network.move_far(world.latest_client_ip(), ROUND_TRIP);
+    regions::name(&world, &client).await;
+    (world, client.with_quorum(Quorum::Local))
+}
+
+/// Cuts the east off from the west and from `client`, and waits until all have noticed.
+async fn cut_east(world: &World, client: Option<IpAddr>) {
+    let ip = |node: usize| world.hosts[node].address.ip();
+    for west in WEST.map(ip).into_iter().chain(client) {
+        for east in EAST.map(ip) {
+            world.network.cut(east, west);
+            world.network.cut(west, east);
+        }
+    }
+    sleep(Duration::from_secs(12)).await;
+}
+
+#[test]
+fn cut_region_serves_after_losing_its_homes() {
+    for (leaves, is_client_cut) in [(true, true), (true, false), (false, true), (false, false)] {
+        simulate(async {
+            let (world, client) = two_regions(1).await;
+            cut_east(&world, is_client_cut.then(|| world.latest_client_ip())).await;
+            let leaving = WEST.map(|node| Change::Leave(world.hosts[node].id));
+            let leaving = leaving.into_iter().filter(|_| leaves);
+            commit(&client, [set_n(if leaves { 3 } else { 1 })].into_iter().chain(leaving)).await;
+            sleep(Duration::from_secs(3)).await;
+            assert!(client.refresh().await.unwrap().has_n_changed());
+            for key in (0..24).map(|key| format!("k{key}")) {
+                let begun = Instant::now();
+                client.put("b", key.clone(), "v").await.unwrap();
+                assert!(!client.get("b", key.clone()).await.unwrap().is_absent());
+                client.change("maps", key.clone()).increment("a", 1).without_id().await.unwrap();
+                assert!(begun.elapsed() < ROUND_TRIP, "{key}: {:?}", begun.elapsed());
+                client.put("claims", key, "v").if_absent().await.unwrap();
+            }
+        });
+    }
+}
+
+#[test]
+fn leaving_members_are_asked_without_regions() {
+    simulate(async {
+        let mut world = World::new(1, 6);
+        world.create_cluster(8, 3, 0).await;
+        let client = world.client(Duration::from_secs(5)).await;
+        cut_east(&world, Some(world.latest_client_ip())).await;
+        commit(&client, WEST.map(|node| Change::Leave(world.hosts[node].id))).await;
+        assert_eq!(client.refresh().await.unwrap().ring().members().len(), 3);
+        for key in 0..24 {
+            client.put("b", format!("k{key}"), "v").w(1).await.unwrap();
+        }
+    });
+}
+
+/// The events until the watch falls silent. A change appears as its values.
+async fn events(watch: &mut Watch) -> Vec<String> {
+    let mut events = Vec::new();
+    while let Ok(event) = timeout(Duration::from_secs(20), watch.next()).await {
+        events.push(match event.unwrap() {
+            WatchEvent::Change { fetched, .. } => {
+                let mut values = Vec::from_iter(fetched.siblings.iter().map(|it| &it.value[..]));
+                values.sort();
+                String::from_utf8(values.join(&b'+')).unwrap()
+            }
+            WatchEvent::Stalled { .. } => "Stalled".into(),
+            other => format!("{other:?}"),
+        });
+        assert!(events.len() < 100, "{events:?}");
+    }
+    events
+}
+
+#[test]
+fn watch_of_both_sides_stalls_during_a_cut() {
+    simulate(async {
+        let (world, west) = two_regions(1).await;
+        let mut watch = west.watch("b").skip_existing();
+        assert_eq!(events(&mut watch).await[0], "Synced");
+        cut_east(&world, None).await;
+        west.put("b", "k", "west").await.unwrap();
+        assert_eq!(events(&mut watch).await, ["west", "Stalled"]);
+        regions::beside(&west, 0).put("b", "k", "east").await.unwrap();
+        assert_eq!(events(&mut watch).await, ["east"]);
+        world.network.clear();
+        let healed = events(&mut watch).await;
+        assert!(healed.contains(&"Progress".into()), "{healed:?}");
+        assert_eq!(healed.iter().rfind(|it| *it != "Progress").unwrap(), "east+west");
+    });
 }
