@@ -42,7 +42,7 @@ struct Arguments {
     #[arg(long, conflicts_with_all = ["seed", "plan", "planted"])]
     data: bool,
     /// Skip the seeds whose plans have no regions.
-    #[arg(long, conflicts_with_all = ["seed", "plan", "planted", "data"])]
+    #[arg(long, conflicts_with_all = ["seed", "plan", "planted"])]
     regions: bool,
     /// Run the cluster of one seed.
     #[arg(long, conflicts_with_all = ["seeds", "start"])]
