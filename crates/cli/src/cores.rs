@@ -3,15 +3,13 @@
 use std::str::FromStr;
 
 use dynkv_admin::members::spec::{MemberSpec, split_address};
-use dynkv_client::ring::{Member, NodeId};
+use dynkv_admin::problems::PARTITIONS_OF_NODE_MIN;
+use dynkv_client::ring::{Member, NodeId, PartitionCount};
 
 use crate::error::CliError;
 
 /// The most nodes of one process.
 const NODES_MAX: usize = 64;
-
-/// With fewer partitions for each node, the shares of the nodes become uneven.
-pub(crate) const PARTITIONS_OF_NODE_MIN: usize = 10;
 
 /// The number of cores of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
@@ -33,10 +31,10 @@ impl FromStr for Cores {
     }
 }
 
-/// The partitions for a new cluster of `nodes`, which leave it room to grow threefold. The Helm
-/// chart has the same rule.
-pub(crate) fn partitions_for(nodes: usize) -> usize {
-    (nodes * 3 * PARTITIONS_OF_NODE_MIN).next_power_of_two().clamp(256, 1 << 16)
+/// The partitions for a new cluster of `nodes`, which leave it room to grow tenfold.
+pub(crate) fn partitions_for(nodes: usize) -> PartitionCount {
+    let count = (nodes * 10 * PARTITIONS_OF_NODE_MIN).next_power_of_two().clamp(256, 1 << 16);
+    PartitionCount::new(count as u32).unwrap_or(PartitionCount::MAX)
 }
 
 /// The id of the node with this number on `host`, such as `db1-2`.
@@ -131,6 +129,7 @@ mod tests {
     fn cores_give_nodes_and_partitions() {
         let nodes = ["1", "3", "4", "16", "512"].map(|text| text.parse::<Cores>().unwrap().nodes());
         assert_eq!(nodes, [1, 1, 2, 8, 64]);
-        assert_eq!([3, 8, 12, 24, 10_000].map(partitions_for), [256, 256, 512, 1024, 65_536]);
+        let partitions = [1, 6, 7, 24, 100, 10_000].map(|nodes| partitions_for(nodes).get());
+        assert_eq!(partitions, [256, 256, 512, 1024, 4096, 65_536]);
     }
 }

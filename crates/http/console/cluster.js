@@ -16,6 +16,11 @@ export const cluster = { playground: null, history: new Map(), isLost: false };
 export function learn(event, data) {
     cluster[event] = data;
     if (event === "load") remember(data.nodes);
+    if (event !== "status") return;
+    // Found once, because each drawing asks about each pair of nodes.
+    for (const status of data.nodes) {
+        status.lost = new Set(status.peers?.filter((it) => !it.connected).map((it) => it.node));
+    }
 }
 
 function remember(nodes) {
@@ -83,9 +88,8 @@ export const isCut = (one, other) =>
  */
 export function strangers(node) {
     if (!settled().some((status) => status.node === node)) return [];
-    const isLost = (peer) => peer.node === node && !peer.connected;
     return settled()
-        .filter(({ node: other, peers }) => peers.some(isLost) || isCut(node, other))
+        .filter((other) => other.lost.has(node) || isCut(node, other.node))
         .map((status) => status.node);
 }
 

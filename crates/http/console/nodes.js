@@ -4,7 +4,7 @@ import { cluster, colourOf, hintsFor, members, stateOf, strangers, transfers } f
 import { h } from "./dom.js";
 import { bytes, count, duration, latency, number } from "./format.js";
 import { graph, spanOf } from "./graph.js";
-import { badge, nodeName, progress } from "./parts.js";
+import { badge, nodeName, progress, troubleFirst } from "./parts.js";
 import { controls, panel } from "./playground.js";
 
 /** The largest cluster for which all pairs of nodes are shown. */
@@ -16,17 +16,19 @@ export function render() {
     const all = members();
     // The graphs of all nodes have one scale, so that they can be compared.
     const rates = [...cluster.history.values()].flat().map((sample) => sample.requests_per_second);
-    const top = Math.max(10, ...rates);
-    return [
-        cluster.playground && panel(),
+    const top = rates.reduce((most, rate) => Math.max(most, rate), 10);
+    const cards = (shown) =>
         h(
             "div",
             { class: "cards" },
-            all.map((member) => card(member, top)),
-        ),
-        sight(all),
-    ];
+            shown.map((member) => card(member, top)),
+        );
+    return [cluster.playground && panel(), troubleFirst(all, cards), sight(all)];
 }
+
+/** The names of a few nodes, or the number of many. */
+const some = (nodes) =>
+    nodes.length > MATRIX_NODES_MAX ? count(nodes.length, "node") : nodes.join(", ");
 
 function card(member, top) {
     const { node, address, zone, region, seen } = member;
@@ -57,7 +59,7 @@ function card(member, top) {
                 h("dt", {}, "Data"),
                 h("dd", {}, `${count(seen.records, "record")}, ${bytes(seen.disk_bytes)} on disk`),
             ],
-            cuts.length > 0 && [h("dt", {}, "Cut from"), h("dd", { class: "bad" }, cuts.join(", "))],
+            cuts.length > 0 && [h("dt", {}, "Cut from"), h("dd", { class: "bad" }, some(cuts))],
             hints(node),
             transfer(node),
             repair(node),
@@ -154,7 +156,7 @@ function repair(node) {
 
 const SIGHT = { up: "good", suspect: "fair", down: "bad", expired: "bad" };
 
-/** How the nodes see each other. In a large cluster, only pairs without a good connection. */
+/** How the nodes see each other. In a large cluster, only nodes without a good connection. */
 function sight(all) {
     const answers = all.filter(({ seen }) => seen.answers);
     if (all.length < 2 || answers.length === 0) return null;
@@ -167,11 +169,15 @@ function sight(all) {
     };
     const heading = h("h3", { id: "sight" }, "Connections between the nodes");
     if (all.length > MATRIX_NODES_MAX) {
-        const bad = answers.flatMap((member) =>
-            member.seen.peers
-                .filter(({ state }) => state !== "up")
-                .map(({ node, state }) => h("li", {}, `${member.node} sees ${node} as ${state}`)),
-        );
+        const seers = new Map();
+        for (const member of answers) {
+            for (const { node, state } of member.seen.peers.filter((it) => it.state !== "up")) {
+                const fact = `${node} is ${state}`;
+                if (!seers.has(fact)) seers.set(fact, []);
+                seers.get(fact).push(member.node);
+            }
+        }
+        const bad = [...seers].map(([fact, nodes]) => h("li", {}, `${fact} for ${some(nodes)}`));
         return h(
             "section",
             { "aria-labelledby": "sight" },

@@ -1,10 +1,37 @@
 // Small parts that several pages use.
 
-import { colourOf } from "./cluster.js";
+import { cluster, colourOf, stateOf } from "./cluster.js";
 import { h } from "./dom.js";
-import { sentence } from "./format.js";
+import { count, sentence } from "./format.js";
 
 const SIGNS = { good: "●", fair: "▲", bad: "✕" };
+
+/** The most nodes that are all shown at once. */
+const NODES_MAX = 20;
+
+/**
+ * Shows members with `draw(members, label)`. In a large cluster, those in trouble come first, and
+ * the others are a line that the reader can open.
+ */
+export function troubleFirst(all, draw) {
+    if (all.length <= NODES_MAX) return draw(all);
+    const named = new Set(cluster.problems.problems.map(({ node }) => node));
+    const levels = { bad: [], fair: [], good: [] };
+    for (const member of all) {
+        const [level] = stateOf(member);
+        levels[level === "good" && named.has(member.node) ? "fair" : level].push(member);
+    }
+    const troubled = [...levels.bad, ...levels.fair];
+    const further = troubled.splice(NODES_MAX);
+    const folded = (key, members, label) =>
+        members.length > 0 &&
+        h("details", { "data-key": key }, h("summary", {}, label), draw(members, label));
+    return [
+        troubled.length > 0 && draw(troubled),
+        folded("further", further, `${count(further.length, "further node")} in trouble`),
+        folded("healthy", levels.good, count(levels.good.length, "healthy node")),
+    ];
+}
 
 /** A state in words, with a sign for readers who do not see its colour. */
 export function badge([level, words]) {

@@ -6,7 +6,7 @@ import { cluster, members, moving, stateOf, transfers } from "./cluster.js";
 import { h } from "./dom.js";
 import { count, duration, list, percent } from "./format.js";
 import { keyForm, locate, nameOf } from "./address.js";
-import { badge, failure, nodeName } from "./parts.js";
+import { badge, failure, nodeName, troubleFirst } from "./parts.js";
 import { mainControl } from "./playground.js";
 
 const view = {
@@ -63,6 +63,7 @@ export function render(redraw) {
     const { partitions, replicas } = cluster.ring;
     const nodes = count(all.length, "node");
     const label = `The ring: ${partitions} partitions, each on ${replicas} of ${nodes}`;
+    const draw = (shown, name) => table(all, shown, choose, name);
     return [
         h(
             "div",
@@ -79,7 +80,7 @@ export function render(redraw) {
                     "Sort partitions by replicas, not by position",
                 ),
             ),
-            h("div", {}, table(all, choose), moves(), finder()),
+            h("div", {}, troubleFirst(all, draw), moves(), finder()),
         ),
     ];
 }
@@ -90,7 +91,7 @@ function caption(mark) {
     return `${partitions} partitions. The outer band shows their first replicas.`;
 }
 
-function table(all, choose) {
+function table(all, shown, choose, label = "Nodes of the ring") {
     const zones = new Set(all.map(({ zone }) => zone)).size > 1;
     const regions = all.some(({ region }) => region);
     const row = (member) => {
@@ -118,7 +119,7 @@ function table(all, choose) {
     };
     return h(
         "div",
-        { class: "scroll", tabindex: 0, role: "region", "aria-label": "Nodes of the ring" },
+        { class: "scroll", tabindex: 0, role: "region", "aria-label": label },
         h(
             "table",
             {},
@@ -137,7 +138,7 @@ function table(all, choose) {
                     cluster.playground && h("th", { scope: "col", class: "number" }, "Try"),
                 ),
             ),
-            h("tbody", {}, all.map(row)),
+            h("tbody", {}, shown.map(row)),
         ),
     );
 }

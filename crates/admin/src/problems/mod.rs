@@ -50,6 +50,9 @@ impl Severity {
     }
 }
 
+/// With fewer partitions for each node, the shares of the nodes become uneven.
+pub const PARTITIONS_OF_NODE_MIN: usize = 4;
+
 /// One problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -74,6 +77,11 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// Whether it ends when another problem is solved, like a lost connection to a dead node.
+    pub fn is_consequence(&self) -> bool {
+        self.follows
+    }
+
     fn of(
         severity: Severity,
         code: &'static str,
@@ -125,6 +133,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
         problems.extend(nodes::of_writes(status, w.into(), quorum_counter(view)));
         problems.extend(data::of_partitions(status, health));
         problems.extend(settings::of_placement(view.ring()));
+        problems.extend(settings::of_growth(view.ring().partitions(), view.ring().members().len()));
         problems.extend(settings::of_regions(view.membership(), status));
         problems.extend(of_zones(view.ring()));
         problems.extend(settings::of_buckets(view.buckets(), view.ring()));

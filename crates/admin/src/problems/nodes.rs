@@ -28,9 +28,10 @@ pub fn of_nodes(
         let is_missed = |peer: &&PeerStatus| !peer.connected && members.contains(&peer.id);
         row.answer.as_ref().map_or(usize::MAX, |it| it.peers.iter().filter(is_missed).count())
     };
-    let is_divided = rows.iter().any(|row| missed(row) > 0);
+    let missed: Vec<usize> = rows.iter().map(missed).collect();
+    let is_divided = missed.iter().any(|count| *count > 0);
     let mut problems = Vec::new();
-    for (row, known_here) in rows.iter().zip(&known) {
+    for ((row, known_here), missed_here) in rows.iter().zip(&known).zip(&missed) {
         let node = row.info.id;
         let health = health.iter().filter_map(NodeAnswer::answered).find(|(id, _)| *id == node);
         match &row.answer {
@@ -43,8 +44,8 @@ pub fn of_nodes(
         }
         let Ok(status) = &row.answer else { continue };
         // A node that is cut off from many others explains why each of them misses it.
-        let worse = rows.iter().filter(|other| missed(other) > missed(row));
-        let worse: Vec<NodeId> = worse.map(|other| other.info.id).collect();
+        let worse = members.iter().zip(&missed).filter(|(_, count)| *count > missed_here);
+        let worse: Vec<NodeId> = worse.map(|(other, _)| *other).collect();
         problems.extend(of_peers(status, &members, &worse));
         if status.view != view {
             problems.push(Problem::of(

@@ -5,14 +5,17 @@ use std::collections::BTreeMap;
 use dynkv_client::proto::{
     Buckets, HISTORY_FILL_OF_BUCKETS, Quorum, are_regions_ready, history_fill,
 };
-use dynkv_client::ring::{History, Membership, NodeId, Ring};
+use dynkv_client::ring::{History, Membership, NodeId, PartitionCount, Ring};
 
-use super::Problem;
 use super::Severity::{Advice, Warning};
+use super::{PARTITIONS_OF_NODE_MIN, Problem};
 use crate::nodes::NodeStatus;
 use crate::regions::{self, EVEN_OUT, Region};
 use crate::text;
 use crate::usage::Usage;
+
+/// A cluster of this size has few partitions only by choice, as in a test.
+const SMALL_NODES_MAX: usize = 12;
 
 const DAY_S: u64 = 24 * 60 * 60;
 
@@ -75,6 +78,19 @@ pub(super) fn of_placement(ring: &Ring) -> Vec<Problem> {
         }
     }
     problems
+}
+
+/// A cluster with over four fifths of the nodes for which its partitions suffice.
+pub(super) fn of_growth(partitions: PartitionCount, nodes: usize) -> Option<Problem> {
+    let nodes_max = partitions.get() as usize / PARTITIONS_OF_NODE_MIN;
+    let text = format!(
+        "the cluster has {nodes} nodes, and its {partitions} partitions spread the data evenly over at most {nodes_max}"
+    );
+    let help = "the number of partitions cannot change: to grow further, move the data into a new cluster with `dyn export` and `dyn import`";
+    let severity = if nodes > nodes_max { Warning } else { Advice };
+    let problem = Problem::of(severity, "few_partitions", None, text, help);
+    (nodes > SMALL_NODES_MAX.max(nodes_max * 4 / 5))
+        .then_some(Problem { can_wait: true, ..problem })
 }
 
 /// Regions that cannot be used yet, are silent, or hold uneven numbers of replicas.
@@ -191,7 +207,7 @@ pub(super) fn of_client(expiry_s: u64, now_s: u64) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use dynkv_client::proto::{BucketChange, StatusReply};
-    use dynkv_client::ring::{Change, Entry, Founding, FoundingId, Member, PartitionCount};
+    use dynkv_client::ring::{Change, Entry, Founding, FoundingId, Member};
 
     use super::super::tests::names;
     use super::*;
@@ -206,6 +222,12 @@ mod tests {
         let mut ring = Ring::empty(PartitionCount::new(16).unwrap(), 3);
         members.for_each(|member| ring.join(member).unwrap());
         ring
+    }
+
+    #[test]
+    fn partitions_are_named_before_they_run_out() {
+        let found = |nodes| Some(of_growth(PartitionCount::default(), nodes)?.severity);
+        assert_eq!([51, 52, 64, 65].map(found), [None, Some(Advice), Some(Advice), Some(Warning)]);
     }
 
     #[test]

@@ -374,3 +374,28 @@ fn console_is_accessible_on_all_screens() {
     drop(console._dev);
     console.browser.until_shown("The playground does not answer");
 }
+
+#[test]
+fn large_cluster_shows_only_nodes_in_trouble() {
+    let Some(console) = Console::start() else { return };
+    // The pages are drawn from 100 copies of the first node, before the next event can arrive.
+    let script = r#"
+        const names = ["cluster", "dom", "nodes", "ring"];
+        const [{ cluster, learn }, { h }, ...pages] =
+            await Promise.all(names.map((name) => import(`/console/${name}.js`)));
+        const copies = (it) => Array.from({ length: 100 }, (_, at) => ({ ...it, node: `n${at}` }));
+        const peers = [{ node: "n77", state: "down", connected: false }];
+        const nodes = copies({ ...cluster.status.nodes[0], peers });
+        nodes[77] = { node: "n77", answers: false };
+        learn("status", { ...cluster.status, nodes });
+        learn("ring", { ...cluster.ring, members: copies(cluster.ring.members[0]) });
+        const drawn = pages.map((page) => h("div", {}, page.render(() => {})));
+        document.body.append(...drawn);
+        return drawn.map((page) => page.innerText);"#;
+    let pages: [String; 2] = serde_json::from_value(console.browser.run(script)).unwrap();
+    assert!(pages[0].contains("n77 is down for 99 nodes"), "{}", pages[0]);
+    for page in pages {
+        let (first, rest) = page.split_once("99 healthy nodes").expect(&page);
+        assert!(first.contains("no answer") && !rest.contains("n50"), "{page}");
+    }
+}

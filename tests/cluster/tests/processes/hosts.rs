@@ -61,6 +61,7 @@ impl Shop {
     fn create(&self, printed: &str) {
         let create = printed.rsplit_once("dyn ").unwrap().1.replace("--partitions 256", "");
         self.run(&format!("{create} --partitions 64")).ok();
+        assert!(self.run(&format!("{create} --json")).ok().contains(r#""partitions":64"#));
         for key in 0..KEYS {
             self.run(&format!("put {key} {key} --blind -w 3 --pw 3")).ok();
         }
@@ -107,7 +108,7 @@ fn init_fits_nodes_and_partitions_to_the_cores() {
     let nodes = || read("a/a.pem").matches("BEGIN CERTIFICATE").count();
     let init = "cluster init shop a=127.0.0.1 b=127.0.0.2 c=127.0.0.3,cores=32";
     let steps = shop.run(&format!("{init} --cores 16")).ok();
-    for text in ["7400 to 7415 (UDP)", "--partitions 1024", "a=127.0.0.1:7400,cores=16"] {
+    for text in ["7400 to 7415 (UDP)", "--partitions 2048", "a=127.0.0.1:7400,cores=16"] {
         assert!(steps.contains(text), "{steps}");
     }
     assert_eq!(shop.run(init).ok(), steps);
@@ -115,7 +116,8 @@ fn init_fits_nodes_and_partitions_to_the_cores() {
     shop.run(&format!("{init} --cores 4")).fails(3, "8 nodes already");
     shop.run("cluster init shop a-2=127.0.0.4").fails(2, "both have a node a-2");
     shop.run("cluster init shop d=127.0.0.4,cores=0").fails(2, "nproc");
-    shop.run("cluster create --member c=127.0.0.3:1,cores=64").fails(2, "--partitions 1024");
+    let create = "cluster create --member c=127.0.0.3:1,cores=64 --partitions 64";
+    shop.run(create).fails(2, "--partitions 2048");
 
     let renew = "cert node a --ca shop/ca --out shop/a --force";
     shop.run(renew).ok();

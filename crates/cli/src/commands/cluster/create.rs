@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dynkv_admin::members::spec::{MemberSpec, shared_host};
+use dynkv_admin::problems::PARTITIONS_OF_NODE_MIN;
 use dynkv_client::proto::{self, Feature, FirstMember, StatusReply};
 use dynkv_client::ring::{Founding, FoundingId, Member, PartitionCount};
 use dynkv_client::{Client, Error};
@@ -14,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
-use crate::cores::{HostSpec, PARTITIONS_OF_NODE_MIN, partitions_for};
+use crate::cores::{HostSpec, partitions_for};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::about;
@@ -45,9 +46,10 @@ pub(super) struct Create {
     /// The nodes of `hosts`.
     #[arg(skip)]
     member: Vec<MemberSpec>,
-    /// The number of partitions, a power of two, which can never be changed
-    #[arg(long, value_name = "Q", default_value = "256")]
-    partitions: PartitionCount,
+    /// The number of partitions, a power of two, which can never be changed. With more than six
+    /// nodes, the default rises to at least 40 for each node [default: 256]
+    #[arg(long, value_name = "Q")]
+    partitions: Option<PartitionCount>,
     /// How many nodes store each key
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=16))]
     replicas: u8,
@@ -99,7 +101,7 @@ impl Create {
         for host in &self.hosts {
             self.member.extend(host.members()?);
         }
-        let (nodes, partitions) = (self.member.len(), self.partitions.get() as usize);
+        let (nodes, partitions) = (self.member.len(), self.partitions().get() as usize);
         if nodes > self.hosts.len() && partitions < nodes * PARTITIONS_OF_NODE_MIN {
             return Err(CliError::Usage(format!(
                 "{partitions} partitions are too few for {nodes} nodes, and their number can never be changed: give --partitions {}",
@@ -118,7 +120,7 @@ impl Create {
         }
         block_on(async {
             let client = self.connection.client_of(&file).await?;
-            let founding = self.create_cluster(&client, seeds).await?;
+            let (founding, partitions) = self.create_cluster(&client, seeds).await?;
             let late = self.wait_serving(&client).await;
             let members = text::count(self.member.len() as u64, "member");
             let refreshed = client.refresh().await;
@@ -127,7 +129,7 @@ impl Create {
                     "cluster": client.cluster(),
                     "founding": founding.to_string(),
                     "members": self.member.iter().map(|spec| spec.member.id.to_string()).collect::<Vec<_>>(),
-                    "partitions": self.partitions.get(),
+                    "partitions": partitions.get(),
                     "replicas": self.replicas,
                     "serving": late.is_empty(),
                 });
@@ -173,18 +175,22 @@ impl Create {
         })
     }
 
+    fn partitions(&self) -> PartitionCount {
+        self.partitions.unwrap_or_else(|| partitions_for(self.member.len()))
+    }
+
     /// Founds the cluster through the first member that can be reached. That node asks the others.
     async fn create_cluster(
         &self,
         client: &Client,
         seeds: Vec<String>,
-    ) -> Result<FoundingId, CliError> {
+    ) -> Result<(FoundingId, PartitionCount), CliError> {
         let member = |MemberSpec { member, address }: &MemberSpec| FirstMember {
             member: member.clone(),
             address: address.clone(),
         };
         let request = proto::Create {
-            partitions: self.partitions,
+            partitions: self.partitions(),
             replicas: self.replicas,
             members: self.member.iter().map(member).collect(),
             seeds,
@@ -193,7 +199,7 @@ impl Create {
         for spec in &self.member {
             let created = client.create_cluster(&spec.address, request.clone());
             match created.timeout(self.wait).await {
-                Ok(reply) => return Ok(reply.founding),
+                Ok(reply) => return Ok((reply.founding, request.partitions)),
                 Err(Error::Connect { message }) => unreachable.push(about(spec.member.id, message)),
                 Err(Error::Unknown { message, .. }) => {
                     return Err(CliError::Unknown(format!(
@@ -206,7 +212,9 @@ impl Create {
                     // the answer arrived.
                     let view = client.refresh().await.unwrap_or_else(|_| client.view());
                     return match view.membership().founding() {
-                        Some(founding) if self.is_result(founding) => Ok(founding.id),
+                        Some(founding) if self.is_result(founding) => {
+                            Ok((founding.id, founding.partitions))
+                        }
                         _ => Err(CliError::Refused(error.to_string())),
                     };
                 }
@@ -225,7 +233,8 @@ impl Create {
             members.sort_by_key(|member| member.id);
             members
         };
-        founding.partitions == self.partitions
+        // An earlier release may have had another default.
+        self.partitions.is_none_or(|given| given == founding.partitions)
             && founding.replicas == self.replicas
             && sorted(&mut founding.members.iter())
                 == sorted(&mut self.member.iter().map(|spec| &spec.member))

@@ -70,7 +70,10 @@ pub(super) fn matrix(hosts: &[Host], rows: &[NodeStatus]) -> Option<String> {
         .then(|| output::table_of(header, &[], hosts.iter().filter_map(line).collect()))
 }
 
-fn rows_of<'a>(host: &'a Host, rows: &'a [NodeStatus]) -> impl Iterator<Item = &'a NodeStatus> {
+pub(super) fn rows_of<'a>(
+    host: &'a Host,
+    rows: &'a [NodeStatus],
+) -> impl Iterator<Item = &'a NodeStatus> {
     rows.iter().filter(|row| host.nodes.contains(&row.info.id))
 }
 

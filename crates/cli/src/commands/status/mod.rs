@@ -1,7 +1,10 @@
 //! `dyn status`
 
+mod brief;
 mod hosts;
 mod regions;
+
+use std::io::{IsTerminal, stdout};
 
 use clap::Args;
 use dynkv_admin::Survey;
@@ -31,6 +34,8 @@ const MATRIX_NODES_MAX: usize = 12;
 ///
 /// If hosts run several nodes, there is one line for each host, with the sums of its nodes. A
 /// region is behind by the age of the oldest hint for one of its nodes.
+///
+/// With more than 20 hosts, a terminal shows the hosts in trouble, and the others as one line.
 #[derive(Debug, Args)]
 pub(crate) struct Status {
     /// Ask only this node, and show in detail how it sees the others
@@ -39,6 +44,9 @@ pub(crate) struct Status {
     /// Show a line for each node, also if hosts run several
     #[arg(long, conflicts_with = "from")]
     nodes: bool,
+    /// Show all hosts in a terminal, also if there are more than 20
+    #[arg(long, conflicts_with = "from")]
+    all: bool,
     /// Print the state as JSON
     #[arg(long)]
     json: bool,
@@ -75,16 +83,21 @@ impl Status {
         let mut problems = of_nodes(view.digest(), view.features(), &rows, &health);
         problems.extend(of_copies(&transfers));
         let hosts = dynkv_admin::hosts::all(view.membership());
-        let (table, matrix) = match hosts.iter().any(|host| host.nodes.len() > 1) && !self.nodes {
-            true => (hosts::table(&hosts, &rows, &problems), hosts::matrix(&hosts, &rows)),
-            false => (as_table(&rows, &problems), None),
+        let is_brief = hosts.len() > brief::HOSTS_MAX && !self.all && !self.nodes;
+        let (table, peers) = if is_brief && stdout().is_terminal() {
+            (brief::table(&hosts, &rows, &problems), None)
+        } else if hosts.iter().any(|host| host.nodes.len() > 1) && !self.nodes {
+            let peers = hosts::matrix(&hosts, &rows).or_else(|| peers_summary(&rows));
+            (hosts::table(&hosts, &rows, &problems), peers)
+        } else {
+            (as_table(&rows, &problems), peers_summary(&rows))
         };
         let mut text = format!("{}\n{table}", summary(client));
         let regions = dynkv_admin::regions::all(view.membership());
         if !regions.is_empty() {
             text += &format!("\n\n{}", regions::table(&regions, &rows, &hints));
         }
-        if let Some(peers) = matrix.or_else(|| peers_summary(&rows)) {
+        if let Some(peers) = peers {
             text += &format!("\n\n{peers}");
         }
         if !problems.is_empty() {
