@@ -137,6 +137,17 @@ class Streams(unittest.TestCase):
         cursors = [request.headers["Last-Event-ID"] for request in self.server.connections]
         self.assertEqual(cursors, [None, "1", "1", "1"])
 
+    def test_cursor_of_1000_nodes_travels_in_the_body(self):
+        cursor = "A" * 108_028
+        with self.bucket(self.gateway(EVENTS + change("a", cursor))).watch() as watch:
+            self.assertEqual(next(watch).cursor, cursor)
+        gateway = test_transport.Repetition.gateway(self, refusal(403, "expired"))
+        watch = self.bucket(gateway.url).watch(cursor=cursor)
+        self.assertRaisesRegex(dynkv.RequestError, "expired", next, watch)
+        [(method, path, headers, body)] = gateway.requests
+        self.assertEqual((method, path, body), ("POST", "/v1/watch/b", cursor.encode()))
+        self.assertNotIn("Last-Event-ID", headers)
+
     def test_watch_that_never_began_is_an_error(self):
         watch = self.bucket(self.gateway(), timeout_s=0.1).watch()
         self.assertRaises(dynkv.RequestError, next, watch)

@@ -73,6 +73,7 @@ const KEYS: &str = "/v1/kv/";
 const MAPS: &str = "/v1/map/";
 const COUNTERS: &str = "/v1/counter/";
 const TOUCH: &str = "/v1/touch/";
+const WATCH: &str = "/v1/watch/";
 const LOCATE: &str = "/v1/locate/";
 
 /// The only paths that need no credentials. They tell load balancers about this process, and
@@ -180,7 +181,10 @@ fn router(gateway: Arc<Inner>, access: Arc<Access>) -> Router {
         .route("/v1/load/keys", get(load_of_keys))
         .route("/v1/snapshots", get(snapshots))
         .route("/v1/events", get(events))
-        .route("/v1/watch/{bucket}", get(changes))
+        .route(
+            "/v1/watch/{bucket}",
+            get(changes).post(changes).fallback(async || not_allowed("GET, POST")),
+        )
         .route("/v1/locate/{*path}", get(locate))
         .route("/v1/cluster/{change}", any(change))
         .route("/v1/openapi.json", get(async || ([(CONTENT_TYPE, "application/json")], OPENAPI)))
@@ -325,6 +329,7 @@ fn is_administrative(request: &Request, operation: Operation, by: &Credential) -
         && !matches!(operation, Operation::Put | Operation::Delete | Operation::Batch)
         && request.uri().path().starts_with("/v1/")
         && request.uri().path() != "/v1/cluster/plan"
+        && !request.uri().path().starts_with(WATCH)
         && by.name().check(Right::Administer).is_ok()
 }
 
@@ -495,10 +500,10 @@ async fn load_of_keys(Call { gateway, caller, parts, .. }: Call) -> Answer {
     admin::load::keys(&gateway, &caller, &parts).await
 }
 
-async fn changes(Call { gateway, caller, parts, .. }: Call) -> Answer {
-    let bucket = parse_bucket(parts.uri.path().strip_prefix("/v1/watch/").unwrap_or_default())?;
+async fn changes(Call { gateway, caller, parts, body }: Call) -> Answer {
+    let bucket = parse_bucket(parts.uri.path().strip_prefix(WATCH).unwrap_or_default())?;
     caller.check(Right::Read(&bucket))?;
-    watch::watch(&gateway, bucket, &parts).await
+    watch::watch(&gateway, bucket, &parts, body).await
 }
 
 async fn locate(Call { gateway, caller, parts, .. }: Call) -> Answer {

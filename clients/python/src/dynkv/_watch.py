@@ -18,6 +18,8 @@ T = TypeVar("T")
 # A gateway sends a comment more often than this, so a longer silence is a lost connection.
 _SILENCE_S = 30.0
 _PAUSE_MAX_S = 0.5
+# Proxies refuse headers of 8 kB. Shorter cursors stay there, because older gateways know no POST.
+_CURSOR_HEADER_MAX = 6000
 
 
 class Watch(Generic[T]):
@@ -67,7 +69,10 @@ async def messages(
     has_begun = False
     while True:
         request = Request("GET", path, parameters, waits_s=_SILENCE_S)
-        if cursor:
+        if cursor and len(cursor) > _CURSOR_HEADER_MAX:
+            request.method, request.body = "POST", cursor.encode()
+            request.headers["Content-Type"] = "text/plain"
+        elif cursor:
             request.headers["Last-Event-ID"] = cursor
         fields: dict[str, str] = {}
         try:

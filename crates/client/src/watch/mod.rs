@@ -16,8 +16,9 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dynkv_proto::{CursorToken, FailureCode, Feature, KEY_BYTES_MAX};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
+use self::cursor::Pacer;
 pub use self::cursor::{Cursor, ParseCursorError};
 use self::keys::Keys;
 use self::listing::{Listed, Listing};
@@ -133,6 +134,8 @@ impl Watch {
     /// Resuming from an older cursor only repeats changes. But save the cursor of a
     /// [reset](WatchEvent::Reset) at once: the listing may deliver older states than you had, and a
     /// watch that resumes from before the reset would not correct them.
+    ///
+    /// A [long](Cursor::is_long) cursor may be a second behind the events.
     pub fn position(&self) -> Option<&Cursor> {
         self.cursor.as_ref()
     }
@@ -174,6 +177,7 @@ impl Watch {
         if skips {
             sources.announce().await;
         }
+        let empty = CursorToken { scope: self.scope(), assignment: 0, logs: Vec::new() };
         let mut run = Run {
             keys: Keys::new(scope.clone()),
             scope,
@@ -181,7 +185,7 @@ impl Watch {
             listing: None,
             is_stalled: false,
             events: VecDeque::new(),
-            queued: CursorToken { scope: self.scope(), assignment: 0, logs: Vec::new() },
+            pacer: Pacer::new(Cursor(empty), Instant::now()),
         };
         match (is_resumed, skips) {
             (true, _) => run.push(WatchEvent::Progress),
@@ -220,8 +224,7 @@ struct Run {
     is_stalled: bool,
     /// Events to return, each with the cursor after it. `None` leaves the cursor unchanged.
     events: VecDeque<(WatchEvent, Option<Cursor>)>,
-    /// The latest cursor that was queued.
-    queued: CursorToken,
+    pacer: Pacer,
 }
 
 impl Run {
@@ -230,6 +233,8 @@ impl Run {
         let Run { sources, keys, listing, .. } = self;
         sources.begin_polls(keys.reads_done(), |node| keys.has_room_for(node));
         let wants_keys = keys.has_room_for_listed();
+        // A stalled watch must not say `Progress`.
+        let cursor_at = self.pacer.due_at().filter(|_| !self.is_stalled);
         // Polls have priority over reads and the listing. They cannot starve those, because a
         // source is not polled while too many of its keys are undecided.
         tokio::select! {
@@ -251,6 +256,7 @@ impl Run {
                     Some(Listed::Nothing) | None => {}
                 }
             }
+            () = sleep_until(cursor_at.unwrap_or_else(Instant::now)), if cursor_at.is_some() => {}
         }
         self.report();
         Ok(())
@@ -286,26 +292,27 @@ impl Run {
                 self.is_stalled = true;
                 self.events.push_back((WatchEvent::Stalled { reason: reason.into() }, None));
             }
-            None if std::mem::take(&mut self.is_stalled) || self.cursor() != self.queued => {
-                self.push(WatchEvent::Progress);
+            None => {
+                if std::mem::take(&mut self.is_stalled) || self.advance_cursor() {
+                    self.push(WatchEvent::Progress);
+                }
             }
-            None => {}
         }
     }
 
-    /// The cursor after all queued events. During a listing it names no logs, so a watch that
-    /// resumes from it lists all keys again.
-    fn cursor(&self) -> CursorToken {
-        let mut cursor = CursorToken { scope: self.queued.scope, assignment: 0, logs: Vec::new() };
+    /// Offers the cursor after all queued events, and returns whether it has passed. During a
+    /// listing it names no logs, so a watch that resumes from it lists all keys again.
+    fn advance_cursor(&mut self) -> bool {
+        let mut cursor = CursorToken { assignment: 0, logs: Vec::new(), ..self.pacer.passed().0 };
         if self.listing.is_none() {
             self.sources.add_to(&mut cursor, &self.keys);
         }
-        cursor
+        self.pacer.offer(Cursor(cursor), Instant::now())
     }
 
     fn push(&mut self, event: WatchEvent) {
-        self.queued = self.cursor();
-        self.events.push_back((event, Some(Cursor(self.queued.clone()))));
+        self.advance_cursor();
+        self.events.push_back((event, Some(self.pacer.passed().clone())));
     }
 }
 

@@ -1,12 +1,12 @@
-//! `GET /v1/watch/BUCKET`: the changes of a bucket, as server-sent events.
+//! `GET` and `POST /v1/watch/BUCKET`: the changes of a bucket, as server-sent events.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::Response;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use axum::http::request::Parts;
+use axum::http::{Method, Response};
 use bytes::Bytes;
 use dynkv_client::WatchEvent;
 use futures_util::{StreamExt, stream};
@@ -16,16 +16,21 @@ use tokio::time::timeout;
 use crate::address::Query;
 use crate::gateway::Inner;
 use crate::json;
+use crate::limits::read_body;
 use crate::problem::Problem;
 use crate::watchers::{Watched, from_cursor};
 
 /// After this time without events, an empty comment keeps proxies from closing the connection.
 const SILENCE_MAX: Duration = Duration::from_secs(25);
 
+/// Enough for the cursor of 9,000 nodes with the longest names.
+const BODY_BYTES_MAX: usize = 1024 * 1024;
+
 pub(crate) async fn watch(
     gateway: &Inner,
     bucket: String,
     request: &Parts,
+    body: Body,
 ) -> Result<Response<Body>, Problem> {
     let query = Query::parse(&request.uri, &["prefix", "cursor", "skip_existing"])?;
     let prefix = Bytes::copy_from_slice(query.bytes("prefix").unwrap_or_default());
@@ -36,7 +41,16 @@ pub(crate) async fn watch(
     // A browser reconnects with the same URL, so the header is the later of the two.
     let header = request.headers.get("last-event-id").filter(|id| !id.is_empty());
     let cursor = header.map(HeaderValue::as_bytes).or(query.bytes("cursor")).unwrap_or_default();
-    let watch = from_cursor(watch, &String::from_utf8_lossy(cursor))?;
+    let mut cursor = String::from_utf8_lossy(cursor);
+    if request.method == Method::POST {
+        let advice = "Send only the cursor as the body.";
+        let (body, _memory) =
+            read_body(&gateway.budget, &request.headers, body, BODY_BYTES_MAX, advice).await?;
+        if !body.trim_ascii().is_empty() {
+            cursor = String::from_utf8_lossy(&body).into_owned().into();
+        }
+    }
+    let watch = from_cursor(watch, &cursor)?;
     let events = gateway
         .watchers
         .events(watch, &gateway.budget)

@@ -133,7 +133,7 @@ async fn call(
 
 /// Every endpoint, with the status for a reader, a writer of all buckets, a writer of bucket `a`
 /// and an admin.
-const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 31] = [
+const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 32] = [
     ("GET", "/v1/kv/a/k", "", [404; 4]),
     ("GET", "/v1/kv/b/k", "", [404, 404, 403, 404]),
     ("PUT", "/v1/kv/a/w", "v", [403, 200, 200, 200]),
@@ -153,6 +153,7 @@ const ENDPOINTS: [(&str, &str, &str, [u16; 4]); 31] = [
     ("GET", "/v1/openapi.json", "", [200; 4]),
     ("POST", "/v1/batch", "", [200; 4]),
     // The cursor is wrong, because a watch would not end.
+    ("POST", "/v1/watch/b", "x", [400, 400, 403, 400]),
     ("GET", "/v1/watch/b?cursor=x", "", [400, 400, 403, 400]),
     ("GET", "/v1/buckets/b", "", [200, 200, 403, 200]),
     ("PUT", "/v1/buckets/b", "{\"r\":1}", [403, 403, 403, 200]),

@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
+use data_encoding::BASE64URL_NOPAD;
 use dynkv_client::{Client, Fetched, Watch, WatchEvent};
 use dynkv_http::{Gateway, Listener, Options};
 use dynkv_net::Role;
-use dynkv_proto::{FailureCode, Feature, FeatureSet, WatchPoll, WatchStart};
+use dynkv_proto::{CursorToken, FailureCode, Feature, FeatureSet, WatchPoll, WatchStart};
 use dynkv_tests::{
     cluster::{Cluster, client_name, id, loopback},
     http::{request, start_gateway},
@@ -171,11 +172,20 @@ struct Events(Lines<BufReader<TcpStream>>);
 
 impl Events {
     async fn open(at: SocketAddr, target: &str, last_id: &str) -> Events {
-        let mut stream = TcpStream::connect(at).await.unwrap();
         // HTTP/1.0 has no chunks.
         let head =
             format!("GET {target} HTTP/1.0\r\nhost: {at}\r\nlast-event-id: {last_id}\r\n\r\n");
-        stream.write_all(head.as_bytes()).await.unwrap();
+        Events::send(at, &head).await
+    }
+
+    async fn post(at: SocketAddr, body: &str) -> Events {
+        let head = format!("POST /v1/watch/b HTTP/1.0\r\nhost: {at}\r\ncontent-length");
+        Events::send(at, &format!("{head}: {}\r\n\r\n{body}", body.len())).await
+    }
+
+    async fn send(at: SocketAddr, request: &str) -> Events {
+        let mut stream = TcpStream::connect(at).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
         let mut events = Events(BufReader::new(stream).lines());
         assert_eq!(events.next().await["content-type"], "text/event-stream");
         events
@@ -262,4 +272,27 @@ async fn values_for_a_stalled_watch_count_against_the_gateways_memory() {
     drop(stalled);
     let is_served = async { while refusal_of_watch(at).await.is_some() {} };
     in_time("the memory is free again", is_served).await;
+}
+
+#[tokio::test]
+async fn cursor_of_1000_nodes_travels_in_the_body() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(Role::Writer).await;
+    let at = start_gateway(client.clone(), Options::default()).await;
+    let mut events = Events::post(at, "").await;
+    assert_eq!(events.next().await["event"], "reset");
+    let short = events.next().await["id"].clone();
+    let mut cursor =
+        CursorToken::decode(&BASE64URL_NOPAD.decode(short.as_bytes()).unwrap()).unwrap();
+    cursor.logs.extend((1..1000).map(|node| (id(&format!("n{node:063}")), 0, 0)));
+    let long = BASE64URL_NOPAD.encode(&cursor.encode());
+
+    client.put("b", "k", "missed").await.unwrap();
+    let mut events = Events::post(at, &short).await;
+    assert_eq!(events.next().await["event"], "progress");
+    assert!(events.next().await["data"].contains("missed"));
+    // The other nodes are no members, so their logs have ended.
+    assert_eq!(Events::post(at, &long).await.next().await["event"], "reset");
+    let refused = request(at, "POST", "/v1/watch/other", &[], &long).await;
+    assert!(refused.json().to_string().contains("of another bucket"), "{refused:?}");
 }

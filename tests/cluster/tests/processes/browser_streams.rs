@@ -48,7 +48,7 @@ async fn relay(tcp: TcpStream, proxy: Arc<Mutex<Proxy>>, tls: TlsConnector) -> i
             return copy_bidirectional(&mut browser, &mut node).await.map(drop);
         }
         Upstream::Down | Upstream::Silent => {
-            proxy.lock().failed += usize::from(head.starts_with("GET /v1/"));
+            proxy.lock().failed += usize::from(head.contains(" /v1/"));
             if matches!(upstream, Upstream::Silent) {
                 return tokio::io::copy(&mut browser, &mut tokio::io::sink()).await.map(drop);
             }
