@@ -5,7 +5,7 @@ use std::time::Duration;
 use dynkv_net::{CallError, Class, Connection};
 use dynkv_proto::{
     Digest, Failure, FailureCode, Feature, FeatureDisabled, Frame, Message, Quorum, Scope,
-    TraceStep, kinds,
+    TraceStep, are_keepers_limited, kinds,
 };
 use dynkv_ring::{NodeId, PartitionId, Status};
 use tokio::time::Instant;
@@ -134,7 +134,15 @@ impl Inner {
                 let leaving = view.membership().members().filter(|it| it.status == Status::Leaving);
                 others.extend(leaving.map(|state| state.member.id));
                 others.retain(|node| !homes.contains(node));
-                self.rank_by_host(view, others, None)
+                let mut others = self.rank_by_host(view, others, None);
+                // The rest can forward a request, but cannot stand in for the home replicas.
+                if are_keepers_limited(view.membership()) {
+                    let fallbacks = view.membership().fallbacks(partition);
+                    others.sort_by_key(|(node, reach)| {
+                        (*reach == Reach::Down, !fallbacks.contains(node))
+                    });
+                }
+                others
             }
         }
     }

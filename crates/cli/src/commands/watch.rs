@@ -76,7 +76,6 @@ impl Watch {
             let (mut stop, mut left) = (Stop::listen()?, self.count.unwrap_or(u64::MAX));
             let mut save = interval(SAVE_PERIOD);
             save.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let mut printed = None;
             while left > 0 {
                 let event = tokio::select! {
                     biased;
@@ -92,11 +91,7 @@ impl Watch {
                 if event == WatchEvent::Reset {
                     self.save(watch.position(), &mut saved)?;
                 }
-                let before = std::mem::replace(&mut printed, watch.position().cloned());
-                self.print(
-                    event,
-                    printed.as_ref().filter(|it| !it.is_long() || printed != before),
-                )?;
+                self.print(event, watch.position())?;
             }
             self.save(watch.position(), &mut saved).map(|()| Exit::Ok)
         })

@@ -21,7 +21,7 @@ use crate::{
 /// The named quorum of a request.
 #[derive(Clone)]
 pub(crate) struct Demand {
-    /// What the client has sent.
+    /// The quorum and the region that the client has named.
     pub(super) scope: Option<Arc<Scope>>,
     /// Whether it needs a majority of all home replicas.
     pub(super) majority: bool,

@@ -80,7 +80,7 @@ async fn denials(
     partitions: &[u32],
 ) -> Option<Vec<(u32, Round)>> {
     let request = RollCall { view: view.digest, partitions: partitions.to_vec() };
-    match is_up(core, &node) {
+    match is_up(core, &node) && core.peers.is_connected(node) {
         _ if node == core.cluster.me.id => Some(Vec::new()),
         true => Some(ask(core, node, &request).await?.denied),
         false => planted::is(Bug::SilentKeeperStruckOff)
