@@ -386,6 +386,11 @@ impl<N: Ord + Hash + Clone, P: Payload> Gossip<N, P> {
         &mut self.payload
     }
 
+    /// Like [`payload_mut`](Self::payload_mut), for a change that can wait for the next exchange.
+    pub fn payload_mut_quietly(&mut self) -> &mut P {
+        &mut self.payload
+    }
+
     /// The counters.
     #[must_use]
     pub fn counters(&self) -> Counters {

@@ -43,7 +43,7 @@ fn compute_shares(
 ) -> BTreeMap<NodeId, Vec<u32>> {
     let mut shares = BTreeMap::<NodeId, Vec<u32>>::new();
     if view.membership.is_founded() {
-        for partition in view.membership.partitions().ids() {
+        for partition in configurations.own() {
             let members = configurations.members(partition);
             let newcomers = view
                 .membership

@@ -25,6 +25,9 @@ pub(crate) struct View {
 }
 
 impl View {
+    /// A cluster with this many members paces its handshakes and its gossip about moves.
+    pub(crate) const LARGE_FROM: usize = 10;
+
     pub(crate) fn new(history: History) -> View {
         let membership = Membership::fold(&history);
         View::of(history, membership)
@@ -50,6 +53,10 @@ impl View {
             ),
         };
         Err(Failure { view: self.digest, ..Failure::not_done(code, message) })
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.membership.members().len() >= View::LARGE_FROM
     }
 
     /// Whether the members that agree are a majority, if each host has one vote.

@@ -15,7 +15,7 @@ use crate::{
     cluster::{Cluster, NotServing},
     core::Core,
     gossip::service::Gossip,
-    peers::{PeerError, clocks::Machines, expiry_warnings},
+    peers::{PeerError, expiry_warnings},
     tasks,
 };
 
@@ -24,6 +24,11 @@ pub(super) const PERIOD_STARTING: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a node reviews itself and its suspected peers.
 const PERIOD: Duration = Duration::from_secs(1);
+
+/// See [`relieve`].
+const LAG_MIN: Duration = Duration::from_millis(10);
+const PAUSE_PER_LAG: u32 = 20;
+const PAUSE_MAX: Duration = Duration::from_secs(4);
 
 impl Gossip {
     /// Runs until the node stops its gossip.
@@ -69,19 +74,30 @@ async fn rounds(core: &Arc<Core>) {
     let mut changes = core.cluster.subscribe();
     // The boot counter with which this node has told all members its address.
     let mut greeted = None;
+    let survey = || (!knows_members(&core.cluster), ids(&others(&core.cluster)));
+    let (mut starting, mut others) = survey();
     while !core.gossip.is_silent() {
-        changes.mark_unchanged();
-        let starting = !knows_members(&core.cluster);
-        let others = ids(&others(&core.cluster));
+        if changes.has_changed() {
+            changes.mark_unchanged();
+            (starting, others) = survey();
+        }
         let boot = core.cluster.addresses.own_boot();
         if starting || greeted != Some(boot) {
-            join_all(others.iter().map(|&other| exchange_logged(core, other))).await;
+            // Each new connection begins with an exchange anyway.
+            let connected = others.iter().filter(|other| core.peers.is_connected(**other));
+            join_all(connected.map(|&other| exchange_logged(core, other))).await;
             greeted = Some(boot);
         }
-        let (due, next) = core.gossip.tick(|id| others.binary_search(id).is_ok());
+        let untried = core.peers.untried();
+        let (due, next) =
+            core.gossip.tick(|id| others.binary_search(id).is_ok() && !untried.contains(id));
+        let has_sent = !due.is_empty();
         for (other, message) in due {
             let core = core.clone();
             tasks::spawn(async move { log(other, converse(&core, other, None, message).await) });
+        }
+        if has_sent {
+            relieve(core).await;
         }
         let next = if starting { next.min(Instant::now() + PERIOD_STARTING) } else { next };
         tokio::select! {
@@ -116,6 +132,16 @@ async fn review(core: &Arc<Core>) {
             core.gossip.contacted();
         }
         sleep(PERIOD).await;
+        relieve(core).await;
+    }
+}
+
+/// Pauses while all peers answer late. Otherwise late answers lead to suspicions and denials, whose
+/// gossip keeps the machines overloaded.
+async fn relieve(core: &Core) {
+    let lag = core.peers.lag();
+    if lag >= LAG_MIN {
+        sleep((PAUSE_PER_LAG * lag).min(PAUSE_MAX)).await;
     }
 }
 
@@ -244,8 +270,10 @@ async fn converse(
             None => core.peers.call(other, Class::Background, frame, CALL_TIMEOUT).await?,
         };
         let GossipReply { wall_ms } = answer.message()?;
+        core.peers.note_lag(other, asked.elapsed());
         // Only answers are samples: a request may have waited for any time.
-        core.peers.clocks.sample(other, wall_ms, asked, &Machines::of(&core.cluster));
+        let clocks = &core.peers.clocks;
+        clocks.sample(other, wall_ms, asked, &clocks.machines(&core.cluster));
         if answer.body.is_empty() {
             break;
         }

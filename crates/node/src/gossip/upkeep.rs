@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::future::join;
 use tokio::time::sleep;
 
 use crate::{
@@ -27,8 +28,7 @@ impl Gossip {
         let core = &self.core;
         let mut changes = core.cluster.subscribe();
         loop {
-            // This includes known configurations, which are skipped quickly.
-            exchange::adopt(core, core.gossip.configurations()).await;
+            exchange::adopt(core, core.gossip.later_configurations()).await;
             tokio::select! {
                 biased;
                 () = core.gossip.configured.notified() => {}
@@ -38,8 +38,20 @@ impl Gossip {
         }
     }
 
-    /// Reconnects lost peers until this node stops its gossip.
+    /// Connects to peers until this node stops.
     pub(crate) async fn keep_connected(self: Arc<Self>) {
+        let core = &self.core;
+        // Each node may have missed news while they were disconnected.
+        let greet = |id| {
+            if core.cluster.view().membership.member(&id).is_some() {
+                spawn_exchange(core, id);
+            }
+        };
+        join(self.review_connections(), core.peers.run_dials(greet)).await;
+    }
+
+    /// Finds lost and outdated connections until this node stops its gossip.
+    async fn review_connections(&self) {
         let core = &self.core;
         let mut changes = core.cluster.subscribe();
         let mut boots = BTreeMap::new();
@@ -47,6 +59,7 @@ impl Gossip {
             changes.mark_unchanged();
             let others = others(&core.cluster);
             let mut period = (PERIOD_PER_PEER * others.len() as u32).clamp(PERIOD, PERIOD_MAX);
+            let mut missing = Vec::new();
             for info in &others {
                 if let Some(old) = core.peers.leave_old_address(info) {
                     // If a process still runs at the old address, it must learn that its node runs
@@ -62,13 +75,7 @@ impl Gossip {
                     boots.insert(info.id, info.boot).is_some_and(|boot| boot != info.boot);
                 if !core.peers.is_connected(info.id) {
                     period = PERIOD;
-                    let (core, id) = (core.clone(), info.id);
-                    tasks::spawn(async move {
-                        if core.peers.ensure_connected(id).await {
-                            // Each node may have missed news while they were disconnected.
-                            spawn_exchange(&core, id);
-                        }
-                    });
+                    missing.push(info.id);
                 } else if has_restarted {
                     // The connection may lead to the former process. A message reveals that, and
                     // the next ping may be seconds away.
@@ -82,6 +89,7 @@ impl Gossip {
                     });
                 }
             }
+            core.peers.reconnect(&missing);
             core.peers.review(others.iter().map(|info| info.id));
             tokio::select! {
                 biased;

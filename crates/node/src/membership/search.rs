@@ -10,13 +10,17 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use crate::{core::Core, membership::service::MembershipChanges};
+use crate::{cluster::View, core::Core, membership::service::MembershipChanges};
 
 /// How long a seed may take to answer. One that takes longer is treated as silent.
 const SEED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often the seeds are asked.
 const PERIOD: Duration = Duration::from_millis(100);
+
+/// The period is ten times the duration of the last answers, up to this limit, so that many waiting
+/// nodes do not overload their seeds.
+const PERIOD_MAX: Duration = Duration::from_secs(2);
 
 /// How often the same problem with a seed is logged.
 const LOG_PERIOD: Duration = Duration::from_secs(10);
@@ -51,7 +55,9 @@ impl MembershipChanges {
         let mut news = core.cluster.subscribe();
         let mut logged = BTreeMap::<String, Instant>::new();
         while core.cluster.founding().is_none() && !core.gossip.is_silent() {
+            let asked = Instant::now();
             let (_, silent) = self.ask_seeds().await;
+            let took = if silent.is_empty() { asked.elapsed() } else { Duration::ZERO };
             for (seed, error) in &silent {
                 if logged.get(seed).is_none_or(|at| at.elapsed() >= LOG_PERIOD) {
                     tracing::warn!(%seed, %error, "a seed does not answer");
@@ -60,18 +66,22 @@ impl MembershipChanges {
             }
             core.cluster.set_silent_seeds(silent);
             news.mark_unchanged();
-            drop(timeout(PERIOD, news.changed()).await);
+            drop(timeout((10 * took).clamp(PERIOD, PERIOD_MAX), news.changed()).await);
         }
         self.seeds.connections.lock().clear();
     }
 
-    /// Asks all seeds, and the participants of the attempt that this node has accepted. Takes over
+    /// Asks all seeds, and participants of the attempt that this node has accepted. Takes over
     /// the founding to which one of them belongs.
     ///
     /// Returns the seeds that answered, without this node, and those that did not, with the
     /// reasons.
     pub(super) async fn ask_seeds(&self) -> (Vec<NodeInfo>, Vec<(String, String)>) {
-        let accepted = self.core.cluster.participants();
+        let mut accepted = self.core.cluster.participants();
+        // Otherwise all participants would dial each other at once, just before the founding.
+        if accepted.len() >= View::LARGE_FROM {
+            accepted = vec![accepted.swap_remove(self.core.env.random_below(accepted.len()))];
+        }
         let others = accepted.iter().filter(|info| info.id != self.core.cluster.me.id);
         let others = join_all(others.map(|info| self.ask_seed(&info.address)));
         let seeds = join_all(self.seeds.addresses.iter().map(|seed| self.ask_seed(seed)));

@@ -179,6 +179,7 @@ metrics! {
     members: Gauge = Gauge::default(), "Members of the cluster";
     partitions_without_majority: Gauge = Gauge::default(), "Partitions of which this node reaches at most half of the replicas";
     peers_up: Gauge = Gauge::default(), "Other members that this node considers up";
+    dials_waiting: Gauge = Gauge::default(), "Peers that this node has yet to dial, because it runs only a few handshakes at once";
     peers_throttled: Gauge = Gauge::default(), "Far peers whose connection has small windows; if this lasts, this node or the peer has too little memory for large ones";
     peers_suspected: Gauge = Gauge::default(), "Other members that the failure detector suspects to be down";
     clock_error_ms: Gauge = Gauge::default(), "Milliseconds by which this node's clock is ahead of those of most members; 0 below a minute";

@@ -9,6 +9,7 @@ use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 use dynkv_net::{Endpoint, Identity, IdentityError, Options, socket::WrapSocket};
 use dynkv_proto::{Create, CreateReply, Failure, NodeInfo};
 use dynkv_ring::{History, Member, Membership, NodeId, PartitionId};
+use futures_util::future::join_all;
 use thiserror::Error;
 use tokio::time::timeout;
 
@@ -314,7 +315,7 @@ impl Node {
     }
 
     /// Waits until the node serves requests: the cluster is founded, the node is a member, its disk
-    /// is admitted, and connections to the other members were attempted.
+    /// is admitted, and connections to the other members were attempted for up to 250 ms.
     ///
     /// # Errors
     /// [`NotServing::Gone`] if the node has left the cluster or was removed,
@@ -336,9 +337,9 @@ impl Node {
             changed.changed().await;
         }
         let view = self.server.core.cluster.view();
-        for state in view.membership.members().filter(|state| state.member.id != self.id()) {
-            self.server.core.peers.ensure_connected(state.member.id).await;
-        }
+        let members = view.membership.members().map(|state| state.member.id);
+        let others = members.filter(|id| *id != self.id());
+        join_all(others.map(|id| self.server.core.peers.ensure_connected(id))).await;
         Ok(())
     }
 

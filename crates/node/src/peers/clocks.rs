@@ -2,7 +2,10 @@
 //!
 //! Invariant: each machine has one vote, however many nodes it runs and however they are reached.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
@@ -11,6 +14,7 @@ use tokio::time::Instant;
 use crate::{
     cluster::Cluster,
     env::{CLOCK_ERROR_MS_MAX, ClusterTime},
+    notify::ChangeListener,
     planted::{self, Bug},
 };
 
@@ -20,6 +24,8 @@ pub(crate) struct Clocks {
     /// Samples refer to this instant, so that a jump of this node's wall clock leaves them valid.
     start: Instant,
     samples: Mutex<Samples>,
+    /// Valid until the members or their addresses change.
+    machines: Mutex<Option<(ChangeListener, Arc<Machines>)>>,
 }
 
 /// Bounds of what the other clocks showed at [`Clocks::start`], in milliseconds since 1970.
@@ -45,13 +51,16 @@ enum Machine {
 }
 
 /// The machine of each member.
+#[derive(Debug)]
 pub(crate) struct Machines {
-    me: NodeId,
+    is_member: bool,
+    /// The machines with members, without that of this node.
+    others: BTreeSet<Machine>,
     of_member: BTreeMap<NodeId, Machine>,
 }
 
 impl Machines {
-    pub(crate) fn of(cluster: &Cluster) -> Machines {
+    fn of(cluster: &Cluster) -> Machines {
         let view = cluster.view();
         let members = view.membership.members().map(|state| {
             let address = cluster.addresses.get(&state.member.id).map(|info| info.address);
@@ -71,7 +80,12 @@ impl Machines {
             let host = host.filter(|_| !planted::is(Bug::ClockOfEachNode));
             (*id, host.map_or(Machine::Node(*id), |host| Machine::Host(host.into())))
         });
-        Machines { me, of_member: of_member.collect() }
+        let of_member: BTreeMap<NodeId, Machine> = of_member.collect();
+        let own = of_member.get(&me);
+        let is_other =
+            |machine: &&Machine| Some(*machine) != own || planted::is(Bug::OwnClockIsSampled);
+        let others = of_member.values().filter(is_other).cloned().collect();
+        Machines { is_member: own.is_some(), others, of_member }
     }
 }
 
@@ -84,28 +98,38 @@ fn shared_part(address: &str) -> Option<&str> {
 
 impl Default for Clocks {
     fn default() -> Clocks {
-        Clocks { start: Instant::now(), samples: Mutex::default() }
+        Clocks { start: Instant::now(), samples: Mutex::default(), machines: Mutex::default() }
     }
 }
 
 impl Clocks {
+    /// The present machines of the members.
+    pub(crate) fn machines(&self, cluster: &Cluster) -> Arc<Machines> {
+        let mut known = self.machines.lock();
+        known.take_if(|(changes, _)| changes.has_changed());
+        let find = || (cluster.subscribe(), Arc::new(Machines::of(cluster)));
+        known.get_or_insert_with(find).1.clone()
+    }
+
     /// Notes that the clock of `node` showed `their_ms` between `asked` and now. Keeps only the
     /// clocks of other machines with members: a seed can lead to this very node.
     pub(crate) fn sample(&self, node: NodeId, their_ms: u64, asked: Instant, machines: &Machines) {
         let at_start = |at: Instant| their_ms.saturating_sub(self.since_start_ms(at));
-        let own = machines.of_member.get(&machines.me);
-        let is_other =
-            |machine: &&Machine| Some(*machine) != own || planted::is(Bug::OwnClockIsSampled);
-        let others: BTreeSet<&Machine> = machines.of_member.values().filter(is_other).collect();
+        let others = &machines.others;
         let samples = &mut *self.samples.lock();
         if let Some(machine) = machines.of_member.get(&node) {
             samples.of_machine.insert(machine.clone(), (at_start(Instant::now()), at_start(asked)));
         }
-        samples.of_machine.retain(|machine, _| others.contains(machine));
+        // Both are sorted, so one pass suffices.
+        let mut rest = others.iter().peekable();
+        samples.of_machine.retain(|machine, _| {
+            while rest.next_if(|other| *other < machine).is_some() {}
+            rest.next_if_eq(&machine).is_some()
+        });
         (samples.earliest, samples.latest) = samples.of_machine.values().copied().unzip();
         samples.earliest.sort_unstable();
         samples.latest.sort_unstable();
-        samples.is_only_machine = own.is_some() && others.is_empty();
+        samples.is_only_machine = machines.is_member && others.is_empty();
         samples.others = others.len();
     }
 

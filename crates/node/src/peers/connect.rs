@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::{
     cluster::{NotServing, OTHER_CA, Unfounded},
     peers::{
+        dials::{RETRY_AFTER, Rank},
         error::PeerError,
         peer::{Peer, PeerState},
         table::Peers,
@@ -20,8 +21,8 @@ use crate::{
     planted::{self, Bug},
 };
 
-/// The pause after a failed attempt to connect. Calls fail at once until an attempt succeeds.
-const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// See [`Peers::ensure_connected`].
+const ENSURE_WAIT: Duration = Duration::from_millis(250);
 
 /// About so many pings a second go to all peers together.
 const PINGS_PER_S: u64 = 5;
@@ -30,24 +31,30 @@ const PINGS_PER_S: u64 = 5;
 const TELL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Peers {
+    /// Waits for a connection to `peer`. The handshake continues after the timeout.
     pub(super) async fn connect(
         &self,
         peer: &Peer,
+        rank: Rank,
         timeout: Duration,
     ) -> Result<Connection, PeerError> {
-        // While a node is down, requests to it fail at once. They must not wait for the attempts to
-        // reconnect, which the upkeep of connections makes.
-        if let Some(error) = self.failed(peer) {
-            return Err(PeerError::Unreachable(error));
-        }
         let attempt = async {
-            let _connecting = peer.connecting.lock().await;
-            if let Some(connection) = peer.connected() {
-                return Ok(connection);
-            }
-            match self.failed(peer) {
-                Some(error) => Err(PeerError::Unreachable(error)),
-                None => self.connect_now(peer).await,
+            loop {
+                let attempted = peer.attempted.notified();
+                if let Some(connection) = peer.connected() {
+                    return Ok(connection);
+                }
+                // While a node is down, requests to it fail at once. They must not wait for the
+                // attempts to reconnect, which the upkeep of connections makes.
+                if let Some(error) = self.failed(peer) {
+                    return Err(PeerError::Unreachable(error));
+                }
+                if self.closed.load(Ordering::SeqCst) {
+                    return Err(PeerError::Unreachable("this node is stopping".into()));
+                }
+                self.cluster.addresses.get(&peer.id).ok_or(PeerError::NoAddress)?;
+                self.queue_dial(peer.id, rank);
+                attempted.await;
             }
         };
         match tokio::time::timeout(timeout, attempt).await {
@@ -56,9 +63,10 @@ impl Peers {
         }
     }
 
-    async fn connect_now(&self, peer: &Peer) -> Result<Connection, PeerError> {
+    /// Makes one attempt to connect. If it fails, the peer's state has the reason.
+    pub(super) async fn connect_now(&self, peer: &Peer) -> bool {
         let mut changes = self.cluster.subscribe();
-        let info = self.cluster.addresses.get(&peer.id).ok_or(PeerError::NoAddress)?;
+        let Some(info) = self.cluster.addresses.get(&peer.id) else { return false };
         let attempt = async {
             let connection = self.dial(&info.address, Expect::Node(peer.id)).await?;
             self.same_founding(&info.address, connection).await
@@ -94,7 +102,7 @@ impl Peers {
                 };
                 drop(state);
                 self.connected(peer);
-                Ok(connection)
+                true
             }
             Err(error) => {
                 tracing::debug!(peer = %peer.id, address = %info.address, %error, "not connected");
@@ -104,12 +112,12 @@ impl Peers {
                     tracing::warn!(address = %info.address, "no connection to node {}: {error}", peer.id);
                 }
                 state.failed = Some((Instant::now(), info.address));
-                state.last_error.clone_from(&error);
+                state.last_error = error;
                 drop(state);
                 self.gossip.call_failed(peer.id);
                 peer.failing.store(true, Ordering::Relaxed);
                 self.review_one(peer);
-                Err(PeerError::Unreachable(error))
+                false
             }
         }
     }
@@ -133,6 +141,7 @@ impl Peers {
         let peers = self.peers.lock();
         for peer in peers.values() {
             peer.state().connection = None;
+            peer.attempted.notify_waiters();
         }
     }
 
@@ -141,28 +150,23 @@ impl Peers {
         self.failed_since(peer).map(|_| peer.state().last_error.clone())
     }
 
-    fn failed_lately(&self, peer: &Peer) -> bool {
-        self.failed_since(peer).is_some_and(|at| at.elapsed() < RETRY_AFTER)
-    }
-
-    fn failed_since(&self, peer: &Peer) -> Option<Instant> {
+    pub(super) fn failed_since(&self, peer: &Peer) -> Option<Instant> {
         let (at, address) = peer.state().failed.clone()?;
         let moved = self.cluster.addresses.get(&peer.id).is_some_and(|now| now.address != address);
         (!moved).then_some(at)
     }
 
-    /// Connects to `node` if it is not connected, also without a request for it. Returns whether a
-    /// new connection was made.
-    pub(crate) async fn ensure_connected(&self, node: NodeId) -> bool {
+    /// Dials `node`, unless it is connected or an attempt has just failed. Waits briefly for the
+    /// outcome.
+    pub(crate) async fn ensure_connected(&self, node: NodeId) {
         let peer = self.peer(node);
+        let attempted = peer.attempted.notified();
         if peer.connected().is_none()
-            && let Ok(_connecting) = peer.connecting.try_lock()
-            && !self.failed_lately(&peer)
+            && self.failed_since(&peer).is_none_or(|at| at.elapsed() >= RETRY_AFTER)
         {
-            // Why not is kept in the peer's state.
-            return self.connect_now(&peer).await.is_ok();
+            self.queue_dial(node, Rank::Other);
+            drop(tokio::time::timeout(ENSURE_WAIT, attempted).await);
         }
-        false
     }
 
     /// Replaces the connection to `node` by one whose windows suit its distance. The old one serves

@@ -49,6 +49,9 @@ impl Peers {
     pub(crate) fn begin_resize(&self, node: NodeId) -> bool {
         let peer = self.peer(node);
         let is_far = !peer.distance().is_zero();
+        if is_far && !peer.state().is_wide && self.may_only_be_busy(node) {
+            return false;
+        }
         let mut state = peer.state();
         let is_due = is_far != state.is_wide
             && state.resized_at.is_none_or(|at| at.elapsed() >= RESIZE_PAUSE);
@@ -56,5 +59,21 @@ impl Peers {
             state.resized_at = Some(Instant::now());
         }
         is_due
+    }
+
+    /// Whether the handshakes of a large cluster may explain the long round trips to `node`: this
+    /// node is still dialling, or another node of that host is near.
+    fn may_only_be_busy(&self, node: NodeId) -> bool {
+        let view = self.cluster.view();
+        let Some(far) = view.membership.member(&node).filter(|_| view.is_large()) else {
+            return false;
+        };
+        let is_near = |id| {
+            id == self.cluster.me.id
+                || self.peer(id).connected().is_some_and(|it| it.distance().is_zero())
+        };
+        let mut members = view.membership.members().map(|state| &state.member);
+        members.any(|it| it.shares_host_with(&far.member) && is_near(it.id))
+            || !self.untried().is_empty()
     }
 }

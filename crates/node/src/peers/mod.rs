@@ -3,10 +3,12 @@
 mod certificates;
 pub(crate) mod clocks;
 mod connect;
+mod dials;
 mod distance;
 mod error;
 pub(crate) mod gossip;
 mod health;
+mod lag;
 mod peer;
 mod table;
 

@@ -9,14 +9,14 @@ use dynkv_net::Connection;
 use dynkv_proto::kinds;
 use dynkv_ring::NodeId;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 
 /// One other node.
 pub(super) struct Peer {
     pub(super) id: NodeId,
     pub(super) state: Mutex<PeerState>,
-    /// Held while a task connects. Other tasks wait for the result.
-    pub(super) connecting: tokio::sync::Mutex<()>,
+    /// Notified when an attempt to connect has ended.
+    pub(super) attempted: Notify,
     /// The usual duration of an answered read.
     pub(super) read_latency: UsualLatency,
     /// The same for writes. They take longer, above all those of large values.

@@ -21,8 +21,10 @@ use crate::{
     notify::ChangeNotifier,
     peers::{
         clocks::Clocks,
+        dials::{Dials, Rank},
         error::PeerError,
         gossip::GossipState,
+        lag::Lag,
         peer::{Peer, UsualLatency},
     },
 };
@@ -76,6 +78,8 @@ pub(crate) struct Peers {
     pub(super) gossip: Arc<GossipState>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) peers: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
+    pub(super) dials: Dials,
+    pub(super) lag: Lag,
     /// Whether the node stops: no connection is kept any more.
     pub(super) closed: AtomicBool,
     /// Wakes the task that reconnects peers when a connection was lost.
@@ -98,6 +102,8 @@ impl Peers {
             gossip,
             metrics,
             peers: Mutex::default(),
+            dials: Dials::default(),
+            lag: Lag::default(),
             closed: AtomicBool::new(false),
             trouble: Notify::new(),
             came_up: ChangeNotifier::default(),
@@ -132,7 +138,7 @@ impl Peers {
             Arc::new(Peer {
                 id,
                 state: Mutex::default(),
-                connecting: tokio::sync::Mutex::new(()),
+                attempted: Notify::new(),
                 read_latency: UsualLatency::default(),
                 write_latency: UsualLatency::default(),
                 distance_us: AtomicU64::new(0),
@@ -177,7 +183,8 @@ impl Peers {
             None => {
                 let is_brief = patience == Patience::Suspicious;
                 let limit = if is_brief { timeout.min(SUSPICIOUS_CONNECT) } else { timeout };
-                Box::pin(self.connect(&peer, limit)).await?
+                let rank = if class == Class::Foreground { Rank::Now } else { Rank::Other };
+                Box::pin(self.connect(&peer, rank, limit)).await?
             }
         };
         let kind = frame.kind;

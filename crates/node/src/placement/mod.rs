@@ -22,9 +22,9 @@ pub(crate) fn holder(view: &View, node: &NodeId) -> Option<Holder> {
     Some(Holder { node: *node, disk })
 }
 
-/// Whether no partition is [`misplaced`]. The answer is kept until something changes.
+/// Whether no partition is [`misplaced`].
 pub(crate) fn all_placed(core: &Core) -> bool {
-    core.configurations.all_placed(core.cluster.view().digest, || misplaced(core).is_none())
+    misplaced(core).is_none()
 }
 
 /// A partition that is not served by its target replicas, that is sealed here, or that this node
@@ -33,7 +33,7 @@ pub(crate) fn misplaced(core: &Core) -> Option<PartitionId> {
     let view = core.cluster.view();
     let me = core.cluster.me.id;
     view.membership.member(&me)?;
-    view.membership.partitions().ids().find(|partition| {
+    core.configurations.find_misplaced(view.digest, |partition| {
         let (members, target) =
             (core.configurations.members(*partition), target(&view, *partition));
         let is_at_target = members.holders.len() == target.len()

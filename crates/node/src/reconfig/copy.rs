@@ -125,7 +125,7 @@ impl Reconfiguration {
         let Some(me) = holder(&view, &core.cluster.me.id) else { return uncopied };
         let copied = self.transfers.copied.lock();
         let nothing = BTreeSet::new();
-        for partition in view.membership.partitions().ids().filter(|partition| {
+        for partition in core.configurations.own().into_iter().filter(|partition| {
             core.configurations.holds(partition.0)
                 && view.membership.ring().homes(*partition).contains(&me.node)
         }) {
@@ -159,7 +159,7 @@ impl Reconfiguration {
             return;
         }
         let me = core.cluster.me.id;
-        for partition in view.membership.partitions().ids() {
+        for partition in core.configurations.own() {
             if view.membership.ring().homes(partition).contains(&me)
                 && !core.configurations.holds(partition.0)
                 && let Err(error) = core.configurations.begin_to_hold(partition.0).await

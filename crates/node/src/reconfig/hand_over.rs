@@ -53,27 +53,28 @@ impl Reconfiguration {
         let core = &self.core;
         loop {
             let view = core.cluster.view();
-            let partitions =
-                || view.membership.partitions().ids().filter(|_| view.membership.is_founded());
+            let held = core.configurations.held();
             let all_placed = all_placed(core);
             // Only while serving: a disk that is not admitted must not take part in comparisons.
-            let unneeded = partitions().filter(|partition| {
-                !all_placed
-                    && core.configurations.holds(partition.0)
-                    && core.cluster.serving(&view).is_ok()
-                    && is_unneeded(core, *partition)
+            let unneeded = held.iter().copied().map(PartitionId).filter(|partition| {
+                !all_placed && core.cluster.serving(&view).is_ok() && is_unneeded(core, *partition)
             });
             let unneeded: Vec<PartitionId> = unneeded.collect();
             // A partition that is held again may get new records, so it needs another sweep later.
             // Note this before partitions are given up below: garbage collection relies on it.
-            core.swept.lock().retain(|partition| !core.configurations.holds(*partition));
+            for partition in &held {
+                core.swept.lock().remove(partition);
+            }
             stream::iter(unneeded)
                 .for_each_concurrent(HAND_OVERS_MAX, |partition| self.give_up(partition))
                 .await;
             // Beside clients, it takes minutes to delete many partitions. Meanwhile others have to
             // be given up.
             let until = Instant::now() + PERIOD;
-            for partition in partitions() {
+            let partitions = view.membership.partitions();
+            let done = core.configurations.held().len() + core.swept.lock().len();
+            let has_work = view.membership.is_founded() && done != partitions.get() as usize;
+            for partition in partitions.ids().take_while(|_| has_work) {
                 if core.configurations.holds(partition.0)
                     || core.swept.lock().contains(&partition.0)
                 {

@@ -250,7 +250,7 @@ fn proposals(core: &Core, view: &View, pace: &mut Pace, overdue: &[u32]) -> Vec<
     let now = Instant::now();
     let me = core.cluster.me.id;
     let mut proposals = Vec::new();
-    for partition in view.membership.partitions().ids() {
+    for partition in core.configurations.own() {
         let members = core.configurations.members(partition);
         let target = target(view, partition);
         let there = members.holders.len() == target.len()

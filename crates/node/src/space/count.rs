@@ -60,8 +60,7 @@ fn tidy_if_due(core: &Core, tidy_at: &mut Instant) {
 /// The partitions that this node holds, and has not counted.
 pub(super) fn uncounted(core: &Core) -> Vec<u32> {
     let counted = core.replica.records.sizes.counted();
-    let all = core.cluster.view().membership.partitions().ids().map(|partition| partition.0);
-    all.filter(|it| !counted.contains(it) && core.configurations.holds(*it)).collect()
+    core.configurations.held().into_iter().filter(|it| !counted.contains(it)).collect()
 }
 
 /// Counts a partition, unless a change disturbs that.

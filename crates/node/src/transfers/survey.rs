@@ -43,7 +43,7 @@ impl Survey {
             return survey;
         }
         let me = core.cluster.me.id;
-        for partition in view.membership.partitions().ids() {
+        for partition in core.configurations.own() {
             let (members, target) =
                 (core.configurations.members(partition), target(&view, partition));
             match target.iter().find(|holder| holder.node == me) {

@@ -34,6 +34,10 @@ pub(crate) struct Configurations {
 pub(super) struct State {
     /// By partition; empty before the founding.
     pub(super) cells: Vec<Cell>,
+    /// The partitions whose cells say that this node holds them.
+    pub(super) held: BTreeSet<u32>,
+    /// The partitions that the latest ring assigns to this node.
+    assigned: BTreeSet<u32>,
     /// The stored cells, until the founding is known.
     pub(super) loaded: BTreeMap<u32, Stored>,
     /// This node's first disk.
@@ -44,8 +48,9 @@ pub(super) struct State {
     pub(super) confirmed_by: BTreeSet<NodeId>,
     /// Goes up with every change of a cell, promises included.
     pub(super) version: u64,
-    /// See [`Configurations::all_placed`].
-    pub(super) all_placed_at: Option<(Digest, u64)>,
+    /// See [`Configurations::find_misplaced`].
+    all_placed_at: Option<(Digest, u64)>,
+    last_misplaced: u32,
 }
 
 pub(super) fn cell_key(partition: u32) -> Bytes {
@@ -98,22 +103,27 @@ impl Configurations {
         change(&mut state)
     }
 
-    /// Whether every partition is where it should be under `view`. `is_done` finds out, which takes
-    /// long with many partitions. So the answer "yes" is kept until something changes.
-    pub(crate) fn all_placed(&self, view: Digest, is_done: impl FnOnce() -> bool) -> bool {
-        let of = {
+    /// A partition that is not where it should be under `view`. To check all partitions takes long.
+    /// So the search begins at its last result, and "none" is kept until something changes.
+    pub(crate) fn find_misplaced(
+        &self,
+        view: Digest,
+        is_misplaced: impl Fn(&PartitionId) -> bool,
+    ) -> Option<PartitionId> {
+        let (of, first, count) = {
             let state = self.state();
             let of = (view, state.version);
             if state.all_placed_at == Some(of) {
-                return true;
+                return None;
             }
-            of
+            (of, state.last_misplaced, state.cells.len() as u32)
         };
-        let done = is_done();
-        if done {
-            self.state.write().all_placed_at = Some(of);
+        let found = (first..count).chain(0..first).map(PartitionId).find(is_misplaced);
+        match found {
+            Some(partition) => self.state.write().last_misplaced = partition.0,
+            None => self.state.write().all_placed_at = Some(of),
         }
-        done
+        found
     }
 
     /// A listener for changes of the configurations, and of what this node may serve.
@@ -126,8 +136,8 @@ impl Configurations {
         self.changed.changes()
     }
 
-    /// Takes over three facts from the history: the founding, which gives the replicas at epoch 0,
-    /// this node's first disk, and its region.
+    /// Takes over four facts from the history: the founding, which gives the replicas at epoch 0,
+    /// this node's first disk, its region, and its partitions on the ring.
     pub(crate) fn follow(&self, view: &View) {
         let membership = &view.membership;
         let Some(founding) = membership.founding() else { return };
@@ -137,7 +147,10 @@ impl Configurations {
         let near: BTreeSet<NodeId> = (membership.members().map(|it| it.member.id).chain(departed))
             .filter(|node| view.are_regions_ready && region_of(node) == region_of(&self.me))
             .collect();
+        let is_assigned = |it: &PartitionId| membership.ring().homes(*it).contains(&self.me);
+        let assigned = membership.partitions().ids().filter(is_assigned).map(|it| it.0).collect();
         self.change(|state| {
+            state.assigned = assigned;
             if !state.cells.is_empty() && state.first_disk == first_disk && state.near == near {
                 return;
             }
@@ -162,17 +175,23 @@ impl Configurations {
     /// Notes that `node` has answered, since this run began, that it knows no later disk of this
     /// node.
     pub(crate) fn confirmed_by(&self, node: NodeId) {
-        self.change(|state| {
-            if state.confirmed_by.insert(node) {
-                self.review_all(state);
-            }
-        });
+        // The version stays, because a confirmation moves no partition.
+        let mut state = self.state.write();
+        let State { cells, held, first_disk, near, confirmed_by, .. } = &mut *state;
+        confirmed_by.insert(node);
+        // Any other cell is reviewed when this node becomes its member.
+        for partition in held.iter() {
+            self.review(&mut cells[*partition as usize], *first_disk, near, confirmed_by);
+        }
+        drop(state);
         self.changed.notify();
     }
 
     fn review_all(&self, state: &mut State) {
         let State { cells, first_disk, near, confirmed_by, .. } = state;
         cells.iter_mut().for_each(|cell| self.review(cell, *first_disk, near, confirmed_by));
+        state.held =
+            (0..).zip(&state.cells).filter(|(_, cell)| cell.holds).map(|it| it.0).collect();
     }
 
     pub(super) fn review(
@@ -259,6 +278,17 @@ impl Configurations {
     /// Whether this node may store records of a partition.
     pub(crate) fn holds(&self, partition: u32) -> bool {
         self.state().cells.get(partition as usize).is_some_and(|cell| cell.holds)
+    }
+
+    /// The partitions that this node [holds](Configurations::holds), in order.
+    pub(crate) fn held(&self) -> Vec<u32> {
+        self.state().held.iter().copied().collect()
+    }
+
+    /// The partitions that this node holds, or that the ring assigns to it, in order.
+    pub(crate) fn own(&self) -> Vec<PartitionId> {
+        let state = self.state();
+        state.held.union(&state.assigned).copied().map(PartitionId).collect()
     }
 
     /// Whether this node is a sealed member of a partition.

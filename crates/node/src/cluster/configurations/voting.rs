@@ -199,10 +199,14 @@ impl Configurations {
         change: impl FnOnce(&mut Cell) -> T,
     ) -> Option<T> {
         let (result, cell) = self.change(|state| {
-            let State { cells, first_disk, near, confirmed_by, .. } = state;
+            let State { cells, held, first_disk, near, confirmed_by, .. } = state;
             let cell = cells.get_mut(partition as usize)?;
             let result = change(cell);
             self.review(cell, *first_disk, near, confirmed_by);
+            match cell.holds {
+                true => held.insert(partition),
+                false => held.remove(&partition),
+            };
             Some((result, cell.clone()))
         })?;
         let Cell { members, promised, accepted, joining, holds, .. } = cell;

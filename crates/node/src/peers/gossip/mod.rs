@@ -1,6 +1,7 @@
 //! The state of gossip and of failure detection. It does no I/O: the modules in `crate::gossip`
 //! send the messages.
 
+mod configurations;
 mod identity;
 mod inner;
 mod state;

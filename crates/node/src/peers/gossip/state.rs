@@ -9,9 +9,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use dynkv_gossip::{Config, Effect, Gossip, GrowSet, Incarnation, Latest, VersionedMap};
+use dynkv_gossip::{Config, Effect, Gossip, GrowSet, Incarnation, Latest};
 use dynkv_proto::{Announcement, Configuration, DecodeError, FeatureSet, NodeInfo, NodeLoad};
-use dynkv_ring::{Entry, History, NodeId};
+use dynkv_ring::{Entry, History, NodeId, PartitionId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::Notify, time::Instant};
 
@@ -20,6 +20,7 @@ use crate::{
     env::Env,
     metrics::Metrics,
     peers::gossip::{
+        configurations::CarriedConfigurations,
         identity::Identity,
         inner::{Changes, Inner},
         wire::{self, HistoryEntry, Holders, Id},
@@ -72,10 +73,11 @@ impl GossipState {
             let _ = entries.insert(entry.clone().into());
         }
         let run = Incarnation { boot, nonce };
-        let mut configurations = VersionedMap::new();
+        let mut configurations = CarriedConfigurations::default();
         for Configuration { partition, epoch, members } in cluster.configurations.all() {
             // The map has room for all partitions.
             let _ = configurations
+                .map
                 .insert(partition, Latest { version: epoch, value: Holders(members) });
         }
         let gossip = Gossip::new(Config::default(), Id(id), run, [], (entries, configurations));
@@ -146,25 +148,22 @@ impl GossipState {
     pub(crate) fn carry_configuration(&self, configuration: Configuration) {
         let Configuration { partition, epoch, members } = configuration;
         let mut inner = self.lock();
-        let known = inner.gossip.payload().1.get(&partition);
+        let known = inner.gossip.payload().1.map.get(&partition);
         if known.is_none_or(|known| known.version < epoch) {
             let latest = Latest { version: epoch, value: Holders(members) };
-            let _ = inner.gossip.payload_mut().1.insert(partition, latest);
+            let carried = match self.cluster.view().is_large() {
+                true => inner.gossip.payload_mut_quietly(),
+                false => inner.gossip.payload_mut(),
+            };
+            let _ = carried.1.map.insert(partition, latest);
             self.due.notify_one();
         }
     }
 
-    /// All configurations that gossip has received or spreads.
-    pub(crate) fn configurations(&self) -> Vec<Configuration> {
-        let inner = self.lock();
-        let heard = inner.gossip.payload().1.iter();
-        heard
-            .map(|(partition, latest)| Configuration {
-                partition: *partition,
-                epoch: latest.version,
-                members: latest.value.0.clone(),
-            })
-            .collect()
+    /// The configurations that gossip has received, and this node has not adopted.
+    pub(crate) fn later_configurations(&self) -> Vec<Configuration> {
+        let adopted = |partition| self.cluster.configurations.members(PartitionId(partition)).epoch;
+        self.lock().gossip.payload_mut_quietly().1.later(adopted)
     }
 
     /// Sets the published number of hints on this node, and the age of the oldest in seconds.
@@ -221,7 +220,12 @@ impl GossipState {
         let now = self.now();
         let (answer, changes) = {
             let mut inner = self.lock();
+            inner.gossip.payload_mut_quietly().1.is_quiet = self.cluster.view().is_large();
+            let known = inner.gossip.payload().1.map.digest();
             let handled = inner.handle(from, message, now, &self.metrics);
+            if inner.gossip.payload().1.map.digest() != known {
+                self.configured.notify_one();
+            }
             if !inner.outbox.is_empty() || inner.gossip.next_tick() <= now {
                 self.due.notify_one();
             }
@@ -308,6 +312,11 @@ impl GossipState {
     pub(crate) fn call_failed(&self, node: NodeId) {
         let now = self.now();
         self.lock().gossip.call_failed(&Id(node), now);
+    }
+
+    /// Whether `node` has not denied a suspicion in time, and has not started again since.
+    pub(crate) fn is_down(&self, node: NodeId) -> bool {
+        self.lock().gossip.is_down(&Id(node))
     }
 
     pub(crate) fn is_suspect(&self, node: NodeId) -> bool {

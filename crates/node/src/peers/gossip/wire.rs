@@ -5,14 +5,16 @@
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
-use dynkv_gossip::{Codec, Element, GrowSet, Latest, Payload, VersionedMap};
+use dynkv_gossip::{Codec, Element, GrowSet, Payload};
 use dynkv_proto::{Announcement, DecodeError, Holder};
 use dynkv_ring::{Entry, NodeId};
 use serde::{Serialize, de::DeserializeOwned};
 
+use crate::peers::gossip::configurations::CarriedConfigurations;
+
 /// The data that gossip spreads besides the nodes' states: history entries and configurations. Each
 /// part of the tuple is compared separately, but all travel in the same messages.
-pub(crate) type Carried = (GrowSet<HistoryEntry>, VersionedMap<u32, Latest<Holders>>);
+pub(crate) type Carried = (GrowSet<HistoryEntry>, CarriedConfigurations);
 
 /// A gossip message.
 pub(crate) type Message = dynkv_gossip::Message<Id, <Carried as Payload>::Message>;
@@ -171,7 +173,7 @@ fn from_cbor<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 
 #[cfg(test)]
 mod tests {
-    use dynkv_gossip::{Config, Gossip, Incarnation};
+    use dynkv_gossip::{Config, Gossip, Incarnation, Latest};
     use dynkv_proto::{FeatureSet, NodeLoad};
     use dynkv_ring::Change;
     use proptest::prelude::*;
@@ -190,8 +192,13 @@ mod tests {
                 .expect("room for three");
         }
         let run = Incarnation { boot: 3, nonce: u64::MAX };
-        let mut gossip =
-            Gossip::new(Config::default(), Id(id("n1")), run, [], (set, VersionedMap::new()));
+        let mut gossip = Gossip::new(
+            Config::default(),
+            Id(id("n1")),
+            run,
+            [],
+            (set, CarriedConfigurations::default()),
+        );
         gossip.set_state(vec![1; 2000]).expect("short enough");
         gossip.open()
     }
@@ -216,7 +223,7 @@ mod tests {
         let entry = Entry::new(5, id("n1"), Change::Leave(id("n2"))).expect("valid");
         entries.insert(entry.into()).expect("room");
         let value = Holders(vec![Holder { node: id("n2"), disk: 300 }]);
-        configurations.insert(9, Latest { version: 4, value }).expect("room");
+        configurations.map.insert(9, Latest { version: 4, value }).expect("room");
         let run = Incarnation { boot: 3, nonce: 7 };
         let mut gossip =
             Gossip::new(Config::default(), Id(id("n1")), run, [], (entries, configurations));

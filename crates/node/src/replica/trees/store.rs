@@ -102,11 +102,7 @@ impl Trees {
             return;
         }
         let partitions = membership.partitions();
-        let homes: BTreeSet<u32> = partitions
-            .ids()
-            .map(|partition| partition.0)
-            .filter(|partition| configurations.holds(*partition))
-            .collect();
+        let homes = BTreeSet::from_iter(configurations.held());
         let mut book = self.book();
         book.bits = partitions.bits() as u8;
         book.partitions.retain(|partition, _| homes.contains(partition));
