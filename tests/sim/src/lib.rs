@@ -52,6 +52,7 @@ pub mod gate;
 pub mod gc_rounds;
 mod heal;
 pub mod history;
+pub mod hosts;
 pub mod log;
 pub mod members;
 pub mod network;

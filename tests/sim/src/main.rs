@@ -13,6 +13,7 @@ use dynkv_sim::{
     cart::Cart,
     cost::Cost,
     data,
+    hosts::Hosts,
     members::Members,
     node_log, operators,
     plan::Plan,
@@ -75,6 +76,7 @@ struct Arguments {
 enum Command {
     Cart(Cart),
     Cost(Cost),
+    Hosts(Hosts),
     Members(Members),
     Scale(Scale),
     Sick(Sick),
@@ -109,6 +111,7 @@ fn main() -> ExitCode {
             }
             Command::Cost(cost) => cost.run(),
             Command::Members(members) => println!("{}", members.run()),
+            Command::Hosts(hosts) => hosts.run(),
             Command::Scale(scale) => scale.run(),
             Command::Sick(sick) => {
                 let table = sick.run();

@@ -15,6 +15,7 @@ use dynkv_net::socket::{AsyncUdpSocket, RecvMeta, Transmit, UdpPoller};
 use parking_lot::{Mutex, MutexGuard};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 /// Distribution of latencies. Each datagram draws its own, so datagrams may overtake each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +106,30 @@ struct State {
     inboxes: BTreeMap<SocketAddr, Inbox>,
     bindings: u64,
     sent: u64,
+    handshakes: Handshakes,
+}
+
+/// The QUIC handshakes so far. One imaginary processor works on them in their order.
+#[derive(Debug, Default)]
+struct Handshakes {
+    cost: Duration,
+    busy_until: Option<Instant>,
+    /// By the first connection id, so that a repeated datagram does not count again.
+    done_at: BTreeMap<[u8; 20], Instant>,
+}
+
+impl Handshakes {
+    /// If `datagram` begins a handshake, notes that and returns its wait for the processor.
+    fn note(&mut self, datagram: &[u8]) -> Option<Duration> {
+        // Such a datagram is an Initial packet, and only its connection id has 20 bytes.
+        let [flags, _, _, _, _, 20, rest @ ..] = datagram else { return None };
+        let (id, now) = (rest.first_chunk().filter(|_| flags & 0xb0 == 0x80)?, Instant::now());
+        let done_at = self.done_at.entry(*id).or_insert_with(|| {
+            let begin = self.busy_until.map_or(now, |until| until.max(now));
+            *self.busy_until.insert(begin + self.cost)
+        });
+        Some(done_at.saturating_duration_since(now))
+    }
 }
 
 #[derive(Debug)]
@@ -134,6 +159,7 @@ impl Network {
                 inboxes: BTreeMap::new(),
                 bindings: 0,
                 sent: 0,
+                handshakes: Handshakes::default(),
             }),
         })
     }
@@ -197,6 +223,16 @@ impl Network {
         self.state().sent
     }
 
+    /// Number of handshakes begun so far.
+    pub fn handshakes(&self) -> usize {
+        self.state().handshakes.done_at.len()
+    }
+
+    /// Lets each handshake occupy a processor that all hosts share, even if it is given up.
+    pub fn set_handshake_cost(&self, cost: Duration) {
+        self.state().handshakes.cost = cost;
+    }
+
     /// Binds a socket to `address`. An earlier socket there is dead from now on.
     pub fn bind(self: &Arc<Network>, address: SocketAddr) -> Arc<Socket> {
         let mut state = self.state();
@@ -218,6 +254,7 @@ impl Network {
                 return;
             }
             state.sent += 1;
+            let wait = state.handshakes.note(contents).unwrap_or_default();
             let weather = state.weather;
             let copies =
                 if state.random.random_range(0..100) < weather.duplicated_percent { 2 } else { 1 };
@@ -231,7 +268,7 @@ impl Network {
                 let delay: Duration =
                     [from, to].iter().filter_map(|end| state.slow.get(&end.ip())).sum();
                 if !lost && !state.cut.contains_key(&(from.ip(), to.ip())) {
-                    ways.push(way + delay + long.unwrap_or_default());
+                    ways.push(wait + way + delay + long.unwrap_or_default());
                     if let Some(ordered) = &mut state.ordered {
                         ordered.entry([from, to]).or_default().push_back(contents.to_vec());
                     }

@@ -194,14 +194,16 @@ fn homes(membership: &Membership) -> Duration {
 
 /// Does `work`, and returns its result and the CPU time of this thread.
 fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    let now = || {
-        let time = clock_gettime(ClockId::ThreadCPUTime);
-        let parts = u64::try_from(time.tv_sec).ok().zip(u32::try_from(time.tv_nsec).ok());
-        parts.map_or(Duration::ZERO, |(seconds, nanoseconds)| Duration::new(seconds, nanoseconds))
-    };
-    let begun = now();
+    let begun = cpu_time();
     let done = work();
-    (done, now().saturating_sub(begun))
+    (done, cpu_time().saturating_sub(begun))
+}
+
+/// The CPU time of this thread so far.
+pub(crate) fn cpu_time() -> Duration {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    let parts = u64::try_from(time.tv_sec).ok().zip(u32::try_from(time.tv_nsec).ok());
+    parts.map_or(Duration::ZERO, |(seconds, nanoseconds)| Duration::new(seconds, nanoseconds))
 }
 
 type Set = GrowSet<Vec<u8>>;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use dynkv_sim::members::Members;
+use dynkv_sim::{hosts::Hosts, members::Members, world::simulate};
+use tokio::time::sleep;
 
 #[test]
 fn larger_cluster_is_as_quiet_and_as_quick() {
@@ -15,4 +16,18 @@ fn larger_cluster_is_as_quiet_and_as_quick() {
     }
     assert!(large.batches < 12, "the nodes pool their keys: {large}");
     assert!(large.idle_per_s < 1.25 * small.idle_per_s, "{small}\n{large}");
+}
+
+#[test]
+fn moves_reach_the_nodes_that_take_no_part() {
+    simulate(async {
+        let mut world = Hosts { hosts: 13, each: 1 }.world(1);
+        world.create_cluster(64, 3, 1).await;
+        let newcomer = world.node(12).expect("it runs");
+        newcomer.join_beside(world.member(12), &[]).await.expect("no faults");
+        sleep(Duration::from_secs(15)).await;
+        for (id, node) in world.running() {
+            assert_eq!((node.membership().members().len(), node.misplaced()), (13, None), "{id}");
+        }
+    });
 }

@@ -7,6 +7,7 @@ mod clients;
 mod conditions;
 mod counters;
 mod data;
+mod dials;
 mod disks;
 mod distance;
 mod empty_replica;
