@@ -53,6 +53,7 @@ pub mod gate;
 pub mod gc_rounds;
 mod heal;
 pub mod history;
+pub mod hosts;
 pub mod keepers;
 pub mod log;
 pub mod members;

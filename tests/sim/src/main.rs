@@ -12,7 +12,9 @@ use dynkv_sim::{
     batch::{Batch, cores, run_all},
     cart::Cart,
     cost::Cost,
-    data, keepers,
+    data,
+    hosts::Hosts,
+    keepers,
     members::Members,
     node_log, operators,
     plan::Plan,
@@ -78,6 +80,7 @@ struct Arguments {
 enum Command {
     Cart(Cart),
     Cost(Cost),
+    Hosts(Hosts),
     Members(Members),
     Scale(Scale),
     Sick(Sick),
@@ -112,6 +115,7 @@ fn main() -> ExitCode {
             }
             Command::Cost(cost) => cost.run(),
             Command::Members(members) => println!("{}", members.run()),
+            Command::Hosts(hosts) => hosts.run(),
             Command::Scale(scale) => scale.run(),
             Command::Sick(sick) => {
                 let table = sick.run();

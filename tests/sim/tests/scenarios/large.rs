@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use dynkv_sim::{keepers, members::Members};
+use dynkv_sim::{hosts::Hosts, keepers, members::Members, world::simulate};
+use tokio::time::sleep;
 
 #[test]
 fn larger_cluster_is_as_quiet_and_as_quick() {
@@ -27,4 +28,18 @@ fn refill_passes_an_unrelated_host() {
 #[test]
 fn returned_disks_answer_reads() {
     keepers::returned_disks_answer_reads(1).unwrap();
+}
+
+#[test]
+fn moves_reach_the_nodes_that_take_no_part() {
+    simulate(async {
+        let mut world = Hosts { hosts: 13, each: 1 }.world(1);
+        world.create_cluster(64, 3, 1).await;
+        let newcomer = world.node(12).expect("it runs");
+        newcomer.join_beside(world.member(12), &[]).await.expect("no faults");
+        sleep(Duration::from_secs(15)).await;
+        for (id, node) in world.running() {
+            assert_eq!((node.membership().members().len(), node.misplaced()), (13, None), "{id}");
+        }
+    });
 }
