@@ -44,7 +44,7 @@ message! {
 message! {
     /// The answer to [`RollCall`].
     ROLL_CALL_REPLY, RollCallReply {
-        /// The partitions that the node will not keep without a new enrolment, each with its promise.
+        /// The partitions for which the node would have to enrol again, each with its promise.
         denied: Vec<(u32, Round)>,
     }
 }

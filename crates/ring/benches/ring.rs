@@ -77,7 +77,7 @@ fn lookup(c: &mut Criterion) {
         history.insert(entry).expect("room");
         let membership = Membership::fold(&history);
         c.bench_function(&name, |b| {
-            b.iter(|| membership.fallbacks(next().partition(ring.partitions())))
+            b.iter(|| membership.fallbacks(next().partition(ring.partitions())));
         });
     }
 }

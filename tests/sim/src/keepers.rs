@@ -309,9 +309,9 @@ pub fn returned_disks_answer_reads(seed: u64) -> Verdict {
             for ((node, disk), volume) in keepers.iter().zip(&disks).zip(&volumes) {
                 stage.world.kill(*node);
                 if is_mounted {
-                    disk.restore(volume)
+                    disk.restore(volume);
                 } else {
-                    disk.wipe()
+                    disk.wipe();
                 }
                 stage.world.start(*node);
             }

@@ -214,8 +214,8 @@ async fn use_key(client: &Client, number: u64) -> Vec<(Option<String>, Duration)
     requests
 }
 
-/// Waits until no record has a tombstone. Without further `turns`, keys whose keepers are not all up
-/// do not count.
+/// Waits until no record has a tombstone. Without further `turns`, keys whose keepers are not
+/// all up do not count.
 async fn wait_for_collection(world: &mut World, mut turns: Option<Turns>) -> Option<Duration> {
     let has_tombstone =
         |replica: &Replica| replica.state.siblings().values().any(|version| version.tombstone);

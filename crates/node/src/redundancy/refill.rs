@@ -115,7 +115,7 @@ impl RedundancyWatch {
         needed
     }
 
-    /// Asks the members that have not `passed` the question. Returns the rest, with their obstacles.
+    /// Asks the members that have not `passed` the question. Returns the obstacles of the rest.
     async fn ask_the_rest(
         &self,
         view: &View,
