@@ -66,7 +66,11 @@ impl MembershipChanges {
             }
             core.cluster.set_silent_seeds(silent);
             news.mark_unchanged();
-            drop(timeout((10 * took).clamp(PERIOD, PERIOD_MAX), news.changed()).await);
+            // The nodes of a process share one rate, and do not repeat their handshakes in step.
+            let turns = 2 * core.neighbours.lock().len();
+            let turn = if turns > 2 { core.env.random_below(turns) as u32 } else { 0 };
+            let pause = (10 * took).clamp(PERIOD, PERIOD_MAX) + PERIOD * turn;
+            drop(timeout(pause, news.changed()).await);
         }
         self.seeds.connections.lock().clear();
     }
