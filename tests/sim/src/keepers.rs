@@ -325,7 +325,8 @@ pub fn returned_disks_answer_reads(seed: u64) -> Verdict {
             if is_down {
                 stage.world.start(keepers[8]);
                 until_placed(&stage.world).await;
-                sleep(SETTLE).await;
+                // The lists are open after the vote, so the refills end by asking all members.
+                sleep(3 * SETTLE).await;
             }
         }
         stage.delete(&stage.doomed).await;

@@ -27,7 +27,7 @@ pub fn text(change: &Change) -> String {
     match change {
         Change::Other { kind: REGIONS_READY_KIND, .. } => "the regions are ready".into(),
         Change::Other { kind: KEEPERS_LIMIT_KIND, .. } => {
-            "only its keepers may hold a partition".into()
+            "limit each partition to its keepers".into()
         }
         Change::Create(founding) => {
             format!(

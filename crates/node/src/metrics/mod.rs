@@ -130,11 +130,11 @@ metrics! {
     background_started: Family<WorkLabel, Counter> = Family::default(), "Pieces of background work started";
     background_dropped: Family<WorkLabel, Counter> = Family::default(), "Pieces of background work dropped because too many were waiting";
     gc_rounds: Counter = Counter::default(), "Rounds of garbage collection started by this node";
-    gc_decided: Counter = Counter::default(), "Rounds of garbage collection in which all members agreed on some keys";
+    gc_decided: Counter = Counter::default(), "Rounds of garbage collection in which all keepers agreed on some keys";
     gc_batches: Counter = Counter::default(), "Batches of garbage collection rounds that this node has begun";
     gc_votes: Counter = Counter::default(), "Agreements and decisions of garbage collection that this node has written to disk";
     gc_abandoned: Family<AbandonedLabel, Counter> = Family::default(), "Rounds of garbage collection that were abandoned, by reason";
-    gc_paused: Gauge = Gauge::default(), "Partitions without garbage collection because a member is unreachable";
+    gc_paused: Gauge = Gauge::default(), "Partitions without garbage collection because they wait for a keeper";
     partitions_kept: Gauge = Gauge::default(), "Partitions that this node may hold as a keeper; 0 while every member may hold all";
     tombstones_dropped: Counter = Counter::default(), "Deleted keys whose last record or hint was removed here";
     expired_bytes_freed: Counter = Counter::default(), "Bytes of expired values that this node has freed by itself, in records and hints";

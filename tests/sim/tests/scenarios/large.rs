@@ -2,8 +2,18 @@
 
 use std::time::Duration;
 
-use dynkv_sim::{hosts::Hosts, keepers, members::Members, world::simulate};
+use dynkv_sim::{
+    buckets::Bucket,
+    history::Key,
+    hosts::Hosts,
+    keepers,
+    members::Members,
+    plan::{Fault, MemberChange, Plan},
+    world::simulate,
+};
 use tokio::time::sleep;
+
+use crate::{assert_some, check_some};
 
 #[test]
 fn larger_cluster_is_as_quiet_and_as_quick() {
@@ -41,5 +51,22 @@ fn moves_reach_the_nodes_that_take_no_part() {
         for (id, node) in world.running() {
             assert_eq!((node.membership().members().len(), node.misplaced()), (13, None), "{id}");
         }
+    });
+}
+
+/// Each region has ten hosts, so that not all of them are keepers.
+#[test]
+fn keepers_follow_n_in_two_regions() {
+    let keys = [Bucket::Local, Bucket::Remote, Bucket::Plain].map(|it| Key::shared(it, "k"));
+    let plan = |seed| {
+        let mut plan = Plan::quiet(seed, 20, 25_000).zones(6).random_sessions(2, &keys);
+        (plan.regional_n, plan.grace_ms) = (Some(4), Some(0));
+        plan.fault(5_000, 0, Fault::Change(MemberChange::Replicas(6)))
+            .fault(6_000, 5_000, Fault::Split((0..20).step_by(2).collect()))
+            .fault(18_000, 0, Fault::Change(MemberChange::Replicas(3)))
+    };
+    check_some(1, plan, |report| {
+        assert_eq!(report.coverage["nodes with limited partitions"], 20);
+        assert_some(&report.coverage, "nodes: gc_decided");
     });
 }

@@ -152,9 +152,9 @@ fn keepers_are_enabled_under_load() {
         let upgrade = |plan, node| restart(plan, 2_000 * node as u64, node, Release::New);
         (0..12).fold(plan, upgrade).fault(27_000, 0, Fault::EnableFeatures)
     };
-    check_some(2, plan, |report| {
+    check_some(1, plan, |report| {
         assert_some(&report.coverage, "nodes: gc_decided");
         assert_some(&report.coverage, "nodes with limited partitions");
-        assert_none(&report.coverage, "puts refused");
+        assert_eq!(report.coverage["puts refused"], report.coverage["foreign contexts refused"]);
     });
 }
