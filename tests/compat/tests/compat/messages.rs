@@ -427,6 +427,11 @@ fn messages_keep_their_numbers_and_bytes() {
     pins.text("BUCKET_QUORUM_KIND", BUCKET_QUORUM_KIND);
     pins.text("REGIONS_READY_KIND", REGIONS_READY_KIND);
     pins.text("KEEPERS_LIMIT_KIND", KEEPERS_LIMIT_KIND);
+    message(&mut pins, "FindRepetition", FindRepetition::new(PutId(1), 2));
+    message(&mut pins, "FindRepetitionReply", FindRepetitionReply::new(Some(true)));
+    let (full, times) = (&mut Source::default(), AttemptTimes::new(1, Some(2)));
+    message(&mut pins, "FullPutWith", FullPutWith::new(Sample::sample(full), Some(times)));
+    message(&mut pins, "FullReplicaPut", FullReplicaPut::unpromised(Sample::sample(full)));
     message(&mut pins, "RollCallReply", RollCallReply { denied: vec![(1, Round(2, 3))] });
     message(&mut pins, "GcAskKeeper", GcAskKeeper { view: Digest(1), rounds: vec![(2, 3)] });
     let batch = GcAskBatchReply::new(Vec::new(), 1, vec![2]);
