@@ -72,7 +72,7 @@ pub async fn until_connected(world: &World) {
     }
 }
 
-/// What a phase has cost.
+/// The cost of a phase.
 #[derive(Clone, Copy, Debug)]
 pub struct Phase {
     /// Simulated time.

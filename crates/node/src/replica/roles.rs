@@ -14,7 +14,7 @@ use crate::storage::{Space, Storage, StorageError, Transaction};
 /// The key of the roles in [`Space::Meta`]. Its value is a CBOR map from partitions to roles.
 const ROLES: Bytes = Bytes::from_static(b"roles");
 
-/// What this node is to a partition that it does not deny.
+/// The role of this node in a partition. Without a role, it denies being a keeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Role {
     Keeper,

@@ -53,7 +53,7 @@ pub enum Bug {
     TrustInLists,
 }
 
-/// What a call is for.
+/// The purpose of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// The admission of a disk.
