@@ -157,10 +157,15 @@ fn dyn_changes_a_map_that_is_full_of_ids() {
     run(&fleet, "map assign c/k note x").ok();
     assert_eq!(run(&fleet, "map get c/k").ok(), "milk\t1001\nnote\tx\n");
 
-    // The node that is left stores the addition, but gets no second acknowledgement.
+    // Two nodes store the addition, and the third does not acknowledge. A node that hears no other
+    // one would refuse it, and so would one that already misses the third.
+    fleet.start_node(2);
     let mut add = || {
+        if run(&fleet, "counter add c/views -w 3").code != Some(0) {
+            return ready(None);
+        }
         fleet.process(1).signal("STOP");
-        let ran = run(&fleet, "counter add c/views --timeout 2s");
+        let ran = run(&fleet, "counter add c/views -w 3 --timeout 2s");
         fleet.process(1).signal("CONT");
         ready(Some(ran).filter(|ran| ran.code == Some(5)))
     };
