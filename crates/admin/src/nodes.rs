@@ -151,9 +151,15 @@ impl Round<'_> {
         join_all(questions.collect::<Vec<_>>()).await
     }
 
-    pub(crate) async fn status(&self, members: Vec<NodeInfo>, limit: Duration) -> Vec<NodeStatus> {
+    pub(crate) async fn status(
+        &self,
+        members: Vec<NodeInfo>,
+        limit: Duration,
+        is_brief: bool,
+    ) -> Vec<NodeStatus> {
         let ids: Vec<NodeId> = members.iter().map(|info| info.id).collect();
-        let answers = self.ask(&ids, |node| self.client.status(node).timeout(limit)).await;
+        let answers =
+            self.ask(&ids, |node| self.client.status(node).brief(is_brief).timeout(limit)).await;
         members
             .into_iter()
             .zip(answers)
@@ -179,7 +185,7 @@ async fn known_down(client: &Client) -> BTreeSet<NodeId> {
 
 /// Asks all [`members`] for their status at the same time, none for longer than `limit`.
 pub async fn ask_status(client: &Client, limit: Duration) -> Vec<NodeStatus> {
-    Round::new(client).status(members(&client.view()), answer_time(client).min(limit)).await
+    Round::new(client).status(members(&client.view()), answer_time(client).min(limit), false).await
 }
 
 /// Waits until all nodes that answer know the latest change. Returns those that exceed `limit`.

@@ -40,6 +40,12 @@ pub struct Survey {
 impl Survey {
     /// Asks all members at the same time.
     pub async fn take(client: &Client) -> Survey {
+        Survey::take_with(client, false).await
+    }
+
+    /// If `is_brief`, each status names only the peers in trouble, so that the answers do not grow
+    /// with the square of the members. A diagnosis needs all peers.
+    pub async fn take_with(client: &Client, is_brief: bool) -> Survey {
         let (round, limit) = (Round::new(client), answer_time(client));
         let members = members(&client.view());
         let ids: Vec<NodeId> = members.iter().map(|info| info.id).collect();
@@ -52,7 +58,7 @@ impl Survey {
         let (quotas, snapshots, status, health, hints, transfers, redundancy, disk_use) = tokio::join!(
             quotas,
             Box::pin(snapshots::report_in(&round, client, &ids)),
-            round.status(members, limit),
+            round.status(members, limit, is_brief),
             round.ask(&ids, |node| health(client.clone(), node)),
             round.ask(&ids, |node| client.hints(node).timeout(limit)),
             round.ask(&ids, |node| client.transfers(node).timeout(limit)),

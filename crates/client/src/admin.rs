@@ -152,6 +152,7 @@ macro_rules! into_future {
 #[derive(Clone)]
 #[must_use = "a request is only sent when it is awaited"]
 pub struct Status {
+    is_brief: bool,
     inner: Arc<Inner>,
     recipient: Recipient,
     timeout: Option<Duration>,
@@ -163,15 +164,20 @@ into_future!(Status -> StatusReply);
 
 impl Status {
     pub(crate) fn of(inner: Arc<Inner>, node: NodeId) -> Status {
-        Status { inner, recipient: Recipient::Node(node), timeout: None }
+        Status { inner, is_brief: false, recipient: Recipient::Node(node), timeout: None }
     }
 
     pub(crate) fn at(inner: Arc<Inner>, address: String) -> Status {
-        Status { inner, recipient: Recipient::Address(address), timeout: None }
+        Status { inner, is_brief: false, recipient: Recipient::Address(address), timeout: None }
+    }
+
+    /// Lets the node leave out the peers that are connected and not suspected.
+    pub fn brief(self, is_brief: bool) -> Status {
+        Status { is_brief, ..self }
     }
 
     async fn run(self) -> Result<StatusReply, Error> {
-        let request = dynkv_proto::Status { reserved: 0 };
+        let request = dynkv_proto::Status { reserved: self.is_brief.into() };
         let read = |frame: &Frame| {
             let reply: StatusReply = read_reply(frame)?;
             let view = reply.view;

@@ -208,7 +208,7 @@ message! {
 message! {
     /// Asks for the status of a node.
     STATUS, Status => StatusReply {
-        /// Unused.
+        /// With 1, the reply may leave out the peers that are connected and not suspected.
         reserved: u8,
     }
 }

@@ -184,8 +184,9 @@ impl Server {
                     Ok(bare(status::view(core, request.view)))
                 });
             },
-            STATUS, Connect => inline(frame, responder, |_: Status| {
+            STATUS, Connect => inline(frame, responder, |Status { reserved }| {
                 let mut status = status::status(core, self.started, self.gc.paused());
+                status.peers.retain(|peer| reserved != 1 || !peer.connected || peer.suspected);
                 status.warnings.extend(self.redundancy.warning().map(|warning| warning.text));
                 // Clients of single buckets must not learn the keys of others.
                 if check_right(peer, Right::Inspect).is_ok() {

@@ -78,8 +78,11 @@ impl Status {
         if self.json {
             return Ok(compat::extend(Output::Status, report(client).await).to_string());
         }
+        // Only a matrix shows the peers that are up.
+        let has_matrix =
+            dynkv_admin::hosts::all(client.view().membership()).len() <= MATRIX_NODES_MAX;
         let Survey { view, status: rows, health, transfers, hints, .. } =
-            Survey::take(client).await;
+            Survey::take_with(client, !has_matrix).await;
         let mut problems = of_nodes(view.digest(), view.features(), &rows, &health);
         problems.extend(of_copies(&transfers));
         let hosts = dynkv_admin::hosts::all(view.membership());
