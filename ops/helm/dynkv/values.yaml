@@ -31,7 +31,7 @@ founding:
   # The secret with an admin's cluster file, ops.toml. Default: RELEASE-ops.
   secret: ""
   # These two can never be changed. With 0, the partitions fit the pods and the cores of the first
-  # installation: 30 for each node, rounded up to a power of two, and at least 256.
+  # installation: 40 for each node, rounded up to a power of two, and at least 256.
   partitions: 0
   replicas: 3
 

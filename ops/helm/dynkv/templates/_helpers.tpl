@@ -44,7 +44,7 @@ app.kubernetes.io/component: node
 {{- else if $installed }}
 {{- $partitions = dig "metadata" "annotations" "dynkv/partitions" 256 $installed }}
 {{- else if .Values.cores }}
-{{- $wanted := mul 30 (include "dynkv.pods" .) (include "dynkv.nodesOfPod" .) }}
+{{- $wanted := mul 40 (include "dynkv.pods" .) (include "dynkv.nodesOfPod" .) }}
 {{- range until 8 }}{{ if lt $partitions $wanted }}{{ $partitions = mul 2 $partitions }}{{ end }}{{ end }}
 {{- end }}
 {{- int $partitions }}
