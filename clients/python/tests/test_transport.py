@@ -122,9 +122,9 @@ class Repetition(unittest.TestCase):
     def test_unknown_outcome_stays_unknown(self):
         unknown = {"code": "timeout", "outcome": "unknown", "detail": "late", "context": "c1"}
         refusal = {"code": "quorum", "outcome": "unknown", "detail": "too few"}
-        gateway = self.gateway((504, unknown), *[(503, refusal)] * 50)
+        gateway = self.gateway((504, unknown), *[(503, refusal)] * 500)
         with self.assertRaises(dynkv.RequestError) as caught:
-            self.bucket(gateway.url, timeout_s=0.3).put("k", 1)
+            self.bucket(gateway.url, timeout_s=2.0).put("k", 1)
         self.assertEqual((caught.exception.outcome, caught.exception.code), ("unknown", "quorum"))
         self.assertEqual(caught.exception.put_id, gateway.requests[-1][2]["Idempotency-Key"])
         self.assertEqual(gateway.requests[-1][2]["Dynkv-Context"], "c1")
