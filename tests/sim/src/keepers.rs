@@ -5,6 +5,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use dynkv_client::Client;
+use dynkv_node::storage::Space;
 use dynkv_ring::{Change, Membership, NodeId, PartitionId, Position};
 use tokio::time::sleep;
 
@@ -41,7 +42,7 @@ fn of_partition(membership: &Membership, partition: PartitionId) -> Vec<NodeId> 
     [membership.ring().homes(partition), &membership.fallbacks(partition)].concat()
 }
 
-fn ensure(holds: bool, promise: &'static str) -> Verdict {
+pub(crate) fn ensure(holds: bool, promise: &'static str) -> Verdict {
     if holds { Ok(()) } else { Err(Violation { promise, key: None, what: "broken".into() }) }
 }
 
@@ -331,6 +332,42 @@ pub fn returned_disks_answer_reads(seed: u64) -> Verdict {
         }
         stage.delete(&stage.doomed).await;
         ensure(stage.world.counters()["disks_set_aside"] == 0, "no good disk is set aside")?;
+        ensure(!stage.is_stored(&stage.doomed), "tombstones go while all keepers are up")
+    })
+}
+
+/// Rule 9: a replica loses its disk while a second one is down.
+pub fn new_disk_copies_from_the_last_replica(seed: u64) -> Verdict {
+    simulate(async {
+        let mut stage = Stage::new(seed, 12).await;
+        let keepers = stage.keepers();
+        stage.world.kill(keepers[0]);
+        stage.wipe(keepers[1]).await;
+        let copied = stage.world.hosts[keepers[1]].disk.count(Space::Records);
+        ensure(copied == 1, "a new disk copies what it can reach")?;
+        stage.world.kill(keepers[1]);
+        stage.world.start(keepers[1]);
+        sleep(SETTLE).await;
+        stage.finish(false).await?;
+        ensure(!stage.is_refilling(keepers[1]).await, "a refill ends")
+    })
+}
+
+/// A node that is no keeper of the key loses its disk, and its refill waits for a second such node.
+pub fn round_passes_an_unrelated_refill(seed: u64) -> Verdict {
+    simulate(async {
+        let mut stage = Stage::new(seed, 20).await;
+        let (membership, keepers) = (stage.world.membership(), stage.keepers());
+        let strangers = |partition| {
+            let homes = membership.ring().homes(partition);
+            let homes = (0..20).filter(|node| homes.contains(&stage.world.hosts[*node].id));
+            Vec::from_iter(homes.filter(|node| !keepers.contains(node))).first_chunk().copied()
+        };
+        let [wiped, down] = membership.partitions().ids().find_map(strangers).expect("a pair");
+        stage.world.kill(down);
+        stage.wipe(wiped).await;
+        stage.delete(&stage.doomed).await;
+        assert!(stage.is_refilling(wiped).await);
         ensure(!stage.is_stored(&stage.doomed), "tombstones go while all keepers are up")
     })
 }

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dynkv_proto::GcKey;
-use dynkv_ring::PartitionId;
+use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
@@ -17,8 +17,8 @@ use crate::{
         service::GarbageCollector,
     },
     placement::{
-        is_up,
-        losses::disk_that_may_return,
+        all_placed, is_up,
+        losses::{disk_that_may_return, with_missing_disks},
         wanted::{awaited, wanted},
     },
     planted::{self, Bug},
@@ -170,12 +170,12 @@ fn period_of(view: &View) -> Duration {
 
 /// Why a round of one of these partitions cannot succeed now.
 pub(super) fn missing(core: &Core, view: &View, partitions: &[u32]) -> Option<String> {
-    if let Some(node) = partitions.first().and_then(|_| disk_that_may_return(core, view)) {
-        return Some(format!(
-            "{node} has a new disk: tombstones and old context entries stay until it is refilled"
-        ));
-    }
-    absent(core, view, partitions)
+    let node = partitions.first().and_then(|_| disk_that_may_return(core, view));
+    node.map(has_new_disk).or_else(|| absent(core, view, partitions))
+}
+
+fn has_new_disk(node: NodeId) -> String {
+    format!("{node} has a new disk: tombstones and old context entries stay until it is refilled")
 }
 
 /// Names a keeper of these partitions that cannot be reached, or that a round would not ask.
@@ -187,6 +187,13 @@ fn absent(core: &Core, view: &View, partitions: &[u32]) -> Option<String> {
     }
     former.retain(|_| !planted::is(Bug::KeepersOfRingOnly));
     down.extend(&former);
+    if view.are_keepers_limited
+        && !all_placed(core)
+        && let Some(node) =
+            with_missing_disks(core, view, |_| true).iter().find(|it| down.contains(it))
+    {
+        return Some(has_new_disk(*node));
+    }
     let waits = !planted::is(Bug::GcReachableOnly) && !planted::is(Bug::TombstoneByTime);
     down.retain(|node| waits && !is_up(core, node));
     let Some(first) = down.first() else {

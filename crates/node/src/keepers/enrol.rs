@@ -1,16 +1,16 @@
-//! Enrols this node as a keeper of partitions, and resigns (rules 3, 4 and 8).
+//! Enrols this node as a keeper of partitions, and resigns (rules 3, 4, 8 and 9).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use dynkv_proto::{Enrol, EnrolReply, Failure, FailureCode, Marks, Stamp};
+use dynkv_proto::{Enrol, EnrolReply, Failure, FailureCode, Marks, Round, Stamp};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
 
 use crate::{
-    cluster::View,
+    cluster::{View, disk},
     core::Core,
     keepers::{ask, check, refusal},
     placement::{
@@ -39,9 +39,11 @@ pub(super) async fn follow(
     core.metrics.partitions_kept.set(kept.count() as i64);
     let unwanted = roles.keys().filter(|it| !preferring.contains(it) && may_resign(core, **it));
     resign(core, unwanted.copied().collect()).await?;
-    let returning = roles.keys().filter(|it| book.of(**it) == Some(Role::Returning));
-    let needed = returning.chain(preferring).copied();
-    enrol(core, view, needed.filter(|it| !book.keeps(*it)).collect(), may_ask_all).await
+    let unlisted = roles.keys().filter(|it| book.of(**it).is_some_and(Role::has_unlisted_data));
+    let needed = unlisted.chain(preferring).copied().filter(|it| !book.is_enrolled(*it));
+    let needed: BTreeSet<u32> = needed.collect();
+    enrol(core, view, &needed, Role::Keeper, |it| begin(core, view, it, may_ask_all)).await?;
+    enrol(core, view, &needed, Role::Guest, |it| begin_as_guest(core, view, it)).await
 }
 
 fn may_resign(core: &Core, partition: u32) -> bool {
@@ -99,16 +101,33 @@ fn begin(
     by_all.flatten().or_else(|| by_most().filter(|_| has_most))
 }
 
+/// The same for the new disk of a replica, so that it can copy from the last one that is up.
+fn begin_as_guest(core: &Core, view: &View, partition: u32) -> Option<(Vec<NodeId>, Attempt)> {
+    let (me, members) = (core.cluster.me.id, core.configurations.members(PartitionId(partition)));
+    let (marks, storage) = (&core.replica.marks, &*core.replica.storage);
+    // A disk with a past may have last copies, or marks that would vouch for an old replica.
+    let may_begin = marks.roles.of(partition).is_none_or(|it| it == Role::Changing)
+        && members.homes.contains(&me)
+        && marks.promised(partition) == Round::default()
+        && disk::is_refilling(storage)
+        && disk::ids(storage, core.cluster.me.disk).is_ok_and(|ids| ids.len() == 1);
+    let present = with_fate(view, &members, Fate::Present).map(|replica| replica.node);
+    let up: Vec<NodeId> = present.filter(|node| is_up(core, node)).collect();
+    let attempt = Attempt { epoch: Some(members.epoch), missing: 1, latest: Marks::default() };
+    (may_begin && (1..=members.homes.len() / 2).contains(&up.len())).then_some((up, attempt))
+}
+
 async fn enrol(
     core: &Arc<Core>,
     view: &View,
-    needed: BTreeSet<u32>,
-    may_ask_all: bool,
+    needed: &BTreeSet<u32>,
+    role: Role,
+    begin: impl Fn(u32) -> Option<(Vec<NodeId>, Attempt)>,
 ) -> Result<(), StorageError> {
     let (me, marks) = (core.cluster.me.id, &core.replica.marks);
     let (mut attempts, mut asked) = (BTreeMap::new(), BTreeMap::<NodeId, Vec<u32>>::new());
-    for partition in needed {
-        let Some((nodes, attempt)) = begin(core, view, partition, may_ask_all) else { continue };
+    for &partition in needed {
+        let Some((nodes, attempt)) = begin(partition) else { continue };
         marks.roles.set(&[partition], marks.roles.of(partition).or(Some(Role::Changing)));
         nodes.into_iter().for_each(|node| asked.entry(node).or_default().push(partition));
         attempts.insert(partition, attempt);
@@ -136,20 +155,24 @@ async fn enrol(
     }
     let stored = core.transact(move |core, tx| {
         let (marks, partitions) = (&core.replica.marks, Vec::from_iter(attempts.keys().copied()));
-        marks.roles.store(tx, &partitions, Some(Role::Keeper));
-        let inherit = |(partition, attempt): (u32, Attempt)| {
-            marks.inherit(tx, partition, attempt.latest, has_data(core, partition))
+        marks.roles.store(tx, &partitions, Some(role));
+        let inherit = |(partition, Attempt { mut latest, .. })| {
+            // A single replica may be an old copy, and its guest must then look as old.
+            if role == Role::Guest {
+                latest.promise = latest.agreed;
+            }
+            marks.inherit(tx, partition, latest, has_data(core, partition))
         };
         (partitions, attempts.into_iter().map(inherit).collect::<Vec<_>>())
     });
     let (partitions, written) = stored.await?;
     written.into_iter().for_each(Written::synced);
-    marks.roles.set(&partitions, Some(Role::Keeper));
+    marks.roles.set(&partitions, Some(role));
     Ok(())
 }
 
 fn has_data(core: &Core, partition: u32) -> bool {
-    core.replica.marks.roles.of(partition) == Some(Role::Returning)
+    core.replica.marks.roles.of(partition).is_some_and(Role::has_unlisted_data)
         && !planted::is(Bug::RestoredEnrolsAsEmpty)
 }
 

@@ -89,17 +89,29 @@ pub(crate) fn waiting(core: &Core, view: &View) -> (u32, Vec<Holder>) {
     (partitions, awaited)
 }
 
-/// A node whose missing disk is still a replica of some partition. No garbage may be collected
-/// then, in any partition: a disk that has missed a round cannot return.
+/// A node whose missing disk stops the rounds of all partitions: a disk that has missed a round
+/// cannot return. With limited keepers, the new disk holds up the rounds that concern the missing
+/// one. The other rounds stop only while a partition waits, which may need an older snapshot.
 pub(crate) fn disk_that_may_return(core: &Core, view: &View) -> Option<NodeId> {
+    let stops_all = |members: &Members| !view.are_keepers_limited || waits(view, members);
+    with_missing_disks(core, view, stops_all).first().copied()
+}
+
+/// The nodes whose missing disks are still replicas of a partition that `counts`.
+pub(crate) fn with_missing_disks(
+    core: &Core,
+    view: &View,
+    counts: impl Fn(&Members) -> bool,
+) -> Vec<NodeId> {
+    let mut nodes = Vec::new();
     let was_replaced = view.membership.members().any(|state| state.disk != state.first_disk);
-    if !was_replaced || planted::is(Bug::GcWithoutMissingDisk) {
-        return None;
+    if was_replaced && !planted::is(Bug::GcWithoutMissingDisk) {
+        let all = view.membership.partitions().ids().map(|it| core.configurations.members(it));
+        for members in all.filter(|members| counts(members)) {
+            nodes.extend(with_fate(view, &members, Fate::Missing).map(|replica| replica.node));
+        }
     }
-    view.membership.partitions().ids().find_map(|partition| {
-        let members = core.configurations.members(partition);
-        with_fate(view, &members, Fate::Missing).next().map(|replica| replica.node)
-    })
+    nodes
 }
 
 /// Whether a partition waits for a former disk of this node.

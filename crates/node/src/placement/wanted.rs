@@ -7,7 +7,10 @@ use dynkv_ring::{NodeId, PartitionId};
 use crate::{
     cluster::{View, configurations::Members},
     core::Core,
-    placement::has_its_disk,
+    placement::{
+        has_its_disk,
+        losses::{Fate, with_fate},
+    },
     planted::{self, Bug},
     replica::lists::List,
 };
@@ -57,8 +60,9 @@ pub(crate) fn are_all_asked(core: &Core, view: &View, partition: u32, epoch: u64
             || planted::is(Bug::KeepersOfRingOnly)
     };
     // The epoch is read last, because a move may end meanwhile.
-    marks.roles.keeps(partition)
+    marks.roles.is_enrolled(partition)
         && has_most_disks(view, &members)
+        && with_fate(view, &members, Fate::Missing).next().is_none()
         && (configurations.lacks_data(partition) || marks.lists.rely(partition, is_exact))
         && !configurations.is_sealed(partition)
         && [members.epoch, configurations.members(PartitionId(partition)).epoch] == [epoch; 2]

@@ -84,7 +84,7 @@ impl Reconfiguration {
         let core = &self.core;
         let disk = core.cluster.is_admitted().then_some(core.cluster.me.disk);
         let mut partitions = self.transfers.copied.complete(core, &request.partitions);
-        partitions.retain(|partition| core.replica.marks.roles.keeps(*partition));
+        partitions.retain(|partition| core.replica.marks.roles.is_enrolled(*partition));
         ReconfigReadyReply { partitions, disk }
     }
 }

@@ -192,7 +192,7 @@ impl Reconfiguration {
         };
         record_join().await?;
         // It cannot resign any more, because it holds the partition.
-        if !core.replica.marks.roles.keeps(partition) {
+        if !core.replica.marks.roles.is_enrolled(partition) {
             return Err(JoinError::NoKeeper);
         }
         if let Some(silent) = take_lists(core, partition, epoch, &sources).await? {

@@ -77,6 +77,7 @@ impl RedundancyWatch {
                 }
                 let end = vec![(Space::Meta, REFILLING, None)];
                 if question.id == self.refill_id(&core.cluster.view(), is_narrow)
+                    && !core.replica.marks.roles.has_unlisted_data()
                     && write_durably(&*core.replica.storage, end).await.is_ok()
                 {
                     return tracing::info!("this node's disk is refilled");

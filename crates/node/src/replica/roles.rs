@@ -22,6 +22,15 @@ pub(crate) enum Role {
     Changing,
     /// It has data from before its disk was admitted, and must enrol again.
     Returning,
+    /// Its new disk stores states, but has yet to enrol with a majority.
+    Guest,
+}
+
+impl Role {
+    /// Whether the node has data of which the lists may know nothing.
+    pub(crate) fn has_unlisted_data(self) -> bool {
+        matches!(self, Role::Returning | Role::Guest)
+    }
 }
 
 /// The roles of this node. `None` means that it keeps all partitions.
@@ -39,12 +48,18 @@ impl Roles {
         self.0.read().as_ref().map_or(Some(Role::Keeper), |roles| roles.get(&partition).copied())
     }
 
+    /// Whether this node may store states of the partition.
     pub(crate) fn keeps(&self, partition: u32) -> bool {
+        matches!(self.of(partition), Some(Role::Keeper | Role::Guest))
+    }
+
+    /// Whether it may also agree to rounds, and become a replica.
+    pub(crate) fn is_enrolled(&self, partition: u32) -> bool {
         self.of(partition) == Some(Role::Keeper)
     }
 
-    pub(crate) fn is_returning(&self) -> bool {
-        self.0.read().iter().flat_map(BTreeMap::values).any(|role| *role == Role::Returning)
+    pub(crate) fn has_unlisted_data(&self) -> bool {
+        self.0.read().iter().flat_map(BTreeMap::values).any(|role| role.has_unlisted_data())
     }
 
     /// All roles, in a cluster with `count` partitions. Must be called before any role changes.

@@ -188,7 +188,7 @@ impl Model for World {
             );
             offer(me.history & state::LIMIT == 0, &[Limit]);
             offer(state.rings.len() < 20, &[ring]);
-            offer(me.role == Role::Keeper, &[Put, Delete, Resign, Collect(ALL)]);
+            offer(me.may_store(), &[Put, Delete, Resign, Collect(ALL)]);
             offer(matches!(me.role, Role::Entering(_) | Role::Resigning), &[Sync]);
             offer(me.is_sealed || me.joins > me.epoch, &[Switch, Stay]);
             offer(me.is_refilling, &[Refilled, Return]);

@@ -28,7 +28,8 @@ impl State {
         match kind {
             Kind::Admit if me.role == Role::Unadmitted => ALL & !(1 << at),
             Kind::Enrol if me.role == Role::Outsider && (has(wanted, at) || me.version > 0) => ALL,
-            Kind::Send if is_keeper && me.version > 0 => wanted & !(1 << at),
+            Kind::Enrol if me.role == Role::Guest => ALL,
+            Kind::Send if me.may_store() && me.version > 0 => wanted & !(1 << at),
             Kind::RollCall if is_replica && me.is_closed => me.listed & !wanted,
             Kind::RollCall if is_replica && me.history & LIMIT != 0 => ALL,
             Kind::Join if is_keeper && !is_replica && has(self.ring(me).0, at) => {
@@ -74,7 +75,7 @@ impl Rules<'_> {
             Step::TellHistory(to) => each(to).for_each(|to| state.nodes[to].history |= me.history),
             Step::TellEpoch(to) => each(to).for_each(|to| state.nodes[to].adopt(me.epoch)),
             Step::Put | Step::Delete => {
-                require(me.role == Role::Keeper)?;
+                require(me.may_store())?;
                 state.clock += 1;
                 state.nodes[at].version = 2 * state.clock + u32::from(step == Step::Put);
             }
@@ -94,6 +95,7 @@ impl Rules<'_> {
             Step::Refilled => {
                 let is_settled = |it: &Node| it.history == me.history && state.missing(it) == 0;
                 require(state.nodes.iter().all(is_settled) && state.unmounted[at].is_none())?;
+                require(me.role != Role::Guest)?;
                 state.nodes[at].is_refilling &= me.role == Role::Unadmitted;
             }
             Step::Crash => state.restart(at, me),
@@ -283,17 +285,32 @@ impl Rules<'_> {
 
     /// Rule 3.
     fn enrol(&mut self, call: &Call) -> Option<()> {
-        let has_majority = call.answers.iter().any(|&(_, Node { epoch, .. })| {
-            let serving = call.answered(|at, it| {
+        let serving = |epoch| {
+            call.answered(|at, it| {
                 it.epoch == epoch
                     && self.state.is_replica(epoch, at, it.disk)
                     && (!it.is_sealed || self.has(SealedReplicasEnrol))
-            });
-            is_majority(serving) || serving != 0 && self.has(OneReplicaEnrols)
-        });
-        require(has_majority || call.answers.len() == NODES)?;
+            })
+        };
+        let has_majority = (call.answers.iter().map(|(_, it)| serving(it.epoch)))
+            .any(|serving| is_majority(serving) || serving != 0 && self.has(OneReplicaEnrols));
+        if !has_majority && call.answers.len() < NODES {
+            return self.enter_as_guest(call, serving(call.sender.epoch));
+        }
         self.coverage.record(if has_majority { "replicas enrol" } else { "all members enrol" });
         self.enter(call)
+    }
+
+    /// Rule 9.
+    fn enter_as_guest(&mut self, call: &Call, serving: Set) -> Option<()> {
+        let theirs = call.answers.iter().find(|(at, _)| has(serving, *at))?.1.marks;
+        let me = &mut self.state.nodes[call.from];
+        require(has(self.state.epochs[call.sender.epoch].0, call.from))?;
+        require(me.is_refilling && me.role == Role::Outsider && me.version == 0)?;
+        require(me.marks.promise == 0)?;
+        (me.role, me.marks) = (Role::Guest, Marks { promise: theirs.agreed, ..theirs });
+        self.coverage.record("a new disk is a guest");
+        Some(())
     }
 
     /// Takes over the marks, by rules 3 and 8.
@@ -416,7 +433,7 @@ impl Rules<'_> {
 
     /// Rule 1.
     fn compare(&mut self, at: usize, theirs: Marks) -> Option<()> {
-        let is_keeper = self.state.nodes[at].role == Role::Keeper;
+        let is_keeper = self.state.nodes[at].may_store();
         require(is_keeper || self.has(OutsiderCompares))?;
         self.check_disk(at, theirs)?;
         require(is_keeper)

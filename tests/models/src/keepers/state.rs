@@ -44,6 +44,8 @@ pub(super) enum Role {
     /// The end of the enrolment is written, but not yet on disk.
     Entering(Marks),
     Keeper,
+    /// A new disk that stores states, and has yet to enrol.
+    Guest,
     /// The resignation is written, but not yet on disk.
     Resigning,
 }
@@ -73,6 +75,10 @@ pub(super) struct Node {
 }
 
 impl Node {
+    pub(super) fn may_store(&self) -> bool {
+        matches!(self.role, Role::Keeper | Role::Guest)
+    }
+
     pub(super) fn sync(&mut self) {
         match self.role {
             Role::Entering(marks) => (self.role, self.marks) = (Role::Keeper, marks),

@@ -28,7 +28,7 @@ fn random_schedules_keep_every_promise() {
         panic!("seed {seed}\n{}", shrink(&world, failure).show(&world));
     }
     let events = batch.coverage.sorted();
-    assert!(events.len() == 9 && events.iter().all(|&(_, count)| count >= 20), "{events:?}");
+    assert!(events.len() == 10 && events.iter().all(|&(_, count)| count >= 20), "{events:?}");
 }
 
 /// A written schedule. At first `A`, `B` and `C` are the replicas, and `D` is the fallback.

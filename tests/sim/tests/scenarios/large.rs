@@ -70,3 +70,13 @@ fn keepers_follow_n_in_two_regions() {
         assert_some(&report.coverage, "nodes: gc_decided");
     });
 }
+
+#[test]
+fn new_disk_copies_from_the_last_replica() {
+    keepers::new_disk_copies_from_the_last_replica(1).unwrap();
+}
+
+#[test]
+fn round_passes_an_unrelated_refill() {
+    keepers::round_passes_an_unrelated_refill(1).unwrap();
+}
