@@ -9,7 +9,9 @@ accepted="$here/instructions.tsv"
 profile=${PROFILE:-release}
 keys=1600
 
-cargo build --quiet --locked --profile "$profile" -p dynkv-sim
+# Link-time optimisation would take long, and let distant changes move the counts.
+cargo build --quiet --locked --profile "$profile" -p dynkv-sim \
+    --config 'profile.release.lto="off"' --config profile.release.codegen-units=16
 target=${CARGO_TARGET_DIR:-target}
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -40,7 +40,7 @@ def build(sources: Path) -> Path:
     target = TARGET / "releases" / "checkout" if sources == ROOT else sources / "target"
     command = ["cargo", "build", "--locked", "--release", "--bin", "dyn"]
     # Without optimisation, the build takes a fraction of the time.
-    for setting in "opt-level=0", "lto='off'", "debug=false":
+    for setting in "opt-level=0", "lto='off'", "debug=false", "codegen-units=16":
         command += ["--config", f"profile.release.{setting}"]
     subprocess.run([*command, "--target-dir", str(target)], cwd=sources, check=True)
     return target / "release" / "dyn"

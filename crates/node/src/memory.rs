@@ -15,7 +15,7 @@ pub(crate) struct MemoryPlan {
     /// All requests and answers. A byte of a request occupies up to four: in the received frame,
     /// the encoded state, the store's queue and the buffers to other nodes.
     pub(crate) request_bytes_max: u64,
-    /// The store's cache.
+    /// The caches of records and of the store's blocks.
     pub(crate) cache_bytes: u64,
     /// One memtable. The store may hold five of them, and smaller ones of its other key spaces.
     pub(crate) memtable_bytes: u64,

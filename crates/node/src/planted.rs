@@ -341,6 +341,10 @@ bugs! {
     EditOutlivesCollectedDelete,
     /// A node uses an empty tally again after a round has forgotten it.
     TallyOutlivesRound,
+    /// A change leaves the old record in the cache.
+    CacheKeepsReplaced,
+    /// The cache takes and serves records that fail their checksums.
+    CacheSkipsChecksums,
     /// A round asks the nodes that the ring names now, and ignores the lists.
     KeepersOfRingOnly,
     /// One replica is enough to enrol a keeper.

@@ -38,6 +38,7 @@
 mod ballast;
 pub mod batch;
 pub mod buckets;
+mod cache;
 pub mod cart;
 pub mod checker;
 mod converge;

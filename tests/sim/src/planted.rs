@@ -257,6 +257,9 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         | Bug::NewDisksAloneAcknowledge
         | Bug::HintLeftToNewDisk
         | Bug::GcWithoutMissingDisk => Some(operators::volumes_are_missing),
+        Bug::CacheKeepsReplaced | Bug::CacheSkipsChecksums => {
+            Some(crate::cache::gets_return_only_the_current_record)
+        }
         Bug::GenerationsMixed => Some(operators::restore_is_partial),
         Bug::RefilledDespiteHints | Bug::RefilledWithoutSpreading => {
             Some(operators::disks_are_replaced_in_turn)

@@ -140,7 +140,7 @@ struct Start {
     /// cgroup, or else the machine's memory]
     #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     memory_bytes: Option<u64>,
-    /// Memory for cached blocks of the store, such as 64MiB [default: an eighth of the memory, at
+    /// Memory for cached records and blocks, such as 64MiB [default: an eighth of the memory, at
     /// most 1 GiB]
     #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     cache_bytes: Option<u64>,

@@ -152,7 +152,7 @@ impl<'a> Read<'a> {
         };
         let own = Contact { node: me, slot, durable: false };
         read.quorum.asked(own);
-        if core.replica.storage.reads_may_wait() {
+        if core.replica.get_may_wait(key, None) {
             core.metrics.reads_elsewhere.inc();
             read.read_own_elsewhere(own, place, epoch);
         } else {
@@ -188,10 +188,8 @@ impl<'a> Read<'a> {
     /// Reads this node's copy. Returns the marks under which it was read.
     fn read_own(&mut self, place: &Place) -> Result<Marks, StorageError> {
         let marks = self.core.replica.stamp(self.key).1;
-        if let Some((record, state)) =
-            self.core.replica.read_verified(self.key, place, self.conflict)?
-        {
-            self.merged.set_own(record.digest()?, state);
+        if let Some(own) = self.core.replica.get(self.key, place, self.conflict)? {
+            self.merged.set_own(own.digest, own.state);
         }
         if *place == Place::Home {
             self.held.insert(self.core.cluster.me.id, self.merged.own);
@@ -210,7 +208,7 @@ impl<'a> Read<'a> {
         core.replica.storage.read_elsewhere(
             ReadFor::Request,
             Box::new(move || {
-                let read = replica.read_verified(&key, &place, conflict);
+                let read = replica.get(&key, &place, conflict);
                 // Fails if the request is over.
                 let _ = sender.send(read);
             }),
@@ -219,7 +217,7 @@ impl<'a> Read<'a> {
             let read = receiver.await.unwrap_or(Err(StorageError::Closed));
             let answered = read.map_err(|error| error.to_string()).map(|copy| {
                 let incoming =
-                    copy.map(|(record, state)| Incoming { bytes: record.state, state, marks });
+                    copy.map(|own| Incoming { bytes: own.bytes, state: own.state, marks });
                 let epoch = core.configurations.epoch_after_read(partition, epoch);
                 (ReplicaAnswer::State(incoming), marks, epoch)
             });

@@ -34,7 +34,7 @@ pub struct NodeConfig {
     /// The memory that the node may use, in bytes. `None`: the limit of the process's cgroup, or
     /// else the machine's memory. At least [`MEMORY_BYTES_MIN`](crate::MEMORY_BYTES_MIN) counts.
     pub memory_bytes: Option<u64>,
-    /// Memory for cached blocks of the store, in bytes. `None`: an eighth of the memory, at most
+    /// Memory for cached records and blocks, in bytes. `None`: an eighth of the memory, at most
     /// 1 GiB.
     pub cache_bytes: Option<u64>,
     /// Limit for the bytes of hints that this node keeps for others. Beyond it, another node must

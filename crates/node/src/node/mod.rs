@@ -174,7 +174,8 @@ impl Node {
         let options = Options { request_bytes_max, ..Options::default() };
         let endpoint =
             Endpoint::bind_wrapped(config.listen, config.identity.clone(), options, wrap)?;
-        let cache_bytes = config.cache_bytes.unwrap_or(memory.cache_bytes);
+        // One half is for the blocks of the store, and the other for whole records.
+        let cache_bytes = config.cache_bytes.unwrap_or(memory.cache_bytes) / 2;
         let options = FjallOptions::of_node(&id, memory.memtable_bytes).with_cache(cache_bytes);
         let storage: Arc<dyn Storage> = match &mut data_dir {
             Some(data_dir) => Arc::new(prepare_store(data_dir, &options, &env).await?),
@@ -200,6 +201,9 @@ impl Node {
         };
         let (server, endpoint, tasks) = assemble(data_dir, parts)?;
         server.core.background.set_share(config.background_share);
+        if on_disk {
+            server.core.replica.records.cache.resize(cache_bytes);
+        }
         Ok(Node { server, endpoint, tasks })
     }
 

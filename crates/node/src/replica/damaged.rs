@@ -43,6 +43,10 @@ impl Damaged {
         self.wake.notify_one();
     }
 
+    pub(crate) fn contains(&self, record: &Bytes) -> bool {
+        self.records().contains(record)
+    }
+
     pub(crate) fn all(&self) -> Vec<Bytes> {
         self.records().iter().cloned().collect()
     }

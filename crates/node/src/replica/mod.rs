@@ -5,6 +5,7 @@
 
 mod actor;
 mod arrivals;
+mod cache;
 pub(crate) mod changes;
 mod clash;
 pub(crate) mod copied;
@@ -14,6 +15,7 @@ pub(crate) mod expiring;
 mod follow;
 mod forwards;
 pub(crate) mod garbage;
+mod get;
 pub(crate) mod hints;
 mod list;
 mod list_many;

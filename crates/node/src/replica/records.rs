@@ -2,7 +2,7 @@
 //!
 //! Invariant: only [`Records`] changes a record or its entry in the digest index, and it changes
 //! both in one atomic batch. So the [trees](super::trees), the [sizes](super::sizes), the logs of
-//! watches and the notes about expiries miss no change.
+//! watches, the notes about expiries and the [cache](super::cache) miss no change.
 
 use std::sync::{
     Arc,
@@ -18,6 +18,7 @@ use crate::{
     planted::{self, Bug},
     record::{Record, RecordAt, partition_of},
     replica::{
+        cache::Cache,
         changes::{Changes, SAVED_LOGS},
         expiring::Expiring,
         garbage::{Garbage, garbage_in},
@@ -38,6 +39,7 @@ pub(crate) struct Records {
     /// The partitions with expiring values.
     pub(crate) expiring: Expiring<u32>,
     pub(crate) sizes: Sizes,
+    pub(crate) cache: Cache,
     /// The number of changes whose outcome is not known yet.
     under_way: AtomicUsize,
     /// Whether the store may have saved logs of watches, which the next change makes wrong.
@@ -78,6 +80,7 @@ pub(crate) struct RecordChange {
 impl RecordChange {
     /// Reports that the transaction is committed.
     pub(crate) fn committed(mut self) {
+        self.records.cache.end_change(&self.record);
         self.committed = true;
     }
 }
@@ -107,6 +110,7 @@ impl Records {
             changes: Changes::new(metrics),
             expiring: Expiring::new(),
             sizes: Sizes::new(),
+            cache: Cache::new(),
             under_way: AtomicUsize::new(0),
             has_saved_sizes: AtomicBool::new(false),
             has_saved_logs: AtomicBool::new(false),
@@ -264,6 +268,7 @@ impl Records {
         tree: Option<TreeChange>,
     ) -> RecordChange {
         self.under_way.fetch_add(1, Ordering::SeqCst);
+        self.cache.begin_change(record);
         if self.has_saved_logs.swap(false, Ordering::SeqCst)
             && !planted::is(Bug::WatchLogOfEarlierRun)
         {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynkv_proto::{Conflict, Digest, Stamp, State};
+use dynkv_proto::{Digest, Stamp, State};
 use dynkv_vclock::HybridClock;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -13,7 +13,7 @@ use crate::{
     env::Env,
     metrics::Metrics,
     planted::{self, Bug},
-    record::{Key, Place, Record},
+    record::{Key, Record},
     replica::{
         actor::Actors, crowded::Crowded, damaged::Damaged, forwards::Forwards, hints::Hints,
         marks::MarksBook, promises::Promises, put_ids::PutIds, records::Records, trees::Trees,
@@ -114,23 +114,6 @@ impl Replica {
             self.damaged.note(&key.record);
         }
         read
-    }
-
-    /// This node's copy of `key` and its decoded state, with every value verified, so that it may
-    /// be returned to a client.
-    pub(crate) fn read_verified(
-        &self,
-        key: &Key,
-        place: &Place,
-        conflict: Conflict,
-    ) -> Result<Option<(Record, State)>, StorageError> {
-        let Some(record) = self.read_at(key, place, conflict)? else { return Ok(None) };
-        let state = match place {
-            Place::Home => self.verify(&record, &key.record)?,
-            // Damaged hints are not repaired, so they are not noted.
-            Place::Fallback(_) => intact(record.decode_state()?)?,
-        };
-        Ok(Some((record, state)))
     }
 
     /// The decoded state of a record of this node, with every value verified.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_net::{Class, Responder};
 use dynkv_proto::{
-    Conflict, Digest, Failure, FailureCode, Frame, FullPutLookupReply, FullReplicaPut, ListBuckets,
+    Conflict, Failure, FailureCode, Frame, FullPutLookupReply, FullReplicaPut, ListBuckets,
     ListBucketsReply, Promise, PromiseReply, PromisedPut, PutLookup, ReplicaGet, ReplicaGetReply,
     ReplicaList, ReplicaListMany, ReplicaListManyReply, ReplicaListReply, ReplicaPutReply, Stamp,
 };
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     core::Core,
-    record::{Incoming, Key, Place},
+    record::{Incoming, Key, Place, Record},
     replica::{Replica, hints::HintError, marks::MergeError, promises::Claim},
     server::answer::{decode, send},
     storage::{Durability, Purpose, ReadFor, StorageError},
@@ -55,27 +55,30 @@ fn key(core: &Core, bucket: String, key: Bytes) -> Result<(Key, Place, Conflict)
 }
 
 pub(super) fn replica_get(core: &Arc<Core>, frame: Frame, responder: Responder) {
-    match decode::<ReplicaGet>(&frame) {
-        Ok(request) if request.promise => {
-            let core = core.clone();
-            tasks::spawn(async move {
-                let promised = promise(&core, &request.bucket, &request.key, request.stamp).await;
-                send(responder, promised.and_then(|()| read_replica(&core, request)));
-            });
-        }
-        Ok(request) if core.replica.storage.reads_may_wait() => {
-            core.metrics.reads_elsewhere.inc();
-            let reader = core.clone();
-            core.replica.storage.read_elsewhere(
-                ReadFor::Request,
-                Box::new(move || {
-                    send(responder, read_replica(&reader, request));
-                }),
-            );
-        }
-        Ok(request) => send(responder, read_replica(core, request)),
-        Err(failure) => send::<Failure>(responder, Err(failure)),
+    let request = match decode::<ReplicaGet>(&frame) {
+        Ok(request) => request,
+        Err(failure) => return send::<Failure>(responder, Err(failure)),
+    };
+    let core = core.clone();
+    if request.promise {
+        tasks::spawn(async move {
+            let promised = promise(&core, &request.bucket, &request.key, request.stamp).await;
+            send(responder, promised.and_then(|()| read_replica(&core, request, false)));
+        });
+        return;
     }
+    let may_wait = core.replica.storage.reads_may_wait() && {
+        let partitions = core.cluster.view().membership.partitions();
+        let key = Key::new(request.bucket.clone(), request.key.0.clone(), partitions);
+        core.replica.get_may_wait(&key, request.have)
+    };
+    if !may_wait {
+        return send(responder, read_replica(&core, request, true));
+    }
+    core.metrics.reads_elsewhere.inc();
+    let storage = core.replica.storage.clone();
+    let read = move || send(responder, read_replica(&core, request, true));
+    storage.read_elsewhere(ReadFor::Request, Box::new(read));
 }
 
 /// Makes the promises in `stamp`, which another node has made, unless this node has.
@@ -94,7 +97,12 @@ async fn promise(core: &Core, bucket: &str, key: &[u8], stamp: Stamp) -> Result<
         .map_err(|error| take_failure(core, &error))
 }
 
-fn read_replica(core: &Core, request: ReplicaGet) -> Result<(ReplicaGetReply, Bytes), Failure> {
+/// Only a client's get may be answered without the stored record.
+fn read_replica(
+    core: &Core,
+    request: ReplicaGet,
+    is_get: bool,
+) -> Result<(ReplicaGetReply, Bytes), Failure> {
     core.metrics.replica_reads.inc();
     let (key, place, conflict) = key(core, request.bucket, request.key.0)?;
     // If the requester knows of a decision that this disk has missed, the disk is outdated: do not
@@ -112,27 +120,21 @@ fn read_replica(core: &Core, request: ReplicaGet) -> Result<(ReplicaGetReply, By
     // Read the stamp first: marks that are too low cost a retry, marks that are too high let
     // removed versions return.
     let stamp = core.replica.stamp(&key);
-    let record = core
-        .replica
-        .read_at(&key, &place, conflict)
-        .map_err(|error| storage_failure(core, &error))?;
-    let held: Option<Digest> = match &record {
-        Some(record) => Some(record.digest().map_err(|error| storage_failure(core, &error))?),
-        None => None,
-    };
-    let same = held == request.have;
-    let state = match record {
-        Some(record) if !same => {
-            if place == Place::Home {
-                core.replica
-                    .verify(&record, &key.record)
-                    .map_err(|error| storage_failure(core, &error))?;
-            }
-            // The coordinator verifies the values of hints.
-            record.state
+    let replica = &core.replica;
+    let with_digest =
+        |read: Option<Record>| read.map(|it| Ok((it.digest()?, it.state))).transpose();
+    let held = match (&place, request.have) {
+        // The coordinator verifies the values of hints.
+        (Place::Fallback(_), _) => replica.read_at(&key, &place, conflict).and_then(with_digest),
+        _ if !is_get || replica.damaged.contains(&key.record) => {
+            replica.read_intact(&key).and_then(with_digest)
         }
-        _ => Bytes::new(),
+        (_, Some(have)) if replica.confirms(&key, have) => Ok(Some((have, Bytes::new()))),
+        _ => replica.get(&key, &place, conflict).map(|own| own.map(|it| (it.digest, it.bytes))),
     };
+    let (digest, state) = held.map_err(|error| storage_failure(core, &error))?.unzip();
+    let same = digest == request.have;
+    let state = state.filter(|_| !same).unwrap_or_default();
     let epoch = core.configurations.epoch_after_read(key.partition.0, stamp.0);
     Ok((ReplicaGetReply { same, stamp: Stamp(epoch, stamp.1) }, state))
 }
@@ -220,7 +222,7 @@ pub(super) async fn promise_and_read(
         promised = Some(promise.await.map_err(failed)?);
     }
     let reader = core.clone();
-    let read = core.replica.read_without_delay(move |_| Ok(read_replica(&reader, get)));
+    let read = core.replica.read_without_delay(move |_| Ok(read_replica(&reader, get, false)));
     let (reply, state) = read.await.map_err(failed)??;
     Ok((PromiseReply::new(reply, promised), state))
 }

@@ -1,0 +1,46 @@
+//! The cache of records, on a single node, so that no other replica hides a wrong answer.
+
+use std::time::Duration;
+
+use dynkv_node::storage::Space;
+use tokio::time::sleep;
+
+use crate::{
+    checker::Violation,
+    keepers::ensure,
+    world::{World, simulate},
+};
+
+/// No get returns a replaced, deleted or damaged record, and a verification reads the disk.
+pub(crate) fn gets_return_only_the_current_record(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut world = World::new(seed, 1);
+        world.create_cluster(16, 1, 0).await;
+        let client = world.client(Duration::from_secs(5)).await;
+        // The second get finds what the first one has cached.
+        let twice = async |key: &'static str| {
+            drop(client.get("b", key).await);
+            client.get("b", key).await
+        };
+        let mut read = twice("hot").await.expect("no faults");
+        for value in [Some(vec![1; 4000]), None, Some(vec![2; 4000]), Some(vec![3; 4000])] {
+            match value.clone() {
+                Some(value) => client.put("b", "hot", value).context(&read.context).await.map(drop),
+                None => client.delete("b", "hot").context(&read.context).await.map(drop),
+            }
+            .expect("no faults");
+            read = twice("hot").await.expect("no faults");
+            let values = read.siblings.iter().map(|it| it.value.to_vec());
+            ensure(values.eq(value), "a get returns the latest write")?;
+        }
+        assert_eq!(world.counters()["reads_cached"], 4);
+
+        client.put("b", "cold", vec![4; 4000]).await.expect("no faults");
+        assert_eq!(world.hosts[0].disk.flip_bits(Space::Records, 1), 2);
+        ensure(twice("cold").await.is_err(), "a damaged value is not returned")?;
+        client.verify(world.hosts[0].id).await.expect("the node is up");
+        sleep(Duration::from_secs(10)).await;
+        let health = client.health(world.hosts[0].id).await.expect("the node is up");
+        ensure(health.records_unhealed == 2, "a verification reads the disk")
+    })
+}
