@@ -365,4 +365,22 @@ bugs! {
     RestoredEnrolsAsEmpty,
     /// A refill asks only the keepers that the ring names now.
     RefillIgnoresLists,
+    /// The answer of a sealed replica counts for an enrolment.
+    SealedReplicaEnrols,
+    /// A keeper takes part in a round of any epoch.
+    RoundIgnoresEpochs,
+    /// A replica checks its list only in the first step of a round.
+    ListCheckedOnce,
+    /// A node is struck off although it has enrolled since its denial.
+    StruckOffAfterAnyDenial,
+    /// A node denies being a keeper while it enrols.
+    DeniesDuringEnrolment,
+    /// A replica decides a round although a node has enrolled since its agreement.
+    EnrolmentLeavesRound,
+    /// A replica does not take over the promise of a node that it strikes off.
+    FormerPromiseForgotten,
+    /// A disk that is being refilled answers a roll call.
+    NewDiskDenies,
+    /// A disk that is being refilled takes part in a round.
+    NewDiskAgrees,
 }

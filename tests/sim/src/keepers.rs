@@ -18,7 +18,7 @@ use crate::{
     world::{World, simulate},
 };
 
-type Verdict = Result<(), Violation>;
+pub(crate) type Verdict = Result<(), Violation>;
 
 /// From this seed on, some random plans have so many hosts that their keepers are limited.
 pub const FIRST_SEED: u64 = 8_000_000;
@@ -38,7 +38,7 @@ pub fn of_key(membership: &Membership, bucket: &str, key: &str) -> Vec<NodeId> {
     )
 }
 
-fn of_partition(membership: &Membership, partition: PartitionId) -> Vec<NodeId> {
+pub(crate) fn of_partition(membership: &Membership, partition: PartitionId) -> Vec<NodeId> {
     [membership.ring().homes(partition), &membership.fallbacks(partition)].concat()
 }
 

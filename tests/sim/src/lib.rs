@@ -27,7 +27,7 @@
 //! - [`founding`]: clusters are founded at the same time, too late, or by mistake
 //! - [`operators`]: missing volumes, partial restores, and disks that are replaced in turn
 //! - [`regions`]: two regions, changes of n, and the named quorums
-//! - [`keepers`]: only a few nodes may hold a partition, and they change
+//! - [`keepers`], [`keeper_races`]: only a few nodes may hold a partition, and they change
 //! - [`watcher`]: clients that keep a copy of a bucket by watching it
 //! - [`sick`]: one member stays sick, and every operation is judged meanwhile
 //! - [`planted`]: bugs that the checker must catch
@@ -55,6 +55,7 @@ pub mod gc_rounds;
 mod heal;
 pub mod history;
 pub mod hosts;
+pub mod keeper_races;
 pub mod keepers;
 pub mod log;
 pub mod members;

@@ -9,7 +9,7 @@ use crate::{
     buckets::Bucket,
     founding, gc_rounds,
     history::Key,
-    keepers, operators,
+    keeper_races, keepers, operators,
     plan::{FaultKind, Plan},
     plans::{self, data, garbage, membership, moving},
     regions::scenarios as regions,
@@ -331,6 +331,14 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::StrangerComparesMarks => Some(keepers::stranger_is_asked_to_stand_in),
         Bug::RestoredEnrolsAsEmpty => Some(keepers::strangers_admit_an_old_snapshot),
         Bug::RefillIgnoresLists => Some(keepers::refill_waits_for_a_displaced_fallback),
+        Bug::SealedReplicaEnrols => Some(keeper_races::enrolment_follows_a_seal),
+        Bug::RoundIgnoresEpochs => Some(keeper_races::round_has_a_former_epoch),
+        Bug::ListCheckedOnce => Some(keeper_races::enrolment_precedes_an_agreement),
+        Bug::StruckOffAfterAnyDenial => Some(keeper_races::enrolment_overtakes_a_denial),
+        Bug::DeniesDuringEnrolment => Some(keeper_races::roll_call_meets_an_enrolment),
+        Bug::EnrolmentLeavesRound => Some(keeper_races::enrolment_precedes_a_decision),
+        Bug::FormerPromiseForgotten => Some(keeper_races::only_a_former_keeper_has_agreed),
+        Bug::NewDiskDenies | Bug::NewDiskAgrees => Some(keeper_races::new_disk_is_asked),
         Bug::MapKeepsEveryId => Some(|seed| {
             Row { fault: Fault::Killed, layout: Layout::Unrelated, seed }.check(Operation::Map)
         }),

@@ -469,8 +469,12 @@ impl World {
     /// An endpoint with the certificate of a node that is not a member. It can send messages that
     /// only nodes may send.
     pub fn non_member(&mut self) -> Endpoint {
+        self.endpoint_of("stranger".parse().expect("a good id"))
+    }
+
+    /// An endpoint on a host of its own, with a certificate of the node `id`.
+    pub fn endpoint_of(&mut self, id: NodeId) -> Endpoint {
         self.clients += 1;
-        let id: NodeId = "stranger".parse().expect("a good id");
         let name = PeerName::node(CLUSTER, id).expect("good names");
         let options = Options { quic_seed: Some(self.random.random()), ..Options::default() };
         let socket = self.network.bind(SocketAddr::new(self.latest_client_ip(), 9000));

@@ -94,7 +94,7 @@ pub(crate) fn marks_of_keeper(
     check_view(&view, asked.view)?;
     check_size(partitions.len(), 0)?;
     // Its former disk may be a replica of a partition that no keeper of these rounds knows about.
-    let is_refilling = is_refilling(&*core.replica.storage);
+    let is_refilling = is_refilling(&*core.replica.storage) && !planted::is(Bug::NewDiskAgrees);
     let refused = asked.rounds.into_iter().filter(|&(partition, epoch)| {
         is_refilling || !are_all_asked(core, &view, partition, epoch)
     });
@@ -154,7 +154,9 @@ fn prepare_within(
     let targets = hint_targets(replica)?;
     let mut epochs = epochs.iter().copied();
     let votes = rounds.iter().map(|&(GcPrepare { partition, round, decided, .. }, ref keys)| {
-        let are_all_asked = |epoch| are_all_asked(core, &view, partition, epoch);
+        let are_all_asked = |epoch| {
+            are_all_asked(core, &view, partition, epoch) || planted::is(Bug::ListCheckedOnce)
+        };
         if view.are_keepers_limited && !epochs.next().is_some_and(are_all_asked) {
             return None;
         }

@@ -192,13 +192,17 @@ pub(crate) async fn answer(
     Enrol { view, partitions }: Enrol,
 ) -> Result<EnrolReply, Failure> {
     check(core, view, &partitions)?;
+    let is_seal_ignored = planted::is(Bug::SealedReplicaEnrols);
     let stamps = core.transact(move |core, tx| {
         let marks = &core.replica.marks;
         let list = |partition| {
             marks.lists.change(tx, partition, |list| list.add([node]));
             // The new keeper would never learn that the round was decided.
-            marks.void_agreement(partition);
-            Stamp(core.configurations.serving_writes(partition), marks.announced(partition))
+            if !planted::is(Bug::EnrolmentLeavesRound) {
+                marks.void_agreement(partition);
+            }
+            let epoch = core.configurations.serving_unless(partition, is_seal_ignored);
+            Stamp(epoch, marks.announced(partition))
         };
         partitions.into_iter().map(list).collect()
     });

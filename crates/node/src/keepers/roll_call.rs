@@ -15,7 +15,7 @@ use crate::{
         wanted::{awaited, wanted},
     },
     planted::{self, Bug},
-    replica::marks::Written,
+    replica::{marks::Written, roles::Role},
     storage::StorageError,
 };
 
@@ -39,7 +39,9 @@ pub(super) async fn hold(core: &Arc<Core>, view: Arc<View>) -> Result<(), Storag
             list.nodes.insert(*node);
             if let Some(theirs) = denied.get(partition) {
                 list.nodes.remove(node);
-                *promise = (*theirs).max(*promise);
+                if !planted::is(Bug::FormerPromiseForgotten) {
+                    *promise = (*theirs).max(*promise);
+                }
             }
         }
     }
@@ -61,7 +63,7 @@ pub(super) async fn hold(core: &Arc<Core>, view: Arc<View>) -> Result<(), Storag
         for (partition, (after, promise)) in lists {
             // A node may have enrolled again since its denial.
             marks.lists.change(tx, partition, |list| {
-                if list.uses == after.uses {
+                if list.uses == after.uses || planted::is(Bug::StruckOffAfterAnyDenial) {
                     *list = after;
                 }
             });
@@ -91,10 +93,11 @@ async fn denials(
 pub(crate) fn answer(core: &Core, request: RollCall) -> Result<RollCallReply, Failure> {
     check(core, request.view, &request.partitions)?;
     // Its former disk may return, and its refill must learn what that disk has kept.
-    if is_refilling(&*core.replica.storage) {
+    if is_refilling(&*core.replica.storage) && !planted::is(Bug::NewDiskDenies) {
         return Err(refusal(core, FailureCode::Stale, "its disk is being refilled"));
     }
     let marks = &core.replica.marks;
-    let denied = request.partitions.into_iter().filter(|it| marks.roles.of(*it).is_none());
+    let denies = |role| role == Role::Changing && planted::is(Bug::DeniesDuringEnrolment);
+    let denied = request.partitions.into_iter().filter(|it| marks.roles.of(*it).is_none_or(denies));
     Ok(RollCallReply { denied: denied.map(|it| (it, marks.promised(it))).collect() })
 }

@@ -65,7 +65,8 @@ pub(crate) fn are_all_asked(core: &Core, view: &View, partition: u32, epoch: u64
         && with_fate(view, &members, Fate::Missing).next().is_none()
         && (configurations.lacks_data(partition) || marks.lists.rely(partition, is_exact))
         && !configurations.is_sealed(partition)
-        && [members.epoch, configurations.members(PartitionId(partition)).epoch] == [epoch; 2]
+        && ([members.epoch, configurations.members(PartitionId(partition)).epoch] == [epoch; 2]
+            || planted::is(Bug::RoundIgnoresEpochs))
 }
 
 /// Whether most replicas have their disks, so that their lists name all keepers.

@@ -262,7 +262,7 @@ impl Configurations {
         self.serving_unless(partition, planted::is(Bug::NoSealOnWrites))
     }
 
-    fn serving_unless(&self, partition: u32, seal_ignored: bool) -> u64 {
+    pub(crate) fn serving_unless(&self, partition: u32, seal_ignored: bool) -> u64 {
         let state = self.state();
         match state.cells.get(partition as usize) {
             Some(cell)
