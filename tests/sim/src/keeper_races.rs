@@ -263,7 +263,7 @@ pub fn new_disk_is_asked(seed: u64) -> Verdict {
         stage.world.kill(node);
         stage.world.hosts[node].disk.wipe();
         stage.world.start(node);
-        sleep(4 * SETTLE).await;
+        sleep(2 * SETTLE).await;
         assert!(stage.client.redundancy(stage.id(node), TIMEOUT).await.expect("up").is_refilling);
         let fallback = stage.connect(node).await;
         ensure(!fallback.begins_round(0).await, "a round waits for a refill")?;
