@@ -14,6 +14,7 @@ use crate::{
         garbage::{Garbage, garbage_in, record_without_garbage, without_garbage},
         marks::{MarksBook, MergeError, Written, merged_marks},
         repair::tests as repair,
+        roles::Role,
     },
     storage::{Done, Durability, MemoryStorage, Space, Storage, Transaction},
 };
@@ -294,5 +295,40 @@ proptest! {
         prop_assert_eq!(since_ms == 0, without_garbage(before.clone(), 0) == Some(before.clone()));
         prop_assert_eq!(leaves_nothing, without_garbage(before.clone(), 0).is_none());
         prop_assert!(since_ms == 0 || since_ms == before.latest_time().wall_ms().max(1));
+    }
+}
+
+/// The fixtures of format 6 have too few hosts for these entries.
+#[test]
+fn roles_and_lists_keep_their_stored_bytes() {
+    let pinned: [(&[u8], &[u8]); 3] = [
+        (b"roles", b"\xa3\x00\x66Keeper\x01\x68Changing\x19\x01\x02\x69Returning"),
+        (b"keepers/\x00\x00", b"\xa2\x65nodes\x82\x62n1\x62n2\x69is_closed\xf4"),
+        (b"keepers/\x01\x02", b"\xa2\x65nodes\x82\x62n1\x62n2\x69is_closed\xf5"),
+    ];
+    let roles = [(0, Role::Keeper), (1, Role::Changing), (258, Role::Returning)];
+    let lists = [(0, false), (258, true)];
+    let nodes = ["n1", "n2"].map(|id| id.parse().unwrap());
+    let Member { storage, book } = Member::new();
+    roles.iter().for_each(|(partition, role)| book.roles.set(&[*partition], Some(*role)));
+    let store = move |tx: &mut Transaction<'_>| {
+        book.roles.store(tx, &[], None);
+        for (partition, is_closed) in lists {
+            book.lists.change(tx, partition, |list| {
+                list.add(nodes);
+                list.is_closed = is_closed;
+            });
+        }
+        Box::new(drop) as Done
+    };
+    storage.submit(Durability::Disk, Box::new(store)).unwrap();
+    for (key, value) in pinned {
+        assert_eq!(storage.get(Space::Meta, key).unwrap(), Some(Bytes::from_static(value)));
+    }
+    let book = Member::on(storage).book;
+    assert_eq!(book.roles.all(512), roles.into());
+    for (partition, is_closed) in lists {
+        let list = book.lists.get(partition);
+        assert_eq!((list.nodes, list.is_closed), (nodes.into(), is_closed));
     }
 }
