@@ -17,6 +17,8 @@ EARLY = ("0.1.0", "0.1.1")
 # These lack counters, touches, quotas, backup folders and hosts with several nodes.
 WITHOUT_COUNTERS = (*EARLY, "0.1.2")
 NODES = ["n1", "n2", "n3", "n4", "n5"]
+PARTITIONS = 64
+REPLICAS = 3
 WAIT_S = 120
 # `dyn` of 0.1.1 can end with this code while a seed stops, and must be repeated: docs/upgrading.md.
 UNREACHABLE = 6
@@ -62,18 +64,21 @@ def expect(what: str, found: object, wanted: object) -> None:
 
 
 class Cluster:
-    """Five nodes with their files in `folder`. Commands use `dyn` of `release`."""
+    """The nodes `names`, with their files in `folder`. Commands use `dyn` of `release`."""
 
-    def __init__(self, release: str, dyn: Path, folder: Path, host: str) -> None:
+    def __init__(
+        self, release: str, dyn: Path, folder: Path, host: str, names: list[str] = NODES
+    ) -> None:
         http = release != "0.1.0"
         self.release = release
+        self.names = names
         self.dyn = dyn
         self.folder = folder
         self.nodes = Nodes(dyn, folder, "--data-dir data-{node}", host, keeps_logs=True)
-        self.gateways = dict.fromkeys(NODES, f"{host}:0") if http else {}
+        self.gateways = dict.fromkeys(names, f"{host}:0") if http else {}
         self.run("cert ca --cluster shop --dir ca --days 36500")
-        self.node_counts = dict.fromkeys(NODES, 1)
-        for node in NODES:
+        self.node_counts = dict.fromkeys(names, 1)
+        for node in names:
             self.certify(node)
 
     def certify(self, node: str, more: str = "") -> None:
@@ -113,7 +118,7 @@ class Cluster:
         """Starts these nodes, and founds the cluster."""
         for node in nodes:
             self.start(node, self.dyn)
-        self.nodes.create("--partitions 64", client="--days 36000")
+        self.nodes.create(f"--partitions {PARTITIONS}", client="--days 36000")
 
     def settle(self, dyn: Path | None = None) -> None:
         """Waits until all nodes serve, nothing moves and no hint waits."""

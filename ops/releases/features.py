@@ -4,7 +4,11 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
-from cluster import EARLY, Cluster, expect, wait
+from cluster import EARLY, PARTITIONS, REPLICAS, Cluster, expect, wait
+
+# The keepers of a partition. A cluster with more hosts adds the limit.
+KEEPERS = REPLICAS + 6
+DELETED_KEYS = 32
 
 
 def check_data(cluster: Cluster, dyn: Path) -> None:
@@ -52,6 +56,25 @@ def check_counters(cluster: Cluster, dyn: Path) -> None:
         expect(f"whether {key} has more than a day", left_ms > 86_400_000, wanted=True)
 
 
+def check_keepers(cluster: Cluster, dyn: Path) -> None:
+    """A large cluster limits its keepers, and collects tombstones afterwards."""
+    if len(cluster.names) <= KEEPERS:
+        return
+
+    def total(metric: str) -> float:
+        lines = cluster.run("metrics", dyn).splitlines()
+        return sum(float(line.split()[-1]) for line in lines if line.startswith(f"dynkv_{metric}"))
+
+    wait("the limit of keepers", lambda: total("partitions_kept") == KEEPERS * PARTITIONS)
+    for number in range(DELETED_KEYS):
+        cluster.run(f"put doomed/{number} v", dyn)
+        cluster.run(f"delete doomed/{number}", dyn)
+    tombstones = 'bucket_tombstones{bucket="doomed"'
+    wait("all copies of the tombstones", lambda: total(tombstones) == REPLICAS * DELETED_KEYS)
+    cluster.run("bucket set doomed grace_ms=0", dyn)
+    wait("the collection of tombstones", lambda: total(tombstones) == 0)
+
+
 # For each feature: commands that are refused without it, and a check after they have succeeded.
 FEATURES: dict[str, tuple[list[str], Callable[[Cluster, Path], None] | None]] = {
     # A cluster of 0.1.0 may lack it.
@@ -80,7 +103,7 @@ FEATURES: dict[str, tuple[list[str], Callable[[Cluster, Path], None] | None]] = 
     # These refuse no command.
     "resilience": ([], None),
     "long_history": ([], None),
-    "keepers": ([], None),
+    "keepers": ([], check_keepers),
 }
 
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Upgrades five nodes of a release to this checkout, under checked reads and writes.
+"""Upgrades the nodes of a release to this checkout, under checked reads and writes.
 
 The nodes restart one by one, and one of them goes back once. Those of 0.1.0 restart together.
 Then the features that the release lacks are enabled and used.
@@ -17,7 +17,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from buckets import Bucket, of_dyn, of_python
-from cluster import COMMITS, EARLY, NODES, Cluster, build, checkout, expect, wait
+from cluster import COMMITS, EARLY, NODES, REPLICAS, Cluster, build, checkout, expect, wait
 from features import use_features
 from nodes import ROOT
 
@@ -92,7 +92,7 @@ def one_by_one(cluster: Cluster, new: Path) -> list[Writer]:
         Writer("new-dyn", of_dyn(cluster, new)),
         Writer("old-python", of_python(cluster)),
     ]
-    steps = [("n1", new), ("n2", new), ("n2", old), *((node, new) for node in NODES[1:])]
+    steps = [("n1", new), ("n2", new), ("n2", old), *((node, new) for node in cluster.names[1:])]
     with load(writers) as step:
         for node, dyn in steps:
             cluster.stop(node)
@@ -101,7 +101,7 @@ def one_by_one(cluster: Cluster, new: Path) -> list[Writer]:
             cluster.settle()
             step()
             print(f"{node} runs {release if dyn == old else 'this checkout'}", flush=True)
-        for node in NODES if release in EARLY else []:
+        for node in cluster.names if release in EARLY else []:
             cluster.stop(node)
             cluster.run(f"node convert --data-dir data-{node}", new)
             cluster.start(node, new)
@@ -116,14 +116,14 @@ def all_at_once(cluster: Cluster, new: Path) -> list[Writer]:
     writers = [Writer(f"dyn{number}", of_dyn(cluster, cluster.dyn)) for number in range(3)]
     with load(writers) as step:
         step()
-    for node in NODES:
+    for node in cluster.names:
         cluster.stop(node)
     cluster.start("n1", new)
     cluster.start("n2", cluster.dyn)
     for dyn, node in (cluster.dyn, "n1"), (new, "n2"):
         check_refusal(cluster, dyn, node)
     cluster.stop("n2")
-    for node in NODES[1:]:
+    for node in cluster.names[1:]:
         cluster.start(node, new)
     for writer in writers:
         writer.buckets = of_dyn(cluster, new)
@@ -151,14 +151,18 @@ def main() -> None:
     parser.add_argument("release", choices=COMMITS, nargs="?", default=list(COMMITS)[-1])
     parser.add_argument("--old", type=Path, help="`dyn` of that release, instead of building it")
     parser.add_argument("--new", type=Path, help="`dyn` of this checkout, instead of building it")
+    parser.add_argument("--hosts", type=int, default=len(NODES), help="default: %(default)s")
     args = parser.parse_args()
+    if args.hosts < REPLICAS:
+        parser.error(f"--hosts must be at least {REPLICAS}, the number of replicas")
+    names = [f"n{number + 1}" for number in range(args.hosts)]
     old = args.old.resolve() if args.old else build(checkout(args.release))
     new = args.new.resolve() if args.new else build(ROOT)
     rolls = args.release != "0.1.0"
     folder = Path(tempfile.mkdtemp(prefix="dynkv-upgrade-"))
     print(f"after a failure, data and logs stay in {folder}", flush=True)
-    with closing(Cluster(args.release, old, folder, "127.0.0.1")) as cluster:
-        cluster.create(NODES)
+    with closing(Cluster(args.release, old, folder, "127.0.0.1", names)) as cluster:
+        cluster.create(names)
         cluster.run("bucket set b pr=2 pw=2")
         cluster.settle()
         writers = one_by_one(cluster, new) if rolls else all_at_once(cluster, new)
