@@ -565,7 +565,7 @@ fn identity(authority: &CertificateAuthority, name: &PeerName) -> Identity {
 
 /// Adds the counters of `node`. Counters with labels are summed.
 fn add_counters(counters: &mut BTreeMap<String, u64>, node: &Node) {
-    for line in node.metrics().lines() {
+    for line in node.metrics().lines().filter(|line| !line.starts_with('#')) {
         if let Some((name, rest)) = line.split_once("_total")
             && let Some((_, count)) = rest.rsplit_once(' ')
             && let (Some(name), Ok(count)) = (name.strip_prefix("dynkv_"), count.parse::<u64>())

@@ -302,11 +302,11 @@ proptest! {
 #[test]
 fn roles_and_lists_keep_their_stored_bytes() {
     let pinned: [(&[u8], &[u8]); 3] = [
-        (b"roles", b"\xa3\x00\x66Keeper\x01\x68Changing\x19\x01\x02\x69Returning"),
+        (b"roles", b"\xa4\x00\x66Keeper\x01\x68Changing\x02\x65Guest\x19\x01\x02\x69Returning"),
         (b"keepers/\x00\x00", b"\xa2\x65nodes\x82\x62n1\x62n2\x69is_closed\xf4"),
         (b"keepers/\x01\x02", b"\xa2\x65nodes\x82\x62n1\x62n2\x69is_closed\xf5"),
     ];
-    let roles = [(0, Role::Keeper), (1, Role::Changing), (258, Role::Returning)];
+    let roles = [(0, Role::Keeper), (1, Role::Changing), (2, Role::Guest), (258, Role::Returning)];
     let lists = [(0, false), (258, true)];
     let nodes = ["n1", "n2"].map(|id| id.parse().unwrap());
     let Member { storage, book } = Member::new();
