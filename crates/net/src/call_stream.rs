@@ -146,6 +146,9 @@ impl CallStream {
             }
             if batch.is_empty() {
                 self.wake.notified().await;
+                // The other tasks that are ready add their requests first. These then share
+                // datagrams, and the peer wakes its storage thread once for all of them.
+                tokio::task::yield_now().await;
                 continue;
             }
             if let Err(error) = send.write_all_chunks(batch.chunks()).await {

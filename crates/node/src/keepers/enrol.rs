@@ -105,7 +105,7 @@ fn begin(
 fn begin_as_guest(core: &Core, view: &View, partition: u32) -> Option<(Vec<NodeId>, Attempt)> {
     let (me, members) = (core.cluster.me.id, core.configurations.members(PartitionId(partition)));
     let (marks, storage) = (&core.replica.marks, &*core.replica.storage);
-    // A disk with a past may have last copies, or marks that would vouch for an old replica.
+    // A returned disk may have last copies, and earlier marks would vouch for an old replica.
     let may_begin = marks.roles.of(partition).is_none_or(|it| it == Role::Changing)
         && members.homes.contains(&me)
         && marks.promised(partition) == Round::default()
