@@ -23,7 +23,7 @@ pub(crate) struct Verified {
 }
 
 impl Replica {
-    /// Whether another thread should read the key, for a requester whose copy has the digest `have`.
+    /// Whether another thread should read the key, for a requester with the digest `have`.
     pub(crate) fn get_may_wait(&self, key: &Key, have: Option<Digest>) -> bool {
         let cached = || self.records.cache.get(&key.record);
         self.storage.reads_may_wait()
