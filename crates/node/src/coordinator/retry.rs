@@ -28,6 +28,10 @@ const TRIED_MAX: usize = 64;
 /// Looking up earlier attempts may take this fraction (one third) of the time left.
 pub(super) const LOOKUP_FRACTION: u32 = 3;
 
+/// The time of a silent node at the third leader of a conditional write. The client and the second
+/// leader have already waited for it, and a missing answer only leaves the write uncertain.
+const HURRIED_LOOKUP: Duration = Duration::from_millis(8);
+
 /// What became of the earlier attempts of a put.
 #[derive(Default)]
 pub(super) struct Earlier {
@@ -70,9 +74,14 @@ pub(super) async fn find_earlier_attempts(
     let mut witnesses: Vec<NodeId> = homes.iter().copied().filter(is_well).collect();
     let (mut answers, mut dots, mut has_won) = (FuturesUnordered::new(), BTreeSet::new(), false);
     let mut asked = BTreeSet::from([me]);
+    let is_hurried = new.operation.if_tag().is_some() && tried.is_some_and(|it| it.len() > 1);
     loop {
         let nodes = witnesses.drain(..).chain(writers.possible.iter().copied());
         for node in nodes.filter(|it| asked.insert(*it)) {
+            let timeout = match is_hurried && core.peers.is_failing(node) {
+                true => timeout.min(HURRIED_LOOKUP + core.peers.travel_time([node].into_iter())),
+                false => timeout,
+            };
             answers.push(lookup(core, node, frame.clone(), timeout).map(move |it| (node, it)));
         }
         let Some((node, answer)) = answers.next().await else { break };
