@@ -37,7 +37,10 @@ pub(crate) fn gets_return_only_the_current_record(seed: u64) -> Result<(), Viola
 
         client.put("b", "cold", vec![4; 4000]).await.expect("no faults");
         assert_eq!(world.hosts[0].disk.flip_bits(Space::Records, 1), 2);
-        ensure(twice("cold").await.is_err(), "a damaged value is not returned")?;
+        // The client's own checksum would hide that the node has served it.
+        let is_refused = twice("cold").await.is_err_and(|error| error.code().is_some());
+        let is_cached = world.counters()["reads_cached"] > 4;
+        ensure(is_refused && !is_cached, "a damaged value is not returned")?;
         client.verify(world.hosts[0].id).await.expect("the node is up");
         sleep(Duration::from_secs(10)).await;
         let health = client.health(world.hosts[0].id).await.expect("the node is up");

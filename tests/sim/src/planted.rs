@@ -113,15 +113,17 @@ fn seeds_max(bug: Bug) -> u64 {
 /// A seed that caught `bug` when this was written, if the hunt took long. It is tried first.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        Bug::HintRemovedThoughChanged => Some(34),
+        Bug::HintRemovedThoughChanged => Some(115),
         Bug::NodeCountsTwice => Some(225),
-        Bug::NoSealOnReads => Some(128),
-        Bug::AcceptedIgnored | Bug::SealForgotten | Bug::SealTimesOut => Some(60),
-        Bug::DecidedAfterOne | Bug::RetryWithoutLookup => Some(23),
+        Bug::NoSealOnReads => Some(191),
+        Bug::AcceptedIgnored | Bug::SealTimesOut => Some(62),
+        Bug::SealForgotten => Some(47),
+        Bug::DecidedAfterOne => Some(24),
+        Bug::RetryWithoutLookup => Some(6),
         Bug::HintToOneSuccessor => Some(63),
         Bug::AdoptedBeforeDecided => Some(27),
         Bug::GcRestamps => Some(91),
-        Bug::RetryWithoutQuorum => Some(47),
+        Bug::RetryWithoutQuorum => Some(52),
         Bug::FreedByOwnClock => Some(3),
         Bug::GcKeylessDespiteHints => Some(77),
         Bug::DuplicatesUnreported | Bug::ReadOneFewer => Some(9),

@@ -10,7 +10,7 @@ use crate::{
     plan::{Fault, MemberChange, Place, Plan},
     plans::{cut, each_after},
     run::REPLICAS,
-    workload::{Action, Step},
+    workload::Action,
 };
 
 /// The index of the node that joins the first three.
@@ -120,17 +120,16 @@ pub fn replaced_node_reaches_one_replica(seed: u64) -> Plan {
 /// deletes its records. The answer of one replica is enough for a get, but the replaced node is no
 /// replica any more.
 pub fn partition_moves_during_reads(seed: u64) -> Plan {
-    const READERS: usize = 30;
+    const READERS: usize = 40;
     const END: u64 = 15_000;
     let plan = Plan::quiet(2 * seed + 1, 3, END).spares(1);
     let moving = Moving::choose(&plan);
-    let keys = moving.keys(Bucket::All, 6);
+    // Each key is read once, because a cached record does not wait for the disk.
+    let keys = moving.keys(Bucket::All, 4 * READERS);
     let mut links = Vec::new();
-    let mut plan = plan.session(each_after(500, 20, &keys, Action::BlindPut));
-    for reader in 0..READERS {
-        let mut steps = vec![Step::new(10, Action::Get, &keys[reader % keys.len()]); 30];
-        steps[0].wait_ms = 2_000 + 50 * reader as u64;
-        plan = plan.session(steps);
+    let mut plan = plan.session(each_after(200, 0, &keys, Action::BlindPut));
+    for (reader, own) in keys.chunks(4).enumerate() {
+        plan = plan.session(each_after(2_000 + 250 * reader as u64, 10, own, Action::Get));
         let reader = Place::Session(reader + 1);
         links.extend(moving.stay.map(|other| (reader, Place::Node(other))));
         links.push((reader, Place::Node(NEW)));
