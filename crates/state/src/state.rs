@@ -265,7 +265,7 @@ impl State {
 
     /// Encodes the state. Equal states have equal bytes.
     pub fn encode(&self) -> Bytes {
-        let versions = self.siblings.iter().map(|(dot, version)| VersionHeader::new(dot, version));
+        let versions = self.siblings.iter().map(|(dot, version)| version.header(dot));
         let header = to_cbor(&(self.siblings.context(), versions.collect::<Vec<_>>()));
         let values: usize = self.siblings.values().map(|version| version.value.len()).sum();
         let bits = self.hollow_bits();

@@ -3,10 +3,11 @@
 //! The field, the expiry and the life of a version are metadata, because a further part of its
 //! header would change the digests of all stored states.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use bytes::Bytes;
 use dynkv_vclock::{Dot, HybridTime};
+use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{Actor, DecodeError, PutId, array};
@@ -32,7 +33,7 @@ const LIFE: &str = "\0life";
 const HOLLOW: &str = "\0hollow";
 
 /// One version of a key: a value or a tombstone, with its metadata.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 pub struct Version {
     /// When it was written. Only `lww` buckets compare versions by time.
     pub time: HybridTime,
@@ -48,6 +49,19 @@ pub struct Version {
     pub value: Bytes,
     /// The xxh3-64 hash of the value, computed by the writing client.
     pub hash: u64,
+}
+
+impl PartialEq for Version {
+    fn eq(&self, other: &Version) -> bool {
+        // An empty text points to no memory, and on some processors that makes `memcmp` very slow.
+        let same = |a: &[u8], b: &[u8]| a.len() == b.len() && (a.is_empty() || a == b);
+        let Version { time, put_id, tombstone, content_type, meta, value, hash } = self;
+        (*time, *put_id, *tombstone, *hash)
+            == (other.time, other.put_id, other.tombstone, other.hash)
+            && same(content_type.as_bytes(), other.content_type.as_bytes())
+            && *meta == other.meta
+            && same(value, &other.value)
+    }
 }
 
 /// What a [`Version`] holds. The elements of a map come with the name of their field.
@@ -177,6 +191,17 @@ impl Version {
     pub(crate) fn written_len(&self) -> u64 {
         let freed = self.value.is_empty().then(|| self.meta.get(HOLLOW)?.parse().ok()).flatten();
         freed.unwrap_or(self.value.len() as u64)
+    }
+
+    /// Encodes like the [`VersionHeader`] of the version, but copies no metadata.
+    pub(crate) fn header(&self, dot: &Dot<Actor>) -> impl Serialize {
+        let mut meta = Cow::Borrowed(&self.meta);
+        if self.meta.contains_key(HOLLOW) {
+            meta.to_mut().remove(HOLLOW);
+        }
+        let Version { time, put_id, tombstone, content_type, hash, .. } = self;
+        let flags = if *tombstone { TOMBSTONE } else { 0 };
+        (dot.actor, dot.counter, time, put_id, flags, content_type, meta, self.written_len(), hash)
     }
 
     /// Drops the bytes of the value.
