@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-import selectors
+import select
 import socket
 import ssl
 import time
@@ -25,8 +25,6 @@ _IDLE_MAX = 32
 _IDLE_MAX_S = 5.0
 # The time to read an answer that has already arrived.
 _ARRIVED_S = 0.01
-# The default selector would open a descriptor for each request. Windows has no `poll`.
-_SELECTOR = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
 class Address:
@@ -148,6 +146,9 @@ class Pool:
 
 def has_ended(connection: Connection) -> bool:
     """Whether the gateway has closed an idle connection. An open one has nothing to read."""
-    with _SELECTOR() as selector:
-        selector.register(connection.socket, selectors.EVENT_READ)
-        return bool(selector.select(0))
+    # `select` fails for high descriptors, except on Windows, which has no `poll`.
+    if not hasattr(select, "poll"):
+        return bool(select.select([connection.socket], [], [], 0)[0])
+    poll = select.poll()
+    poll.register(connection.socket, select.POLLIN)
+    return bool(poll.poll(0))
