@@ -38,7 +38,6 @@
 mod ballast;
 pub mod batch;
 pub mod buckets;
-mod cache;
 pub mod cart;
 pub mod checker;
 mod converge;
@@ -66,6 +65,7 @@ pub mod plan;
 pub mod plan_file;
 pub mod plans;
 pub mod planted;
+mod reads;
 pub mod regions;
 pub mod replicas;
 pub mod report;

@@ -48,7 +48,7 @@ mod tests {
         // Together, these plans have most kinds of faults.
         let drawn = (1_000_000..1_000_030).map(Plan::draw);
         let written =
-            [plans::fallback_writes_twice(1), plans::moving::partition_moves_during_reads(1)];
+            [plans::fallback_writes_twice(1), plans::moving::new_node_reaches_one_replica(1)];
         for plan in drawn.chain(written) {
             let path = save(&plan).expect("the directory for temporary files is writable");
             assert_eq!(load(&path).expect("a plan"), plan);

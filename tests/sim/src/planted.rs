@@ -103,7 +103,6 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::DamagedReadsAsAbsent
         | Bug::AdmittedByOne
         | Bug::RestoredTakenForEmpty
-        | Bug::LateReadCounts
         | Bug::DiskNamedUnheard => 200,
         _ if scenario(bug).is_some() => 60,
         _ => 1_000,
@@ -218,7 +217,6 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
         Bug::AcknowledgementsKept | Bug::EpochUnchecked => {
             moving::replaced_node_reaches_one_replica(seed)
         }
-        Bug::LateReadCounts => moving::partition_moves_during_reads(seed),
         Bug::GcCopyUnmarked => garbage::rounds_overtake_a_copy(seed),
         Bug::ShrinkWithoutSync => membership::cluster_shrinks_to_one(seed),
         Bug::DroppedWithoutPush | Bug::LeftAtOnce => membership::leaving_node_has_only_copy(seed),
@@ -260,8 +258,9 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         | Bug::HintLeftToNewDisk
         | Bug::GcWithoutMissingDisk => Some(operators::volumes_are_missing),
         Bug::CacheKeepsReplaced | Bug::CacheSkipsChecksums => {
-            Some(crate::cache::gets_return_only_the_current_record)
+            Some(crate::reads::gets_return_only_the_current_record)
         }
+        Bug::LateReadCounts => Some(crate::reads::partitions_move_during_reads),
         Bug::GenerationsMixed => Some(operators::restore_is_partial),
         Bug::RefilledDespiteHints | Bug::RefilledWithoutSpreading => {
             Some(operators::disks_are_replaced_in_turn)

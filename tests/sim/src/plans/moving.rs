@@ -115,27 +115,3 @@ pub fn replaced_node_reaches_one_replica(seed: u64) -> Plan {
         .fault(9_500, 2_500, Fault::Split(vec![moving.stay[0], NEW]));
     cut(plan, 0, END, &links)
 }
-
-/// Many reads wait so long for the disks that the partition moves meanwhile, and the replaced node
-/// deletes its records. The answer of one replica is enough for a get, but the replaced node is no
-/// replica any more.
-pub fn partition_moves_during_reads(seed: u64) -> Plan {
-    const READERS: usize = 40;
-    const END: u64 = 15_000;
-    let plan = Plan::quiet(2 * seed + 1, 3, END).spares(1);
-    let moving = Moving::choose(&plan);
-    // Each key is read once, because a cached record does not wait for the disk.
-    let keys = moving.keys(Bucket::All, 4 * READERS);
-    let mut links = Vec::new();
-    let mut plan = plan.session(each_after(200, 0, &keys, Action::BlindPut));
-    for (reader, own) in keys.chunks(4).enumerate() {
-        plan = plan.session(each_after(2_000 + 250 * reader as u64, 10, own, Action::Get));
-        let reader = Place::Session(reader + 1);
-        links.extend(moving.stay.map(|other| (reader, Place::Node(other))));
-        links.push((reader, Place::Node(NEW)));
-    }
-    let plan = plan.fault(2_000, 0, Fault::Change(MemberChange::Join(NEW)));
-    let plan =
-        (0..=NEW).fold(plan, |plan, node| plan.fault(1_500, END, Fault::SlowReads(node, 1_500)));
-    cut(plan, 0, END, &links)
-}

@@ -1,13 +1,15 @@
-//! The cache of records, on a single node, so that no other replica hides a wrong answer.
+//! Gets from the cache and from a slow disk. With n = 1, no other replica hides a wrong answer.
 
 use std::time::Duration;
 
 use dynkv_node::storage::Space;
+use dynkv_ring::Change;
 use tokio::time::sleep;
 
 use crate::{
     checker::Violation,
     keepers::ensure,
+    regions::commit,
     world::{World, simulate},
 };
 
@@ -44,6 +46,32 @@ pub(crate) fn gets_return_only_the_current_record(seed: u64) -> Result<(), Viola
         client.verify(world.hosts[0].id).await.expect("the node is up");
         sleep(Duration::from_secs(10)).await;
         let health = client.health(world.hosts[0].id).await.expect("the node is up");
-        ensure(health.records_unhealed == 2, "a verification reads the disk")
+        ensure(health.records_unhealed == 2, "a verification reads the disk")?;
+        ensure(twice("hot").await.is_err(), "the cache hides no known damage")
+    })
+}
+
+/// Reads wait so long for the disk that their partitions move, and the node deletes its records.
+pub(crate) fn partitions_move_during_reads(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut world = World::new(seed, 2);
+        world.create_cluster(16, 1, 1).await;
+        let client = world.client(Duration::from_secs(60)).await;
+        let keys = (0..64).map(|number| format!("k{number}"));
+        for key in keys.clone() {
+            client.put("b", key, "v").await.expect("no faults");
+        }
+        world.hosts[0].disk.set_reads_wait(Duration::from_secs(6));
+        let gets: Vec<_> =
+            keys.map(|it| tokio::spawn(client.get("b", it).pr(1).into_future())).collect();
+        sleep(Duration::from_millis(10)).await;
+        // The reads of the move do not wait.
+        world.hosts[0].disk.set_reads_wait(Duration::ZERO);
+        commit(&client, [Change::Join(world.member(1))]).await;
+        for get in gets {
+            let read = get.await.expect("no panic");
+            ensure(!read.is_ok_and(|it| it.is_absent()), "a get returns the latest write")?;
+        }
+        Ok(())
     })
 }
