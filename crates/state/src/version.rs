@@ -300,3 +300,24 @@ impl VersionHeader {
         self.meta.contains_key(HOLLOW)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cbor::to_cbor;
+
+    #[test]
+    fn both_headers_have_the_same_bytes() {
+        let (dot, mut value) = (Dot::new(Actor(1, 2), 3), Version::new(PutId(4), "value"));
+        value.content_type = "text/plain".into();
+        value.set_expires_ms(Some(6));
+        let mut hollow = value.clone();
+        hollow.make_hollow();
+        for version in [value, hollow, Version { tombstone: true, ..Version::new(PutId(7), "") }] {
+            assert_eq!(
+                to_cbor(&version.header(&dot)),
+                to_cbor(&VersionHeader::new(&dot, &version))
+            );
+        }
+    }
+}

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use crate::{metrics::Metrics, record::parse_record_key};
 
-/// Limit for the records noted. Reads and the scrub will find the others again.
+/// Limit for the records noted. The scrub will find the others again.
 const NOTED_MAX: usize = 10_000;
 
 /// Keys of damaged records.

@@ -1,6 +1,6 @@
 //! Reads this node's copy of a key for a client's request.
 //!
-//! Only these reads use the [cache](super::cache). Verifying and repairs must see the store itself.
+//! Only these reads use the [cache](super::cache). Verifying and healing must see the store itself.
 
 use bytes::Bytes;
 use dynkv_proto::{Conflict, Digest, State};
@@ -9,6 +9,7 @@ use crate::{
     planted::{self, Bug},
     record::{Key, Place},
     replica::{
+        cache::Entry,
         store::{Replica, intact},
         trees::index::{index_key, parse_value, place_of},
     },
@@ -22,12 +23,26 @@ pub(crate) struct Verified {
     pub(crate) state: State,
 }
 
+impl Verified {
+    /// Memory can be damaged, too, and read repair would spread a damaged header.
+    fn from_cache(Entry { digest, state }: Entry) -> Option<Verified> {
+        let bytes = state.filter(|bytes| State::digest(bytes).is_ok_and(|it| it == digest))?;
+        let state = State::decode(bytes.clone()).ok()?;
+        let is_intact = state.is_intact() || planted::is(Bug::CacheSkipsChecksums);
+        is_intact.then_some(Verified { digest, bytes, state })
+    }
+}
+
 impl Replica {
+    /// A record whose stored copy is known to be damaged does not count as cached.
+    fn cached(&self, key: &Key) -> Option<Entry> {
+        self.records.cache.get(&key.record).filter(|_| !self.damaged.contains(&key.record))
+    }
+
     /// Whether another thread should read the key, for a requester with the digest `have`.
     pub(crate) fn get_may_wait(&self, key: &Key, have: Option<Digest>) -> bool {
-        let cached = || self.records.cache.get(&key.record);
         self.storage.reads_may_wait()
-            && cached().is_none_or(|it| it.state.is_none() && Some(it.digest) != have)
+            && self.cached(key).is_none_or(|it| it.state.is_none() && Some(it.digest) != have)
     }
 
     /// Whether the record is known to have this digest. Reads no value.
@@ -55,13 +70,10 @@ impl Replica {
     ) -> Result<Option<Verified>, StorageError> {
         let cache = &self.records.cache;
         if *place == Place::Home
-            && let Some(entry) = cache.get(&key.record)
-            && let Some(bytes) = entry.state
-            && let Ok(state) = State::decode(bytes.clone())
-            && (state.is_intact() || planted::is(Bug::CacheSkipsChecksums))
+            && let Some(verified) = self.cached(key).and_then(Verified::from_cache)
         {
             self.metrics.reads_cached.inc();
-            return Ok(Some(Verified { digest: entry.digest, bytes, state }));
+            return Ok(Some(verified));
         }
         let before = cache.before_read(&key.record);
         let Some(record) = self.read_at(key, place, conflict)? else { return Ok(None) };
@@ -75,5 +87,28 @@ impl Replica {
             cache.add(&key.record, before, digest, Some(&record.state));
         }
         Ok(Some(Verified { digest, bytes: record.state, state: state? }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dynkv_proto::{Actor, PutId, Version};
+    use dynkv_vclock::CausalContext;
+
+    use super::*;
+
+    #[test]
+    fn any_flipped_bit_of_a_cached_state_is_noticed() {
+        let (mut state, version) = (State::default(), Version::new(PutId(1), "value"));
+        state.put(Actor(1, 0), &CausalContext::new(), version, Conflict::Siblings).unwrap();
+        let bytes = state.encode();
+        let digest = State::digest(&bytes).unwrap();
+        let read = |bytes| Verified::from_cache(Entry { digest, state: Some(bytes) });
+        assert!(read(bytes.clone()).is_some());
+        for bit in 0..8 * bytes.len() {
+            let mut damaged = bytes.to_vec();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(read(damaged.into()).is_none(), "bit {bit}");
+        }
     }
 }
