@@ -34,6 +34,7 @@ VALUE = "v" * 1000
 CALLS_MAX, SECONDS_MAX = 400, 1.5
 KEYS = 400
 CASES = ["put", "get", "put, asyncio", "get, asyncio", "count on one key", "assign in one map"]
+CASES += ["add to one counter"]
 LISTINGS = ["get among many keys", "list 11 keys", "list 11 keys in order"]
 # Ten keys of `dyn bench` have this prefix, and one more key is put.
 PREFIX = "user00000000012"
@@ -62,6 +63,8 @@ def call_dynkv(client: str, url: str, token: str | None, ca: Path | None) -> Non
     calls["get, asyncio"] = lambda i: awaited.get(f"k{i % KEYS}")
     calls["count on one key"] = lambda _: bucket.update("n", lambda n: n + 1, default=0)
     calls["assign in one map"] = lambda i: bucket.map("m").assign(str(i % 20), i)
+    if hasattr(bucket, "counter"):
+        calls["add to one counter"] = lambda _: bucket.counter("c").add()
     calls["get among many keys"] = lambda i: many.get(f"user{i % KEYS:012}")
     calls["list 11 keys"] = lambda _: eleven(many.keys(PREFIX))
     if "ordered" in inspect.signature(many.keys).parameters:
@@ -84,6 +87,7 @@ def call_redis(port: int) -> None:
     calls["put, asyncio"] = lambda i: replicated(awaited.pipeline(False).set(f"a{i}", VALUE))
     calls["get, asyncio"] = lambda i: awaited.get(f"k{i % KEYS}")
     calls["count on one key"] = lambda _: replicated(peer.pipeline(False).incr("n"))
+    calls["add to one counter"] = calls["count on one key"]
     calls["assign in one map"] = lambda i: replicated(peer.pipeline(False).hset("m", i % 20, i))
 
 

@@ -11,14 +11,14 @@
 # are not installed: no service starts, and nothing is left behind.
 #
 # Environment:
-#   KEYS           number of keys (100000)
+#   KEYS           number of keys (200000)
 #   SECONDS_EACH   duration of each phase (10)
 #   ROUNDS         how often the sides alternate; the tables have medians (5)
 #   DYN            the binary, if no argument names one; built here if unset
 #   TMPDIR         the folder for the data
 set -euo pipefail
 
-keys=${KEYS:-100000}
+keys=${KEYS:-200000}
 seconds=${SECONDS_EACH:-10}
 rounds=${ROUNDS:-5}
 here=$(cd "$(dirname "$0")" && pwd)
