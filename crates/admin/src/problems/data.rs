@@ -145,7 +145,7 @@ pub fn of_copies(rows: &[NodeAnswer<TransfersReply>]) -> Vec<Problem> {
             "few_replicas",
             node,
             format!("still copies {partitions}: until then there is a replica less"),
-            "wait, and stop no other node until `dyn node removable NODE` allows it",
+            "start the members that are down, wait, and stop no other node until `dyn node removable NODE` allows it",
         )
     };
     answers().map(missing).filter(|(_, missing)| *missing > 0).map(problem).collect()

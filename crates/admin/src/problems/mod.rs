@@ -142,7 +142,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     problems.extend(survey.quotas.iter().flat_map(settings::of_quotas));
     problems.extend(data::of_hints(hints));
     problems.extend(data::of_losses(transfers));
-    // While a node copies, its refill waits for that and not for any member.
+    // While a node copies, one problem stands for its copy and its refill.
     let copies = data::of_copies(transfers);
     problems.retain(|it| it.code != "refill" || copies.iter().all(|copy| copy.node != it.node));
     // Its advice is to wait, which brings no disk back.

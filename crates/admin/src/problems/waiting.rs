@@ -61,7 +61,7 @@ impl fmt::Display for Waiting {
         ];
         let kept = text::join(amounts.iter().filter(|it| it.0 > 0).map(|it| &it.1));
         let kept = if self.is_empty() { "nothing" } else { &kept };
-        write!(f, "{} keeps {kept} for {}; ", self.node, text::join(&self.absent))?;
+        write!(f, "{} misses {}, and keeps {kept}; ", self.node, text::join(&self.absent))?;
         let rate = match self.growth_bytes_per_s {
             None => return f.write_str("the growth of its data is not measured yet"),
             Some(0) => return f.write_str("its data does not grow"),
@@ -100,7 +100,7 @@ mod tests {
             let waiting = of_nodes(&[answer("n1", reply.clone())]).remove(0);
             let text = waiting.to_string();
             assert_eq!(waiting.full_in_s, full_in_s);
-            assert!(text.contains("n1 keeps 2 tombstones for n3;"), "{text}");
+            assert!(text.contains("n1 misses n3, and keeps 2 tombstones;"), "{text}");
             assert!(text.ends_with(end), "{text}");
         }
     }

@@ -72,6 +72,7 @@ fn by_host(membership: &Membership, problems: &[Problem]) -> Vec<Problem> {
 /// The problems as text, each with what helps below it. Lines have at most `width` columns, except
 /// for long commands.
 fn as_text(cluster: &str, problems: &[Problem], waiting: &[Waiting], width: usize) -> String {
+    const WAITING_SHOWN: usize = 8;
     const INDENT: usize = 10;
     let wrapped = |text: String| {
         let lines = text::wrapped(&text::one_line(&text), width.saturating_sub(INDENT));
@@ -87,9 +88,14 @@ fn as_text(cluster: &str, problems: &[Problem], waiting: &[Waiting], width: usiz
         let _ = write!(text, "\n\n{severity:INDENT$}{what}");
         let _ = write!(text, "\n{:INDENT$}{}", "", wrapped(problem.help.clone()));
     }
-    for (at, kept) in waiting.iter().filter(|kept| !kept.is_empty()).enumerate() {
+    let mut waiting: Vec<_> = waiting.iter().filter(|kept| !kept.is_empty()).collect();
+    waiting.sort_by_key(|kept| kept.full_in_s.unwrap_or(u64::MAX));
+    for (at, kept) in waiting.iter().take(WAITING_SHOWN).enumerate() {
         let (gap, label) = if at == 0 { ("\n", "waiting") } else { ("", "") };
         let _ = write!(text, "{gap}\n{label:INDENT$}{}", wrapped(kept.to_string()));
+    }
+    if let more @ 1.. = waiting.len().saturating_sub(WAITING_SHOWN) {
+        let _ = write!(text, "\n{:INDENT$}and {more} more: see `dyn diag --json`", "");
     }
     text
 }

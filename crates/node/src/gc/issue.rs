@@ -202,7 +202,7 @@ fn absent(core: &Core, view: &View, partitions: &[u32]) -> Option<String> {
             "{node} may still hold a partition that it no longer needs: tombstones and old context entries stay until it has handed over its records and hints"
         ));
     };
-    let within = if view.are_keepers_limited { "in the partitions that it keeps, " } else { "" };
+    let within = if view.are_keepers_limited { "in the partitions that it may keep, " } else { "" };
     Some(format!(
         "{} of the members cannot be reached, {first} for one: {within}tombstones and old context entries stay until it is back or removed",
         down.len()
