@@ -36,7 +36,10 @@ impl Verified {
 impl Replica {
     /// A record whose stored copy is known to be damaged does not count as cached.
     fn cached(&self, key: &Key) -> Option<Entry> {
-        self.records.cache.get(&key.record).filter(|_| !self.damaged.contains(&key.record))
+        let entry = self.records.cache.get(&key.record);
+        entry.filter(|_| {
+            !self.damaged.contains(&key.record) || planted::is(Bug::CacheSkipsChecksums)
+        })
     }
 
     /// Whether another thread should read the key, for a requester with the digest `have`.
