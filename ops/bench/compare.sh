@@ -14,6 +14,7 @@
 #   KEYS           number of keys (200000)
 #   SECONDS_EACH   duration of each phase (10)
 #   ROUNDS         how often the sides alternate; the tables have medians (5)
+#   DURABLE        if set, leave out the sides that sync fewer copies than they could
 #   DYN            the binary, if no argument names one; built here if unset
 #   TMPDIR         the folder for the data
 set -euo pipefail
@@ -142,11 +143,12 @@ done
 for round in $(seq "$rounds"); do
     side=0
     for binary in "${binaries[@]}"; do
-        record "$binary, default" run_dynkv "$binary"
+        [ -n "${DURABLE:-}" ] || record "$binary, default" run_dynkv "$binary"
         record "$binary, dw 2" run_dynkv "$binary" --dw 2
     done
     record etcd run_etcd
-    for fsync in everysec always; do record "Redis, WAIT 1, fsync $fsync" run_redis "$fsync"; done
+    [ -n "${DURABLE:-}" ] || record "Redis, WAIT 1, fsync everysec" run_redis everysec
+    record "Redis, WAIT 1, fsync always" run_redis always
 done
 
 echo "$keys keys of 16 bytes, values of 1 KiB, 64 requests in flight, $rounds rounds."
