@@ -345,6 +345,8 @@ bugs! {
     CacheKeepsReplaced,
     /// The cache takes and serves records that fail their checksums.
     CacheSkipsChecksums,
+    /// The read before a write takes the cached record, although the disk may have lost it.
+    WriteReadsCache,
     /// A round asks the nodes that the ring names now, and ignores the lists.
     KeepersOfRingOnly,
     /// One replica is enough to enrol a keeper.

@@ -1,8 +1,9 @@
-//! Gets from the cache and from a slow disk. With n = 1, no other replica hides a wrong answer.
+//! Reads from the cache and from a slow disk. With n = 1, no other replica hides a wrong answer.
 
 use std::time::Duration;
 
 use dynkv_node::storage::Space;
+use dynkv_proto::FailureCode;
 use dynkv_ring::Change;
 use tokio::time::sleep;
 
@@ -48,6 +49,34 @@ pub(crate) fn gets_return_only_the_current_record(seed: u64) -> Result<(), Viola
         let health = client.health(world.hosts[0].id).await.expect("the node is up");
         ensure(health.records_unhealed == 2, "a verification reads the disk")?;
         ensure(twice("hot").await.is_err(), "the cache hides no known damage")
+    })
+}
+
+/// One of three disks loses its records. Writes that read first must still see the values.
+pub(crate) fn disk_loses_cached_records(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut world = World::new(seed, 3);
+        world.create_cluster(16, 3, 0).await;
+        let client = world.client(Duration::from_secs(5)).await;
+        for round in 0..60 {
+            let key = format!("k{round}");
+            client.put("b", key.clone(), "old").w(3).await.expect("no faults");
+            for _ in 0..10 {
+                client.get("b", key.clone()).await.expect("no faults");
+            }
+            world.hosts[round / 20].disk.drop_entries(Space::Records, 1);
+            let has_seen = if round % 2 == 0 {
+                let claim = client.put("b", key, "new").if_absent().await;
+                claim.is_err_and(|error| error.code() == Some(FailureCode::Condition))
+            } else {
+                client
+                    .touch("b", key, Duration::from_secs(600))
+                    .await
+                    .is_ok_and(|it| !it.is_absent())
+            };
+            ensure(has_seen, "a write sees the value that two replicas hold")?;
+        }
+        Ok(())
     })
 }
 

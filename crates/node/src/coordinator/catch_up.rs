@@ -47,6 +47,7 @@ async fn catch_up(
     let (is_whole, merged) = loop {
         let r_min = if needs_majority { majority(context) } else { 1 };
         let need = read_quorum(&effective_properties(context, |it| it.r = it.r.max(r_min))?);
+        core.replica.records.cache.evict(&key.record);
         let mut read = Read::new(core, context, key, need);
         match read.until_met().await {
             Ok(()) => break (context.witnesses().are_met(|it| read.has_copy_of(it)), read.merged),

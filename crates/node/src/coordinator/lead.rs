@@ -254,6 +254,7 @@ impl Leader<'_> {
             round.note(me, Some(ballot), core.configurations.serving(self.write.key.partition.0));
         }
         let need = read_quorum(&properties);
+        core.replica.records.cache.evict(&self.write.key.record);
         let mut read = Read::with_round(core, &self.context, &self.write.key, need, Some(&round));
         let met = read.until_met().await;
         // A node that has just started may have learned the time only during the read.

@@ -80,7 +80,7 @@ metrics! {
     puts_possible_duplicate: Counter = Counter::default(), "Retries of puts for which the node could not tell whether they had been applied already";
     siblings_read: Histogram = Histogram::new([0.0, 1.0, 2.0, 3.0, 5.0, 10.0, 30.0, 100.0]), "Visible versions per key read, without the elements of maps";
     reads_elsewhere: Counter = Counter::default(), "Reads that the request thread passed to another thread, because they might have to wait for the disk";
-    reads_cached: Counter = Counter::default(), "Records that gets took from the cache of records";
+    reads_cached: Counter = Counter::default(), "Records that reads took from the cache of records";
     hedged_reads: Counter = Counter::default(), "Reads that asked further replicas because an answer was late or failed";
     read_repairs: Counter = Counter::default(), "States sent to replicas that had returned an older one";
     records_damaged: Counter = Counter::default(), "Records that failed a checksum and were not served";

@@ -93,6 +93,14 @@ impl Cache {
         }
     }
 
+    /// Makes the next read use the store. A write is decided on the stored record, so its read must
+    /// notice if the disk has lost that.
+    pub(crate) fn evict(&self, key: &[u8]) {
+        if !planted::is(Bug::WriteReadsCache) {
+            self.0.lock().entries.remove(key);
+        }
+    }
+
     pub(super) fn begin_change(&self, key: &[u8]) {
         let mut inner = self.0.lock();
         inner.changes[group_of(key)].begun += 1;

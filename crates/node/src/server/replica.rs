@@ -97,7 +97,7 @@ async fn promise(core: &Core, bucket: &str, key: &[u8], stamp: Stamp) -> Result<
         .map_err(|error| take_failure(core, &error))
 }
 
-/// Only a client's get may be answered without the stored record.
+/// With `is_get`, the cache or the index may answer in place of the stored record.
 fn read_replica(
     core: &Core,
     request: ReplicaGet,
