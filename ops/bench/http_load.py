@@ -1,4 +1,4 @@
-"""Load on a gateway from wrk, with TLS and 64 requests in flight, and its CPU time."""
+"""Load on a gateway from wrk, with TLS, and its CPU time."""
 
 import signal
 import subprocess
@@ -33,10 +33,11 @@ def wrk(
     seconds: float,
     pids: list[int],
     at_both_ends: Callable[[], object] = lambda: None,
+    in_flight: int = 64,
 ) -> Cost:
     """Measures a load in which no request may fail. `requests` goes to requests.lua."""
     script = str(Path(__file__).with_name("requests.lua"))
-    words = f"-t 1 -c 64 -d {int(seconds) + WARM_UP_MAX_S} --timeout 30 https://{address}"
+    words = f"-t 1 -c {in_flight} -d {int(seconds) + WARM_UP_MAX_S} --timeout 30 https://{address}"
     command = ["wrk", "-s", script, *words.split(), "--", *requests.split()]
     marks: list[tuple[float, ...]] = []
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as load:

@@ -21,32 +21,41 @@ LOADS = {"gets": 0.0, "half and half": 0.5, "puts": 1.0}
 # Threads with a smaller share under each load are left out.
 SHOWN_PERCENT = 2
 CPU, RATE, BUSIEST = "CPU for a request, µs", "requests a second", "busiest thread, %"
+SWITCHES = "switches of threads for 100 requests"
 
 
 def threads(pid: int) -> dict[str, float]:
-    """The CPU time of each thread. Threads of one name are numbered."""
-    found, names = {}, Counter[str]()
+    """The CPU time of each thread, and the switches to all. Threads of one name are numbered."""
+    found, names = {SWITCHES: 0.0}, Counter[str]()
     for task in sorted(Path(f"/proc/{pid}/task").iterdir(), key=lambda task: int(task.name)):
         # A thread may end meanwhile.
         with suppress(OSError):
             name = (task / "comm").read_text().strip()
             names[name] += 1
-            used_ns = int((task / "schedstat").read_text().split()[0])
+            used_ns, _, turns = map(int, (task / "schedstat").read_text().split())
             found[f"thread {name} #{names[name]}, %"] = used_ns / 1e9
+            found[SWITCHES] += turns
     return found
 
 
-def figures(nodes: Nodes, args: argparse.Namespace, puts: float) -> dict[str, float]:
+def figures(
+    nodes: Nodes, args: argparse.Namespace, puts: float, in_flight: int
+) -> dict[str, float]:
     """Runs one load."""
     pid, address = nodes.processes["n1"].pid, nodes.event("n1", "http")["http"]
     marks = []
+
+    def mark() -> None:
+        marks.append((threads(pid), cpu_s(pid)))
+
     requests = f"{nodes.token()} bench {args.keys} {puts}"
-    cost = wrk(
-        address, requests, args.seconds, [pid], lambda: marks.append((threads(pid), cpu_s(pid)))
-    )
+    cost = wrk(address, requests, args.seconds, [pid], mark, in_flight)
     (before, begun), (after, ended) = marks
+    answered = (ended - begun) * 1e6 / cost.servers
+    switches = 100 * (after.pop(SWITCHES) - before[SWITCHES]) / answered
     shares = {name: 100 * (after[name] - before.get(name, 0)) / (ended - begun) for name in after}
-    return {CPU: cost.servers, RATE: cost.rate, BUSIEST: max(shares.values()), **shares}
+    busiest = max(shares.values())
+    return {CPU: cost.servers, RATE: cost.rate, SWITCHES: switches, BUSIEST: busiest, **shares}
 
 
 def main() -> None:
@@ -54,6 +63,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("dyn", type=Path, nargs="?", help="default: DYN, or else a new build")
     parser.add_argument("--nodes", type=int, nargs=2, default=[3, 8], help="in the two processes")
+    parser.add_argument("--in-flight", type=int, nargs=2, default=[64, 64], help="for each process")
     parser.add_argument("--keys", type=int, default=100_000)
     parser.add_argument("--seconds", type=int, default=10, help="of each measurement")
     parser.add_argument("--rounds", type=int, default=5)
@@ -67,8 +77,8 @@ def main() -> None:
             nodes.bench(f"--phases load --keys {args.keys}")
         for load, puts in LOADS.items():
             for _ in range(args.rounds):
-                for count, nodes in clusters.items():
-                    rounds[count, load].append(figures(nodes, args, puts))
+                for (count, nodes), in_flight in zip(clusters.items(), args.in_flight):
+                    rounds[count, load].append(figures(nodes, args, puts, in_flight))
 
     def middle(count: int, load: str, name: str) -> float:
         return median(one.get(name, 0) for one in rounds[count, load])
