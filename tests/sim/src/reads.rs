@@ -58,9 +58,10 @@ pub(crate) fn disk_loses_cached_records(seed: u64) -> Result<(), Violation> {
         let mut world = World::new(seed, 3);
         world.create_cluster(16, 3, 0).await;
         let client = world.client(Duration::from_secs(5)).await;
+        let ttl = Duration::from_secs(5);
         for round in 0..60 {
             let key = format!("k{round}");
-            client.put("b", key.clone(), "old").w(3).await.expect("no faults");
+            client.put("b", key.clone(), "old").ttl(ttl).w(3).await.expect("no faults");
             for _ in 0..10 {
                 client.get("b", key.clone()).await.expect("no faults");
             }
@@ -69,10 +70,9 @@ pub(crate) fn disk_loses_cached_records(seed: u64) -> Result<(), Violation> {
                 let claim = client.put("b", key, "new").if_absent().await;
                 claim.is_err_and(|error| error.code() == Some(FailureCode::Condition))
             } else {
-                client
-                    .touch("b", key, Duration::from_secs(600))
-                    .await
-                    .is_ok_and(|it| !it.is_absent())
+                let touched = client.touch("b", key.clone(), 100 * ttl).await;
+                sleep(2 * ttl).await;
+                touched.is_ok() && client.get("b", key).await.is_ok_and(|it| !it.is_absent())
             };
             ensure(has_seen, "a write sees the value that two replicas hold")?;
         }
