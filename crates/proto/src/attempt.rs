@@ -8,7 +8,6 @@ use crate::{
 array! {
     /// Two moments of an attempt, in milliseconds since 1970 by the time of the cluster.
     #[derive(Copy)]
-    #[non_exhaustive]
     pub AttemptTimes {
         /// No repetition of the attempt is acknowledged before this moment. 0 if it is not known.
         repeat_after_ms: u64,
@@ -33,7 +32,6 @@ impl AttemptTimes {
 
 message! {
     /// A [`PutWith`] with further fields, which older nodes skip.
-    #[non_exhaustive]
     PUT_WITH, FullPutWith => PutReply {
         /// The put.
         put: Put,
@@ -56,7 +54,6 @@ impl FullPutWith {
 message! {
     /// Asks a node whether it remembers a repetition of a put. Unlike a
     /// [`PutLookup`](crate::PutLookup), it reads no record and binds the node to nothing.
-    #[non_exhaustive]
     FIND_REPETITION, FindRepetition => FindRepetitionReply {
         /// The id of the put.
         put_id: PutId,
@@ -74,7 +71,6 @@ impl FindRepetition {
 
 message! {
     /// The answer to a [`FindRepetition`].
-    #[non_exhaustive]
     FIND_REPETITION_REPLY, FindRepetitionReply {
         /// `None` if the node remembers no repetition, but has not been running for long enough.
         is_repeated: Option<bool>,

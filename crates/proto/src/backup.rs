@@ -7,7 +7,7 @@ use crate::{
 
 message! {
     /// Asks a node for the buckets of which it stores keys.
-    LIST_BUCKETS, ListBuckets => ListBucketsReply {
+    exhaustive LIST_BUCKETS, ListBuckets => ListBucketsReply {
         /// [`ListBucketsReply::next`] of the previous page; `None` for the first page.
         after: Option<Blob>,
     }
@@ -15,7 +15,7 @@ message! {
 
 message! {
     /// A page of bucket names. The same name can be on several pages.
-    LIST_BUCKETS_REPLY, ListBucketsReply {
+    exhaustive LIST_BUCKETS_REPLY, ListBucketsReply {
         /// The names, in byte order.
         buckets: Vec<String>,
         /// Where the next page begins; `None` after the last page.
@@ -26,7 +26,7 @@ message! {
 message! {
     /// Lets a node stop writing to its disk, until [`CreateSnapshot`] arrives or the time is over.
     /// While all nodes are stopped, their snapshots show the same moment.
-    FREEZE, Freeze => FreezeReply {
+    exhaustive FREEZE, Freeze => FreezeReply {
         /// The longest time, in milliseconds. Nodes allow at most a second.
         timeout_ms: u32,
     }
@@ -34,7 +34,7 @@ message! {
 
 message! {
     /// The node has stopped writing.
-    FREEZE_REPLY, FreezeReply {
+    exhaustive FREEZE_REPLY, FreezeReply {
         /// Unused.
         reserved: u8,
     }
@@ -43,7 +43,7 @@ message! {
 message! {
     /// Takes a snapshot of a node's store. The answer comes at once; [`Snapshots`] shows when the
     /// file is complete.
-    CREATE_SNAPSHOT, CreateSnapshot => CreateSnapshotReply {
+    exhaustive CREATE_SNAPSHOT, CreateSnapshot => CreateSnapshotReply {
         /// The name of the snapshot, a part of its file name.
         name: String,
     }
@@ -51,7 +51,7 @@ message! {
 
 message! {
     /// The snapshot is taken, and the node writes its file.
-    CREATE_SNAPSHOT_REPLY, CreateSnapshotReply {
+    exhaustive CREATE_SNAPSHOT_REPLY, CreateSnapshotReply {
         /// Whether the node has written nothing since it was stopped by [`Freeze`].
         frozen: bool,
         /// The path of the file on the node's host.
@@ -61,7 +61,7 @@ message! {
 
 message! {
     /// Asks a node for its snapshots.
-    SNAPSHOTS, Snapshots => SnapshotsReply {
+    exhaustive SNAPSHOTS, Snapshots => SnapshotsReply {
         /// Unused.
         reserved: u8,
     }
@@ -69,7 +69,7 @@ message! {
 
 array! {
     /// A snapshot on a node's disk.
-    pub SnapshotInfo {
+    exhaustive pub SnapshotInfo {
         /// Its name.
         name: String,
         /// When it was taken, in milliseconds since 1970.
@@ -87,7 +87,7 @@ array! {
 
 message! {
     /// The snapshots of a node.
-    SNAPSHOTS_REPLY, SnapshotsReply {
+    exhaustive SNAPSHOTS_REPLY, SnapshotsReply {
         /// The snapshots, oldest first.
         snapshots: Vec<SnapshotInfo>,
     }

@@ -87,7 +87,7 @@ impl Default for BucketProperties {
 
 array! {
     /// A change of a bucket's properties. Properties that are `None` stay as they are.
-    pub BucketChange {
+    exhaustive pub BucketChange {
         /// The bucket.
         bucket: String,
         /// See [`BucketProperties::r`].

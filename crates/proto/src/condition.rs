@@ -14,7 +14,6 @@ pub type Ballot = (HybridTime, NodeId);
 message! {
     /// Reads a replica's state, and asks the replica to acknowledge no conditional write of the key
     /// with a lower ballot.
-    #[non_exhaustive]
     PROMISE, Promise => PromiseReply {
         /// The read.
         get: ReplicaGet,
@@ -36,7 +35,6 @@ impl Promise {
 
 message! {
     /// The state that the replica has read after its promise. Body: as for [`ReplicaGetReply`].
-    #[non_exhaustive]
     PROMISE_REPLY, PromiseReply {
         /// The answer to the read.
         get: ReplicaGetReply,
@@ -55,7 +53,6 @@ impl PromiseReply {
 message! {
     /// A [`ReplicaPut`] of a conditional write. Body: the state. The replica merges it in any case,
     /// but answers with the epoch [`PromisedPut::OVERTAKEN`] if another write has come between.
-    #[non_exhaustive]
     PROMISED_PUT, PromisedPut => ReplicaPutReply {
         /// The write.
         put: ReplicaPut,
@@ -86,7 +83,6 @@ impl PromisedPut {
 
 message! {
     /// A [`ReplicaPut`] with further fields, which older nodes skip.
-    #[non_exhaustive]
     REPLICA_PUT, FullReplicaPut => ReplicaPutReply {
         /// See [`ReplicaPut::bucket`].
         bucket: String,
@@ -113,7 +109,6 @@ impl FullReplicaPut {
 
 message! {
     /// A [`PutLookupReply`] with further fields, which older nodes skip.
-    #[non_exhaustive]
     PUT_LOOKUP_REPLY, FullPutLookupReply {
         /// What became of the put at this node.
         outcome: PutOutcome,

@@ -21,7 +21,7 @@ array! {
     /// For clients a token is opaque bytes: a version byte, CBOR, and a checksum of 8 bytes
     /// (xxh3-64). The checksum detects damage. The key's position in the token detects if a client
     /// uses it with another key.
-    pub ContextToken {
+    exhaustive pub ContextToken {
         /// The high half of the key's ring position.
         key: u64,
         /// The causal context of the versions.

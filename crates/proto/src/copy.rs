@@ -16,7 +16,7 @@ use crate::{Blob, DecodeError, Marks, array::message};
 
 message! {
     /// Asks for the next records of a partition.
-    COPY_RECORDS, CopyRecords => CopyRecordsReply {
+    exhaustive COPY_RECORDS, CopyRecords => CopyRecordsReply {
         /// The partition.
         partition: u32,
         /// The name of the last record that the sender has; empty: it has none.
@@ -31,7 +31,7 @@ message! {
 
 message! {
     /// The next records of a partition. Body: names and states, without damaged records.
-    COPY_RECORDS_REPLY, CopyRecordsReply {
+    exhaustive COPY_RECORDS_REPLY, CopyRecordsReply {
         /// The responder's marks, taken before it read the first of these states.
         marks: Marks,
         /// The name of the last record that was read, even if it is damaged.

@@ -8,7 +8,6 @@ pub const COUNTER_FIELD: &str = "value";
 
 message! {
     /// A [`ChangeMap`] with further options. Body: that of `ChangeMap`.
-    #[non_exhaustive]
     EDIT_MAP, EditMap => EditMapReply {
         /// The change. Its `covered` is the whole context of the read.
         change: ChangeMap,
@@ -35,7 +34,6 @@ impl EditMap {
 
 message! {
     /// The change is done.
-    #[non_exhaustive]
     EDIT_MAP_REPLY, EditMapReply {
         /// The acknowledgements.
         put: PutReply,
@@ -53,7 +51,6 @@ impl EditMapReply {
 
 message! {
     /// A [`Get`] that also prolongs the versions that expire.
-    #[non_exhaustive]
     TOUCH, Touch => FullGetReply {
         /// The read.
         get: Get,

@@ -12,7 +12,7 @@ use crate::{
 
 message! {
     /// A [`Put`] with a lifetime or a condition. Body: the value.
-    PUT_WITH, PutWith => PutReply {
+    exhaustive PUT_WITH, PutWith => PutReply {
         /// The put.
         put: Put,
         /// How long the value lives.
@@ -24,7 +24,7 @@ message! {
 
 message! {
     /// A [`GetReply`](crate::GetReply) with further fields, which older clients skip.
-    GET_REPLY, FullGetReply {
+    exhaustive GET_REPLY, FullGetReply {
         /// A context token. It also covers tombstones and expired values.
         context: Blob,
         /// The visible versions, without their expiry.
@@ -51,7 +51,7 @@ message! {
     /// Changes a map. Every attempt writes the same bytes, at any coordinator.
     ///
     /// Body: [`Replaced`](crate::Replaced), or nothing if all of `covered` is replaced.
-    CHANGE_MAP, ChangeMap => PutReply {
+    exhaustive CHANGE_MAP, ChangeMap => PutReply {
         /// The bucket.
         bucket: String,
         /// The key.
@@ -77,7 +77,7 @@ message! {
 
 message! {
     /// Asks for a time that the id of a change may have.
-    CLOCK, Clock => ClockReply {
+    exhaustive CLOCK, Clock => ClockReply {
         /// The partition of the map.
         partition: u32,
     }
@@ -85,7 +85,7 @@ message! {
 
 message! {
     /// The time of the cluster, or the floor of the partition if that is later.
-    CLOCK_REPLY, ClockReply {
+    exhaustive CLOCK_REPLY, ClockReply {
         /// Milliseconds since 1970.
         now_ms: u64,
     }
@@ -93,7 +93,6 @@ message! {
 
 message! {
     /// A [`ClockReply`] with further fields, which older clients skip.
-    #[non_exhaustive]
     CLOCK_REPLY, FullClockReply {
         /// A time that the id of a change may have, in milliseconds since 1970.
         now_ms: u64,
@@ -115,7 +114,7 @@ impl FullClockReply {
 
 message! {
     /// Like [`GcMarks`](crate::GcMarks), and asks for the member's clock.
-    GC_CLOCK, GcClock => GcClockReply {
+    exhaustive GC_CLOCK, GcClock => GcClockReply {
         /// The partition.
         partition: u32,
     }
@@ -123,7 +122,7 @@ message! {
 
 message! {
     /// The member's marks and clock.
-    GC_CLOCK_REPLY, GcClockReply {
+    exhaustive GC_CLOCK_REPLY, GcClockReply {
         /// The marks.
         marks: Marks,
         /// Its own clock: milliseconds since 1970.
@@ -133,7 +132,7 @@ message! {
 
 message! {
     /// Like [`GcDrop`], and also removes expired values and the ids of old changes.
-    GC_DROP_BEFORE, GcDropBefore => GcDropReply {
+    exhaustive GC_DROP_BEFORE, GcDropBefore => GcDropReply {
         /// The round and its keys.
         drop: GcDrop,
         /// A time that has passed on the clocks of all members.

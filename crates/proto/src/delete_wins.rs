@@ -13,7 +13,6 @@ pub const BUCKET_DELETE_WINS_KIND: u16 = Change::FIRST_OTHER_KIND + 6;
 
 array! {
     /// A history entry that says whether later deletes in a bucket win over concurrent writes.
-    #[non_exhaustive]
     pub BucketDeleteWins {
         /// The bucket.
         bucket: String,

@@ -7,7 +7,6 @@ use crate::array::message;
 message! {
     /// Asks a node what it keeps because members are absent. Nodes before 0.1.3 refuse it.
     #[derive(Default)]
-    #[non_exhaustive]
     DISK_USE, DiskUse => DiskUseReply {
         /// Unused.
         reserved: u8,
@@ -17,7 +16,6 @@ message! {
 message! {
     /// The data that a node keeps for absent members. All numbers are zero while none is absent.
     #[derive(Default)]
-    #[non_exhaustive]
     DISK_USE_REPLY, DiskUseReply {
         /// The members that the node cannot reach.
         absent: Vec<NodeId>,

@@ -71,7 +71,7 @@ impl Lifetime {
 
 array! {
     /// A history entry that sets the lifetime of later puts into a bucket.
-    pub BucketTtl {
+    exhaustive pub BucketTtl {
         /// The bucket.
         bucket: String,
         /// The lifetime in milliseconds; `None` for values that do not expire.

@@ -202,7 +202,7 @@ impl<'de> Deserialize<'de> for Outcome {
 
 message! {
     /// The answer to a request that did not succeed.
-    FAILURE, Failure {
+    exhaustive FAILURE, Failure {
         /// The reason, for programs.
         code: FailureCode,
         /// Whether the request may have taken effect.

@@ -217,7 +217,7 @@ array! {
     ///
     /// It contains the name and the version, so that a node that does not know the feature can tell
     /// its operator what is missing.
-    pub FeatureChange {
+    exhaustive pub FeatureChange {
         /// See [`Feature::number`].
         number: u16,
         /// See [`Feature::name`].

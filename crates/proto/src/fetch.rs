@@ -76,7 +76,6 @@ macro_rules! constructors {
 
 message! {
     /// Like [`CreateSnapshot`](crate::CreateSnapshot), but marks the file as one of a set.
-    #[non_exhaustive]
     TAKE_SNAPSHOT, TakeSnapshot => CreateSnapshotReply {
         /// The name of the snapshot.
         name: String,
@@ -103,7 +102,6 @@ impl TakeSnapshot {
 message! {
     /// Asks a node for the stores that it has set aside.
     #[derive(Default)]
-    #[non_exhaustive]
     STORES_ASIDE, StoresAside => StoresAsideReply {
         /// Unused.
         reserved: u8,
@@ -112,7 +110,6 @@ message! {
 
 array! {
     /// A store that was set aside.
-    #[non_exhaustive]
     pub StoreAside {
         /// The name of its folder.
         name: String,
@@ -129,7 +126,6 @@ array! {
 
 message! {
     /// The stores that a node has set aside.
-    #[non_exhaustive]
     STORES_ASIDE_REPLY, StoresAsideReply {
         /// The stores, in the order of their names.
         stores: Vec<StoreAside>,
@@ -140,7 +136,6 @@ message! {
 
 message! {
     /// Opens a snapshot or a store for [`FetchPiece`].
-    #[non_exhaustive]
     BEGIN_FETCH, BeginFetch => BeginFetchReply {
         /// Its name.
         name: String,
@@ -149,7 +144,6 @@ message! {
 
 array! {
     /// A file or a folder of a snapshot or a store.
-    #[non_exhaustive]
     pub FetchEntry {
         /// The path below the store, with `/`. It is empty for the only file of a snapshot.
         path: String,
@@ -160,7 +154,6 @@ array! {
 
 message! {
     /// The content of a snapshot or a store.
-    #[non_exhaustive]
     BEGIN_FETCH_REPLY, BeginFetchReply {
         /// Names this fetch. The node answers `Invalid` if it has forgotten the ticket, or if the
         /// name stands for another snapshot meanwhile.
@@ -179,7 +172,6 @@ message! {
 
 message! {
     /// Asks for a piece of a file.
-    #[non_exhaustive]
     FETCH_PIECE, FetchPiece => FetchPieceReply {
         /// [`BeginFetchReply::ticket`].
         ticket: u64,
@@ -194,7 +186,6 @@ message! {
 
 message! {
     /// The body is the piece. It is empty if the checksum equals [`FetchPiece::have`].
-    #[non_exhaustive]
     FETCH_PIECE_REPLY, FetchPieceReply {
         /// The [`piece_checksum`] of the node's bytes.
         checksum: u64,
@@ -203,7 +194,6 @@ message! {
 
 message! {
     /// Tells a node that the client has all pieces on its disk, and has verified them.
-    #[non_exhaustive]
     END_FETCH, EndFetch => NotedReply {
         /// [`BeginFetchReply::ticket`].
         ticket: u64,
@@ -212,7 +202,6 @@ message! {
 
 message! {
     /// Tells a node that a snapshot of the whole cluster is on another disk.
-    #[non_exhaustive]
     NOTE_BACKUP, NoteBackup => NotedReply {
         /// When the snapshot was taken, in milliseconds since 1970.
         time_ms: u64,
@@ -222,7 +211,6 @@ message! {
 message! {
     /// The node has noted an [`EndFetch`] or a [`NoteBackup`].
     #[derive(Default)]
-    #[non_exhaustive]
     NOTED_REPLY, NotedReply {
         /// Unused.
         reserved: u8,
@@ -231,7 +219,6 @@ message! {
 
 message! {
     /// Deletes a snapshot, or a store that was set aside and was fetched.
-    #[non_exhaustive]
     DELETE_SNAPSHOT, DeleteSnapshot => DeleteSnapshotReply {
         /// Its name.
         name: String,
@@ -244,7 +231,6 @@ message! {
 
 message! {
     /// The node does not have the snapshot or the store any more.
-    #[non_exhaustive]
     DELETE_SNAPSHOT_REPLY, DeleteSnapshotReply {
         /// The size of the deleted files; `None` if the node had nothing of this name.
         freed_bytes: Option<u64>,

@@ -11,7 +11,7 @@ use crate::{
 
 array! {
     /// One of the first members of a cluster, and where it is.
-    pub FirstMember {
+    exhaustive pub FirstMember {
         /// The member.
         member: Member,
         /// Its address, `host:port`.
@@ -24,7 +24,7 @@ message! {
     ///
     /// Repeating the request is safe: it completes the founding, or is refused because the cluster
     /// is founded.
-    CREATE, Create => CreateReply {
+    exhaustive CREATE, Create => CreateReply {
         /// The number of partitions, fixed for ever.
         partitions: PartitionCount,
         /// The number of replicas of each partition.
@@ -39,7 +39,7 @@ message! {
 
 message! {
     /// The cluster is founded.
-    CREATE_REPLY, CreateReply {
+    exhaustive CREATE_REPLY, CreateReply {
         /// The new founding.
         founding: FoundingId,
         /// The digest of the first history.
@@ -50,7 +50,7 @@ message! {
 message! {
     /// Asks a node to promise that it takes part in no lower attempt to found the cluster. A node
     /// that belongs to a founding refuses, and so does one that cannot reach its seeds.
-    FOUNDING_PREPARE, FoundingPrepare => FoundingPrepareReply {
+    exhaustive FOUNDING_PREPARE, FoundingPrepare => FoundingPrepareReply {
         /// The number of the attempt.
         attempt: Round,
     }
@@ -58,7 +58,7 @@ message! {
 
 message! {
     /// What a node has promised, and which other nodes must take part.
-    FOUNDING_PREPARE_REPLY, FoundingPrepareReply {
+    exhaustive FOUNDING_PREPARE_REPLY, FoundingPrepareReply {
         /// The highest attempt that the node has promised: the caller's, or a higher one.
         promised: Round,
         /// The node, with its disk.
@@ -72,7 +72,7 @@ message! {
 
 message! {
     /// All participants have promised the attempt: asks a node to accept its result.
-    FOUNDING_ACCEPT, FoundingAccept => FoundingAcceptReply {
+    exhaustive FOUNDING_ACCEPT, FoundingAccept => FoundingAcceptReply {
         /// The number of the attempt.
         attempt: Round,
         /// All participants, with the disks that have promised.
@@ -84,7 +84,7 @@ message! {
 
 message! {
     /// Whether a node has accepted.
-    FOUNDING_ACCEPT_REPLY, FoundingAcceptReply {
+    exhaustive FOUNDING_ACCEPT_REPLY, FoundingAcceptReply {
         /// The highest attempt that the node has promised. It has accepted if this is the caller's.
         promised: Round,
     }
@@ -92,7 +92,7 @@ message! {
 
 message! {
     /// A founded node tells another one of the founding.
-    FOUNDING_TELL, FoundingTell => FoundingTellReply {
+    exhaustive FOUNDING_TELL, FoundingTell => FoundingTellReply {
         /// The sender's history (`dynkv_ring::History::to_bytes`).
         history: Blob,
         /// The addresses of the nodes.
@@ -102,7 +102,7 @@ message! {
 
 message! {
     /// The node belongs to the founding.
-    FOUNDING_TELL_REPLY, FoundingTellReply {
+    exhaustive FOUNDING_TELL_REPLY, FoundingTellReply {
         /// Unused.
         reserved: u8,
     }

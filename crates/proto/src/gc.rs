@@ -11,7 +11,7 @@ use crate::{
 
 array! {
     /// A key in a round, with the state that all members must hold.
-    pub GcKey {
+    exhaustive pub GcKey {
         /// The bucket.
         bucket: String,
         /// The key.
@@ -23,7 +23,7 @@ array! {
 
 message! {
     /// Asks a member for its marks of a partition, before a round.
-    GC_MARKS, GcMarks => GcMarksReply {
+    exhaustive GC_MARKS, GcMarks => GcMarksReply {
         /// The partition.
         partition: u32,
     }
@@ -31,7 +31,7 @@ message! {
 
 message! {
     /// The member's marks.
-    GC_MARKS_REPLY, GcMarksReply {
+    exhaustive GC_MARKS_REPLY, GcMarksReply {
         /// The marks.
         marks: Marks,
     }
@@ -39,7 +39,7 @@ message! {
 
 message! {
     /// Phase 1 of a round: asks a member to promise the round and to agree to it.
-    GC_PREPARE, GcPrepare => GcPrepareReply {
+    exhaustive GC_PREPARE, GcPrepare => GcPrepareReply {
         /// The partition.
         partition: u32,
         /// The round.
@@ -56,7 +56,7 @@ message! {
 
 message! {
     /// The member has promised the round and agreed to it, on disk.
-    GC_PREPARE_REPLY, GcPrepareReply {
+    exhaustive GC_PREPARE_REPLY, GcPrepareReply {
         /// The positions in the request of keys for which the member holds anything but the given
         /// state.
         differing: Vec<u32>,
@@ -65,7 +65,7 @@ message! {
 
 message! {
     /// Phase 2 of a round: all members have agreed, so the round is decided.
-    GC_DECIDE, GcDecide => GcDecideReply {
+    exhaustive GC_DECIDE, GcDecide => GcDecideReply {
         /// The partition.
         partition: u32,
         /// The round.
@@ -77,7 +77,7 @@ message! {
 
 message! {
     /// The member has recorded the decision on disk.
-    GC_DECIDE_REPLY, GcDecideReply {
+    exhaustive GC_DECIDE_REPLY, GcDecideReply {
         /// Unused.
         reserved: u8,
     }
@@ -85,7 +85,7 @@ message! {
 
 message! {
     /// Phase 3 of a round: all members have recorded the decision, so the keys can be collected.
-    GC_DROP, GcDrop => GcDropReply {
+    exhaustive GC_DROP, GcDrop => GcDropReply {
         /// The partition.
         partition: u32,
         /// The round.
@@ -97,7 +97,7 @@ message! {
 
 message! {
     /// The member has removed what it could.
-    GC_DROP_REPLY, GcDropReply {
+    exhaustive GC_DROP_REPLY, GcDropReply {
         /// The number of keys of which it removed something.
         dropped: u32,
     }
@@ -107,7 +107,7 @@ message! {
     /// Asks a member to admit a new disk.
     ///
     /// Body: one byte if the disk is admitted already, and needs neither marks nor the history.
-    ADMIT, Admit => AdmitReply {
+    exhaustive ADMIT, Admit => AdmitReply {
         /// The node that asks, and to which the disk belongs.
         node: NodeId,
         /// The id of the disk. A member refuses unless its history names this disk as the node's.
@@ -117,7 +117,7 @@ message! {
 
 array! {
     /// The marks of one partition.
-    pub PartitionMarks {
+    exhaustive pub PartitionMarks {
         /// The partition.
         partition: u32,
         /// The marks.
@@ -128,7 +128,7 @@ array! {
 message! {
     /// The member has recorded the new disk in its history, on its own disk. Or it waits for
     /// admission itself: see `is_newcomer`.
-    ADMIT_REPLY, AdmitReply {
+    exhaustive ADMIT_REPLY, AdmitReply {
         /// The marks of all partitions that have any.
         marks: Vec<PartitionMarks>,
         /// The membership history (`dynkv_ring::History::to_bytes`).

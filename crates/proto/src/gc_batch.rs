@@ -6,7 +6,6 @@ use crate::{GcDecide, GcDrop, GcDropReply, GcKey, GcPrepare, Marks, array::messa
 
 message! {
     /// Asks a member for its marks and its clock, before a batch of rounds.
-    #[non_exhaustive]
     GC_ASK_BATCH, GcAskBatch => GcAskBatchReply {
         /// The partitions.
         partitions: Vec<u32>,
@@ -22,7 +21,6 @@ impl GcAskBatch {
 
 message! {
     /// The member's marks and clock.
-    #[non_exhaustive]
     GC_ASK_BATCH_REPLY, GcAskBatchReply {
         /// The marks of each partition, in the order of the request.
         marks: Vec<Marks>,
@@ -45,7 +43,6 @@ message! {
     ///
     /// Body, once the [keepers are limited](crate::are_keepers_limited): the epoch of each round,
     /// as a big-endian `u64`.
-    #[non_exhaustive]
     GC_PREPARE_BATCH, GcPrepareBatch => GcVotesReply {
         /// The rounds. The member refuses a round without keys unless it has neither records nor
         /// hints of the partition.
@@ -62,7 +59,6 @@ impl GcPrepareBatch {
 
 message! {
     /// Phase 2 of several rounds.
-    #[non_exhaustive]
     GC_DECIDE_BATCH, GcDecideBatch => GcVotesReply {
         /// The rounds to which all members have agreed.
         rounds: Vec<GcDecide>,
@@ -78,7 +74,6 @@ impl GcDecideBatch {
 
 message! {
     /// The member has recorded its agreements, or the decisions, on disk.
-    #[non_exhaustive]
     GC_VOTES_REPLY, GcVotesReply {
         /// One vote for each round of the request. `None` refuses the round. Otherwise the vote has
         /// the positions of the keys for which the member holds anything but the given state.
@@ -95,7 +90,6 @@ impl GcVotesReply {
 
 message! {
     /// Phase 3 of several rounds.
-    #[non_exhaustive]
     GC_DROP_BATCH, GcDropBatch => GcDropReply {
         /// The rounds. A round without keys was abandoned.
         rounds: Vec<GcDrop>,
@@ -113,7 +107,6 @@ impl GcDropBatch {
 
 message! {
     /// Asks a member to run rounds for these keys, together with those of other nodes.
-    #[non_exhaustive]
     GC_OFFER, GcOffer => GcOfferReply {
         /// Partitions, each with its keys.
         rounds: Vec<(u32, Vec<GcKey>)>,
@@ -130,7 +123,6 @@ impl GcOffer {
 message! {
     /// The member has the keys in its memory.
     #[derive(Default)]
-    #[non_exhaustive]
     GC_OFFER_REPLY, GcOfferReply {
         /// Unused.
         reserved: u8,

@@ -36,7 +36,7 @@ pub enum WarningKind {
 
 array! {
     /// A warning of a node for its operator.
-    pub Warning {
+    exhaustive pub Warning {
         /// The subject, for programs.
         kind: WarningKind,
         /// The beginning of `BUCKET/KEY`; empty unless the warning is about a key.
@@ -55,7 +55,7 @@ impl Warning {
 
 message! {
     /// Asks a node for the problems that it knows of. Nodes before 0.1.2 refuse it.
-    HEALTH, Health => HealthReply {
+    exhaustive HEALTH, Health => HealthReply {
         /// Unused.
         reserved: u8,
     }
@@ -63,7 +63,7 @@ message! {
 
 message! {
     /// The problems that a node knows of.
-    HEALTH_REPLY, HealthReply {
+    exhaustive HEALTH_REPLY, HealthReply {
         /// The warnings whose texts [`StatusReply`](crate::StatusReply) has.
         warnings: Vec<Warning>,
         /// Partitions of which the node reaches no majority of the replicas.

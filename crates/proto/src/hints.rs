@@ -9,7 +9,7 @@ use crate::{
 
 message! {
     /// Asks a node for its hints: totals for each target, and a page of the hints for one target.
-    HINTS, Hints => HintsReply {
+    exhaustive HINTS, Hints => HintsReply {
         /// The target whose hints to list; `None` for totals only.
         target: Option<NodeId>,
         /// Lists only hints after this [`sequence`](HintEntry::sequence).
@@ -21,7 +21,7 @@ message! {
 
 array! {
     /// The hints that a node keeps for one target.
-    pub HintTotals {
+    exhaustive pub HintTotals {
         /// The home replica that the hints are for.
         target: NodeId,
         /// The number of hints.
@@ -39,7 +39,7 @@ array! {
 
 array! {
     /// One hint.
-    pub HintEntry {
+    exhaustive pub HintEntry {
         /// Orders the hints of a node by age.
         sequence: u64,
         /// The bucket.
@@ -55,7 +55,7 @@ array! {
 
 message! {
     /// The hints of a node.
-    HINTS_REPLY, HintsReply {
+    exhaustive HINTS_REPLY, HintsReply {
         /// The responder.
         node: NodeId,
         /// The totals, sorted by target.
@@ -73,7 +73,7 @@ message! {
 
 message! {
     /// Makes a node deliver its hints now, even if the latest attempts have failed.
-    DRAIN_HINTS, DrainHints => DrainHintsReply {
+    exhaustive DRAIN_HINTS, DrainHints => DrainHintsReply {
         /// The target whose hints to deliver; `None` for all.
         target: Option<NodeId>,
     }
@@ -81,7 +81,7 @@ message! {
 
 message! {
     /// The delivery has started. [`Hints`] shows its progress.
-    DRAIN_HINTS_REPLY, DrainHintsReply {
+    exhaustive DRAIN_HINTS_REPLY, DrainHintsReply {
         /// The number of hints to deliver.
         hints: u64,
     }

@@ -12,7 +12,7 @@ use crate::{
 message! {
     /// Asks a node for a page of its Merkle trees: one for each partition of which it is a home
     /// replica.
-    TREES, Trees => TreesReply {
+    exhaustive TREES, Trees => TreesReply {
         /// Lists only the tree of this partition.
         partition: Option<u32>,
         /// Lists only trees of partitions after this one.
@@ -24,7 +24,7 @@ message! {
 
 array! {
     /// The tree of one partition.
-    pub TreeStatus {
+    exhaustive pub TreeStatus {
         /// The partition.
         partition: u32,
         /// The root; `None` while the tree is being built. Equal replicas have equal roots.
@@ -38,7 +38,7 @@ array! {
 
 message! {
     /// The trees of a node.
-    TREES_REPLY, TreesReply {
+    exhaustive TREES_REPLY, TreesReply {
         /// The responder.
         node: NodeId,
         /// The digest of its membership history.
@@ -56,7 +56,7 @@ message! {
 
 message! {
     /// Makes a node compare its replicas with those of a peer. Changes nothing.
-    DIFF, Diff => DiffReply {
+    exhaustive DIFF, Diff => DiffReply {
         /// The peer.
         peer: NodeId,
         /// Compares only this partition.
@@ -102,7 +102,7 @@ pub enum Relation {
 
 array! {
     /// The state of a key on one of the two nodes.
-    pub DiffSide {
+    exhaustive pub DiffSide {
         /// The digest of the state.
         digest: Digest,
         /// The length of the state with its values, in bytes.
@@ -114,7 +114,7 @@ array! {
 
 array! {
     /// A key on which two nodes differ.
-    pub DiffKey {
+    exhaustive pub DiffKey {
         /// The partition of the key.
         partition: u32,
         /// The bucket.
@@ -132,7 +132,7 @@ array! {
 
 message! {
     /// The differences between two nodes.
-    DIFF_REPLY, DiffReply {
+    exhaustive DIFF_REPLY, DiffReply {
         /// The responder.
         node: NodeId,
         /// The number of requested partitions of which both nodes are home replicas.
@@ -151,7 +151,7 @@ message! {
 
 message! {
     /// Asks a node what it stores for a key. It asks no other node and repairs nothing.
-    INSPECT_KEY, InspectKey => InspectKeyReply {
+    exhaustive INSPECT_KEY, InspectKey => InspectKeyReply {
         /// The bucket.
         bucket: String,
         /// The key.
@@ -161,7 +161,7 @@ message! {
 
 array! {
     /// A version without its value.
-    pub StoredVersion {
+    exhaustive pub StoredVersion {
         /// The actor in its dot.
         actor: Actor,
         /// The counter in its dot.
@@ -177,7 +177,7 @@ array! {
 
 array! {
     /// A state that a node stores for a key, either in its record or as a hint.
-    pub StoredState {
+    exhaustive pub StoredState {
         /// The target of the hint; `None` for the node's own record.
         hint_for: Option<NodeId>,
         /// The digest of the state.
@@ -208,7 +208,7 @@ impl StoredState {
 
 message! {
     /// What a node stores for a key.
-    INSPECT_KEY_REPLY, InspectKeyReply {
+    exhaustive INSPECT_KEY_REPLY, InspectKeyReply {
         /// The responder.
         node: NodeId,
         /// Whether the node is a home replica of the key, by its own view.
@@ -225,7 +225,7 @@ message! {
 
 message! {
     /// The same bytes as [`InspectKey`], from a client that reads all fields of the reply.
-    INSPECT_KEY, FullInspectKey => FullInspectKeyReply {
+    exhaustive INSPECT_KEY, FullInspectKey => FullInspectKeyReply {
         /// The bucket.
         bucket: String,
         /// The key.
@@ -235,7 +235,7 @@ message! {
 
 message! {
     /// An [`InspectKeyReply`] with a further field, which older clients skip.
-    INSPECT_KEY_REPLY, FullInspectKeyReply {
+    exhaustive INSPECT_KEY_REPLY, FullInspectKeyReply {
         /// See [`InspectKeyReply::node`].
         node: NodeId,
         /// See [`InspectKeyReply::home`].
@@ -253,7 +253,7 @@ message! {
 
 array! {
     /// The meaning of the reserved metadata of a [`StoredVersion`].
-    pub VersionDetails {
+    exhaustive pub VersionDetails {
         /// The actor in its dot.
         actor: Actor,
         /// The counter in its dot.

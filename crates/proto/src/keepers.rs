@@ -15,7 +15,7 @@ pub fn are_keepers_limited(membership: &Membership) -> bool {
 
 message! {
     /// Asks a node to list the sender as a keeper.
-    ENROL, Enrol => EnrolReply {
+    exhaustive ENROL, Enrol => EnrolReply {
         /// The digest of the sender's history. A node with another history refuses.
         view: Digest,
         /// The partitions that the sender wants to keep.
@@ -25,7 +25,7 @@ message! {
 
 message! {
     /// The node has listed the sender, on disk.
-    ENROL_REPLY, EnrolReply {
+    exhaustive ENROL_REPLY, EnrolReply {
         /// For each partition: the epoch at which the node serves it, and its marks.
         stamps: Vec<Stamp>,
     }
@@ -33,7 +33,7 @@ message! {
 
 message! {
     /// Asks a node whether it keeps some partitions.
-    ROLL_CALL, RollCall => RollCallReply {
+    exhaustive ROLL_CALL, RollCall => RollCallReply {
         /// The digest of the sender's history. A node with another history refuses.
         view: Digest,
         /// The partitions.
@@ -43,7 +43,7 @@ message! {
 
 message! {
     /// The answer to [`RollCall`].
-    ROLL_CALL_REPLY, RollCallReply {
+    exhaustive ROLL_CALL_REPLY, RollCallReply {
         /// The partitions for which the node would have to enrol again, each with its promise.
         denied: Vec<(u32, Round)>,
     }
@@ -51,7 +51,7 @@ message! {
 
 message! {
     /// Asks a sealed replica for its list of keepers.
-    KEEPER_LIST, KeeperList => KeeperListReply {
+    exhaustive KEEPER_LIST, KeeperList => KeeperListReply {
         /// The partition.
         partition: u32,
         /// The epoch that is to end.
@@ -61,7 +61,7 @@ message! {
 
 message! {
     /// The answer to [`KeeperList`].
-    KEEPER_LIST_REPLY, KeeperListReply {
+    exhaustive KEEPER_LIST_REPLY, KeeperListReply {
         /// The listed nodes.
         nodes: Vec<NodeId>,
         /// Whether any other member may be a keeper, too.
@@ -75,7 +75,7 @@ message! {
 
 message! {
     /// Takes the place of [`GcAskBatch`](crate::GcAskBatch) once the keepers are limited.
-    GC_ASK_KEEPER, GcAskKeeper => GcAskKeeperReply {
+    exhaustive GC_ASK_KEEPER, GcAskKeeper => GcAskKeeperReply {
         /// The digest of the sender's history. A node with another history refuses.
         view: Digest,
         /// The partitions, each with its epoch.
@@ -85,7 +85,7 @@ message! {
 
 message! {
     /// The answer to [`GcAskKeeper`].
-    GC_ASK_KEEPER_REPLY, GcAskKeeperReply {
+    exhaustive GC_ASK_KEEPER_REPLY, GcAskKeeperReply {
         /// The marks and the clock.
         batch: GcAskBatchReply,
         /// The partitions whose rounds must not go on.

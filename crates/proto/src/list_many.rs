@@ -6,7 +6,6 @@ use crate::{Blob, Digest, List, ListedKey, PartitionSet, array::message};
 
 message! {
     /// Lists a page of the live keys in many partitions. Any member coordinates it.
-    #[non_exhaustive]
     LIST_MANY, ListMany => ListManyReply {
         /// The page. Its partition is the first one. Unless the page is `ordered`, its `after`
         /// applies only to this partition.
@@ -42,7 +41,6 @@ impl ListMany {
 
 message! {
     /// A page of the keys of many partitions.
-    #[non_exhaustive]
     LIST_MANY_REPLY, ListManyReply {
         /// The live keys, sorted by [group](ListMany::group) and key.
         keys: Vec<Blob>,
@@ -69,7 +67,6 @@ impl ListManyReply {
 
 message! {
     /// Lists a page of the keys that a replica holds in some partitions.
-    #[non_exhaustive]
     REPLICA_LIST_MANY, ReplicaListMany => ReplicaListManyReply {
         /// The client's request, with the limit for this replica.
         page: ListMany,
@@ -87,7 +84,6 @@ impl ReplicaListMany {
 
 message! {
     /// A page of keys of many partitions, with the digests of their states.
-    #[non_exhaustive]
     REPLICA_LIST_MANY_REPLY, ReplicaListManyReply {
         /// All keys of the replica up to `through`, including deleted ones.
         keys: Vec<ListedKey>,

@@ -11,7 +11,6 @@ use crate::{
 message! {
     /// Asks a node for the recent requests of each bucket. Nodes before 0.1.3 refuse it.
     #[derive(Default)]
-    #[non_exhaustive]
     BUCKET_LOAD, BucketLoad => BucketLoadReply {
         /// Unused.
         reserved: u8,
@@ -21,7 +20,6 @@ message! {
 message! {
     /// The requests that a node has received from clients in the last seconds.
     #[derive(Default)]
-    #[non_exhaustive]
     BUCKET_LOAD_REPLY, BucketLoadReply {
         /// The time that the counts cover.
         window_ms: u64,
@@ -38,7 +36,6 @@ message! {
 array! {
     /// The recent requests of one bucket at one node.
     #[derive(Default)]
-    #[non_exhaustive]
     pub BucketRequests {
         /// The bucket.
         bucket: String,
@@ -52,7 +49,6 @@ array! {
 message! {
     /// Asks a node for its hottest and largest keys. Nodes before 0.1.3 refuse it.
     #[derive(Default)]
-    #[non_exhaustive]
     KEY_LOAD, KeyLoad => KeyLoadReply {
         /// The buckets, each of which the sender must have the right to read. Empty for all buckets
         /// that it may read.
@@ -63,7 +59,6 @@ message! {
 message! {
     /// The hottest and the largest keys of the last minute, in the requested buckets.
     #[derive(Default)]
-    #[non_exhaustive]
     KEY_LOAD_REPLY, KeyLoadReply {
         /// The time that the counts cover.
         window_ms: u64,
@@ -80,7 +75,6 @@ array! {
     /// The recent requests of one key at one node. The counts are estimated from a sample, and are
     /// zero for a key that is only known for its size.
     #[derive(Default)]
-    #[non_exhaustive]
     pub KeyRequests {
         /// The bucket.
         bucket: String,

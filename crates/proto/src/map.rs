@@ -18,7 +18,7 @@ const LISTED_MAX: usize = 20 * ELEMENTS_MAX;
 
 array! {
     /// What a reader of a map has seen. An assignment or a removal replaces only that.
-    pub MapRead {
+    exhaustive pub MapRead {
         /// The context of the read.
         token: ContextToken,
         /// The dot of each element, with its field.

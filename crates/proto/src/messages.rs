@@ -22,7 +22,7 @@ pub struct Hops(
 
 message! {
     /// Reads a key.
-    GET, Get => GetReply {
+    exhaustive GET, Get => GetReply {
         /// The bucket.
         bucket: String,
         /// The key.
@@ -42,7 +42,7 @@ message! {
 
 message! {
     /// The versions of a key. Body: their values, in the same order.
-    GET_REPLY, GetReply {
+    exhaustive GET_REPLY, GetReply {
         /// A context token for the next put. It covers everything that was read, also tombstones.
         context: Blob,
         /// The visible versions, without tombstones.
@@ -63,7 +63,7 @@ message! {
 
 message! {
     /// Writes a value, or deletes one by writing a tombstone. Body: the value.
-    PUT, Put => PutReply {
+    exhaustive PUT, Put => PutReply {
         /// The bucket.
         bucket: String,
         /// The key.
@@ -105,7 +105,7 @@ message! {
 
 message! {
     /// The write succeeded.
-    PUT_REPLY, PutReply {
+    exhaustive PUT_REPLY, PutReply {
         /// A context token for the next put. It covers the new version and the context of the
         /// request.
         context: Blob,
@@ -133,7 +133,7 @@ message! {
 
 message! {
     /// Lists a page of the live keys in one partition of a bucket, in byte order.
-    LIST, List => ListReply {
+    exhaustive LIST, List => ListReply {
         /// The bucket.
         bucket: String,
         /// The partition.
@@ -154,7 +154,7 @@ message! {
 
 message! {
     /// A page of keys.
-    LIST_REPLY, ListReply {
+    exhaustive LIST_REPLY, ListReply {
         /// The live keys.
         keys: Vec<Blob>,
         /// The next page starts after this key. `None` if this is the last page.
@@ -169,7 +169,7 @@ message! {
 
 array! {
     /// The address, disk and version of a node. The information with the higher `boot` is newer.
-    pub NodeInfo {
+    exhaustive pub NodeInfo {
         /// The id of the node.
         id: NodeId,
         /// The address of the node, `host:port`.
@@ -187,7 +187,7 @@ array! {
 
 message! {
     /// Asks for the membership history and the addresses of the nodes.
-    VIEW, View => ViewReply {
+    exhaustive VIEW, View => ViewReply {
         /// The digest of the caller's history; zero if it has none.
         view: Digest,
     }
@@ -195,7 +195,7 @@ message! {
 
 message! {
     /// A node's view of the cluster.
-    VIEW_REPLY, ViewReply {
+    exhaustive VIEW_REPLY, ViewReply {
         /// The digest of the history.
         view: Digest,
         /// The history (`dynkv_ring::History::to_bytes`); `None` if the caller has the same one.
@@ -207,7 +207,7 @@ message! {
 
 message! {
     /// Asks for the status of a node.
-    STATUS, Status => StatusReply {
+    exhaustive STATUS, Status => StatusReply {
         /// With 1, the reply may leave out the peers that are connected and not suspected.
         reserved: u8,
     }
@@ -215,7 +215,7 @@ message! {
 
 array! {
     /// What a node knows about a peer.
-    pub PeerStatus {
+    exhaustive pub PeerStatus {
         /// The id of the peer.
         id: NodeId,
         /// Whether the node is connected to it.
@@ -249,7 +249,7 @@ array! {
 
 message! {
     /// The status of a node.
-    STATUS_REPLY, StatusReply {
+    exhaustive STATUS_REPLY, StatusReply {
         /// The responder.
         node: NodeInfo,
         /// The name of the cluster, from the node's certificate.
@@ -292,7 +292,7 @@ message! {
 
 message! {
     /// Asks for the metrics of a node.
-    METRICS, Metrics => MetricsReply {
+    exhaustive METRICS, Metrics => MetricsReply {
         /// Unused.
         reserved: u8,
     }
@@ -300,7 +300,7 @@ message! {
 
 message! {
     /// The metrics of a node.
-    METRICS_REPLY, MetricsReply {
+    exhaustive METRICS_REPLY, MetricsReply {
         /// The metrics in the OpenMetrics text format.
         text: String,
     }
@@ -309,7 +309,7 @@ message! {
 message! {
     /// Proposes changes of the membership history: a founding, members, bucket properties or
     /// features.
-    PROPOSE, Propose => ProposeReply {
+    exhaustive PROPOSE, Propose => ProposeReply {
         /// The change as an entry (`dynkv_ring::Entry::to_bytes`). The node that accepts it
         /// replaces its time and issuer.
         entry: Blob,
@@ -331,7 +331,7 @@ impl Propose {
 
 message! {
     /// The changes are part of the history.
-    PROPOSE_REPLY, ProposeReply {
+    exhaustive PROPOSE_REPLY, ProposeReply {
         /// The new entry (`dynkv_ring::Entry::to_bytes`).
         entry: Blob,
         /// The digest of the new history.
@@ -343,7 +343,7 @@ message! {
 
 message! {
     /// Reads a replica's state of a key.
-    REPLICA_GET, ReplicaGet => ReplicaGetReply {
+    exhaustive REPLICA_GET, ReplicaGet => ReplicaGetReply {
         /// The bucket.
         bucket: String,
         /// The key.
@@ -361,7 +361,7 @@ message! {
 
 message! {
     /// A replica's state of a key. Body: `State::encode`, empty if the caller has the same state.
-    REPLICA_GET_REPLY, ReplicaGetReply {
+    exhaustive REPLICA_GET_REPLY, ReplicaGetReply {
         /// Whether the caller has the same state.
         same: bool,
         /// The stamp under which the state was read from storage.
@@ -372,7 +372,7 @@ message! {
 message! {
     /// Merges a state into a replica's. Body: `State::encode`. A replica that has no state of the
     /// key stores these bytes unchanged.
-    REPLICA_PUT, ReplicaPut => ReplicaPutReply {
+    exhaustive REPLICA_PUT, ReplicaPut => ReplicaPutReply {
         /// The bucket.
         bucket: String,
         /// The key.
@@ -390,7 +390,7 @@ message! {
 
 message! {
     /// The state is merged, and on disk if that was requested.
-    REPLICA_PUT_REPLY, ReplicaPutReply {
+    exhaustive REPLICA_PUT_REPLY, ReplicaPutReply {
         /// The replica's stamp of the partition.
         stamp: Stamp,
     }
@@ -398,7 +398,7 @@ message! {
 
 message! {
     /// Lists a page of the keys that a replica holds in one partition of a bucket, in byte order.
-    REPLICA_LIST, ReplicaList => ReplicaListReply {
+    exhaustive REPLICA_LIST, ReplicaList => ReplicaListReply {
         /// The bucket.
         bucket: String,
         /// The partition.
@@ -414,7 +414,7 @@ message! {
 
 array! {
     /// One key of a replica.
-    pub ListedKey {
+    exhaustive pub ListedKey {
         /// The key.
         key: Blob,
         /// The digest of its state.
@@ -426,7 +426,7 @@ array! {
 
 message! {
     /// A page of keys with the digests of their states.
-    REPLICA_LIST_REPLY, ReplicaListReply {
+    exhaustive REPLICA_LIST_REPLY, ReplicaListReply {
         /// The keys.
         keys: Vec<ListedKey>,
         /// Whether there may be further keys after the last one.
@@ -454,7 +454,7 @@ pub enum PutOutcome {
 
 message! {
     /// Asks a node whether it has applied a put, before another coordinator carries out a retry.
-    PUT_LOOKUP, PutLookup => PutLookupReply {
+    exhaustive PUT_LOOKUP, PutLookup => PutLookupReply {
         /// The bucket.
         bucket: String,
         /// The key.
@@ -472,7 +472,7 @@ message! {
 
 message! {
     /// What the node remembers of the put. Body: its state of the key, if it has applied the put.
-    PUT_LOOKUP_REPLY, PutLookupReply {
+    exhaustive PUT_LOOKUP_REPLY, PutLookupReply {
         /// What became of the put at this node.
         outcome: PutOutcome,
         /// The actor in the dot of the put's version, if the put was applied.
@@ -486,7 +486,7 @@ message! {
 
 message! {
     /// A message of a gossip exchange. Body: `dynkv_gossip::Message` as bytes.
-    GOSSIP, Gossip => GossipReply {
+    exhaustive GOSSIP, Gossip => GossipReply {
         /// The sender's clock: milliseconds since 1970.
         wall_ms: u64,
     }
@@ -494,7 +494,7 @@ message! {
 
 message! {
     /// The answer to [`Gossip`]. Body: the next message of the exchange, or empty if it is over.
-    GOSSIP_REPLY, GossipReply {
+    exhaustive GOSSIP_REPLY, GossipReply {
         /// The sender's clock: milliseconds since 1970.
         wall_ms: u64,
     }
@@ -503,7 +503,7 @@ message! {
 array! {
     /// The load of a node. It is announced only when it has changed much, so it is approximate.
     #[derive(Default)]
-    pub NodeLoad {
+    exhaustive pub NodeLoad {
         /// The number of records on its disk, including tombstones.
         records: u64,
         /// The size of its data on disk, in bytes.
@@ -517,7 +517,7 @@ array! {
 
 array! {
     /// What a node announces about itself by gossip, besides its id and boot counter.
-    pub Announcement {
+    exhaustive pub Announcement {
         /// Its address, `host:port`.
         address: String,
         /// The random id of its disk; 0 if another node announces it and does not know.

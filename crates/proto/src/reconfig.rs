@@ -11,7 +11,7 @@ use crate::{
 
 array! {
     /// A node with a certain disk. The same node with another disk is another holder.
-    pub Holder {
+    exhaustive pub Holder {
         /// The node.
         node: NodeId,
         /// The id of the disk; [`FIRST_DISK`](Holder::FIRST_DISK) for the first disk of the node.
@@ -26,7 +26,7 @@ impl Holder {
 
 array! {
     /// The replicas that serve a partition during one epoch.
-    pub Configuration {
+    exhaustive pub Configuration {
         /// The partition.
         partition: u32,
         /// The number of this configuration. The next one has the next number.
@@ -38,7 +38,7 @@ array! {
 
 array! {
     /// A proposal that a replica has accepted.
-    pub Accepted {
+    exhaustive pub Accepted {
         /// The ballot of the proposal.
         ballot: Round,
         /// The replicas proposed for the next epoch.
@@ -52,7 +52,7 @@ message! {
     ///
     /// Body: the number of [layouts](dynkv_ring::Layout) in the proposer's history, as a big-endian
     /// `u32`; nothing counts as 0. A replica that knows more layouts refuses.
-    RECONFIG_PREPARE, ReconfigPrepare => ReconfigPrepareReply {
+    exhaustive RECONFIG_PREPARE, ReconfigPrepare => ReconfigPrepareReply {
         /// The partition.
         partition: u32,
         /// The epoch that is to end.
@@ -71,7 +71,7 @@ message! {
 
 message! {
     /// Asks a replica to accept the replicas for the next epoch.
-    RECONFIG_ACCEPT, ReconfigAccept => ReconfigAcceptReply {
+    exhaustive RECONFIG_ACCEPT, ReconfigAccept => ReconfigAcceptReply {
         /// The partition.
         partition: u32,
         /// The epoch that is to end.
@@ -87,7 +87,7 @@ message! {
 
 array! {
     /// A replica's answer to a proposal, which it has recorded on disk.
-    pub Vote {
+    exhaustive pub Vote {
         /// The replica's configuration. If its epoch is not that of the request, the vote is no.
         configuration: Configuration,
         /// The highest ballot that it has promised. If it is not that of the request, the vote is
@@ -100,7 +100,7 @@ array! {
 
 message! {
     /// The answer to [`ReconfigPrepare`].
-    RECONFIG_PREPARE_REPLY, ReconfigPrepareReply {
+    exhaustive RECONFIG_PREPARE_REPLY, ReconfigPrepareReply {
         /// The vote.
         vote: Vote,
     }
@@ -108,7 +108,7 @@ message! {
 
 message! {
     /// The answer to [`ReconfigAccept`].
-    RECONFIG_ACCEPT_REPLY, ReconfigAcceptReply {
+    exhaustive RECONFIG_ACCEPT_REPLY, ReconfigAcceptReply {
         /// The vote.
         vote: Vote,
     }
@@ -117,7 +117,7 @@ message! {
 message! {
     /// Asks a future replica to read everything that the sealed replicas hold of a partition. From
     /// then on, the future replica must not drop the partition before it knows the next epoch.
-    RECONFIG_JOIN, ReconfigJoin => ReconfigJoinReply {
+    exhaustive RECONFIG_JOIN, ReconfigJoin => ReconfigJoinReply {
         /// The partition.
         partition: u32,
         /// The epoch that is to end.
@@ -129,7 +129,7 @@ message! {
 
 message! {
     /// The future replica has everything on disk.
-    RECONFIG_JOIN_REPLY, ReconfigJoinReply {
+    exhaustive RECONFIG_JOIN_REPLY, ReconfigJoinReply {
         /// Unused.
         reserved: u8,
     }
@@ -137,7 +137,7 @@ message! {
 
 message! {
     /// Sends configurations to a node, which answers with those for which it knows a later epoch.
-    RECONFIG_EXCHANGE, ReconfigExchange => ReconfigExchangeReply {
+    exhaustive RECONFIG_EXCHANGE, ReconfigExchange => ReconfigExchangeReply {
         /// The sender's configurations of some partitions.
         configurations: Vec<Configuration>,
     }
@@ -145,7 +145,7 @@ message! {
 
 message! {
     /// The answer to [`ReconfigExchange`].
-    RECONFIG_EXCHANGE_REPLY, ReconfigExchangeReply {
+    exhaustive RECONFIG_EXCHANGE_REPLY, ReconfigExchangeReply {
         /// The responder's configurations, where their epoch is later than the sender's.
         configurations: Vec<Configuration>,
     }
@@ -153,7 +153,7 @@ message! {
 
 message! {
     /// Asks a node of which partitions it has copied almost everything, so that it can join.
-    RECONFIG_READY, ReconfigReady => ReconfigReadyReply {
+    exhaustive RECONFIG_READY, ReconfigReady => ReconfigReadyReply {
         /// The partitions in question.
         partitions: Vec<u32>,
     }
@@ -161,7 +161,7 @@ message! {
 
 message! {
     /// The answer to [`ReconfigReady`].
-    RECONFIG_READY_REPLY, ReconfigReadyReply {
+    exhaustive RECONFIG_READY_REPLY, ReconfigReadyReply {
         /// The partitions that are ready.
         partitions: Vec<u32>,
         /// The id of the node's disk, if it is admitted.

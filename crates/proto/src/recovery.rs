@@ -163,7 +163,7 @@ impl Recoveries {
 
 message! {
     /// Asks a node whether any data that it knows of lacks copies.
-    REDUNDANCY, Redundancy => RedundancyReply {
+    exhaustive REDUNDANCY, Redundancy => RedundancyReply {
         /// Only from nodes: the id of the sender's refill. The receiver sends the other replicas
         /// what they lack, once for each id, because the lost disk may have had the second copy.
         spread_for: Option<u64>,
@@ -172,7 +172,7 @@ message! {
 
 message! {
     /// What a node knows about missing copies.
-    REDUNDANCY_REPLY, RedundancyReply {
+    exhaustive REDUNDANCY_REPLY, RedundancyReply {
         /// The digest of its history.
         view: Digest,
         /// Why copies may be missing, apart from `is_refilling`. Sentences for operators.
@@ -222,7 +222,6 @@ message! {
     /// A question of a node with a new disk. The member passes it if its reply has no obstacles.
     ///
     /// Body: one byte if it concerns only the partitions that want the node as a keeper.
-    #[non_exhaustive]
     REFILL, Refill => RedundancyReply {
         /// Identifies the refill. The member does its part once for each id.
         id: u64,

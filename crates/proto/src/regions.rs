@@ -86,7 +86,6 @@ impl FromStr for Quorum {
 
 array! {
     /// A history entry that sets the quorum of the requests that name none.
-    #[non_exhaustive]
     pub BucketQuorum {
         /// The bucket.
         bucket: String,
@@ -118,7 +117,6 @@ impl BucketQuorum {
 array! {
     /// The quorum of a request, and the region of its client.
     #[derive(Default)]
-    #[non_exhaustive]
     pub Scope {
         /// `None` for the quorum of the bucket.
         quorum: Option<Quorum>,
@@ -150,7 +148,6 @@ impl Scope {
 
 message! {
     /// Another request with a [`Scope`]. The body and the reply are those of that request.
-    #[non_exhaustive]
     SCOPED, Scoped {
         /// The scope.
         scope: Scope,

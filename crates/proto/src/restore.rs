@@ -11,7 +11,6 @@ use crate::{
 message! {
     /// A [`ChangeMap`] that may also add values and a tombstone, and ignores the limits of the
     /// bucket. Body: [`Restore::body`].
-    #[non_exhaustive]
     RESTORE, Restore => PutReply {
         /// The change, without elements: they may not fit into a header.
         change: ChangeMap,

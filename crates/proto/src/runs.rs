@@ -30,7 +30,7 @@ pub enum RunState {
 array! {
     /// A repair: the node compares its partitions with the other home replicas and exchanges the
     /// states that differ.
-    pub RepairRun {
+    exhaustive pub RepairRun {
         /// The number of the repair, counted from 1 since the node's start.
         number: u64,
         /// The partition to repair; `None` for all.
@@ -62,7 +62,7 @@ array! {
 
 message! {
     /// Makes a node start a repair.
-    REPAIR, Repair => RepairReply {
+    exhaustive REPAIR, Repair => RepairReply {
         /// The partition to repair; `None` for all.
         partition: Option<u32>,
     }
@@ -70,7 +70,7 @@ message! {
 
 message! {
     /// The running repair.
-    REPAIR_REPLY, RepairReply {
+    exhaustive REPAIR_REPLY, RepairReply {
         /// Whether this request started it. If not, an earlier repair is still running.
         started: bool,
         /// The running repair.
@@ -80,7 +80,7 @@ message! {
 
 message! {
     /// Asks for the progress of a node's repair.
-    REPAIR_STATUS, RepairStatus => RepairStatusReply {
+    exhaustive REPAIR_STATUS, RepairStatus => RepairStatusReply {
         /// Unused.
         reserved: u8,
     }
@@ -88,7 +88,7 @@ message! {
 
 message! {
     /// The progress of a node's repair.
-    REPAIR_STATUS_REPLY, RepairStatusReply {
+    exhaustive REPAIR_STATUS_REPLY, RepairStatusReply {
         /// The responder.
         node: NodeId,
         /// The current or latest repair; `None` if there was none since the node's start.
@@ -98,7 +98,7 @@ message! {
 
 message! {
     /// Stops a node's repair. The comparisons that nodes make by themselves continue.
-    STOP_REPAIR, StopRepair => StopRepairReply {
+    exhaustive STOP_REPAIR, StopRepair => StopRepairReply {
         /// Unused.
         reserved: u8,
     }
@@ -106,7 +106,7 @@ message! {
 
 message! {
     /// No repair is running any more.
-    STOP_REPAIR_REPLY, StopRepairReply {
+    exhaustive STOP_REPAIR_REPLY, StopRepairReply {
         /// Whether a repair was running.
         stopped: bool,
         /// The latest repair.
@@ -134,7 +134,7 @@ pub enum VerifyPhase {
 
 array! {
     /// The name of a key.
-    pub KeyName {
+    exhaustive pub KeyName {
         /// The bucket.
         bucket: String,
         /// The key.
@@ -144,7 +144,7 @@ array! {
 
 array! {
     /// A verification: the node reads and checks everything on its disk.
-    pub VerifyRun {
+    exhaustive pub VerifyRun {
         /// The number of the verification, counted from 1 since the node's start.
         number: u64,
         /// Whether the verification is still running.
@@ -188,7 +188,7 @@ array! {
 
 message! {
     /// Makes a node start to verify its disk.
-    VERIFY, Verify => VerifyReply {
+    exhaustive VERIFY, Verify => VerifyReply {
         /// The maximum number of bytes to read per second; `None` for the node's setting. Also
         /// applies to a verification that is already running.
         rate_bytes: Option<u64>,
@@ -197,7 +197,7 @@ message! {
 
 message! {
     /// The running verification.
-    VERIFY_REPLY, VerifyReply {
+    exhaustive VERIFY_REPLY, VerifyReply {
         /// Whether this request started it. If not, it was already running.
         started: bool,
         /// The running verification.
@@ -207,7 +207,7 @@ message! {
 
 message! {
     /// Asks for the progress of a node's verification.
-    VERIFY_STATUS, VerifyStatus => VerifyStatusReply {
+    exhaustive VERIFY_STATUS, VerifyStatus => VerifyStatusReply {
         /// Unused.
         reserved: u8,
     }
@@ -215,7 +215,7 @@ message! {
 
 message! {
     /// The progress of a node's verification.
-    VERIFY_STATUS_REPLY, VerifyStatusReply {
+    exhaustive VERIFY_STATUS_REPLY, VerifyStatusReply {
         /// The responder.
         node: NodeId,
         /// The current or latest verification; `None` if there was none since the node's start.
@@ -225,7 +225,7 @@ message! {
 
 message! {
     /// Stops a node's verification. The slow checks that nodes make by themselves continue.
-    STOP_VERIFY, StopVerify => StopVerifyReply {
+    exhaustive STOP_VERIFY, StopVerify => StopVerifyReply {
         /// Unused.
         reserved: u8,
     }
@@ -233,7 +233,7 @@ message! {
 
 message! {
     /// No verification is running any more.
-    STOP_VERIFY_REPLY, StopVerifyReply {
+    exhaustive STOP_VERIFY_REPLY, StopVerifyReply {
         /// Whether a verification was running.
         stopped: bool,
         /// The latest verification.

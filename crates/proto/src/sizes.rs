@@ -17,7 +17,6 @@ const QUOTA_BYTES_MAX: u64 = 1 << 60;
 
 array! {
     /// A history entry that limits the [bytes](BucketSize::bytes) of a bucket.
-    #[non_exhaustive]
     pub BucketQuota {
         /// The bucket.
         bucket: String,
@@ -68,7 +67,6 @@ impl BucketQuota {
 array! {
     /// The size of a bucket in one replica of some partitions.
     #[derive(Default)]
-    #[non_exhaustive]
     pub BucketSize {
         /// The keys with a value that has not expired.
         keys: u64,
@@ -101,7 +99,6 @@ impl BucketSize {
 message! {
     /// Asks a node for the sizes of buckets in some partitions. Nodes before 0.1.3 refuse it.
     #[derive(Default)]
-    #[non_exhaustive]
     BUCKET_SIZES, BucketSizes => BucketSizesReply {
         /// The partitions to add up. With none, the reply only says which ones can be asked for.
         partitions: PartitionSet,
@@ -120,7 +117,6 @@ impl BucketSizes {
 message! {
     /// The sizes of buckets in the partitions that were asked for and are `counted`.
     #[derive(Default)]
-    #[non_exhaustive]
     BUCKET_SIZES_REPLY, BucketSizesReply {
         /// All partitions of which the node is a replica, and whose records it has counted.
         counted: PartitionSet,

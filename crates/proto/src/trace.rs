@@ -6,7 +6,7 @@ use crate::array::array;
 
 array! {
     /// One step of a traced request.
-    pub TraceStep {
+    exhaustive pub TraceStep {
         /// The time since the request arrived at its coordinator, in microseconds.
         at_us: u64,
         /// The node that did something.

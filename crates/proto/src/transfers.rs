@@ -26,7 +26,7 @@ pub enum TransferState {
 
 array! {
     /// The partitions that are in the same state between the responder and one peer.
-    pub Transfer {
+    exhaustive pub Transfer {
         /// The state of the partitions.
         state: TransferState,
         /// The other node.
@@ -52,7 +52,7 @@ array! {
 
 message! {
     /// Asks a node for its transfers.
-    TRANSFERS, Transfers => TransfersReply {
+    exhaustive TRANSFERS, Transfers => TransfersReply {
         /// Unused.
         reserved: u8,
     }
@@ -60,7 +60,7 @@ message! {
 
 message! {
     /// The transfers of a node.
-    TRANSFERS_REPLY, TransfersReply {
+    exhaustive TRANSFERS_REPLY, TransfersReply {
         /// The responder.
         node: NodeId,
         /// The limit for received bytes per second; `None` if only the load by clients limits it.
@@ -86,7 +86,7 @@ message! {
 
 message! {
     /// Limits the bytes per second that a node receives in transfers, until it restarts.
-    LIMIT_TRANSFERS, LimitTransfers => LimitTransfersReply {
+    exhaustive LIMIT_TRANSFERS, LimitTransfers => LimitTransfersReply {
         /// Bytes per second; `None` for no limit.
         limit_bytes: Option<u64>,
     }
@@ -94,7 +94,7 @@ message! {
 
 message! {
     /// The limit is in force.
-    LIMIT_TRANSFERS_REPLY, LimitTransfersReply {
+    exhaustive LIMIT_TRANSFERS_REPLY, LimitTransfersReply {
         /// The previous limit.
         before_bytes: Option<u64>,
     }
@@ -102,7 +102,7 @@ message! {
 
 message! {
     /// Sets the share of background work in a node's time, until it restarts.
-    SET_BACKGROUND_SHARE, SetBackgroundShare => SetBackgroundShareReply {
+    exhaustive SET_BACKGROUND_SHARE, SetBackgroundShare => SetBackgroundShareReply {
         /// 1 to 100 percent. It applies while clients are active.
         percent: u8,
     }
@@ -110,7 +110,7 @@ message! {
 
 message! {
     /// The share is in force.
-    SET_BACKGROUND_SHARE_REPLY, SetBackgroundShareReply {
+    exhaustive SET_BACKGROUND_SHARE_REPLY, SetBackgroundShareReply {
         /// The previous share, in percent.
         before_percent: u8,
     }
@@ -118,7 +118,7 @@ message! {
 
 message! {
     /// Asks a node for its finished transfers and its pace. Nodes before 0.1.2 refuse it.
-    PROGRESS, Progress => ProgressReply {
+    exhaustive PROGRESS, Progress => ProgressReply {
         /// Unused.
         reserved: u8,
     }
@@ -126,7 +126,7 @@ message! {
 
 message! {
     /// The finished transfers and the pace of a node.
-    PROGRESS_REPLY, ProgressReply {
+    exhaustive PROGRESS_REPLY, ProgressReply {
         /// For each source, the partitions that have left the state
         /// [`Receiving`](TransferState::Receiving). Empty once nothing is left to receive.
         finished: Vec<(NodeId, Vec<u32>)>,

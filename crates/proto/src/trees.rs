@@ -7,7 +7,7 @@ use crate::{
 
 message! {
     /// Compares the roots of all trees that two nodes share. Body: `dynkv_merkle::RootsRequest`.
-    TREE_ROOTS, TreeRoots => TreeRootsReply {
+    exhaustive TREE_ROOTS, TreeRoots => TreeRootsReply {
         /// The digest of the sender's membership history. A node with another history refuses,
         /// because the two may disagree on the partitions they share and on bucket properties.
         view: Digest,
@@ -19,7 +19,7 @@ message! {
 
 message! {
     /// The answer to [`TreeRoots`]. Body: `dynkv_merkle::RootsReply`.
-    TREE_ROOTS_REPLY, TreeRootsReply {
+    exhaustive TREE_ROOTS_REPLY, TreeRootsReply {
         /// Unused.
         reserved: u8,
     }
@@ -27,7 +27,7 @@ message! {
 
 message! {
     /// One step in the comparison of a partition's trees. Body: `dynkv_merkle::Request`.
-    TREE_COMPARE, TreeCompare => TreeCompareReply {
+    exhaustive TREE_COMPARE, TreeCompare => TreeCompareReply {
         /// Whether to compare even while garbage is being collected in the partition.
         exact: bool,
     }
@@ -35,7 +35,7 @@ message! {
 
 message! {
     /// The answer to [`TreeCompare`]. Body: `dynkv_merkle::Reply`.
-    TREE_COMPARE_REPLY, TreeCompareReply {
+    exhaustive TREE_COMPARE_REPLY, TreeCompareReply {
         /// Unused.
         reserved: u8,
     }
@@ -43,7 +43,7 @@ message! {
 
 array! {
     /// Asks for the state at one position in the trees.
-    pub StateQuery {
+    exhaustive pub StateQuery {
         /// The position.
         position: TreePosition,
         /// The digest of the sender's state there; `None` if it has none.
@@ -58,7 +58,7 @@ array! {
 message! {
     /// Asks for the states at some positions, in one partition or several. The body of the reply
     /// contains the states, one after the other.
-    STATES, States => StatesReply {
+    exhaustive STATES, States => StatesReply {
         /// The positions.
         asked: Vec<StateQuery>,
         /// Whether to send the states, or only the names of their keys.
@@ -70,7 +70,7 @@ message! {
 
 array! {
     /// One state in the body of a [`StatesReply`].
-    pub StateEntry {
+    exhaustive pub StateEntry {
         /// The index of its position in [`States::asked`].
         at: u32,
         /// The bucket.
@@ -89,7 +89,7 @@ message! {
     ///
     /// If a position is neither in `absent` nor in `found`, the responder has the same state as the
     /// caller, or a damaged record.
-    STATES_REPLY, StatesReply {
+    exhaustive STATES_REPLY, StatesReply {
         /// The responder has looked up this many of the positions, from the first on; at least one.
         /// The caller must ask again for the rest.
         through: u32,

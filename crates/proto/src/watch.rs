@@ -56,7 +56,7 @@ impl FromIterator<u32> for PartitionSet {
 
 message! {
     /// Lets a node log the changes of a bucket, and asks what a watch can expect of it.
-    WATCH_START, WatchStart => WatchStartReply {
+    exhaustive WATCH_START, WatchStart => WatchStartReply {
         /// The bucket.
         bucket: String,
     }
@@ -64,7 +64,7 @@ message! {
 
 message! {
     /// The end of the node's log, and the partitions that it has.
-    WATCH_START_REPLY, WatchStartReply {
+    exhaustive WATCH_START_REPLY, WatchStartReply {
         /// The id of the log.
         log: u64,
         /// The position of the next change.
@@ -81,7 +81,7 @@ message! {
 
 message! {
     /// Asks a node for the keys that have changed, and waits if there are none.
-    WATCH_POLL, WatchPoll => WatchPollReply {
+    exhaustive WATCH_POLL, WatchPoll => WatchPollReply {
         /// The bucket.
         bucket: String,
         /// Only keys that begin with these bytes.
@@ -101,7 +101,7 @@ message! {
 
 array! {
     /// A key with the state that one replica has.
-    pub WatchedKey {
+    exhaustive pub WatchedKey {
         /// The key.
         key: Blob,
         /// The state, as the answer to a get.
@@ -113,7 +113,7 @@ array! {
 
 message! {
     /// Changed and listed keys. Body: their values.
-    WATCH_POLL_REPLY, WatchPollReply {
+    exhaustive WATCH_POLL_REPLY, WatchPollReply {
         /// Whether the node cannot continue: its log or one of the partitions is gone.
         has_gap: bool,
         /// The keys, in the order in which they were read.
