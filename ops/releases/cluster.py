@@ -11,7 +11,13 @@ from typing import Any
 from nodes import ROOT, CommandError, Nodes
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-COMMITS = {"0.1.0": "f46f597", "0.1.1": "14acea5", "0.1.2": "564d461", "0.1.3": "830bb09"}
+COMMITS = {
+    "0.1.0": "f46f597",
+    "0.1.1": "14acea5",
+    "0.1.2": "564d461",
+    "0.1.3": "830bb09",
+    "0.1.4": "be465a4",
+}
 # These lack expiry, conditions, maps and revocations, and their stores have the old layout.
 EARLY = ("0.1.0", "0.1.1")
 # These lack counters, touches, quotas, backup folders and hosts with several nodes.

@@ -10,6 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 from cluster import COMMITS, EARLY, NODES, WITHOUT_COUNTERS, Cluster, build, checkout, wait
+from features import check_keepers
 from nodes import ROOT
 
 # The stores remember their addresses. No test listens on this one.
@@ -18,6 +19,9 @@ HOST = "127.0.0.77"
 CHECKOUT = "format-6"
 # A second fixture of the checkout, whose cluster has another shape.
 REGIONS = "regions"
+# A second fixture of a release, with enough hosts for the limit of keepers.
+KEEPERS = "0.1.4-keepers"
+KEEPERS_HOSTS = [f"n{number + 1}" for number in range(11)]
 
 
 def write(cluster: Cluster, name: str, count: int) -> list[str]:
@@ -202,6 +206,30 @@ def fill_regions(cluster: Cluster) -> None:
     cluster.close()
 
 
+def fill_keepers(cluster: Cluster) -> None:
+    """Eleven hosts limit their keepers, and collect tombstones. Then n2 misses the last writes."""
+    cluster.create(cluster.names)
+    cluster.settle()
+    check_keepers(cluster, cluster.dyn)
+    cluster.run("bucket set times conflict=lww")
+    cluster.run("bucket set plain siblings_max=7 grace_ms=3153600000000")
+    cluster.run("bucket set sessions ttl=36500d")
+    keys = write(cluster, "first", 120) + write_data(cluster, "first")
+    kept = {
+        node: int(metrics.split("\ndynkv_partitions_kept ")[1].split()[0])
+        for node, metrics in json.loads(cluster.run("metrics --json")).items()
+    }
+    (cluster.folder / "kept.json").write_text(json.dumps(kept))
+    cluster.stop("n2")
+    for key in keys[:10]:
+        cluster.run(f"delete {key} -w 3")
+    keys += write(cluster, "hinted", 10)
+    (cluster.folder / "keys.json").write_text(json.dumps([cluster.get(key) for key in keys]))
+    (cluster.folder / "hints.json").write_text(cluster.run("hints list --json", codes=(0, 5)))
+    cluster.stop("n1")
+    cluster.close()
+
+
 def fill_dev(cluster: Cluster) -> None:
     """Makes a folder of `dyn dev`."""
     cluster.nodes.spawn("dev", "dev --dir dev --nodes 5")
@@ -214,16 +242,17 @@ def fill_dev(cluster: Cluster) -> None:
 def main() -> None:
     """Writes the fixture of one release."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("release", choices=[*COMMITS, CHECKOUT, REGIONS])
+    parser.add_argument("release", choices=[*COMMITS, CHECKOUT, REGIONS, KEEPERS])
     parser.add_argument("--old", type=Path, help="`dyn` of that release, instead of building it")
     args = parser.parse_args()
-    is_release = args.release in COMMITS
-    dyn = args.old.resolve() if args.old else build(checkout(args.release) if is_release else ROOT)
+    writer = args.release.removesuffix("-keepers")
+    dyn = args.old.resolve() if args.old else build(checkout(writer) if writer in COMMITS else ROOT)
+    names = KEEPERS_HOSTS if args.release == KEEPERS else NODES
     out = ROOT / "tests" / "cluster" / "fixtures" / f"{args.release}.tar.gz"
     with tempfile.TemporaryDirectory() as folder:
-        with closing(Cluster(args.release, dyn, Path(folder), HOST)) as cluster:
-            (fill_regions if args.release == REGIONS else fill)(cluster)
-            if is_release:
+        with closing(Cluster(writer, dyn, Path(folder), HOST, names)) as cluster:
+            {REGIONS: fill_regions, KEEPERS: fill_keepers}.get(args.release, fill)(cluster)
+            if args.release in COMMITS:
                 fill_dev(cluster)
         options = ["--sparse", "--numeric-owner", "--exclude=*.log", "--exclude=*.out"]
         options.append("--exclude=*.old")

@@ -1,6 +1,6 @@
 //! Opens the files that released versions have written. `ops/releases/fixtures.py` makes them.
 
-use std::{fs, path::Path, process::Command};
+use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
 use dynkv_client::{Client, ClusterFile, Context, Sibling};
 use dynkv_net::{PeerName, Role, https::TokenVerifier};
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::{DYN, fleet::Fleet, survival::runtime};
 
-const RELEASES: [&str; 4] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3"];
+const RELEASES: [&str; 5] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"];
 
 /// The fixtures that a checkout has written between two releases.
 const FORMATS: [&str; 5] = ["format-2", "format-3", "format-4", "format-5", "format-6"];
@@ -28,6 +28,7 @@ fn format_of(fixture: &str) -> u64 {
         "0.1.0" | "0.1.1" => 1,
         "0.1.2" => 4,
         "0.1.3" => 5,
+        "0.1.4" => 6,
         _ => fixture.strip_prefix("format-").expect("the format of a release").parse().unwrap(),
     }
 }
@@ -45,11 +46,15 @@ fn with_backups() -> impl Iterator<Item = &'static str> {
 /// The index of n2, for which the other nodes keep hints.
 const HINTED: usize = 1;
 
-/// Unpacks a fixture. One test runs at a time, because the copies would accept each other's nodes.
+/// The fixture with eleven hosts. All others have five.
+const KEEPERS: &str = "0.1.4-keepers";
+
+/// Unpacks a fixture for one test at a time, because two copies would accept each other's nodes.
 fn unpack(release: &str) -> (MutexGuard<'static, ()>, Fleet) {
-    static TURN: Mutex<()> = Mutex::new(());
-    let turn = TURN.lock();
-    let fleet = Fleet::stopped(5);
+    static TURNS: Mutex<BTreeMap<String, &Mutex<()>>> = Mutex::new(BTreeMap::new());
+    let turn = *TURNS.lock().entry(release.into()).or_insert_with(|| Box::leak(Box::default()));
+    let turn = turn.lock();
+    let fleet = Fleet::stopped(if release == KEEPERS { 11 } else { 5 });
     let archive = format!("{}/fixtures/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     run(Command::new("tar").args(["xzf", &archive]).current_dir(fleet.dir.path())).ok();
     (turn, fleet)
@@ -66,7 +71,7 @@ fn start(fleet: &mut Fleet, nodes: &[usize]) {
             fleet.process(*node).wait_for("serving");
         }
     }
-    let running = (0..5).filter(|node| fleet.nodes[*node].is_some());
+    let running = (0..fleet.nodes.len()).filter(|node| fleet.nodes[*node].is_some());
     let seeds = running.map(|node| fleet.address(node).to_owned()).collect();
     set_seeds(&fleet.cluster_file(), seeds);
 }
@@ -194,8 +199,22 @@ fn check_revocation(fleet: &Fleet) {
 }
 
 #[test]
-fn data_directories_open_whole() {
-    for release in RELEASES.into_iter().chain(FORMATS) {
+fn latest_release_opens_whole() {
+    data_directories_open_whole(&RELEASES[RELEASES.len() - 1..]);
+}
+
+#[test]
+fn earlier_releases_open_whole() {
+    data_directories_open_whole(&RELEASES[..RELEASES.len() - 1]);
+}
+
+#[test]
+fn formats_between_releases_open_whole() {
+    data_directories_open_whole(&FORMATS);
+}
+
+fn data_directories_open_whole(fixtures: &[&str]) {
+    for &release in fixtures {
         let format = format_of(release);
         let (_turn, mut fleet) = unpack(release);
         let keys = file(&fleet, "keys.json");
@@ -350,6 +369,46 @@ fn regions_and_a_changed_n_are_opened() {
     assert_eq!(json!([ring["replicas"], regions]), json!([4, ["eu", "eu", "eu", "us", "us"]]));
     assert_eq!(fleet.run(&["get", "carts/new", "-r", "1", "--region", "us"]).ok(), "v");
     compare(&fleet, &keys, 4);
+    use_data(&fleet);
+}
+
+/// The sum of the metrics of a node whose lines begin with `name`.
+fn metric(fleet: &Fleet, node: usize, name: &str) -> u64 {
+    let text = fleet.run(&["metrics", &format!("n{}", node + 1)]).ok();
+    let lines = text.lines().filter(|line| line.starts_with(name));
+    lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+}
+
+#[test]
+fn roles_and_lists_of_keepers_are_opened() {
+    let (_turn, mut fleet) = unpack(KEEPERS);
+    let (keys, kept) = (file(&fleet, "keys.json"), file(&fleet, "kept.json"));
+    let others: Vec<usize> = (0..11).filter(|node| *node != HINTED).collect();
+    // A lone node cannot enrol, so these roles come from its disk.
+    start(&mut fleet, &others[..1]);
+    let has_roles =
+        async || (metric(&fleet, 0, "dynkv_partitions_kept ") == kept["n1"]).then_some(());
+    runtime().block_on(eventually("n1 has its roles", has_roles));
+    start(&mut fleet, &others[1..]);
+    compare(&fleet, &keys, 2);
+    let hints = file(&fleet, "hints.json")["hints"].clone();
+    assert!(hints.as_u64() > Some(0));
+    assert_eq!(report(&fleet, &["hints", "list"])["hints"], hints);
+
+    // A list that was not read would be open, and its rounds would wait for n2.
+    let is_unrelated =
+        |key: &String| !report(&fleet, &["ring", "locate", key]).to_string().contains("\"n2\"");
+    let key = (0..32).map(|number| format!("doomed/{number}")).find(is_unrelated).unwrap();
+    fleet.run(&["put", &key, "v", "-w", "3"]).ok();
+    fleet.run(&["delete", &key, "-w", "3"]).ok();
+    runtime().block_on(eventually("the tombstone is collected without n2", async || {
+        let dropped = |node: &usize| metric(&fleet, *node, "dynkv_tombstones_dropped_total");
+        (others.iter().map(dropped).sum::<u64>() >= 3).then_some(())
+    }));
+
+    start(&mut fleet, &[HINTED]);
+    settle(&fleet);
+    compare(&fleet, &keys, 3);
     use_data(&fleet);
 }
 

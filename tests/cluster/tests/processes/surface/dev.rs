@@ -60,6 +60,9 @@ impl Dev {
         for (name, value) in &answer.headers {
             if name == "content-type" {
                 self.shell.facts.add(&topic, value);
+            } else if name == "dynkv-time" {
+                // Any single answer may lack it, while the gateway has not learned the time.
+                self.shell.facts.add("some answer", "header dynkv-time");
             } else if name.starts_with("dynkv-") || name == "etag" {
                 self.shell.facts.add(&topic, &format!("header {name}"));
             }
