@@ -12,9 +12,11 @@ use crate::nodes::{NodeAnswer, PeerState, ask_each, peer_state};
 use crate::text;
 
 /// How long the nodes may take. With much data they need longer, and go on without the command.
-const WAIT_MAX: Duration = Duration::from_secs(15);
+/// The nodes of a debug build need three times as long, and the tour uses that build.
+const WAIT_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 45 } else { 15 });
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Each poll takes processor time from the work that it waits for.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A node that runs answers much sooner, unless it is busy.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
