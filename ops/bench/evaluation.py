@@ -100,10 +100,11 @@ def balance(dyn: Path, seconds: int) -> None:
 
 def coordination() -> None:
     """Table 2."""
-    # With these options, the build of the tests is reused.
+    # With these options, the build of `.ci/run` is reused.
     command = "cargo build --workspace --all-features --locked --example forwarded"
-    subprocess.run([*command.split(), "--target-dir", "target"], cwd=ROOT, check=True)
-    program = ROOT / "target/debug/examples/forwarded"
+    options = ["--profile", "optimised", "--target-dir", "target"]
+    subprocess.run([*command.split(), *options], cwd=ROOT, check=True)
+    program = ROOT / "target/optimised/examples/forwarded"
     found = json.loads(subprocess.check_output([program, "latency"]))
     ticks = [f"{kind}, {label}" for kind in ("get", "put") for label in STATISTICS.values()]
     draw("coordination", ("", "ms"), ticks, found, bars=True)

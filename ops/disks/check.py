@@ -2,7 +2,7 @@
 """Cuts the power of nodes on real file systems, and lets their syncs fail.
 
 Needs Linux, the root user, loop devices and 2 GB of free memory. DYN names the program; the default
-is target/debug/dyn. Exit code 1: a scene has failed. 77: this machine cannot run the scenes.
+is target/optimised/dyn. Exit code 1: a scene has failed. 77: this machine cannot run the scenes.
 """
 
 import argparse
@@ -42,7 +42,8 @@ def play(name: str, kind: str, is_short: bool, top: Path) -> bool:
     """Runs a scene in a new folder, and prints its result. Returns whether it has passed."""
     folder, begun = top / f"{name}-{kind}", time.monotonic()
     folder.mkdir()
-    with closing(Machines(Path(os.environ.get("DYN", TARGET / "debug/dyn")), folder, kind)) as it:
+    dyn = Path(os.environ.get("DYN", TARGET / "optimised/dyn"))
+    with closing(Machines(dyn, folder, kind)) as it:
         try:
             done = SCENES[name](it, is_short)
         except RuntimeError as error:

@@ -21,8 +21,7 @@ use crate::{
 };
 
 /// The command for a build that can plant bugs.
-pub const HOW_TO_BUILD: &str =
-    "a release build cannot plant bugs: run `cargo run -p dynkv-sim -- --planted`";
+pub const HOW_TO_BUILD: &str = "a release build cannot plant bugs: run `cargo run --profile optimised -p dynkv-sim -- --planted`";
 
 /// First seed of each hunt. It is fixed, so that the limits have a meaning.
 const START: u64 = 1;

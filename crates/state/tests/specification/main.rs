@@ -133,11 +133,23 @@ fn random_histories(cases: u32) {
 }
 
 #[test]
+fn all_histories_of_two_steps() {
+    all_histories(3, 2);
+}
+
+#[test]
+fn some_long_random_histories() {
+    random_histories(200);
+}
+
+#[test]
+#[ignore = "`.ci/run models`"]
 fn all_histories_of_three_steps() {
     all_histories(3, 3);
 }
 
 #[test]
+#[ignore = "`.ci/run models`"]
 fn long_random_histories() {
     random_histories(2000);
 }

@@ -98,6 +98,7 @@ const MANY: usize = 1500;
 const MANY_WRITERS: usize = 32;
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn wiped_node_is_refilled_without_traffic() {
     let mut cluster = started().await;
     put_many(&cluster).await;
@@ -169,6 +170,7 @@ async fn comparing_equal_replicas_takes_few_bytes() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn trees_survive_a_stop_and_are_rebuilt_after_a_crash() {
     let mut cluster = started().await;
     let node = id("n3");
@@ -240,6 +242,7 @@ async fn damage(cluster: &Cluster, node: NodeId, key: &str, damage: Damage) {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn damaged_records_heal_and_are_never_served() {
     let mut cluster = started().await;
     let node = id("n2");
@@ -270,6 +273,7 @@ async fn damaged_records_heal_and_are_never_served() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn damaged_header_heals_once_all_replicas_answer() {
     let mut cluster = started().await;
     let (node, away) = (id("n2"), id("n3"));

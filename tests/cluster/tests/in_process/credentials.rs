@@ -173,6 +173,7 @@ async fn gateway_of_a_node_that_was_down_starts_with_the_revocations() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn client_names_the_end_of_its_certificate_while_a_node_is_down() {
     let mut cluster = Cluster::start(3).await;
     let (admin, file) = (cluster.client(Role::Admin).await, cluster.file(Role::Reader));

@@ -135,6 +135,7 @@ async fn one_of_racing_writers_wins() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn eight_writers_with_50_increments_reach_400() {
     let cluster = Cluster::start(3).await;
     cluster.set_bucket("lww", "conflict=lww").await;

@@ -39,6 +39,7 @@ async fn put_on_a_single_replica_is_deleted() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn silent_fallback_makes_a_run_incomplete() {
     let mut cluster = Cluster::start(5).await;
     let (homes, fallbacks) = cluster.homes("b", b"k");
@@ -73,6 +74,7 @@ async fn silent_fallback_makes_a_run_incomplete() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn drop_needs_an_admin_and_all_members() {
     let mut cluster = Cluster::start(3).await;
     cluster.set_bucket("b", "conflict=lww siblings_max=7").await;

@@ -224,6 +224,7 @@ async fn data_directory_serves_one_process_at_a_time() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn node_is_found_with_a_new_disk_and_address() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client(Role::Writer).await;

@@ -119,6 +119,7 @@ async fn quorums_shrink_with_fewer_nodes_than_replicas() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn new_node_serves_nothing_until_it_joins() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client(Role::Writer).await;
@@ -176,6 +177,7 @@ async fn new_node_serves_nothing_until_it_joins() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn leaving_node_tells_the_others_first() {
     let mut cluster = Cluster::start(4).await;
     let admin = cluster.client(Role::Admin).await;

@@ -98,6 +98,7 @@ fn quantities(map: &Value) -> [Option<i64>; 3] {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn changes_replace_what_they_have_read() {
     let (cluster, at) = start(2000).await;
     let first = read(at).await;
@@ -129,6 +130,7 @@ async fn changes_replace_what_they_have_read() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn deletes_remove_what_they_have_read() {
     let (cluster, at) = start(50_000).await;
     let first = expect(at, 300, "GET kv/b/k?timeout=60s", "").await.json();

@@ -43,6 +43,7 @@ async fn delete(client: &Client, key: &'static str) {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn old_disk_is_set_aside_and_refilled() {
     let mut cluster = Cluster::start(3).await;
     cluster.set_bucket("b", "grace_ms=1").await;

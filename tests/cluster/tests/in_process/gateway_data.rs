@@ -87,6 +87,7 @@ async fn values_expire_and_tell_their_time() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn one_of_racing_writers_wins() {
     let (_cluster, gateways) = start().await;
     for key in ["kv/b/k", "kv/lww/k"] {

@@ -132,6 +132,7 @@ async fn id_stands_for_one_value() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn context_does_not_grow_with_writes() {
     let store = Store::start().await;
     let first = store.put("k", &[], "first").await;

@@ -146,6 +146,7 @@ async fn hints_survive_a_restart_of_their_holder() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn fallback_serves_while_two_homes_are_down() {
     let mut cluster = Cluster::start(5).await;
     let (homes, others) = cluster.homes("b", b"k");
@@ -247,6 +248,7 @@ async fn fallbacks_serve_while_all_homes_are_down() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn retry_at_another_fallback_writes_once() {
     let mut cluster = Cluster::start(5).await;
     let (homes, others) = cluster.homes("b", b"k");

@@ -64,6 +64,7 @@ async fn check_newer_refuses(cluster: &Cluster, node: NodeId, dir: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn second_process_on_a_copied_disk_refuses() {
     let mut cluster = Cluster::start(3).await;
     let node = id("n2");
@@ -76,6 +77,7 @@ async fn second_process_on_a_copied_disk_refuses() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn second_process_of_a_node_refuses() {
     let cluster = Cluster::start(3).await;
     let empty = tempfile::tempdir().unwrap();
@@ -83,6 +85,7 @@ async fn second_process_of_a_node_refuses() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn refusing_process_serves_after_the_first_ends() {
     let mut cluster = Cluster::start(3).await;
     let node = id("n1");

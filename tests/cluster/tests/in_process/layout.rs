@@ -68,7 +68,7 @@ const PINNED: [&str; 2] = ["fjall", "lsm-tree"];
 
 const LINES_MAX: usize = 700;
 
-fn metadata() -> Metadata {
+pub(crate) fn metadata() -> Metadata {
     MetadataCommand::new()
         .manifest_path(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"))
         .no_deps()

@@ -84,6 +84,7 @@ async fn bounds_may_be_longer_than_any_key() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn large_partition_is_listed_in_pages() {
     let mut cluster = Cluster::unfounded(3).await;
     cluster.set_partitions(1);

@@ -83,6 +83,7 @@ async fn each_request_counts_once() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn rates_come_quickly_without_a_silent_node() {
     simulate(async {
         let (mut world, client) = simulated(3).await;
@@ -180,6 +181,7 @@ fn hot_key_and_rare_large_key_are_found() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn few_requests_for_a_large_value_make_it_hot() {
     simulate(async {
         let (_world, client) = simulated(1).await;

@@ -18,6 +18,7 @@ mod http;
 mod http_access;
 mod identity;
 mod layout;
+mod levels;
 mod listing;
 mod load;
 mod logout;

@@ -50,6 +50,7 @@ async fn hint_of_a_later_format_is_kept() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn outdated_node_leaves_its_hints_alone() {
     let (mut cluster, target, fallback) = with_hint(|record| record.fill(0xee)).await;
     cluster.restart(target).await;

@@ -274,6 +274,7 @@ fn flip_last(bytes: &mut [u8]) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn verification_finds_and_heals_damage() {
     let mut cluster = Cluster::start(3).await;
     let (n1, n2, n3) = (id("n1"), id("n2"), id("n3"));

@@ -163,6 +163,7 @@ async fn quorum_needs_the_feature_but_a_region_does_not() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn partitions_count_with_their_former_n() {
     let (mut cluster, admin) = start(&[""; 5], 5).await;
     admin.put("b", "k", "v").await.unwrap();

@@ -368,6 +368,7 @@ async fn invalid_framing_closes_only_its_connection() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn expired_certificate_is_named() {
     let cluster = Cluster::start(3).await;
     let (expired, now) = (id("n3"), SystemTime::now());

@@ -140,6 +140,7 @@ async fn put_beyond_the_sibling_limit_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn siblings_beyond_the_message_size_are_refused() {
     let cluster = Cluster::start(3).await;
     cluster.set_bucket("b", "value_bytes_max=8000000 siblings_max=1000").await;

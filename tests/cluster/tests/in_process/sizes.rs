@@ -25,6 +25,7 @@ async fn wait_for_size(client: &Client, keys: u64, bytes: u64) {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn report_takes_each_partition_from_one_replica() {
     let mut cluster = Cluster::start(5).await;
     let client = cluster.client(Role::Writer).await;

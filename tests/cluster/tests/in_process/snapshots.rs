@@ -249,6 +249,7 @@ async fn interrupted_backup_is_resumed_or_discarded() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn backup_of_empty_disks_displaces_no_other() {
     let (mut cluster, to) = (Cluster::start(3).await, tempdir().unwrap());
     let (client, to, [_, n2, n3]) = (cluster.client(Role::Admin).await, to.path(), nodes());
@@ -308,6 +309,7 @@ async fn backup_of_empty_disks_displaces_no_other() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn store_with_the_last_copy_is_not_deleted() {
     let (mut cluster, to) = (Cluster::start(3).await, tempdir().unwrap());
     let (client, [n1, n2, n3]) = (cluster.client(Role::Admin).await, nodes());

@@ -39,6 +39,7 @@ async fn enabled(cluster: &Cluster, node: NodeId) {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn features_wait_for_the_upgrade_of_all_nodes() {
     let mut cluster = Cluster::unfounded_with(3, old()).await;
     cluster.create_cluster().await;
@@ -227,6 +228,7 @@ async fn founding_enables_the_known_features() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn lost_disk_waits_for_the_moving_feature() {
     let mut cluster = Cluster::unfounded_with(3, old()).await;
     cluster.create_cluster().await;

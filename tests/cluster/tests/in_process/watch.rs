@@ -114,6 +114,7 @@ async fn slow_consumer_gets_a_reset() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn idle_watches_hinder_no_request_or_stop() {
     const WATCHES: u64 = 1100;
     let mut cluster = Cluster::start(1).await;

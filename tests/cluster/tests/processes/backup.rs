@@ -33,6 +33,7 @@ pub(crate) fn check_all(fleet: &Fleet) {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn export_is_restored_without_loss_of_newer_data() {
     let fleet = filled();
     fleet.run(&["bucket", "set", "times", "conflict=lww"]).ok();
@@ -78,6 +79,7 @@ fn export_is_restored_without_loss_of_newer_data() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn sole_survivor_is_exported() {
     let mut fleet = filled();
     fleet.run(&["bucket", "set", "b", "pr=2"]).ok();
@@ -116,6 +118,7 @@ pub(crate) fn restore(fleet: &mut Fleet, node: usize, more: &[&str]) {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn cluster_is_restored_from_snapshots() {
     let mut fleet = filled();
     let told = json(&fleet.run(&["snapshot", "create", "s", "--json"]).ok());

@@ -28,6 +28,7 @@ fn wait_until(what: &str, holds: impl Fn() -> bool) {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn absent_host_is_restored_empty_and_refilled() {
     let mut fleet = filled();
     fleet.run(&["put", "c/deleted", "x", "-w", "3"]).ok();
@@ -60,6 +61,7 @@ fn absent_host_is_restored_empty_and_refilled() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn incomplete_backups_displace_only_each_other() {
     let mut fleet = filled();
     let complete = back_up(&fleet, 0, &[]);
@@ -84,6 +86,7 @@ fn incomplete_backups_displace_only_each_other() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn snapshot_of_a_backup_gives_way_to_writes() {
     let test = "backup_faults::snapshot_of_a_backup_gives_way_to_writes";
     if !namespaces::run_isolated(test, Isolation::FileSystems) {
@@ -118,6 +121,7 @@ fn snapshot_of_a_backup_gives_way_to_writes() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn backup_ends_at_its_deadline() {
     let mut fleet = Fleet::start();
     // The wait for this node takes longer than the deadline on any machine.
@@ -128,6 +132,7 @@ fn backup_ends_at_its_deadline() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn diag_names_snapshots_and_overdue_backups() {
     let fleet = Fleet::start();
     let says =

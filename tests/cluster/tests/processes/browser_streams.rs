@@ -162,6 +162,7 @@ fn documented_watch_survives_a_restart() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn console_survives_a_restart() {
     let Some(mut site) = Site::start() else { return };
     site.browser.open(&format!("{}/page", site.url));

@@ -58,6 +58,7 @@ async fn expect(stream: &mut TcpStream, text: &str) {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn longest_idle_connection_gives_way() {
     let (_home, _dev, at) = start();
     let head = |line: &str| format!("{line} HTTP/1.1\r\nhost: {at}\r\n");
@@ -101,6 +102,7 @@ async fn longest_idle_connection_gives_way() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn limit_of_connections_is_a_setting() {
     let fleet = Fleet::start();
     let token = fleet.run(&["cert", "token", "t", "--role", "admin", "--ca", &fleet.text("ca")]);
@@ -199,6 +201,7 @@ async fn begin_http2(at: SocketAddr) -> TcpStream {
 
 /// The client of Java 17 does not queue requests beyond the limit of a connection.
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn one_connection_carries_300_puts_at_once() {
     const PUTS: u32 = 300;
     let (_home, _dev, at) = start();
@@ -218,6 +221,7 @@ async fn one_connection_carries_300_puts_at_once() {
 
 /// The client of Java 17 reads the answer only after it has sent the whole body.
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn refused_upload_may_take_its_time() {
     let (_home, _dev, at) = start();
     let put = format!("PUT /v1/kv/b/k HTTP/1.1\r\nhost: {at}\r\ncontent-length: 20000000\r\n\r\n");
@@ -244,6 +248,7 @@ async fn refused_upload_may_take_its_time() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn missed_deadlines_leave_the_connection_open() {
     const MISSED: u32 = 10_000;
     const CANCEL: u32 = 8;

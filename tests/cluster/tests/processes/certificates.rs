@@ -37,6 +37,7 @@ fn node_status(fleet: &Fleet, node: usize) -> Value {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn new_ca_and_new_certificates_need_no_restart() {
     let mut fleet = Fleet::start();
     let first_file = fleet.path("first.toml");
@@ -100,6 +101,7 @@ fn renewal_keeps_the_hosts() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn reload_refuses_what_would_cut_the_node_off() {
     let mut fleet = Fleet::start();
     let reload = |fleet: &mut Fleet, warns: bool| {
@@ -130,6 +132,7 @@ fn reload_refuses_what_would_cut_the_node_off() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn revocations_lock_no_admin_out_and_are_logged() {
     let mut fleet = Fleet::start();
     let revoke = |args: &[&str]| fleet.run(&[&["cert", "revoke"], args].concat());
@@ -158,6 +161,7 @@ fn revocations_lock_no_admin_out_and_are_logged() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn gateway_follows_its_files_without_a_signal() {
     if Command::new("curl").arg("--version").output().is_err() {
         return dynkv_tests::skip("curl is not installed");

@@ -68,6 +68,7 @@ impl Console {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn console_shows_a_node_that_stops_is_cut_off_and_returns() {
     let Some(console) = Console::start() else { return };
     let browser = &console.browser;
@@ -110,6 +111,7 @@ fn console_shows_a_node_that_stops_is_cut_off_and_returns() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn headline_diag_and_puts_agree() {
     if !namespaces::run_isolated("console::headline_diag_and_puts_agree", Isolation::FileSystems) {
         return;
@@ -226,6 +228,7 @@ fn siblings_are_merged_in_the_console() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn console_shows_expiry_deletes_and_maps() {
     let Some(console) = Console::start() else { return };
     let browser = &console.browser;
@@ -298,6 +301,7 @@ fn console_shows_expiry_deletes_and_maps() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn members_are_changed_with_the_keyboard() {
     let Some(console) = Console::start() else { return };
     let browser = &console.browser;
@@ -338,6 +342,7 @@ fn members_are_changed_with_the_keyboard() {
 
 /// The rules are those of axe-core. `DYNKV_AXE` names the file `axe.min.js` of that package.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn console_is_accessible_on_all_screens() {
     let Some(console) = Console::start() else { return };
     let browser = &console.browser;
@@ -376,6 +381,7 @@ fn console_is_accessible_on_all_screens() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn large_cluster_shows_only_nodes_in_trouble() {
     let Some(console) = Console::start() else { return };
     // The pages are drawn from 100 copies of the first node, before the next event can arrive.

@@ -30,6 +30,7 @@ fn hours_left(fleet: &Fleet, line: &str) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn long_context_is_read_from_a_file() {
     let mut fleet = Fleet::start();
     fleet.kill(2);
@@ -67,6 +68,7 @@ fn long_context_is_read_from_a_file() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn touches_and_changes_prolong_keys() {
     let fleet = Fleet::start();
     let (run, hours) = (|line: &str| run(&fleet, line), |line: &str| hours_left(&fleet, line));
@@ -109,6 +111,7 @@ fn touches_and_changes_prolong_keys() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn counters_count_up_and_down() {
     let fleet = Fleet::start();
     let (run, report) = (|line: &str| run(&fleet, line), |line: &str| report(&fleet, line));
@@ -139,6 +142,7 @@ fn counters_count_up_and_down() {
 
 /// With a member down, no id is forgotten.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn dyn_changes_a_map_that_is_full_of_ids() {
     let mut fleet = Fleet::start();
     fleet.kill(2);
@@ -182,6 +186,7 @@ struct Sums {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn counter_survives_kills_of_its_coordinator() {
     let mut fleet = Fleet::start();
     let place = report(&fleet, "ring locate views/home");

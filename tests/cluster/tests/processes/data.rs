@@ -20,6 +20,7 @@ pub(crate) fn report(fleet: &Fleet, line: &str) -> Value {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn commands_know_expiry_conditions_and_maps() {
     let fleet = Fleet::start();
     let run = |line: &str| run(&fleet, line);
@@ -65,6 +66,7 @@ fn commands_know_expiry_conditions_and_maps() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn export_preserves_expiry_and_maps() {
     let (mut from, to) = (Fleet::start(), Fleet::start());
     for line in [
@@ -137,6 +139,7 @@ fn export_preserves_expiry_and_maps() {
 
 /// All members answer, and no home replica has the key: the fallback cannot deliver its hints.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn emptying_waits_for_a_put_in_hints() {
     let home = Home::new();
     let args = ["dev", "--json", "--nodes", "4"];

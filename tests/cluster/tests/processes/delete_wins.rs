@@ -8,6 +8,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn logout_outlasts_an_edit_of_dyn() {
     let fleet = Fleet::start();
     let (run, report) = (|line: &str| run(&fleet, line), |line: &str| report(&fleet, line));

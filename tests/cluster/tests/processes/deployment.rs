@@ -119,6 +119,7 @@ fn node_reads_variables_and_notifies_systemd() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn join_is_merged_like_other_settings() {
     let dir = tempfile::tempdir().unwrap();
     init(dir.path(), "shop 127.0.0.1").ok();
@@ -143,6 +144,7 @@ fn join_is_merged_like_other_settings() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn data_and_snapshots_are_private() {
     let mut fleet = Fleet::start();
     fleet.run(&["snapshot", "create", "s"]).ok();
@@ -160,6 +162,7 @@ fn data_and_snapshots_are_private() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn node_with_a_wrong_address_does_not_join() {
     let mut fleet = Fleet::start();
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -88,6 +88,7 @@ pub(crate) fn stop(mut dev: Process) -> String {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn values_survive_a_restart_of_the_cluster() {
     let home = Home::new();
     let dev = home.dev();
@@ -242,6 +243,7 @@ fn bad_input_is_explained_in_one_line() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn replicas_are_shown_repaired_and_verified() {
     let home = Home::new();
     let dev = home.dev();
@@ -349,6 +351,7 @@ fn cluster_is_observed_from_a_terminal() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn second_import_of_a_folder_stores_nothing() {
     let home = Home::new();
     let _dev = home.dev();
@@ -371,6 +374,7 @@ fn second_import_of_a_folder_stores_nothing() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn node_with_an_old_disk_restarts_with_an_empty_one() {
     let home = Home::new();
     let dev = home.dev();

@@ -41,6 +41,7 @@ fn wait_for_problem(fleet: &Fleet, expected: fn(&str) -> bool) {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn full_disk_accepts_deletes_and_recovers() {
     let test = "disks::full_disk_accepts_deletes_and_recovers";
     if !namespaces::run_isolated(test, Isolation::FileSystems) {
@@ -89,6 +90,7 @@ impl Drop for Frozen {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn hanging_disk_is_reported_and_avoided() {
     let test = "disks::hanging_disk_is_reported_and_avoided";
     if !namespaces::run_isolated(test, Isolation::FileSystems) {
@@ -126,6 +128,7 @@ fn hanging_disk_is_reported_and_avoided() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn journals_beyond_their_limit_are_reported() {
     let fleet = Fleet::start();
     let metric = |name: &str| -> u64 {

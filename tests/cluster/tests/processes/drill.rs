@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::{DYN, backup::filled, dev::stop};
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn backup_is_rehearsed_beside_its_cluster() {
     let fleet = filled();
     let run = |line: &str| fleet.run(&Vec::from_iter(line.split(' ')));

@@ -31,6 +31,7 @@ fn pair(replicas: &str) -> Fleet {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn export_fits_lower_limits_and_fewer_replicas() {
     let (from, to) = (Fleet::start(), pair("2"));
     for number in 0..5 {
@@ -64,6 +65,7 @@ fn checksums(folder: &Path) -> String {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn files_of_one_node_are_exported_with_hints() {
     let mut fleet = pair("1");
     fleet.run(&["bucket", "set", "b", "r=1", "w=1", "siblings_max=7"]).ok();

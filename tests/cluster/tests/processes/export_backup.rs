@@ -26,6 +26,7 @@ fn keys(ran: &CommandOutput, code: i32) -> BTreeSet<String> {
 
 /// Seeded writes of all kinds, while the nodes are down in turn.
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn backup_has_the_keys_of_the_healed_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, mut cluster) = (dir.path(), Cluster::start(5).await);
@@ -65,6 +66,7 @@ async fn backup_has_the_keys_of_the_healed_cluster() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn incomplete_backup_is_exported_with_its_hints() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, mut cluster) = (dir.path(), Cluster::start(5).await);
@@ -81,6 +83,7 @@ async fn incomplete_backup_is_exported_with_its_hints() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn bucket_comes_back_and_bad_files_are_named() {
     let fleet = filled();
     let back_up = |name| fleet.run(&["snapshot", "backup", "--to", &fleet.text("all"), name]).ok();

@@ -113,6 +113,7 @@ impl Waits {
 /// With `--nocapture`, prints p50, p99 and the longest wait for gets and puts in milliseconds, the
 /// number of gets, and the failures.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn failing_node_delays_no_client() {
     let mut fleet = Fleet::start();
     let file = fleet.cluster_file();
@@ -136,6 +137,7 @@ fn failing_node_delays_no_client() {
 
 /// Each node leads a third of the keys.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn failing_leader_delays_no_conditional_write() {
     let mut fleet = Fleet::start();
     let file = fleet.cluster_file();

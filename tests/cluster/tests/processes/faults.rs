@@ -17,6 +17,7 @@ pub(crate) fn ids() -> [NodeId; 3] {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn failing_nodes_lose_no_write_under_load() {
     let mut fleet = Fleet::start();
     let nodes = ids();

@@ -9,6 +9,7 @@ use crate::{DYN, fleet::Fleet};
 
 /// Two operators create the cluster at the same time, with different settings.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn one_of_two_concurrent_commands_succeeds() {
     for round in 0..4 {
         let mut fleet = Fleet::waiting();
@@ -39,6 +40,7 @@ fn one_of_two_concurrent_commands_succeeds() {
 
 /// n3 has lost its disk, and the others are down. Its operator reads that it waits for a cluster.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn empty_disk_does_not_take_over_the_cluster() {
     let mut fleet = Fleet::start();
     for key in ["a", "b", "c"] {
@@ -95,6 +97,7 @@ fn empty_disk_does_not_take_over_the_cluster() {
 
 /// A new node has a wrong seed, so it does not find the cluster.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn mistyped_seed_does_not_lead_to_a_second_cluster() {
     let mut fleet = Fleet::start();
     let start = |certs: &str, seed: &str| {

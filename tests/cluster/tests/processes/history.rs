@@ -62,6 +62,7 @@ fn is_warned(fleet: &Fleet) -> bool {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn buckets_leave_room_for_members_and_disks() {
     let mut fleet = Fleet::start();
     assert!(!is_warned(&fleet));
@@ -85,6 +86,7 @@ fn buckets_leave_room_for_members_and_disks() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn changes_are_stored_beside_the_base() {
     let mut fleet = Fleet::start();
     fleet.kill(0);

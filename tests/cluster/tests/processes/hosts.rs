@@ -127,6 +127,7 @@ fn init_fits_nodes_and_partitions_to_the_cores() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 #[cfg(target_os = "linux")]
 fn founding_on_too_few_hosts_is_noted() {
     let shop = Shop::new();
@@ -139,6 +140,7 @@ fn founding_on_too_few_hosts_is_noted() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 #[cfg(target_os = "linux")]
 fn large_host_that_is_restored_by_mistake_stops_only_itself() {
     let shop = Shop::new();
@@ -159,6 +161,7 @@ fn large_host_that_is_restored_by_mistake_stops_only_itself() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 #[cfg(target_os = "linux")]
 fn new_disk_is_admitted_while_a_large_host_is_down() {
     let shop = Shop::new();
@@ -176,6 +179,7 @@ fn new_disk_is_admitted_while_a_large_host_is_down() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 #[cfg(target_os = "linux")]
 fn host_is_shown_replaced_and_leaves_as_one() {
     let shop = Shop::new();
@@ -238,6 +242,7 @@ fn host_is_shown_replaced_and_leaves_as_one() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 #[cfg(target_os = "linux")]
 fn host_grows_and_shrinks_while_it_serves() {
     if Command::new("curl").arg("--version").output().is_err() {
@@ -281,6 +286,7 @@ fn host_grows_and_shrinks_while_it_serves() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 #[cfg(target_os = "linux")]
 fn host_restarts_while_another_is_down() {
     let shop = Shop::new();
@@ -314,6 +320,7 @@ fn host_restarts_while_another_is_down() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 #[cfg(target_os = "linux")]
 fn diag_mends_a_ring_that_misses_the_hosts() {
     let shop = Shop::new();

@@ -31,6 +31,7 @@ fn only(fleet: &Fleet, key: &str) -> Value {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn lines_have_the_lifetime_of_a_put() {
     let fleet = Fleet::start();
     let (tea, expiry) =
@@ -83,6 +84,7 @@ fn lines_have_the_lifetime_of_a_put() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn copy_keeps_properties_or_says_why_not() {
     let fleet = Fleet::start();
     for line in [
@@ -142,6 +144,7 @@ fn wait_until_forgotten(fleet: &Fleet, key: &str) {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn forgotten_changes_are_not_undone() {
     let fleet = Fleet::start();
     let file = ClusterFile::load(fleet.cluster_file()).unwrap();
@@ -183,6 +186,7 @@ fn forgotten_changes_are_not_undone() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn increments_wait_for_a_member_and_other_keys_do_not() {
     let mut fleet = Fleet::start();
     let counter = |key| {

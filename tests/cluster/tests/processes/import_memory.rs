@@ -28,6 +28,7 @@ fn peak_kib(file: &str, filter: &str, options: &str, code: i32, message: &str) -
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn memory_stays_near_the_size_of_a_row() {
     if !Path::new(TIME).exists() {
         dynkv_tests::skip("GNU time is not installed");

@@ -160,6 +160,7 @@ fn exports_of_other_stores_are_decoded() {
 
 /// Without a cluster, so each of these messages comes before the first write.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn ambiguous_files_get_one_message() {
     let many: String = (0..70_000).map(|n| format!("{n}\n")).collect();
     let many = format!("k\n{many}5\n");

@@ -49,6 +49,7 @@ fn wait_for_probes(fleet: &Fleet, node: &str, expected: [u16; 2]) {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn partitions_wait_for_their_volumes_or_an_operator() {
     let mut fleet = filled();
     fleet.kill(0);
@@ -80,6 +81,7 @@ fn partitions_wait_for_their_volumes_or_an_operator() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn node_that_was_not_restored_gives_way() {
     let mut fleet = filled();
     fleet.run(&["snapshot", "create", "s"]).ok();

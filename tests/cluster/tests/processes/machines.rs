@@ -36,6 +36,7 @@ fn start(dir: &Path, name: &str, seeds: &[String]) -> Machine {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn lost_machine_takes_no_key_with_it() {
     let dir = tempfile::tempdir().unwrap();
     let dyn_with = |args: &[&str]| -> CommandOutput {

@@ -66,6 +66,7 @@ fn counted(fleet: &Fleet, node: &str, metric: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn join_and_leave_keep_every_key() {
     let mut fleet = filled();
     let fourth = fleet.add_node(&["--join", "--zone", "b", "--weight", "2"]);
@@ -116,6 +117,7 @@ fn join_and_leave_keep_every_key() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn transfers_name_a_node_that_has_not_joined() {
     let mut fleet = Fleet::start();
     wait_until_settled(&fleet, 3);
@@ -129,6 +131,7 @@ fn transfers_name_a_node_that_has_not_joined() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn transfers_can_be_limited_and_dead_nodes_replaced() {
     let mut fleet = filled();
     let fourth = fleet.add_node(&[]);
@@ -197,6 +200,7 @@ fn transfers_can_be_limited_and_dead_nodes_replaced() {
 /// With a full disk the new node receives nothing and reports the reason, while the others serve.
 /// With free space, it continues by itself.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn joining_node_survives_a_full_disk() {
     if !namespaces::run_isolated(
         "membership::joining_node_survives_a_full_disk",

@@ -55,6 +55,7 @@ impl Drop for MemoryGroup {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn nodes_survive_large_values_with_little_memory() {
     let groups: Option<Vec<_>> = ["n1", "n2", "n3"].into_iter().map(MemoryGroup::create).collect();
     let Some(groups) = groups else {
@@ -74,6 +75,7 @@ fn nodes_survive_large_values_with_little_memory() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn memory_engine_is_refilled_after_each_start() {
     let mut fleet = Fleet::start();
     fleet.in_memory.push("n3");
@@ -92,6 +94,7 @@ fn memory_engine_is_refilled_after_each_start() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn full_store_does_not_hold_up_a_refill() {
     let mut fleet = Fleet::start();
     fleet.in_memory.push("n3");

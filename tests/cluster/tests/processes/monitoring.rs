@@ -10,7 +10,7 @@ use std::{
 
 use dynkv_tests::{
     http::request,
-    process::{Process, command, run},
+    process::{Process, command},
     wait::eventually,
 };
 use serde_json::Value;
@@ -120,6 +120,7 @@ impl Prometheus {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn prometheus_sees_a_healthy_cluster() {
     if !has_prometheus() {
         return;
@@ -175,10 +176,17 @@ async fn prometheus_sees_a_healthy_cluster() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn sick_cluster_raises_each_alert() {
     if has_prometheus() {
         let test = ops().join("prometheus/alerts_test.yml");
-        run(Command::new("promtool").args(["test", "rules"]).arg(test)).ok();
+        // Without the time limit of `run`: this only computes, and is slow beside other tests.
+        let ran = Command::new("promtool").args(["test", "rules"]).arg(test).output().unwrap();
+        assert!(
+            ran.status.success(),
+            "{}",
+            String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat())
+        );
     }
 }
 
@@ -205,6 +213,7 @@ fn alerts_name_commands_that_exist() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn json_logs_have_request_ids() {
     let home = tempfile::tempdir().unwrap();
     let mut dev = command(DYN, home.path());

@@ -73,7 +73,11 @@ pub(crate) fn run_isolated(test: &str, own: Isolation) -> bool {
             Ok(probe) if probe.status.success() => {
                 let this = std::env::current_exe().expect("this program has a path");
                 let mut again = Command::new("unshare");
-                again.args(flags).arg(this).args(["--exact", test]).env(INSIDE, "1");
+                again
+                    .args(flags)
+                    .arg(this)
+                    .args(["--include-ignored", "--exact", test])
+                    .env(INSIDE, "1");
                 // The harness captures the output of the test. Only a skip goes to stderr.
                 again.stdin(Stdio::null()).stderr(Stdio::inherit());
                 let again = again.output().expect("it has just been started");

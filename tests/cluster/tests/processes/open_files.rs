@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::{DYN, fleet::Fleet};
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn idle_connections_leave_files_for_the_store() {
     const FILES: usize = 128;
     let mut fleet = Fleet::start();

@@ -16,6 +16,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn known_nodes_need_no_name_server() {
     if !run_isolated("own_network::known_nodes_need_no_name_server", Isolation::Both) {
         return;
@@ -72,6 +73,7 @@ fn known_nodes_need_no_name_server() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn starting_gateway_waits_for_its_node() {
     if !run_isolated("own_network::starting_gateway_waits_for_its_node", Isolation::Networks) {
         return;

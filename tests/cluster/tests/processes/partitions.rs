@@ -9,6 +9,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn cut_links_lose_no_write_under_load() {
     if !namespaces::run_isolated(
         "partitions::cut_links_lose_no_write_under_load",

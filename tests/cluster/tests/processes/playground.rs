@@ -19,6 +19,7 @@ fn seen(home: &Home, node: &str, other: &str) -> Value {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn crashed_node_returns_and_gets_what_it_missed() {
     let home = Home::new();
     home.run(&["dev", "stop", "n3"]).fails(6, "does not run in");
@@ -49,6 +50,7 @@ fn crashed_node_returns_and_gets_what_it_missed() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn paused_node_goes_on() {
     let home = Home::new();
     let dev = home.dev();
@@ -67,6 +69,7 @@ fn paused_node_goes_on() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn cuts_and_delays_concern_nodes() {
     let home = Home::new();
     let _dev = home.dev();
@@ -93,6 +96,7 @@ fn cuts_and_delays_concern_nodes() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn wiped_and_new_nodes_copy_their_data() {
     let home = Home::new();
     let dev = home.dev();
@@ -103,7 +107,8 @@ fn wiped_and_new_nodes_copy_their_data() {
     home.run(&["dev", "load", "0"]).ok();
     let told = home.run(&["dev", "wipe", "n2"]).ok();
     // On a busy machine the command stops waiting, and says so.
-    let is_done = |told: &str, done| told.contains(done) || told.contains("\nafter 15s, ");
+    let late = if cfg!(debug_assertions) { "\nafter 45s, " } else { "\nafter 15s, " };
+    let is_done = |told: &str, done| told.contains(done) || told.contains(late);
     assert!(is_done(&told, "n2 runs with an empty disk\nit has copied its data"), "{told}");
     home.run(&["node", "removable", "n1", "--wait"]).ok();
     let versions = home.run(&["ring", "locate", "carts/alice", "--versions"]).ok();
@@ -134,6 +139,7 @@ fn wiped_and_new_nodes_copy_their_data() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn playground_is_for_this_machine() {
     let home = Home::new();
     let mut dev: Process = home.start_dev();
@@ -162,6 +168,7 @@ async fn playground_is_for_this_machine() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn disk_is_refilled_while_the_others_are_cut_off() {
     let home = Home::new();
     let _dev = home.dev();

@@ -8,6 +8,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn quorum_is_set_exported_imported_and_dropped() {
     let fleet = Fleet::start();
     let (run, report) = (|line: &str| run(&fleet, line), |line: &str| report(&fleet, line));
@@ -39,6 +40,7 @@ fn quorum_is_set_exported_imported_and_dropped() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn export_of_format_4_is_imported() {
     let fleet = Fleet::start();
     fleet.run(&["import", concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/export-4.ndjson")]).ok();

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::fleet::Fleet;
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn cluster_is_founded_stopped_and_started() {
     let mut fleet = Fleet::waiting();
     for node in 0..3 {
@@ -79,6 +80,7 @@ fn node_start_refuses_foreign_data_and_taken_ports() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn founding_needs_an_answer_of_each_member() {
     let mut fleet = Fleet::waiting();
     fleet.write_cluster_file();
@@ -93,6 +95,7 @@ fn founding_needs_an_answer_of_each_member() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn member_changes_are_planned_and_applied() {
     let mut fleet = Fleet::start();
     for key in ["a", "b", "c"] {

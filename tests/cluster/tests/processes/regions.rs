@@ -95,6 +95,7 @@ impl Load {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn cluster_grows_to_two_regions_and_loses_one() {
     let mut fleet = Fleet::stopped(6);
     run(&fleet, "cert ca --cluster fleet --dir ~ca").ok();

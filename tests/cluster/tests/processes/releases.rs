@@ -204,11 +204,13 @@ fn latest_release_opens_whole() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn earlier_releases_open_whole() {
     data_directories_open_whole(&RELEASES[..RELEASES.len() - 1]);
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn formats_between_releases_open_whole() {
     data_directories_open_whole(&FORMATS);
 }
@@ -281,6 +283,7 @@ fn data_directories_open_whole(fixtures: &[&str]) {
 
 /// The empty disk computes other first replicas than 0.1.0 did, so it has to learn the real ones.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn disk_lost_during_migration_is_refilled() {
     let (_turn, mut fleet) = unpack("0.1.0");
     fs::remove_dir_all(fleet.path("data-n2")).unwrap();
@@ -292,6 +295,7 @@ fn disk_lost_during_migration_is_refilled() {
 
 /// A migration only appends to the journal, so a kill leaves some beginning of that.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn migration_survives_a_kill_at_any_point() {
     let (_turn, mut fleet) = unpack("0.1.0");
     for node in 0..5 {
@@ -321,6 +325,7 @@ fn migration_survives_a_kill_at_any_point() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn folders_of_dyn_dev_open() {
     for release in RELEASES {
         let (_turn, fleet) = unpack(release);
@@ -336,6 +341,7 @@ fn folders_of_dyn_dev_open() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn backups_and_token_are_accepted() {
     with_backups().for_each(restore_snapshots);
 }
@@ -352,6 +358,7 @@ fn backup_without_a_host_is_read() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn regions_and_a_changed_n_are_opened() {
     let (_turn, mut fleet) = unpack("regions");
     let keys = file(&fleet, "keys.json");
@@ -380,6 +387,7 @@ fn metric(fleet: &Fleet, node: usize, name: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn roles_and_lists_of_keepers_are_opened() {
     let (_turn, mut fleet) = unpack(KEEPERS);
     let (keys, kept) = (file(&fleet, "keys.json"), file(&fleet, "kept.json"));
@@ -449,6 +457,7 @@ fn restore_snapshots(release: &str) {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn export_is_imported() {
     for release in with_backups().chain(["format-5"]) {
         let (_turn, old) = unpack(release);

@@ -55,6 +55,7 @@ fn stray_is_refused(live: &Fleet, spare: &mut Fleet) {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn host_with_another_backup_spreads_no_delete() {
     let mut fleet = filled();
     back_up(&fleet, "monday");
@@ -75,6 +76,7 @@ fn host_with_another_backup_spreads_no_delete() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn rehearsal_runs_beside_the_live_cluster() {
     let mut live = filled();
     back_up(&live, "s");
@@ -104,6 +106,7 @@ fn rehearsal_runs_beside_the_live_cluster() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn spare_of_an_absent_host_joins_only_the_rehearsal() {
     let mut live = filled();
     live.kill(2);
@@ -117,6 +120,7 @@ fn spare_of_an_absent_host_joins_only_the_rehearsal() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn two_restores_of_one_backup_stay_apart() {
     let rotate = |fleet: &Fleet, to: &str| {
         fleet.run(&["snapshot", "backup", "--to", to, "--keep", "1"]).ok();
@@ -138,6 +142,7 @@ fn two_restores_of_one_backup_stay_apart() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn no_backup_serves_without_most_hosts() {
     let mut fleet = Fleet::waiting();
     (0..2).for_each(|_| _ = fleet.add_node(&[]));

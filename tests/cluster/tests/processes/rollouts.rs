@@ -47,6 +47,7 @@ async fn wait_for_answer(at: SocketAddr, probe: &str, text: &str) {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn next_node_waits_until_peers_reach_the_last() {
     let mut fleet = Fleet::start();
     let front = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());

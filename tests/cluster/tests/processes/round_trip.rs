@@ -176,6 +176,7 @@ fn seen(read: &Fetched) -> impl PartialEq + use<> {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn merged_keys_are_imported_and_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, mut from) = (dir.path(), Cluster::start(3).await);
@@ -284,6 +285,7 @@ async fn import(cluster: &Cluster, dir: &Path, arguments: &str) -> [u64; 3] {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn lifetimes_and_counters_are_imported() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, mut from, to) = (dir.path(), Cluster::start(3).await, Cluster::start(3).await);
@@ -371,6 +373,7 @@ async fn lifetimes_and_counters_are_imported() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn expiring_maps_need_the_feature() {
     let dir = tempfile::tempdir().unwrap();
     let features = [Feature::Moving, Feature::Data].into_iter().collect();

@@ -99,6 +99,7 @@ fn check_refusals(fleet: &Fleet, fault: &str) {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn commands_work_beside_a_paused_or_killed_node() {
     let mut fleet = Fleet::start();
     let [paused, killed] = ["paused", "killed"].map(|fault| watch(&fleet, fault));
@@ -112,6 +113,7 @@ fn commands_work_beside_a_paused_or_killed_node() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn commands_work_beside_a_node_that_is_cut_off() {
     let test = "sick::commands_work_beside_a_node_that_is_cut_off";
     if !namespaces::run_isolated(test, Isolation::Networks) {

@@ -5,6 +5,7 @@ use dynkv_tests::process::{Process, command};
 use crate::{DYN, fleet::Fleet};
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn repeated_signals_stop_a_node_in_order() {
     let mut fleet = Fleet::waiting();
     let node = fleet.process(0);
@@ -17,6 +18,7 @@ fn repeated_signals_stop_a_node_in_order() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn hangup_does_not_stop_a_gateway() {
     let fleet = Fleet::start();
     let mut command = command(DYN, fleet.dir.path());

@@ -21,6 +21,7 @@ async fn wait_for_size(fleet: &Fleet, expected: Value) {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn quota_stops_an_import_while_a_node_is_down() {
     let mut fleet = Fleet::start();
     for wrong in ["--quota 0", "--quota much", "quota=99999EiB"] {
@@ -51,6 +52,7 @@ async fn quota_stops_an_import_while_a_node_is_down() {
 }
 
 #[tokio::test]
+#[ignore = "`.ci/run clusters`"]
 async fn import_sets_the_quota_after_the_keys() {
     let fleet = Fleet::start();
     for key in ["a", "b"] {

@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use crate::{DYN, dev::write_tree, fleet::Fleet};
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn import_survives_the_crash_of_a_node() {
     const FILES: usize = 400;
     let mut fleet = Fleet::start();
@@ -156,6 +157,7 @@ fn hanging_node_delays_no_client() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn hanging_node_is_noticed_and_returns() {
     let mut fleet = Fleet::start();
     // There is no client traffic, only requests for the status.
@@ -184,6 +186,7 @@ fn hanging_node_is_noticed_and_returns() {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn second_process_of_a_node_explains_its_refusal() {
     let mut fleet = Fleet::start();
     runtime().block_on(async {

@@ -17,7 +17,7 @@ use dynkv_sim::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::{assert_some, data::check};
+use crate::{assert_some, check_seeds};
 
 const BUCKET: &str = "carts";
 const KEY: &str = "alice";
@@ -157,13 +157,13 @@ fn removal_spares_a_tally_in_its_next_field() {
 
 #[test]
 fn node_that_missed_a_touch_ends_nothing() {
-    assert_eq!(check(2, node_misses_touches)["touches done"], 2 * 3);
-    assert_eq!(check(2, lone_node_has_missed_a_touch)["touches done"], 2);
+    assert_eq!(check_seeds(2, node_misses_touches)["touches done"], 2 * 3);
+    assert_eq!(check_seeds(2, lone_node_has_missed_a_touch)["touches done"], 2);
 }
 
 #[test]
 fn node_that_missed_a_window_does_not_prolong_it() {
-    assert_eq!(check(1, node_misses_a_window)["changes of windows done"], 2);
+    assert_eq!(check_seeds(1, node_misses_a_window)["changes of windows done"], 2);
     // The checker must notice a second window.
     plant(Some(Bug::ChangeWithoutRead));
     let verdict = run_plan(&node_misses_a_window(0)).verdict;
@@ -173,5 +173,5 @@ fn node_that_missed_a_window_does_not_prolong_it() {
 
 #[test]
 fn forwarded_count_is_not_sent_again() {
-    assert_some(&check(2, forwarder_hears_no_answer), "changes without an id unknown");
+    assert_some(&check_seeds(2, forwarder_hears_no_answer), "changes without an id unknown");
 }

@@ -1,7 +1,6 @@
 //! Expiry, maps and conditions.
 
 use dynkv_sim::{
-    batch::{cores, run_all},
     cart::Cart,
     data,
     plan::Plan,
@@ -11,22 +10,13 @@ use dynkv_sim::{
         winner_is_forgotten_before_its_retry, writers_race_through_all_nodes,
         wrong_clock_is_its_own_seed, wrong_clock_restarts_alone, wrong_machine_restarts_alone,
     },
-    report::Coverage,
 };
 
-use crate::{assert_none, assert_some};
-
-pub(crate) fn check(seeds: usize, plan: impl Fn(u64) -> Plan + Sync) -> Coverage {
-    let batch = run_all(seeds, cores(), |seed| plan(seed as u64));
-    if let Some(report) = &batch.failed {
-        panic!("{}", report.failure());
-    }
-    batch.coverage
-}
+use crate::{assert_none, assert_some, check_seeds};
 
 #[test]
 fn clock_that_is_a_year_off_destroys_nothing() {
-    let coverage = check(2, one_clock_jumps_by_a_year);
+    let coverage = check_seeds(2, one_clock_jumps_by_a_year);
     assert_eq!(coverage["expiring puts done"], 2 * 24);
     assert_none(&coverage, "conditional puts done");
     assert_some(&coverage, "nodes: tombstones_dropped");
@@ -34,17 +24,17 @@ fn clock_that_is_a_year_off_destroys_nothing() {
 
 #[test]
 fn node_that_has_heard_no_clock_refuses_lifetimes() {
-    assert_some(&check(1, wrong_clock_restarts_alone), "expiring puts refused");
+    assert_some(&check_seeds(1, wrong_clock_restarts_alone), "expiring puts refused");
 }
 
 #[test]
 fn node_that_is_its_own_seed_has_one_vote() {
-    assert_eq!(check(2, wrong_clock_is_its_own_seed)["expiring puts done"], 2 * 3);
+    assert_eq!(check_seeds(2, wrong_clock_is_its_own_seed)["expiring puts done"], 2 * 3);
 }
 
 #[test]
 fn nodes_of_one_machine_do_not_confirm_its_clock() {
-    let coverage = check(1, wrong_machine_restarts_alone);
+    let coverage = check_seeds(1, wrong_machine_restarts_alone);
     assert_some(&coverage, "expiring puts refused");
     assert_none(&coverage, "expiring puts done");
 }
@@ -66,7 +56,7 @@ fn delete_wins_for_ever() {
 
 #[test]
 fn one_racing_writer_wins_and_no_update_is_lost() {
-    let coverage = check(2, writers_race_through_all_nodes);
+    let coverage = check_seeds(2, writers_race_through_all_nodes);
     assert_eq!(coverage["updates done"], 2 * 60);
     assert_some(&coverage, "conditional puts done");
     assert_some(&coverage, "conditional puts refused");
@@ -74,42 +64,42 @@ fn one_racing_writer_wins_and_no_update_is_lost() {
 
 #[test]
 fn second_leader_sees_what_the_first_has_acknowledged() {
-    let coverage = check(1, two_nodes_lead);
+    let coverage = check_seeds(1, two_nodes_lead);
     assert_eq!((coverage["conditional puts done"], coverage["conditional puts refused"]), (12, 12));
 }
 
 #[test]
 fn retry_that_cannot_tell_stays_unknown() {
-    assert_some(&check(1, winner_is_forgotten_before_its_retry), "conditional puts unknown");
+    assert_some(&check_seeds(1, winner_is_forgotten_before_its_retry), "conditional puts unknown");
 }
 
 #[test]
 fn first_attempt_is_refused_after_its_retry() {
-    assert_eq!(check(3, first_attempt_arrives_last)["conditional puts refused"], 3);
+    assert_eq!(check_seeds(3, first_attempt_arrives_last)["conditional puts refused"], 3);
 }
 
 #[test]
 fn one_claim_wins_although_its_leader_leaves() {
-    assert_eq!(check(1, |_| leader_leaves_before_the_retry(1))["conditional puts done"], 6);
+    assert_eq!(check_seeds(1, |_| leader_leaves_before_the_retry(1))["conditional puts done"], 6);
 }
 
 #[test]
 fn repeated_change_counts_once_also_after_its_removal() {
-    let coverage = check(2, removed_changes_are_repeated);
+    let coverage = check_seeds(2, removed_changes_are_repeated);
     assert_eq!(coverage["nodes: map_changes"], 2 * 3);
     assert_some(&coverage, "nodes: puts_repeated");
 }
 
 #[test]
 fn new_and_old_disks_bring_nothing_back() {
-    let coverage = check(4, disk_changes_after_a_cutoff);
+    let coverage = check_seeds(4, disk_changes_after_a_cutoff);
     assert_some(&coverage, "nodes: disks_set_aside");
     assert_some(&coverage, "nodes: disks_admitted");
 }
 
 #[test]
 fn random_requests_keep_every_promise() {
-    let coverage = check(6, |seed| {
+    let coverage = check_seeds(6, |seed| {
         // The first plan has no faults but a wrong clock, so that one racing writer must win.
         let plan = if seed == 0 { Plan::draw_with(seed, &[]) } else { Plan::draw(seed) };
         let mut plan = plan.grace(200);

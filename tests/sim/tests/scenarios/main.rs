@@ -1,6 +1,6 @@
 //! Simulated clusters. Most are written plans, each for a case that has broken similar stores.
 //!
-//! Each plan runs with several seeds, which determine the fate of datagrams, and must keep every
+//! Each plan runs with one or more seeds, which determine the fate of datagrams, and must keep each
 //! promise. The additional assertions check that the case did occur, or its special result.
 
 mod clients;
@@ -44,14 +44,19 @@ use dynkv_sim::{
 
 const SEEDS: usize = 8;
 
-/// The first `count` seeds if `DYNKV_FULL` is set, as in CI. Otherwise only the first seed.
+/// The first `count` seeds if `DYNKV_FULL` is set, as in `.ci/run long`. Otherwise only the first.
 fn first_seeds(count: usize) -> std::ops::Range<u64> {
     0..if std::env::var_os("DYNKV_FULL").is_some() { count as u64 } else { 1 }
 }
 
-/// Runs the plan of every seed. Returns the coverage of all runs together.
+/// Runs the plans of the [`first_seeds`]. Returns the coverage of all runs together.
 fn check(plan: impl Fn(u64) -> Plan + Sync) -> Coverage {
-    let batch = run_all(SEEDS, cores(), |seed| plan(seed as u64));
+    check_seeds(first_seeds(SEEDS).count(), plan)
+}
+
+/// Like [`check`], but always with so many seeds, for a case that not every seed produces.
+fn check_seeds(seeds: usize, plan: impl Fn(u64) -> Plan + Sync) -> Coverage {
+    let batch = run_all(seeds, cores(), |seed| plan(seed as u64));
     if let Some(report) = &batch.failed {
         panic!("{}", report.failure());
     }

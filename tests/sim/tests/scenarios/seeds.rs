@@ -22,7 +22,7 @@ fn check(seeds: &[u64], plan: impl Fn(u64) -> Plan + Sync) -> Batch {
 fn random_plans_keep_every_promise() {
     let seeds: Vec<u64> = (5_000_000..5_000_060).collect();
     let coverage = check(&seeds, Plan::draw).coverage;
-    // Rarer events are required in the larger batches of `.ci/run`.
+    // Rarer events are required in the larger batches of `.ci/run long`.
     let missing: Vec<_> =
         missing(&coverage).into_iter().filter(|what| !what.starts_with("nodes: ")).collect();
     assert!(missing.is_empty(), "no {missing:?} in {coverage:?}");

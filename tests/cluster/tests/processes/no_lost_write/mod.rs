@@ -35,6 +35,7 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn promises_hold_under_faults() {
     let seed = setting("DYNKV_FAULTS_SEED", 1);
     let until = Instant::now() + Duration::from_secs(setting("DYNKV_FAULTS_SECONDS", 0));
@@ -48,6 +49,7 @@ fn promises_hold_under_faults() {
 
 /// Each kind of late attempt, without other faults.
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn late_attempt_undoes_no_later_write() {
     let mut world = World::start();
     world.set_buckets(false);

@@ -8,6 +8,7 @@ use super::shell::{Shell, each, has_commands_of, is_moving, is_settled};
 const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn cluster_keeps_its_fields_and_exit_codes() {
     let mut shell = Shell::new();
     let (mut nodes, members) = start_nodes(&mut shell);
@@ -124,6 +125,7 @@ fn miss_a_node(shell: &mut Shell) {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn former_names_have_real_values() {
     let mut shell = Shell::new();
     let (_nodes, members) = start_nodes(&mut shell);

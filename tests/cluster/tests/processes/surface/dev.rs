@@ -24,6 +24,7 @@ struct Dev {
 }
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn gateway_keeps_its_fields_and_statuses() {
     let mut shell = Shell::new();
     let (_process, ready) = shell.start("dev | --nodes 4", "ready");
