@@ -9,13 +9,13 @@ check:
     cargo clippy --workspace --all-targets --all-features --locked -- -D warnings
     cargo test --locked --all-features -p dynkv-vclock -p dynkv-ring -p dynkv-gossip -p dynkv-merkle -p dynkv-quorum -p dynkv-state -p dynkv-proto
 
-# The quick tests with NAME in their names; `just test NAME -p PACKAGE` builds less
+# Tests of the first level (docs/testing.md) with NAME in their names; `-p PACKAGE` builds less
 test NAME *PACKAGE="--workspace":
     cargo test --locked {{ PACKAGE }} {{ NAME }}
 
 # One simulated cluster, with all faults and requests; `--log dynkv_node=debug` adds the nodes' logs
 sim SEED *OPTIONS:
-    cargo run --profile optimised --locked -p dynkv-sim -- --seed {{ SEED }} --trace {{ OPTIONS }}
+    cargo run --release --locked -p dynkv-sim -- --seed {{ SEED }} --trace {{ OPTIONS }}
 
 # Everything that must pass before a change lands
 ci:

@@ -52,11 +52,24 @@ fn each_test_is_in_some_level() {
             };
             assert!(!ignores || LATER.iter().any(is_in), "no step runs all of {}", file.display());
         }
-        // `processes::traces` tests this one, and `.ci/run` builds it with all features.
+        // The next test is about this feature.
         for feature in package.features.keys().filter(|feature| *feature != "otel") {
             let line = first_level.iter().find(|it| it.starts_with(&format!("{} ", package.name)));
             let is_on = line.unwrap().split(['[', ',', ']']).any(|name| name == feature);
             assert!(is_on, "no step tests the feature {feature} of {}", package.name);
         }
     }
+}
+
+/// The first level lacks the feature `otel`, and the second runs only ignored tests of clusters.
+#[test]
+fn tests_of_traces_are_in_the_second_level() {
+    let root = metadata().workspace_root;
+    let count = |path, starts: &[&str]| {
+        let text = fs::read_to_string(root.join(path)).unwrap();
+        starts.iter().map(|start| text.matches(start).count()).sum::<usize>()
+    };
+    let (file, tests) = ("tests/cluster/tests/processes/traces.rs", ["#[test", "#[tokio::test"]);
+    assert_eq!(count(file, &tests), count(file, &["#[ignore"]), "ignore each test in {file}");
+    assert_eq!(count("crates/cli/src/daemon/traces.rs", &tests), 0, "move these to {file}");
 }

@@ -180,8 +180,9 @@ async fn prometheus_sees_a_healthy_cluster() {
 fn sick_cluster_raises_each_alert() {
     if has_prometheus() {
         let test = ops().join("prometheus/alerts_test.yml");
-        // Without the time limit of `run`: this only computes, and is slow beside other tests.
-        let ran = Command::new("promtool").args(["test", "rules"]).arg(test).output().unwrap();
+        // Beside other tests, this can compute for longer than `process::run` waits.
+        let words = ["10m", "promtool", "test", "rules"];
+        let ran = Command::new("timeout").args(words).arg(test).output().unwrap();
         assert!(
             ran.status.success(),
             "{}",

@@ -8,7 +8,6 @@ use crate::{
 };
 
 #[test]
-#[ignore = "`.ci/run clusters`"]
 fn quorum_is_set_exported_imported_and_dropped() {
     let fleet = Fleet::start();
     let (run, report) = (|line: &str| run(&fleet, line), |line: &str| report(&fleet, line));

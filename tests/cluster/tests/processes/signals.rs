@@ -18,7 +18,6 @@ fn repeated_signals_stop_a_node_in_order() {
 }
 
 #[test]
-#[ignore = "`.ci/run clusters`"]
 fn hangup_does_not_stop_a_gateway() {
     let fleet = Fleet::start();
     let mut command = command(DYN, fleet.dir.path());
