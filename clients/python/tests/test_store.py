@@ -20,7 +20,7 @@ START_S = 60
 def binary():
     target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
     # The tests of the workspace build the same command under another name.
-    names = ("debug/dyn", "release/dyn", "debug/dyn-under-test")
+    names = ("debug/dyn", "optimised/dyn", "release/dyn", "debug/dyn-under-test")
     built = [target / name for name in names]
     built = sorted((path for path in built if path.exists()), key=lambda path: path.stat().st_mtime)
     return os.environ.get("DYN") or (str(built[-1]) if built else None)

@@ -247,13 +247,23 @@ async fn node_is_found_with_a_new_disk_and_address() {
     assert_eq!(client.get("b", "k").r(3).await.unwrap().value().unwrap(), "v");
 }
 
+/// The inode of the UDP socket that is bound to this port of 127.0.0.1.
+fn socket_at(port: u16) -> Option<String> {
+    let address = format!("{:08X}:{port:04X}", u32::from_ne_bytes([127, 0, 0, 1]));
+    let table = std::fs::read_to_string("/proc/net/udp").unwrap();
+    let mut rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    rows.find(|row| row[1] == address).map(|row| row[9].to_owned())
+}
+
 #[tokio::test]
 async fn stopped_node_frees_its_port() {
-    use dynkv_node::{Node, NodeConfig};
+    use dynkv_node::{Node, NodeConfig, StartError};
 
     let mut cluster = Cluster::start(3).await;
     let node = id("n1");
     let before = cluster.node(node).info().clone();
+    let port = cluster.node(node).local_addr().port();
+    let socket = eventually("the socket is listed", async || socket_at(port)).await;
     // These crashes leave handshakes without an answer.
     cluster.crash(id("n2"));
     cluster.crash(id("n3"));
@@ -263,10 +273,15 @@ async fn stopped_node_frees_its_port() {
     })
     .await;
     cluster.stop(node).await;
-    // The port must be free at once.
+    assert_ne!(socket_at(port), Some(socket), "the port must be free at once");
     let identity = cluster.identity(&PeerName::node(CLUSTER, node).unwrap());
     let config = NodeConfig::new(cluster.data_dir(node), before.address.parse().unwrap(), identity);
-    let again = Node::start(config).await.unwrap_or_else(|error| panic!("{error}"));
+    let again = eventually("the node starts", async || match Node::start(config.clone()).await {
+        // The system has given the free port to another test.
+        Err(StartError::Bind(_)) => None,
+        started => Some(started.unwrap_or_else(|error| panic!("{error}"))),
+    })
+    .await;
     assert_eq!(again.info().address, before.address);
     again.shutdown().await;
 }

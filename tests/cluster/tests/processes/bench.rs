@@ -6,6 +6,7 @@ use serde_json::Value;
 use crate::DYN;
 
 #[test]
+#[ignore = "`.ci/run clusters`"]
 fn bench_measures_a_temporary_cluster() {
     let home = tempfile::tempdir().unwrap();
     let args = "bench --dev --json --seconds 0.5 --keys 300 --phases load,a,c,assign,count --dir";
