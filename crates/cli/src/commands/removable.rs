@@ -45,7 +45,10 @@ impl Removable {
         let client = self.connection.client().await?;
         check_founded(&client)?;
         let view = client.view();
-        for node in self.nodes.iter().filter(|node| view.membership().departure(node).is_none()) {
+        // A member whose address is not known yet is a reason to wait, and no wrong name.
+        let all = view.membership();
+        let is_known = |it: &NodeId| all.member(it).is_some() || all.departure(it).is_some();
+        for node in self.nodes.iter().filter(|name| !nodes_of(all, **name).iter().any(is_known)) {
             selected_host(&view, Some(*node))?;
         }
         let mut told = Vec::new();

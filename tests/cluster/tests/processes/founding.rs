@@ -73,6 +73,9 @@ fn empty_disk_does_not_take_over_the_cluster() {
         assert_eq!(fleet.run(&["get", key]).stdout, b"v", "{key}");
     }
 
+    // Otherwise two disks of n3 would be missing, and could be awaited one after the other.
+    fleet.run(&["node", "removable", "n3", "--wait"]).ok();
+
     // Two of three disks are lost at once. Until the data is copied back, a get may fail, but must
     // not say that a key does not exist.
     for node in 1..3 {
