@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_client::ClusterView;
-use dynkv_client::proto::Feature;
 use dynkv_client::ring::{Change, Member, Membership, NodeId};
 use serde::Serialize;
 
@@ -30,17 +29,6 @@ pub fn all(membership: &Membership) -> Vec<Host> {
         hosts.entry(member.host_id()).or_default().push(member.id);
     }
     hosts.into_iter().map(|(host, nodes)| Host { name: host.name().into(), nodes }).collect()
-}
-
-/// Counts nodes as coordinators do for a quorum: see "Quorums count hosts" in `docs/nodes.md`.
-pub(crate) fn quorum_counter(view: &ClusterView) -> impl Fn(&[NodeId]) -> usize {
-    let membership = view.membership();
-    let counts_hosts = view.features().is_enabled(Feature::Resilience)
-        && view.ring().member_spread().hosts >= membership.replicas().into();
-    move |nodes| {
-        let hosts = nodes.iter().filter_map(|node| Some(membership.member(node)?.member.host_id()));
-        if counts_hosts { hosts.collect::<BTreeSet<_>>().len() } else { nodes.len() }
-    }
 }
 
 /// The members of the host `name`, or else only the node `name`, which may be unknown.

@@ -3,6 +3,7 @@
 pub mod bucket;
 pub mod empty;
 mod error;
+pub mod export;
 pub mod features;
 pub mod hints;
 pub mod hosts;

@@ -32,7 +32,14 @@ pub async fn report(
         are_keepers_limited(view.membership()).then(|| view.membership().fallbacks(partition));
     let mut place =
         Place::of(&view, bucket, key, partition.0, homes, few.as_ref().unwrap_or(&nodes));
+    let holders = client.holders(partition, answer_time(client)).await;
+    place.holders = holders.as_ref().map(|all| all.iter().map(|id| Node::of(&view, id)).collect());
     if versions {
+        let homes = holders.as_deref().unwrap_or(homes);
+        // A node that leaves is no longer in the preference list.
+        let leaving = homes.iter().filter(|id| !nodes.contains(id));
+        let leaving = leaving.filter(|id| view.membership().member(id).is_some());
+        let nodes: Vec<NodeId> = nodes.iter().chain(leaving).copied().collect();
         let limit = answer_time(client);
         let ask = |node| -> Question<_> {
             Box::pin(client.inspect_key(node, bucket, key.to_vec()).timeout(limit).with_details())
@@ -72,11 +79,15 @@ reports! {
         position: String = Position::of(bucket, key).to_string(),
         /// Its partition.
         partition: u32 = partition,
-        /// The nodes that store it.
+        /// The nodes that the ring assigns it to.
         home_replicas: Vec<Node> = homes.iter().map(|id| Node::of(view, id)).collect(),
         /// The rest of the preference list.
         fallbacks: Vec<Node> =
             nodes.iter().filter(|id| !homes.contains(id)).map(|id| Node::of(view, id)).collect(),
+        /// The nodes that store it now, if a node has told them. They differ from the
+        /// `home_replicas` while the partition moves.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        holders: Option<Vec<Node>> = None,
         /// The versions on each node, if they were requested.
         #[serde(skip_serializing_if = "Option::is_none")]
         nodes: Option<Vec<Replica>> = None,

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use dynkv_client::net::ConnectError;
-use dynkv_client::proto::{FailureCode, NodeInfo, PeerStatus, RunState, StatusReply};
+use dynkv_client::proto::{FailureCode, Holdings, NodeInfo, PeerStatus, RunState, StatusReply};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error, net};
 use futures_util::future::{BoxFuture, FutureExt, Shared, join_all, select_ok};
@@ -186,6 +186,13 @@ async fn known_down(client: &Client) -> BTreeSet<NodeId> {
 /// Asks all [`members`] for their status at the same time, none for longer than `limit`.
 pub async fn ask_status(client: &Client, limit: Duration) -> Vec<NodeStatus> {
     Round::new(client).status(members(&client.view()), answer_time(client).min(limit), false).await
+}
+
+/// Asks the nodes that serve according to `rows` which disks hold the partitions.
+pub(crate) async fn holdings(client: &Client, rows: &[NodeStatus]) -> Holdings {
+    let serving = rows.iter().flat_map(|row| &row.answer).filter(|status| status.serving);
+    let serving: Vec<NodeId> = serving.map(|status| status.node.id).collect();
+    Box::pin(client.holdings(&serving, answer_time(client))).await
 }
 
 /// Waits until all nodes that answer know the latest change. Returns those that exceed `limit`.

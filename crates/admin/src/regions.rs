@@ -39,6 +39,16 @@ reports! {
 }
 
 impl Region {
+    /// A warning if a partition needs all its replicas here for a majority.
+    pub(crate) fn fragility(&self) -> Option<String> {
+        (self.replicas_min < 3 && self.replicas_max > 0).then(|| {
+            format!(
+                "region {} tolerates no fault (replicas of each partition: {self}): while one of them is down, the quorums local and remote fail there",
+                self.region
+            )
+        })
+    }
+
     /// A warning if the partitions have different numbers of replicas here.
     pub(crate) fn unevenness(&self) -> Option<String> {
         let risk = if self.replicas_min == 0 { ", so some keys have no copy there" } else { "" };
@@ -46,6 +56,10 @@ impl Region {
             .then(|| format!("the partitions differ in their numbers of replicas: {self}{risk}"))
     }
 }
+
+/// How to let a region tolerate a fault.
+pub(crate) const GROW: &str =
+    "give the region hosts in three zones, and raise n with `dyn cluster plan --replicas`";
 
 /// How to give all partitions equally many replicas in each region.
 pub(crate) const EVEN_OUT: &str =

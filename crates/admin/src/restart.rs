@@ -1,13 +1,12 @@
-//! Whether the cluster keeps serving while some nodes restart with their disks.
+//! Whether the cluster keeps serving while some nodes restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynkv_client::proto::{BucketProperties, Obstacle, Quorum, are_keepers_limited};
+use dynkv_client::Client;
+use dynkv_client::proto::Obstacle;
 use dynkv_client::ring::NodeId;
-use dynkv_client::{Client, ClusterView};
 
-use crate::hosts::quorum_counter;
-use crate::nodes::{NodeAnswer, NodeStatus, PeerState, peer_state};
+use crate::nodes::{NodeAnswer, NodeStatus, PeerState, answer_time, peer_state};
 use crate::survey::Survey;
 use crate::text;
 
@@ -30,12 +29,18 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
     let unfit = unfit(&survey, nodes);
     let members = survey.status.iter().map(|row| row.info.id);
     let left = members.filter(|node| !nodes.contains(node) && !unfit.contains_key(node)).collect();
-    let mut verdict = of_quorums(&survey.view, &left);
-    verdict.reasons.extend(of_named_quorums(&survey.view, &left, nodes));
+    let (holdings, mut verdict) = (&survey.holdings, Verdict::default());
+    let (buckets, regions) = (holdings.buckets(), survey.view.membership().regions());
+    let mut concerned = BTreeSet::from_iter(nodes.iter().map(|node| regions.of(node)));
+    concerned.extend(nodes.is_empty().then_some(None));
+    let objection = |region| holdings.serves(&buckets, region, &left).objection();
+    verdict.reasons.extend(concerned.into_iter().find_map(objection));
+    let stale = holdings.has_all_writes(&buckets, &left).objection();
+    verdict.warnings.extend(stale.map(|why| format!("sloppy reads may be stale meanwhile: {why}")));
     if !verdict.reasons.is_empty() {
         verdict.reasons.extend(unfit.iter().map(|(node, why)| format!("{node}: {why}")));
     }
-    // The ring tells where the replicas are only while no partition moves.
+    // A partition that moves may have other replicas by the time of the restart.
     let replies = survey.redundancy.iter().filter_map(NodeAnswer::answered);
     for (node, reply) in replies.filter(|(node, _)| left.contains(node)) {
         let obstacles = reply.obstacles.iter().map(|text| Obstacle::of(text));
@@ -44,6 +49,28 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
         verdict.reasons.extend(obstacles.map(|text| format!("{node}: {text}")));
         if reply.view != survey.view.digest() {
             verdict.reasons.push(format!("{node}: a change of the cluster is still spreading"));
+        }
+    }
+    let engine = |node: &NodeId| holdings.reply(node).map(|reply| reply.is_in_memory);
+    // A node that is cut off or paused probably has the engine of the others.
+    let is_common = survey.status.iter().any(|row| engine(&row.info.id) == Some(Some(true)));
+    let with_engine = |wanted: Option<bool>| {
+        let has_it = |node: &NodeId| engine(node).unwrap_or(is_common.then_some(true)) == wanted;
+        Vec::from_iter(nodes.iter().copied().filter(has_it))
+    };
+    let (in_memory, untold) = (with_engine(Some(true)), with_engine(None));
+    if !untold.is_empty() {
+        verdict.warnings.push(format!(
+            "the engine of {} is unknown (silent, or older than 0.1.5): with --engine memory, ask without --for-restart",
+            text::join(untold)
+        ));
+    }
+    if verdict.reasons.is_empty() && !in_memory.is_empty() {
+        verdict.reasons = client.removal_obstacles(&in_memory, answer_time(client)).await;
+        if !verdict.reasons.is_empty() {
+            let nodes = text::join(in_memory);
+            let why = format!("with --engine memory, a restart of {nodes} is the loss of a disk");
+            verdict.reasons.insert(0, why);
         }
     }
     verdict
@@ -89,71 +116,6 @@ fn worst_connected(rows: &[&NodeStatus]) -> Option<NodeId> {
         }
     }
     missing.into_iter().max_by_key(|(_, count)| *count).map(|(node, _)| node)
-}
-
-/// Checks the quorums of all buckets against the members that are `left`.
-fn of_quorums(view: &ClusterView, left: &BTreeSet<NodeId>) -> Verdict {
-    let (ring, counter) = (view.ring(), quorum_counter(view));
-    let count = |nodes: &[NodeId]| {
-        counter(&Vec::from_iter(nodes.iter().copied().filter(|node| left.contains(node))))
-    };
-    let keepers = |it| count(&[ring.homes(it), &view.membership().fallbacks(it)].concat());
-    let hosts = match are_keepers_limited(view.membership()) {
-        true => ring.partitions().ids().map(keepers).min().unwrap_or(0),
-        false => count(&Vec::from_iter(ring.members().map(|member| member.id))),
-    };
-    let homes = ring.partitions().ids().map(|it| count(ring.homes(it))).min().unwrap_or(0);
-    let n = usize::from(ring.replica_count()).min(ring.members().len());
-    // The bucket that needs the most, and how many. Coordinators cap quorums at `n`.
-    let most = |need: &dyn Fn(&BucketProperties) -> usize| {
-        let set = view.buckets().iter().map(|(name, it)| (format!("bucket '{name}'"), it));
-        let all = set.chain([("a bucket with default properties".into(), view.buckets().get(""))]);
-        all.map(|(name, it)| (name, need(it).min(n))).max_by_key(|it| it.1).unwrap_or_default()
-    };
-    let mut verdict = Verdict::default();
-    let (bucket, needed) = most(&|it| it.r.max(it.w).into());
-    if hosts < needed {
-        let hosts = text::count(hosts as u64, "host");
-        verdict
-            .reasons
-            .push(format!("{hosts} would be left, but {bucket} needs {needed} for r or w"));
-    }
-    let kept = format!("some partitions would keep {}", text::count(homes as u64, "home replica"));
-    let (bucket, needed) = most(&|it| it.pr.max(it.pw).into());
-    if homes == 0 {
-        verdict.reasons.push(kept.clone());
-    } else if homes < needed {
-        verdict.reasons.push(format!("{kept}, but {bucket} needs {needed} for pr or pw"));
-    }
-    let (bucket, needed) = most(&|it| (n + 1).saturating_sub(it.w.into()));
-    if homes < needed {
-        verdict.warnings.push(format!(
-            "{kept}, so sloppy reads may be stale meanwhile, for example in {bucket}"
-        ));
-    }
-    verdict
-}
-
-/// A bucket whose named quorum the members that are `left` cannot meet in some partition.
-fn of_named_quorums(
-    view: &ClusterView,
-    left: &BTreeSet<NodeId>,
-    restarting: &[NodeId],
-) -> Option<String> {
-    let (ring, regions) = (view.ring(), view.membership().regions());
-    let kept = |homes: &[NodeId]| homes.iter().filter(|home| left.contains(home)).count();
-    let is_met = |quorum: Quorum, homes: &[NodeId]| {
-        let all = if quorum.is_regional() { regions.split(homes) } else { vec![homes.to_vec()] };
-        let living = all.iter().filter(|part| kept(part) > 0).count();
-        let mut concerned = all.iter().filter(|part| part.iter().any(|it| restarting.contains(it)));
-        concerned.all(|part| kept(part) > part.len() / 2)
-            && (quorum != Quorum::Remote || living >= all.len().min(2))
-    };
-    let is_missed = |quorum| ring.partitions().ids().any(|it| !is_met(quorum, ring.homes(it)));
-    let (bucket, quorum) = view.buckets().quorums().find(|(_, quorum)| is_missed(*quorum))?;
-    Some(format!(
-        "too few home replicas would be left for the quorum {quorum} of bucket '{bucket}'"
-    ))
 }
 
 #[cfg(test)]

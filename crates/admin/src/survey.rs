@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use dynkv_client::proto::{
-    DiskUseReply, FailureCode, HealthReply, HintsReply, RedundancyReply, TransfersReply, Warning,
-    WarningKind,
+    DiskUseReply, FailureCode, HealthReply, HintsReply, Holdings, RedundancyReply, TransfersReply,
+    Warning, WarningKind,
 };
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error, metric_samples};
 
-use crate::nodes::{NodeAnswer, NodeStatus, Question, Round, answer_time, members};
+use crate::nodes::{NodeAnswer, NodeStatus, Question, Round, answer_time, holdings, members};
 use crate::snapshots::{self, SnapshotsReport};
 use crate::usage::{self, Usage};
 
@@ -35,6 +35,8 @@ pub struct Survey {
     pub quotas: Option<Usage>,
     /// The snapshots on the nodes, and the time of the latest backup.
     pub snapshots: SnapshotsReport,
+    /// The disks that hold the partitions.
+    pub holdings: Holdings,
 }
 
 impl Survey {
@@ -72,6 +74,7 @@ impl Survey {
             }),
         );
         Survey {
+            holdings: holdings(client, &status).await,
             view: client.view(),
             status,
             health,

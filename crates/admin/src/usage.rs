@@ -331,14 +331,17 @@ async fn with_names(
         names = &mut listing => return Ok((names?, counting.await?)),
         usage = &mut counting => usage?,
     };
-    // Otherwise a write may be on none of the nodes that have answered.
-    let view = client.view();
-    let all_w = view.buckets().iter().map(|(_, properties)| properties.w);
-    let w = all_w.fold(view.buckets().get("").w.min(view.membership().replicas()), u8::min);
-    let has_all = usage.why_partial().is_none() && usage.unanswered.len() < w.into();
+    let has_all = async {
+        sleep_until(until).await;
+        let mut asked = member_ids(&client.view());
+        asked.retain(|node| !usage.unanswered.contains(node));
+        let holdings = client.holdings(&asked, answer_time(client)).await;
+        holdings.has_all_writes(&holdings.buckets(), &asked.into_iter().collect()).objection()
+    };
     let names = tokio::select! {
+        biased;
         names = listing => names?,
-        () = sleep_until(until), if has_all => names_in(&usage),
+        None = has_all, if usage.why_partial().is_none() => names_in(&usage),
     };
     Ok((names, usage))
 }

@@ -8,19 +8,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynkv_proto::{
-    Blob, CreateSnapshotReply, Digest, FailureCode, Frame, FreezeReply, SnapshotsReply,
+    Blob, CreateSnapshotReply, Digest, FailureCode, Frame, FreezeReply, HoldingReply,
+    SnapshotsReply,
 };
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use crate::Error;
 use crate::admin::{Recipient, ask, into_future};
 use crate::attempts::RetryPolicy;
+use crate::holdings::{Replies, combine, reply_of};
 use crate::inner::{Inner, deadline};
 use crate::maintenance::ask_node;
 use crate::request::Answer;
-use crate::{ClusterView, Error};
 
 /// A request for the buckets that contain keys. Created by
 /// [`Client::list_buckets`](crate::Client::list_buckets); await it to send it.
@@ -41,6 +43,10 @@ pub struct ListBuckets {
 
 /// A member that has not answered for so long is asked whether it answers at all.
 const LATE: Duration = Duration::from_millis(75);
+
+/// How often the nodes list again because members or partitions were changing, and the pause.
+const REPETITIONS_MAX: usize = 4;
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// The buckets that contain keys.
 #[derive(Clone, Debug, Default)]
@@ -71,26 +77,27 @@ impl ListBuckets {
         let ListBuckets { inner, timeout } = self;
         inner.ensure_founded(deadline(&inner, timeout)).await?;
         let view = inner.view();
-        let is_changing = is_n_changing(&inner).await;
-        let is_enough = |missing: &[NodeId]| {
-            let has_same_n = inner.view().membership().replicas() == view.membership().replicas();
-            missing.is_empty() || has_same_n && !is_changing && suffices(&view, missing)
-        };
         let mut asked = JoinSet::new();
         for state in view.membership().members() {
             let (inner, node) = (inner.clone(), state.member.id);
             let runtime = inner.pool.runtime().clone();
-            let answer = async move { (node, buckets_of(&inner, node, timeout).await) };
+            let answer = async move { (node, held_buckets(&inner, node, timeout).await) };
             asked.spawn_on(answer, &runtime);
         }
         let mut names = BucketNames::default();
-        let mut missing: Vec<NodeId> = view.membership().members().map(|it| it.member.id).collect();
-        let mut open = missing.clone();
+        let mut replies = Replies::new();
+        let mut open: Vec<NodeId> = view.membership().members().map(|it| it.member.id).collect();
+        let mut has_news = false;
         loop {
             let joined = tokio::select! {
                 biased;
                 joined = asked.join_next() => joined,
-                () = until_silent(&inner, &open), if is_enough(&missing) => {
+                () = until_silent(&inner, &open), if has_news => {
+                    has_news = false;
+                    judge(&inner, &mut names, &mut replies, timeout).await;
+                    if !names.complete {
+                        continue;
+                    }
                     let silent = || Error::refused(FailureCode::NoAnswer, "no answer in time");
                     names.unanswered.extend(open.iter().map(|node| (*node, silent())));
                     None
@@ -104,15 +111,19 @@ impl ListBuckets {
             })?;
             open.retain(|other| *other != node);
             match answer {
-                Ok(buckets) => {
-                    missing.retain(|other| *other != node);
+                Ok((buckets, reply)) => {
+                    has_news = true;
+                    replies.insert(node, reply);
                     names.buckets.extend(buckets);
                 }
                 Err(error) => names.unanswered.push((node, error)),
             }
         }
         names.unanswered.sort_by_key(|(node, _)| *node);
-        names.complete = is_enough(&missing);
+        names.complete |= names.unanswered.is_empty();
+        if has_news && !names.complete {
+            judge(&inner, &mut names, &mut replies, timeout).await;
+        }
         Ok(names)
     }
 }
@@ -164,18 +175,43 @@ async fn until_silent(inner: &Arc<Inner>, nodes: &[NodeId]) {
     }
 }
 
-/// Whether each acknowledged write is on a member other than the `missing` ones. It is on `w` home
-/// replicas, and the nodes of one host are seldom replicas of the same partition.
-fn suffices(view: &ClusterView, missing: &[NodeId]) -> bool {
-    let (ring, w) = (view.ring(), view.smallest_w());
-    let member = |node| ring.member(node);
-    let is_one_host = missing.iter().skip(1).all(|node| {
-        member(node)
-            .zip(member(&missing[0]))
-            .is_some_and(|(one, other)| one.shares_host_with(other))
-    });
-    let lacks = |partition| ring.homes(partition).iter().filter(|it| missing.contains(it)).count();
-    missing.len() < w || is_one_host && ring.partitions().ids().all(|it| lacks(it) < w)
+/// Decides whether the nodes that have replied have every acknowledged write. While that is
+/// unknown, they list their buckets again.
+async fn judge(
+    inner: &Arc<Inner>,
+    names: &mut BucketNames,
+    replies: &mut Replies,
+    timeout: Option<Duration>,
+) {
+    let listed: BTreeSet<NodeId> = replies.keys().copied().collect();
+    for repetition in 0..=REPETITIONS_MAX {
+        let holdings = combine(inner, replies, timeout).await;
+        let answer = holdings.has_all_writes(&holdings.buckets(), &listed);
+        if !matches!(answer, dynkv_proto::Answer::Unknown(_)) || repetition == REPETITIONS_MAX {
+            names.complete = answer.objection().is_none();
+            return;
+        }
+        sleep(PAUSE).await;
+        let asked = Vec::from_iter(listed.iter().map(|node| held_buckets(inner, *node, timeout)));
+        for (node, answer) in listed.iter().zip(join_all(asked).await) {
+            let Ok((buckets, reply)) = answer else { return };
+            names.buckets.extend(buckets);
+            replies.insert(*node, reply);
+        }
+    }
+}
+
+/// The buckets of one node, and the partitions that it has held for as long as it listed them.
+async fn held_buckets(
+    inner: &Arc<Inner>,
+    node: NodeId,
+    timeout: Option<Duration>,
+) -> Result<(BTreeSet<String>, HoldingReply), Error> {
+    let before = reply_of(inner, node, deadline(inner, timeout)).await?;
+    let names = buckets_of(inner, node, timeout).await?;
+    let after = reply_of(inner, node, deadline(inner, timeout)).await?;
+    // The default reply proves nothing.
+    Ok((names, if after == before { after } else { HoldingReply::default() }))
 }
 
 /// The buckets of which one node stores keys.

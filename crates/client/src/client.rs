@@ -243,7 +243,7 @@ impl Client {
 
     /// Follows the keys of a bucket and their changes. See [`Watch`].
     pub fn watch(&self, bucket: impl Into<String>) -> Watch {
-        Watch::new(self.inner.with_quorum(Quorum::None), bucket.into())
+        Watch::new(self.inner.listing_all_writes(Quorum::None), bucket.into())
     }
 
     /// Returns the client's current view of the cluster. Asks no node.

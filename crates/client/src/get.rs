@@ -11,10 +11,11 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     ContextToken, Digest, Element, FailureCode, Feature, Frame, FullGetReply, Hops, Lifetime,
-    Lives, PutId, Touch, display_dot, tag_of,
+    Lives, PutId, Quorum, ReadPurpose, Touch, display_dot, tag_of,
 };
 use dynkv_ring::Position;
 use dynkv_vclock::HybridTime;
+use tokio::time::Instant;
 
 use crate::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::inner::{Inner, deadline};
@@ -50,6 +51,16 @@ pub struct Get {
     trace: Option<Trace>,
     touch: Option<Lifetime>,
     w: Option<u8>,
+    purpose: Option<ReadPurpose>,
+    witness: Witness,
+}
+
+/// When a home replica must confirm that the key is absent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Witness {
+    UnlessAllDown,
+    UnlessLifeIsOpen,
+    Always,
 }
 
 impl Get {
@@ -65,6 +76,8 @@ impl Get {
             trace: None,
             touch: None,
             w: None,
+            purpose: None,
+            witness: Witness::UnlessAllDown,
         }
     }
 
@@ -116,8 +129,58 @@ impl Get {
         self
     }
 
+    /// Sees every write that home replicas have acknowledged with the bucket's quorums, in any
+    /// region. The coordinator chooses the replicas, in place of `r` and `pr`. For example, one of
+    /// two regions is enough in a `remote` bucket.
+    pub fn all_writes(mut self) -> Get {
+        self.purpose = Some(ReadPurpose::AllWrites);
+        self
+    }
+
+    /// Fails instead of calling the key absent while all its home replicas are down. Unlike with
+    /// `pr(1)`, a value that only fallbacks hold is returned.
+    pub fn witnessed(mut self) -> Get {
+        self.witness = Witness::Always;
+        self
+    }
+
+    /// Like [`witnessed`](Get::witnessed), but does not fail if the key has an
+    /// [open life](Fetched::has_open_life) in a bucket with `delete_wins`, which a delete must end.
+    pub fn before_delete(mut self) -> Get {
+        self.witness = Witness::UnlessLifeIsOpen;
+        self
+    }
+
+    /// Keeps half of the time for a put: if slow or new replicas cannot prove until then that the
+    /// key is absent, the result [is a guess](Fetched::is_guess). This has no effect in a bucket
+    /// with `require_context`.
+    pub fn before_put(mut self) -> Get {
+        self.purpose = Some(ReadPurpose::BeforePut);
+        self
+    }
+
+    async fn run_witnessed(self) -> Result<Fetched, Error> {
+        let until = deadline(&self.inner, self.timeout);
+        let fetched = self.clone().run().await?;
+        let ends_life = self.witness == Witness::UnlessLifeIsOpen
+            && self.inner.view().buckets().delete_wins(&self.bucket)
+            && fetched.has_open_life();
+        if !fetched.is_absent() || fetched.homes > 0 || ends_life {
+            return Ok(fetched);
+        }
+        // A home replica may return in time, and nodes before 0.1.5 do not report all of them.
+        match self.pr(1).timeout(until.saturating_duration_since(Instant::now())).run().await {
+            Err(Error::NotDone { code: code @ FailureCode::Quorum, node, .. }) => {
+                let message = "no home replica of the key answers, so it is unknown whether the key exists: try again when one is back (see `dyn status`)";
+                Err(Error::NotDone { code, node, message: message.into() })
+            }
+            again => again,
+        }
+    }
+
     async fn run(self) -> Result<Fetched, Error> {
-        let Get { inner, bucket, key, mut r, mut pr, all_but, timeout, trace, touch, w } = self;
+        let Get { inner, bucket, key, mut r, mut pr, mut all_but, timeout, trace, .. } = self;
+        let Get { touch, w, purpose, .. } = self;
         check_key(&bucket, &key)?;
         let deadline = deadline(&inner, timeout);
         inner.ensure_founded(deadline).await?;
@@ -126,6 +189,13 @@ impl Get {
             inner.ensure_enabled(Feature::Counters, deadline).await?;
         }
         let partition = Position::of(&bucket, &key).partition(inner.view().ring().partitions());
+        if purpose == Some(ReadPurpose::AllWrites) {
+            // For nodes before 0.1.5, which ignore the purpose.
+            let view = inner.view();
+            let (buckets, n) = (view.buckets(), view.membership().replicas());
+            let is_strict = buckets.quorum(&bucket) == Quorum::Majority && inner.quorum.is_none();
+            all_but = (!is_strict).then(|| buckets.get(&bucket).w.saturating_sub(1).min(n / 2));
+        }
         let mut scope = None;
         if let Some(spare) = all_but {
             let view = inner.view();
@@ -156,12 +226,13 @@ impl Get {
         };
         let request = |timeout_ms, _: &Attempts| {
             message.timeout_ms = timeout_ms;
+            let body = purpose.map(ReadPurpose::to_body).unwrap_or_default();
             let frame = match touch {
-                None => Frame::new(&message, Bytes::new()),
+                None => Frame::new(&message, body),
                 Some(lifetime) => {
                     let mut touch = Touch::new(message.clone(), lifetime);
                     touch.w = w;
-                    Frame::new(&touch, Bytes::new())
+                    Frame::new(&touch, body)
                 }
             };
             match &scope {
@@ -187,7 +258,10 @@ impl IntoFuture for Get {
     type IntoFuture = Pin<Box<dyn Future<Output = Result<Fetched, Error>> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
+        match self.witness {
+            Witness::UnlessAllDown => Box::pin(self.run()),
+            _ => Box::pin(self.run_witnessed()),
+        }
     }
 }
 
@@ -267,7 +341,7 @@ pub struct Fetched {
     pub context: Context,
     /// The number of replicas that answered.
     pub replicas: u8,
-    /// The number of home replicas that answered.
+    /// The number of home replicas that answered. If it is 0, a key may only seem absent.
     pub homes: u8,
     /// Whether the key was also deleted, by a delete that a writer of these values had not seen.
     /// Treat the key as absent if the delete should win, as a logout should.
@@ -295,6 +369,14 @@ impl Fetched {
     /// Whether the key has no value: it was never written, was deleted, or has expired.
     pub fn is_absent(&self) -> bool {
         self.siblings.is_empty()
+    }
+
+    /// Whether the read has found no trace of the key, and has counted nodes that would hardly
+    /// have one. A put should then go without this context: in a bucket with `delete_wins`, it
+    /// could otherwise count as an edit of a deleted value.
+    pub fn is_guess(&self) -> bool {
+        self.homes < self.replicas
+            && ContextToken::decode(self.context.as_bytes()).is_ok_and(|it| it.context.is_empty())
     }
 
     /// Whether the key has had a value that no winning delete has ended, perhaps an expired one.

@@ -35,6 +35,8 @@ pub(crate) struct Inner {
     /// `None` for the quorum of each bucket.
     pub(crate) quorum: Option<Quorum>,
     pub(crate) location: Location,
+    /// Whether listings ask for all writes of their bucket.
+    pub(crate) lists_all_writes: bool,
     /// Keeps `weak_self` valid while only derived clients are left.
     _root: Option<Arc<Inner>>,
 }
@@ -116,13 +118,31 @@ impl Inner {
             shared: Arc::new(shared(weak_self)),
             quorum: None,
             location,
+            lists_all_writes: false,
             _root: None,
         })
     }
 
     pub(crate) fn derive(&self, quorum: Option<Quorum>, location: Location) -> Arc<Inner> {
         let shared = self.shared.clone();
-        Arc::new(Inner { shared, quorum, location, _root: self.weak_self.upgrade() })
+        Arc::new(Inner {
+            shared,
+            quorum,
+            location,
+            lists_all_writes: false,
+            _root: self.weak_self.upgrade(),
+        })
+    }
+
+    /// The same client for listings of all writes. Nodes before 0.1.5 go by `quorum` instead.
+    pub(crate) fn listing_all_writes(&self, quorum: Quorum) -> Arc<Inner> {
+        Arc::new(Inner {
+            shared: self.shared.clone(),
+            quorum: Some(quorum),
+            location: self.location.clone(),
+            lists_all_writes: true,
+            _root: self.weak_self.upgrade(),
+        })
     }
 
     pub(crate) fn new_put_id(&self) -> PutId {

@@ -33,6 +33,7 @@ mod error;
 mod fetch;
 mod get;
 mod health;
+mod holdings;
 mod hosts;
 mod inner;
 mod key;

@@ -164,6 +164,15 @@ impl List {
         self
     }
 
+    /// Lists the replicas that [`Get::all_writes`](crate::Get::all_writes) would read, in place of
+    /// those of this client's quorum.
+    pub fn all_writes(mut self) -> List {
+        let of_bucket = self.inner.view().buckets().quorum(&self.bucket);
+        let quorum = if of_bucket.is_regional() { crate::Quorum::None } else { of_bucket };
+        self.inner = self.inner.listing_all_writes(quorum);
+        self
+    }
+
     /// The time limit of each page. Default: [`Options::timeout`](crate::Options::timeout).
     pub fn timeout(mut self, timeout: Duration) -> List {
         self.timeout = Some(timeout);

@@ -254,6 +254,10 @@ impl ChangeMap {
                 return Err(Error::refused(FailureCode::Context, message));
             }
             let get = Get::new(self.inner.clone(), self.bucket.clone(), self.key.clone());
+            let assigned = self.elements.iter().filter(|element| element.value.is_some());
+            let assigned = BTreeSet::from_iter(assigned.map(|element| &element.field));
+            let removes = self.clears || self.replaced.iter().any(|it| !assigned.contains(it));
+            let get = if removes { get.witnessed() } else { get.before_put() };
             let left = deadline.saturating_duration_since(Instant::now());
             self.context = Some(get.timeout(left).await?.map()?.context);
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynkv_proto::{
-    DiskUse, DiskUseReply, Holder, RecoveryChange, Redundancy, RedundancyReply, WarningKind,
+    Answer, DiskUse, DiskUseReply, Holder, RecoveryChange, Redundancy, RedundancyReply, WarningKind,
 };
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
@@ -75,7 +75,7 @@ impl Client {
             Ok(view) => view,
             Err(error) => return vec![error.to_string()],
         };
-        let (membership, ring) = (view.membership(), view.ring());
+        let membership = view.membership();
         if !membership.is_founded() {
             return vec!["no node that answers belongs to the cluster".into()];
         }
@@ -85,17 +85,22 @@ impl Client {
                 reasons.push(format!("{node} is not a member"));
             }
         }
-        let needs_them = |partition: &_| {
-            let homes = ring.homes(*partition);
-            homes.iter().filter(|home| nodes.contains(home)).count().max(1) > homes.len() / 2
-        };
-        if let Some(partition) = ring.partitions().ids().find(needs_them) {
-            reasons.push(format!(
-                "partition {partition} has too few replicas elsewhere: let the node leave with `dyn cluster plan --leave`"
-            ));
-        }
         let members: Vec<NodeId> = membership.members().map(|state| state.member.id).collect();
         let replies = join_all(members.iter().map(|node| self.redundancy(*node, timeout))).await;
+        let answering = members.iter().zip(&replies).filter(|(_, reply)| reply.is_ok());
+        let answering: Vec<NodeId> = answering.map(|(node, _)| *node).collect();
+        let holdings = self.holdings(&answering, timeout).await;
+        let mut losses =
+            if nodes.is_empty() { members.chunks(1) } else { nodes.chunks(nodes.len()) };
+        reasons.extend(losses.find_map(|lost| {
+            match holdings.survives(&lost.iter().copied().collect()) {
+                // While a partition moves, the advice is to wait.
+                Answer::No(why) if holdings.iter().all(|(_, it)| it.is_planned) => Some(format!(
+                    "{why}: take fewer nodes at once, or let a new node join and this one leave with `dyn cluster plan`"
+                )),
+                answer => answer.objection(),
+            }
+        }));
         for (node, reply) in members.iter().zip(replies) {
             let of_node = match reply {
                 Err(Error::Connect { .. }) => {

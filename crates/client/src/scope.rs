@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use dynkv_proto::{FailureCode, Frame, Quorum, Scope, kinds};
+use dynkv_proto::{FailureCode, Frame, Quorum, ReadPurpose, Scope, kinds};
 use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
@@ -82,8 +82,11 @@ impl Inner {
     }
 
     /// Adds the scope to a request that needs it.
-    pub(crate) fn scoped(&self, view: &ClusterView, frame: Frame) -> Frame {
+    pub(crate) fn scoped(&self, view: &ClusterView, mut frame: Frame) -> Frame {
         use kinds::*;
+        if self.lists_all_writes && matches!(frame.kind, LIST | LIST_MANY) {
+            frame.body = ReadPurpose::AllWrites.to_body();
+        }
         let region = self.region(view);
         let needs_scope = match frame.kind {
             GET | PUT | PUT_WITH | CHANGE_MAP | RESTORE | EDIT_MAP | TOUCH | LIST | LIST_ALL

@@ -121,7 +121,7 @@ impl ClusterView {
     }
 
     /// The smallest `w` of any bucket, also of those that were never set.
-    /// A write may be on fewer nodes while [n is changing](crate::Client::is_n_changing).
+    /// For whether some nodes have all writes, ask [`holdings`](crate::Client::holdings).
     pub fn smallest_w(&self) -> usize {
         let set = self.buckets.iter().map(|(_, properties)| properties.w);
         let smallest = set.chain([self.buckets.get("").w]).min().unwrap_or(1);

@@ -8,6 +8,7 @@
 //! - [`Element`] and [`MapRead`] make a state a map or a set that replicas merge.
 //! - [`Buckets`] are the properties of all buckets, and [`Features`] the enabled protocol features.
 //!   Both are computed from the membership history.
+//! - [`Holdings`] says which disks hold each partition, and whether some of them are enough.
 //!
 //! ```
 //! use dynkv_proto::{Frame, Get, Hops};
@@ -37,8 +38,8 @@
 //!
 //! # What this crate does not do
 //!
-//! It has no sockets, clocks or random numbers, and makes no decisions, for example which replica
-//! to ask. No input makes a decoder panic, or allocate much more memory than the input needs.
+//! It has no sockets, clocks or random numbers, and does not decide which replica to ask.
+//! No input makes a decoder panic, or allocate much more memory than the input needs.
 
 mod array;
 mod attempt;
@@ -63,6 +64,7 @@ mod gc_batch;
 mod health;
 mod hints;
 mod history;
+mod holdings;
 mod ids;
 mod inspect;
 mod keepers;
@@ -72,9 +74,11 @@ mod list_many;
 mod load;
 mod map;
 mod messages;
+mod purpose;
 mod reconfig;
 mod recovery;
 mod regions;
+mod replicas;
 mod restore;
 mod revocation;
 mod runs;
@@ -140,6 +144,7 @@ pub use gc_batch::{
 pub use health::{Health, HealthReply, Warning, WarningKind};
 pub use hints::{DrainHints, DrainHintsReply, HintEntry, HintTotals, Hints, HintsReply};
 pub use history::{HISTORY_FILL_OF_BUCKETS, history_fill};
+pub use holdings::{Answer, Holding, HoldingReply, Holdings, Placement};
 pub use ids::{Marks, Round, Stamp, TreePosition};
 pub use inspect::{
     Diff, DiffKey, DiffReply, DiffSide, FullInspectKey, FullInspectKeyReply, InspectKey,
@@ -160,6 +165,7 @@ pub use messages::{
     PutLookupReply, PutOutcome, PutReply, ReplicaGet, ReplicaGetReply, ReplicaList,
     ReplicaListReply, ReplicaPut, ReplicaPutReply, Status, StatusReply, View, ViewReply,
 };
+pub use purpose::ReadPurpose;
 pub use reconfig::{
     Accepted, Configuration, Holder, ReconfigAccept, ReconfigAcceptReply, ReconfigExchange,
     ReconfigExchangeReply, ReconfigJoin, ReconfigJoinReply, ReconfigPrepare, ReconfigPrepareReply,
@@ -173,6 +179,7 @@ pub use regions::{
     BUCKET_QUORUM_KIND, BucketQuorum, Quorum, REGIONS_READY_KIND, Scope, Scoped, StrictnessLost,
     are_regions_ready, has_n_changed,
 };
+pub use replicas::{Fate, quorum_hosts, waits_for_disks};
 pub use restore::Restore;
 pub use revocation::{REVOCATION_CHANGE_KIND, Revocation, Revocations};
 pub use runs::{

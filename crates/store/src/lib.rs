@@ -182,6 +182,11 @@ pub trait Storage: Send + Sync + 'static {
     /// [`StorageError::Failed`], [`StorageError::Damaged`].
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
 
+    /// Whether the data ends with the process.
+    fn is_in_memory(&self) -> bool {
+        false
+    }
+
     /// Whether a read may wait for the disk at the moment. Then the thread that serves requests
     /// leaves its reads to [`read_elsewhere`](Storage::read_elsewhere).
     fn reads_may_wait(&self) -> bool {

@@ -65,6 +65,10 @@ impl Committed for Data {
 }
 
 impl Storage for MemoryStorage {
+    fn is_in_memory(&self) -> bool {
+        true
+    }
+
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.open_data()?.get(space, key)
     }

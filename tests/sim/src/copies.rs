@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dynkv_node::storage::{CONFIGURATIONS, Space};
-use dynkv_proto::{Actor, Holder};
+use dynkv_proto::{Actor, Holder, Round};
 use dynkv_ring::{NodeId, PartitionId, Position, Ring};
 use dynkv_vclock::Dot;
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ const PERIOD: Duration = Duration::from_millis(250);
 const AT_ONCE: usize = 6;
 
 /// A stored configuration, in CBOR: its epoch, its replicas, and the state of the next proposal.
-type StoredConfiguration = (u64, Vec<Holder>, IgnoredAny, IgnoredAny, IgnoredAny, IgnoredAny);
+type StoredConfiguration = (u64, Vec<Holder>, Round, IgnoredAny, IgnoredAny, IgnoredAny);
 
 /// The disks of all nodes.
 #[derive(Clone)]
@@ -47,6 +47,20 @@ impl Copies {
     /// a node with a hint for it. The home replicas are those of the newest configuration that any
     /// node knows. In buckets where hints count, an older configuration is enough.
     pub fn missing(&self, key: &Key, dot: &Dot<Actor>) -> usize {
+        let (partition, copies) = self.copies(key, dot);
+        let missing = |homes: &Vec<NodeId>| {
+            let of_homes: Vec<_> =
+                copies.iter().copied().filter(|(_, home)| homes.contains(home)).collect();
+            let wanted = key.bucket.copies().min(homes.len());
+            wanted.saturating_sub(max_matching(homes, &of_homes, &mut Vec::new()))
+        };
+        let configurations = self.configurations(partition);
+        let latest = if key.bucket.quorums_meet() { 1 } else { configurations.len() };
+        configurations.values().rev().take(latest).map(missing).min().unwrap_or_default()
+    }
+
+    /// The partition of `key`, and each node with the version, beside the replica that it is for.
+    fn copies(&self, key: &Key, dot: &Dot<Actor>) -> (PartitionId, Vec<(NodeId, NodeId)>) {
         let partition = Position::of(key.bucket.name(), key.name.as_bytes())
             .partition(self.founding.partitions());
         let mut copies = Vec::new();
@@ -59,31 +73,39 @@ impl Copies {
                 .filter(|(_, replica)| replica.state.context().contains(dot));
             copies.extend(with_dot.map(|(home, _)| (*node, home)));
         }
-        let missing = |homes: &Vec<NodeId>| {
-            let of_homes: Vec<_> =
-                copies.iter().copied().filter(|(_, home)| homes.contains(home)).collect();
-            let wanted = key.bucket.copies().min(homes.len());
-            wanted.saturating_sub(max_matching(homes, &of_homes, &mut Vec::new()))
-        };
-        let configurations = self.configurations(partition);
-        let latest = if key.bucket.quorums_meet() { 1 } else { configurations.len() };
-        configurations.values().rev().take(latest).map(missing).min().unwrap_or_default()
+        (partition, copies)
+    }
+
+    /// The nodes that have the version `dot` or its successor, as a record or as a hint.
+    pub fn nodes_with(&self, key: &Key, dot: &Dot<Actor>) -> Vec<NodeId> {
+        self.copies(key, dot).1.into_iter().map(|(node, _)| node).collect()
+    }
+
+    /// The replicas of the newest configuration on any disk.
+    pub fn holders(&self, partition: PartitionId) -> Vec<NodeId> {
+        self.configurations(partition).pop_last().map(|(_, homes)| homes).unwrap_or_default()
+    }
+
+    /// Whether any disk has promised a ballot for the next replicas of a partition.
+    pub fn is_changing(&self, partition: PartitionId) -> bool {
+        self.stored(partition).any(|(_, _, promised, ..)| promised != Round::default())
     }
 
     /// All configurations of a partition that any node knows, by epoch.
     fn configurations(&self, partition: PartitionId) -> BTreeMap<u64, Vec<NodeId>> {
         let mut known = BTreeMap::from([(0, self.founding.homes(partition).to_vec())]);
-        let mut cell_key = CONFIGURATIONS.to_vec();
-        cell_key.extend((partition.0 as u16).to_be_bytes());
-        for (_, disk) in &self.disks {
-            for (_, cell) in disk.content(Space::Meta, &cell_key) {
-                let cell = ciborium::from_reader::<StoredConfiguration, _>(&cell[..]);
-                let (epoch, members, ..) =
-                    cell.expect("nothing spoils what is stored of partitions");
-                known.insert(epoch, members.into_iter().map(|holder| holder.node).collect());
-            }
+        for (epoch, members, ..) in self.stored(partition) {
+            known.insert(epoch, members.into_iter().map(|holder| holder.node).collect());
         }
         known
+    }
+
+    fn stored(&self, partition: PartitionId) -> impl Iterator<Item = StoredConfiguration> {
+        let key = [CONFIGURATIONS, &(partition.0 as u16).to_be_bytes()].concat();
+        let cells = self.disks.iter().flat_map(move |(_, disk)| disk.content(Space::Meta, &key));
+        cells.map(|(_, cell)| {
+            ciborium::from_reader(&cell[..]).expect("nothing spoils what is stored of partitions")
+        })
     }
 
     /// Repeatedly counts the copies of some acknowledged puts in `history`.

@@ -55,6 +55,7 @@ struct State {
     speed: Speed,
     /// The time for which each read waits; zero for the usual waits.
     reads_wait: Duration,
+    is_in_memory: bool,
 }
 
 /// Identity of a data directory. It is copied and lost with the content.
@@ -161,7 +162,13 @@ impl Disk {
             hangs_since: None,
             speed: Speed::USUAL,
             reads_wait: Duration::ZERO,
+            is_in_memory: false,
         })))
+    }
+
+    /// Lets the node say that it has no disk. Wipe this one whenever the node stops.
+    pub fn set_in_memory(&self) {
+        self.state().is_in_memory = true;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -508,6 +515,10 @@ async fn write_batches(storage: std::sync::Weak<SimStorage>, gate: Gate) {
 impl Storage for SimStorage {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.state()?.get(space, key)
+    }
+
+    fn is_in_memory(&self) -> bool {
+        self.disk.state().is_in_memory
     }
 
     fn reads_may_wait(&self) -> bool {

@@ -30,6 +30,7 @@
 //! - [`keepers`], [`keeper_races`]: only a few nodes may hold a partition, and they change
 //! - [`watcher`]: clients that keep a copy of a bucket by watching it
 //! - [`sick`]: one member stays sick, and every operation is judged meanwhile
+//! - [`verdicts`]: backups, exports and advice are compared with the disks
 //! - [`planted`]: bugs that the checker must catch
 //! - [`report`], [`log`], [`node_log`]: what happened
 //! - [`scale`]: cost of membership in clusters of growing sizes
@@ -73,6 +74,7 @@ pub mod run;
 pub mod scale;
 pub mod shrink;
 pub mod sick;
+pub mod verdicts;
 pub mod watcher;
 pub mod workload;
 pub mod world;

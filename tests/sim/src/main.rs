@@ -26,6 +26,7 @@ use dynkv_sim::{
     scale::Scale,
     shrink::shrink,
     sick::Sick,
+    verdicts::Verdicts,
 };
 
 /// Simulate whole clusters with faults, and check the promises of the store.
@@ -84,6 +85,7 @@ enum Command {
     Members(Members),
     Scale(Scale),
     Sick(Sick),
+    Verdicts(Verdicts),
     /// Run the scenarios with mistakes of operators.
     Operators {
         /// First seed.
@@ -125,6 +127,9 @@ fn main() -> ExitCode {
                 } else {
                     ExitCode::FAILURE
                 };
+            }
+            Command::Verdicts(verdicts) => {
+                return if verdicts.run() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
             }
             Command::Operators { start, seeds, only, log } => {
                 let run = || run_operators(start..start.saturating_add(seeds), &only);

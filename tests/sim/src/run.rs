@@ -28,6 +28,7 @@ use crate::{
     plan::{Plan, Release, SessionPlan, Work},
     regions, replicas,
     report::{Coverage, Report},
+    verdicts::audit,
     watcher::Watchers,
     workload::Session,
     world::{World, simulate},
@@ -149,6 +150,14 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
         .into_iter()
         .map(|(plan, session)| tokio::spawn(work(plan.clone(), session, until)))
         .collect();
+    let audit = audit::applies_to(plan).then(|| {
+        tokio::spawn(audit::run(
+            plan.clone(),
+            admin.clone(),
+            (copies.clone(), history.clone()),
+            until,
+        ))
+    });
     let watch = tokio::spawn(copies.watch(history.clone(), random.next_u64()));
     let mut nemesis = Nemesis::new(plan, clients, (admin, admin_at));
     nemesis.work(&mut world, begin, until).await;
@@ -183,6 +192,12 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
     let history = history.lock().clone();
     let history = History { longest_wait, ..history };
     let mut coverage = nemesis.coverage;
+    if let Some(audit) = audit {
+        match audit.await.expect("the audit does not panic") {
+            Ok(count) => drop(coverage.insert("writes audited".into(), count)),
+            Err(violation) => healed = Err(violation),
+        }
+    }
     watchers.count(&mut coverage);
     count_outcomes(&mut coverage, &history);
     for (name, count) in world.counters() {

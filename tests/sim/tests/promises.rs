@@ -1,5 +1,6 @@
 //! The promises that need a simulated cluster, each once. `scenarios` has the other cases.
 
+use dynkv_proto::Quorum;
 use dynkv_sim::{
     buckets::Bucket,
     founding,
@@ -8,6 +9,7 @@ use dynkv_sim::{
     plan::{Fault, MemberChange, Plan},
     run::run_plan,
     sick::{self, Cell, Layout, Operation, Row},
+    verdicts::{self, Case},
     workload::{Action, Step},
 };
 
@@ -60,4 +62,11 @@ fn paused_member_delays_no_request() {
 fn only_an_operator_gives_up_data() {
     let named = operators::SCENARIOS.iter().find(|(name, _)| *name == "a loss is accepted");
     assert_eq!(named.unwrap().1(0), Ok(()));
+}
+
+#[test]
+fn verdicts_are_true_in_the_middle_of_a_move() {
+    let findings = Case::new(0, verdicts::Layout::Rising, Quorum::None, &[0]).run();
+    assert_eq!(findings.wrong, [""; 0]);
+    assert!(findings.answers.contains(&"plan no".into()), "{findings:?}");
 }

@@ -189,13 +189,18 @@ class Map(Generic[T]):
         """Sends a change in one way after the other, while it has certainly had no effect."""
         is_busy, is_old = self._path in self._transport.busy_maps, False
         refusals: set[str] = set()
+        removes = any(edit["op"] in ("clear", "remove") for edit in change["edits"])
         while True:
             lacks_context = needs_context and "context" not in change
             read = {}
             if lacks_context or not is_busy:
                 # An id begins with its time, and the clock of this host may be wrong.
-                read = await self._transport.json(Request("GET", self._path))
+                headers = {} if removes and lacks_context else {"Read-Before": "addition"}
+                read = await self._transport.json(Request("GET", self._path, headers=headers))
             if lacks_context:
+                if removes and read.get("home_replicas") == 0 and not read["fields"]:
+                    # Only a home replica can tell that there is nothing to remove.
+                    read = await self._transport.json(Request("GET", self._path, {"pr": "1"}))
                 change["context"] = read["context"]
             if is_busy:
                 delivery: dict[str, Any] = {"without_id": True}

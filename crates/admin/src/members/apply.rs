@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use super::changes::{Changes, members, values};
 use super::plan::make;
-use super::risk::Risk;
+use super::risk::{Risk, check_copies};
 use crate::error::AdminError;
 use crate::hosts::nodes_of;
-use crate::nodes::{ANSWER_WITHIN, ask_status, check_founded, late_after_change};
+use crate::nodes::{ANSWER_WITHIN, ask_status, check_founded, holdings, late_after_change};
 use crate::report::reports;
 
 /// The pause before asking a node again that does not know the plan's history yet.
@@ -143,9 +143,15 @@ impl Order {
                 "--yes-remove {other}: this plan does not remove node {other}"
             )));
         }
-        let Some(missing) = dropped.difference(&confirmed).next() else { return Ok(()) };
+        if dropped.is_empty() {
+            return Ok(());
+        }
+        // Partitions may have moved since the plan was made.
         let rows = ask_status(client, ANSWER_WITHIN).await;
-        let risks = Risk::all(plan, &rows);
+        let holdings = holdings(client, &rows).await;
+        check_copies(plan, &self.changes.accept_loss, &holdings)?;
+        let Some(missing) = dropped.difference(&confirmed).next() else { return Ok(()) };
+        let risks = Risk::all(plan, &rows, Some(&holdings));
         let risk =
             risks.iter().find(|risk| risk.node == *missing).map(Risk::lines).unwrap_or_default();
         Err(AdminError::Invalid(format!(

@@ -37,6 +37,8 @@ pub struct Changes {
     pub leave: Vec<NodeId>,
     /// Dead nodes to remove at once.
     pub remove: Vec<NodeId>,
+    /// Removed or replaced nodes or hosts that may take the last copy of a partition with them.
+    pub accept_loss: Vec<NodeId>,
 }
 
 /// A node that joins: `n4`, or `n4=HOST:PORT`.
@@ -138,10 +140,11 @@ impl Changes {
                 "host" => changes.host = values(&name, list)?,
                 "weight" => changes.weight = values(&name, list)?,
                 "leave" => changes.leave = values(&name, list)?,
+                "accept_loss" => changes.accept_loss = values(&name, list)?,
                 "remove" => changes.remove = values(&name, list)?,
                 _ => {
                     return Err(AdminError::Invalid(format!(
-                        "there is no change {name:?}: use join, replace, zone, host, weight, leave, remove, replicas or region"
+                        "there is no change {name:?}: use join, replace, zone, host, weight, leave, remove, accept_loss, replicas or region"
                     )));
                 }
             }
@@ -218,13 +221,15 @@ impl Changes {
     /// The changes as options for another command line.
     pub(super) fn arguments(&self) -> String {
         let option = |(name, values): (&'static str, Vec<String>)| {
-            values.into_iter().map(move |value| format!("--{name} {}", quoted(&value)))
+            values
+                .into_iter()
+                .map(move |value| format!("--{} {}", name.replace('_', "-"), quoted(&value)))
         };
         self.options().into_iter().flat_map(option).collect::<Vec<_>>().join(" ")
     }
 
     /// The options by name, with all their values.
-    fn options(&self) -> [(&'static str, Vec<String>); 9] {
+    fn options(&self) -> [(&'static str, Vec<String>); 10] {
         fn texts<T>(values: &[T], text: impl Fn(&T) -> String) -> Vec<String> {
             values.iter().map(text).collect()
         }
@@ -243,6 +248,7 @@ impl Changes {
             ("replicas", texts(self.replicas.as_slice(), u8::to_string)),
             ("leave", texts(&self.leave, NodeId::to_string)),
             ("remove", texts(&self.remove, NodeId::to_string)),
+            ("accept_loss", texts(&self.accept_loss, NodeId::to_string)),
         ]
     }
 

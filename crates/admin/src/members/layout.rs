@@ -8,7 +8,7 @@ use dynkv_client::proto::{Buckets, Quorum};
 use dynkv_client::ring::{Change, Layout, Plan, Regions};
 
 use crate::error::AdminError;
-use crate::regions::{self, EVEN_OUT, Region};
+use crate::regions::{self, EVEN_OUT, GROW, Region};
 use crate::text;
 
 /// The region of some zones: `eu=a,b,c`.
@@ -64,6 +64,7 @@ pub(super) fn warnings(plan: &Plan) -> Vec<String> {
     let (before, after) = (regions::all(plan.before()), regions::all(plan.after()));
     let uneven = after.iter().find_map(Region::unevenness);
     let mut warnings = Vec::from_iter(uneven.map(|text| format!("{text}; {EVEN_OUT}")));
+    warnings.extend(after.iter().filter_map(Region::fragility).map(|it| format!("{it}; {GROW}")));
     let mut warn = |names: Vec<&str>, what: &str| {
         warnings.extend((!names.is_empty()).then(|| format!("{what}: {}", text::join(names))));
     };

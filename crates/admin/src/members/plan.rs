@@ -8,9 +8,9 @@ use serde::Serialize;
 
 use super::apply::Order;
 use super::changes::Changes;
-use super::risk::Risk;
+use super::risk::{Risk, check_copies};
 use crate::error::AdminError;
-use crate::nodes::{ANSWER_WITHIN, NodeStatus, ask_status, check_founded};
+use crate::nodes::{ANSWER_WITHIN, NodeStatus, ask_status, check_founded, holdings};
 use crate::report::reports;
 use crate::sizes::Sizes;
 use crate::{regions, text};
@@ -33,10 +33,16 @@ pub async fn plan(
     changes.mark_hosts(&view);
     let plan = make(client, &changes)?;
     let rows = ask_status(client, ANSWER_WITHIN).await;
+    let holdings = holdings(client, &rows).await;
+    let loss = check_copies(&plan, &changes.accept_loss, &holdings)?;
+    let risks = Risk::all(&plan, &rows, Some(&holdings));
     let sizes = Sizes::ask(client, &rows).await;
     let unknown = changes.newcomers().filter(|new| new.address.is_none()).map(|new| new.node);
     let unknown = unknown.filter(|node| view.node(node).is_none()).collect();
-    Ok(PlanReport::new(client.cluster(), plan, changes, &rows, &sizes, rate, unknown))
+    let mut report =
+        PlanReport::of(client.cluster(), (plan, risks), changes, &rows, &sizes, rate, unknown);
+    report.warnings.extend(loss);
+    Ok(report)
 }
 
 /// Like [`plan()`], but a name stands for all nodes of its host: see [`nodes_of`]. A new host
@@ -135,7 +141,7 @@ pub struct PlanReport {
 }
 
 impl PlanReport {
-    /// Makes the report without asking any node.
+    /// Makes the report without asking any node. Its risks assume that no partition is moving.
     pub fn new(
         cluster: &str,
         plan: Plan,
@@ -145,7 +151,19 @@ impl PlanReport {
         rate: Option<u64>,
         without_address: Vec<NodeId>,
     ) -> PlanReport {
-        let risks = Risk::all(&plan, rows);
+        let risks = Risk::all(&plan, rows, None);
+        PlanReport::of(cluster, (plan, risks), changes, rows, sizes, rate, without_address)
+    }
+
+    fn of(
+        cluster: &str,
+        (plan, risks): (Plan, Vec<Risk>),
+        changes: Changes,
+        rows: &[NodeStatus],
+        sizes: &Sizes,
+        rate: Option<u64>,
+        without_address: Vec<NodeId>,
+    ) -> PlanReport {
         let unanswered = rows.iter().filter(|row| row.answer.is_err());
         let unanswered: Vec<NodeId> = unanswered.map(|row| row.info.id).collect();
         let mut warnings: Vec<String> = plan.warnings().iter().map(ToString::to_string).collect();

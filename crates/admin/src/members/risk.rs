@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use dynkv_client::proto::StatusReply;
+use dynkv_client::proto::{Answer, Holdings, StatusReply};
 use dynkv_client::ring::{NodeId, Plan};
 use serde::Serialize;
 
+use crate::error::AdminError;
+use crate::hosts::nodes_of;
 use crate::nodes::NodeStatus;
 use crate::text;
 
@@ -29,9 +31,46 @@ pub struct Risk {
     pub without_majority: u32,
 }
 
+/// Refuses a plan that may remove the last copy of a partition, unless the operator has `accepted`
+/// that for each node that it removes at once. In that case it returns a warning.
+pub(super) fn check_copies(
+    plan: &Plan,
+    accepted: &[NodeId],
+    holdings: &Holdings,
+) -> Result<Option<String>, AdminError> {
+    let dropped: BTreeSet<NodeId> = plan.removed_at_once().collect();
+    let mut unaccepted = dropped.clone();
+    for name in accepted {
+        let nodes = nodes_of(plan.before(), *name);
+        if !nodes.iter().any(|node| dropped.contains(node)) {
+            let why = format!("--accept-loss {name}: this plan does not remove node {name}");
+            return Err(AdminError::Invalid(why));
+        }
+        unaccepted.retain(|node| !nodes.contains(node));
+    }
+    let loss = match holdings.keeps_a_copy(&dropped) {
+        Answer::No(why) => format!("this plan loses data for good, because {why}"),
+        Answer::Unknown(why) if !dropped.is_empty() => {
+            format!("this plan may lose data for good, because {why}")
+        }
+        _ => return Ok(None),
+    };
+    if unaccepted.is_empty() {
+        return Ok(Some(format!(
+            "{loss}: rename the folder of your latest complete backup, so that --keep does not delete it, and import it afterwards"
+        )));
+    }
+    let options = Vec::from_iter(unaccepted.iter().map(|node| format!("--accept-loss {node}")));
+    Err(AdminError::Refused(format!(
+        "{loss}: start all nodes that still have their disks, and wait until `dyn transfers` says `nothing moves`. Only if those disks are destroyed, add {}",
+        options.join(" ")
+    )))
+}
+
 impl Risk {
-    /// The risk of each node that the plan removes at once.
-    pub(super) fn all(plan: &Plan, rows: &[NodeStatus]) -> Vec<Risk> {
+    /// The risk of each node that the plan removes at once. Without `holdings`, it assumes that no
+    /// partition is moving.
+    pub(super) fn all(plan: &Plan, rows: &[NodeStatus], holdings: Option<&Holdings>) -> Vec<Risk> {
         let answered: Vec<&StatusReply> = rows.iter().flat_map(|row| &row.answer).collect();
         let up: BTreeSet<NodeId> = answered.iter().map(|status| status.node.id).collect();
         let dropped: Vec<NodeId> = plan.removed_at_once().collect();
@@ -53,13 +92,18 @@ impl Risk {
                 without_majority: 0,
             };
             for partition in ring.partitions().ids() {
-                let homes = ring.homes(partition);
+                let planned = ring.homes(partition).iter().copied();
+                let (homes, answering) = match holdings.map(|all| all.of(partition)) {
+                    Some(Some(now)) => (now.homes(), now.confirmed.clone()),
+                    Some(None) => (planned.collect(), Vec::new()),
+                    None => {
+                        (planned.clone().collect(), planned.filter(|it| up.contains(it)).collect())
+                    }
+                };
                 if !homes.contains(&node) {
                     continue;
                 }
-                let others = homes.iter().filter(|home| **home != node);
-                let left =
-                    others.filter(|home| up.contains(home) && !dropped.contains(home)).count();
+                let left = answering.iter().filter(|home| !dropped.contains(home)).count();
                 risk.partitions += 1;
                 risk.alone += u32::from(left == 0);
                 risk.without_majority += u32::from(left * 2 <= homes.len());
@@ -83,7 +127,9 @@ impl Risk {
             }
             None => format!("{node} may keep hints for others, which are lost"),
         });
-        if *without_majority > 0 {
+        if *partitions == 0 {
+            lines.push(format!("{node} is no replica of any partition at the moment"));
+        } else if *without_majority > 0 {
             lines.push(format!(
                 "{node} has replicas of {partitions} partitions; {without_majority} of these have no majority of home replicas left that answers, {alone} have none at all: what only {node} has of them is lost"
             ));

@@ -7,6 +7,7 @@ mod backups;
 mod data;
 mod disks;
 mod nodes;
+mod quorums;
 mod settings;
 mod waiting;
 
@@ -22,7 +23,6 @@ pub use self::data::{hint_store, of_copies};
 pub use self::nodes::of_nodes;
 pub use self::settings::of_zones;
 pub use self::waiting::Waiting;
-use crate::hosts::quorum_counter;
 use crate::nodes::NodeAnswer;
 use crate::report::reports;
 use crate::survey::Survey;
@@ -130,8 +130,11 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     problems.extend(of_nodes(view.digest(), view.features(), status, health));
     if view.membership().is_founded() {
         let w = view.buckets().get(DEFAULT_BUCKET).w.min(view.membership().replicas());
-        problems.extend(nodes::of_writes(status, w.into(), quorum_counter(view)));
+        problems.extend(nodes::of_writes(status, w.into(), |it| survey.holdings.count_hosts(it)));
         problems.extend(data::of_partitions(status, health));
+        problems.extend(quorums::of_regions(survey));
+        problems.extend(quorums::of_seals(survey));
+        problems.extend(quorums::of_small_regions(view));
         problems.extend(settings::of_placement(view.ring()));
         problems.extend(settings::of_growth(view.ring().partitions(), view.ring().members().len()));
         problems.extend(settings::of_regions(view.membership(), status));

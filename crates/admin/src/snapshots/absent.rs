@@ -1,38 +1,58 @@
 //! Decides whether a backup without some members has every acknowledged write.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use dynkv_client::ClusterView;
-use dynkv_client::ring::{HostId, NodeId, Ring};
+use dynkv_client::Client;
+use dynkv_client::proto::Holdings;
+use dynkv_client::ring::NodeId;
 
-use super::manifest::{Absence, AbsentNode};
-use crate::text;
+use crate::nodes::answer_time;
 
-/// Judges a backup that lacks the files of `absent`. `doubt` says why another disk may lack data.
-pub(super) fn judge(
-    view: &ClusterView,
-    absent: BTreeMap<NodeId, String>,
-    doubt: Option<String>,
-) -> Absence {
-    let ids: Vec<NodeId> = absent.keys().copied().collect();
-    let nodes = absent.into_iter().map(|(node, reason)| {
-        let host = view.membership().member(&node).map(|state| state.member.host.clone());
-        AbsentNode { node, host: host.unwrap_or_default(), reason }
-    });
-    let nodes: Vec<AbsentNode> = nodes.collect();
-    let hosts = BTreeSet::from_iter(nodes.iter().map(|it| HostId::of(&it.node, &it.host))).len();
-    Absence { incomplete: shortage(view.ring(), &ids, hosts, view.smallest_w()).or(doubt), nodes }
+/// The acknowledged writes that the snapshots of some nodes have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Coverage {
+    /// All of them.
+    All,
+    /// All writes of the buckets that were set, or of which these nodes have a key. The absent
+    /// members could have begun a further bucket by themselves.
+    KnownBuckets,
+    /// Some may be missing, for this reason.
+    Partial(String),
 }
 
-/// Why all `w` copies of a write may be on the `absent` nodes, which run on so many `hosts`.
-fn shortage(ring: &Ring, absent: &[NodeId], hosts: usize, w: usize) -> Option<String> {
-    // Fallbacks acknowledge writes, too, so hosts count even if they share no partition.
-    if hosts >= w {
-        let hosts = text::count(hosts as u64, "host");
-        return Some(format!("a write with w={w} may be only on the {hosts} concerned"));
+impl Coverage {
+    /// The warning about a backup with [`KnownBuckets`](Coverage::KnownBuckets).
+    pub const CAVEAT: &str = "the absent members could have begun a new bucket by themselves, which this backup would lack";
+
+    /// Judges the snapshots of `sources` by the holdings `before` and `after` their moment.
+    pub async fn of(
+        client: &Client,
+        sources: &BTreeSet<NodeId>,
+        before: &Holdings,
+        after: &Holdings,
+    ) -> Coverage {
+        let objection = |buckets: &[&str]| {
+            let of = |holdings: &Holdings| holdings.has_all_writes(buckets, sources).objection();
+            let moved = (!after.follows(before)).then_some("partitions moved during the snapshot");
+            of(before).or_else(|| of(after)).or(moved.map(String::from))
+        };
+        let mut buckets = [before.buckets(), after.buckets()].concat();
+        let Some(why) = objection(&buckets) else { return Coverage::All };
+        // Otherwise the default quorum would count even in a cluster that never uses it.
+        buckets.retain(|name| !name.is_empty());
+        if client.view().buckets().quorums().next().is_none() {
+            return Coverage::Partial(why);
+        }
+        if let Some(why) = objection(&buckets) {
+            return Coverage::Partial(why);
+        }
+        match client.list_buckets().timeout(answer_time(client)).await {
+            Ok(found) if found.unanswered.iter().all(|(node, _)| !sources.contains(node)) => {
+                let with_keys = Vec::from_iter(found.buckets.iter().map(String::as_str));
+                objection(&with_keys).map_or(Coverage::KnownBuckets, Coverage::Partial)
+            }
+            _ => Coverage::Partial(why),
+        }
     }
-    let lacks = |partition| ring.homes(partition).iter().filter(|it| absent.contains(it)).count();
-    let short = ring.partitions().ids().filter(|partition| lacks(*partition) >= w).count();
-    let partitions = text::count(short as u64, "partition");
-    (short > 0).then(|| format!("these have at least {w} replicas of {partitions}"))
 }

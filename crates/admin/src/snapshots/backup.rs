@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //!
-//! - A backup is complete only if its files show one moment, and its absent members cannot have had
-//!   all `w` copies of a write.
+//! - A backup is complete only if its files show one moment, and its absent members cannot have
+//!   acknowledged a write by themselves.
 //! - A complete backup is deleted only after a newer complete one is verified and synced, and only
 //!   if no member had a disk that lacked its data. Otherwise it may have the last copies.
 //! - Only files that a backup has written are deleted. Before it takes a snapshot, a backup notes
@@ -17,20 +17,20 @@ use std::time::{Duration, SystemTime};
 
 use dynkv_client::Client;
 use dynkv_client::proto::{
-    DeleteSnapshot, FailureCode, RedundancyReply, TakeSnapshot, is_snapshot_name,
+    DeleteSnapshot, FailureCode, Holdings, RedundancyReply, TakeSnapshot, is_snapshot_name,
 };
 use dynkv_client::ring::NodeId;
 use tokio::time::sleep;
 
-use super::absent::judge;
+use super::absent::Coverage;
 use super::fetch::{FetchReport, fetch_into};
 use super::folder::{Destination, Folder};
-use super::manifest::Origin;
+use super::manifest::{Absence, AbsentNode, Origin};
 use super::nodes::{
     Snapshot, SnapshotsReport, TOO_OLD, delete_with, failures, list, problem_of, report,
 };
 use super::progress::Progress;
-use super::take::{default_name, new_set, take_set};
+use super::take::{all_written, default_name, new_set, take_set};
 use crate::error::AdminError;
 use crate::nodes::{NodeAnswer, Question, answer_time, ask_each, check_founded, member_ids};
 use crate::text;
@@ -68,14 +68,20 @@ struct Run<'a> {
     members: Vec<NodeId>,
     /// The other members, with the reasons.
     silent: Vec<(NodeId, String)>,
-    /// The disks of `members` before the snapshot. A refill may end while the files are written.
-    disks: Vec<NodeAnswer<RedundancyReply>>,
-    /// Whether n was changing before the snapshot.
-    was_n_changing: bool,
+    /// Why an older backup may have data that a complete new one lacks.
+    doubt: Option<String>,
     destination: Destination,
     progress: &'a Progress,
     removed: Vec<String>,
     warnings: Vec<String>,
+}
+
+/// The files of one snapshot, and the holdings just before and after its moment.
+struct Taken {
+    rows: Vec<NodeAnswer<Snapshot>>,
+    late: Vec<NodeId>,
+    before: Holdings,
+    after: Holdings,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -182,8 +188,7 @@ pub async fn back_up(
         client,
         members,
         silent,
-        disks,
-        was_n_changing: client.is_n_changing().await,
+        doubt: doubt(&disks),
         destination,
         progress,
         removed: Vec::new(),
@@ -197,6 +202,10 @@ pub async fn back_up(
     let mut told = match resumed {
         Some(told) => {
             let name = &told.name;
+            // Its manifest does not tell by which rules, or by which release, it was judged.
+            if !told.absent.is_empty() {
+                run.doubt.get_or_insert_with(|| "the continued backup lacks members".into());
+            }
             run.warnings.push(format!(
                 "this run continues the unfinished backup {name}, which lacks all later writes"
             ));
@@ -218,7 +227,7 @@ pub async fn back_up(
                 text::join(others)
             ));
         }
-        match doubt(&run.disks) {
+        match run.doubt.take() {
             _ if !told.complete => {}
             None => run.prune(&told.name, keep.get(), Kind::Complete),
             Some(why) => {
@@ -284,13 +293,11 @@ impl Run<'_> {
                 )));
             }
             let mut folder = self.destination.create(&name, Some(origin))?;
-            let taken =
-                take_set(self.client, &self.members, &name, set, FREEZE_WITHIN, self.progress)
-                    .await;
-            if let Ok((rows, late)) = &taken
-                && is_usable(rows, late, attempt == ATTEMPTS)
+            let taken = Box::pin(self.take(&name, set)).await;
+            if let Ok(taken) = &taken
+                && is_usable(&taken.rows, &taken.late, attempt == ATTEMPTS)
             {
-                self.note_absent(&mut folder, rows, late).await?;
+                self.note_absent(&mut folder, taken).await?;
                 return self
                     .fetch(folder)
                     .await?
@@ -311,7 +318,7 @@ impl Run<'_> {
                     "a node has a snapshot {name} already, perhaps of a backup that began at the same time: repeat the command later, or choose another name"
                 )));
             }
-            let (rows, _) = taken?;
+            let rows = taken?.rows;
             if rows.iter().all(|row| row.answer.is_err()) {
                 let why = problem_of(&rows).unwrap_or_default();
                 return Err(refused(format_args!("no member has written a snapshot: {why}")));
@@ -322,12 +329,21 @@ impl Run<'_> {
         )))
     }
 
+    async fn take(&self, name: &str, set: u64) -> Result<Taken, AdminError> {
+        let (client, limit) = (self.client, answer_time(self.client));
+        let before = client.holdings(&self.members, limit).await;
+        let (begun, late) = take_set(client, &self.members, name, set, FREEZE_WITHIN).await?;
+        let in_time = Vec::from_iter(self.members.iter().copied().filter(|it| !late.contains(it)));
+        let after = client.holdings(&in_time, limit).await;
+        let rows = all_written(client, begun, name, self.progress).await;
+        Ok(Taken { rows, late, before, after })
+    }
+
     /// Notes in the folder which members have no file of the common moment, if any.
     async fn note_absent(
-        &self,
+        &mut self,
         folder: &mut Folder,
-        rows: &[NodeAnswer<Snapshot>],
-        late: &[NodeId],
+        Taken { rows, late, before, after }: &Taken,
     ) -> Result<(), AdminError> {
         let mut absent = BTreeMap::from_iter(self.silent.clone());
         absent.extend(late.iter().map(|node| (*node, "did not pause its writes in time".into())));
@@ -341,11 +357,21 @@ impl Run<'_> {
         if absent.is_empty() {
             return Ok(());
         }
-        let mut disks = self.disks.clone();
-        disks.retain(|row| !absent.contains_key(&row.node));
-        let is_changing = self.was_n_changing || self.client.is_n_changing().await;
-        let changing = is_changing.then(|| "the number of replicas is changing".into());
-        folder.note(judge(&view, absent, doubt(&disks).or(changing)))
+        let sources = self.members.iter().copied().filter(|it| !absent.contains_key(it)).collect();
+        let incomplete = match Coverage::of(self.client, &sources, before, after).await {
+            Coverage::All => None,
+            Coverage::KnownBuckets => {
+                self.warnings.push(Coverage::CAVEAT.into());
+                self.doubt.get_or_insert_with(|| "this one could lack a bucket".into());
+                None
+            }
+            Coverage::Partial(why) => Some(why),
+        };
+        let nodes = absent.into_iter().map(|(node, reason)| {
+            let host = view.membership().member(&node).map(|state| state.member.host.clone());
+            AbsentNode { node, host: host.unwrap_or_default(), reason }
+        });
+        folder.note(Absence { nodes: nodes.collect(), incomplete })
     }
 
     /// Fetches the snapshot, and deletes it on the nodes. If it can never become a backup, discards

@@ -15,6 +15,7 @@ mod progress;
 mod take;
 mod verify;
 
+pub use self::absent::Coverage;
 pub use self::backup::{BackupOptions, back_up};
 pub use self::fetch::{FetchReport, FetchedNode, fetch};
 pub use self::manifest::{Absence, AbsentNode, Manifest, ManifestFile, Origin, Part};

@@ -61,20 +61,19 @@ pub async fn take(
     name: &str,
     progress: &Progress,
 ) -> Result<TakeReport, AdminError> {
-    let (rows, late) =
-        take_set(client, nodes, name, new_set(), answer_time(client), progress).await?;
-    Ok(TakeReport::of(name, late.is_empty(), rows))
+    let (begun, late) = take_set(client, nodes, name, new_set(), answer_time(client)).await?;
+    Ok(TakeReport::of(name, late.is_empty(), all_written(client, begun, name, progress).await))
 }
 
-/// Returns the file of each node, and the late nodes. The files of all others show one moment.
+/// Returns whether each node has begun its file, and the late nodes. The files of all others show
+/// one moment.
 pub(super) async fn take_set(
     client: &Client,
     nodes: &[NodeId],
     name: &str,
     set: u64,
     freeze_within: Duration,
-    progress: &Progress,
-) -> Result<(Vec<NodeAnswer<Snapshot>>, Vec<NodeId>), AdminError> {
+) -> Result<(Vec<NodeAnswer<()>>, Vec<NodeId>), AdminError> {
     let limit = answer_time(client);
     let frozen =
         ask_each(client, nodes, |node| client.freeze(node, FREEZE).timeout(freeze_within)).await;
@@ -96,13 +95,27 @@ pub(super) async fn take_set(
         if !request.frozen.contains(&node) || !answer.as_ref().is_ok_and(|taken| taken.frozen) {
             late.push(node);
         }
+        rows.push(NodeAnswer { node, answer: answer.map(drop) });
+    }
+    Ok((rows, late))
+}
+
+/// Waits for the files that the nodes have `begun`.
+pub(super) async fn all_written(
+    client: &Client,
+    begun: Vec<NodeAnswer<()>>,
+    name: &str,
+    progress: &Progress,
+) -> Vec<NodeAnswer<Snapshot>> {
+    let mut rows = Vec::new();
+    for NodeAnswer { node, answer } in begun {
         let answer = match answer {
-            Ok(_) => written(client, node, name, progress).await,
+            Ok(()) => written(client, node, name, progress).await,
             Err(error) => Err(error),
         };
         rows.push(NodeAnswer { node, answer });
     }
-    Ok((rows, late))
+    rows
 }
 
 /// Waits until a node has written its file.

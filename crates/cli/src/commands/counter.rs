@@ -126,11 +126,14 @@ impl Get {
     async fn run(self) -> Result<Exit, CliError> {
         let address = self.target.address()?;
         let client = self.target.connection.client().await?;
-        let (fetched, map) = read_map(&client, &address, self.quorum, "counter get").await?;
+        let get = client.get(&address.bucket, address.key.clone());
+        let (fetched, map) = read_map(get, &address, self.quorum, "counter get").await?;
         let value = map.count().ok_or_else(|| CliError::Refused(no_number(&address)))?;
         if self.target.json {
             let found = json!({"value": value, "exists": map.fields.contains_key(COUNTER_FIELD)});
-            print_json(&address, json::merged(found, expiry::json(&fetched)))?;
+            let mut found = json::merged(found, expiry::json(&fetched));
+            found["home_replicas"] = fetched.homes.into();
+            print_json(&address, found)?;
         } else {
             output::line(value)?;
             expiry::note(&address, &fetched);
@@ -143,7 +146,8 @@ impl Reset {
     async fn run(self) -> Result<Exit, CliError> {
         let address = self.target.address()?;
         let client = self.target.connection.client().await?;
-        let (_, map) = read_map(&client, &address, self.read_quorum, "counter reset").await?;
+        let get = client.get(&address.bucket, address.key.clone()).witnessed();
+        let (_, map) = read_map(get, &address, self.read_quorum, "counter reset").await?;
         let reset = client.reset_count(&address.bucket, address.key.clone()).context(&map.context);
         let stored = with_quorum!(self.lifetime.apply(reset), self.quorum)
             .await
@@ -156,7 +160,8 @@ impl Delete {
     async fn run(self) -> Result<Exit, CliError> {
         let address = self.target.address()?;
         let client = self.target.connection.client().await?;
-        let (_, map) = read_map(&client, &address, self.read_quorum, "counter delete").await?;
+        let get = client.get(&address.bucket, address.key.clone()).witnessed();
+        let (_, map) = read_map(get, &address, self.read_quorum, "counter delete").await?;
         if !map.fields.contains_key(COUNTER_FIELD) {
             let message = format!("the counter {address} does not exist: nothing was deleted");
             return Err(CliError::NotFound(message));

@@ -56,8 +56,9 @@ impl Delete {
             let (context, deleted) = match given {
                 Some(context) => (context, None),
                 None => {
-                    let current = read_current(&client, &address, trace.as_ref()).await?;
-                    if current.is_absent() && self.if_tag.is_none() {
+                    let get = client.get(&address.bucket, address.key.clone()).before_delete();
+                    let current = read_current(get, &address, trace.as_ref()).await?;
+                    if current.is_absent() && current.homes > 0 && self.if_tag.is_none() {
                         // Otherwise a slow edit would bring back a session that has just expired.
                         if client.view().buckets().delete_wins(&address.bucket)
                             && current.has_open_life()

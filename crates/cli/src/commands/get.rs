@@ -54,6 +54,13 @@ pub(crate) struct Get {
     connection: DataConnection,
 }
 
+/// The note about a key that only fallbacks have called absent.
+pub(super) fn unwitnessed(address: &Address) -> String {
+    format!(
+        "dyn: {address} was not found, but it may exist: none of its home replicas has answered (see `dyn status`)"
+    )
+}
+
 impl Get {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         let address = Address::parse(&self.key, self.key_hex)?;
@@ -94,9 +101,10 @@ impl Get {
             ([], _) => {
                 if !self.json {
                     let replicas = text::count(fetched.replicas.into(), "replica");
-                    output::note(format_args!(
-                        "dyn: {address} does not exist ({replicas} answered)"
-                    ));
+                    output::note(match fetched.homes {
+                        0 => unwitnessed(&address),
+                        _ => format!("dyn: {address} does not exist ({replicas} answered)"),
+                    });
                 }
                 Ok(Exit::NotFound)
             }

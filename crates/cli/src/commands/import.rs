@@ -264,12 +264,16 @@ impl Import {
     ) -> End {
         // Skipped: these entries were not accepted, so the keys may hold anything.
         let not_written = std::mem::take(&mut tally.not_written);
-        let awaited = tally.awaited.clone();
+        let awaited = &tally.awaited.clone();
         let read_back = |entry: Entry| {
-            let skip = not_written.contains(&entry.address)
-                || entry.has_increments()
-                    && !awaited.is_disjoint(&homes(writer.client, &entry.address));
-            async move { if skip { Ok(None) } else { writer.read_back(entry).await.map(Some) } }
+            let is_refused = not_written.contains(&entry.address);
+            async move {
+                let skip = is_refused
+                    || entry.has_increments()
+                        && !awaited.is_empty()
+                        && !awaited.is_disjoint(&homes(writer.client, &entry.address).await);
+                if skip { Ok(None) } else { writer.read_back(entry).await.map(Some) }
+            }
         };
         let report = |processed: Processed<Result<Option<bool>, Error>>| {
             bar.set_position(processed.read_bytes.max(bar.position()));

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use dynkv_client::proto::ChangeId;
-use dynkv_client::{ChangeMap, Client, Error, Fetched, MapContext, Stored};
+use dynkv_client::{ChangeMap, Error, Fetched, MapContext, Stored};
 use serde_json::{Value, json};
 
 use crate::address::Address;
@@ -153,12 +153,14 @@ impl Get {
         let address = self.target.address()?;
         let (fetched, map) = block_on(async {
             let client = self.target.connection.client().await?;
-            read_map(&client, &address, self.quorum, "map get").await
+            let get = client.get(&address.bucket, address.key.clone());
+            read_map(get, &address, self.quorum, "map get").await
         })?;
         if self.target.json {
             let more =
                 json!({"fields": json::fields(&map.fields), "context": map.context.to_string()});
-            let more = json::merged(more, expiry::json(&fetched));
+            let mut more = json::merged(more, expiry::json(&fetched));
+            more["home_replicas"] = fetched.homes.into();
             output::json(&json::of_key(&address.bucket, &address.key, more))?;
         } else if map.fields.is_empty() {
             output::note(format_args!("dyn: {address} has no fields"));
@@ -222,12 +224,15 @@ fn failure(address: &Address, error: Error) -> CliError {
 
 /// Reads a key that must be a map, or absent. `command` is for the error.
 pub(crate) async fn read_map(
-    client: &Client,
+    get: dynkv_client::Get,
     address: &Address,
     quorum: ReadQuorum,
     command: &str,
 ) -> Result<(Fetched, dynkv_client::Map), CliError> {
-    let read = quorum.apply(client.get(&address.bucket, address.key.clone())).await;
+    let read = quorum.apply(get).await;
+    if read.as_ref().is_ok_and(|read| read.is_absent() && read.homes == 0) {
+        output::note(super::get::unwitnessed(address));
+    }
     read.and_then(|fetched| fetched.map().map(|map| (fetched, map)))
         .map_err(CliError::of(format!("{command} {address}")))
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use dynkv_client::proto::{Buckets, Digest, Lifetime};
 use dynkv_client::typed::{parse_tag, parse_ttl};
-use dynkv_client::{Client, Context, Fetched, Trace};
+use dynkv_client::{Context, Fetched, Get, Trace};
 
 use crate::address::Address;
 use crate::connection::block_on;
@@ -83,8 +83,11 @@ impl Put {
                 // A conditional write replaces all values without a context.
                 None if !self.blind && if_tag.is_none() => {
                     check_may_read_anew(client.view().buckets(), &address.bucket)?;
-                    let current = read_current(&client, &address, trace.as_ref()).await?;
-                    (Some(current.context), Some(current.siblings.len()))
+                    let get = client.get(&address.bucket, address.key.clone()).before_put();
+                    let current = read_current(get, &address, trace.as_ref()).await?;
+                    let is_blind = current.is_guess()
+                        && !client.view().buckets().get(&address.bucket).require_context;
+                    ((!is_blind).then_some(current.context), Some(current.siblings.len()))
                 }
                 given => (given, None),
             };
@@ -149,12 +152,11 @@ fn check_may_read_anew(buckets: &Buckets, bucket: &str) -> Result<(), CliError> 
 
 /// Reads what the key holds, for a write that replaces it.
 pub(crate) async fn read_current(
-    client: &Client,
+    mut get: Get,
     address: &Address,
     trace: Option<&Trace>,
 ) -> Result<Fetched, CliError> {
     let what = format!("{address}: nothing was changed, because reading the key failed");
-    let mut get = client.get(&address.bucket, address.key.clone());
     if let Some(trace) = trace {
         get = get.trace(trace);
     }

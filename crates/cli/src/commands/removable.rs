@@ -26,8 +26,8 @@ pub(super) struct Removable {
     /// The host or the node. All nodes of a host, and all that are named, count as gone at once
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<NodeId>,
-    /// Ask only about a restart that keeps the disk. Other members may then be down, if each
-    /// partition keeps a home replica and each bucket its quorums
+    /// Ask only about a restart. Unless the node keeps its data in memory, other members may then
+    /// be down, if each partition keeps a home replica and each bucket its quorums
     #[arg(long)]
     for_restart: bool,
     /// Wait until the answer is yes

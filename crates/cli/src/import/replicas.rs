@@ -37,8 +37,8 @@ impl Replicas {
         address: &Address,
         timeout: Duration,
     ) -> Result<Result<Fetched, BTreeSet<NodeId>>, Error> {
-        let homes = homes(client, address);
-        if let Some(down) = self.down_among(&homes) {
+        let has_found_any = self.0.lock().values().any(|at| at.elapsed() < DOWN_FOR);
+        if has_found_any && let Some(down) = self.down_among(&homes(client, address).await) {
             return Ok(Err(down));
         }
         let get = client.get(&address.bucket, address.key.clone()).all_but(0);
@@ -48,6 +48,7 @@ impl Replicas {
             Err(error) if lacks_replica(&error) => timeout.min(DOWN_AFTER),
             Err(_) => timeout,
         };
+        let homes = homes(client, address).await;
         join_all(homes.iter().map(|home| self.probe(client, *home))).await;
         if let Some(down) = self.down_among(&homes) {
             return Ok(Err(down));
@@ -76,9 +77,10 @@ impl Replicas {
     }
 }
 
-/// The home replicas of a key.
-pub(crate) fn homes(client: &Client, Address { bucket, key }: &Address) -> BTreeSet<NodeId> {
+/// The present home replicas of a key.
+pub(crate) async fn homes(client: &Client, Address { bucket, key }: &Address) -> BTreeSet<NodeId> {
     let view = client.view();
     let partition = Position::of(bucket, key).partition(view.ring().partitions());
-    view.ring().homes(partition).iter().copied().collect()
+    let holders = client.holders(partition, BRIEF_WAIT).await;
+    holders.as_deref().unwrap_or(view.ring().homes(partition)).iter().copied().collect()
 }

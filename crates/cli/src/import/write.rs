@@ -53,10 +53,10 @@ impl Writer<'_> {
             let disabled = FeatureDisabled { feature: Feature::Counters };
             return Err(invalid(format!("the map expires: {disabled}")));
         }
-        let mut get = client.get(bucket, key.clone()).timeout(timeout);
+        let mut get = client.get(bucket, key.clone()).timeout(timeout).witnessed();
         // Another region may have newer data.
         if client.view().buckets().quorum(bucket).is_regional() {
-            get = get.all_but(client.view().buckets().get(bucket).w.saturating_sub(1));
+            get = get.all_writes();
         }
         let (mut current, awaited) = match entry.has_increments() {
             true => match self.replicas.read_all(client, &entry.address, timeout).await? {
@@ -164,7 +164,7 @@ impl Writer<'_> {
     /// matter.
     pub(crate) async fn read_back(&self, mut entry: Entry) -> Result<bool, Error> {
         let Address { bucket, key } = entry.address.clone();
-        let current = self.client.get(&bucket, key).timeout(self.timeout).await?;
+        let current = self.client.get(&bucket, key).timeout(self.timeout).witnessed().await?;
         // After the read, so that a value cannot expire in between.
         self.trim(&mut entry).await?;
         let known = self.known(&bucket, &current);

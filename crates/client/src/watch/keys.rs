@@ -443,19 +443,15 @@ impl Keys {
 fn read(scope: &Scope, key: Bytes, listed: Option<Need>) -> BoxFuture<'static, Read> {
     let Scope { inner, bucket, .. } = scope;
     let (view, need) = (inner.view(), listed.unwrap_or(Need::Majority));
-    let spare = match need {
-        Need::AllWrites => view.buckets().get(bucket).w.saturating_sub(1),
-        Need::One | Need::Majority => u8::MAX,
-    };
     let get = |inner| Get::new(inner, bucket.clone(), key.clone());
-    let get = if need == Need::One {
-        get(inner.clone()).r(1).pr(1)
-    } else if view.has_n_changed() {
-        get(inner.with_quorum(Quorum::Majority)).all_but(spare)
-    } else {
-        let n = view.ring().homes(PartitionId(0)).len() as u8;
-        let quorum = n.saturating_sub(spare).max(n / 2 + 1);
-        get(inner.clone()).r(quorum).pr(quorum)
+    let get = match need {
+        Need::One => get(inner.clone()).r(1).pr(1),
+        Need::AllWrites => get(inner.clone()).all_writes(),
+        Need::Majority if view.has_n_changed() => get(inner.with_quorum(Quorum::Majority)).r(1),
+        Need::Majority => {
+            let majority = view.ring().homes(PartitionId(0)).len() as u8 / 2 + 1;
+            get(inner.clone()).r(majority).pr(majority)
+        }
     };
     scope.apart(async move {
         let not_before = Instant::now() + FAILURE_PAUSE;

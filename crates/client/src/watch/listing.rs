@@ -111,10 +111,8 @@ impl Listing {
         let (partition, count) = (part.partition, coverage.of(part.partition));
         let n = count.replicas as u8;
         let view = self.scope.inner.view();
-        let properties = view.buckets().get(&self.scope.bucket);
-        // Each acknowledged write is on at least one of any n - w + 1 home replicas.
-        let enough = (n + 1).saturating_sub(properties.w).clamp(1, n.max(1));
-        let is_short = count.prompt < enough.max(properties.r.min(n)).into();
+        let enough = view.buckets().readers_of_all_writes(&self.scope.bucket, n.max(1));
+        let is_short = count.prompt < enough.into();
         let missing = || {
             let sick = view.ring().homes(partition).iter().filter(|it| coverage.sick.contains(it));
             let sick: Vec<String> = sick.map(ToString::to_string).collect();
@@ -122,11 +120,10 @@ impl Listing {
                 true => "too few replicas answer".into(),
                 false => format!("too few replicas answer (silent or sick: {})", sick.join(", ")),
             };
-            let (w, r, majority) = (properties.w, properties.r.min(n), count.majority() as u8);
-            let why = match enough.max(r) {
-                needed if needed <= majority => String::new(),
-                needed if needed == enough => format!(", and with w={w} it needs {needed} of {n}"),
-                needed => format!(", and with r={r} it needs {needed} of {n}"),
+            let w = view.buckets().get(&self.scope.bucket).w;
+            let why = match usize::from(enough) <= count.majority() {
+                true => String::new(),
+                false => format!(", and with w={w} it needs {enough} of {n}"),
             };
             format!(
                 "the listing of partition {partition} is incomplete, so `synced` waits: \

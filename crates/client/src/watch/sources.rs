@@ -3,13 +3,13 @@
 //! Invariant: unless a reset is due, the watch has missed no entry of a log since it began to
 //! follow that log, or since the latest reset if that came later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use dynkv_proto::{CursorToken, Digest, FailureCode};
+use dynkv_proto::{CursorToken, Digest, FailureCode, Quorum};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -49,6 +49,9 @@ pub(super) struct Count {
     pub(super) up: usize,
     /// Likely to report a write at once.
     pub(super) prompt: usize,
+    /// Whether each write reaches a source that is up, even if these are no majority. That holds in
+    /// a `remote` bucket, if all silent members are in one region and a source is in another.
+    is_outside_of_loss: bool,
 }
 
 impl Count {
@@ -75,9 +78,9 @@ impl Coverage {
         self.counts.iter().all(|count| count.unbroken > 0)
     }
 
-    /// The number of partitions of which no majority is up.
+    /// The number of partitions whose changes the sources that are up may miss.
     fn short(&self) -> usize {
-        self.counts.iter().filter(|count| count.up < count.majority()).count()
+        self.counts.iter().filter(|it| it.up < it.majority() && !it.is_outside_of_loss).count()
     }
 
     /// Whether a partition has too few unbroken logs, and a reset would give it more.
@@ -472,11 +475,19 @@ impl Sources {
     fn count(&mut self) {
         let view = self.scope.inner.view();
         let mut counts = vec![Count::default(); view.ring().partitions().ids().count()];
+        let regions = view.membership().regions();
+        let is_up = |source: &Source| source.offer.is_some() && source.failures < FAILURES_MAX;
+        let silent = self.all.values().filter(|source| !is_up(source));
+        let lost = BTreeSet::from_iter(silent.map(|source| regions.of(&source.node)));
+        let is_remote = view.buckets().quorum(&self.scope.bucket) == Quorum::Remote;
         for source in self.all.values() {
             let (Some(offer), Some(place)) = (&source.offer, source.place) else { continue };
+            let survives =
+                is_remote && lost.len() == 1 && !lost.contains(&regions.of(&source.node));
             for partition in offer.partitions.iter() {
                 let Some(count) = counts.get_mut(partition as usize) else { break };
                 count.replicas = count.replicas.max(source.replicas_of(partition).unwrap_or(0));
+                count.is_outside_of_loss |= survives;
                 count.unbroken += usize::from(place.is_unbroken);
                 count.up += usize::from(source.failures < FAILURES_MAX);
                 count.prompt += usize::from(source.failures == 0 && !offer.is_isolated);

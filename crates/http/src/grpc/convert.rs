@@ -16,7 +16,7 @@ use crate::kv::batch::Operation;
 use crate::kv::counter;
 use crate::kv::lifetime::{self, MapLifetime};
 use crate::kv::map::{self, Change, Edit, Id};
-use crate::kv::read::ReadOptions;
+use crate::kv::read::{Purpose, ReadOptions};
 use crate::kv::write::{NewValue, Write, WriteOptions, Written};
 use crate::problem::Problem;
 
@@ -82,7 +82,8 @@ impl TryFrom<message::TouchRequest> for (Address, ReadOptions) {
         let (address, options): Self =
             message::GetRequest { bucket, key, r, pr, quorum: name }.try_into()?;
         let touch = lifetime::checked(ttl_ms.map_or(Lifetime::OfBucket, Lifetime::ForMs))?;
-        Ok((address, ReadOptions { touch: Some(touch), w: quorum("w", w)?, ..options }))
+        let (w, purpose) = (quorum("w", w)?, Purpose::Change);
+        Ok((address, ReadOptions { touch: Some(touch), w, purpose, ..options }))
     }
 }
 
@@ -195,7 +196,8 @@ fn edit(message::MapEdit { field, op }: message::MapEdit) -> Result<Edit, Proble
     }
 }
 
-pub(super) fn map_reply(map: Map, expiry: Option<Expiry>, next_id: ChangeId) -> message::MapReply {
+pub(super) fn map_reply(map: Map, fetched: &Fetched, next_id: ChangeId) -> message::MapReply {
+    let expiry = Expiry::of(fetched);
     let field = |(name, field): (String, Field)| {
         (name, message::MapField { quantity: field.quantity(), values: field.values })
     };
@@ -203,6 +205,7 @@ pub(super) fn map_reply(map: Map, expiry: Option<Expiry>, next_id: ChangeId) -> 
         context: map.context.to_string(),
         fields: map.fields.into_iter().map(field).collect(),
         next_id: map::uuid(next_id),
+        home_replicas: Some(fetched.homes.into()),
         ttl_ms: expiry.map(|it| it.ttl_ms),
         expires_ms: expiry.map(|it| it.expires_ms),
     }
@@ -212,6 +215,7 @@ pub(super) fn counter_reply(fetched: &Fetched) -> Result<message::CounterReply, 
     let (map, expiry) = (fetched.map()?, Expiry::of(fetched));
     Ok(message::CounterReply {
         value: map.count(),
+        home_replicas: Some(fetched.homes.into()),
         context: map.context.to_string(),
         ttl_ms: expiry.map(|it| it.ttl_ms),
         expires_ms: expiry.map(|it| it.expires_ms),

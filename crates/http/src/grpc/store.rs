@@ -141,8 +141,8 @@ impl store_server::Store for Store {
         let (address, options) = <(Address, ReadOptions)>::try_from(request.into_inner())?;
         caller.check(Right::Read(&address.bucket))?;
         let options = ReadOptions { timeout, ..options };
-        let (map, expiry, next_id) = read_map(&self.gateway.client, &address, options).await?;
-        self.held(convert::map_reply(map, expiry, next_id)).await
+        let (map, fetched, next_id) = read_map(&self.gateway.client, &address, options).await?;
+        self.held(convert::map_reply(map, &fetched, next_id)).await
     }
 
     async fn change_map(

@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 
 use crate::address::{Address, Query};
 use crate::gateway::Inner;
-use crate::json::{self, Expiry};
 use crate::kv::lifetime::MapLifetime;
 use crate::kv::map::{self, Change, Edit, Id, READ_PARAMETERS};
 use crate::kv::read::{ReadOptions, read};
@@ -34,8 +33,7 @@ pub(crate) async fn get(
     let fetched = read(&gateway.client, &address, options).await?;
     let map = fetched.map()?;
     let object = json!({"value": map.count(), "context": map.context.to_string()});
-    let object = json::merged(object, Expiry::to_json(Expiry::of(&fetched)));
-    map::held(gateway, &address, object).await
+    map::held(gateway, &address, &fetched, object).await
 }
 
 /// The body of a `POST`. Unknown members are refused, because ignoring them could lose data.

@@ -113,7 +113,8 @@ fn parse(line: &[u8]) -> Result<Operation, Problem> {
         (Op::Get, None) => {
             let touch = line.touch.as_ref().map(json::plain_text);
             let touch = touch.map(|text| lifetime::time_or_bucket("touch", &text)).transpose()?;
-            let options = ReadOptions { r: line.r, pr: line.pr, quorum, timeout, touch, w: line.w };
+            let (r, pr, w) = (line.r, line.pr, line.w);
+            let options = ReadOptions { r, pr, quorum, timeout, touch, w, ..Default::default() };
             return Ok(Operation::Get(address, options));
         }
         (Op::Put, None) => return Err(Problem::invalid("the put has no value")),

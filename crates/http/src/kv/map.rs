@@ -7,7 +7,7 @@ use axum::http::request::Parts;
 use bytes::Bytes;
 use data_encoding::BASE64;
 use dynkv_client::proto::{CONTEXT_BYTES_MAX, ChangeId, ELEMENTS_MAX, Outcome, PutId};
-use dynkv_client::{Client, Error, Map, MapContext, Stored};
+use dynkv_client::{Client, Error, Fetched, Map, MapContext, Stored};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ use crate::headers::{IDEMPOTENCY_KEY, header_of_put};
 use crate::json::{self, Expiry, json_response};
 use crate::kv::lifetime::MapLifetime;
 use crate::kv::quorum;
-use crate::kv::read::{ReadOptions, read};
+use crate::kv::read::{Purpose, ReadOptions, read};
 use crate::kv::write::{WriteOptions, with_options};
 use crate::late;
 use crate::limits::read_body;
@@ -119,12 +119,12 @@ pub(crate) async fn read_map(
     client: &Client,
     address: &Address,
     options: ReadOptions,
-) -> Result<(Map, Option<Expiry>, ChangeId), Problem> {
+) -> Result<(Map, Fetched, ChangeId), Problem> {
     let change = client.change(&address.bucket, address.key.clone());
     let prepare = change.timeout(options.timeout.unwrap_or(client.options().timeout)).prepare();
     let (fetched, prepared) = tokio::join!(read(client, address, options), prepare);
     let fetched = fetched?;
-    Ok((fetched.map()?, Expiry::of(&fetched), prepared?.1))
+    Ok((fetched.map()?, fetched, prepared?.1))
 }
 
 impl Change {
@@ -182,7 +182,9 @@ impl Change {
         }
         let begun = Instant::now();
         let limit = self.options.timeout.unwrap_or(client.options().timeout);
-        let reading = ReadOptions { timeout: Some(limit), ..ReadOptions::default() };
+        let removes = self.edits.iter().any(|edit| matches!(edit, Edit::Remove(_) | Edit::Clear));
+        let purpose = if removes { Purpose::Change } else { Purpose::Put };
+        let reading = ReadOptions { timeout: Some(limit), purpose, ..ReadOptions::default() };
         let fetched = read(client, &self.address, reading).await.map_err(Problem::before_write)?;
         self.context = Some(fetched.map()?.context);
         self.options.timeout = Some(limit.saturating_sub(begun.elapsed()));
@@ -213,22 +215,29 @@ pub(crate) async fn get(
     address: Address,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let options = ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?)?;
-    let (map, expiry, next_id) = read_map(&gateway.client, &address, options).await?;
+    let mut options = ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?)?;
+    // No parameter and no `Dynkv-` header, because gateways before 0.1.5 would refuse those.
+    if request.headers.get("read-before").is_some_and(|value| value == "addition") {
+        options.purpose = Purpose::Put;
+    }
+    let (map, fetched, next_id) = read_map(&gateway.client, &address, options).await?;
     let object = json!({
         "fields": json::fields(&map.fields),
         "context": map.context.to_string(),
         "next_id": uuid(next_id),
     });
-    held(gateway, &address, json::merged(object, Expiry::to_json(expiry))).await
+    held(gateway, &address, &fetched, object).await
 }
 
 /// The answer to a read. It counts against the budget until it is sent.
 pub(crate) async fn held(
     gateway: &Inner,
     address: &Address,
+    fetched: &Fetched,
     object: Value,
 ) -> Result<Response<Body>, Problem> {
+    let mut object = json::merged(object, Expiry::to_json(Expiry::of(fetched)));
+    object["home_replicas"] = fetched.homes.into();
     let text = format!("{}\n", json::of_key(&address.bucket, &address.key, object));
     let mut response = Response::new(gateway.budget.hold(text.into()).await?.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -38,6 +38,21 @@ pub(crate) struct ReadOptions {
     pub(crate) touch: Option<Lifetime>,
     /// How many nodes must acknowledge a touch.
     pub(crate) w: Option<u8>,
+    pub(crate) purpose: Purpose,
+}
+
+/// What the gateway does if the key is absent, and so how certain that must be.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// It passes the answer on, or lets the nodes check a condition.
+    #[default]
+    Get,
+    /// It writes in any case.
+    Put,
+    /// It may have to end the life of an expired value.
+    Delete,
+    /// It does nothing, as for a touch or a removal from a map.
+    Change,
 }
 
 impl ReadOptions {
@@ -57,6 +72,7 @@ impl ReadOptions {
             timeout: query.duration("timeout")?,
             touch: touch.transpose()?,
             w: query.number("w")?,
+            purpose: Purpose::Get,
         })
     }
 
@@ -71,8 +87,14 @@ pub(crate) async fn read(
     address: &Address,
     options: ReadOptions,
 ) -> Result<Fetched, Problem> {
-    let ReadOptions { r, pr, quorum, timeout, touch, w } = options;
+    let ReadOptions { r, pr, quorum, timeout, touch, w, purpose } = options;
     let mut get = quorum::client(client, quorum).get(&address.bucket, address.key.clone());
+    get = match purpose {
+        Purpose::Get => get,
+        Purpose::Put => get.before_put(),
+        Purpose::Delete => get.before_delete(),
+        Purpose::Change => get.witnessed(),
+    };
     if let Some(r) = r {
         get = get.r(r);
     }
@@ -237,10 +259,11 @@ async fn respond(
 /// A key without a value. The answer has a context, because a put after a delete needs it.
 pub(crate) fn absent(address: &Address, fetched: &Fetched) -> Problem {
     let Address { bucket, key } = address;
+    let doubt = if fetched.homes == 0 { ", but no home replica" } else { "" };
     Problem::new(
         StatusCode::NOT_FOUND,
         "absent",
-        format!("the key has no value ({} replicas answered)", fetched.replicas),
+        format!("the key has no value ({} replicas answered{doubt})", fetched.replicas),
         "To write it, put a value.",
     )
     .with(json::fetched(bucket, key, fetched))

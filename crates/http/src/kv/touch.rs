@@ -10,7 +10,7 @@ use crate::gateway::Inner;
 use crate::headers::header_of_put;
 use crate::json::{self, Expiry, json_response};
 use crate::kv::lifetime;
-use crate::kv::read::{ReadOptions, absent, read};
+use crate::kv::read::{Purpose, ReadOptions, absent, read};
 use crate::limits::read_body;
 use crate::problem::Problem;
 
@@ -30,7 +30,7 @@ pub(crate) async fn post(
     // A ttl in the body would be ignored.
     let advice = "A touch has no body: give the parameter ttl.";
     drop(read_body(&gateway.budget, &request.headers, body, 0, advice).await?);
-    let options = ReadOptions { touch, ..ReadOptions::of(&query)? };
+    let options = ReadOptions { touch, purpose: Purpose::Change, ..ReadOptions::of(&query)? };
     let fetched = read(&gateway.client, &address, options).await?;
     if fetched.is_absent() {
         return Err(absent(&address, &fetched));

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::address::Address;
 use crate::headers::{ABSENT, Condition, TAG, WriteId, etag, etag_of_dot};
 use crate::kv::quorum;
-use crate::kv::read::{ReadOptions, absent, read};
+use crate::kv::read::{Purpose, ReadOptions, absent, read};
 use crate::late;
 use crate::problem::Problem;
 
@@ -153,9 +153,14 @@ impl Write {
         }
         let deadline = Instant::now() + self.options.timeout.unwrap_or(client.options().timeout);
         let left = || Some(deadline.saturating_duration_since(Instant::now()));
+        let purpose = match (&self.value, &self.condition) {
+            (None, _) if self.context.is_none() => Purpose::Delete,
+            (Some(_), None) => Purpose::Put,
+            _ => Purpose::Get,
+        };
         let mut is_second = false;
         loop {
-            let reading = ReadOptions { timeout: left(), ..ReadOptions::default() };
+            let reading = ReadOptions { timeout: left(), purpose, ..ReadOptions::default() };
             let current =
                 read(client, &self.address, reading).await.map_err(Problem::before_write)?;
             late::check(self.options.times, client)?;
@@ -167,7 +172,7 @@ impl Write {
                 }
                 // The key has changed since the read. `If-Match: *` may hold all the same.
                 Err(error) if self.is_unmet(&error) && Instant::now() < deadline => {}
-                Ok(_) if self.finds_nothing(&current) => {
+                Ok(_) if self.finds_nothing(&current) && current.homes > 0 => {
                     return Err(absent(&self.address, &current));
                 }
                 // Garbage collection has removed what the gateway has just read.
@@ -206,7 +211,8 @@ impl Write {
             // Values beside that of the first attempt stay, also if the coordinator does not find
             // that attempt and writes again.
             let keeps_others = is_done && current.siblings.len() > 1;
-            context = (!keeps_others).then(|| current.context.clone());
+            let is_blind = self.value.is_some() && self.condition.is_none() && current.is_guess();
+            context = (!keeps_others && !is_blind).then(|| current.context.clone());
         }
         // A write with a tag replaces all values. One that is meant to leave some cannot have it.
         let replaces_all = || {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, ops::Deref};
 
-use dynkv_proto::{Feature, Features};
+use dynkv_proto::{Features, quorum_hosts};
 use dynkv_quorum::{Contact, Counting};
 use dynkv_ring::{Membership, NodeId};
 
@@ -13,15 +13,8 @@ use crate::planted::{self, Bug};
 pub(crate) struct Hosts(dynkv_quorum::Hosts<NodeId>);
 
 impl Hosts {
-    /// With fewer hosts than replicas, or without the feature, each node counts by itself.
     pub(crate) fn fold(membership: &Membership, features: &Features) -> Hosts {
-        let are_enough = membership.ring().member_spread().hosts >= membership.replicas().into();
-        let hosts =
-            membership.members().filter_map(|it| Some((it.member.id, it.member.host_name()?)));
-        match are_enough && features.is_enabled(Feature::Resilience) {
-            true => Hosts(dynkv_quorum::Hosts::new(hosts)),
-            false => Hosts::default(),
-        }
+        Hosts(quorum_hosts(membership, features))
     }
 }
 

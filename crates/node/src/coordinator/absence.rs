@@ -1,17 +1,17 @@
-//! Decides when a read may say that a key does not exist.
+//! Decides when a read has enough answers, above all to say that a key does not exist.
 //!
-//! A replica whose disk was replaced lacks data until it has copied the partition. What it has is
-//! merged as usual. But if it has nothing for a key, the key may still exist. If two of three disks
-//! are replaced at once, two such answers would meet the default quorum, although the third replica
-//! still has the key.
+//! A fallback seldom has the key, and a replica with a new disk lacks it until it has copied the
+//! partition. What they have is merged as usual. But their empty answers meet the default quorum,
+//! although a slow replica has the key.
 //!
-//! Invariant: if a replica without the data has answered, "does not exist" needs the answers of `r`
-//! other home replicas. If there are fewer than `r` others, all home replicas must answer, and at
-//! least one of them must have its data. In a partition that waits for lost disks, it always needs
-//! `r` home replicas with their data.
+//! Invariant: "does not exist" needs *witnesses*, which are home replicas that have answered with
+//! their data, unless the other home replicas are down. See `docs/protocols/verdicts.md`.
+
+use std::collections::BTreeSet;
 
 use dynkv_proto::Stamp;
 use dynkv_ring::NodeId;
+use tokio::time::Instant;
 
 use crate::{
     coordinator::{
@@ -37,20 +37,94 @@ impl Read<'_> {
 
     /// Whether the answers so far suffice.
     pub(super) fn verdict(&self) -> Verdict {
+        if self.context.demand.all_writes.is_some() {
+            return self.verdict_of_all_writes();
+        }
         let verdict = self.quorum.verdict();
-        let found = || self.merged.state.visible().next().is_some();
-        let waits = || losses::waits(&self.context.view, &self.context.members);
-        if verdict != Verdict::Met || found() || self.without_data.is_empty() && !waits() {
+        if verdict != Verdict::Met || self.has_found_value() {
             return verdict;
         }
-        let proofs = self.proofs_of_absence();
-        let all = proofs > 0 && self.held.len() == self.context.members.homes.len();
-        if all && !waits() || proofs >= self.need.replicas.into() {
+        let waits = losses::waits(&self.context.view, &self.context.members);
+        if self.is_proven_absent(waits) {
+            return Verdict::Met;
+        }
+        let may_learn = self.quorum.outstanding().next().is_some() && self.unasked.is_empty();
+        // A put goes on without the proof, unless its write could get lost with the new disks.
+        let gives_up = |at: Instant| Instant::now() >= at || !may_learn && self.unasked.is_empty();
+        match self.context.demand.proof_until.is_some_and(gives_up) && !waits {
+            true => Verdict::Met,
+            false if may_learn => Verdict::Waiting,
+            false => Verdict::Missed,
+        }
+    }
+
+    fn verdict_of_all_writes(&self) -> Verdict {
+        let counts =
+            |it: &NodeId| self.held.contains_key(it) && self.quorum.uncounted().all(|at| at != *it);
+        let is_awaited = |it: &NodeId| self.quorum.outstanding().any(|asked| asked.node == *it);
+        if self.context.sees_all_writes(counts) {
             Verdict::Met
-        } else if self.unasked.is_empty() && self.quorum.outstanding().next().is_some() {
+        } else if self.context.sees_all_writes(|it| counts(it) || is_awaited(it)) {
             Verdict::Waiting
         } else {
             Verdict::Missed
+        }
+    }
+
+    /// An expired value does not count, because a replica that has not answered may have a touch.
+    fn has_found_value(&self) -> bool {
+        let state = &self.merged.state;
+        // The usual case needs no clock.
+        let is_witnessed = self.witnesses() >= self.need.replicas.into();
+        let now_ms = if is_witnessed { 0 } else { self.core.passed_ms() };
+        state.visible_at(now_ms).next().is_some()
+    }
+
+    /// `waits`: whether the partition waits for lost disks.
+    fn is_proven_absent(&self, waits: bool) -> bool {
+        let (homes, witnesses) = (&self.context.members.homes, self.witnesses());
+        let r = usize::from(self.need.replicas);
+        if waits || !self.without_data.is_empty() {
+            return witnesses >= r || !waits && witnesses > 0 && self.held.len() == homes.len();
+        }
+        // One sick host must not delay the answer.
+        if witnesses >= r.min(homes.len().saturating_sub(1)).max(1) {
+            return true;
+        }
+        let has_had_its_say = |home: &NodeId| self.held.contains_key(home) || self.is_down(home);
+        homes.iter().all(has_had_its_say) && (witnesses > 0 || !self.needs_witness())
+    }
+
+    fn is_down(&self, home: &NodeId) -> bool {
+        let (peers, context) = (&self.core.peers, self.context);
+        // Another node coordinates only if the single replica was silent. The failure of one node
+        // must not delay a request any further.
+        let is_single = context.members.homes.len() == 1;
+        self.out_of_service.contains(home)
+            || context.view.membership.departure(home).is_some()
+            || *home != self.core.cluster.me.id && (is_single || peers.is_down(*home))
+    }
+
+    /// Whether even the death of all home replicas is no reason to take the key for absent. While
+    /// they span fewer hosts than planned, fewer faults kill them than the operator expects.
+    fn needs_witness(&self) -> bool {
+        let membership = &self.context.view.membership;
+        let hosts = |nodes: &[NodeId]| {
+            let members = nodes.iter().filter_map(|node| membership.member(node));
+            BTreeSet::from_iter(members.map(|state| state.member.host_id())).len()
+        };
+        let planned = membership.ring().homes(self.key.partition);
+        self.context.demand.needs_witness || hosts(&self.context.members.homes) < hosts(planned)
+    }
+
+    /// The number of home replicas in the answer. A sealed one does not count for a quorum, but it
+    /// can confirm that a key is absent.
+    pub(super) fn homes_to_report(&self) -> u8 {
+        match self.quorum.got().homes {
+            0 if self.merged.state.visible_at(self.core.passed_ms()).next().is_none() => {
+                self.witnesses() as u8
+            }
+            counted => counted,
         }
     }
 
@@ -60,7 +134,7 @@ impl Read<'_> {
     }
 
     /// The number of home replicas that have answered and have copied the partition.
-    pub(super) fn proofs_of_absence(&self) -> usize {
+    pub(super) fn witnesses(&self) -> usize {
         self.held.keys().filter(|home| !self.without_data.contains(home)).count()
     }
 }

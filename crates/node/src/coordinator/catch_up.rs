@@ -44,13 +44,16 @@ async fn catch_up(
     key: &Key,
     needs_majority: bool,
 ) -> Result<bool, Failure> {
-    let (is_whole, merged) = loop {
+    let (is_whole, homes, merged) = loop {
         let r_min = if needs_majority { majority(context) } else { 1 };
         let need = read_quorum(&effective_properties(context, |it| it.r = it.r.max(r_min))?);
         core.replica.records.cache.evict(&key.record);
         let mut read = Read::new(core, context, key, need);
         match read.until_met().await {
-            Ok(()) => break (context.witnesses().are_met(|it| read.has_copy_of(it)), read.merged),
+            Ok(()) => {
+                let is_whole = context.witnesses().are_met(|it| read.has_copy_of(it));
+                break (is_whole, read.homes_to_report(), read.merged);
+            }
             Err(Missed::Failed(failure)) => return Err(failure),
             Err(Missed::Sealed(sealed)) => {
                 drop(read);
@@ -58,6 +61,7 @@ async fn catch_up(
             }
         }
     };
+    context.homes_read = homes;
     let widens = !is_whole && should_read_everywhere(core, context, &merged.state);
     store_read(core, context, key, merged).await?;
     if !widens {

@@ -64,7 +64,7 @@ async fn page(
     ask: Ask,
 ) -> Result<ListReply, Failure> {
     let partition = PartitionId(request.partition);
-    let (wanted, mut homes) = replicas_wanted(context, ask)?;
+    let (wanted, mut homes) = Wanted::of(context, ask)?;
     let is_wanted = homes.contains(&core.cluster.me.id);
     let limit = request.limit.clamp(1, PAGE_KEYS_MAX);
     let own = core.replica.list(
@@ -77,19 +77,22 @@ async fn page(
     );
     homes.retain(|home| *home != core.cluster.me.id);
     core.peers.sort_by_latency(&mut homes);
-    let mut pages: Vec<Page> = Vec::new();
+    let (mut pages, mut listed) = (Vec::new(), Vec::new());
     let mut errors = Vec::new();
     match own {
         _ if !is_wanted => {}
         Ok(_) if core.configurations.lacks_data(partition.0) => {
             errors.push(format!("{} has not copied the partition yet", core.cluster.me.id));
         }
-        Ok(page) => pages.push(page),
+        Ok(page) => {
+            pages.push(page);
+            listed.push(core.cluster.me.id);
+        }
         Err(error) => errors.push(format!("{}: {error}", core.cluster.me.id)),
     }
     let mut homes = homes.into_iter();
-    while pages.len() < wanted {
-        let batch: Vec<NodeId> = homes.by_ref().take(wanted - pages.len()).collect();
+    loop {
+        let batch = wanted.further(&listed, || homes.next());
         if batch.is_empty() {
             break;
         }
@@ -99,11 +102,16 @@ async fn page(
         };
         let mut asked: FuturesUnordered<_> = batch
             .into_iter()
-            .map(|home| remote_page(core, context, request, limit, (home, patience)))
+            .map(|home| async move {
+                (home, remote_page(core, context, request, limit, (home, patience)).await)
+            })
             .collect();
-        while let Some(answer) = asked.next().await {
+        while let Some((home, answer)) = asked.next().await {
             match answer {
-                Ok(page) => pages.push(page),
+                Ok(page) => {
+                    pages.push(page);
+                    listed.push(home);
+                }
                 Err(error) => errors.push(error),
             }
         }
@@ -116,11 +124,12 @@ async fn page(
         );
         return Err(failure(&context.view, FailureCode::Quorum, message));
     }
-    let complete = pages.len() >= wanted;
+    let complete = wanted.is_met(&listed);
     if !complete {
         tracing::debug!(%partition, ?errors, "too few replicas have answered a listing");
     }
-    let need = Need { replicas: pages.len().min(wanted) as u8, durable: 0, homes: 0 };
+    let need = Need { replicas: pages.len() as u8, durable: 0, homes: 0 };
+    let context = &wanted.context_of_reads(&listed);
     let Merged { keys, next } = merge(pages);
     let keys = stream::iter(keys)
         // The client of a `ListAll` reads each key anyway.
@@ -135,24 +144,59 @@ async fn page(
     Ok(ListReply { keys, next, complete, view: context.view.digest })
 }
 
-/// How many home replicas a complete page needs, and those from which it may choose.
-pub(super) fn replicas_wanted(
-    context: &Context,
-    ask: Ask,
-) -> Result<(usize, Vec<NodeId>), Failure> {
-    let ask = if context.lacks_regions() { Ask::All } else { ask };
-    let all = &*context.members.homes;
-    let homes = if ask == Ask::All { all.to_vec() } else { context.read_homes().into_owned() };
-    let properties = effective_properties(context, |_| {})?.capped(homes.len() as u8);
-    let enough = match context.demand.majority || homes.len() < all.len() {
-        true => homes.len() / 2 + 1,
-        // An acknowledged write is on at least w home replicas, so any n - w + 1 of them have it.
-        false => {
-            (homes.len() + 1 - usize::from(properties.w)).max(context.groups(false).greatest())
+/// The home replicas that a complete page of one partition needs.
+pub(super) struct Wanted {
+    pub(super) context: Context,
+    count: usize,
+    /// Whether they must also see all writes, because no named quorum says which ones count.
+    sees_all: bool,
+}
+
+impl Wanted {
+    /// Also returns the home replicas from which the listing may choose.
+    pub(super) fn of(context: &Context, ask: Ask) -> Result<(Wanted, Vec<NodeId>), Failure> {
+        let all = &*context.members.homes;
+        let (count, sees_all, homes) = if ask == Ask::All || context.lacks_regions() {
+            (all.len(), false, all.to_vec())
+        } else if context.demand.all_writes.is_some() {
+            (1, true, all.to_vec())
+        } else {
+            let homes = context.read_homes().into_owned();
+            let r = homes.len().min(effective_properties(context, |_| {})?.r.into());
+            let is_named = context.demand.majority || homes.len() < all.len();
+            (r.max(context.groups(false).greatest()), !is_named, homes)
+        };
+        Ok((Wanted { context: context.clone(), count, sees_all }, homes))
+    }
+
+    pub(super) fn is_met(&self, listed: &[NodeId]) -> bool {
+        let sees_all = || self.context.sees_all_writes(|home| listed.contains(home));
+        let is_enough = listed.len() >= self.count && (!self.sees_all || sees_all());
+        !listed.is_empty() && (is_enough || planted::is(Bug::SyncedFromOneCopy))
+    }
+
+    /// Takes as many of the `next` home replicas as are needed beside the `asked` ones.
+    pub(super) fn further(
+        &self,
+        asked: &[NodeId],
+        mut next: impl FnMut() -> Option<NodeId>,
+    ) -> Vec<NodeId> {
+        let mut all = asked.to_vec();
+        while !self.is_met(&all)
+            && let Some(home) = next()
+        {
+            all.push(home);
         }
-    };
-    let wanted = if ask == Ask::All { homes.len() } else { enough.max(properties.r.into()) };
-    Ok((if planted::is(Bug::SyncedFromOneCopy) { 1 } else { wanted }, homes))
+        all.split_off(asked.len())
+    }
+
+    /// The context for reading the keys on which the `listed` replicas differ. In an incomplete
+    /// page, those reads must do with too few replicas as well.
+    pub(super) fn context_of_reads(&self, listed: &[NodeId]) -> Context {
+        let mut context = self.context.clone();
+        context.demand.all_writes.take_if(|_| !self.is_met(listed));
+        context
+    }
 }
 
 async fn remote_page(

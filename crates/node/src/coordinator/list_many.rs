@@ -20,10 +20,9 @@ use futures_util::{
 use tracing::{Span, debug_span};
 
 use crate::{
-    cluster::configurations::Members,
     coordinator::{
         answer::Answer,
-        list::{Ask, READS_AT_ONCE, is_live, replicas_wanted, verdict},
+        list::{Ask, READS_AT_ONCE, Wanted, is_live, verdict},
         quorum::Need,
         request::{Context, Coordinated, Envelope, Target, failure, wait_for_next_members},
     },
@@ -52,13 +51,12 @@ impl Coordinated for ListMany {
 
 /// The replicas of one partition, and their answers.
 struct Part {
-    members: Arc<Members>,
-    wanted: usize,
+    wanted: Wanted,
     /// The home replicas not asked yet, the best one last.
     unasked: Vec<NodeId>,
     /// The replicas whose answers are awaited, and those whose answers count.
-    awaited: usize,
-    counted: usize,
+    awaited: Vec<NodeId>,
+    counted: Vec<NodeId>,
     /// The replicas that have answered, but do not serve the partition at its epoch.
     sealed: Vec<NodeId>,
     /// For each key, the digest of its state on each replica that has it, and whether it is live.
@@ -108,12 +106,11 @@ impl Listing<'_> {
         let ranks = self.ranks();
         for &partition in &partitions {
             let members = core.configurations.members(PartitionId(partition));
-            let context = Context { members: members.clone(), ..context.clone() };
-            let (wanted, mut unasked) = replicas_wanted(&context, ask)?;
-            let wanted = wanted.max(1);
+            let context = Context { members, ..context.clone() };
+            let (wanted, mut unasked) = Wanted::of(&context, ask)?;
             unasked.sort_by_key(|home| ranks.get(home));
-            let (sealed, held) = Default::default();
-            let part = Part { members, wanted, unasked, awaited: 0, counted: 0, sealed, held };
+            let (awaited, counted, sealed, held) = Default::default();
+            let part = Part { wanted, unasked, awaited, counted, sealed, held };
             self.parts.insert(partition, part);
         }
         let (mut answers, mut unplanned) = (FuturesUnordered::new(), partitions);
@@ -145,10 +142,9 @@ impl Listing<'_> {
         let mut plan = BTreeMap::<NodeId, Vec<u32>>::new();
         for partition in partitions {
             let Some(part) = self.parts.get_mut(partition) else { continue };
-            while part.counted + part.awaited < part.wanted
-                && let Some(home) = part.unasked.pop()
-            {
-                part.awaited += 1;
+            let asked = [&part.counted[..], &part.awaited].concat();
+            for home in part.wanted.further(&asked, || part.unasked.pop()) {
+                part.awaited.push(home);
                 plan.entry(home).or_default().push(*partition);
             }
         }
@@ -174,10 +170,10 @@ impl Listing<'_> {
         let mut counted = Vec::new();
         for (at, partition) in partitions.iter().enumerate() {
             let Some(part) = self.parts.get_mut(partition) else { continue };
-            part.awaited -= 1;
+            part.awaited.retain(|other| *other != node);
             match answer.as_ref().and_then(|answer| answer.epochs.get(at)) {
-                Some(epoch) if *epoch == part.members.epoch => {
-                    part.counted += 1;
+                Some(epoch) if *epoch == part.wanted.context.members.epoch => {
+                    part.counted.push(node);
                     counted.push(*partition);
                 }
                 Some(_) => part.sealed.push(node),
@@ -202,7 +198,7 @@ impl Listing<'_> {
     async fn await_next_members(&self) -> Vec<u32> {
         let moving = self.lacking().filter(|(_, part)| !part.sealed.is_empty());
         let waits = moving.map(|(partition, part)| async move {
-            let (mut context, sealed) = (self.context_of(part), part.sealed.clone());
+            let (mut context, sealed) = (part.wanted.context.clone(), part.sealed.clone());
             let wait =
                 wait_for_next_members(self.core, &mut context, PartitionId(partition), sealed);
             wait.await.then_some(partition)
@@ -214,8 +210,9 @@ impl Listing<'_> {
     fn lacking(&self) -> impl Iterator<Item = (u32, &Part)> {
         let last = self.through.as_ref().map_or(u32::MAX, |(group, _)| *group);
         let parts = self.parts.iter().map(|(partition, part)| (*partition, part));
-        parts
-            .filter(move |(it, part)| part.counted < part.wanted && self.request.group(*it) <= last)
+        parts.filter(move |(it, part)| {
+            !part.wanted.is_met(&part.counted) && self.request.group(*it) <= last
+        })
     }
 
     /// Cuts the keys to one page, and keeps the live ones.
@@ -225,7 +222,7 @@ impl Listing<'_> {
             for (key, held) in std::mem::take(&mut part.held) {
                 let place = (self.request.group(*partition), key);
                 if self.through.as_ref().is_none_or(|through| place <= *through) {
-                    found.push((place, *partition, verdict(&held, part.counted)));
+                    found.push((place, *partition, verdict(&held, part.counted.len())));
                 }
             }
         }
@@ -269,8 +266,9 @@ impl Listing<'_> {
         }
         let part = self.parts.get(&partition).ok_or(partition)?;
         // Only home replicas count: this node may be none, and then it has nothing to add.
-        let homes = part.counted as u8;
-        let (need, context) = (Need { replicas: homes, durable: 0, homes }, self.context_of(part));
+        let homes = part.counted.len() as u8;
+        let need = Need { replicas: homes, durable: 0, homes };
+        let context = part.wanted.context_of_reads(&part.counted);
         // Boxed, because it is large and rarely needed.
         let read = Box::pin(is_live(self.core, &context, self.bucket(), need, key, None));
         read.await.map_err(|_| partition)
@@ -278,10 +276,6 @@ impl Listing<'_> {
 
     fn bucket(&self) -> &str {
         &self.request.list.bucket
-    }
-
-    fn context_of(&self, part: &Part) -> Context {
-        Context { members: part.members.clone(), ..self.context.clone() }
     }
 }
 

@@ -41,7 +41,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Responder;
-use dynkv_proto::{Failure, FailureCode, Frame, FullClockReply, Scope, check_bucket_name};
+use dynkv_proto::{
+    Failure, FailureCode, Frame, FullClockReply, ReadPurpose, Scope, check_bucket_name,
+};
 use tokio::{sync::Semaphore, time::Instant};
 use tracing::Instrument;
 
@@ -117,6 +119,8 @@ impl Coordinator {
             members: members.unwrap_or_default(),
             forwarded: envelope.hops.0 > 0,
             is_once: false,
+            sealed: Vec::new(),
+            homes_read: 0,
             write_queue: self.write_queue.clone(),
             trace,
         })
@@ -147,10 +151,13 @@ impl Coordinator {
         let (span, envelope) = (request.span(), request.envelope());
         let trace = Trace::new(envelope.trace);
         let answer = Answer::new(core, envelope.operation, permit, responder, trace.clone(), usage);
-        let context = match self.context(&envelope, scope, answer.arrived, trace) {
+        let mut context = match self.context(&envelope, scope, answer.arrived, trace) {
             Ok(context) => context,
             Err(failure) => return answer.failed(&failure),
         };
+        if let Some(purpose) = ReadPurpose::of(R::KIND, &body) {
+            context.read_for(purpose, envelope.bucket);
+        }
         let forwarded = context.forwarded;
         let core = core.clone();
         let is_home = matches!(envelope.target, Target::Bucket)

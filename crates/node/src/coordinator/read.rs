@@ -22,6 +22,7 @@ use crate::{
         request::{Context, failure, fallbacks},
     },
     core::Core,
+    peers::PeerError,
     placement::losses,
     record::{Incoming, Key, Place},
     storage::{ReadFor, StorageError},
@@ -39,6 +40,9 @@ const SILENT_AFTER: Duration = Duration::from_millis(70);
 /// A fallback replaces a late home replica only so much later. It seldom holds the key, so a read
 /// of one fallback and one replica that is far behind would be stale.
 const FALLBACK_DELAY: Duration = Duration::from_millis(70);
+
+/// How often a read that waits only for witnesses looks whether they are down by now.
+const LOOK_PERIOD: Duration = Duration::from_millis(40);
 
 /// Why a read did not meet its quorum.
 pub(super) enum Missed {
@@ -72,7 +76,28 @@ enum ReplicaAnswer {
 /// An answer, the marks under which it was read, and the epoch at which the replica served.
 type CountedAnswer = (ReplicaAnswer, Marks, u64);
 
-type Answers<'a> = FuturesUnordered<BoxFuture<'a, (Contact, Result<CountedAnswer, String>)>>;
+/// Why a replica has sent no state.
+struct NoAnswer {
+    text: String,
+    /// Whether its node runs, but serves no requests at all.
+    is_out_of_service: bool,
+}
+
+impl From<String> for NoAnswer {
+    fn from(text: String) -> NoAnswer {
+        NoAnswer { text, is_out_of_service: false }
+    }
+}
+
+impl From<PeerError> for NoAnswer {
+    fn from(error: PeerError) -> NoAnswer {
+        let is_out_of_service =
+            matches!(&error, PeerError::Refused(it) if it.code == FailureCode::NotServing);
+        NoAnswer { text: error.to_string(), is_out_of_service }
+    }
+}
+
+type Answers<'a> = FuturesUnordered<BoxFuture<'a, (Contact, Result<CountedAnswer, NoAnswer>)>>;
 
 /// One read in progress.
 pub(super) struct Read<'a> {
@@ -95,6 +120,8 @@ pub(super) struct Read<'a> {
     pub(super) held: BTreeMap<NodeId, Option<Digest>>,
     /// The home replicas that have answered, but have not copied the partition yet.
     pub(super) without_data: BTreeSet<NodeId>,
+    /// The nodes that have answered that they serve no requests.
+    pub(super) out_of_service: Vec<NodeId>,
     pub(super) merged: MergedRead,
     /// The first home replica to answer.
     pub(super) fastest: Option<NodeId>,
@@ -139,6 +166,7 @@ impl<'a> Read<'a> {
             errors: Vec::new(),
             held: BTreeMap::new(),
             without_data: BTreeSet::new(),
+            out_of_service: Vec::new(),
             merged: MergedRead::new(context.properties.conflict),
             fastest: None,
             round,
@@ -215,7 +243,7 @@ impl<'a> Read<'a> {
         );
         let answer = async move {
             let read = receiver.await.unwrap_or(Err(StorageError::Closed));
-            let answered = read.map_err(|error| error.to_string()).map(|copy| {
+            let answered = read.map_err(|error| error.to_string().into()).map(|copy| {
                 let incoming =
                     copy.map(|own| Incoming { bytes: own.bytes, state: own.state, marks });
                 let epoch = core.configurations.epoch_after_read(partition, epoch);
@@ -278,7 +306,7 @@ impl<'a> Read<'a> {
                     core.peers.request(contact.node, Class::Foreground, frame, timeout).await
                 }
             };
-            let answered = answer.map_err(|error| error.to_string()).and_then(|(reply, state)| {
+            let answered = answer.map_err(NoAnswer::from).and_then(|(reply, state)| {
                 let Stamp(epoch, marks) = reply.stamp;
                 let answered = match (reply.same, state.is_empty()) {
                     (true, _) => ReplicaAnswer::Same,
@@ -327,13 +355,21 @@ impl<'a> Read<'a> {
                 Verdict::Waiting => {}
             }
             let deadline = self.context.deadline;
-            let wake_at = if may_hedge { hedge_at.min(deadline) } else { deadline };
+            let lacks_witnesses = self.lacks_witnesses();
+            let wake_at = match may_hedge {
+                _ if lacks_witnesses => deadline.min(Instant::now() + LOOK_PERIOD),
+                true => deadline.min(hedge_at),
+                false => deadline,
+            };
             tokio::select! {
                 biased;
                 Some((contact, answered)) = self.answers.next() => self.take(contact, answered),
                 () = tokio::time::sleep_until(wake_at) => {
                     if wake_at == deadline || Instant::now() >= deadline {
                         return Err(Missed::Failed(self.missed(FailureCode::Timeout)));
+                    }
+                    if lacks_witnesses {
+                        continue;
                     }
                     let earliest = match self.unasked.is_empty() {
                         true => fallbacks_at.max(late_at),
@@ -352,6 +388,14 @@ impl<'a> Read<'a> {
                 }
             }
         }
+    }
+
+    /// Whether the quorum is met, but cannot prove that the key is absent.
+    fn lacks_witnesses(&self) -> bool {
+        self.context.demand.all_writes.is_none()
+            && self.quorum.got().replicas >= self.need.replicas
+            && self.quorum.verdict() == Verdict::Met
+            && self.verdict() != Verdict::Met
     }
 
     /// Whether a node that was asked has answered no request at all for a while.
@@ -376,10 +420,10 @@ impl<'a> Read<'a> {
         (usual * HEDGE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX)
     }
 
-    fn take(&mut self, contact: Contact, answered: Result<CountedAnswer, String>) {
+    fn take(&mut self, contact: Contact, answered: Result<CountedAnswer, NoAnswer>) {
         self.context.trace.add(contact.node, || match &answered {
             Err(_) if !self.core.peers.is_reachable(contact.node) => "cannot be reached".into(),
-            Err(error) => format!("does not answer: {error}"),
+            Err(error) => format!("does not answer: {}", error.text),
             Ok((ReplicaAnswer::Same, ..)) => "has the same state: sends only a digest".into(),
             Ok((ReplicaAnswer::State(None), ..)) => "has nothing of the key".into(),
             Ok((ReplicaAnswer::State(Some(incoming)), ..)) => {
@@ -399,7 +443,10 @@ impl<'a> Read<'a> {
         });
         let (answer, epoch) = match answer {
             Ok(answer) => answer,
-            Err(error) => return self.failed(contact, error),
+            Err(error) => {
+                self.out_of_service.extend(error.is_out_of_service.then_some(contact.node));
+                return self.failed(contact, error.text);
+            }
         };
         if let Err(error) =
             self.core.replica.marks.check_disk_current(self.key.partition.0, &answer.marks)
@@ -448,9 +495,21 @@ impl<'a> Read<'a> {
             let message = format!("{unmet}, and too few answer: {why}. See `dyn status`");
             return failure(view, code, message);
         }
+        let lack = match self.context.demand.all_writes {
+            Some(_) => Some("too few home replicas answer to see all writes"),
+            None if self.without_data.is_empty() && self.lacks_witnesses() => {
+                Some("no value was found, but too few home replicas answer to call the key absent")
+            }
+            None => None,
+        };
+        if let Some(lack) = lack {
+            let me = self.core.cluster.me.id;
+            let message = format!("{lack}: {why}. Node {me} has asked them: see `dyn status`");
+            return failure(view, code, message);
+        }
         let (need, mut got) = (self.need, self.quorum.got());
         if !self.without_data.is_empty() {
-            got.replicas = got.replicas.min(self.proofs_of_absence() as u8);
+            got.replicas = got.replicas.min(self.witnesses() as u8);
         }
         // If fallbacks have answered for home replicas, `pr` is what the read has missed.
         let (got, need, what, option) = if got.homes < need.homes {

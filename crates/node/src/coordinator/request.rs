@@ -107,6 +107,10 @@ pub(crate) struct Context {
     pub(crate) forwarded: bool,
     /// Whether it is a write that the client cannot repeat: see [`once`](super::once).
     pub(crate) is_once: bool,
+    /// The home replicas that answered, but did not count, when the request last started over.
+    pub(crate) sealed: Vec<NodeId>,
+    /// The number of home replicas that have answered the read before a write.
+    pub(crate) homes_read: u8,
     /// Where puts wait until this node has time for them.
     pub(crate) write_queue: Arc<WriteQueue>,
     /// The steps of the request, if the client wants to see them.
@@ -176,7 +180,7 @@ pub(super) async fn wait_for_next_members(
         "waits, because the partition gets other replicas, and starts over".into()
     });
     let mut changes = core.configurations.subscribe();
-    let exchanges = sealed.into_iter().map(|other| exchange::agree(core, other, partition));
+    let exchanges = sealed.iter().map(|other| exchange::agree(core, *other, partition));
     let until = context.deadline.min(Instant::now() + FOLLOW_PAUSE);
     drop(tokio::time::timeout_at(until, join_all(exchanges)).await);
     while core.configurations.members(partition).epoch == context.members.epoch {
@@ -184,7 +188,8 @@ pub(super) async fn wait_for_next_members(
             break;
         }
     }
-    context.members = core.configurations.members(partition);
+    let before = std::mem::replace(&mut context.members, core.configurations.members(partition));
+    context.sealed = if before.epoch == context.members.epoch { sealed } else { Vec::new() };
     // The next members may have joined since the request began, and their regions count.
     if context.demand.local {
         context.view = core.cluster.view();

@@ -5,9 +5,10 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use dynkv_proto::{Failure, FailureCode, Quorum as Named, Scope};
+use dynkv_proto::{Conflict, Failure, FailureCode, Quorum as Named, ReadPurpose, Scope};
 use dynkv_quorum::Groups;
 use dynkv_ring::NodeId;
+use tokio::time::Instant;
 
 use crate::{
     cluster::View,
@@ -18,8 +19,8 @@ use crate::{
     planted::{self, Bug},
 };
 
-/// The named quorum of a request.
-#[derive(Clone)]
+/// The home replicas that a request needs beyond its numbers.
+#[derive(Clone, Default)]
 pub(crate) struct Demand {
     /// The quorum and the region that the client has named.
     pub(super) scope: Option<Arc<Scope>>,
@@ -31,6 +32,12 @@ pub(crate) struct Demand {
     pub(super) remote: bool,
     /// Whether a read must meet the `local` writes of every region.
     pub(super) everywhere: bool,
+    /// The bucket's quorum, if a read must see all its writes. That replaces the read's quorums.
+    pub(super) all_writes: Option<Named>,
+    /// Whether a wrong "absent" would destroy a value: a condition in an `lww` bucket.
+    pub(super) needs_witness: bool,
+    /// When the read before a put stops waiting for the proof that its key is absent.
+    pub(super) proof_until: Option<Instant>,
 }
 
 impl Demand {
@@ -52,7 +59,9 @@ impl Demand {
             majority && envelope.conditional.is_some() && !planted::is(Bug::ConditionIgnoresRegion);
         let named = asked.filter(|_| !needs_both).unwrap_or(of_bucket);
         let (local, remote) = (named.is_regional(), named == Named::Remote);
-        let demand = Demand { scope, majority, local, remote, everywhere: false };
+        let needs_witness = envelope.conditional.is_some()
+            && view.buckets.get(envelope.bucket).conflict == Conflict::Lww;
+        let demand = Demand { scope, majority, local, remote, needs_witness, ..Demand::default() };
         if !local {
             return Ok(demand);
         }
@@ -85,6 +94,26 @@ impl Demand {
 }
 
 impl Context {
+    /// Adapts the demand to the purpose of a read of `bucket`.
+    pub(super) fn read_for(&mut self, purpose: ReadPurpose, bucket: &str) {
+        if purpose == ReadPurpose::AllWrites {
+            self.demand.all_writes = Some(self.view.buckets.quorum(bucket));
+        } else if purpose == ReadPurpose::BeforePut && !self.properties.require_context {
+            self.demand.proof_until = Some(self.deadline - self.time_left() / 2);
+        }
+    }
+
+    /// Whether the home replicas that were read have every write of the bucket's quorum.
+    pub(super) fn sees_all_writes(&self, is_read: impl Fn(&NodeId) -> bool) -> bool {
+        let (regions, homes) = (self.view.membership.regions(), &*self.members.homes);
+        let (named, w) = match self.demand.all_writes {
+            // A watch follows a majority, which a read of very few replicas could miss.
+            Some(named) => (named, self.properties.w.min(homes.len() as u8 / 2 + 1)),
+            None => (Named::None, self.properties.w),
+        };
+        named.sees_all_writes(w, regions, homes, is_read)
+    }
+
     /// Whether the client has a region, and `node` is not in it.
     fn is_far(&self, node: &NodeId) -> bool {
         let membership = &self.view.membership;
@@ -139,21 +168,15 @@ impl Context {
         if let Some(spare) = demand.all_but().filter(|_| !is_write) {
             groups = groups.at_least(homes.len().saturating_sub(spare.into()).max(1), homes);
         }
-        if demand.majority {
-            let n = match planted::is(Bug::MajorityOfHistory) {
-                true => homes.len().min(membership.replicas().into()),
-                false => homes.len(),
-            };
-            groups = groups.at_least(n / 2 + 1, homes);
+        if demand.majority && planted::is(Bug::MajorityOfHistory) {
+            groups = groups.at_least(homes.len().min(membership.replicas().into()) / 2 + 1, homes);
+        } else if demand.majority {
+            groups = Named::Majority.add_to(groups, membership.regions(), (homes, homes), is_write);
         }
         if demand.local {
-            groups = groups.majority_of(&self.near());
-            if self.lacks_regions() {
-                return groups.majority_of_each(&membership.regions().split(homes));
-            }
-        }
-        if is_write && demand.remote && !planted::is(Bug::RemoteStaysLocal) {
-            groups = groups.two_of(&membership.regions().split(homes));
+            let is_remote = demand.remote && !planted::is(Bug::RemoteStaysLocal);
+            let named = if is_remote { Named::Remote } else { Named::Local };
+            groups = named.add_to(groups, membership.regions(), (homes, &self.near()), is_write);
         }
         groups
     }
@@ -169,6 +192,11 @@ impl Context {
 
     /// Begins to count the answers at the present epoch.
     pub(super) fn quorum(&self, mut need: Need, is_write: bool) -> Quorum<'_> {
+        if self.demand.all_writes.is_some() && !is_write {
+            // No number describes these replicas, but only home replicas count.
+            let one = Need { replicas: 1, durable: 0, homes: 1 };
+            return Quorum::new(one, &self.members.homes, &self.view.hosts);
+        }
         for number in [&mut need.replicas, &mut need.durable, &mut need.homes] {
             *number = self.quorum_max().min(*number);
         }
@@ -190,13 +218,20 @@ impl Context {
             Demand { remote: true, .. } => Named::Remote,
             _ => Named::Local,
         };
+        let sealed = self.sealed.iter().filter(|node| homes.contains(node));
+        let sealed = match Vec::from_iter(sealed.map(NodeId::as_str)).join(", ") {
+            none if none.is_empty() => none,
+            nodes => format!(
+                " (up, but sealed for a move or not yet ready for the partition: {nodes}; see `dyn diag`)"
+            ),
+        };
         let homes: Vec<&str> = homes.iter().map(NodeId::as_str).collect();
         let what =
             self.demand.all_but().map_or(format!("the quorum {name}"), |_| "the read".into());
         let is_unplaced = self.demand.local && self.demand.region().is_none();
         let why = if is_unplaced { " (the client has no region)" } else { "" };
         format!(
-            "at coordinator {me}, {what} needs {count} of the home replicas {}{why}",
+            "at coordinator {me}, {what} needs {count} of the home replicas {}{why}{sealed}",
             homes.join(", ")
         )
     }

@@ -180,7 +180,9 @@ pub(super) async fn acknowledge(
     };
     let Some(to_send) = to_send else {
         let read = Need { replicas: quorum.r, homes: quorum.pr, durable: 0 };
-        let read = context.quorum(read, false).need();
+        let mut read = context.quorum(read, false).need();
+        read.homes = read.homes.max(context.homes_read);
+        read.replicas = read.replicas.max(read.homes);
         return answer.end(RequestOutcome::Done, reply.frame(read));
     };
     let local = LocalVersion { claims, ..LocalVersion::new(core, to_send, place, outcome) };

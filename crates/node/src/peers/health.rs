@@ -24,6 +24,9 @@ const SILENCE_MIN: Duration = Duration::from_millis(500);
 /// The pause before a node whose answer is awaited is asked whether it still reacts.
 const ASK_PAUSE: Duration = Duration::from_millis(100);
 
+/// A node that is silent for less than this may only have paused.
+const DOWN_AFTER: Duration = Duration::from_secs(2);
+
 /// How long a node gets no hints after it has refused one because it has no room.
 const HINTS_FULL_FOR: Duration = Duration::from_secs(5);
 
@@ -167,6 +170,15 @@ impl Peers {
         let suspected = peer.suspected.load(Ordering::Relaxed);
         !suspected
             && (peer.connected().is_some() || self.failed(&peer).is_none() && !peer.is_lost())
+    }
+
+    /// Whether `node` is down, and not only slow or paused: its connection has ended, an attempt to
+    /// connect has failed, or it has been suspected for [`DOWN_AFTER`].
+    pub(crate) fn is_down(&self, node: NodeId) -> bool {
+        let peer = self.peer(node);
+        let since = *peer.down_since.lock();
+        since.is_some_and(|since| since.elapsed() >= DOWN_AFTER)
+            || peer.connected().is_none() && (peer.is_lost() || self.failed(&peer).is_some())
     }
 
     /// Notes that `node` has refused a hint because it has no room.

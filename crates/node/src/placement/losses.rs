@@ -4,7 +4,8 @@
 //! until enough disks have returned or an operator has given them up. See
 //! `docs/protocols/lost-disks.md`.
 
-use dynkv_proto::Holder;
+pub(crate) use dynkv_proto::Fate;
+use dynkv_proto::{Holder, waits_for_disks};
 use dynkv_ring::NodeId;
 
 use crate::{
@@ -13,34 +14,8 @@ use crate::{
     planted::{self, Bug},
 };
 
-/// What has become of the disk of a replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
-    /// Its node has it, as far as is known.
-    Present,
-    /// It was replaced, and its node has the store again, under a new id.
-    Returned,
-    /// Its node has another store. The disk may come back.
-    Missing,
-    /// An operator has accepted its loss, or has removed its node.
-    GivenUp,
-}
-
 pub(crate) fn fate(view: &View, replica: &Holder) -> Fate {
-    let Some(state) = view.membership.member(&replica.node) else { return Fate::GivenUp };
-    let disk =
-        if replica.disk == Holder::FIRST_DISK { state.first_disk } else { Some(replica.disk) };
-    let continues =
-        |now| view.recoveries.former_ids(replica.node, now).any(|was| Some(was) == disk);
-    if state.disk == disk {
-        Fate::Present
-    } else if state.disk.is_some_and(continues) {
-        Fate::Returned
-    } else if view.recoveries.is_given_up(replica) {
-        Fate::GivenUp
-    } else {
-        Fate::Missing
-    }
+    replica.fate(&view.membership, &view.recoveries)
 }
 
 /// The replicas whose disks have this fate.
@@ -54,16 +29,7 @@ pub(crate) fn with_fate<'a>(
 
 /// Whether a partition waits: its missing disks may hold the last copies of acknowledged writes.
 pub(crate) fn waits(view: &View, members: &Members) -> bool {
-    let has_lost_most = |nodes: &[NodeId]| {
-        let count =
-            |fate| with_fate(view, members, fate).filter(|it| nodes.contains(&it.node)).count();
-        count(Fate::Missing) > 0 && count(Fate::Missing) + count(Fate::GivenUp) > nodes.len() / 2
-    };
-    // A `local` write on the only replica of a region counts like one with `w = 1`.
-    let regions = || view.membership.regions().split(&members.homes);
-    with_fate(view, members, Fate::Missing).next().is_some()
-        && (has_lost_most(&members.homes)
-            || regions().iter().any(|it| it.len() > 1 && has_lost_most(it)))
+    waits_for_disks(view.membership.regions(), &members.holders, |replica| fate(view, replica))
         && !planted::is(Bug::PartitionGivenUpUnasked)
 }
 

@@ -17,10 +17,7 @@ pub(crate) fn target(view: &View, partition: PartitionId) -> Vec<Holder> {
 
 /// A member of the cluster, with its present disk.
 pub(crate) fn holder(view: &View, node: &NodeId) -> Option<Holder> {
-    let state = view.membership.member(node)?;
-    // A member's first disk is called `FIRST_DISK`, also before the history names it.
-    let disk = state.disk.filter(|_| state.disk != state.first_disk).unwrap_or(Holder::FIRST_DISK);
-    Some(Holder { node: *node, disk })
+    Holder::of(&view.membership, node)
 }
 
 /// Whether no partition is [`misplaced`].

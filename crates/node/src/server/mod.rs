@@ -195,6 +195,9 @@ impl Server {
                 }
                 Ok(bare(status))
             }),
+            HOLDING, Connect => {
+                inline(frame, responder, |request| Ok(bare(status::holding(core, &request))));
+            },
             HEALTH, Inspect => inline(frame, responder, |_: Health| {
                 let mut health = status::health(core);
                 health.warnings.extend(self.redundancy.warning());

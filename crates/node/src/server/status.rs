@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 
 use dynkv_net::RequestBytes;
-use dynkv_proto::{Digest, HealthReply, StatusReply, ViewReply, Warning};
+use dynkv_proto::{Digest, HealthReply, Holding, HoldingReply, StatusReply, ViewReply, Warning};
 use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
 use crate::{
     anti_entropy::AntiEntropy,
-    cluster::View,
+    cluster::{View, disk::is_refilling},
     core::Core,
     gossip::others,
     metrics::RegionLabel,
     peers::expiry_s,
-    placement::{is_up, losses},
+    placement::{all_placed, is_up, losses},
     space::set_size_metrics,
 };
 
@@ -59,6 +59,21 @@ pub(super) fn status(core: &Core, started: Instant, gc_paused: String) -> Status
         certificate_expiry_s: Some(expiry_s(identity.not_after())),
         ca_expiry_s: Some(expiry_s(identity.ca_not_after())),
     }
+}
+
+/// The state of this node's disk, and the replicas of some partitions.
+pub(super) fn holding(core: &Core, request: &Holding) -> HoldingReply {
+    let (view, storage) = (core.cluster.view(), &*core.replica.storage);
+    // Before the mark of a refill, which a new disk gets just before it begins to serve.
+    let is_serving = core.cluster.serving(&view).is_ok();
+    let mut reply = match &request.partitions {
+        Some(partitions) => core.configurations.report(partitions.iter()),
+        None => core.configurations.report(core.configurations.own().into_iter().map(|it| it.0)),
+    };
+    (reply.view, reply.is_serving, reply.is_placed) = (view.digest, is_serving, all_placed(core));
+    (reply.is_refilling, reply.is_in_memory) =
+        (is_refilling(storage), Some(storage.is_in_memory()));
+    reply
 }
 
 /// The problems that this node knows of.

@@ -10,7 +10,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap},
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
     fs::File,
     io::{self, BufRead, BufReader, Read, Seek},
     ops::Range,
@@ -18,18 +18,18 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use dynkv_proto::{Buckets, Marks, Round, State};
-use dynkv_ring::{History, Membership};
+use dynkv_proto::{Answer, Buckets, Digest, Holdings, Marks, Round, State};
+use dynkv_ring::{History, Membership, NodeId};
 
 use crate::{
-    cluster::{HISTORY, merge_piece},
+    cluster::{HISTORY, configurations::Configurations, merge_piece},
     record::{Record, parse_record_key, partition_of},
     replica::{
         hints::layout::{HINTS, Hint, record_key_of},
         marks::MARKS,
     },
     snapshots::file::Reader,
-    storage::{Space, StorageError},
+    storage::{CONFIGURATIONS, Space, StorageError},
 };
 
 /// The bytes of an entry before its key: the space and two lengths.
@@ -46,6 +46,8 @@ pub struct MergedSnapshots {
 struct NodeFile {
     node: String,
     marks: BTreeMap<u32, Marks>,
+    /// The stored configurations, by partition.
+    cells: BTreeMap<u32, Bytes>,
     input: BufReader<File>,
     /// The offset of the next byte of `input`.
     offset: u64,
@@ -81,6 +83,7 @@ impl MergedSnapshots {
         input.skip_until(b'\n')?;
         let offset = input.stream_position()?;
         let (mut history, mut marks) = (self.history.clone(), BTreeMap::new());
+        let mut cells = BTreeMap::new();
         let (mut runs, mut previous, mut end) = (Vec::<Run>::new(), Bytes::new(), offset);
         while let Some((space, key, value)) = reader.next()? {
             let start = end;
@@ -95,6 +98,8 @@ impl MergedSnapshots {
                 previous = record;
             } else if space == Space::Meta && key.starts_with(&HISTORY) {
                 merge_piece(&mut history, &value).map_err(io::Error::other)?;
+            } else if let (Space::Meta, Some(at)) = (space, key.strip_prefix(CONFIGURATIONS)) {
+                cells.insert(partition_of(at), value);
             } else if let (Space::Meta, Some(partition)) = (space, key.strip_prefix(MARKS)) {
                 let damaged = || io::Error::other("its garbage collection marks are damaged");
                 marks.insert(
@@ -105,13 +110,53 @@ impl MergedSnapshots {
         }
         self.history = history;
         self.runs.extend(runs);
-        self.files.push(NodeFile { node: reader.header.identity.node, marks, input, offset });
+        self.files.push(NodeFile {
+            node: reader.header.identity.node,
+            marks,
+            cells,
+            input,
+            offset,
+        });
         Ok(())
     }
 
     /// The properties of the buckets. `None` if no file knows the founding of the cluster.
     pub fn buckets(&self) -> Option<Buckets> {
         self.history.founding().map(|_| Buckets::fold(&Membership::fold(&self.history)))
+    }
+
+    /// Why the files may lack writes because partitions were moving. Release 0.1.4 has called such
+    /// backups complete.
+    pub fn gap_of_move(&self) -> Option<String> {
+        let (holdings, sources) = self.holdings();
+        // As in a backup, the default quorum need not count beside named ones.
+        let skipped = usize::from(self.buckets()?.quorums().next().is_some());
+        let is_moving = holdings.iter().any(|(_, placement)| !placement.is_planned);
+        match holdings.has_all_writes(&holdings.buckets()[skipped..], &sources) {
+            Answer::No(why) if is_moving => Some(format!("it was taken during a move, and {why}")),
+            _ => None,
+        }
+    }
+
+    /// Whether the members without a file could have begun a bucket by themselves.
+    pub fn may_lack_buckets(&self) -> bool {
+        let (holdings, sources) = self.holdings();
+        matches!(holdings.has_all_writes(&[""], &sources), Answer::No(_))
+    }
+
+    /// The holdings according to the files, and their nodes.
+    fn holdings(&self) -> (Holdings, BTreeSet<NodeId>) {
+        let reply = |file: &NodeFile| {
+            let node = file.node.parse().ok()?;
+            let mut reply =
+                Configurations::report_stored(self.history.founding()?, node, &file.cells)?;
+            reply.view = Digest(u128::from_be_bytes(self.history.digest()));
+            reply.is_serving = true;
+            Some((node, reply))
+        };
+        let replies = BTreeMap::from_iter(self.files.iter().filter_map(reply));
+        let sources = replies.keys().copied().collect();
+        (Holdings::new(&self.history, Membership::fold(&self.history), replies), sources)
     }
 
     /// Visits each chosen bucket and key once, with its merged state. If copies of chosen keys were

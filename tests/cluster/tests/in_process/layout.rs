@@ -34,7 +34,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dynkv-client", &["dynkv-net", "dynkv-proto", "dynkv-ring", "dynkv-vclock"]),
     // Certificates contain node ids, which the ring defines.
     ("dynkv-net", &["dynkv-proto", "dynkv-ring"]),
-    ("dynkv-proto", &["dynkv-ring", "dynkv-state", "dynkv-vclock"]),
+    ("dynkv-proto", &["dynkv-quorum", "dynkv-ring", "dynkv-state", "dynkv-vclock"]),
     ("dynkv-state", &["dynkv-vclock"]),
     ("dynkv-ring", &[]),
     ("dynkv-vclock", &[]),

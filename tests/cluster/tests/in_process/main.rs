@@ -1,5 +1,6 @@
 //! Clusters in one process, used through the client library or through direct connections to nodes.
 
+mod absence;
 mod anti_entropy;
 mod cancellation;
 mod credentials;

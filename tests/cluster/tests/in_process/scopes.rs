@@ -103,7 +103,9 @@ async fn quorum_reaches_every_part_of_a_request() {
     let set = expect(at, 200, "PUT buckets/all", r#"{"quorum":"majority"}"#).await;
     assert_eq!(set.json()["quorum"], "majority");
     expect(at, 200, "PUT buckets/near", r#"{"quorum":"local"}"#).await;
+    expect(at, 200, "PUT buckets/far", r#"{"quorum":"remote"}"#).await;
     until_known(&cluster, &admin).await;
+    admin.in_region("eu").unwrap().put("far", "k", "v").await.unwrap();
     let unplaced = admin.with_quorum(Quorum::Local).get("all", "k").await.unwrap_err();
     assert!(unplaced.to_string().contains("needs the client's region"), "{unplaced}");
     let us = Client::connect(&cluster.file(Role::Writer).in_region("us").unwrap()).await.unwrap();
@@ -116,6 +118,16 @@ async fn quorum_reaches_every_part_of_a_request() {
     us.in_region("eu").unwrap().get("near", "k").timeout(BRIEF).await.unwrap_err();
     us.with_quorum(Quorum::Remote).put("near", "r", "v").timeout(BRIEF).await.unwrap_err();
     assert_stalls(&mut us.watch("near")).await;
+    let mut far = us.watch("far");
+    assert_eq!(synced(&mut far).await, ["k".into()].into());
+    us.with_quorum(Quorum::Local).put("far", "later", "v").await.unwrap();
+    loop {
+        match in_time("the change arrives", far.next()).await.unwrap() {
+            WatchEvent::Change { key, .. } if key == "later" => break,
+            event => assert!(!matches!(event, WatchEvent::Stalled { .. }), "{event:?}"),
+        }
+    }
+    drop(far);
     let local = us.with_quorum(Quorum::Local);
     drop(us);
     local.count("all", "c", 5).await.unwrap();

@@ -19,36 +19,36 @@ const PORT: u16 = 17400;
 const KEYS: usize = 8;
 
 /// The files of the cluster `shop`, whose hosts are db1, db2 and so on.
-struct Shop {
-    dir: TempDir,
+pub(crate) struct Shop {
+    pub(crate) dir: TempDir,
     /// The addresses of the hosts without their last byte.
     network: String,
 }
 
 impl Shop {
-    fn new() -> Shop {
+    pub(crate) fn new() -> Shop {
         let dir = tempfile::tempdir().unwrap();
         let network = format!("127.{}.{}", rand::random_range(1..255), rand::random::<u8>());
         Shop { dir, network }
     }
 
-    fn run(&self, words: &str) -> CommandOutput {
+    pub(crate) fn run(&self, words: &str) -> CommandOutput {
         let mut command = command(DYN, self.dir.path());
         command.current_dir(&self.dir).env("DYN_CLUSTER", "shop/ops.toml");
         run(command.args(words.split_whitespace().filter(|word| *word != "\\")))
     }
 
-    fn json(&self, words: &str) -> Value {
+    pub(crate) fn json(&self, words: &str) -> Value {
         serde_json::from_str(&self.run(words).ok()).unwrap()
     }
 
-    fn init(&self, hosts: &[u8], options: &str) -> CommandOutput {
+    pub(crate) fn init(&self, hosts: &[u8], options: &str) -> CommandOutput {
         let host = |number| format!("db{number}={}.{number},zone=z{number} ", self.network);
         let hosts: String = hosts.iter().map(host).collect();
         self.run(&format!("cluster init shop {hosts} --port {PORT} {options}"))
     }
 
-    fn start(&self, number: u8, options: &str) -> Process {
+    pub(crate) fn start(&self, number: u8, options: &str) -> Process {
         let address = format!("{}.{number}:{PORT}", self.network);
         let mut start = command(DYN, self.dir.path());
         start.current_dir(&self.dir).env("DYN_CONFIG", format!("shop/db{number}/node.toml"));
@@ -58,7 +58,7 @@ impl Shop {
     }
 
     /// Runs the last command that `printed` proposes, with few partitions. Then writes some keys.
-    fn create(&self, printed: &str) {
+    pub(crate) fn create(&self, printed: &str) {
         let create = printed.rsplit_once("dyn ").unwrap().1.replace("--partitions 256", "");
         self.run(&format!("{create} --partitions 64")).ok();
         assert!(self.run(&format!("{create} --json")).ok().contains(r#""partitions":64"#));
@@ -67,7 +67,7 @@ impl Shop {
         }
     }
 
-    fn check_keys(&self) {
+    pub(crate) fn check_keys(&self) {
         for key in 0..KEYS {
             assert_eq!(self.run(&format!("get {key}")).ok().trim(), key.to_string());
         }
@@ -89,7 +89,7 @@ impl Shop {
     }
 }
 
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let give_up = Instant::now() + WAIT_MAX;
     while !holds() {
         assert!(Instant::now() < give_up, "waited in vain: {what}");
@@ -97,7 +97,7 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-fn wait_for(process: &mut Process, text: &str, times: usize) {
+pub(crate) fn wait_for(process: &mut Process, text: &str, times: usize) {
     (0..times).for_each(|_| drop(process.wait_for(text)));
 }
 

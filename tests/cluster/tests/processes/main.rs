@@ -58,5 +58,6 @@ mod survival;
 mod tour;
 #[cfg(feature = "otel")]
 mod traces;
+mod verdicts;
 
 const DYN: &str = env!("CARGO_BIN_EXE_dyn-under-test");

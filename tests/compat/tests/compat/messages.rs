@@ -342,6 +342,13 @@ fn messages_keep_their_numbers_and_bytes() {
     (kept.absent, kept.hints, kept.hint_bytes, kept.tombstones) = (vec![id("n1")], 1, 2, 3);
     (kept.hollow_versions, kept.free_bytes, kept.growth_bytes_per_s) = (4, Some(5), Some(6));
     message(&mut pins, "DiskUseReply", kept);
+    message(&mut pins, "Holding", Holding::of([1]));
+    let members = vec![Holder { node: id("n1"), disk: 3 }];
+    let mut held = HoldingReply::new([Configuration { partition: 1, epoch: 2, members }]);
+    (held.is_serving, held.is_in_memory, held.sealed) = (true, Some(true), (1..2).collect());
+    message(&mut pins, "HoldingReply", held);
+    pins.bytes("ReadPurpose::AllWrites", &ReadPurpose::AllWrites.to_body());
+    pins.bytes("ReadPurpose::BeforePut", &ReadPurpose::BeforePut.to_body());
     message(
         &mut pins,
         "BucketSizes",

@@ -3,6 +3,7 @@
 //! Each plan runs with one or more seeds, which determine the fate of datagrams, and must keep each
 //! promise. The additional assertions check that the case did occur, or its special result.
 
+mod absence;
 mod clients;
 mod conditions;
 mod counters;
@@ -30,6 +31,7 @@ mod seeds;
 mod sick;
 mod sizes;
 mod upgrade;
+mod verdicts;
 mod watch;
 
 use dynkv_sim::{

@@ -31,6 +31,10 @@ pub(super) struct ChangeOptions {
     /// Remove a dead node at once
     #[arg(long, value_name = "NODE", help_heading = "Changes")]
     remove: Vec<NodeId>,
+    /// Remove or replace this node or host even if it may have the only copy of a partition. The
+    /// keys of such a partition are lost
+    #[arg(long, value_name = "NODE", help_heading = "Changes")]
+    accept_loss: Vec<NodeId>,
     /// Store each partition on this many nodes, 1 to 16
     #[arg(long, value_name = "N", help_heading = "Changes")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=16))]
@@ -46,7 +50,7 @@ impl From<ChangeOptions> for Changes {
         let mut all = Changes::default();
         (all.join, all.replace) = (given.join, given.replace);
         (all.zone, all.host, all.weight) = (given.zone, given.host, given.weight);
-        (all.leave, all.remove) = (given.leave, given.remove);
+        (all.leave, all.remove, all.accept_loss) = (given.leave, given.remove, given.accept_loss);
         (all.replicas, all.region) = (given.replicas, given.region);
         all
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-use dynkv_admin::snapshots::{Manifest, verify_parts};
+use dynkv_admin::snapshots::{Coverage, Manifest, verify_parts};
 use dynkv_client::proto::Buckets;
 use dynkv_node::MergedSnapshots;
 use serde_json::json;
@@ -74,6 +74,13 @@ impl Backup {
                 files.add(&folder.join(&file.path)).err().map(|it| format!("cannot be used ({it})"))
             };
             problems.extend(file.problem.or_else(add).map(|why| format!("{} {why}", file.path)));
+        }
+        if problems.is_empty() && manifest.absent.is_some() {
+            let gap = files.gap_of_move();
+            if gap.is_none() && files.may_lack_buckets() {
+                output::note(format_args!("warning: {}", Coverage::CAVEAT));
+            }
+            problems.extend(gap.map(|why| format!("the backup may not be complete ({why})")));
         }
         let buckets = files.buckets().ok_or_else(|| {
             refused(&format!("has no usable file ({}): use another backup", problems.join("; ")))

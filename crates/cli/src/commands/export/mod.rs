@@ -3,20 +3,19 @@
 pub(super) mod backup;
 pub(super) mod offline;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
 use clap::Args;
+use dynkv_admin::export::{Keys, Options, Step};
 use dynkv_client::proto::{Buckets, check_bucket_name};
-use dynkv_client::{Client, Error, Fetched, Quorum};
+use dynkv_client::{Client, Fetched};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 use crate::address::Address;
 use crate::connection::{Connection, block_on};
@@ -232,7 +231,7 @@ impl Run {
             let found = found.map_err(CliError::of("export"))?;
             if !found.complete {
                 let silent = text::join(found.unanswered.iter().map(|(node, _)| node));
-                self.note(format!("buckets may be missing, because {silent} did not answer"));
+                self.note(format!("buckets may be missing, because {silent} did not answer (an export of named buckets may be complete)"));
             }
             buckets = found.buckets;
         }
@@ -252,58 +251,22 @@ impl Run {
     async fn bucket(&mut self, bucket: &str) -> Result<bool, CliError> {
         let keys_before = self.keys;
         let view = self.client.view();
-        let (properties, n) = (view.buckets().get(bucket), view.membership().replicas());
-        // Any n - w + 1 home replicas have each acknowledged write, but those of a region may not.
-        let (quorum, enough) = match view.buckets().quorum(bucket) {
-            Quorum::Majority if self.r.is_none_or(|r| r > n / 2) => (Quorum::Majority, n / 2 + 1),
-            _ => (Quorum::None, (n + 1).saturating_sub(properties.w)),
-        };
-        let client = self.client.with_quorum(quorum);
-        let r = self.r.unwrap_or(properties.r.max(enough)).min(n);
-        if r < enough {
-            self.note(format!("{bucket}: with -r {r}, values may be missing, old or deleted"));
-        }
-        let mut list = client.list(bucket).timeout(self.timeout(n.saturating_sub(1)));
-        let mut is_listed = false;
-        let mut keys: VecDeque<Bytes> = VecDeque::new();
-        let mut gets: JoinSet<(Bytes, Result<Fetched, Error>)> = JoinSet::new();
-        loop {
-            while gets.len() < self.concurrency
-                && let Some(key) = keys.pop_front()
-            {
-                let get = client.get(bucket, key.clone()).timeout(self.timeout(n - r));
-                let get = match quorum {
-                    // A sole survivor that has restarted cannot confirm that it is a home replica.
-                    _ if r < enough => get.r(r).pr(0),
-                    Quorum::None if client.view().has_n_changed() => {
-                        get.all_but(properties.w.saturating_sub(1))
-                    }
-                    _ => get.r(r).pr(properties.pr.min(r)),
-                };
-                gets.spawn(async move { (key, get.await) });
-            }
-            if is_listed && gets.is_empty() {
-                break;
-            }
-            tokio::select! {
-                Some(got) = gets.join_next(), if !gets.is_empty() => {
-                    let (key, got) = got.map_err(|error| {
-                        CliError::Refused(format!("reading a key has ended early: {error}"))
-                    })?;
-                    self.key(Address { bucket: bucket.to_owned(), key: key.into() }, got).await?;
-                }
-                page = list.next(), if !is_listed && keys.is_empty() => match page {
-                    None => is_listed = true,
-                    Some(Ok(page)) => keys.extend(page.keys),
-                    Some(Err(error)) => self.note(format!("{bucket}: a partition is missing: {error}")),
-                }
+        let n = view.membership().replicas();
+        let read = view.buckets().readers_of_all_writes(bucket, n).min(self.r.unwrap_or(n));
+        let mut options = Options::new(self.timeout(n - read));
+        options.page_timeout = self.timeout(n.saturating_sub(1));
+        (options.r, options.concurrency) = (self.r, self.concurrency);
+        let mut keys = Keys::new(&self.client, bucket, options);
+        let address = |key| Address { bucket: bucket.to_owned(), key };
+        while let Some(step) = keys.next().await {
+            match step {
+                Step::Key(key, fetched) => self.key(&address(key), &fetched).await?,
+                Step::Unread(key, why) => self.note(format!("{} is missing: {why}", address(key))),
+                Step::Gap(why) => self.note(format!("{bucket}: {why}")),
             }
             if self.r.is_none() && self.problems.in_a_row >= FAILURES_IN_A_ROW_MAX {
                 return Ok(false);
             }
-        }
-        if !list.is_complete() && self.problems.count == 0 {
-            self.note(format!("{bucket}: keys may be missing: too few replicas answered"));
         }
         if self.keys == keys_before && self.problems.count == 0 {
             self.bar.suspend(|| output::note(format_args!("bucket {bucket} contains no keys")));
@@ -312,22 +275,15 @@ impl Run {
     }
 
     /// Writes a key.
-    async fn key(&mut self, address: Address, got: Result<Fetched, Error>) -> Result<(), CliError> {
-        match got {
-            // It was deleted after it was listed.
-            Ok(fetched) if fetched.is_absent() => {}
-            Ok(fetched) => {
-                self.problems.in_a_row = 0;
-                self.keys += 1;
-                let versions = fetched.siblings.iter();
-                let versions = versions.map(|it| (it.element.is_some(), it.expires_ms.is_some()));
-                self.writer.need(format::of_key(versions, fetched.concurrent_delete));
-                let written = self.writer.line(&json::exported(&address, &fetched)).await?;
-                self.bar.inc(written as u64);
-                self.bar.set_message(text::count(self.keys, "key"));
-            }
-            Err(error) => self.note(format!("{address} is missing: {error}")),
-        }
+    async fn key(&mut self, address: &Address, fetched: &Fetched) -> Result<(), CliError> {
+        self.problems.in_a_row = 0;
+        self.keys += 1;
+        let versions = fetched.siblings.iter();
+        let versions = versions.map(|it| (it.element.is_some(), it.expires_ms.is_some()));
+        self.writer.need(format::of_key(versions, fetched.concurrent_delete));
+        let written = self.writer.line(&json::exported(address, fetched)).await?;
+        self.bar.inc(written as u64);
+        self.bar.set_message(text::count(self.keys, "key"));
         Ok(())
     }
 

@@ -52,7 +52,7 @@ pub(crate) struct Start {
 impl Start {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        let nodes = self.nodes(&client)?;
+        let nodes = self.nodes(&client).await?;
         let limit = answer_time(&client);
         let started = ask_each(&client, &nodes, |node| {
             let repair = client.repair(node).timeout(limit);
@@ -102,7 +102,7 @@ impl Start {
     }
 
     /// The nodes that compare themselves. For a single partition these are its home replicas.
-    fn nodes(&self, client: &Client) -> Result<Vec<NodeId>, CliError> {
+    async fn nodes(&self, client: &Client) -> Result<Vec<NodeId>, CliError> {
         let view = client.view();
         let mut nodes = self.host.or_node(&view, self.node)?;
         if let Some(partition) = self.partition {
@@ -113,7 +113,9 @@ impl Start {
                 )));
             }
             if self.node.is_none() {
-                let homes = view.ring().homes(PartitionId(partition)).to_vec();
+                let partition = PartitionId(partition);
+                let homes = client.holders(partition, client.options().timeout).await;
+                let homes = homes.unwrap_or_else(|| view.ring().homes(partition).to_vec());
                 nodes.retain(|node| homes.contains(node));
                 if nodes.is_empty() && !homes.is_empty() {
                     return Err(CliError::Usage(format!(

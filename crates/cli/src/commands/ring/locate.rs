@@ -1,7 +1,9 @@
 //! `dyn ring locate`
 
+use std::collections::BTreeSet;
+
 use clap::Args;
-use dynkv_admin::locate::{Place, report};
+use dynkv_admin::locate::{Node, Place, report};
 use dynkv_client::ClusterView;
 
 use super::versions::Versions;
@@ -10,7 +12,7 @@ use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::output;
+use crate::{output, text};
 
 /// Show where a key is stored: its partition, home replicas and fallbacks
 ///
@@ -55,10 +57,25 @@ impl Locate {
                     }
                     None => output::line(as_table(&client.view(), &place))?,
                 }
+                moving(&client.view(), &place).into_iter().try_for_each(output::line)?;
             }
             versions.and_then(|versions| versions.problem()).map_or(Ok(Exit::Ok), Err)
         })
     }
+}
+
+/// Names the present holders if they are not the planned ones.
+fn moving(view: &ClusterView, place: &Place) -> Option<String> {
+    let ids = |nodes: &[Node]| BTreeSet::from_iter(nodes.iter().map(|it| it.node));
+    let (now, planned) = (ids(place.holders.as_ref()?), ids(&place.home_replicas));
+    (now != planned).then(|| {
+        let now = now.iter().map(|node| match view.membership().departure(node) {
+            Some(_) => format!("{node} (removed)"),
+            None => node.to_string(),
+        });
+        let (now, planned) = (text::join(now), text::join(planned));
+        format!("the partition is moving: it is on {now} now, and will be on {planned}")
+    })
 }
 
 fn as_table(view: &ClusterView, place: &Place) -> String {

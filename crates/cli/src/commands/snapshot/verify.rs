@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use dynkv_admin::snapshots::{Progress, VerifyReport, verify, verify_on_nodes};
+use dynkv_admin::snapshots::{Coverage, Manifest, Progress, VerifyReport, verify, verify_on_nodes};
 use dynkv_client::ring::NodeId;
+use dynkv_node::MergedSnapshots;
 use serde_json::json;
 
 use super::show::{bad_files, with_progress};
@@ -41,17 +42,28 @@ impl Verify {
     pub(super) fn run(self) -> Result<Exit, CliError> {
         let report = with_progress(|progress| self.read(progress))?;
         let shown = text::one_line(&self.path.to_string_lossy());
+        let gap = self.gap(&report);
         if self.json {
-            output::json(&json!(report))?;
+            let mut answer = json!(report);
+            answer["warnings"] = json!(gap.as_slice());
+            output::json(&answer)?;
         } else if report.intact {
             let files = text::count(report.files.len() as u64, "file");
             let bytes = text::bytes(report.files.iter().map(|file| file.bytes).sum());
-            let time = report.time_ms.filter(|_| report.not_whole.is_none()).map(text::utc);
+            let time = report
+                .time_ms
+                .filter(|_| report.not_whole.is_none() && gap.is_none())
+                .map(text::utc);
             let whole = time.map(|time| format!(", the whole cluster as of {time}"));
             output::line(format_args!(
                 "{shown} is intact: {files}, {bytes}{}",
                 whole.unwrap_or_default()
             ))?;
+        }
+        if let Some(why) = gap {
+            output::note(format_args!(
+                "warning: {shown} can be restored, but may lack keys: {why}. Make another backup when all members are up"
+            ));
         }
         if !report.intact {
             return Err(CliError::Refused(format!(
@@ -64,6 +76,19 @@ impl Verify {
             Some(why) => Err(CliError::Unknown(format!(
                 "single nodes can be restored from {shown}, but not the whole cluster, because {why}"
             ))),
+        }
+    }
+
+    /// Reads the files of a "complete" backup with absent members again, for their configurations.
+    fn gap(&self, report: &VerifyReport) -> Option<String> {
+        report.whole_cluster.filter(|is_whole| *is_whole)?;
+        Manifest::read(&self.path).ok()?.absent?;
+        let mut files = MergedSnapshots::default();
+        match report.files.iter().try_for_each(|file| files.add(&self.path.join(&file.path))) {
+            Ok(()) => files
+                .gap_of_move()
+                .or_else(|| files.may_lack_buckets().then(|| Coverage::CAVEAT.into())),
+            Err(error) => Some(format!("its files do not tell whether partitions moved ({error})")),
         }
     }
 

@@ -251,6 +251,9 @@ pub struct MapReply {
     /// When that is, in milliseconds since 1970.
     #[prost(uint64, optional, tag = "8")]
     pub expires_ms: ::core::option::Option<u64>,
+    /// The home replicas that have answered. With 0, the key may only seem empty.
+    #[prost(uint32, optional, tag = "9")]
+    pub home_replicas: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MapField {
@@ -388,6 +391,9 @@ pub struct CounterReply {
     /// When that is, in milliseconds since 1970.
     #[prost(uint64, optional, tag = "8")]
     pub expires_ms: ::core::option::Option<u64>,
+    /// The home replicas that have answered. With 0, the key may only seem empty.
+    #[prost(uint32, optional, tag = "9")]
+    pub home_replicas: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeCounterRequest {

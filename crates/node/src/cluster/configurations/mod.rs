@@ -4,6 +4,7 @@
 //! when the change is on disk.
 
 mod cell;
+mod report;
 mod store;
 mod voting;
 

@@ -1,0 +1,120 @@
+//! Asks nodes which disks hold the partitions now.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynkv_proto::{FailureCode, Holding, HoldingReply, Holdings, Redundancy, Status, Transfers};
+use dynkv_ring::{NodeId, PartitionId};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::admin::Recipient;
+use crate::attempts::RetryPolicy::Read;
+use crate::inner::{Inner, deadline};
+use crate::maintenance::ask_node;
+use crate::{Client, Error};
+
+/// How often the nodes are asked again while a change is spreading, and the pause before that.
+const REPETITIONS_MAX: usize = 3;
+const PAUSE: Duration = Duration::from_millis(100);
+
+pub(crate) type Replies = BTreeMap<NodeId, HoldingReply>;
+
+impl Client {
+    /// Asks `nodes` which disks hold each partition. The result says whether some nodes have all
+    /// writes, can serve a bucket, or may be lost.
+    ///
+    /// Name all members that may be up. The call waits `timeout` for a silent one, and the answers
+    /// of the result take its silence into account.
+    pub async fn holdings(&self, nodes: &[NodeId], timeout: Duration) -> Holdings {
+        let inner = &self.inner;
+        let (mut nodes, mut repetitions) = (nodes.to_vec(), 0);
+        loop {
+            let until = deadline(inner, Some(timeout));
+            let asked = Vec::from_iter(nodes.iter().map(|node| reply_of(inner, *node, until)));
+            let answers = nodes.iter().copied().zip(join_all(asked).await);
+            let replies: Replies =
+                answers.filter_map(|(node, it)| Some((node, it.ok()?))).collect();
+            nodes = replies.iter().filter(|(_, it)| it.is_serving).map(|(node, _)| *node).collect();
+            let holdings = complete(inner, replies, Some(timeout)).await;
+            let agree = nodes.iter().all(|node| holdings.reply(node).is_some());
+            if agree && !holdings.is_changing() || repetitions == REPETITIONS_MAX {
+                return holdings;
+            }
+            repetitions += 1;
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// The nodes that hold a partition now, as far as one node knows. While the partition moves,
+    /// they differ from its home replicas on the ring.
+    ///
+    /// `None` if no node tells it within `timeout`. Nodes before 0.1.5 do not.
+    pub async fn holders(&self, partition: PartitionId, timeout: Duration) -> Option<Vec<NodeId>> {
+        (partition.0 < self.view().ring().partitions().get()).then_some(())?;
+        let (request, until) = (Holding::of([partition.0]), deadline(&self.inner, Some(timeout)));
+        let reply = ask_node(&self.inner, &Recipient::AnyNode, until, Read, &request).await.ok()?;
+        let configuration = reply.configurations().next().filter(|_| reply.is_serving)?;
+        Some(configuration.members.iter().map(|holder| holder.node).collect())
+    }
+}
+
+/// Like [`combine`], but also finds the holders of which none has answered. Each node knows them.
+async fn complete(inner: &Arc<Inner>, mut replies: Replies, timeout: Option<Duration>) -> Holdings {
+    let holdings = combine(inner, &replies, timeout).await;
+    let partitions = inner.view().ring().partitions().get();
+    let tells = |node: &NodeId| holdings.reply(node).is_some_and(|it| it.is_in_memory.is_some());
+    let lacks_some = holdings.iter().count() < partitions as usize;
+    let Some(node) = replies.keys().copied().find(tells).filter(|_| lacks_some) else {
+        return holdings;
+    };
+    let (request, until) = (Holding::of(0..partitions), deadline(inner, timeout));
+    let reply = ask_node(inner, &Recipient::Node(node), until, Read, &request).await;
+    replies.extend(reply.map(|reply| (node, reply)));
+    combine(inner, &replies, timeout).await
+}
+
+/// Combines the replies under the longest history. Those of nodes that are behind do not count.
+pub(crate) async fn combine(
+    inner: &Arc<Inner>,
+    replies: &Replies,
+    timeout: Option<Duration>,
+) -> Holdings {
+    let serving = replies.iter().filter(|(_, reply)| reply.is_serving);
+    let histories: BTreeMap<u128, NodeId> = serving.map(|(node, it)| (it.view.0, *node)).collect();
+    let until = deadline(inner, timeout);
+    for (digest, node) in histories {
+        if digest != inner.view().digest().0 {
+            // If this fails, the reply does not count.
+            drop(inner.refresh(Some(node), until).await);
+        }
+    }
+    let view = inner.view();
+    Holdings::new(view.history(), view.membership().clone(), replies.clone())
+}
+
+/// Asks a node about its own partitions. One before 0.1.5 can only say whether any moves.
+pub(crate) async fn reply_of(
+    inner: &Arc<Inner>,
+    node: NodeId,
+    until: Instant,
+) -> Result<HoldingReply, Error> {
+    let to = Recipient::Node(node);
+    match ask_node(inner, &to, until, Read, &Holding::default()).await {
+        Err(error) if error.code() == Some(FailureCode::UnknownKind) => {}
+        answer => return answer,
+    }
+    // The history comes first, so that the other answers take it into account.
+    let status = ask_node(inner, &to, until, Read, &Status { reserved: 1 }).await?;
+    let transfers = ask_node(inner, &to, until, Read, &Transfers { reserved: 0 }).await?;
+    let mut reply = HoldingReply::default();
+    (reply.view, reply.is_serving) = (status.view, status.serving);
+    reply.is_placed = !transfers.misplaced;
+    match ask_node(inner, &to, until, Read, &Redundancy { spread_for: None }).await {
+        // Nodes before 0.1.2 know no refills.
+        Err(error) if error.code() == Some(FailureCode::UnknownKind) => {}
+        answer => reply.is_refilling = answer?.is_refilling,
+    }
+    Ok(reply)
+}

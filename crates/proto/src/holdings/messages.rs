@@ -1,0 +1,71 @@
+//! The question to a node about the disks that hold partitions, and its answer.
+
+use std::collections::BTreeMap;
+
+use crate::{Configuration, Digest, Holder, PartitionSet, array::message};
+
+message! {
+    /// Asks a node which disks hold some partitions. Nodes before 0.1.5 refuse it.
+    #[derive(Default)]
+    HOLDING, Holding => HoldingReply {
+        /// `None` for the partitions that the node holds, or that the ring assigns to it.
+        partitions: Option<PartitionSet>,
+    }
+}
+
+impl Holding {
+    /// Asks about these partitions.
+    pub fn of(partitions: impl IntoIterator<Item = u32>) -> Holding {
+        Holding { partitions: Some(partitions.into_iter().collect()) }
+    }
+}
+
+message! {
+    /// What a node knows of its own disk, and of the replicas of some partitions.
+    #[derive(Default)]
+    HOLDING_REPLY, HoldingReply {
+        /// The digest of its history.
+        view: Digest,
+        /// Whether it serves requests.
+        is_serving: bool,
+        /// Whether its disk replaces a lost one, and the lost copies are not all made again.
+        is_refilling: bool,
+        /// Whether a restart loses its data. `None` in the reply that a client makes up for a node
+        /// before 0.1.5.
+        is_in_memory: Option<bool>,
+        /// Whether all partitions are where the ring wants them, as far as it knows.
+        is_placed: bool,
+        /// The partitions for which it has promised a ballot. As their replica, it is sealed.
+        sealed: PartitionSet,
+        /// The disks to which `partitions` refers. Their names would not fit into it.
+        disks: Vec<Holder>,
+        /// Each partition with its epoch, and its replicas as indexes into `disks`.
+        partitions: Vec<(u32, u64, Vec<u32>)>,
+    }
+}
+
+impl HoldingReply {
+    /// A reply with these configurations, whose other fields have their defaults.
+    pub fn new(configurations: impl IntoIterator<Item = Configuration>) -> HoldingReply {
+        let (mut reply, mut indexes) = (HoldingReply::default(), BTreeMap::new());
+        for Configuration { partition, epoch, members } in configurations {
+            let index = |holder: Holder| {
+                *indexes.entry((holder.node, holder.disk)).or_insert_with(|| {
+                    reply.disks.push(holder);
+                    reply.disks.len() as u32 - 1
+                })
+            };
+            reply.partitions.push((partition, epoch, members.into_iter().map(index).collect()));
+        }
+        reply
+    }
+
+    /// The configurations, except for malformed ones.
+    pub fn configurations(&self) -> impl Iterator<Item = Configuration> {
+        self.partitions.iter().filter_map(|&(partition, epoch, ref indexes)| {
+            let members = indexes.iter().map(|index| self.disks.get(*index as usize).cloned());
+            let members: Vec<Holder> = members.collect::<Option<_>>()?;
+            (!members.is_empty()).then_some(Configuration { partition, epoch, members })
+        })
+    }
+}

@@ -1,0 +1,193 @@
+//! Which disks hold each partition now, and whether some of them are enough.
+//!
+//! The ring says only where partitions should be. `docs/protocols/verdicts.md` has the rules.
+
+mod messages;
+#[cfg(test)]
+mod tests;
+mod verdicts;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dynkv_quorum::Hosts;
+use dynkv_ring::{History, Membership, NodeId, PartitionId};
+
+pub use self::{
+    messages::{Holding, HoldingReply},
+    verdicts::Answer,
+};
+use crate::{Buckets, Configuration, Digest, Fate, Features, Holder, Recoveries, quorum_hosts};
+
+/// Some nodes, by the node that stands for their host in a quorum.
+type ByHost = BTreeMap<NodeId, Vec<NodeId>>;
+
+/// The disks that hold each partition, by the replies of some members to [`Holding`].
+///
+/// Every verdict about copies comes from this value: whether some nodes
+/// [have all writes](Holdings::has_all_writes), [can serve](Holdings::serves), or
+/// [may be lost](Holdings::survives).
+#[derive(Clone, Debug)]
+pub struct Holdings {
+    membership: Membership,
+    buckets: Buckets,
+    recoveries: Recoveries,
+    hosts: Hosts<NodeId>,
+    /// The replies that count: those of serving members with this history.
+    replies: BTreeMap<NodeId, HoldingReply>,
+    /// By partition; `None` if no reply tells its replicas.
+    placements: Vec<Option<Placement>>,
+}
+
+/// The latest known replicas of a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Placement {
+    /// The replicas, in the order of preference.
+    pub holders: Vec<Holder>,
+    /// Those that have answered, and have said themselves that their disks hold the partition.
+    pub confirmed: Vec<NodeId>,
+    /// Those that are sealed, because the partition is about to get its next replicas.
+    pub sealed: Vec<NodeId>,
+    /// Whether the holders are those that the ring wants.
+    pub is_planned: bool,
+    /// Whether it is certain that the partition had no later replicas when the nodes were asked.
+    pub is_current: bool,
+    /// `None` if only nodes before 0.1.5 have answered.
+    epoch: Option<u64>,
+}
+
+impl Placement {
+    /// The nodes of the holders.
+    pub fn homes(&self) -> Vec<NodeId> {
+        self.holders.iter().map(|holder| holder.node).collect()
+    }
+}
+
+impl Holdings {
+    /// Combines the `replies` of nodes. `membership` must be the fold of `history`.
+    pub fn new(
+        history: &History,
+        membership: Membership,
+        mut replies: BTreeMap<NodeId, HoldingReply>,
+    ) -> Holdings {
+        let view = Digest(u128::from_be_bytes(history.digest()));
+        replies.retain(|node, reply| {
+            reply.is_serving && reply.view == view && membership.member(node).is_some()
+        });
+        let mut told: BTreeMap<u32, Vec<(NodeId, Configuration)>> = BTreeMap::new();
+        for (node, reply) in &replies {
+            for configuration in reply.configurations() {
+                told.entry(configuration.partition).or_default().push((*node, configuration));
+            }
+        }
+        let are_all_placed = !replies.is_empty() && replies.values().all(|reply| reply.is_placed);
+        let tell_all = replies.len() == membership.members().len()
+            && replies.values().all(|reply| reply.is_in_memory.is_some());
+        let mut holdings = Holdings {
+            buckets: Buckets::fold(&membership),
+            recoveries: Recoveries::fold(history),
+            hosts: quorum_hosts(&membership, &Features::fold(&membership)),
+            membership,
+            replies,
+            placements: Vec::new(),
+        };
+        let place = |partition: PartitionId| {
+            let told = told.get(&partition.0).map_or(&[][..], Vec::as_slice);
+            let mut placement = holdings.place(partition, told);
+            placement.is_current |= tell_all || are_all_placed && placement.is_planned;
+            (are_all_placed || !told.is_empty()).then_some(placement)
+        };
+        holdings.placements = holdings.membership.partitions().ids().map(place).collect();
+        holdings
+    }
+
+    /// The latest of the configurations that nodes have `told`, or else that of the ring.
+    fn place(&self, partition: PartitionId, told: &[(NodeId, Configuration)]) -> Placement {
+        let planned = self.membership.ring().homes(partition).iter();
+        let planned = Vec::from_iter(planned.filter_map(|it| Holder::of(&self.membership, it)));
+        let latest = told.iter().map(|(_, told)| told).max_by_key(|told| told.epoch);
+        let holders = latest.map_or(&planned, |latest| &latest.members).clone();
+        let epoch = latest.map(|latest| latest.epoch);
+        let is_planned =
+            holders.len() == planned.len() && planned.iter().all(|it| holders.contains(it));
+        let (mut confirmed, mut sealed) = (Vec::new(), Vec::new());
+        for holder in holders.iter().filter(|holder| self.fate(holder) == Fate::Present) {
+            let Some(reply) = self.replies.get(&holder.node) else { continue };
+            let own = told.iter().find(|(node, _)| *node == holder.node).map(|(_, own)| own);
+            if own.map_or(reply.is_placed && is_planned, |own| own.members.contains(holder)) {
+                confirmed.push(holder.node);
+                if reply.sealed.contains(partition.0) && own.map(|own| own.epoch) == epoch {
+                    sealed.push(holder.node);
+                }
+            }
+        }
+        // The next configuration needs the seals of more than half of the replicas.
+        let is_current = (confirmed.len() - sealed.len()) * 2 >= holders.len();
+        Placement { holders, confirmed, sealed, is_planned, is_current, epoch }
+    }
+
+    fn fate(&self, holder: &Holder) -> Fate {
+        holder.fate(&self.membership, &self.recoveries)
+    }
+
+    /// The replicas of a partition; `None` if they are unknown.
+    pub fn of(&self, partition: PartitionId) -> Option<&Placement> {
+        self.placements.get(partition.0 as usize)?.as_ref()
+    }
+
+    /// The partitions whose replicas are known.
+    pub fn iter(&self) -> impl Iterator<Item = (PartitionId, &Placement)> {
+        self.membership.partitions().ids().filter_map(|id| Some((id, self.of(id)?)))
+    }
+
+    /// The names of the buckets that were set, after the empty name. That stands for all others.
+    pub fn buckets(&self) -> Vec<&str> {
+        let set = self.buckets.iter().map(|(name, _)| name);
+        let set = set.filter(|name| self.buckets.is_set(name));
+        let named = self.buckets.quorums().map(|(name, _)| name);
+        BTreeSet::from_iter(set.chain(named).chain([""])).into_iter().collect()
+    }
+
+    /// The reply of a member, if it serves and has the same history.
+    pub fn reply(&self, node: &NodeId) -> Option<&HoldingReply> {
+        self.replies.get(node)
+    }
+
+    /// Whether a partition was getting its next replicas while the nodes were asked. The answers
+    /// may be more certain a moment later.
+    pub fn is_changing(&self) -> bool {
+        self.iter().any(|(_, placement)| {
+            let lags = |it: &Holder| {
+                self.replies.contains_key(&it.node)
+                    && self.fate(it) == Fate::Present
+                    && !placement.confirmed.contains(&it.node)
+            };
+            !placement.sealed.is_empty() || placement.holders.iter().any(lags)
+        })
+    }
+
+    /// Whether the partitions had no further replicas between `earlier` and these holdings. A yes
+    /// of both then holds for each moment in between.
+    pub fn follows(&self, earlier: &Holdings) -> bool {
+        self.placements.iter().zip(&earlier.placements).all(|pair| {
+            let (Some(now), Some(before)) = pair else { return false };
+            match now.epoch.zip(before.epoch) {
+                Some((now, before)) => now <= before.saturating_add(1),
+                None => now.holders == before.holders,
+            }
+        })
+    }
+
+    /// How many of `nodes` count towards a quorum.
+    pub fn count_hosts(&self, nodes: &[NodeId]) -> usize {
+        self.by_host(nodes).len()
+    }
+
+    fn by_host<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> ByHost {
+        let mut hosts = ByHost::new();
+        for node in nodes {
+            hosts.entry(self.hosts.of(*node)).or_default().push(*node);
+        }
+        hosts
+    }
+}

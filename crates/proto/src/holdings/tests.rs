@@ -1,0 +1,178 @@
+use dynkv_quorum::{Contact, Counting};
+use dynkv_ring::{Change, Entry, Founding, FoundingId, Layout, Member, PartitionCount};
+
+use super::*;
+use crate::{BucketQuorum, Feature, FeatureChange, Quorum};
+
+fn ids<T: FromIterator<NodeId>>(names: &str) -> T {
+    names.split_whitespace().map(|name| name.parse().unwrap()).collect()
+}
+
+/// The first letter of a node names its host and its zone. The zones x, y and z are far away.
+struct Cluster {
+    history: History,
+    replies: BTreeMap<NodeId, HoldingReply>,
+}
+
+impl Cluster {
+    fn new(members: &str, replicas: u8) -> Cluster {
+        let member = |id: &NodeId| {
+            Member::new(*id).with_host(&id.as_str()[..1]).with_zone(&id.as_str()[..1])
+        };
+        let founding = Founding {
+            id: FoundingId::new(7),
+            cluster: "c".into(),
+            partitions: PartitionCount::new(8).unwrap(),
+            replicas,
+            members: ids::<Vec<_>>(members).iter().map(member).collect(),
+        };
+        let region = |zone: char| (zone.into(), if zone < 'x' { "eu" } else { "us" }.into());
+        let regions = Layout::Regions("abcdxyz".chars().map(region).collect());
+        let named = [Quorum::Majority, Quorum::Local, Quorum::Remote];
+        let changes = [Change::Create(founding), regions.to_change().unwrap()]
+            .into_iter()
+            .chain(Feature::known().map(|feature| FeatureChange::from(feature).to_change()))
+            .chain(named.map(|quorum| BucketQuorum::new(quorum.name(), quorum).to_change()));
+        let (mut history, issuer) = (History::new(), ids::<Vec<_>>(members)[0]);
+        for (time, change) in (1..).zip(changes) {
+            history.insert(Entry::new(time, issuer, change).unwrap()).unwrap();
+        }
+        Cluster { history, replies: BTreeMap::new() }
+    }
+
+    /// These nodes say that `holders` have all partitions.
+    fn told(mut self, nodes: &str, epoch: u64, holders: &str) -> Cluster {
+        let holders = ids::<Vec<_>>(holders).into_iter().map(|node| Holder { node, disk: 0 });
+        let of = |partition| Configuration { partition, epoch, members: holders.clone().collect() };
+        let mut reply = HoldingReply::new((0..8).map(of));
+        reply.view = Digest(u128::from_be_bytes(self.history.digest()));
+        (reply.is_serving, reply.is_in_memory) = (true, Some(false));
+        self.replies.extend(ids::<Vec<_>>(nodes).into_iter().map(|node| (node, reply.clone())));
+        self
+    }
+
+    fn with(mut self, nodes: &str, change: impl Fn(&mut HoldingReply)) -> Cluster {
+        for node in ids::<Vec<_>>(nodes) {
+            change(self.replies.get_mut(&node).unwrap());
+        }
+        self
+    }
+
+    fn holdings(self) -> Holdings {
+        Holdings::new(&self.history, Membership::fold(&self.history), self.replies)
+    }
+
+    /// Whether the nodes that have replied have all writes.
+    fn has_all(self, bucket: &str) -> &'static str {
+        let asked = self.replies.keys().copied().collect();
+        word(&self.holdings().has_all_writes(&[bucket], &asked))
+    }
+}
+
+fn word(answer: &Answer) -> &'static str {
+    match answer {
+        Answer::Yes => "yes",
+        Answer::No(_) => "no",
+        Answer::Unknown(_) => "unknown",
+    }
+}
+
+#[test]
+fn present_holders_count_and_planned_ones_do_not() {
+    let growing = || Cluster::new("a1 a2 a3 b c", 3);
+    assert_eq!(growing().told("b c", 0, "a1 a2 a3").has_all(""), "no");
+    assert_eq!(growing().told("b c", 1, "a1 b c").has_all(""), "yes");
+    assert_eq!(growing().told("a1 a2 a3 b", 0, "a1 a2 a3").has_all(""), "yes");
+    let lagging = growing().told("b", 1, "a1 b c").told("c", 0, "a1 a2 a3");
+    assert_eq!(lagging.has_all(""), "unknown");
+}
+
+#[test]
+fn doubtful_disk_proves_nothing() {
+    let two = || Cluster::new("a b c", 3).told("a b", 0, "a b c");
+    assert_eq!(two().has_all(""), "yes");
+    assert_eq!(two().with("b", |it| it.is_refilling = true).has_all(""), "unknown");
+    assert_eq!(two().with("b", |it| it.is_serving = false).has_all(""), "unknown");
+    assert_eq!(two().with("b", |it| it.view = Digest(1)).has_all(""), "unknown");
+    assert_eq!(two().with("b", |it| it.sealed = (3..4).collect()).has_all(""), "unknown");
+    assert_eq!(two().with("a b", |it| it.disks.clear()).has_all(""), "unknown");
+}
+
+#[test]
+fn older_nodes_vouch_for_the_ring_unless_it_moves() {
+    let old = |it: &mut HoldingReply| {
+        (it.partitions, it.is_in_memory, it.is_placed) = (Vec::new(), None, true);
+    };
+    let two = || Cluster::new("a b c", 3).told("a b", 0, "a b c");
+    assert_eq!(two().with("b", old).has_all(""), "yes");
+    assert_eq!(two().with("a b", old).has_all(""), "yes");
+    let moving = || two().with("a b", old).with("b", |it| it.is_placed = false);
+    assert_eq!(moving().has_all(""), "unknown");
+    assert_eq!(word(&moving().holdings().keeps_a_copy(&ids("c"))), "unknown");
+}
+
+#[test]
+fn named_quorum_decides_which_nodes_suffice() {
+    const ALL: &str = "a b c x y z";
+    for (asked, expected) in [
+        ("a b c", ["no", "yes", "no", "yes"]),
+        ("a b x y", ["no", "yes", "yes", "yes"]),
+        ("a b x", ["no", "yes", "no", "no"]),
+        ("a b", ["no", "no", "no", "no"]),
+    ] {
+        let answer = |bucket| Cluster::new(ALL, 6).told(asked, 0, ALL).has_all(bucket);
+        assert_eq!(["", "majority", "local", "remote"].map(answer), expected, "{asked}");
+    }
+}
+
+#[test]
+fn region_must_keep_a_majority() {
+    const ALL: &str = "a b c x y";
+    let holdings = Cluster::new(ALL, 5).told(ALL, 0, ALL).holdings();
+    let survives = |lost| holdings.survives(&ids(lost)).objection();
+    assert_eq!(survives("a"), None);
+    assert!(survives("a b").unwrap().contains("too few replicas elsewhere"));
+    assert!(survives("x").unwrap().contains("needs 2 of x, y"));
+    let serves = |bucket, region, up| word(&holdings.serves(&[bucket], Some(region), &ids(up)));
+    assert_eq!([serves("local", "eu", "a b"), serves("remote", "eu", "a b")], ["yes", "no"]);
+    assert_eq!([serves("remote", "eu", "a b x"), serves("local", "us", "a b x")], ["yes", "no"]);
+}
+
+#[test]
+fn only_copy_is_named() {
+    let keeps = |holders, lost| {
+        word(&Cluster::new("a b c", 3).told("c", 0, holders).holdings().keeps_a_copy(&ids(lost)))
+    };
+    assert_eq!([keeps("a", "a"), keeps("a b", "a b")], ["no", "no"]);
+    assert_eq!([keeps("a b", "a"), keeps("a b c", "a b")], ["unknown", "yes"]);
+}
+
+#[test]
+fn skipped_epoch_is_noticed() {
+    let at = |epoch| Cluster::new("a b c", 3).told("a b", epoch, "a b c").holdings();
+    assert_eq!([4, 5, 6].map(|epoch| at(epoch).follows(&at(4))), [true, true, false]);
+}
+
+/// Compares with the counting of coordinators, for all sets of holders and of absent nodes.
+#[test]
+fn absent_nodes_hide_a_write_only_as_a_quorum() {
+    const ALL: &str = "a1 a2 b1 b2 c d";
+    let subset = |bits: u32| {
+        let chosen = ALL.split(' ').enumerate().filter(|(at, _)| bits >> at & 1 == 1);
+        Vec::from_iter(chosen.map(|(_, name)| name)).join(" ")
+    };
+    for holders in (1..64_u32).filter(|bits| bits.count_ones() <= 3).map(subset) {
+        let holdings = Cluster::new(ALL, 3).told(ALL, 0, &holders).holdings();
+        let homes: Vec<NodeId> = ids(&holders);
+        for bits in 0..64 {
+            let contacts = ids::<Vec<_>>(&subset(bits)).into_iter().flat_map(|node| {
+                homes.iter().map(move |&slot| Contact { node, slot, durable: false })
+            });
+            let contacts = contacts.filter(|it| holdings.hosts.may_fill(it, &homes)).collect();
+            let may_write =
+                usize::from(holdings.hosts.count(contacts, &homes)) >= homes.len().min(2);
+            let answer = holdings.has_all_writes(&[""], &ids(&subset(!bits)));
+            assert_eq!(answer == Answer::Yes, !may_write, "{holders} without {}", subset(bits));
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! The questions that [`Holdings`] answers.
+
+use std::{collections::BTreeSet, fmt};
+
+use dynkv_quorum::Groups;
+use dynkv_ring::{Layout, NodeId, PartitionId};
+
+use super::{ByHost, Holdings, Placement};
+use crate::{Fate, Holder, Quorum, are_keepers_limited, waits_for_disks};
+
+/// The answer to a question about copies. Only a yes may count as complete, or delete anything.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Answer {
+    /// The disks bear it out.
+    Yes,
+    /// The latest known replicas contradict it, for this reason.
+    No(String),
+    /// The nodes that have answered cannot tell, for this reason.
+    Unknown(String),
+}
+
+impl Answer {
+    /// The reason, unless the answer is yes.
+    pub fn objection(self) -> Option<String> {
+        match self {
+            Answer::Yes => None,
+            Answer::No(why) | Answer::Unknown(why) => Some(why),
+        }
+    }
+}
+
+/// The quorums of a bucket.
+struct Rule<'a> {
+    bucket: &'a str,
+    named: Quorum,
+    w: usize,
+    /// The greater of `r` and `w`.
+    replicas: usize,
+    /// The greater of `pr` and `pw`.
+    homes: usize,
+}
+
+impl fmt::Display for Rule<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.bucket {
+            "" => f.write_str("a bucket with default properties"),
+            name => write!(f, "bucket '{name}'"),
+        }
+    }
+}
+
+impl Holdings {
+    /// Whether the records and hints of the `asked` nodes have every acknowledged write of these
+    /// [buckets](Holdings::buckets) that any member has.
+    ///
+    /// They do if the other disks cannot form a write quorum. Those include fallbacks, lost disks,
+    /// and disks that are being refilled.
+    pub fn has_all_writes(&self, buckets: &[&str], asked: &BTreeSet<NodeId>) -> Answer {
+        let members = self.membership.members().map(|state| state.member.id);
+        let (present, absent): (Vec<_>, Vec<_>) = members.partition(|it| asked.contains(it));
+        if absent.is_empty() {
+            return Answer::Yes;
+        }
+        let (rules, ring, sizes) = (self.rules(buckets), self.membership.ring(), self.sizes());
+        // While a partition gains replicas, an absent node may cap `w` at their former number.
+        let w = |rule: &Rule<'_>, Placement { holders, .. }: &Placement| {
+            let is_growing = holders.len() < ring.homes(PartitionId(0)).len();
+            let former = sizes.iter().rfind(|n| is_growing && **n <= holders.len());
+            rule.w.min(former.copied().unwrap_or(holders.len()))
+        };
+        let hidden = |placement: &Placement, hosts: &ByHost, is_out: &dyn Fn(&NodeId) -> bool| {
+            let homes = placement.homes();
+            let out = Vec::from_iter(homes.iter().copied().filter(is_out));
+            let count = self.count(&homes, &out, hosts);
+            // `pw` does not help: former replicas count as fallbacks here.
+            rules.iter().find(|rule| {
+                count >= w(rule, placement)
+                    && rule.named.may_write(self.membership.regions(), &homes, &out)
+            })
+        };
+        let hosts = self.by_host(&absent);
+        let answer = self.judge(|partition, placement| {
+            let rule = hidden(placement, &hosts, &|home| !asked.contains(home))?;
+            let quorum = match rule.named {
+                Quorum::None => format!("w={}", w(rule, placement)),
+                named => format!("the quorum {named}"),
+            };
+            let moving = if placement.is_planned { "" } else { ", which is moving," };
+            Some(format!(
+                "a write with {quorum} to {rule} in partition {partition}{moving} may be only on the absent nodes"
+            ))
+        });
+        if answer != Answer::Yes {
+            return answer;
+        }
+        let doubtful = Vec::from_iter(present.into_iter().filter(|it| self.doubt(it).is_some()));
+        let hosts = self.by_host(absent.iter().chain(&doubtful));
+        let unproven = self.iter().find(|(_, placement)| {
+            let counts = |it: &NodeId| asked.contains(it) && placement.confirmed.contains(it);
+            hidden(placement, &hosts, &|home| !counts(home) || doubtful.contains(home)).is_some()
+        });
+        unproven.map_or(Answer::Yes, |(partition, _)| {
+            let doubt = doubtful.iter().find_map(|node| self.doubt(node));
+            Answer::Unknown(doubt.unwrap_or_else(|| uncertain(partition)))
+        })
+    }
+
+    /// The numbers of replicas that the cluster has had, the latest last.
+    fn sizes(&self) -> Vec<usize> {
+        let first = self.membership.founding().map(|it| it.members.len().min(it.replicas.into()));
+        let later = self.membership.other_entries().iter().filter_map(|entry| {
+            let Layout::Replicas(n) = Layout::of(entry.change())? else { return None };
+            Some(n.into())
+        });
+        first.into_iter().chain(later).collect()
+    }
+
+    /// Why the disk of a member may lack writes that this member has acknowledged.
+    fn doubt(&self, node: &NodeId) -> Option<String> {
+        match self.replies.get(node) {
+            None => Some(format!("{node} does not serve, or has another history")),
+            Some(reply) => {
+                reply.is_refilling.then(|| format!("the disk of {node} is being refilled"))
+            }
+        }
+    }
+
+    /// Whether the nodes that are `up` meet all quorums of these [buckets](Holdings::buckets) for
+    /// the clients of `region`, and include a home replica of each partition.
+    pub fn serves(&self, buckets: &[&str], region: Option<&str>, up: &BTreeSet<NodeId>) -> Answer {
+        let (rules, all_hosts) = (self.rules(buckets), self.by_host(up));
+        let is_limited = are_keepers_limited(&self.membership);
+        self.judge(|partition, placement| {
+            let (left, n) = (self.left(placement, |it| up.contains(it)), placement.holders.len());
+            if left.len() == n {
+                return None;
+            }
+            let limited = is_limited.then(|| {
+                let planned = self.membership.ring().homes(partition);
+                let keepers = [planned, &self.membership.fallbacks(partition)].concat();
+                self.by_host(keepers.iter().filter(|it| up.contains(it)))
+            });
+            // A coordinator asks no fallback on the host of a home replica.
+            let (hosts, homes) = (limited.as_ref().unwrap_or(&all_hosts), placement.homes());
+            let taken = self.by_host(&homes).keys().filter(|it| hosts.contains_key(it)).count();
+            let count = homes.iter().filter(|it| up.contains(it)).count() + hosts.len() - taken;
+            rules.iter().find_map(|rule| {
+                let (replicas, homes) = (rule.replicas.min(n), rule.homes.min(n));
+                if count < replicas {
+                    Some(format!(
+                        "{rule} needs {replicas} for r or w, and partition {partition} is left with {count}"
+                    ))
+                } else if left.is_empty() {
+                    Some(format!("partition {partition} is left without a home replica"))
+                } else if left.len() < homes {
+                    Some(format!(
+                        "{rule} needs {homes} for pr or pw, and partition {partition} is left with {}",
+                        left.len()
+                    ))
+                } else {
+                    self.unmet(rule, (partition, placement), region, &left)
+                }
+            })
+        })
+    }
+
+    /// Whether the cluster goes on by itself after these nodes have lost their disks: no partition
+    /// waits for an operator, and the other replicas meet the named quorums of all buckets.
+    pub fn survives(&self, lost: &BTreeSet<NodeId>) -> Answer {
+        let (rules, regions) = (self.rules(&self.buckets()), self.membership.regions());
+        self.judge(|partition, placement| {
+            let is_lost = |holder: &Holder| lost.contains(&holder.node);
+            let fate = |it: &Holder| if is_lost(it) { Fate::Missing } else { self.fate(it) };
+            placement.holders.iter().filter(|it| is_lost(it)).find_map(|holder| {
+                let region = regions.of(&holder.node);
+                if waits_for_disks(regions, &placement.holders, fate) {
+                    let rule = region.map_or("", |_| " (each region must keep half of its disks)");
+                    return Some(format!(
+                        "partition {partition} has too few replicas elsewhere{rule}"
+                    ));
+                }
+                let left = self.left(placement, |it| !lost.contains(it));
+                rules.iter().find_map(|it| self.unmet(it, (partition, placement), region, &left))
+            })
+        })
+    }
+
+    /// Whether each partition that these nodes hold is also on the disk of another member.
+    pub fn keeps_a_copy(&self, lost: &BTreeSet<NodeId>) -> Answer {
+        let (mut answer, mut count, mut last) = (Answer::Yes, 0, BTreeSet::new());
+        for partition in self.membership.partitions().ids() {
+            let Some(Placement { holders, confirmed, is_current, .. }) = self.of(partition) else {
+                answer = Answer::Unknown(uncertain(partition));
+                continue;
+            };
+            let disks = holders.iter().filter(|it| self.fate(it) != Fate::GivenUp);
+            let (going, staying): (Vec<_>, Vec<_>) = disks.partition(|it| lost.contains(&it.node));
+            if !going.is_empty() && staying.iter().all(|it| self.fate(it) == Fate::Missing) {
+                count += 1;
+                last.extend(going.iter().map(|holder| holder.node));
+            }
+            let may_go = !going.is_empty()
+                || self.membership.ring().homes(partition).iter().any(|it| lost.contains(it));
+            if may_go && !is_current && confirmed.iter().all(|node| lost.contains(node)) {
+                answer = Answer::Unknown(uncertain(partition));
+            }
+        }
+        if count == 0 {
+            return answer;
+        }
+        let (all, nodes) = (self.placements.len(), names(&last));
+        Answer::No(format!("the data of {count} of {all} partitions has no copy except on {nodes}"))
+    }
+
+    /// No if a partition has an `objection`, and yes only if the replicas of all are certain.
+    fn judge(&self, objection: impl Fn(PartitionId, &Placement) -> Option<String>) -> Answer {
+        if let Some(why) = self.iter().find_map(|(id, placement)| objection(id, placement)) {
+            return Answer::No(why);
+        }
+        let is_uncertain = |id: &PartitionId| self.of(*id).is_none_or(|it| !it.is_current);
+        let first = self.membership.partitions().ids().find(is_uncertain);
+        first.map_or(Answer::Yes, |partition| Answer::Unknown(uncertain(partition)))
+    }
+
+    /// One rule for each distinct combination of quorums.
+    fn rules<'a>(&self, buckets: &[&'a str]) -> Vec<Rule<'a>> {
+        let rule = |&bucket: &&'a str| {
+            let (it, named) = (self.buckets.get(bucket), self.buckets.quorum(bucket));
+            let (replicas, homes) = (it.r.max(it.w).into(), it.pr.max(it.pw).into());
+            Rule { bucket, named, w: it.w.into(), replicas, homes }
+        };
+        let mut seen = BTreeSet::new();
+        let is_new = |it: &Rule<'_>| seen.insert((it.named.name(), it.w, it.replicas, it.homes));
+        buckets.iter().map(rule).filter(is_new).collect()
+    }
+
+    /// The acknowledgements that these nodes can give: the `chosen` ones among the `homes`, and a
+    /// fallback on each host. A fallback beside home replicas can only stand in for the first.
+    fn count(&self, homes: &[NodeId], chosen: &[NodeId], nodes: &ByHost) -> usize {
+        let adds_nothing = |host: &&NodeId| {
+            let first = homes.iter().find(|home| self.hosts.of(**home) == **host);
+            nodes.get(host).is_some_and(|here| {
+                first.is_some_and(|first| chosen.contains(first))
+                    || here.iter().all(|node| chosen.contains(node))
+            })
+        };
+        chosen.len() + nodes.len() - self.by_host(chosen).keys().filter(adds_nothing).count()
+    }
+
+    /// The replicas that are up, and have their disks.
+    fn left(&self, placement: &Placement, is_up: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
+        let present = placement.holders.iter().filter(|it| self.fate(it) == Fate::Present);
+        present.map(|holder| holder.node).filter(is_up).collect()
+    }
+
+    /// Why the replicas that are `left` miss the named quorum of a write from `region`.
+    fn unmet(
+        &self,
+        rule: &Rule<'_>,
+        (partition, placement): (PartitionId, &Placement),
+        region: Option<&str>,
+        left: &[NodeId],
+    ) -> Option<String> {
+        let (regions, homes) = (self.membership.regions(), placement.homes());
+        let near = Vec::from_iter(homes.iter().copied().filter(|it| regions.of(it) == region));
+        let near = if near.is_empty() { &homes } else { &near };
+        let groups = rule.named.add_to(Groups::default(), regions, (&homes, near), true);
+        let (count, group) = groups.unmet(|home| left.contains(home))?;
+        Some(format!(
+            "the quorum {} of {rule} needs {count} of {} for partition {partition}",
+            rule.named,
+            names(group)
+        ))
+    }
+}
+
+fn uncertain(partition: PartitionId) -> String {
+    format!("the nodes that answer cannot tell which disks hold partition {partition} now")
+}
+
+fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    Vec::from_iter(nodes.into_iter().map(NodeId::as_str)).join(", ")
+}

@@ -1,0 +1,38 @@
+//! Why a client reads, as far as that changes which replicas must answer.
+
+use bytes::Bytes;
+
+use crate::kinds::{GET, LIST, LIST_MANY, TOUCH};
+
+/// The body of a get, a touch or a listing. Nodes before 0.1.5 ignore it, so the quorums of the
+/// request must also be safe without it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReadPurpose {
+    /// In place of its quorums, the read needs home replicas that
+    /// [see all writes](crate::Quorum::sees_all_writes) of the bucket. A `w` beyond a majority
+    /// counts as a majority.
+    AllWrites,
+    /// A put follows, which must stay possible. The read waits at most half of its time for the
+    /// proof that a key is absent, and then answers without that proof.
+    BeforePut,
+}
+
+impl ReadPurpose {
+    /// The body of the request.
+    pub fn to_body(self) -> Bytes {
+        Bytes::from_static(match self {
+            ReadPurpose::AllWrites => &[1],
+            ReadPurpose::BeforePut => &[2],
+        })
+    }
+
+    /// The purpose in the body of a request of this kind, if it has a known one.
+    pub fn of(kind: u16, body: &[u8]) -> Option<ReadPurpose> {
+        match (kind, body) {
+            (GET | TOUCH | LIST | LIST_MANY, [1]) => Some(ReadPurpose::AllWrites),
+            (GET, [2]) => Some(ReadPurpose::BeforePut),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Compares what operators are told with what the disks hold (promise 15).
+//!
+//! A [`Case`] cuts some nodes off, often in the middle of a move. A client writes all that these
+//! nodes accept by themselves, and then they stop. The real code of backups, exports, bucket lists,
+//! plans, `removable` and `diag` judges the rest. The experiment refutes a wrong yes by a missing
+//! write or a failed request, and a wrong no by their absence. It shares no rule with that code.
+
+pub(crate) mod audit;
+mod checks;
+mod stage;
+
+use clap::Args;
+use dynkv_proto::Quorum;
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+use crate::{
+    batch::{cores, in_parallel},
+    report::Coverage,
+    world::simulate,
+};
+
+/// A cluster, and the move that is under way in it. With regions, the first three nodes are one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// Six hosts.
+    Six,
+    /// Three hosts with two nodes each.
+    Shared,
+    /// Five hosts without disks, of which the last one is down.
+    Memory,
+    /// Two regions with three replicas each.
+    Regions,
+    /// A region with three replicas, and one with two.
+    SmallRegion,
+    /// Two hosts join one that has three nodes.
+    Growing,
+    /// Two nodes join a single one, and n rises from 1 to 3.
+    Rising,
+    /// n falls from 5 to 3.
+    Falling,
+    /// A fifth node joins.
+    Joining,
+    /// The last of five nodes leaves.
+    Leaving,
+    /// A fifth node replaces the dead fourth one.
+    Replacing,
+    /// The last of four nodes has a new disk.
+    Refilling,
+    /// A second region joins, and n rises from 3 to 6.
+    AddingRegion,
+}
+
+impl Layout {
+    const ALL: [Layout; 13] = {
+        use Layout::*;
+        [
+            Six,
+            Shared,
+            Memory,
+            Regions,
+            SmallRegion,
+            Growing,
+            Rising,
+            Falling,
+            Joining,
+            Leaving,
+            Replacing,
+            Refilling,
+            AddingRegion,
+        ]
+    };
+
+    /// The numbers of nodes, of founding members, and of replicas at the founding.
+    fn sizes(self) -> (usize, usize, u8) {
+        match self {
+            Layout::Six | Layout::Shared => (6, 6, 3),
+            Layout::Memory | Layout::Leaving => (5, 5, 3),
+            Layout::Regions => (6, 6, 6),
+            Layout::SmallRegion | Layout::Falling => (5, 5, 5),
+            Layout::Growing => (5, 3, 3),
+            Layout::Rising => (3, 1, 1),
+            Layout::Joining | Layout::Replacing => (5, 4, 3),
+            Layout::Refilling => (4, 4, 3),
+            Layout::AddingRegion => (6, 3, 3),
+        }
+    }
+
+    fn has_regions(self) -> bool {
+        matches!(self, Layout::Regions | Layout::SmallRegion | Layout::AddingRegion)
+    }
+
+    /// Whether all members are up, and nothing moves.
+    fn is_settled(self) -> bool {
+        matches!(self, Layout::Six | Layout::Shared | Layout::Regions | Layout::SmallRegion)
+    }
+
+    /// The node that is killed when the move begins.
+    fn dead(self) -> Option<usize> {
+        match self {
+            Layout::Memory => Some(4),
+            Layout::Replacing => Some(3),
+            _ => None,
+        }
+    }
+}
+
+/// One experiment.
+#[derive(Clone, Debug)]
+pub struct Case {
+    /// Determines the fate of datagrams.
+    pub seed: u64,
+    /// The cluster.
+    pub layout: Layout,
+    /// The quorum of the bucket that is exported.
+    pub quorum: Quorum,
+    /// Whether buckets with default properties have keys, too.
+    pub has_defaults: bool,
+    /// Whether gets and an export first run while all replicas of a partition read slowly.
+    pub has_slow_reads: bool,
+    /// The time from the beginning of the move to the cut. A move takes about ten seconds.
+    pub cut_at_ms: u64,
+    /// The indexes of the nodes that are cut off and stopped.
+    pub stopped: Vec<usize>,
+}
+
+/// The result of a [`Case`].
+#[derive(Clone, Debug, Default)]
+pub struct Findings {
+    /// Each verdict and its answer, such as `backup yes`.
+    pub answers: Vec<String>,
+    /// The verdicts that the experiment has refuted.
+    pub wrong: Vec<String>,
+}
+
+impl Case {
+    /// A case whose nodes stop early in the move.
+    pub fn new(seed: u64, layout: Layout, quorum: Quorum, stopped: &[usize]) -> Case {
+        let (has_defaults, stopped) = (quorum == Quorum::None, stopped.to_vec());
+        Case {
+            seed,
+            layout,
+            quorum,
+            has_defaults,
+            has_slow_reads: false,
+            cut_at_ms: 2_000,
+            stopped,
+        }
+    }
+
+    /// The case of a seed. Consecutive seeds take the layouts in turn.
+    pub fn draw(seed: u64) -> Case {
+        let mut random = StdRng::seed_from_u64(seed);
+        let layout = Layout::ALL[(seed % Layout::ALL.len() as u64) as usize];
+        let quorums = [Quorum::None, Quorum::Majority, Quorum::Local, Quorum::Remote];
+        let quorum = quorums[random.random_range(0..if layout.has_regions() { 4 } else { 2 })];
+        let mut up = Vec::from_iter((0..layout.sizes().0).filter(|it| layout.dead() != Some(*it)));
+        let stopped = match (layout, random.random_range(0..4)) {
+            (Layout::Growing, 0 | 1) => vec![0, 1, 2],
+            (Layout::Shared, 0 | 1) => vec![0, 3],
+            (_, 0) if layout.has_regions() => {
+                up.chunks(3).nth(random.random_range(0..2)).unwrap_or_default().into()
+            }
+            (_, kind) => {
+                (0..=kind % 2).map(|_| up.remove(random.random_range(0..up.len()))).collect()
+            }
+        };
+        Case {
+            has_defaults: quorum == Quorum::None || random.random_bool(0.3),
+            has_slow_reads: random.random_bool(0.2),
+            cut_at_ms: random.random_range(1_500..12_000),
+            ..Case::new(seed, layout, quorum, &stopped)
+        }
+    }
+
+    /// Runs the experiment.
+    pub fn run(&self) -> Findings {
+        simulate(Box::pin(checks::run(self)))
+    }
+}
+
+/// Stop nodes in the middle of moves, and compare backups, exports and advice with the disks.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct Verdicts {
+    /// Number of cases.
+    #[arg(long, default_value_t = 260)]
+    seeds: u32,
+    /// First seed [default: random].
+    #[arg(long)]
+    start: Option<u32>,
+}
+
+impl Verdicts {
+    /// Prints the wrong verdicts, and how often each answer was given. Returns whether all held.
+    pub fn run(self) -> bool {
+        let start = u64::from(self.start.unwrap_or_else(rand::random));
+        let cases = Vec::from_iter((start..start + u64::from(self.seeds)).map(Case::draw));
+        let (mut answers, mut have_held) = (Coverage::new(), true);
+        for (case, findings) in cases.iter().zip(in_parallel(&cases, cores(), Case::run)) {
+            findings.answers.into_iter().for_each(|it| *answers.entry(it).or_default() += 1);
+            if !findings.wrong.is_empty() {
+                have_held = false;
+                println!("verdicts --seeds 1 --start {}: {case:?}", case.seed);
+                findings.wrong.iter().for_each(|wrong| println!("  {wrong}"));
+            }
+        }
+        answers.iter().for_each(|(answer, count)| println!("{count:6}  {answer}"));
+        have_held
+    }
+}

@@ -1,0 +1,239 @@
+//! The cluster of a case, what its clients have written, and what its disks hold.
+
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+
+use dynkv_client::Client;
+use dynkv_node::storage::Space;
+use dynkv_proto::{BucketQuorum, Quorum};
+use dynkv_ring::{Change, NodeId, PartitionId, Position};
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::{Case, Layout};
+use crate::{
+    copies::Copies,
+    regions::{commit, set_n},
+    world::World,
+};
+
+/// The bucket that has the quorum of the case.
+pub(super) const BUCKET: &str = "b";
+
+/// A bucket with default properties that has no key before the cut.
+pub(super) const LATE: &str = "late";
+
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// After this time, nodes and clients have noticed a fault.
+pub(super) const SETTLE: Duration = Duration::from_secs(7);
+
+const PARTITIONS: u32 = 8;
+
+/// A node copies one value of this size in a second.
+const VALUE_BYTES: usize = 4096;
+
+/// Half of the reads of a slow disk take this long, so every eighth cold key has no quick replica.
+const SLOW_READ: Duration = Duration::from_secs(1);
+const COLD_KEYS: usize = 48;
+
+/// An acknowledged put.
+pub(super) struct Write {
+    pub(super) bucket: String,
+    pub(super) key: String,
+    pub(super) partition: PartitionId,
+    /// Whether only the stopped nodes have it.
+    pub(super) is_hidden: bool,
+    /// Whether home replicas could acknowledge it without fallbacks.
+    pub(super) is_at_home: bool,
+}
+
+pub(super) struct Stage<'a> {
+    pub(super) case: &'a Case,
+    pub(super) world: World,
+    pub(super) operator: Client,
+    operator_at: IpAddr,
+    pub(super) copies: Copies,
+    pub(super) writes: Vec<Write>,
+}
+
+pub(super) fn partitions() -> impl Iterator<Item = PartitionId> {
+    (0..PARTITIONS).map(PartitionId)
+}
+
+pub(super) fn in_region(client: &Client, region: Option<&str>) -> Client {
+    region.map_or(client.clone(), |name| client.in_region(name).expect("a good name"))
+}
+
+/// A key with this prefix that falls into `partition`.
+pub(super) fn key_in(
+    client: &Client,
+    bucket: &str,
+    prefix: &str,
+    partition: PartitionId,
+) -> String {
+    let count = client.view().ring().partitions();
+    let mut keys = (0..u32::MAX).map(|number| format!("{prefix}-{number};"));
+    keys.find(|key| Position::of(bucket, key.as_bytes()).partition(count) == partition)
+        .expect("each partition has keys")
+}
+
+impl Case {
+    pub(super) fn region_of(&self, node: usize) -> Option<&'static str> {
+        self.layout.has_regions().then_some(if node < 3 { "east" } else { "west" })
+    }
+}
+
+impl Stage<'_> {
+    /// Founds the cluster, and writes keys into each partition.
+    pub(super) async fn new(case: &Case) -> Stage<'_> {
+        let (nodes, founders, n) = case.layout.sizes();
+        let mut world = World::new(case.seed, nodes as u8);
+        match case.layout {
+            Layout::Shared => world.machines = 3,
+            Layout::Growing => world.machines = 1,
+            Layout::Memory => world.hosts.iter().for_each(|host| host.disk.set_in_memory()),
+            _ => world.zones = nodes,
+        }
+        world.create_cluster(PARTITIONS, n, nodes - founders).await;
+        let operator = world.client(TIMEOUT).await;
+        if case.layout.has_regions() {
+            let zones =
+                (0..nodes).filter_map(|it| Some((format!("z{it}"), case.region_of(it)?.into())));
+            let regions = dynkv_ring::Layout::Regions(zones.collect());
+            let change = regions.to_change().expect("good names");
+            operator.propose(change, Vec::new()).await.expect("no faults yet");
+            sleep(TIMEOUT).await;
+        }
+        if case.quorum != Quorum::None {
+            let change = BucketQuorum::new(BUCKET, case.quorum).to_change();
+            operator.propose(change, Vec::new()).await.expect("no faults yet");
+        }
+        sleep(TIMEOUT).await;
+        let mut writes = Vec::new();
+        for partition in partitions() {
+            let further = case.has_defaults.then(|| (format!("default{partition}"), 1));
+            for (bucket, bytes) in further.into_iter().chain([(BUCKET.into(), VALUE_BYTES)]) {
+                let key = key_in(&operator, &bucket, "old", partition);
+                let put = operator.put(&bucket, key.clone(), vec![0; bytes]).w(n).pw(n);
+                put.await.expect("no faults yet");
+                writes.push(Write { bucket, key, partition, is_hidden: false, is_at_home: true });
+            }
+        }
+        let copies = Copies::new(&world, nodes, operator.view().ring().clone());
+        Stage { case, operator_at: world.latest_client_ip(), world, operator, copies, writes }
+    }
+
+    /// Writes keys that no cache has yet, and slows down the reads of their replicas.
+    pub(super) async fn add_cold_keys(&mut self) {
+        let (partition, n) = (PartitionId(0), self.case.layout.sizes().2);
+        for _ in 0..COLD_KEYS {
+            let key =
+                key_in(&self.operator, BUCKET, &format!("cold{}", self.writes.len()), partition);
+            self.operator.put(BUCKET, key.clone(), "v").w(n).pw(n).await.expect("all nodes are up");
+            let bucket = BUCKET.into();
+            self.writes.push(Write { bucket, key, partition, is_hidden: false, is_at_home: true });
+        }
+        let homes = self.copies.holders(partition);
+        let slow = self.world.hosts.iter().filter(|host| homes.contains(&host.id));
+        slow.for_each(|host| host.disk.set_reads_wait(SLOW_READ));
+    }
+
+    /// Begins a slow move, and waits until the time of the cut.
+    pub(super) async fn begin_move(&mut self) {
+        let Stage { case, world, operator, .. } = self;
+        let (nodes, founders, _) = case.layout.sizes();
+        case.layout.dead().into_iter().for_each(|node| world.kill(node));
+        if case.layout == Layout::Refilling {
+            world.kill(nodes - 1);
+            world.hosts[nodes - 1].disk.wipe();
+            world.start(nodes - 1);
+        }
+        operator.refresh().await.expect("a node answers");
+        for (node, _) in world.running() {
+            operator.limit_transfers(node, Some(VALUE_BYTES as u64)).await.expect("the node runs");
+        }
+        let new = |node: usize| world.member(node).with_host(format!("new{node}"));
+        let joins = (founders..nodes).map(|node| Change::Join(new(node)));
+        let changes = match case.layout {
+            Layout::Rising | Layout::AddingRegion => joins.chain([set_n(nodes as u8)]).collect(),
+            Layout::Falling => vec![set_n(3)],
+            Layout::Leaving => vec![Change::Leave(world.hosts[4].id)],
+            Layout::Replacing => vec![Change::Replace { old: world.hosts[3].id, new: new(4) }],
+            _ => joins.collect(),
+        };
+        if !changes.is_empty() {
+            commit(operator, changes).await;
+        }
+        // A fall of n copies next to nothing.
+        let haste = if case.layout == Layout::Falling { 200 } else { 1 };
+        sleep(Duration::from_millis(case.cut_at_ms / haste)).await;
+    }
+
+    /// Cuts the nodes of the case off, writes all that they accept by themselves, and stops them.
+    pub(super) async fn write_apart_and_stop(&mut self) {
+        let (case, apart) = (self.case, self.world.client(TIMEOUT).await);
+        let ip = |node: usize| self.world.hosts[node].address.ip();
+        let others = (0..self.world.hosts.len()).filter(|node| !case.stopped.contains(node));
+        for other in others.map(ip).chain([self.operator_at]) {
+            for own in case.stopped.iter().copied().map(ip).chain([self.world.latest_client_ip()]) {
+                self.world.network.cut(own, other);
+                self.world.network.cut(other, own);
+            }
+        }
+        sleep(SETTLE).await;
+        let mut puts = Vec::new();
+        let regions = BTreeSet::from([None, case.region_of(0), case.region_of(3)]);
+        for (bucket, region) in regions.into_iter().map(|it| (BUCKET, it)).chain([(LATE, None)]) {
+            for partition in partitions() {
+                let key = key_in(&apart, bucket, region.unwrap_or("anywhere"), partition);
+                let put = in_region(&apart, region).put(bucket, key.clone(), "v");
+                let homes = self.copies.holders(partition);
+                let stopped = homes.iter().filter(|home| self.stopped().contains(home)).count();
+                let (bucket, is_at_home) = (bucket.into(), stopped >= homes.len().min(2));
+                let write = Write { bucket, key, partition, is_hidden: true, is_at_home };
+                puts.push(async move { put.await.ok().map(|_| write) });
+            }
+        }
+        self.writes.extend(join_all(puts).await.into_iter().flatten());
+        case.stopped.iter().for_each(|node| self.world.kill(*node));
+        apart.close().await;
+        self.world.network.clear();
+        self.operator.refresh().await.expect("a node answers");
+    }
+
+    pub(super) fn stopped(&self) -> Vec<NodeId> {
+        self.case.stopped.iter().map(|node| self.world.hosts[*node].id).collect()
+    }
+
+    /// The members that run.
+    pub(super) fn up(&self) -> Vec<NodeId> {
+        let view = self.operator.view();
+        let running = self.world.running().map(|(node, _)| node);
+        running.filter(|node| view.membership().member(node).is_some()).collect()
+    }
+
+    /// The true holders of all partitions.
+    pub(super) fn holders(&self) -> Vec<Vec<NodeId>> {
+        partitions().map(|partition| self.copies.holders(partition)).collect()
+    }
+
+    /// Whether a member that runs has the write, as a record or as a hint.
+    pub(super) fn is_on_a_running_disk(&self, Write { bucket, key, .. }: &Write) -> bool {
+        let (name, up) = (format!("{bucket}{key}").into_bytes(), self.up());
+        let disks = self.world.hosts.iter().filter(|host| up.contains(&host.id));
+        let spaces =
+            disks.flat_map(|it| [Space::Records, Space::Hints].map(|at| it.disk.content(at, &[])));
+        spaces.flatten().any(|(stored, _)| stored.windows(name.len()).any(|part| part == name))
+    }
+
+    /// Starts the stopped members on empty disks. Returns whether a partition then waits.
+    pub(super) async fn waits_after_wiping(&mut self) -> bool {
+        let in_memory = self.case.layout.dead().filter(|_| self.case.layout == Layout::Memory);
+        for node in self.case.stopped.iter().copied().chain(in_memory) {
+            self.world.hosts[node].disk.wipe();
+            self.world.start(node);
+        }
+        sleep(2 * SETTLE).await;
+        self.world.gauges("partitions_waiting").iter().any(|(_, waiting)| *waiting > 0)
+    }
+}

@@ -1,0 +1,148 @@
+//! What operators are told during moves and with regions.
+
+use std::time::Duration;
+
+use dynkv_admin::problems;
+use dynkv_proto::{BucketQuorum, Quorum};
+use dynkv_ring::{Change, PartitionId, Position};
+use dynkv_sim::{
+    copies::Copies,
+    regions::{self, EAST, ROUND_TRIP, WEST},
+    verdicts::{Case, Layout},
+    world::{World, simulate},
+};
+use tokio::time::{sleep, timeout};
+
+use crate::first_seeds;
+
+/// No verdict may be wrong, and the case must give these answers.
+fn check(case: impl Fn(u64) -> Case, expected: &[&str]) {
+    for seed in first_seeds(3) {
+        let findings = case(seed).run();
+        assert_eq!(findings.wrong, [""; 0], "seed {seed}");
+        for answer in expected {
+            assert!(findings.answers.iter().any(|it| it == answer), "no {answer}: {findings:?}");
+        }
+    }
+}
+
+#[test]
+fn new_hosts_are_not_enough_before_the_move_ends() {
+    let case = |seed| Case::new(seed, Layout::Growing, Quorum::None, &[0, 1, 2]);
+    check(case, &["backup no", "export no", "bucket list no", "plan no"]);
+}
+
+#[test]
+fn backup_goes_on_without_a_joining_host() {
+    let case = |seed| Case::new(seed, Layout::Growing, Quorum::None, &[4]);
+    check(case, &["backup yes", "export yes", "bucket list yes", "plan yes"]);
+}
+
+#[test]
+fn plan_keeps_the_only_copy_while_n_rises() {
+    check(|seed| Case::new(seed, Layout::Rising, Quorum::None, &[0]), &["plan no", "backup no"]);
+}
+
+#[test]
+fn node_that_is_cut_off_counts_with_the_former_n() {
+    check(|seed| Case::new(seed, Layout::Rising, Quorum::None, &[2]), &["backup no"]);
+}
+
+#[test]
+fn node_beside_a_stopped_replica_does_not_stand_in() {
+    check(|seed| Case::new(seed, Layout::Shared, Quorum::None, &[4, 5]), &["restart no"]);
+}
+
+#[test]
+fn restart_without_a_disk_counts_as_a_loss() {
+    let case =
+        |seed| Case { cut_at_ms: 8_000, ..Case::new(seed, Layout::Memory, Quorum::None, &[0]) };
+    check(case, &["restart no"]);
+}
+
+#[test]
+fn region_of_two_can_spare_no_node() {
+    let case = |seed| Case::new(seed, Layout::SmallRegion, Quorum::Local, &[3]);
+    check(case, &["removable no", "restart no", "diag no"]);
+}
+
+#[test]
+fn region_cannot_spare_most_of_its_disks() {
+    let case = |seed| Case::new(seed, Layout::Regions, Quorum::None, &[3, 4]);
+    check(case, &["removable no", "restart yes"]);
+}
+
+#[test]
+fn surviving_region_saves_its_remote_bucket() {
+    let case = |quorum| move |seed| Case::new(seed, Layout::Regions, quorum, &[3, 4, 5]);
+    check(case(Quorum::Remote), &["backup yes", "export yes"]);
+    check(case(Quorum::Local), &["backup no", "export no"]);
+    let with_defaults = |seed| Case { has_defaults: true, ..case(Quorum::Remote)(seed) };
+    check(with_defaults, &["backup no", "export yes"]);
+}
+
+#[test]
+fn majority_bucket_can_spare_a_host_in_each_region() {
+    let case = |seed| Case::new(seed, Layout::Regions, Quorum::Majority, &[0, 3]);
+    check(case, &["backup yes", "export yes", "removable yes"]);
+}
+
+#[test]
+fn slow_disks_hide_no_key() {
+    let case =
+        |seed| Case { has_slow_reads: true, ..Case::new(seed, Layout::Six, Quorum::None, &[0]) };
+    check(case, &["slow export yes", "backup yes", "removable yes", "restart yes"]);
+}
+
+#[test]
+fn verdicts_hold_in_each_layout() {
+    (0..13).for_each(|layout| check(|seed| Case::draw(13 * seed + layout), &[]));
+}
+
+#[test]
+fn cut_during_a_join_names_the_sealed_partitions() {
+    simulate(async {
+        let mut world = World::new(1, 7);
+        world.zones = 6;
+        world.create_cluster(8, 6, 1).await;
+        let client = regions::beside(&world.client(Duration::from_secs(3)).await, 0);
+        regions::name(&world, &client).await;
+        client.propose(BucketQuorum::new("b", Quorum::Local).to_change(), vec![]).await.unwrap();
+        let ip = |node: usize| world.hosts[node].address.ip();
+        WEST.iter().for_each(|node| world.network.move_far(ip(*node), ROUND_TRIP));
+        sleep(Duration::from_secs(5)).await;
+        let copies = Copies::new(&world, 7, client.view().ring().clone());
+        regions::commit(&client, [Change::Join(world.member(6))]).await;
+        let first_seal = async {
+            loop {
+                match (0..8).map(PartitionId).find(|it| copies.is_changing(*it)) {
+                    Some(partition) => return partition,
+                    None => sleep(Duration::from_millis(2)).await,
+                }
+            }
+        };
+        let sealed = timeout(Duration::from_secs(60), first_seal).await.unwrap();
+        sleep(ROUND_TRIP * 3 / 4).await;
+        for (east, west) in EAST.into_iter().chain([6]).flat_map(|it| WEST.map(|to| (it, to))) {
+            world.network.cut(ip(east), ip(west));
+            world.network.cut(ip(west), ip(east));
+        }
+        sleep(Duration::from_secs(10)).await;
+
+        let count = client.view().ring().partitions();
+        let is_sealed = |key: &String| Position::of("b", key.as_bytes()).partition(count) == sealed;
+        let key = (0..1000).map(|number| format!("k{number}")).find(is_sealed).unwrap();
+        let error = client.get("b", key.clone()).await.unwrap_err().to_string();
+        assert!(error.contains("sealed for a move"), "{error}");
+        let problems = problems::report(&client).await.problems;
+        let problem = problems.iter().find(|it| it.code == "sealed").unwrap();
+        assert!(
+            problem.text.rsplit(':').next().unwrap().contains(&sealed.to_string()),
+            "{problem}"
+        );
+        // The way out that the problem names.
+        let sloppy = client.with_quorum(Quorum::None);
+        sloppy.put("b", key.clone(), "v").await.unwrap();
+        sloppy.get("b", key).await.unwrap();
+    });
+}
