@@ -1,5 +1,6 @@
 //! One round of questions to all nodes, from which the diagnosis is made.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dynkv_client::proto::{
@@ -40,6 +41,18 @@ pub struct Survey {
 }
 
 impl Survey {
+    /// The warnings of all members.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = &Warning> {
+        self.health.iter().filter_map(NodeAnswer::answered).flat_map(|(_, it)| &it.warnings)
+    }
+
+    /// The nodes that have run after their removal, and whose writes were not given up since.
+    pub fn stranded(&self) -> Vec<NodeId> {
+        let warnings = self.warnings().filter(|it| it.kind == WarningKind::Stranded);
+        let nodes = warnings.flat_map(|it| it.key.split(' ')).filter_map(|it| it.parse().ok());
+        BTreeSet::from_iter(nodes).into_iter().collect()
+    }
+
     /// Asks all members at the same time.
     pub async fn take(client: &Client) -> Survey {
         Survey::take_with(client, false).await

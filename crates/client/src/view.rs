@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use dynkv_proto::{Buckets, Digest, Features, NodeInfo, Recoveries, ViewReply, has_n_changed};
-use dynkv_ring::{DecodeError, History, HistoryError, Membership, NodeId, Ring};
+use dynkv_proto::{
+    Buckets, Digest, Features, NodeInfo, Recoveries, Removals, Split, ViewReply, has_n_changed,
+};
+use dynkv_ring::{DecodeError, Entry, History, HistoryError, Membership, NodeId, Ring};
 use thiserror::Error;
 
 /// A snapshot of the cluster: members, ring, buckets, features and addresses.
@@ -38,6 +40,8 @@ pub(crate) enum ViewError {
     Decode(#[from] DecodeError),
     #[error(transparent)]
     History(#[from] HistoryError),
+    #[error(transparent)]
+    Split(#[from] Split),
 }
 
 impl ClusterView {
@@ -68,6 +72,15 @@ impl ClusterView {
             && generation(&theirs) != generation(&self.history)
         {
             return ClusterView::new().with(&theirs, reply.nodes);
+        }
+        let removals = Removals::fold(&theirs);
+        Removals::fold(&self.history).merge(&removals)?;
+        // The cluster takes no entry from a removed node, so it may never get these.
+        let removed = removals.nodes();
+        let is_stranded = |it: &Entry| removed.contains(&it.issuer()) && !theirs.contains(it);
+        if theirs.founding() == self.history.founding() && self.history.entries().any(is_stranded) {
+            let empty = ClusterView { nodes: self.nodes.clone(), ..ClusterView::new() };
+            return empty.with(&theirs, reply.nodes);
         }
         self.with(&theirs, reply.nodes)
     }

@@ -157,8 +157,8 @@ impl Core {
         self.peers.clocks.error_ms(self.env.wall_ms())
     }
 
-    /// Warnings for operators about other foundings, and this node's host, clock, certificates and
-    /// journals.
+    /// Warnings for operators about other foundings, removed nodes, and this node's host, clock,
+    /// certificates and journals.
     pub(crate) fn warnings(&self) -> Vec<Warning> {
         let mut certificates = expiry_warnings(&self.peers.identity(), self.env.wall_ms());
         if *self.renewal_failed.lock() {
@@ -176,7 +176,8 @@ impl Core {
         let host =
             neighbours::warnings(&self.cluster.view().membership, self.cluster.me.id, &nodes);
         let host = host.into_iter().map(|text| Warning::new(WarningKind::Host, text));
-        foundings.chain(host).chain(clocks).chain(certificates).chain(journals).collect()
+        let others = foundings.chain(self.cluster.removal_warnings());
+        others.chain(host).chain(clocks).chain(certificates).chain(journals).collect()
     }
 
     /// A floor in the future shows that all clocks were ahead during garbage collection.

@@ -293,6 +293,14 @@ bugs! {
     SealWaitsForEachRegion,
     /// A returned store is not read if its region has lost its majority, but the partition has not.
     ReturnedNearDiskNotRead,
+    /// A node exchanges gossip and data with removed nodes.
+    RemovedNodesAccepted,
+    /// A node merges the histories of two sides that have removed each other.
+    SplitSidesMerged,
+    /// A node takes single removals from gossip.
+    RemovalsInPieces,
+    /// The replicas of a removed region stay until their successors have copied the partition.
+    DeadRegionOutlastsCopies,
     // The bugs from here on concern garbage collection: see `Bug::is_of_gc`.
     /// A tombstone is removed after its grace period without asking other nodes.
     TombstoneByTime,

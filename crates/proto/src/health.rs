@@ -1,5 +1,6 @@
 //! Messages about the problems that a node knows of.
 
+use dynkv_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::array::{array, message};
@@ -29,6 +30,10 @@ pub enum WarningKind {
     Refill,
     /// The ring does not have all nodes of its process on one host.
     Host,
+    /// Two sides of the cluster have removed each other, and both run.
+    Split,
+    /// Nodes have run after their removal, and may have writes that the cluster lacks.
+    Stranded,
     /// Any other subject, including those of newer versions.
     #[serde(other)]
     Other,
@@ -39,7 +44,8 @@ array! {
     exhaustive pub Warning {
         /// The subject, for programs.
         kind: WarningKind,
-        /// The beginning of `BUCKET/KEY`; empty unless the warning is about a key.
+        /// The beginning of `BUCKET/KEY` if the warning is about a key, and the nodes with spaces
+        /// between them for [`WarningKind::Stranded`]. Otherwise it is empty.
         key: String,
         /// The warning, for people.
         text: String,
@@ -50,6 +56,17 @@ impl Warning {
     /// A warning that is about no key.
     pub fn new(kind: WarningKind, text: String) -> Warning {
         Warning { kind, key: String::new(), text }
+    }
+
+    /// The warning that these nodes have run after their removal; `None` without nodes.
+    pub fn of_stranded(nodes: &[NodeId]) -> Option<Warning> {
+        let names = Vec::from_iter(nodes.iter().map(NodeId::as_str));
+        let text = format!(
+            "acknowledged writes may be stranded on {}, which ran after being removed",
+            names.join(", ")
+        );
+        let warning = Warning { kind: WarningKind::Stranded, key: names.join(" "), text };
+        (!nodes.is_empty()).then_some(warning)
     }
 }
 

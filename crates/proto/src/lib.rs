@@ -78,6 +78,7 @@ mod purpose;
 mod reconfig;
 mod recovery;
 mod regions;
+mod removals;
 mod replicas;
 mod restore;
 mod revocation;
@@ -179,7 +180,8 @@ pub use regions::{
     BUCKET_QUORUM_KIND, BucketQuorum, Quorum, REGIONS_READY_KIND, Scope, Scoped, StrictnessLost,
     are_regions_ready, has_n_changed,
 };
-pub use replicas::{Fate, quorum_hosts, waits_for_disks};
+pub use removals::{Removals, SAVE_STRANDED, Split};
+pub use replicas::{Fate, quorum_hosts, regions_without_copy, waits_for_disks};
 pub use restore::Restore;
 pub use revocation::{REVOCATION_CHANGE_KIND, Revocation, Revocations};
 pub use runs::{

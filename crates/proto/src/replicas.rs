@@ -1,7 +1,7 @@
 //! Rules about the replicas of a partition, which nodes and [verdicts](crate::Holdings) share.
 
 use dynkv_quorum::{Groups, Hosts};
-use dynkv_ring::{Membership, NodeId, Regions};
+use dynkv_ring::{Membership, NodeId, PartitionId, Regions};
 
 use crate::{Buckets, Feature, Features, Holder, Quorum, Recoveries};
 
@@ -128,4 +128,15 @@ impl Buckets {
         let w = if self.quorum(bucket) == Quorum::Majority { n } else { self.get(bucket).w };
         n - w.saturating_sub(1).min(n / 2)
     }
+}
+
+/// The regions in which the ring plans a replica of a partition, but none of its `holders` is.
+pub fn regions_without_copy<'a>(
+    membership: &'a Membership,
+    partition: PartitionId,
+    holders: &[NodeId],
+) -> Vec<&'a str> {
+    let region_of = |node: &NodeId| membership.regions().of(node);
+    let planned = membership.ring().homes(partition).iter().filter_map(region_of);
+    planned.filter(|region| holders.iter().all(|it| region_of(it) != Some(region))).collect()
 }

@@ -12,7 +12,7 @@ use crate::{
     keeper_races, keepers, operators,
     plan::{FaultKind, Plan},
     plans::{self, data, garbage, membership, moving},
-    regions::scenarios as regions,
+    regions::{given_up, scenarios as regions},
     report::Report,
     run::run_plan,
     sick::{Fault, Layout, Operation, Row},
@@ -75,6 +75,10 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::RemoteStaysLocal
         | Bug::PairUnconfirmed
         | Bug::SealWaitsForEachRegion
+        | Bug::RemovedNodesAccepted
+        | Bug::SplitSidesMerged
+        | Bug::RemovalsInPieces
+        | Bug::DeadRegionOutlastsCopies
         | Bug::ReturnedNearDiskNotRead
         | Bug::YoungChangesForgotten => 5,
         _ if bug >= Bug::KeepersOfRingOnly => 3,
@@ -321,6 +325,11 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::RemoteStaysLocal => Some(regions::region_is_given_up),
         Bug::PairUnconfirmed => Some(regions::only_near_disk_returns),
         Bug::SealWaitsForEachRegion => Some(regions::only_far_replica_dies_during_a_move),
+        Bug::RemovedNodesAccepted => Some(given_up::living_region_is_removed),
+        Bug::SplitSidesMerged | Bug::RemovalsInPieces => {
+            Some(given_up::third_party_meets_both_sides)
+        }
+        Bug::DeadRegionOutlastsCopies => Some(given_up::dead_region_goes_before_any_copy),
         Bug::ReturnedNearDiskNotRead => Some(regions::one_of_two_near_volumes_returns),
         Bug::KeepersOfRingOnly | Bug::SilentKeeperStruckOff | Bug::ListsStayBehind => {
             Some(keepers::displaced_fallback_outlasts_a_move)

@@ -166,7 +166,13 @@ impl PlanReport {
     ) -> PlanReport {
         let unanswered = rows.iter().filter(|row| row.answer.is_err());
         let unanswered: Vec<NodeId> = unanswered.map(|row| row.info.id).collect();
-        let mut warnings: Vec<String> = plan.warnings().iter().map(ToString::to_string).collect();
+        // The ring does not know where a moving partition is.
+        let holds = |warning: &&ring::Warning| {
+            !matches!(warning, ring::Warning::MajorityGone { .. })
+                || risks.iter().any(|risk| risk.without_majority > 0)
+        };
+        let mut warnings: Vec<String> =
+            plan.warnings().iter().filter(holds).map(ToString::to_string).collect();
         warnings.extend(super::layout::warnings(&plan));
         warnings.extend(risks.iter().flat_map(Risk::lines));
         if !without_address.is_empty() {

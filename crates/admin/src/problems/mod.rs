@@ -8,6 +8,7 @@ mod data;
 mod disks;
 mod nodes;
 mod quorums;
+mod removed;
 mod settings;
 mod waiting;
 
@@ -127,6 +128,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     let Survey { view, status, health, hints, transfers, redundancy, .. } = survey;
     let mut problems = disks::of_disks(redundancy);
     let disks_are_missing = problems.iter().any(|problem| problem.severity == Severity::Critical);
+    problems.extend(removed::of_removed(survey));
     problems.extend(of_nodes(view.digest(), view.features(), status, health));
     if view.membership().is_founded() {
         let w = view.buckets().get(DEFAULT_BUCKET).w.min(view.membership().replicas());

@@ -175,7 +175,9 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
     };
     let is_advice = matches!(kind, WarningKind::HotKey | WarningKind::Siblings);
     let problem = Problem::of(if is_advice { Advice } else { Warning }, code, node, text, help);
-    Problem { can_wait: code == "certificate", ..problem }
+    // These are reported once for the whole cluster.
+    let follows = matches!(kind, WarningKind::Split | WarningKind::Stranded);
+    Problem { can_wait: code == "certificate", follows, ..problem }
 }
 
 /// `text` as one argument of a command, so that a shell executes no part of a user's key.

@@ -1,11 +1,14 @@
 //! The reasons for which a node serves no requests.
 
-use dynkv_proto::{Failure, FailureCode};
+use dynkv_proto::{Failure, FailureCode, SAVE_STRANDED};
 use dynkv_ring::{FoundingId, NodeId};
 use thiserror::Error;
 
 /// Why a node cannot connect to another one that has a certificate of another CA.
 pub(crate) const OTHER_CA: &str = "its certificate is of another CA than that of this node";
+
+/// How a node has departed that has handed over all its data.
+pub(super) const LEFT: &str = "has left";
 
 /// Why a node serves no requests.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -55,7 +58,8 @@ pub enum NotServing {
     },
     /// It is no longer a member.
     #[error(
-        "node {node} {how} cluster {cluster}, and its id cannot be used again: stop it. To use this machine again, start a node with another id, its own certificate, and another data directory"
+        "node {node} {how} cluster {cluster}, and its id cannot be used again: stop it.{} To use this machine again, start a node with another id, its own certificate, and another data directory",
+        if .how == LEFT { String::new() } else { format!(" Keep its data directory, because acknowledged writes may be stranded there. To save them, {SAVE_STRANDED}.") }
     )]
     Gone {
         /// This node.

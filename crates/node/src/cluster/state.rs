@@ -7,7 +7,7 @@ use std::sync::{
 
 use bytes::Bytes;
 use dynkv_net::RevocationList;
-use dynkv_proto::{FeatureSet, NodeInfo};
+use dynkv_proto::{FeatureSet, NodeInfo, Split};
 use dynkv_ring::{Departure, Entry, History};
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
@@ -18,7 +18,8 @@ use crate::{
         configurations::Configurations,
         disk,
         founding::{Record, Search},
-        serving::NotServing,
+        removed::Removed,
+        serving::{LEFT, NotServing},
         stored_history::{self, StoredHistory},
         view::View,
     },
@@ -31,6 +32,8 @@ use crate::{
 pub(crate) enum HistoryError {
     #[error(transparent)]
     Entries(#[from] dynkv_ring::HistoryError),
+    #[error(transparent)]
+    Split(#[from] Split),
     #[error("this node belongs to no founding")]
     NotFounded,
     #[error("the history could not be stored: {0}")]
@@ -88,7 +91,8 @@ pub(crate) struct Cluster {
     /// Features of the protocol that this node knows.
     pub(crate) knows: FeatureSet,
     pub(super) storage: Arc<dyn Storage>,
-    view: RwLock<Arc<View>>,
+    pub(super) view: RwLock<Arc<View>>,
+    pub(super) removed: Mutex<Removed>,
     pub(crate) addresses: Addresses,
     pub(super) changed: ChangeNotifier,
     pub(crate) configurations: Arc<Configurations>,
@@ -132,6 +136,7 @@ impl Cluster {
             name,
             knows,
             storage,
+            removed: Mutex::new(Removed::new(&view.history)),
             view: RwLock::new(Arc::new(view)),
             configurations,
             addresses,
@@ -171,7 +176,7 @@ impl Cluster {
         }
         if let Some(departure) = membership.departure(&self.me.id) {
             let how = match departure {
-                Departure::Left => "has left".into(),
+                Departure::Left => LEFT.into(),
                 Departure::Removed => "was removed from".into(),
                 Departure::Replaced(by) => format!("was replaced by {by} in"),
             };
@@ -226,6 +231,7 @@ impl Cluster {
     /// Merges `other` into the history. Returns whether it contained new entries, which are on disk
     /// then.
     pub(crate) async fn merge_history(&self, other: &History) -> Result<bool, HistoryError> {
+        self.take_removals(other)?;
         self.change_history(|_, history| history.merge(other).map_err(HistoryError::from)).await
     }
 
@@ -240,7 +246,9 @@ impl Cluster {
             entries = make(view)?;
             let added: Result<usize, dynkv_ring::HistoryError> =
                 entries.iter().map(|entry| history.insert(entry.clone()).map(usize::from)).sum();
-            added.map_err(|error| E::from(error.into()))
+            let added = added.map_err(HistoryError::from)?;
+            self.take_removals(history).map_err(HistoryError::from)?;
+            Ok::<_, E>(added)
         })
         .await?;
         Ok(entries)
@@ -267,6 +275,7 @@ impl Cluster {
     /// Replaces the view. Its history must be on disk.
     pub(super) fn publish(&self, view: View) {
         tracing::info!(view = %view.digest, entries = view.history.len(), "the membership history has grown");
+        self.removed.lock().follow(&view.history);
         // First, so that each partition of a founded cluster has a configuration.
         self.configurations.follow(&view);
         if let Some(list) = self.revocations.get() {

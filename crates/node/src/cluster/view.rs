@@ -1,10 +1,12 @@
 //! The membership history and what follows from it.
 
+use std::collections::BTreeSet;
+
 use dynkv_proto::{
     Buckets, Digest, Failure, FailureCode, Features, Recoveries, are_keepers_limited,
     are_regions_ready, has_n_changed,
 };
-use dynkv_ring::{History, Layout, Membership, NodeId, most_hosts};
+use dynkv_ring::{Departure, History, Layout, Membership, NodeId, most_hosts};
 
 use super::Hosts;
 
@@ -18,6 +20,8 @@ pub(crate) struct View {
     pub(crate) features: Features,
     pub(crate) hosts: Hosts,
     pub(crate) recoveries: Recoveries,
+    /// The nodes that were removed or replaced.
+    pub(crate) removed: BTreeSet<NodeId>,
     pub(crate) digest: Digest,
     /// The number of entries that change n or name regions.
     pub(crate) layouts: u32,
@@ -74,7 +78,9 @@ impl View {
         let recoveries = Recoveries::fold(&history);
         let layouts = membership.other_entries().iter().filter_map(|it| Layout::of(it.change()));
         let (layouts, are_regions_ready) = (layouts.count() as u32, are_regions_ready(&membership));
+        let removed = membership.departed().filter(|(_, how)| *how != Departure::Left);
         View {
+            removed: removed.map(|(node, _)| node).collect(),
             are_keepers_limited: are_keepers_limited(&membership),
             has_n_changed: has_n_changed(&membership),
             history,

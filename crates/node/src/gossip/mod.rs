@@ -1,5 +1,6 @@
 //! Gossip with other nodes: rounds, seeds, and connections that stay open.
 
+mod removals;
 mod revocations;
 mod rounds;
 mod seeds;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::{
     cluster::{Cluster, NotServing},
     core::Core,
-    gossip::service::Gossip,
+    gossip::{removals, service::Gossip},
     peers::{PeerError, expiry_warnings},
     tasks,
 };
@@ -34,7 +34,13 @@ impl Gossip {
     /// Runs until the node stops its gossip.
     pub(crate) async fn run_rounds(self: Arc<Self>) {
         let core = &self.core;
-        tokio::join!(rounds(core), review(core), store(core));
+        tokio::join!(
+            rounds(core),
+            review(core),
+            store(core),
+            removals::fetch(core),
+            removals::probe(core)
+        );
     }
 
     /// Exchanges with all other members at once, so that an operator's change does not wait for the

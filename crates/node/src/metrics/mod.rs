@@ -117,7 +117,7 @@ metrics! {
     hints: Gauge = Gauge::default(), "Hints stored for other nodes";
     hint_bytes: Gauge = Gauge::default(), "Bytes of the states in the hints stored for other nodes";
     oldest_hint_seconds: Gauge = Gauge::default(), "Age of the oldest hint that this node stores; 0 without hints";
-    region_lag_seconds: Family<RegionLabel, Gauge<f64, AtomicU64>> = Family::default(), "How far the slowest node of a region is behind this node: the age of the oldest hint for it, or else the usual time of its writes";
+    region_lag_seconds: Family<RegionLabel, Gauge<f64, AtomicU64>> = Family::default(), "How far the slowest node of a region is behind this node: the age of the oldest hint for it, or else the usual time of its writes. A region has no value until it has a copy of all its partitions";
     hints_kept: Counter = Counter::default(), "States stored as hints";
     hints_delivered: Counter = Counter::default(), "Hints delivered to the disks of their targets, and removed";
     hints_changed: Counter = Counter::default(), "Hints that changed during their delivery, and were kept";

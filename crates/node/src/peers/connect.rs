@@ -315,6 +315,15 @@ impl Peers {
             .filter(|it| !it.past().agrees_with(view.recoveries.past())))
     }
 
+    /// The history of a removed node, if it still runs at its last address.
+    pub(crate) async fn history_at(&self, node: &NodeInfo) -> Option<History> {
+        let ours = self.cluster.view().recoveries.founding_among_nodes(self.cluster.founding()?);
+        let connection = self.dial(&node.address, Expect::Node(node.id)).await.ok()?;
+        connection.founding().filter(|theirs| *theirs == ours)?;
+        let reply = ask(&connection, &View { view: Default::default() }).await.ok()?;
+        History::from_bytes(&reply.history?).ok()
+    }
+
     /// Notes that `peer` has another past, and stops serving if most hosts have it.
     /// So a host that is restored by mistake stops only itself.
     fn give_way_to_majority(&self, peer: NodeId, founding: FoundingId, past: (u16, Option<u64>)) {

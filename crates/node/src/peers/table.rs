@@ -232,13 +232,16 @@ impl Peers {
         Ok((answer.message()?, answer.body))
     }
 
-    /// Checks that the peer knows the feature to which a request belongs. If this node itself lacks
-    /// an enabled feature, it may only gossip.
+    /// Checks that the peer was not removed, and knows the feature to which a request belongs. If
+    /// this node itself lacks an enabled feature, it may only gossip.
     fn may_ask(&self, node: NodeId, kind: u16) -> Result<(), PeerError> {
         if let Some(refused @ NotServing::Feature { .. }) = self.cluster.refused()
             && kind != kinds::GOSSIP
         {
             return Err(PeerError::NotServing(refused.clone()));
+        }
+        if self.cluster.excludes(&node) {
+            return Err(PeerError::Unreachable("it was removed from the cluster".into()));
         }
         let Some(feature) = Feature::of_kind(kind) else { return Ok(()) };
         match self

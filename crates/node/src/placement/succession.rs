@@ -30,6 +30,19 @@ pub(crate) fn next(
     next
 }
 
+/// The replicas that were not removed, if they may serve by themselves until the `planned` ones are
+/// ready: if they are as many, or if they are three and the regions of the others are gone.
+pub(crate) fn survivors(view: &View, members: &[Holder], planned: usize) -> Option<Vec<Holder>> {
+    let (removed, left): (Vec<Holder>, Vec<Holder>) =
+        members.iter().cloned().partition(|it| view.removed.contains(&it.node));
+    let region_of = |node: &NodeId| view.membership.regions().of(node);
+    let is_region_gone = |it: &Holder| {
+        view.membership.members().all(|other| region_of(&other.member.id) != region_of(&it.node))
+    };
+    let suffice = left.len() >= planned || left.len() >= 3 && removed.iter().all(is_region_gone);
+    (suffice && view.layouts > 0 && !planted::is(Bug::DeadRegionOutlastsCopies)).then_some(left)
+}
+
 /// Whether the replicas that stay must read the sealed ones. They must if the partition or one of
 /// its regions loses replicas, because smaller quorums tolerate fewer replicas that lack a write.
 pub(crate) fn shrinks(view: &View, members: &[Holder], next: &[Holder]) -> bool {

@@ -45,7 +45,7 @@ use crate::{
     core::Core,
     placement::{
         all_placed, has_its_disk, is_up, losses, receives,
-        succession::{Freshness, next, shrinks},
+        succession::{Freshness, next, shrinks, survivors},
         target,
     },
     planted::{self, Bug},
@@ -138,6 +138,13 @@ impl Reconfiguration {
                 && !wanted.iter().all(|it| is_usable(it) && target.contains(it))
             {
                 wanted.clone_from(&members.holders);
+            }
+            // Quorums count removed replicas, so those must not stay until a long copy ends.
+            if wanted.iter().any(|it| view.removed.contains(&it.node))
+                && let Some(survivors) = survivors(&view, &members.holders, target.len())
+                && survivors.iter().all(is_usable)
+            {
+                wanted = survivors;
             }
             let electorate = Electorate::of(&view, &members, candidates.gone(&view, &members));
             let up: Vec<NodeId> =

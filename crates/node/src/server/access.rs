@@ -20,6 +20,15 @@ pub(super) fn admit(
     debug_assert_eq!(feature, Feature::of_kind(frame.kind), "senders expect another feature");
     check_right(peer, right)?;
     check_serving(core, peer, frame.kind)?;
+    // Gossip tells a removed node of its removal, and takes nothing from it.
+    if right == Right::Replicate
+        && frame.kind != kinds::GOSSIP
+        && let Some(node) = peer.node_id().filter(|node| core.cluster.excludes(node))
+    {
+        core.cluster.note_excluded(*node);
+        let message = format!("node {node} was removed from the cluster");
+        return Err(Failure::not_done(FailureCode::NotServing, message));
+    }
     feature.map_or(Ok(()), |feature| features::check_kind(core, frame.kind, feature))?;
     // A piece needs the ticket of a `BeginFetch`, which is logged.
     if right == Right::Administer && frame.kind != kinds::FETCH_PIECE {

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use dynkv_net::RequestBytes;
-use dynkv_proto::{Digest, HealthReply, Holding, HoldingReply, StatusReply, ViewReply, Warning};
+use dynkv_proto::{
+    Digest, HealthReply, Holding, HoldingReply, StatusReply, ViewReply, Warning,
+    regions_without_copy,
+};
 use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
@@ -134,6 +137,16 @@ fn set_region_lags(core: &Core, view: &View) {
         };
         let lag = lags.get_or_create(&RegionLabel { region: region.into() });
         lag.set(lag.get().max(seconds));
+    }
+    // Hints say nothing of a partition that a region has yet to copy.
+    let regions = view.membership.regions();
+    if !regions.is_empty() && !all_placed(core) {
+        for partition in view.membership.partitions().ids() {
+            let holders = core.configurations.members(partition);
+            for region in regions_without_copy(&view.membership, partition, &holders.homes) {
+                lags.remove(&RegionLabel { region: region.into() });
+            }
+        }
     }
 }
 

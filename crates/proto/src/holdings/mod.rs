@@ -140,6 +140,14 @@ impl Holdings {
         self.membership.partitions().ids().filter_map(|id| Some((id, self.of(id)?)))
     }
 
+    /// The regions that have yet to copy some of their partitions.
+    pub fn regions_without_copy(&self) -> BTreeSet<&str> {
+        let moving = self.iter().filter(|(_, it)| !it.is_planned);
+        moving
+            .flat_map(|(at, it)| crate::regions_without_copy(&self.membership, at, &it.homes()))
+            .collect()
+    }
+
     /// The names of the buckets that were set, after the empty name. That stands for all others.
     pub fn buckets(&self) -> Vec<&str> {
         let set = self.buckets.iter().map(|(name, _)| name);

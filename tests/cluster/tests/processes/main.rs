@@ -23,6 +23,7 @@ mod failover;
 mod faults;
 mod fleet;
 mod founding;
+mod given_up;
 mod history;
 mod hosts;
 mod http;

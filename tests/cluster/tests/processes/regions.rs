@@ -33,7 +33,7 @@ fn dev_runs_two_regions() {
 }
 
 /// Runs a command in which `~` stands for the folder of the fleet.
-fn run(fleet: &Fleet, line: &str) -> CommandOutput {
+pub(crate) fn run(fleet: &Fleet, line: &str) -> CommandOutput {
     fleet.run(&Vec::from_iter(line.replace('~', &fleet.text("")).split_whitespace()))
 }
 

@@ -1,5 +1,6 @@
 //! Clusters with two regions. Nodes, zones and clients with even indexes are in the east.
 
+pub mod given_up;
 pub mod scenarios;
 
 use std::time::Duration;

@@ -6,7 +6,7 @@ use dynkv_client::{Client, Watch, WatchEvent};
 use dynkv_proto::Quorum;
 use dynkv_ring::Change;
 use dynkv_sim::{
-    regions::{self, EAST, ROUND_TRIP, WEST, commit, set_n, until_placed},
+    regions::{self, EAST, ROUND_TRIP, WEST, commit, given_up, set_n, until_placed},
     world::{World, simulate},
 };
 use futures_util::future::join_all;
@@ -201,4 +201,24 @@ fn watch_of_both_sides_stalls_during_a_cut() {
         assert!(healed.contains(&"Progress".into()), "{healed:?}");
         assert_eq!(healed.iter().rfind(|it| *it != "Progress").unwrap(), "east+west");
     });
+}
+
+#[test]
+fn regions_that_removed_each_other_both_serve() {
+    first_seeds(4).for_each(|seed| given_up::regions_remove_each_other(seed).unwrap());
+}
+
+#[test]
+fn third_party_takes_one_side() {
+    first_seeds(4).for_each(|seed| given_up::third_party_meets_both_sides(seed).unwrap());
+}
+
+#[test]
+fn removed_region_keeps_its_stranded_writes() {
+    first_seeds(4).for_each(|seed| given_up::living_region_is_removed(seed).unwrap());
+}
+
+#[test]
+fn removal_of_a_region_restores_quorums_first() {
+    first_seeds(4).for_each(|seed| given_up::dead_region_goes_before_any_copy(seed).unwrap());
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynkv_admin::problems;
+use dynkv_admin::{Survey, problems};
 use dynkv_proto::{BucketQuorum, Quorum};
 use dynkv_ring::{Change, PartitionId, Position};
 use dynkv_sim::{
@@ -144,5 +144,26 @@ fn cut_during_a_join_names_the_sealed_partitions() {
         let sloppy = client.with_quorum(Quorum::None);
         sloppy.put("b", key.clone(), "v").await.unwrap();
         sloppy.get("b", key).await.unwrap();
+    });
+}
+
+#[test]
+fn region_has_no_lag_before_it_has_its_copies() {
+    simulate(async {
+        let mut world = World::new(1, 2);
+        world.zones = 2;
+        world.create_cluster(8, 1, 1).await;
+        let client = world.client(Duration::from_secs(3)).await;
+        regions::name(&world, &client).await;
+        let has_lag = |world: &World| world.node(0).unwrap().metrics().contains("region=\"west\"");
+        let is_copying =
+            async || Survey::take(&client).await.holdings.regions_without_copy().contains("west");
+        world.kill(1);
+        regions::commit(&client, [Change::Join(world.member(1)), regions::set_n(2)]).await;
+        assert!(!has_lag(&world) && is_copying().await);
+        world.start(1);
+        regions::until_placed(&world).await;
+        sleep(Duration::from_secs(3)).await;
+        assert!(has_lag(&world) && !is_copying().await);
     });
 }

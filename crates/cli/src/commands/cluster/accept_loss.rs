@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use dynkv_admin::Survey;
+use dynkv_client::proto::Holder;
 use dynkv_client::ring::NodeId;
 
 use crate::connection::Connection;
@@ -15,7 +16,8 @@ use crate::output;
 /// Give up lost disks, and all writes that only they hold
 ///
 /// A partition waits if most of its replicas were started on other disks. If the former disks still
-/// exist, start the nodes on them instead. Needs an admin's certificate.
+/// exist, start the nodes on them instead. For a removed node, the command only ends the warning of
+/// stranded writes. Needs an admin's certificate.
 #[derive(Debug, Args)]
 pub(super) struct AcceptLoss {
     /// The nodes whose former disks are gone for good, as `dyn diag` names them
@@ -35,7 +37,11 @@ impl AcceptLoss {
         awaited.sort_by_key(|disk| (disk.node, disk.disk));
         awaited.dedup();
         let mut others: BTreeSet<NodeId> = awaited.iter().map(|disk| disk.node).collect();
-        if let Some(node) = self.nodes.iter().find(|node| !others.contains(node)) {
+        let is_awaited = self.nodes.iter().any(|node| others.contains(node));
+        let stranded = survey.stranded().into_iter();
+        awaited.extend(stranded.map(|node| Holder { node, disk: Holder::FIRST_DISK }));
+        let is_unknown = |node: &&NodeId| awaited.iter().all(|disk| disk.node != **node);
+        if let Some(node) = self.nodes.iter().find(is_unknown) {
             return Err(CliError::Refused(format!(
                 "no partition waits for a disk of {node}, so nothing was changed; awaited are those of: {}",
                 names(&others)
@@ -47,8 +53,9 @@ impl AcceptLoss {
         client.accept_loss(awaited).await.map_err(failed)?;
         wait_until_known(&client).await;
         output::line(match others.is_empty() {
-false => format!("the loss is accepted; partitions still wait for the disks of {}", names(&others)),
-true => "the loss is accepted: the partitions continue with what is left, and `dyn import` of an export restores missing keys".into(),
+            _ if !is_awaited => "`dyn diag` no longer warns of stranded writes on these nodes".into(),
+            false => format!("the loss is accepted; partitions still wait for the disks of {}", names(&others)),
+            true => "the loss is accepted: the partitions continue with what is left, and `dyn import` of an export restores missing keys".into(),
         })?;
         Ok(Exit::Ok)
     }

@@ -81,7 +81,7 @@ impl Status {
         // Only a matrix shows the peers that are up.
         let has_matrix =
             dynkv_admin::hosts::all(client.view().membership()).len() <= MATRIX_NODES_MAX;
-        let Survey { view, status: rows, health, transfers, hints, .. } =
+        let Survey { view, status: rows, health, transfers, hints, holdings, .. } =
             Survey::take_with(client, !has_matrix).await;
         let mut problems = of_nodes(view.digest(), view.features(), &rows, &health);
         problems.extend(of_copies(&transfers));
@@ -98,7 +98,7 @@ impl Status {
         let mut text = format!("{}\n{table}", summary(client));
         let regions = dynkv_admin::regions::all(view.membership());
         if !regions.is_empty() {
-            text += &format!("\n\n{}", regions::table(&regions, &rows, &hints));
+            text += &format!("\n\n{}", regions::table(&regions, &rows, &hints, &holdings));
         }
         if let Some(peers) = peers {
             text += &format!("\n\n{peers}");

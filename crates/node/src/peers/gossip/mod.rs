@@ -4,6 +4,7 @@
 mod configurations;
 mod identity;
 mod inner;
+mod screen;
 mod state;
 #[cfg(test)]
 mod tests;

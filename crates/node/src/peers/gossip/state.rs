@@ -23,6 +23,7 @@ use crate::{
         configurations::CarriedConfigurations,
         identity::Identity,
         inner::{Changes, Inner},
+        screen::screen,
         wire::{self, HistoryEntry, Holders, Id},
     },
 };
@@ -45,6 +46,8 @@ pub(crate) struct GossipState {
     pub(crate) grown: Notify,
     /// Notified when gossip may have received new configurations, which must be adopted.
     pub(crate) configured: Notify,
+    /// The latest node whose message had a new removal, and the notice that there is one.
+    removal: (Mutex<Option<NodeId>>, Notify),
 }
 
 /// What this node knows of the health of another.
@@ -91,6 +94,7 @@ impl GossipState {
             due: Notify::new(),
             grown: Notify::new(),
             configured: Notify::new(),
+            removal: Default::default(),
             cluster,
         };
         gossiper.lock().announce();
@@ -142,6 +146,30 @@ impl GossipState {
             let _ = inner.gossip.payload_mut().0.insert(entry);
             self.due.notify_one();
         }
+    }
+
+    /// Waits for a message with a new removal, and returns its sender.
+    pub(crate) async fn sender_of_removal(&self) -> NodeId {
+        loop {
+            self.removal.1.notified().await;
+            if let Some(sender) = self.removal.0.lock().take() {
+                return sender;
+            }
+        }
+    }
+
+    /// Receives all entries of a history at once, so that they are also stored together.
+    pub(crate) fn take_history(&self, history: &History) {
+        let entries = Vec::from_iter(history.entries().cloned().map(HistoryEntry::from));
+        let mut inner = self.lock();
+        for entry in entries {
+            if !inner.gossip.payload().0.contains(&entry) {
+                // The set has room for as many entries as the history.
+                let _ = inner.gossip.payload_mut().0.insert(entry);
+            }
+        }
+        self.due.notify_one();
+        self.grown.notify_one();
     }
 
     /// Spreads a configuration.
@@ -213,7 +241,7 @@ impl GossipState {
         from: NodeId,
         message: &[u8],
     ) -> Result<Option<Bytes>, DecodeError> {
-        let message = wire::decode(message)?;
+        let mut message = wire::decode(message)?;
         if self.is_silent() {
             return Ok(None);
         }
@@ -221,6 +249,10 @@ impl GossipState {
         let (answer, changes) = {
             let mut inner = self.lock();
             inner.gossip.payload_mut_quietly().1.is_quiet = self.cluster.view().is_large();
+            if screen(&self.cluster, &inner.gossip.payload().0, from, &mut message) {
+                *self.removal.0.lock() = Some(from);
+                self.removal.1.notify_one();
+            }
             let known = inner.gossip.payload().1.map.digest();
             let handled = inner.handle(from, message, now, &self.metrics);
             if inner.gossip.payload().1.map.digest() != known {
