@@ -30,7 +30,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     ReconfigPrepare ReconfigPrepareReply ReconfigReady ReconfigReadyReply Repair RepairReply
     RepairStatus RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList ReplicaListReply
     BucketSizes BucketSizesReply
-    Redundancy RedundancyReply DiskUse DiskUseReply Holding HoldingReply
+    Redundancy RedundancyReply DiskUse DiskUseReply Holding HoldingReply Expiring ExpiringReply
     Refill GcOffer GcOfferReply Enrol EnrolReply RollCall RollCallReply KeeperList KeeperListReply
     GcAskKeeper GcAskKeeperReply
     BucketLoad BucketLoadReply KeyLoad KeyLoadReply

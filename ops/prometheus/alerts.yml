@@ -80,6 +80,27 @@ groups:
             `dyn status` says which one. Issue it again with `dyn cert node`, and copy it to its
             host: see "Renew certificates" in docs/deploy.md.
 
+      - alert: DynkvCredentialExpires
+        expr: >-
+          min by (job, client, credential) (dynkv_credential_expiry_time_seconds)
+          - time() < 7 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            The {{ $labels.credential }} of {{ $labels.client }} is in use, and expires in
+            {{ $value | humanizeDuration }}
+          description: >-
+            `dyn diag` prints the command that renews it with the same rights.
+
+      - alert: DynkvAddressesOutdated
+        expr: dynkv_outdated_addresses > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The seeds or the HTTPS certificate of node {{ $labels.node }} are outdated
+          description: >-
+            `dyn diag` names the addresses. Also correct them in the cluster files of applications.
+
       - alert: DynkvClockWrong
         expr: abs(dynkv_clock_error_ms) > 0
         for: 5m

@@ -47,6 +47,7 @@ pub struct Keys {
     /// Any so many replicas have all writes.
     enough: u8,
     list: List,
+    key_bytes_max: usize,
     is_listed: bool,
     has_gap: bool,
     /// The rest of the latest page, and whether enough replicas have listed it.
@@ -67,12 +68,23 @@ impl Keys {
             options,
             enough,
             list: client.list(bucket).all_writes().timeout(options.page_timeout),
+            key_bytes_max: usize::MAX,
             is_listed: false,
             has_gap: false,
             unread: VecDeque::new(),
             is_page_complete: true,
             gets: JoinSet::new(),
         }
+    }
+
+    /// Exports only the keys that begin with `prefix`.
+    pub fn with_prefix(self, prefix: &str) -> Keys {
+        Keys { list: self.list.prefix(prefix.to_owned()), ..self }
+    }
+
+    /// Exports only this key.
+    pub fn only(self, key: &str) -> Keys {
+        Keys { key_bytes_max: key.len(), ..self.with_prefix(key) }
     }
 
     /// The next step; `None` after the last one.
@@ -99,7 +111,8 @@ impl Keys {
                     None => self.is_listed = true,
                     Some(Ok(page)) => {
                         self.is_page_complete = page.complete;
-                        self.unread.extend(page.keys.into_iter().map(Vec::from));
+                        let keys = page.keys.into_iter().map(Vec::from);
+                        self.unread.extend(keys.filter(|key| key.len() <= self.key_bytes_max));
                     }
                     Some(Err(why)) => {
                         return Some(Step::Gap(format!("a partition is missing: {why}")));

@@ -4,12 +4,18 @@ use dynkv_client::Client;
 use dynkv_client::proto::{HintTotals, HintsReply};
 use dynkv_client::ring::NodeId;
 
-use crate::nodes::{NodeAnswer, answer_time, ask_each, member_ids};
+use crate::nodes::{NodeAnswer, answer_time, ask_each, glance_time, member_ids};
 use crate::report::reports;
 
 /// Asks all members for the number of their hints.
 pub async fn report(client: &Client) -> HintsReport {
-    HintsReport::of(client.cluster(), &ask_all(client, &member_ids(&client.view())).await)
+    HintsReport::of(client.cluster(), &glance(client).await)
+}
+
+/// Like [`ask_all`] for all members, but it waits only about a second for a silent one.
+pub async fn glance(client: &Client) -> Vec<NodeAnswer<HintsReply>> {
+    let limit = glance_time(client);
+    ask_each(client, &member_ids(&client.view()), |node| client.hints(node).timeout(limit)).await
 }
 
 /// Asks all of `fallbacks` for the number of their hints.

@@ -7,6 +7,7 @@ pub mod export;
 pub mod features;
 pub mod hints;
 pub mod hosts;
+pub mod live;
 pub mod load;
 pub mod locate;
 pub mod members;

@@ -10,7 +10,8 @@ use dynkv_client::{Client, ClusterView};
 use serde::Serialize;
 
 use crate::error::AdminError;
-use crate::nodes::{NodeAnswer, Question, answer_time, ask_each, check_founded};
+use crate::live::{self, Live};
+use crate::nodes::{NodeAnswer, Question, REASON_WITHIN, answer_time, ask_each, check_founded};
 use crate::report::reports;
 use crate::ring::address_of;
 
@@ -32,16 +33,20 @@ pub async fn report(
         are_keepers_limited(view.membership()).then(|| view.membership().fallbacks(partition));
     let mut place =
         Place::of(&view, bucket, key, partition.0, homes, few.as_ref().unwrap_or(&nodes));
-    let holders = client.holders(partition, answer_time(client)).await;
+    let live = Live::take(client).await;
+    let holders = live.holders.get(partition.0 as usize).cloned().flatten();
     place.holders = holders.as_ref().map(|all| all.iter().map(|id| Node::of(&view, id)).collect());
+    let listed = place.home_replicas.iter_mut().chain(&mut place.fallbacks);
+    listed.chain(place.holders.iter_mut().flatten()).for_each(|it| it.state = live.state(&it.node));
     if versions {
         let homes = holders.as_deref().unwrap_or(homes);
         // A node that leaves is no longer in the preference list.
         let leaving = homes.iter().filter(|id| !nodes.contains(id));
         let leaving = leaving.filter(|id| view.membership().member(id).is_some());
         let nodes: Vec<NodeId> = nodes.iter().chain(leaving).copied().collect();
-        let limit = answer_time(client);
         let ask = |node| -> Question<_> {
+            let is_down = live.state(&node) == live::State::Down;
+            let limit = if is_down { REASON_WITHIN } else { answer_time(client) };
             Box::pin(client.inspect_key(node, bucket, key.to_vec()).timeout(limit).with_details())
         };
         let mut details = BTreeMap::new();
@@ -102,6 +107,8 @@ reports! {
         /// Its region.
         #[serde(skip_serializing_if = "Option::is_none")]
         region: Option<String> = view.membership().regions().of(id).map(String::from),
+        /// Whether it is up.
+        state: live::State = live::State::Down,
     }
 
     /// The answer of one node, compared with `all` answers.

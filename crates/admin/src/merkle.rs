@@ -1,13 +1,18 @@
 //! The differences between two nodes, found with their Merkle trees.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dynkv_client::Client;
 use dynkv_client::proto::{DiffKey, DiffReply, DiffSide, Relation, TreesReply};
 use dynkv_client::ring::NodeId;
+use serde::Serialize;
 
 use crate::error::AdminError;
-use crate::nodes::{Question, check_known};
+use crate::live::{Live, State};
+use crate::nodes::{
+    Question, ask_each, check_founded, check_known, check_refused, glance_time, unanswered,
+};
 use crate::report::reports;
 
 /// Compares one partition, or all that both nodes store, and lists up to `keys` keys that differ.
@@ -24,6 +29,17 @@ pub async fn report(
         let text = format!("{node} cannot be compared with itself: name two nodes");
         return Err(AdminError::Invalid(text));
     }
+    // The comparison may take long, so its time limit says nothing about a dead node.
+    let limit = glance_time(client);
+    let answers = ask_each(client, &[node, peer], |it| client.status(it).timeout(limit)).await;
+    let what = format!("merkle diff {node} {peer}");
+    match unanswered(&answers).first() {
+        Some((silent, error)) if *silent == node => {
+            return Err(AdminError::of(what)((*error).clone()));
+        }
+        Some((_, error)) => return Err(AdminError::Refused(format!("{what}: {error}"))),
+        None => {}
+    }
     let mut diff = client.diff(node, peer).timeout(timeout);
     if let Some(partition) = partition {
         diff = diff.partition(partition);
@@ -31,8 +47,80 @@ pub async fn report(
     if let Some(limit) = keys {
         diff = diff.keys(limit);
     }
-    let reply = diff.await.map_err(AdminError::of(format!("merkle diff {node} {peer}")))?;
+    let reply = diff.await.map_err(AdminError::of(what))?;
     Ok(Differences::of(&reply, peer, keys.is_some()))
+}
+
+/// The roots of all replicas, compared with each other.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Comparison {
+    /// The number of partitions whose replicas were all compared, and are equal.
+    pub equal: u32,
+    /// The partitions whose replicas differ, each with its groups of equal ones, the largest first.
+    pub differing: BTreeMap<u32, Vec<Replicas>>,
+    /// The partitions of which a replica could not be compared.
+    pub skipped: Vec<u32>,
+    /// The nodes of those replicas, each with the reason.
+    pub without: BTreeMap<NodeId, &'static str>,
+}
+
+/// Replicas of a partition that have the same root.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Replicas {
+    /// Their nodes.
+    pub nodes: Vec<NodeId>,
+    /// The number of their records, with tombstones.
+    pub records: u64,
+}
+
+/// Compares all replicas of one partition, or of each. The nodes need not reach each other.
+pub async fn compare_all(client: &Client, only: Option<u32>) -> Result<Comparison, AdminError> {
+    check_founded(client)?;
+    let (live, view) = (Live::take(client).await, client.view());
+    let count = view.ring().partitions();
+    if let Some(wrong) = only.filter(|it| *it >= count.get()) {
+        let text = format!("there is no partition {wrong}: name one from 0 to {}", count.get() - 1);
+        return Err(AdminError::Invalid(text));
+    }
+    let asked =
+        Vec::from_iter(live.states.keys().copied().filter(|it| live.state(it) < State::NotServing));
+    let answers = ask_each(client, &asked, |node| trees(client.clone(), node, None)).await;
+    let mut roots = BTreeMap::new();
+    for reply in check_refused("merkle diff", answers)?.into_iter().flat_map(|row| row.answer) {
+        roots.extend(reply.trees.into_iter().map(|tree| ((reply.node, tree.partition), tree)));
+    }
+    let mut all = Comparison::default();
+    for (id, holders) in
+        count.ids().zip(&live.holders).filter(|(it, _)| only.is_none_or(|only| only == it.0))
+    {
+        // A planned replica that has no copy yet is not equal either.
+        let nodes = BTreeSet::from_iter(holders.iter().flatten().chain(view.ring().homes(id)));
+        let (mut groups, mut is_whole) = (BTreeMap::<u128, Replicas>::new(), true);
+        for node in nodes {
+            let tree = roots.get(&(*node, id.0));
+            if let Some((root, records)) = tree.and_then(|it| Some((it.root?, it.entries))) {
+                groups
+                    .entry(root.0)
+                    .or_insert(Replicas { nodes: Vec::new(), records })
+                    .nodes
+                    .push(*node);
+                continue;
+            }
+            let is_up = live.state(node) == State::Up;
+            all.without.insert(*node, if is_up { "no tree yet" } else { live.state(node).text() });
+            is_whole = false;
+        }
+        all.skipped.extend((!is_whole).then_some(id.0));
+        all.equal += u32::from(is_whole && groups.len() == 1);
+        if groups.len() > 1 {
+            let mut groups = Vec::from_iter(groups.into_values());
+            groups.sort_by_key(|it| (usize::MAX - it.nodes.len(), it.nodes[0]));
+            all.differing.insert(id.0, groups);
+        }
+    }
+    Ok(all)
 }
 
 /// Reads the root of one partition, or all roots of a node, page by page.

@@ -26,7 +26,7 @@ const DOWN_ANSWER_WITHIN: Duration = Duration::from_millis(400);
 
 /// The time limit of the second request to a node that did not answer. It only returns the reason,
 /// which the client knows already.
-const REASON_WITHIN: Duration = Duration::from_millis(10);
+pub(crate) const REASON_WITHIN: Duration = Duration::from_millis(10);
 
 /// How many nodes are asked which nodes are down.
 const WITNESSES_MAX: usize = 4;
@@ -82,6 +82,16 @@ pub fn answer_time(client: &Client) -> Duration {
     let options = client.options();
     let attempt = Duration::from_millis(options.net.connect_timeout_ms.into());
     options.timeout.min(ANSWER_WITHIN).min(attempt * 5 / 4)
+}
+
+/// The time limit in a view that a person waits for. Each member adds the time of a handshake. A
+/// client with more than the default timeout waits for [`answer_time`].
+pub fn glance_time(client: &Client) -> Duration {
+    let members = client.view().membership().members().len() as u64;
+    match client.options().timeout > dynkv_client::Options::default().timeout {
+        true => answer_time(client),
+        false => answer_time(client).min(Duration::from_millis(1200 + 3 * members)),
+    }
 }
 
 /// A request under way, as the client returns it.

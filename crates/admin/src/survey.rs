@@ -4,13 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dynkv_client::proto::{
-    DiskUseReply, FailureCode, HealthReply, HintsReply, Holdings, RedundancyReply, TransfersReply,
-    Warning, WarningKind,
+    DiskUseReply, ExpiringCredential, FailureCode, HealthReply, HintsReply, Holdings,
+    RedundancyReply, TransfersReply, Warning, WarningKind,
 };
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error, metric_samples};
 
-use crate::nodes::{NodeAnswer, NodeStatus, Question, Round, answer_time, holdings, members};
+use crate::nodes::{
+    NodeAnswer, NodeStatus, Question, Round, answer_time, ask_each, glance_time, holdings,
+    member_ids, members,
+};
+use crate::problems::{may_miss_puts, silent_seeds};
 use crate::snapshots::{self, SnapshotsReport};
 use crate::usage::{self, Usage};
 
@@ -38,6 +42,12 @@ pub struct Survey {
     pub snapshots: SnapshotsReport,
     /// The disks that hold the partitions.
     pub holdings: Holdings,
+    /// The credentials in use that end soon.
+    pub(crate) expiring: Vec<NodeAnswer<Vec<ExpiringCredential>>>,
+    /// The seeds of this client that lead to no node. Only a diagnosis looks for them.
+    pub(crate) silent_seeds: Vec<String>,
+    /// The buckets with keys, if a diagnosis has found that the default quorums do not overlap.
+    pub(crate) buckets: BTreeSet<String>,
 }
 
 impl Survey {
@@ -97,7 +107,27 @@ impl Survey {
             disk_use,
             quotas,
             snapshots,
+            expiring: Vec::new(),
+            silent_seeds: Vec::new(),
+            buckets: BTreeSet::new(),
         }
+    }
+
+    /// Like [`take`](Survey::take), with the further questions of a diagnosis.
+    pub(crate) async fn take_all(client: &Client) -> Survey {
+        let (view, limit) = (client.view(), glance_time(client));
+        let ids = member_ids(&view);
+        let expiring = ask_each(client, &ids, |node| -> Question<_> {
+            let client = client.clone();
+            Box::pin(async move { client.expiring(node, limit).await })
+        });
+        let buckets = async {
+            may_miss_puts(view.buckets(), "", view.ring()).then_some(())?;
+            Some(client.list_buckets().timeout(limit).await.ok()?.buckets)
+        };
+        let (survey, expiring, silent_seeds, buckets) =
+            tokio::join!(Box::pin(Survey::take(client)), expiring, silent_seeds(client), buckets);
+        Survey { expiring, silent_seeds, buckets: buckets.unwrap_or_default(), ..survey }
     }
 }
 

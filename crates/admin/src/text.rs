@@ -59,6 +59,23 @@ pub fn quota(bytes: Option<u64>) -> String {
     format!("{}{unit}", bytes / size)
 }
 
+/// `a, b and c`
+pub fn list<T: std::fmt::Display>(items: &[T]) -> String {
+    match items {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", join(first)),
+        _ => join(items),
+    }
+}
+
+/// The first eight items, and the number of the others.
+pub fn some<T: std::fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
+    let mut items = items.into_iter();
+    match (join(items.by_ref().take(8)), items.count()) {
+        (first, 0) => first,
+        (first, more) => format!("{first} and {more} more"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -32,19 +32,27 @@ pub(crate) enum AddressError {
 impl Address {
     /// Reads `BUCKET/KEY`; with `hex`, the key is written in hexadecimal.
     pub(crate) fn parse(text: &str, hex: bool) -> Result<Address, AddressError> {
-        let (bucket, key) = text.split_once('/').unwrap_or((DEFAULT_BUCKET, text));
-        check_bucket_name(bucket)?;
-        if key.is_empty() {
-            return Err(AddressError::EmptyKey { text: text.to_owned() });
-        }
-        let key = if hex {
-            HEXLOWER_PERMISSIVE
-                .decode(key.as_bytes())
-                .map_err(|_| AddressError::Hex { text: key.to_owned() })?
-        } else {
-            key.as_bytes().to_vec()
+        Address::from_bytes(text.as_bytes(), hex)
+    }
+
+    /// Like [`parse`](Address::parse), for a key that need not be UTF-8.
+    pub(crate) fn from_bytes(text: &[u8], hex: bool) -> Result<Address, AddressError> {
+        let lossy = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        let (bucket, key) = match text.iter().position(|byte| *byte == b'/') {
+            Some(at) => (lossy(&text[..at]), &text[at + 1..]),
+            None => (DEFAULT_BUCKET.into(), text),
         };
-        Ok(Address { bucket: bucket.to_owned(), key })
+        check_bucket_name(&bucket)?;
+        if key.is_empty() {
+            return Err(AddressError::EmptyKey { text: lossy(text) });
+        }
+        let key = match hex {
+            true => HEXLOWER_PERMISSIVE
+                .decode(key)
+                .map_err(|_| AddressError::Hex { text: lossy(key) })?,
+            false => key.to_vec(),
+        };
+        Ok(Address { bucket, key })
     }
 }
 

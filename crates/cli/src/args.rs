@@ -1,9 +1,10 @@
 //! The command line.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{Parser, Subcommand};
+use clap::{FromArgMatches, Parser, Subcommand};
 
 use crate::commands;
 use crate::daemon::logging::{self, LogOptions};
@@ -102,6 +103,25 @@ impl Command {
     }
 }
 
+/// Reads a command line. The connection options may also stand before the command.
+pub(crate) fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let root = crate::command();
+    let word = |at: usize| args.get(at).map(|it| it.to_string_lossy()).unwrap_or_default();
+    let mut first = 1;
+    while matches!(word(first).split('=').next(), Some("--cluster" | "--timeout" | "--region")) {
+        first += if word(first).contains('=') { 1 } else { 2 };
+    }
+    let (mut command, mut end) = (&root, first);
+    while let Some(below) = command.find_subcommand(&*word(end)) {
+        (command, end) = (below, end + 1);
+    }
+    // Other commands give these names other meanings.
+    if command.get_arguments().any(|it| it.get_help_heading() == Some("Connection")) {
+        args[1..end].rotate_left(first - 1);
+    }
+    Cli::from_arg_matches(&root.try_get_matches_from(args)?)
+}
+
 /// Prints help and versions to stdout. Usage errors go to stderr on one line, like all other
 /// errors.
 pub(crate) fn report(error: &clap::Error) -> ExitCode {
@@ -127,6 +147,9 @@ fn usage_message(error: &clap::Error) -> String {
         return "an argument is not UTF-8: give such a key with --key-hex, and such a value as @FILE or - (stdin)".into();
     }
     let text = error.to_string();
+    if text.contains("argument '--prefix'") && text.contains("dyn delete") {
+        return "delete has no --prefix: use `dyn bucket empty BUCKET --prefix TEXT`".into();
+    }
     let mut message = Vec::new();
     // A command with two usages has both in one paragraph. The first is enough.
     let paragraphs = text.split("\n\n").map(|paragraph| match paragraph.starts_with("Usage:") {
@@ -147,13 +170,11 @@ fn usage_message(error: &clap::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
     fn command_definition_is_consistent() {
-        Cli::command().debug_assert();
+        crate::command().debug_assert();
     }
 
     #[test]
@@ -161,6 +182,10 @@ mod tests {
         for (line, expected) in [
             ("dyn put k", "<VALUE>"),
             ("dyn get", "usage: dyn get"),
+            ("dyn delete --prefix a", "bucket empty"),
+            ("dyn get k --stdin", "cannot be used"),
+            ("dyn --cluster f cert ca --dir d", "--cluster"),
+            ("dyn --cluster", "--cluster"),
             ("dyn delet k", "'delete'"),
             ("dyn get k --jsn", "'--json'"),
             ("dyn get k --timeout never", "500ms"),
@@ -182,7 +207,7 @@ mod tests {
             ("dyn transfers limit 5", "or none"),
             ("dyn cert client x --role root --ca d --out f --seed h:1", "reader"),
         ] {
-            let error = Cli::try_parse_from(line.split(' ')).unwrap_err();
+            let error = parse(line.split(' ').map(OsString::from).collect()).unwrap_err();
             let message = usage_message(&error);
             assert!(message.contains(expected) && !message.contains('\n'), "{line}: {message}");
             assert!(!message.starts_with("error"), "{message}");

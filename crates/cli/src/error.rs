@@ -116,7 +116,7 @@ impl CliError {
             | CliError::NodeCertificate { .. }
             | CliError::File { .. }
             | CliError::Usage(_)
-            | CliError::Value(ValueError::NoFile | ValueError::Read { .. })
+            | CliError::Value(ValueError::NoFile | ValueError::NoText | ValueError::Read { .. })
             | CliError::Connect(ConnectError::ClusterFile(_) | ConnectError::NoSeeds { .. }) => {
                 Exit::Usage
             }

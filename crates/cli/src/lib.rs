@@ -15,8 +15,10 @@ mod exit;
 mod expiry;
 mod fields;
 mod files;
+mod help;
 mod import;
 mod json;
+mod keys;
 mod nodes;
 mod output;
 mod quorum;
@@ -36,7 +38,7 @@ use std::ffi::OsString;
 use std::io;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 
 use crate::args::Cli;
 use crate::error::CliError;
@@ -48,7 +50,7 @@ pub use crate::import::{count_import_entries, count_import_rows};
 ///
 /// Data goes to stdout, everything else to stderr. A closed stdout or stderr causes no panic.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let cli = match Cli::try_parse_from(args) {
+    let cli = match args::parse(args.into_iter().collect()) {
         Ok(cli) => cli,
         Err(error) => return args::report(&error),
     };
@@ -77,5 +79,5 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// assert!(dyn_command.find_subcommand("put").is_some());
 /// ```
 pub fn command() -> clap::Command {
-    Cli::command()
+    help::add(Cli::command())
 }

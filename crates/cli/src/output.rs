@@ -90,6 +90,11 @@ fn may_colour() -> bool {
         && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
+/// Whether stdout is a terminal. Unit tests inherit the terminal of `cargo test`, and ignore it.
+pub(crate) fn is_for_people() -> bool {
+    io::stdout().is_terminal() && !cfg!(test)
+}
+
 /// A table without lines. The columns `numbers` are aligned to the right.
 pub(crate) fn table<const N: usize>(
     header: [&str; N],
@@ -100,30 +105,42 @@ pub(crate) fn table<const N: usize>(
     table_of(header, numbers, rows.into_iter().map(Vec::from).collect())
 }
 
-/// A [`table`] without its last column, if that is empty in all rows.
+/// A [`table`] without the columns that have these titles.
+pub(crate) fn table_without<const N: usize>(
+    left_out: &[&str],
+    header: [&str; N],
+    numbers: &[usize],
+    rows: Vec<[String; N]>,
+) -> String {
+    let kept = Vec::from_iter((0..N).filter(|at| !left_out.contains(&header[*at])));
+    let numbers = Vec::from_iter((0..kept.len()).filter(|at| numbers.contains(&kept[*at])));
+    let cells = |row: &[String; N]| kept.iter().map(|at| row[*at].clone()).collect();
+    table_of(cells(&header.map(str::to_uppercase)), &numbers, rows.iter().map(cells).collect())
+}
+
+/// A [`table`] without its column `region`, if that is empty in all rows.
 pub(crate) fn table_with_optional<const N: usize>(
     header: [&str; N],
     numbers: &[usize],
     rows: Vec<[String; N]>,
 ) -> String {
-    let width = N - usize::from(rows.iter().all(|row| row[N - 1].is_empty()));
-    let rows = rows.iter().map(|row| row[..width].to_vec()).collect();
-    table_of(header.map(str::to_uppercase)[..width].to_vec(), numbers, rows)
+    let is_used =
+        (0..N).any(|at| header[at] == "region" && rows.iter().any(|it| !it[at].is_empty()));
+    table_without(if is_used { &[] } else { &["region"] }, header, numbers, rows)
 }
 
 /// A [`table`] whose number of columns is known only at run time. Headings stay as they are.
 pub(crate) fn table_of(header: Vec<String>, numbers: &[usize], rows: Vec<Vec<String>>) -> String {
     let rows: Vec<Vec<String>> =
         rows.into_iter().map(|row| row.iter().map(|cell| one_line(cell)).collect()).collect();
-    // Unit tests inherit the terminal of `cargo test`.
-    match io::stdout().is_terminal() && !cfg!(test) {
+    match is_for_people() {
         true => fitted(&header, numbers, &rows, screen::width()),
         false => aligned(&header, numbers, &rows),
     }
 }
 
 /// The columns of `rows` for which `header` has a title.
-fn aligned(header: &[String], numbers: &[usize], rows: &[Vec<String>]) -> String {
+pub(crate) fn aligned(header: &[String], numbers: &[usize], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(header);
     table.add_rows(rows.iter().map(|row| row.iter().take(header.len())));

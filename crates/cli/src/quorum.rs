@@ -53,7 +53,12 @@ pub(crate) struct ReadQuorum {
 
 impl ReadQuorum {
     pub(crate) fn apply(self, get: Get) -> Get {
-        self.pr.into_iter().fold(self.r.into_iter().fold(get, Get::r), Get::pr)
+        self.set(get, Get::r, Get::pr)
+    }
+
+    /// Applies the given options with these methods of a request.
+    pub(crate) fn set<T>(self, request: T, r: fn(T, u8) -> T, pr: fn(T, u8) -> T) -> T {
+        self.pr.into_iter().fold(self.r.into_iter().fold(request, r), pr)
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-pub(crate) use dynkv_admin::text::{bytes, count, duration, join, ttl, utc};
+pub(crate) use dynkv_admin::text::{bytes, count, duration, join, some, ttl, utc};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -31,6 +31,29 @@ pub(crate) fn printable(text: &str) -> String {
         } else {
             out.push(c);
         }
+    }
+    out
+}
+
+/// Any bytes as printable text, from which `printf %b` makes the same bytes again.
+pub(crate) fn escaped(bytes: &[u8]) -> String {
+    let mut out = String::with_capacity(bytes.len());
+    let octal = |out: &mut String, bytes: &[u8]| {
+        for byte in bytes {
+            let digits = [0, byte >> 6, byte >> 3 & 7, byte & 7];
+            out.push('\\');
+            out.extend(digits.map(|digit| char::from(b'0' + digit)));
+        }
+    };
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c {
+                '\\' | '\t' | '\n' | '\r' => out.extend(c.escape_default()),
+                _ if controls_terminal(c) => octal(&mut out, c.encode_utf8(&mut [0; 4]).as_bytes()),
+                _ => out.push(c),
+            }
+        }
+        octal(&mut out, chunk.invalid());
     }
     out
 }

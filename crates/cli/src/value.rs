@@ -1,19 +1,43 @@
 //! Values on the command line: literal, from a file or from stdin.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
 
+use clap::Args;
 use dynkv_client::proto::CONTEXT_BYTES_MAX;
 use thiserror::Error;
 
 use crate::text::bytes;
 
+/// The value argument of a command.
+#[derive(Debug, Args)]
+pub(crate) struct ValueArgument {
+    /// The value: the text itself, @FILE, or - for stdin (@@x for text that begins with @; write
+    /// -- before text that begins with -)
+    #[arg(allow_negative_numbers = true)]
+    value: OsString,
+    /// Store the argument as it is, also if it is - or begins with @
+    #[arg(long)]
+    literal: bool,
+}
+
+impl ValueArgument {
+    /// See [`ValueSource::open`].
+    pub(crate) fn open(&self) -> Result<OpenValue, ValueError> {
+        match self.literal {
+            true => ValueSource::Text(self.value.as_encoded_bytes().into()).open(),
+            false => ValueSource::parse(self.value.to_str().ok_or(ValueError::NoText)?)?.open(),
+        }
+    }
+}
+
 /// The source of a value for `put`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ValueSource {
     /// The argument itself; `@@x` stands for `@x`.
-    Text(String),
+    Text(Vec<u8>),
     /// `@FILE`.
     File(PathBuf),
     /// `-`.
@@ -27,8 +51,10 @@ pub(crate) enum ValueError {
         "'@' needs a file name: write @FILE for a file's content, or @@ for a value that begins with @"
     )]
     NoFile,
+    #[error("the value is not UTF-8: add --literal, or give it as @FILE or - (stdin)")]
+    NoText,
     #[error(
-        "cannot read {what} ({source}): check the path and its permissions, or write @@ for a value that begins with @"
+        "cannot read {what} ({source}): check the path and its permissions, or add --literal for a value that begins with @"
     )]
     Read { what: String, source: io::Error },
     #[error(
@@ -42,9 +68,9 @@ impl ValueSource {
     pub(crate) fn parse(text: &str) -> Result<ValueSource, ValueError> {
         match text.strip_prefix('@') {
             _ if text == "-" => Ok(ValueSource::Stdin),
-            None => Ok(ValueSource::Text(text.to_owned())),
+            None => Ok(ValueSource::Text(text.into())),
             Some("") => Err(ValueError::NoFile),
-            Some(literal) if literal.starts_with('@') => Ok(ValueSource::Text(literal.to_owned())),
+            Some(literal) if literal.starts_with('@') => Ok(ValueSource::Text(literal.into())),
             Some(path) => Ok(ValueSource::File(path.into())),
         }
     }
@@ -52,10 +78,9 @@ impl ValueSource {
     /// Opens the source. Done first, so that a wrong path is reported before anything happens.
     pub(crate) fn open(self) -> Result<OpenValue, ValueError> {
         Ok(match self {
-            ValueSource::Text(text) => OpenValue {
-                what: "the value".into(),
-                reader: Box::new(io::Cursor::new(text.into_bytes())),
-            },
+            ValueSource::Text(text) => {
+                OpenValue { what: "the value".into(), reader: Box::new(io::Cursor::new(text)) }
+            }
             ValueSource::Stdin => OpenValue { what: "stdin".into(), reader: Box::new(io::stdin()) },
             ValueSource::File(path) => {
                 let what = path.display().to_string();

@@ -91,7 +91,13 @@ pub(crate) async fn ask<M: Message, T: Send>(
             problem => Error::Certificate { node, problem: Box::new(problem) },
         });
     }
-    answer
+    match (answer, target) {
+        (Err(Error::Connect { message }), Target::Node(node)) => {
+            let message = message.replacen("no node can be", &format!("node {node} cannot be"), 1);
+            Err(Error::Connect { message: message.replacen("the nodes run", "it runs", 1) })
+        }
+        (answer, _) => answer,
+    }
 }
 
 /// A member that has just reached another one. A member that is cut off would accept a change, too,

@@ -470,6 +470,11 @@ impl Client {
         self.inner.pool.endpoint().close().await;
     }
 
+    /// The addresses at which the client looks for its cluster.
+    pub fn seeds(&self) -> Vec<String> {
+        self.inner.seeds.read().clone()
+    }
+
     /// Replaces the seeds, unless `seeds` is empty. The client asks them when none of the nodes
     /// that it knows answers, for example because all have moved. Seeds that are host names
     /// follow their nodes without this.

@@ -1,11 +1,17 @@
 //! The client's own certificate, and the credentials that its cluster has revoked.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dynkv_net::{Credential, Identity, IdentityError, RevocationList};
+use dynkv_proto::{Expiring, ExpiringCredential};
 use dynkv_ring::NodeId;
 
-use crate::{Client, ClusterFile, ClusterFileError};
+use crate::admin::Recipient;
+use crate::attempts::RetryPolicy::Read;
+use crate::inner::deadline;
+use crate::maintenance::ask_node;
+use crate::{Client, ClusterFile, ClusterFileError, Error};
 
 impl Client {
     /// Takes over the certificate and the seeds of a renewed cluster file. Requests in progress
@@ -46,6 +52,30 @@ impl Client {
     /// The certificate that `node` has presented. `None` without a connection to it.
     pub fn credential_of(&self, node: NodeId) -> Option<Arc<Credential>> {
         self.inner.pool.connected(node).map(|connection| connection.credential().clone())
+    }
+
+    /// Asks a node for the credentials of clients that are in use, and end within 14 days.
+    ///
+    /// # Errors
+    /// [`Error`] if the node does not answer within `timeout`, or is older than 0.1.5.
+    pub async fn expiring(
+        &self,
+        node: NodeId,
+        timeout: Duration,
+    ) -> Result<Vec<ExpiringCredential>, Error> {
+        let (to, until) = (Recipient::Node(node), deadline(&self.inner, Some(timeout)));
+        Ok(ask_node(&self.inner, &to, until, Read, &Expiring::default()).await?.used)
+    }
+
+    /// For a gateway: tells a node which such credentials its callers use. The node forgets them
+    /// after 30 s.
+    ///
+    /// # Errors
+    /// [`Error`] if no node of 0.1.5 or later takes the report.
+    pub async fn report_expiring(&self, used: Vec<ExpiringCredential>) -> Result<(), Error> {
+        let (mut request, until) = (Expiring::default(), deadline(&self.inner, None));
+        request.used = used;
+        ask_node(&self.inner, &Recipient::AnyNode, until, Read, &request).await.map(drop)
     }
 
     /// The revocations in all [views](Client::view) that the client has had.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     ContextToken, Digest, Element, FailureCode, Feature, Frame, FullGetReply, Hops, Lifetime,
-    Lives, PutId, Quorum, ReadPurpose, Touch, display_dot, tag_of,
+    Lives, Outcome, PutId, Quorum, ReadPurpose, Touch, display_dot, tag_of,
 };
 use dynkv_ring::Position;
 use dynkv_vclock::HybridTime;
@@ -53,6 +53,7 @@ pub struct Get {
     w: Option<u8>,
     purpose: Option<ReadPurpose>,
     witness: Witness,
+    is_for_write: bool,
 }
 
 /// When a home replica must confirm that the key is absent.
@@ -78,6 +79,7 @@ impl Get {
             w: None,
             purpose: None,
             witness: Witness::UnlessAllDown,
+            is_for_write: false,
         }
     }
 
@@ -157,6 +159,33 @@ impl Get {
     pub fn before_put(mut self) -> Get {
         self.purpose = Some(ReadPurpose::BeforePut);
         self
+    }
+
+    /// Says that the read serves a write with this `w`, or with the bucket's. If fewer than the
+    /// bucket's `r` replicas answer within a quarter of the time, `w` replicas are enough, so that
+    /// the read does not fail where the write can succeed. With [`r`](Get::r) this has no effect.
+    pub fn for_write(mut self, w: Option<u8>) -> Get {
+        (self.is_for_write, self.w) = (true, w);
+        self
+    }
+
+    /// The number of replicas to fall back on, if it is below the bucket's `r`.
+    fn smaller_r(&self) -> Option<u8> {
+        (self.is_for_write && self.r.is_none()).then_some(())?;
+        let view = self.inner.view();
+        let bucket = view.buckets().get(&self.bucket);
+        let r = self.w.unwrap_or(bucket.w.max(bucket.pr)).max(self.pr.unwrap_or(0)).max(1);
+        (r < bucket.r).then_some(r)
+    }
+
+    async fn run_or_with(mut self, r: u8) -> Result<Fetched, Error> {
+        let until = deadline(&self.inner, self.timeout);
+        let left = || until.saturating_duration_since(Instant::now());
+        self.is_for_write = false;
+        match self.clone().timeout(left() / 4).await {
+            Err(error) if error.outcome() == Outcome::NotDone => self.r(r).timeout(left()).await,
+            ended => ended,
+        }
     }
 
     async fn run_witnessed(self) -> Result<Fetched, Error> {
@@ -258,6 +287,9 @@ impl IntoFuture for Get {
     type IntoFuture = Pin<Box<dyn Future<Output = Result<Fetched, Error>> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
+        if let Some(r) = self.smaller_r() {
+            return Box::pin(self.run_or_with(r));
+        }
         match self.witness {
             Witness::UnlessAllDown => Box::pin(self.run()),
             _ => Box::pin(self.run_witnessed()),

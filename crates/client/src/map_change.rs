@@ -59,6 +59,8 @@ pub struct ChangeMap {
     lifetime: Lifetime,
     is_window: bool,
     retry: bool,
+    r: Option<u8>,
+    pr: Option<u8>,
     w: Option<u8>,
     dw: Option<u8>,
     pw: Option<u8>,
@@ -81,6 +83,8 @@ impl ChangeMap {
             lifetime: Lifetime::OfBucket,
             is_window: false,
             retry: false,
+            r: None,
+            pr: None,
             w: None,
             dw: None,
             pw: None,
@@ -215,6 +219,19 @@ impl ChangeMap {
         self
     }
 
+    /// The number of replicas that must answer if the change reads its context. Default: see
+    /// [`Get::for_write`].
+    pub fn r(mut self, r: u8) -> ChangeMap {
+        self.r = Some(r);
+        self
+    }
+
+    /// The number of home replicas among them. Default: the bucket's `pr`.
+    pub fn pr(mut self, pr: u8) -> ChangeMap {
+        self.pr = Some(pr);
+        self
+    }
+
     /// The time limit, including the read and retries. Default:
     /// [`Options::timeout`](crate::Options::timeout).
     pub fn timeout(mut self, timeout: Duration) -> ChangeMap {
@@ -257,7 +274,8 @@ impl ChangeMap {
             let assigned = self.elements.iter().filter(|element| element.value.is_some());
             let assigned = BTreeSet::from_iter(assigned.map(|element| &element.field));
             let removes = self.clears || self.replaced.iter().any(|it| !assigned.contains(it));
-            let get = if removes { get.witnessed() } else { get.before_put() };
+            let get = if removes { get.witnessed() } else { get.before_put() }.for_write(self.w);
+            let get = self.pr.into_iter().fold(self.r.into_iter().fold(get, Get::r), Get::pr);
             let left = deadline.saturating_duration_since(Instant::now());
             self.context = Some(get.timeout(left).await?.map()?.context);
         }

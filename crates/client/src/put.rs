@@ -22,29 +22,29 @@ use crate::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::inner::{Inner, deadline};
 use crate::key::check_key;
 use crate::request::{Answer, Routing, Target, read_reply};
-use crate::{Context, Error, Fetched, Trace};
+use crate::{Context, Error, Fetched, Replace, Trace};
 
 /// The common part of puts and deletes.
 #[derive(Clone)]
-struct Write {
-    inner: Arc<Inner>,
-    bucket: String,
-    key: Bytes,
+pub(crate) struct Write {
+    pub(crate) inner: Arc<Inner>,
+    pub(crate) bucket: String,
+    pub(crate) key: Bytes,
     value: Bytes,
-    tombstone: bool,
-    context: Option<Context>,
+    pub(crate) tombstone: bool,
+    pub(crate) context: Option<Context>,
     content_type: String,
     meta: BTreeMap<String, String>,
-    w: Option<u8>,
+    pub(crate) w: Option<u8>,
     dw: Option<u8>,
     pw: Option<u8>,
-    timeout: Option<Duration>,
-    put_id: Option<PutId>,
-    retry: bool,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) put_id: Option<PutId>,
+    pub(crate) retry: bool,
     lifetime: Lifetime,
-    if_tag: Option<Digest>,
-    times: Option<AttemptTimes>,
-    trace: Option<Trace>,
+    pub(crate) if_tag: Option<Digest>,
+    pub(crate) times: Option<AttemptTimes>,
+    pub(crate) trace: Option<Trace>,
 }
 
 impl Write {
@@ -71,7 +71,7 @@ impl Write {
         }
     }
 
-    async fn run(self) -> Result<Stored, Error> {
+    pub(crate) async fn run(self) -> Result<Stored, Error> {
         let Write {
             inner,
             bucket,
@@ -246,6 +246,12 @@ macro_rules! write_settings {
             pub fn context(mut self, context: &Context) -> $type {
                 self.0.context = Some(context.clone());
                 self
+            }
+
+            /// Reads the key first, and replaces all values that the read finds. Set the other
+            /// options before this one.
+            pub fn replacing(self) -> Replace {
+                Replace::new(self.0)
             }
 
             /// Writes only if the key still has exactly the values of this read, and replaces them.

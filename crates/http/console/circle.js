@@ -1,6 +1,6 @@
 // Draws the ring: a band for each home replica, with the partitions in the colours of their nodes.
 
-import { cluster, colourOf, hintsFor, moving, strangers } from "./cluster.js";
+import { areApart, cluster, colourOf, hintsFor, moving, strangers } from "./cluster.js";
 import { s } from "./dom.js";
 import { count as counted } from "./format.js";
 
@@ -86,38 +86,113 @@ function partitionAt(event) {
     return drawn.order[Math.floor(turn * cluster.ring.partitions)];
 }
 
-/** The nodes inside the ring, with lines for missing connections and arrows for hints. */
-function network(down) {
-    const nodes = cluster.ring.members.map(({ node }) => node);
-    if (nodes.length > NODES_MAX) return null;
-    const place = (node) => point((nodes.indexOf(node) + 0.5) / nodes.length, NODES_RADIUS);
-    const link = (kind, from, to, text) => {
-        if (!nodes.includes(from) || !nodes.includes(to)) return null;
-        const [x, y, toX, toY] = `${place(from)} ${place(to)}`.split(" ").map(Number);
-        const length = Math.hypot(toX - x, toY - y);
-        const angle = (Math.atan2(toY - y, toX - x) * 180) / Math.PI;
-        // Hints run beside the cut between the same nodes, and beside those of the other direction.
-        const [side, head] = kind === "hints" ? [13, "m-7 -4l7 4l-7 4"] : [0, ""];
-        const upright = Math.abs(angle) > 90 ? 180 : 0;
+/** The space between the nodes of a region, and between them and its frame. */
+const GAP = 4;
+
+/**
+ * What is drawn inside the ring: each region as a framed block of its nodes, or else each node by
+ * itself. A group has its centre, and `reach`, which is half its width and half its height.
+ */
+function groups() {
+    const { members, regions = [] } = cluster.ring;
+    const centre = (index, count, radius) =>
+        point((index + 0.5) / count, radius)
+            .split(" ")
+            .map(Number);
+    if (regions.length < 2) {
+        if (members.length > NODES_MAX) return [];
+        return members.map(({ node }, index) => ({
+            nodes: [node],
+            at: centre(index, members.length, NODES_RADIUS),
+            radius: NODE_RADIUS,
+            columns: 1,
+        }));
+    }
+    const [width, height] = regions.length === 2 ? [72, 124] : [66, 48];
+    return regions.map(({ region, nodes }, index) => {
+        const cell = (columns) =>
+            Math.min(width / columns, height / Math.ceil(nodes.length / columns), 42);
+        const columns = nodes.reduce((best, _, at) => (cell(at + 1) > cell(best) ? at + 1 : best), 1);
+        const rows = Math.ceil(nodes.length / columns);
+        return {
+            region,
+            nodes,
+            columns,
+            at: centre(regions.length - 1 - index, regions.length, regions.length === 2 ? 76 : 84),
+            radius: cell(columns) * 0.4,
+            reach: [columns, rows].map((cells) => (cells * cell(columns)) / 2 + GAP),
+        };
+    });
+}
+
+/** A line from the edge of one group to that of another, with a text beside it. */
+function link(kind, from, to, texts) {
+    const [[x, y], [toX, toY]] = [from.at, to.at];
+    const [length, turn] = [Math.hypot(toX - x, toY - y), Math.atan2(toY - y, toX - x)];
+    const edge = ({ reach, radius }) =>
+        reach
+            ? Math.min(reach[0] / Math.abs(Math.cos(turn)), reach[1] / Math.abs(Math.sin(turn)))
+            : radius + 3;
+    const angle = (turn * 180) / Math.PI;
+    const head = kind === "hints" ? "m-7 -4l7 4l-7 4" : "";
+    const upright = `translate(${length / 2}) rotate(${Math.abs(angle) > 90 ? 180 : 0})`;
+    return s(
+        "g",
+        { class: kind, transform: `translate(${x} ${y}) rotate(${angle})` },
+        s("path", { d: `M${edge(from)} 0H${length - edge(to)}${head}` }),
+        texts.map((text, line) => s("text", { transform: upright, y: line * 18 - 9 }, text)),
+    );
+}
+
+/** The one line between two groups, if connections are missing or hints wait. */
+function between(one, other) {
+    const hints = (from, to) =>
+        hintsFor()
+            .filter((it) => from.nodes.includes(it.from) && to.nodes.includes(it.target))
+            .reduce((sum, it) => sum + it.hints, 0);
+    const misses = (from, to) =>
+        from.nodes.some((node) => strangers(node).some((it) => to.nodes.includes(it)));
+    const [there, back] = [hints(one, other), hints(other, one)];
+    const waiting = there + back > 0 ? [counted(there + back, "hint")] : [];
+    if (misses(one, other) || misses(other, one)) {
+        const isWhole = !one.region || areApart(one.nodes, other.nodes);
+        return link("cut", one, other, [isWhole ? "cut" : "partly cut", ...waiting]);
+    }
+    const ends = there >= back ? [one, other] : [other, one];
+    return waiting.length > 0 && link("hints", ...ends, waiting);
+}
+
+function block({ region, nodes, at, radius, columns, reach = [0, 0] }, down) {
+    const [cell, rows] = [radius / 0.4, Math.ceil(nodes.length / columns)];
+    const member = (node, index) => {
+        const x = ((index % columns) - (columns - 1) / 2) * cell;
+        const y = (Math.floor(index / columns) - (rows - 1) / 2) * cell;
+        const [isDown, scale] = [down.includes(node), radius / NODE_RADIUS];
         return s(
             "g",
-            { class: kind, transform: `translate(${x} ${y}) rotate(${angle}) translate(0 ${side})` },
-            s("path", { d: `M${NODE_RADIUS + 3} 0H${length - NODE_RADIUS - 3}${head}` }),
-            s("text", { transform: `translate(${length * 0.42}) rotate(${upright})` }, text),
+            { class: colourOf(node), transform: `translate(${x} ${y}) scale(${scale})` },
+            s("circle", { r: NODE_RADIUS, class: isDown ? "pale" : null }),
+            s("text", {}, isDown ? `✕ ${node}` : node),
         );
     };
-    const pairs = nodes.flatMap((node) => strangers(node).map((it) => [node, it].sort().join(" ")));
+    const [x, y] = reach;
+    return s(
+        "g",
+        { transform: `translate(${at})` },
+        region && [
+            s("rect", { class: "region", x: -x, y: -y, width: 2 * x, height: 2 * y, rx: 10 }),
+            s("text", { y: -y - 8 }, region),
+        ],
+        nodes.map(member),
+    );
+}
+
+/** The nodes inside the ring, with lines for missing connections and arrows for hints. */
+function network(down) {
+    const all = groups();
     return [
-        [...new Set(pairs)].map((pair) => link("cut", ...pair.split(" "), "cut")),
-        hintsFor().map((it) => link("hints", it.from, it.target, counted(it.hints, "hint"))),
-        nodes.map((node) =>
-            s(
-                "g",
-                { class: colourOf(node), transform: `translate(${place(node)})` },
-                s("circle", { r: NODE_RADIUS, class: down.includes(node) ? "pale" : null }),
-                s("text", {}, down.includes(node) ? `✕ ${node}` : node),
-            ),
-        ),
+        all.map((one, index) => all.slice(index + 1).map((other) => between(one, other))),
+        all.map((group) => block(group, down)),
     ];
 }
 

@@ -93,10 +93,22 @@ export function strangers(node) {
         .map((status) => status.node);
 }
 
-/** Whether most of the other nodes have no connection to `node`. */
+/** Whether no node of one list has a connection to a node of the other. */
+export function areApart(some, others) {
+    const up = (nodes) => settled().flatMap(({ node }) => (nodes.includes(node) ? [node] : []));
+    const far = up(others);
+    return up(some).every((node) => {
+        const lost = strangers(node);
+        return far.every((other) => lost.includes(other));
+    });
+}
+
+/** Whether most of the other nodes of its region have no connection to `node`. */
 function isCutOff(node) {
-    const lost = strangers(node).length;
-    return lost > 0 && lost * 2 > settled().length - 1;
+    const region = cluster.ring.regions?.find(({ nodes }) => nodes.includes(node));
+    const isNear = (other) => !region || region.nodes.includes(other);
+    const lost = strangers(node).filter(isNear).length;
+    return lost > 0 && lost * 2 > settled().filter((it) => isNear(it.node)).length - 1;
 }
 
 /** The hints that other nodes keep for `node`, or for all nodes. */

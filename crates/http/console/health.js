@@ -6,15 +6,30 @@ import { count, number, printable, sentence } from "./format.js";
 /** The severities of `dyn diag`. */
 const LEVELS = { critical: "bad", warning: "fair", advice: "good" };
 
+/** The problems with their `nodes`. Equal ones of one host, or with one remedy, count once. */
+function causes() {
+    const hostOf = (node) => cluster.status.hosts.find(({ nodes }) => nodes.includes(node));
+    const found = [];
+    for (const it of cluster.problems.problems) {
+        const isSame = ({ problem, help, node }) =>
+            problem === it.problem && (help === it.help || hostOf(node) === hostOf(it.node));
+        const same = found.find(isSame);
+        if (same) same.nodes.push(it.node);
+        else found.push({ ...it, nodes: [it.node] });
+    }
+    return found;
+}
+
 /** The problems, worst first: `{level, title, detail, advice}`. Commands are between backquotes. */
 export function problems() {
-    return cluster.problems.problems.map(({ severity, node, problem, help }) => {
+    return causes().map(({ severity, node, nodes, problem, help }) => {
+        const names = nodes.length > 8 ? count(nodes.length, "node") : nodes.join(", ");
         const [title, ...rest] = printable(problem).split(": ");
         const detail = rest.length > 0 && `${sentence(rest.join(": "))}.`;
         return {
             level: LEVELS[severity],
-            title: node ? `${node}: ${title}` : sentence(title),
-            detail: [detail, node && backlog(node)].filter(Boolean).join(" "),
+            title: node ? `${names}: ${title}` : sentence(title),
+            detail: [detail, node && backlog(nodes)].filter(Boolean).join(" "),
             advice: sentence(printable(help)),
         };
     });
@@ -28,9 +43,9 @@ export const UNFOUNDED = {
     advice: "Name its members: `dyn cluster create --help`",
 };
 
-/** The writes that the other nodes keep for this one. */
-function backlog(node) {
-    const hints = hintsFor(node).reduce((sum, { hints }) => sum + hints, 0);
+/** The writes that the other nodes keep for these. */
+function backlog(nodes) {
+    const hints = nodes.flatMap((node) => hintsFor(node)).reduce((sum, { hints }) => sum + hints, 0);
     return hints > 0 && `${count(hints, "write")} ${hints === 1 ? "waits" : "wait"} as hints.`;
 }
 

@@ -233,7 +233,7 @@ pub fn buckets(found: &BucketNames, properties: &Buckets) -> Vec<Value> {
     let set = properties.iter().map(|(name, _)| name).filter(|name| properties.is_set(name));
     let with_ttl = properties.ttls_ms().chain(properties.quotas()).map(|(name, _)| name);
     names.extend(set.chain(with_ttl).chain(properties.with_delete_wins()).map(str::to_owned));
-    names.extend(properties.quorums().map(|(name, _)| name.to_owned()));
+    names.extend(properties.quorums().map(|(name, _)| name.to_owned()).filter(|it| !it.is_empty()));
     let has_keys = |name| json!({"has_keys": found.buckets.contains(name)});
     names.iter().map(|name| merged(bucket_with_ttl(name, properties), has_keys(name))).collect()
 }

@@ -27,8 +27,30 @@ const GRACE: Duration = Duration::from_secs(1);
 /// How often a gateway asks a node for new revocations.
 const REFRESH_PERIOD: Duration = Duration::from_secs(1);
 
-/// Keeps the revocations of `client` up to date, also while it sends no requests. Never returns.
-pub(crate) async fn follow_revocations(client: &Client) {
+/// How often a gateway repeats its report of credentials that end soon.
+const REPORT_PERIOD: Duration = Duration::from_secs(10);
+
+/// Learns revocations from the nodes, and tells them the credentials that end soon. Never returns.
+pub(crate) async fn follow_credentials(client: &Client) {
+    tokio::join!(follow_revocations(client), report_expiring(client));
+}
+
+async fn report_expiring(client: &Client) {
+    let (mut reported, mut at) = (Vec::new(), Instant::now());
+    loop {
+        sleep(REFRESH_PERIOD).await;
+        let used = client.revocations().expiring().all();
+        if !used.is_empty() && (used != reported || at.elapsed() >= REPORT_PERIOD) {
+            (reported, at) = (used.clone(), Instant::now());
+            if let Err(error) = client.report_expiring(used).await {
+                tracing::debug!(%error, "no node has taken the credentials that end soon");
+            }
+        }
+    }
+}
+
+/// Keeps the revocations of `client` up to date, also while it sends no requests.
+async fn follow_revocations(client: &Client) {
     loop {
         sleep(REFRESH_PERIOD).await;
         if let Err(error) = client.refresh().await {

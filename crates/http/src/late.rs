@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName};
-use dynkv_client::proto::{AttemptTimes, FailureCode};
-use dynkv_client::{Client, Error};
+use dynkv_client::Client;
+use dynkv_client::proto::AttemptTimes;
 use tokio::time::sleep;
 
 use crate::headers::text;
@@ -61,14 +61,4 @@ pub(crate) fn times(headers: &HeaderMap) -> Result<Option<AttemptTimes>, Problem
             Some(AttemptTimes::new(after_ms, deadline_ms))
         }
     })
-}
-
-/// Refuses an attempt that its caller has certainly given up.
-pub(crate) fn check(times: Option<AttemptTimes>, client: &Client) -> Result<(), Problem> {
-    let Some(deadline_ms) = times.and_then(|times| times.deadline_ms) else { return Ok(()) };
-    let Some(late_ms) = client.time_ms().and_then(|now_ms| now_ms.checked_sub(deadline_ms)) else {
-        return Ok(());
-    };
-    let message = format!("the Attempt-Deadline passed {late_ms} ms ago, so nothing was changed");
-    Err(Error::NotDone { code: FailureCode::Late, node: None, message }.into())
 }

@@ -189,7 +189,7 @@ impl Listener {
         let (mut connections, mut spares) = (Places::new(limit), Spares::new(limit));
         let mut stop = pin!(stop);
         // Boxed, so that it can be dropped: it may hold the client's turn to refresh.
-        let mut follow = Box::pin(lapse::follow_revocations(gateway.client()));
+        let mut follow = Box::pin(lapse::follow_credentials(gateway.client()));
         let mut follow_time = Box::pin(crate::late::follow_time(gateway.client()));
         loop {
             let can_accept = !connections.is_full() || !spares.is_full();

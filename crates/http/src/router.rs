@@ -236,7 +236,7 @@ async fn guard<F: Future<Output = Response<Body>>>(
     // A late emptying, too, could undo what its caller has done since. Writes of keys have their
     // own check, which knows whether they are repetitions.
     if operation == Operation::Other && !request.method().is_safe() {
-        let in_time = || late::check(late::times(request.headers())?, &gateway.client);
+        let in_time = || Ok(gateway.client.check_attempt(late::times(request.headers())?)?);
         checked = checked.and_then(|by| in_time().map(|()| by));
     }
     let mut audit = match &checked {

@@ -313,8 +313,11 @@ pub fn cluster_of_ca(cert_pem: &str) -> Result<String, CertsError> {
 /// # Errors
 /// [`CertsError::Read`].
 pub fn hosts_of(cert_pem: &str) -> Result<Vec<String>, CertsError> {
-    let der = certificate(cert_pem)?;
-    let parsed = parse(&der)?;
+    hosts_in(&certificate(cert_pem)?)
+}
+
+pub(crate) fn hosts_in(der: &CertificateDer<'_>) -> Result<Vec<String>, CertsError> {
+    let parsed = parse(der)?;
     let names = parsed.subject_alternative_name().map_err(read_error("certificate"))?;
     let host = |name: &GeneralName<'_>| match *name {
         GeneralName::DNSName(name) => Some(name.to_owned()),

@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::certs::{BACKDATED, name_of_token};
+use crate::expiring::ExpiringList;
 use crate::name::PeerName;
 use crate::verify::{CertificateError, dynkv_uri, not_after, tidy_pem};
 
@@ -34,7 +35,7 @@ pub struct Credential {
     name: Arc<PeerName>,
     serial: String,
     is_token: bool,
-    issued_s: u64,
+    pub(crate) issued_s: u64,
     not_after: SystemTime,
 }
 
@@ -124,6 +125,7 @@ impl fmt::Display for Credential {
 pub struct RevocationList {
     revocations: RwLock<Revocations>,
     is_stale: AtomicBool,
+    expiring: ExpiringList,
     /// Not a `watch`, which would make simulations nondeterministic.
     changed: Notify,
 }
@@ -152,7 +154,12 @@ impl RevocationList {
             return Err(CertificateError::Revoked);
         }
         let expired = CertificateError::Expired { not_after: credential.not_after };
-        credential.time_left().map(drop).ok_or(expired)
+        credential.time_left().map(|left| self.expiring.note(credential, left)).ok_or(expired)
+    }
+
+    /// The credentials that have passed a [check](RevocationList::check), and end soon.
+    pub fn expiring(&self) -> &ExpiringList {
+        &self.expiring
     }
 
     /// Waits until a credential is revoked or expires, and returns the reason.

@@ -147,6 +147,11 @@ impl Identity {
         self.0.roots.roots.iter().any(|root| other.0.roots.roots.contains(root))
     }
 
+    /// The names and addresses for which HTTPS clients accept the certificate.
+    pub fn hosts(&self) -> Vec<String> {
+        self.key().cert.first().and_then(|der| crate::certs::hosts_in(der).ok()).unwrap_or_default()
+    }
+
     pub(crate) fn key(&self) -> &Arc<CertifiedKey> {
         &self.0.key
     }

@@ -1,6 +1,10 @@
 //! What all subsystems of a node use.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+};
 
 use dynkv_proto::{Feature, Recoveries, Warning, WarningKind};
 use dynkv_ring::{FoundingId, NodeId};
@@ -46,6 +50,10 @@ pub(crate) struct Core {
     pub(crate) env: Arc<Env>,
     /// Whether the latest attempt to renew the certificates has failed.
     pub(crate) renewal_failed: Mutex<bool>,
+    /// The seeds at which no node has answered, although all members were connected.
+    pub(crate) outdated_seeds: Mutex<Vec<String>>,
+    /// Where this process answers HTTPS with the certificate of this node.
+    pub(crate) https: Mutex<Option<IpAddr>>,
     /// All nodes of this process, in the order of their start.
     pub(crate) neighbours: Mutex<Vec<NodeId>>,
     /// The last field, because fields are dropped in order, and the store must be closed before the
@@ -177,7 +185,27 @@ impl Core {
             neighbours::warnings(&self.cluster.view().membership, self.cluster.me.id, &nodes);
         let host = host.into_iter().map(|text| Warning::new(WarningKind::Host, text));
         let others = foundings.chain(self.cluster.removal_warnings());
+        let others = others.chain(self.seeds_warning()).chain(self.https_warning());
         others.chain(host).chain(clocks).chain(certificates).chain(journals).collect()
+    }
+
+    fn seeds_warning(&self) -> Option<Warning> {
+        let seeds = Some(self.outdated_seeds.lock().join(", ")).filter(|it| !it.is_empty())?;
+        Some(Warning::new(WarningKind::Seeds, format!("its settings have outdated seeds: {seeds}")))
+    }
+
+    /// Names cannot be judged, because they may lead to a proxy.
+    pub(crate) fn https_warning(&self) -> Option<Warning> {
+        let listening = (*self.https.lock())?;
+        let advertised = self.cluster.me.address.parse().ok().map(|it: SocketAddr| it.ip());
+        let own = if listening.is_unspecified() { advertised? } else { listening };
+        let hosts = self.peers.identity().hosts();
+        let named = Vec::from_iter(hosts.iter().filter_map(|host| host.parse::<IpAddr>().ok()));
+        let fits = named.iter().any(|it| *it == own || Some(*it) == advertised)
+            || named.iter().all(|it| *it == Ipv4Addr::LOCALHOST || *it == Ipv6Addr::LOCALHOST);
+        let text =
+            format!("its HTTPS certificate is for {}, but it runs at {own}", hosts.join(", "));
+        (!fits).then(|| Warning::new(WarningKind::Https, text))
     }
 
     /// A floor in the future shows that all clocks were ahead during garbage collection.

@@ -351,7 +351,9 @@ impl Buckets {
                 && let Ok(change) = BucketQuorum::from_payload(payload)
             {
                 match change.quorum {
-                    Quorum::None => buckets.quorums.remove(&change.bucket),
+                    default if default == buckets.quorum("") && !change.bucket.is_empty() => {
+                        buckets.quorums.remove(&change.bucket)
+                    }
                     quorum => buckets.quorums.insert(change.bucket, quorum),
                 };
             } else if let Change::Other { kind: BUCKET_TTL_KIND, payload } = entry.change()
@@ -399,10 +401,11 @@ impl Buckets {
 
     /// The quorum of requests that name none. [`BucketQuorum`] sets it.
     pub fn quorum(&self, bucket: &str) -> Quorum {
-        self.quorums.get(bucket).copied().unwrap_or_default()
+        self.quorums.get(bucket).or_else(|| self.quorums.get("")).copied().unwrap_or_default()
     }
 
-    /// The buckets with a [named quorum](Buckets::quorum), sorted by name.
+    /// The buckets with a [named quorum](Buckets::quorum), sorted by name. In a cluster of
+    /// `dyn dev --regions`, the empty name has the quorum of all other buckets.
     pub fn quorums(&self) -> impl Iterator<Item = (&str, Quorum)> {
         self.quorums.iter().map(|(name, quorum)| (name.as_str(), *quorum))
     }

@@ -34,6 +34,10 @@ pub enum WarningKind {
     Split,
     /// Nodes have run after their removal, and may have writes that the cluster lacks.
     Stranded,
+    /// No node answers at some of its seeds, although all members are up.
+    Seeds,
+    /// The certificate of its HTTPS listener is for other addresses.
+    Https,
     /// Any other subject, including those of newer versions.
     #[serde(other)]
     Other,

@@ -12,7 +12,7 @@ use std::time::Duration;
 use dynkv_client::proto::{
     BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
     BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketQuorum, BucketQuota, BucketTtl,
-    FailureCode, Feature, FeatureDisabled, Quorum, check_bucket_name,
+    FailureCode, Feature, FeatureDisabled, check_bucket_name,
 };
 use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
@@ -250,10 +250,9 @@ impl Emptying {
         if view.buckets().quota_bytes(&self.bucket).is_some() {
             client.propose(BucketQuota::new(&*self.bucket, None).to_change(), vec![]).await?;
         }
-        if view.buckets().quorum(&self.bucket) != Quorum::None {
-            client
-                .propose(BucketQuorum::new(&*self.bucket, Quorum::None).to_change(), vec![])
-                .await?;
+        let default = view.buckets().quorum("");
+        if view.buckets().quorum(&self.bucket) != default {
+            client.propose(BucketQuorum::new(&*self.bucket, default).to_change(), vec![]).await?;
         }
         if view.buckets().is_set(&self.bucket) {
             let change = BucketChange::dropping(&*self.bucket, view.membership().replicas());

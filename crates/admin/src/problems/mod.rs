@@ -3,11 +3,13 @@
 //! This is the only place that decides what a problem is: `dyn status`, `dyn diag`, the console
 //! and `GET /v1/problems` show the same ones.
 
+mod access;
 mod backups;
 mod data;
 mod disks;
 mod nodes;
 mod quorums;
+mod regions;
 mod removed;
 mod settings;
 mod waiting;
@@ -20,8 +22,10 @@ use dynkv_client::proto::DEFAULT_BUCKET;
 use dynkv_client::ring::NodeId;
 use serde::Serialize;
 
+pub(crate) use self::access::silent_seeds;
 pub use self::data::{hint_store, of_copies};
 pub use self::nodes::of_nodes;
+pub(crate) use self::settings::may_miss_puts;
 pub use self::settings::of_zones;
 pub use self::waiting::Waiting;
 use crate::nodes::NodeAnswer;
@@ -121,7 +125,7 @@ reports! {
 
 /// Asks all nodes, and finds the problems.
 pub async fn report(client: &Client) -> Diagnosis {
-    Diagnosis::of(client, &Survey::take(client).await)
+    Diagnosis::of(client, &Survey::take_all(client).await)
 }
 
 fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
@@ -139,9 +143,10 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
         problems.extend(quorums::of_small_regions(view));
         problems.extend(settings::of_placement(view.ring()));
         problems.extend(settings::of_growth(view.ring().partitions(), view.ring().members().len()));
-        problems.extend(settings::of_regions(view.membership(), status));
+        problems.extend(settings::of_regions(view.membership()));
         problems.extend(of_zones(view.ring()));
         problems.extend(settings::of_buckets(view.buckets(), view.ring()));
+        problems.extend(settings::of_overlaps(view, &survey.buckets));
         problems.extend(settings::of_history(view.history()));
     }
     problems.extend(survey.quotas.iter().flat_map(settings::of_quotas));
@@ -158,17 +163,19 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     }
     problems.extend(settings::of_versions(status));
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let expiry = client.certificate_expiry().duration_since(UNIX_EPOCH).unwrap_or_default();
-    problems.extend(settings::of_client(expiry.as_secs(), now.as_secs()));
+    problems.extend(access::of_credentials(client, survey, now.as_secs()));
+    problems.extend(access::of_seeds(client, survey));
     problems.extend(backups::of_snapshots(&survey.snapshots));
     problems.extend(backups::of_age(survey.snapshots.last_backup_ms, now.as_millis() as u64));
-    problems
+    let cause = regions::explain(survey, &mut problems);
+    cause.into_iter().chain(problems).collect()
 }
 
 /// Leaves out what follows from other problems, and sorts the rest.
 fn ranked(mut problems: Vec<Problem>) -> Vec<Problem> {
     problems.retain(|problem| !problem.follows);
-    problems.sort_by_key(|it| (it.severity, it.can_wait, it.code != "node_down"));
+    problems
+        .sort_by_key(|it| (it.severity, it.can_wait, !matches!(it.code, "regions" | "node_down")));
     problems
 }
 

@@ -171,9 +171,22 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
                 "they fill the disk and slow down the next start. If `dyn metrics` shows a `store_backlog`, write less or give {node} a faster disk; otherwise see its log. Never delete a journal: it may hold acknowledged writes"
             ),
         ),
+        WarningKind::Seeds => (
+            "seeds",
+            "correct `seeds` or --seed before the next start: a node with a new disk finds its cluster only there. The cluster files of applications may have the same seeds".into(),
+        ),
+        WarningKind::Https => (
+            "https",
+            format!(
+                "HTTPS clients refuse it at that address: `dyn cert node {node} --host ADDRESS --ca CA --out DIR --force`, with a --host for each name and address that clients use"
+            ),
+        ),
         _ => ("warning", format!("see the log of {node}")),
     };
-    let is_advice = matches!(kind, WarningKind::HotKey | WarningKind::Siblings);
+    let is_advice = matches!(
+        kind,
+        WarningKind::HotKey | WarningKind::Siblings | WarningKind::Seeds | WarningKind::Https
+    );
     let problem = Problem::of(if is_advice { Advice } else { Warning }, code, node, text, help);
     // These are reported once for the whole cluster.
     let follows = matches!(kind, WarningKind::Split | WarningKind::Stranded);
@@ -181,7 +194,7 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
 }
 
 /// `text` as one argument of a command, so that a shell executes no part of a user's key.
-fn shell_word(text: &str) -> String {
+pub(super) fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/-_.:@+,".contains(c));
     if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

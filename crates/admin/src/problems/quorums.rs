@@ -1,14 +1,15 @@
 //! Named quorums that the present replicas cannot meet.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use dynkv_client::ClusterView;
-use dynkv_client::proto::{Answer, StatusReply};
+use dynkv_client::proto::Answer;
 use dynkv_client::ring::NodeId;
 
 use super::Problem;
 use super::Severity::{Advice, Critical, Warning};
-use crate::nodes::{NodeAnswer, PeerState, peer_state};
+use crate::live::Separation;
+use crate::nodes::NodeAnswer;
 use crate::survey::Survey;
 use crate::{regions, text};
 
@@ -19,16 +20,8 @@ const NAMED_MAX: usize = 8;
 pub(super) fn of_regions(Survey { view, status, holdings, .. }: &Survey) -> Vec<Problem> {
     let regional = view.buckets().quorums().filter(|(_, quorum)| quorum.is_regional());
     let buckets = Vec::from_iter(regional.map(|(name, _)| name));
-    let members = BTreeSet::from_iter(view.membership().members().map(|state| state.member.id));
-    let mut reached: BTreeMap<&str, BTreeSet<NodeId>> = BTreeMap::new();
-    let serving = status.iter().flat_map(|row| &row.answer).filter(|status| status.serving);
-    for StatusReply { node, peers, .. } in serving {
-        let Some(region) = view.membership().regions().of(&node.id) else { continue };
-        let missed = peers.iter().filter(|peer| peer_state(peer) != PeerState::Up);
-        let missed = BTreeSet::from_iter(missed.map(|peer| peer.id));
-        reached.entry(region).or_default().extend(members.difference(&missed));
-    }
-    let problem = |(region, up): (&&str, &BTreeSet<NodeId>)| {
+    let reached = Separation::of(view.membership(), status).reached;
+    let problem = |(region, up): (&String, &BTreeSet<NodeId>)| {
         let Answer::No(why) = holdings.serves(&buckets, Some(region), up) else { return None };
         let text = format!("requests in region {region} fail, because {why}");
         let help = "start those nodes, or repair the link; if they were removed or have new disks, see `dyn transfers`";

@@ -1,13 +1,15 @@
-//! Risky settings, placement, versions, and the certificate of this client.
+//! Risky settings, placement and versions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use dynkv_client::ClusterView;
 use dynkv_client::proto::{
     Buckets, HISTORY_FILL_OF_BUCKETS, Quorum, are_regions_ready, history_fill,
 };
 use dynkv_client::ring::{History, Membership, NodeId, PartitionCount, Ring};
 
 use super::Severity::{Advice, Warning};
+use super::nodes::shell_word;
 use super::{PARTITIONS_OF_NODE_MIN, Problem};
 use crate::nodes::NodeStatus;
 use crate::regions::{self, EVEN_OUT, Region};
@@ -16,11 +18,6 @@ use crate::usage::Usage;
 
 /// A cluster of this size has few partitions only by choice, as in a test.
 const SMALL_NODES_MAX: usize = 12;
-
-const DAY_S: u64 = 24 * 60 * 60;
-
-/// Nodes warn so many days before their certificates expire, and so does this.
-const EXPIRY_DAYS: u64 = 30;
 
 /// The alert `DynkvHistoryFilling` begins at the same fill.
 const HISTORY_FILL_WARNING: f64 = 0.4;
@@ -93,8 +90,8 @@ pub(super) fn of_growth(partitions: PartitionCount, nodes: usize) -> Option<Prob
         .then_some(Problem { can_wait: true, ..problem })
 }
 
-/// Regions that cannot be used yet, are silent, or hold uneven numbers of replicas.
-pub(super) fn of_regions(membership: &Membership, rows: &[NodeStatus]) -> Vec<Problem> {
+/// Regions that cannot be used yet, or hold uneven numbers of replicas.
+pub(super) fn of_regions(membership: &Membership) -> Vec<Problem> {
     let named = membership.regions();
     if named.is_empty() {
         return Vec::new();
@@ -107,13 +104,6 @@ pub(super) fn of_regions(membership: &Membership, rows: &[NodeStatus]) -> Vec<Pr
         let text = "the regions are not ready, so the quorums local and remote are refused";
         let help = "they become ready when all members are up, nothing moves and no hint waits";
         problems.push(Problem::of(Warning, "regions", None, text, help));
-    }
-    for Region { region, nodes, .. } in regions::all(membership) {
-        if !rows.iter().any(|row| nodes.contains(&row.info.id) && row.answer.is_ok()) {
-            let text = format!("no node of region {region} answers");
-            let help = "repair the link; if the region is gone for good, see docs/regions.md";
-            problems.push(Problem::of(Warning, "regions", None, text, help));
-        }
     }
     // A join and the first naming may have been accepted at the same time.
     for node in membership.members().map(|it| it.member.id).filter(|it| named.of(it).is_none()) {
@@ -149,18 +139,17 @@ pub(super) fn of_buckets(buckets: &Buckets, ring: &Ring) -> Vec<Problem> {
     let replicas = usize::from(ring.replica_count()).min(ring.members().len());
     let mut problems = Vec::new();
     for (bucket, properties) in buckets.iter() {
+        let word = shell_word(bucket);
         if properties.dw == 0 {
             problems.push(Problem::of(
                 Advice,
                 "settings",
                 None,
                 format!("bucket {bucket} has dw = 0: writes of the last moment are lost if all replicas lose power"),
-                format!("`dyn bucket set {bucket} dw=1`"),
+                format!("`dyn bucket set {word} dw=1`"),
             ));
         }
-        if usize::from(properties.r) + usize::from(properties.w) <= replicas
-            && buckets.quorum(bucket) == Quorum::None
-        {
+        if may_miss_puts(buckets, bucket, ring) && !has_default_numbers(buckets, bucket) {
             problems.push(Problem::of(
                 Advice,
                 "settings",
@@ -169,11 +158,45 @@ pub(super) fn of_buckets(buckets: &Buckets, ring: &Ring) -> Vec<Problem> {
                     "bucket {bucket} has r + w = {}, and {replicas} replicas: a get may miss the latest put",
                     properties.r + properties.w
                 ),
-                format!("`dyn bucket set {bucket} r={0} w={0}`, or set its quorum", replicas / 2 + 1),
+                format!("`dyn bucket set {word} r={0} w={0}`, or set its quorum", replicas / 2 + 1),
             ));
         }
     }
     problems
+}
+
+/// Whether the read quorum of a bucket need not overlap its write quorum.
+pub(crate) fn may_miss_puts(buckets: &Buckets, bucket: &str, ring: &Ring) -> bool {
+    let (it, replicas) =
+        (buckets.get(bucket), usize::from(ring.replica_count()).min(ring.members().len()));
+    usize::from(it.r) + usize::from(it.w) <= replicas && buckets.quorum(bucket) == Quorum::None
+}
+
+fn has_default_numbers(buckets: &Buckets, bucket: &str) -> bool {
+    let [own, default] = [bucket, ""].map(|name| buckets.get(name));
+    (own.r, own.w) == (default.r, default.w)
+}
+
+/// The buckets whose default `r` and `w` are too small for the number of replicas, as one problem.
+pub(super) fn of_overlaps(view: &ClusterView, with_keys: &BTreeSet<String>) -> Option<Problem> {
+    let buckets = view.buckets();
+    let set = buckets.iter().map(|(name, _)| name).filter(|name| buckets.is_set(name));
+    let named = buckets.quorums().map(|(name, _)| name).filter(|name| !name.is_empty());
+    let mut names =
+        BTreeSet::from_iter(set.chain(named).chain(with_keys.iter().map(String::as_str)));
+    names.retain(|it| has_default_numbers(buckets, it) && may_miss_puts(buckets, it, view.ring()));
+    let first = shell_word(names.first()?);
+    let text = format!(
+        "a get may miss the latest put, because the default r and w do not overlap among {} replicas, in {}: {}",
+        view.membership().replicas(),
+        text::count(names.len() as u64, "bucket"),
+        text::some(names),
+    );
+    let quorum = if view.membership().regions().is_empty() { "majority" } else { "local" };
+    let help = format!(
+        "give each a quorum (see docs/regions.md): `dyn bucket set {first} quorum={quorum}`"
+    );
+    Some(Problem::of(Advice, "settings", None, text, help))
 }
 
 /// Nodes with different versions.
@@ -193,15 +216,6 @@ pub(super) fn of_versions(rows: &[NodeStatus]) -> Option<Problem> {
             "complete the upgrade; `dyn cluster features` shows what it enables",
         )
     })
-}
-
-/// The certificate of the client that asks.
-pub(super) fn of_client(expiry_s: u64, now_s: u64) -> Option<Problem> {
-    let days = expiry_s.saturating_sub(now_s) / DAY_S;
-    let text = format!("the certificate of this client expires in {}", text::count(days, "day"));
-    let help = "`dyn cert client NAME --ca ca --seed HOST:PORT --out FILE --force`";
-    let problem = Problem::of(Warning, "certificate", None, text, help);
-    (days < EXPIRY_DAYS).then_some(Problem { can_wait: true, ..problem })
 }
 
 #[cfg(test)]
@@ -267,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn mixed_versions_and_old_certificates_are_problems() {
+    fn mixed_versions_are_a_problem() {
         let row = |id: &str, version: &str| {
             let mut status = StatusReply { ..status(id, vec![]) };
             status.node.version = version.into();
@@ -276,9 +290,6 @@ mod tests {
         assert_eq!(of_versions(&[row("n1", "1.0"), row("n2", "1.0")]), None);
         let mixed = of_versions(&[row("n1", "1.0"), row("n2", "1.1"), row("n3", "1.0")]).unwrap();
         assert!(mixed.text.ends_with("1.0 on n1, n3; 1.1 on n2"), "{mixed:?}");
-        assert_eq!(of_client(40 * DAY_S, 10 * DAY_S), None);
-        assert!(of_client(40 * DAY_S, 11 * DAY_S).unwrap().text.contains("29 days"));
-        assert!(of_client(5, 10).is_some());
     }
 
     #[test]

@@ -220,7 +220,7 @@ impl Bench {
             let svg = chart::svg(measured).map_err(|error| {
                 CliError::Refused(format!("cannot draw the chart ({error}): leave out --svg"))
             })?;
-            files::write(path, svg.as_bytes(), Access::Public)?;
+            files::output(path, svg.as_bytes(), Access::Public)?;
         }
         if self.json {
             output::json(&compat::extend(

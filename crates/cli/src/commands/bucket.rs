@@ -208,7 +208,7 @@ impl Show {
             let view = client.view();
             let is_named = view.buckets().iter().any(|(name, _)| name == self.bucket)
                 || view.buckets().delete_wins(&self.bucket)
-                || view.buckets().quorum(&self.bucket) != Quorum::None
+                || view.buckets().quorum(&self.bucket) != view.buckets().quorum("")
                 || view.buckets().quota_bytes(&self.bucket).is_some();
             if !self.json && !is_named && view.buckets().ttl_ms(&self.bucket).is_none() {
                 output::note(format_args!(

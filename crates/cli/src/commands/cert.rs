@@ -1,17 +1,16 @@
 //! `dyn cert`
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use dynkv_admin::members::spec::check_address;
-use dynkv_client::ClusterFile;
 use dynkv_client::net::certs::{CertificateAuthority, Validity, cluster_of_ca, hosts_of};
-use dynkv_client::net::{PeerName, Role};
+use dynkv_client::net::{Credential, PeerName, Role};
 use dynkv_client::ring::NodeId;
 use dynkv_client::typed::parse_time;
 
 use crate::authority::{ca_paths, issue_nodes, load_ca, nodes_in, save_ca};
+use crate::commands::cert_client::Client;
 use crate::commands::revoke::Revoke;
 use crate::connection::block_on;
 use crate::cores::{Cores, node_ids, numbered};
@@ -94,37 +93,6 @@ struct Node {
     issue: Issue,
 }
 
-/// Issue a client's certificate as a cluster file, which is all that `dyn --cluster FILE` and the
-/// client library need
-#[derive(Debug, Args)]
-struct Client {
-    /// The client's name: 1 to 32 of a-z, 0-9, '.', '_' and '-'
-    name: String,
-    /// What the client may do: a reader reads, a writer also writes, an admin also changes the
-    /// cluster
-    #[arg(long, value_name = "reader|writer|admin")]
-    role: Role,
-    /// Limit the role to this bucket; may be repeated [default: all buckets]
-    #[arg(long, value_name = "BUCKET")]
-    bucket: Vec<String>,
-    #[command(flatten)]
-    authority: Authority,
-    #[command(flatten)]
-    hosts: Hosts,
-    /// The address of a node; may be repeated, and one that answers is enough
-    #[arg(long, required = true, value_name = "HOST:PORT", value_parser = check_address)]
-    seed: Vec<String>,
-    /// The region in which the client runs. Clients before 0.1.4 refuse a file with a region
-    /// [default: that of the file that is replaced]
-    #[arg(long, value_name = "NAME")]
-    region: Option<String>,
-    /// The cluster file to write
-    #[arg(long, value_name = "FILE.toml", value_parser = place_parser())]
-    out: PathBuf,
-    #[command(flatten)]
-    issue: Issue,
-}
-
 /// Print a token for an HTTP client: it proves the client's name and role
 ///
 /// The client sends it in the header `Authorization: Bearer TOKEN`. It is accepted from anywhere
@@ -149,7 +117,7 @@ struct Token {
 
 /// The names of an HTTPS listener that presents the certificate.
 #[derive(Debug, Args)]
-struct Hosts {
+pub(super) struct Hosts {
     /// A host name or address at which HTTP clients reach this process; may be repeated
     /// [default: those of the certificate that is overwritten]
     #[arg(long = "host", value_name = "HOST")]
@@ -158,7 +126,7 @@ struct Hosts {
 
 impl Hosts {
     /// The given names, or else those of the `old` certificate, if it can be read.
-    fn or_those_of(self, old: Option<String>) -> Vec<String> {
+    pub(super) fn or_those_of(self, old: Option<String>) -> Vec<String> {
         let old = old.filter(|_| self.names.is_empty()).and_then(|pem| hosts_of(&pem).ok());
         let Some(kept) = old.filter(|names| !names.is_empty()) else { return self.names };
         output::note(format_args!("the certificate keeps its hosts: {}", kept.join(", ")));
@@ -167,7 +135,7 @@ impl Hosts {
 }
 
 #[derive(Debug, Args)]
-struct Authority {
+pub(super) struct Authority {
     /// The folder of the authority, as `dyn cert ca` wrote it
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
@@ -179,7 +147,7 @@ struct Authority {
 
 impl Authority {
     /// Reads the authority, and the certificates of all authorities to trust.
-    fn load(&self) -> Result<(CertificateAuthority, String), CliError> {
+    pub(super) fn load(&self) -> Result<(CertificateAuthority, String), CliError> {
         let ca = load_ca(&self.ca)?;
         let mut trusted = ca.cert_pem().to_owned();
         if let Some(other) = &self.also_trust {
@@ -198,18 +166,18 @@ impl Authority {
 }
 
 #[derive(Debug, Args)]
-struct Issue {
+pub(super) struct Issue {
     /// Days until the certificate expires, or a time such as 12h [default: 730, and 3650 for an
     /// authority]
     #[arg(long, value_name = "DAYS", value_parser = |text: &str| parse_days(text, Duration::ZERO, DAYS_MAX))]
     days: Option<Duration>,
     /// Overwrite existing files; an overwritten key is lost
     #[arg(long)]
-    force: bool,
+    pub(super) force: bool,
 }
 
 impl Issue {
-    fn validity(&self, days_default: u32) -> Validity {
+    pub(super) fn validity(&self, days_default: u32) -> Validity {
         Validity::lasting(self.days.unwrap_or(DAY * days_default))
     }
 }
@@ -233,6 +201,8 @@ impl Ca {
         refuse_existing(&ca_paths(&self.dir), self.issue.force)?;
         save_ca(&ca, &self.dir)?;
         output::line(format_args!("{0}/ca.pem\n{0}/ca.key", self.dir.display()))?;
+        let end = SystemTime::now() + self.issue.days.unwrap_or(DAY * 10 * 365);
+        output::note(format_args!("valid until {}", humantime::format_rfc3339_seconds(end)));
         output::confirm("next, for each node: dyn cert node ID --ca DIR --out DIR");
         Ok(())
     }
@@ -254,11 +224,11 @@ impl Node {
             _ => vec![self.id],
         };
         let ids = node_ids(self.id, &first, count.unwrap_or(first.len()))?;
-        let hosts = self.hosts.or_those_of(old);
+        let hosts = self.hosts.or_those_of(old.clone());
         let [certificates, keys] = issue_nodes(&ca, &ids, &hosts, self.issue.validity(2 * 365))?;
         let ca_copy = self.out.join("ca.pem");
-        let same_ca = ca_copy.exists() && files::read_text(&ca_copy)? == trusted;
-        if !same_ca {
+        let trusted_before = ca_copy.exists().then(|| files::read_text(&ca_copy)).transpose()?;
+        if trusted_before.as_ref() != Some(&trusted) {
             // Other keys in this folder may need the certificate of the other authority.
             refuse_existing(std::slice::from_ref(&ca_copy), self.issue.force)?;
             files::write(&ca_copy, trusted.as_bytes(), Access::Public)?;
@@ -266,6 +236,13 @@ impl Node {
         files::write(key, keys.as_bytes(), Access::Private)?;
         files::write(cert, certificates.as_bytes(), Access::Public)?;
         output::line(format_args!("{}\n{}\n{}", cert.display(), key.display(), ca_copy.display()))?;
+        if let Some(before) = old.as_deref().and_then(|pem| hosts_of(pem).ok()) {
+            note_change("hosts", &text::join(before), &text::join(&hosts));
+        }
+        if let Some(before) = trusted_before {
+            note_change("trusted authorities", &authorities(&before), &authorities(&trusted));
+        }
+        note_expiry(&certificates, old.as_deref());
         let dropped = text::join(present.iter().filter(|id| !ids.contains(id)));
         if !dropped.is_empty() {
             output::note(format_args!(
@@ -290,34 +267,31 @@ impl Token {
         let ca = load_ca(&self.ca)?;
         let name =
             PeerName::client(ca.cluster(), &self.name, self.role)?.limited_to(self.bucket)?;
-        output::line(ca.token(&name, Validity::lasting(self.days))?)
+        let token = ca.token(&name, Validity::lasting(self.days))?;
+        note_expiry(&token, None);
+        output::line(token)
     }
 }
 
-impl Client {
-    fn run(self) -> Result<(), CliError> {
-        let (ca, trusted) = self.authority.load()?;
-        let name =
-            PeerName::client(ca.cluster(), &self.name, self.role)?.limited_to(self.bucket)?;
-        refuse_existing(std::slice::from_ref(&self.out), self.issue.force)?;
-        let old = ClusterFile::load(&self.out).ok();
-        let region = self.region.or_else(|| Some(old.as_ref()?.region()?.to_owned()));
-        let hosts = self.hosts.or_those_of(old.map(|file| file.certificate));
-        let issued = ca.issue_for(&name, &hosts, self.issue.validity(2 * 365))?;
-        let mut file = ClusterFile {
-            founding: None,
-            cluster: ca.cluster().to_owned(),
-            seeds: self.seed,
-            ca: trusted,
-            certificate: issued.cert_pem,
-            key: issued.key_pem,
-        };
-        if let Some(name) = region {
-            file = file.in_region(&name).map_err(CliError::Usage)?;
-        }
-        file.save(&self.out).map_err(CliError::ClusterFile)?;
-        output::line(self.out.display())?;
-        output::confirm(format_args!("next: dyn status --cluster {}", self.out.display()));
-        Ok(())
+/// Says when a new certificate or token expires, and when the `old` one did.
+pub(super) fn note_expiry(new: &str, old: Option<&str>) {
+    let expiry = |text: &str| {
+        let end = Credential::read_all(text).ok()?.first()?.not_after();
+        Some(humantime::format_rfc3339_seconds(end))
+    };
+    let before = old.and_then(expiry).map(|it| format!(" (before: {it})")).unwrap_or_default();
+    expiry(new).into_iter().for_each(|it| output::note(format_args!("valid until {it}{before}")));
+}
+
+/// Says how a renewal has changed `what`, if it has.
+pub(super) fn note_change(what: &str, before: &str, now: &str) {
+    let [before, now] = [before, now].map(|it| if it.is_empty() { "none" } else { it });
+    if before != now {
+        output::note(text::printable(&format!("changed {what}: {now} (before: {before})")));
     }
+}
+
+/// The number of authorities in a PEM text.
+pub(super) fn authorities(pem: &str) -> String {
+    pem.matches("BEGIN CERTIFICATE").count().to_string()
 }

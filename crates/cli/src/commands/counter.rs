@@ -146,7 +146,8 @@ impl Reset {
     async fn run(self) -> Result<Exit, CliError> {
         let address = self.target.address()?;
         let client = self.target.connection.client().await?;
-        let get = client.get(&address.bucket, address.key.clone()).witnessed();
+        let get =
+            client.get(&address.bucket, address.key.clone()).witnessed().for_write(self.quorum.w);
         let (_, map) = read_map(get, &address, self.read_quorum, "counter reset").await?;
         let reset = client.reset_count(&address.bucket, address.key.clone()).context(&map.context);
         let stored = with_quorum!(self.lifetime.apply(reset), self.quorum)
@@ -160,7 +161,8 @@ impl Delete {
     async fn run(self) -> Result<Exit, CliError> {
         let address = self.target.address()?;
         let client = self.target.connection.client().await?;
-        let get = client.get(&address.bucket, address.key.clone()).witnessed();
+        let get =
+            client.get(&address.bucket, address.key.clone()).witnessed().for_write(self.quorum.w);
         let (_, map) = read_map(get, &address, self.read_quorum, "counter delete").await?;
         if !map.fields.contains_key(COUNTER_FIELD) {
             let message = format!("the counter {address} does not exist: nothing was deleted");

@@ -6,24 +6,28 @@ use dynkv_client::proto::Digest;
 use dynkv_client::typed::parse_tag;
 
 use crate::address::Address;
-use crate::commands::put::{note_duplicate, read_current};
+use crate::commands::put::{note_duplicate, replace};
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::quorum::{DataConnection, WriteQuorum, with_quorum};
+use crate::keys::{Keys, Outcome};
+use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum, with_quorum};
 use crate::trace::{self, TraceOption};
 use crate::value::context_text;
 use crate::{json, output, text};
 
-/// Delete a key
+/// Delete keys
 ///
 /// Reads the key first and deletes what it holds, siblings included. With --context it deletes
 /// exactly what the context covers: values that were written since then stay, unless the bucket
-/// has delete_wins.
+/// has delete_wins. `dyn bucket empty` deletes all keys of a bucket, or those with a prefix.
+///
+/// With several keys, stderr names each one that was not deleted. The exit code is 5 if only some
+/// have failed, and 1 if none has failed but one did not exist.
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
-    key: String,
+    #[command(flatten)]
+    keys: Keys,
     /// Delete exactly what this context covers; `get --json` and `put --json` print it. @FILE
     /// reads it from a file
     #[arg(long, value_name = "TOKEN", value_parser = context_text)]
@@ -33,10 +37,9 @@ pub(crate) struct Delete {
     #[arg(long, value_name = "TAG", value_parser = parse_tag)]
     if_tag: Option<Digest>,
     #[command(flatten)]
+    read_quorum: ReadQuorum,
+    #[command(flatten)]
     quorum: WriteQuorum,
-    /// The key is written in hexadecimal
-    #[arg(long)]
-    key_hex: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -48,43 +51,29 @@ pub(crate) struct Delete {
 
 impl Delete {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        let address = Address::parse(&self.key, self.key_hex)?;
-        let given: Option<Context> = self.context.as_deref().map(str::parse).transpose()?;
         let trace = self.trace.start();
+        let of_one = [
+            ("--context", self.context.is_some()),
+            ("--if-tag", self.if_tag.is_some()),
+            ("--trace", trace.is_some()),
+        ];
+        let Some(address) = self.keys.only(&of_one)? else { return block_on(self.run_many()) };
+        let given: Option<Context> = self.context.as_deref().map(str::parse).transpose()?;
         let ended = block_on(async {
             let client = self.connection.client().await?;
-            let (context, deleted) = match given {
-                Some(context) => (context, None),
-                None => {
-                    let get = client.get(&address.bucket, address.key.clone()).before_delete();
-                    let current = read_current(get, &address, trace.as_ref()).await?;
-                    if current.is_absent() && current.homes > 0 && self.if_tag.is_none() {
-                        // Otherwise a slow edit would bring back a session that has just expired.
-                        if client.view().buckets().delete_wins(&address.bucket)
-                            && current.has_open_life()
-                        {
-                            let delete = client.delete(&address.bucket, address.key.clone());
-                            with_quorum!(delete.context(&current.context), self.quorum)
-                                .await
-                                .map_err(CliError::of(format!("delete {address}")))?;
-                        }
-                        return Err(CliError::NotFound(format!(
-                            "{address} does not exist: nothing was deleted"
-                        )));
-                    }
-                    (current.context, Some(current.siblings.len()))
-                }
-            };
-            let mut delete = client.delete(&address.bucket, address.key.clone()).context(&context);
+            let mut delete = client.delete(&address.bucket, address.key.clone());
             if let Some(tag) = self.if_tag {
                 delete = delete.if_tag(tag);
             }
             if let Some(trace) = &trace {
                 delete = delete.trace(trace);
             }
-            let stored = with_quorum!(delete, self.quorum)
-                .await
-                .map_err(CliError::of(format!("delete {address}")))?;
+            let delete = with_quorum!(delete, self.quorum);
+            let failed = CliError::of(format!("delete {address}"));
+            let (stored, deleted) = match given {
+                Some(context) => (delete.context(&context).await.map_err(failed)?, None),
+                None => replace(delete.replacing(), self.read_quorum, "delete", &address).await?,
+            };
 
             if deleted.is_some_and(|deleted| deleted > 1) {
                 output::note(format_args!("{address}: deleted {} siblings", deleted.unwrap_or(0)));
@@ -107,5 +96,20 @@ impl Delete {
             trace::show(trace.as_ref());
         }
         ended
+    }
+
+    async fn run_many(&self) -> Result<Exit, CliError> {
+        let client = self.connection.client().await?;
+        let Delete { read_quorum, quorum, json: as_json, .. } = *self;
+        let delete = |address: Address| {
+            let write = with_quorum!(client.delete(&address.bucket, address.key.clone()), quorum);
+            async move {
+                let (stored, count) =
+                    replace(write.replacing(), read_quorum, "delete", &address).await?;
+                let line = as_json.then(|| format!("{}\n", json::stored(&address, &stored, count)));
+                Ok(Outcome::new(Exit::Ok, line.unwrap_or_default()))
+            }
+        };
+        self.keys.run(("deleted", true), as_json, delete).await
     }
 }

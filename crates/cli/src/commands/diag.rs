@@ -66,7 +66,18 @@ fn by_host(membership: &Membership, problems: &[Problem]) -> Vec<Problem> {
             merged.retain(|it| !nodes.iter().any(|node| is_at(it, node)));
         }
     }
-    merged
+    // Problems with the same text and the same remedy have one cause.
+    let mut once: Vec<(Problem, Vec<NodeId>)> = Vec::new();
+    for problem in merged {
+        match once.iter_mut().find(|(it, _)| it.text == problem.text && it.help == problem.help) {
+            Some((_, nodes)) => nodes.extend(problem.node),
+            None => once.push((problem.clone(), Vec::from_iter(problem.node))),
+        }
+    }
+    for (problem, nodes) in once.iter_mut().filter(|(_, nodes)| nodes.len() > 1) {
+        (problem.node, problem.text) = (None, format!("{}: {}", text::some(nodes), problem.text));
+    }
+    once.into_iter().map(|(problem, _)| problem).collect()
 }
 
 /// The problems as text, each with what helps below it. Lines have at most `width` columns, except

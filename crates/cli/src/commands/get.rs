@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use dynkv_client::proto::Lifetime;
-use dynkv_client::{Fetched, Sibling};
+use dynkv_client::{Client, Fetched, Sibling};
 
-use crate::address::Address;
+use crate::address::{Address, key_cell};
 use crate::commands::touch;
 use crate::connection::block_on;
 use crate::error::CliError;
@@ -16,21 +16,26 @@ use crate::exit::Exit;
 use crate::expiry::{self, time_left};
 use crate::fields;
 use crate::files::{self, Access};
+use crate::keys::{Keys, Outcome};
 use crate::quorum::{DataConnection, ReadQuorum};
 use crate::trace::{self, TraceOption};
 use crate::{json, output, text};
 
-/// Read a value
+/// Read values
 ///
 /// Prints the bytes of the value and nothing else. A key with siblings (values written at the same
 /// time) prints no value: stderr lists them, and the exit code is 4. If the key does not exist, the
 /// exit code is 1. Stderr tells when a value expires, and if it was deleted at the same time as it
 /// was written. A map or a set is printed as by `dyn map get`.
+///
+/// With several keys or --stdin, each line has a key, a tab and the value, with the escapes of
+/// `printf %b` for control characters. Stderr names the other keys. The exit code is 5 if only some
+/// have failed.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
-    /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
-    key: String,
-    /// Write the value to this file instead of stdout
+    #[command(flatten)]
+    keys: Keys,
+    /// Write the value to this file instead of stdout. An existing file keeps its mode and owner
     #[arg(short, long, value_name = "FILE", conflicts_with = "json")]
     output: Option<PathBuf>,
     /// Also let the key live at least this long from now, like `dyn touch`: give a time such as
@@ -42,9 +47,6 @@ pub(crate) struct Get {
     /// With --touch: how many nodes must acknowledge [default: the bucket's]
     #[arg(short, value_name = "N", help_heading = "Quorum", requires = "touch")]
     w: Option<u8>,
-    /// The key is written in hexadecimal
-    #[arg(long)]
-    key_hex: bool,
     /// Print all values and the context as JSON
     #[arg(long)]
     json: bool,
@@ -54,23 +56,24 @@ pub(crate) struct Get {
     connection: DataConnection,
 }
 
-/// The note about a key that only fallbacks have called absent.
-pub(super) fn unwitnessed(address: &Address) -> String {
-    format!(
-        "dyn: {address} was not found, but it may exist: none of its home replicas has answered (see `dyn status`)"
-    )
+/// Says that a read has found nothing, and how certain that is.
+pub(super) fn absence(address: &Address, fetched: &Fetched) -> String {
+    let replicas = text::count(fetched.replicas.into(), "replica");
+    match fetched.homes {
+        0 => format!(
+            "{address} was not found, but it may exist: none of its home replicas has answered (see `dyn status`)"
+        ),
+        _ => format!("{address} does not exist ({replicas} answered)"),
+    }
 }
 
 impl Get {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        let address = Address::parse(&self.key, self.key_hex)?;
         let trace = self.trace.start();
+        let of_one = [("--output", self.output.is_some()), ("--trace", trace.is_some())];
+        let Some(address) = self.keys.only(&of_one)? else { return block_on(self.run_many()) };
         let fetched = block_on(async {
-            let client = self.connection.client().await?;
-            let mut get = self.quorum.apply(client.get(&address.bucket, address.key.clone()));
-            if let Some(lifetime) = self.touch {
-                get = self.w.into_iter().fold(get.touch(lifetime), dynkv_client::Get::w);
-            }
+            let mut get = self.request(&self.connection.client().await?, &address);
             if let Some(trace) = &trace {
                 get = get.trace(trace);
             }
@@ -88,7 +91,7 @@ impl Get {
             match &self.output {
                 _ if self.json => {}
                 Some(path) => {
-                    files::write(path, fields::lines(&fields).as_bytes(), Access::Public)?;
+                    files::output(path, fields::lines(&fields).as_bytes(), Access::Public)?;
                 }
                 None => output::data(fields::lines(&fields).as_bytes())?,
             }
@@ -100,17 +103,13 @@ impl Get {
         let ended = match (&fetched.siblings[..], &self.output) {
             ([], _) => {
                 if !self.json {
-                    let replicas = text::count(fetched.replicas.into(), "replica");
-                    output::note(match fetched.homes {
-                        0 => unwitnessed(&address),
-                        _ => format!("dyn: {address} does not exist ({replicas} answered)"),
-                    });
+                    output::note(format_args!("dyn: {}", absence(&address, &fetched)));
                 }
                 Ok(Exit::NotFound)
             }
             ([_], _) if self.json => Ok(Exit::Ok),
             ([only], Some(path)) => {
-                files::write(path, &only.value, Access::Public).map(|()| Exit::Ok)
+                files::output(path, &only.value, Access::Public).map(|()| Exit::Ok)
             }
             ([only], None) => {
                 output::data(&only.value)?;
@@ -128,6 +127,47 @@ impl Get {
             remarks(&fetched).for_each(|remark| output::note(format_args!("{address} {remark}")));
         }
         ended
+    }
+
+    fn request(&self, client: &Client, Address { bucket, key }: &Address) -> dynkv_client::Get {
+        let get = self.quorum.apply(client.get(bucket, key.clone()));
+        let get = self.touch.into_iter().fold(get, dynkv_client::Get::touch);
+        self.w.into_iter().fold(get, dynkv_client::Get::w)
+    }
+
+    async fn run_many(&self) -> Result<Exit, CliError> {
+        let client = self.connection.client().await?;
+        let (as_json, is_hex) = (self.json, self.keys.is_hex());
+        let get = |address: Address| {
+            let get = self.request(&client, &address);
+            async move {
+                let fetched =
+                    get.await.map_err(|it| touch::failure(format!("get {address}"))(it))?;
+                Ok(outcome(&address, &fetched, as_json, is_hex))
+            }
+        };
+        self.keys.run(("read", self.touch.is_some()), as_json, get).await
+    }
+}
+
+/// The outcome for one of several keys.
+fn outcome(address: &Address, fetched: &Fetched, as_json: bool, is_hex: bool) -> Outcome {
+    let (fields, count) = (fields::of(fetched), fetched.siblings.len());
+    let exit = match count {
+        0 => Exit::NotFound,
+        2.. if fields.is_none() => Exit::Siblings,
+        _ => Exit::Ok,
+    };
+    if as_json {
+        return Outcome::new(exit, format!("{}\n", json::fetched(address, fetched)));
+    }
+    let key = if is_hex { key_cell(&address.key, true) } else { text::escaped(&address.key) };
+    let line = |value: &str| format!("{}/{key}\t{value}\n", address.bucket);
+    match (fields, fetched.value()) {
+        (Some(fields), _) => Outcome::new(exit, fields::lines(&fields).lines().map(line).collect()),
+        (_, Some(value)) => Outcome::new(exit, line(&text::escaped(value))),
+        _ if count == 0 => Outcome::note(exit, absence(address, fetched)),
+        _ => Outcome::note(exit, format!("{address} has {count} siblings: --json prints them")),
     }
 }
 

@@ -22,7 +22,8 @@ use crate::{json, output, text};
 /// every partition that no acknowledged write can be missing. If not, the exit code is 5.
 #[derive(Debug, Args)]
 pub(crate) struct Ls {
-    /// The bucket
+    /// BUCKET for its bare keys. BUCKET/ or BUCKET/PREFIX for keys with their bucket, as `get` and
+    /// `delete` need them
     #[arg(default_value = DEFAULT_BUCKET)]
     bucket: String,
     /// Only keys that begin with this text
@@ -47,6 +48,12 @@ pub(crate) struct Ls {
     /// --after are then hexadecimal, too
     #[arg(long)]
     key_hex: bool,
+    /// End each key with a zero byte instead of a line break, for `xargs -0` and `--stdin -0`
+    #[arg(short = '0', long, conflicts_with = "json")]
+    null: bool,
+    /// Whether the argument had a slash.
+    #[arg(skip)]
+    has_slash: bool,
     /// Print each key as JSON: {"key": ...}, or {"key_hex": ...} for one that is not UTF-8
     #[arg(long, conflicts_with = "key_hex")]
     json: bool,
@@ -55,14 +62,22 @@ pub(crate) struct Ls {
 }
 
 impl Ls {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
+    pub(crate) fn run(mut self) -> Result<Exit, CliError> {
+        if let Some((bucket, prefix)) = self.bucket.clone().split_once('/') {
+            if !prefix.is_empty() && !self.prefix.is_empty() {
+                return Err(CliError::Usage("give the prefix once: leave out --prefix".into()));
+            }
+            (self.bucket, self.has_slash) = (bucket.into(), true);
+            self.prefix += prefix;
+        }
+        let is_raw = !self.json && !self.key_hex && !io::stdout().is_terminal();
         check_bucket_name(&self.bucket)?;
         block_on(async {
             let client = self.connection.client().await?;
             let mut list = self.select(client.list(&self.bucket))?;
             let (limit, mut is_whole, mut last) = (self.limit.unwrap_or(u64::MAX), true, None);
             let (mut pages, mut keys, mut failed) = (0u64, 0u64, 0u64);
-            let mut first_error = None;
+            let (mut first_error, mut left_out, mut misleads) = (None, 0, false);
             while keys < limit
                 && let Some(page) = list.next().await
             {
@@ -73,8 +88,14 @@ impl Ls {
                         pages += 1;
                         keys += page.keys.len() as u64;
                         // One write for a whole page: one for each key would take most of the time.
-                        let lines: Vec<u8> =
-                            page.keys.iter().flat_map(|key| self.line(key)).collect();
+                        let mut lines = Vec::new();
+                        for key in &page.keys {
+                            misleads |= is_raw && !self.has_slash && key.contains(&b'/');
+                            match is_raw && self.breaks_line(key) {
+                                true => left_out += 1,
+                                false => lines.extend(self.line(key, is_raw)),
+                            }
+                        }
                         output::data(&lines)?;
                         last = page.keys.pop().or(last);
                     }
@@ -85,7 +106,17 @@ impl Ls {
                 }
             }
             let what = format!("ls {}", self.bucket);
+            if misleads {
+                output::confirm(format_args!(
+                    "other commands take the start of a key with a slash for its bucket: `dyn {what}/` prints what they need"
+                ));
+            }
             match first_error {
+                None if left_out > 0 => Err(CliError::Unknown(format!(
+                    "{what}: incomplete, without {} that would look like several: add {}",
+                    text::count(left_out, "key"),
+                    if self.null { "--key-hex" } else { "-0 or --key-hex" }
+                ))),
                 None if is_whole && keys == limit => {
                     let count = text::count(keys, "key");
                     let after = self.after_option(&last.unwrap_or_default());
@@ -153,18 +184,24 @@ impl Ls {
         }
     }
 
-    fn line(&self, key: &[u8]) -> Vec<u8> {
-        let mut line = if self.json {
-            let mut object = Map::new();
+    /// Whether a part of the key could be taken for the address of another key. Bare keys in lines
+    /// are printed in any case, as scripts expect.
+    fn breaks_line(&self, key: &[u8]) -> bool {
+        let ends = |byte: &u8| *byte == 0 || !self.null && b"\n\r".contains(byte);
+        (self.has_slash || self.null) && key.iter().any(ends)
+    }
+
+    /// A raw key keeps its control characters.
+    fn line(&self, key: &[u8], is_raw: bool) -> Vec<u8> {
+        let bucket = self.has_slash.then_some(&*self.bucket);
+        if self.json {
+            let mut object = Map::from_iter(bucket.map(|name| ("bucket".into(), name.into())));
             json::add_key(&mut object, key);
-            Value::from(object).to_string().into_bytes()
-        } else if self.key_hex || io::stdout().is_terminal() {
-            key_cell(key, self.key_hex).into_bytes()
-        } else {
-            // A pipe gets the key as it is, control characters included.
-            key.to_vec()
-        };
-        line.push(b'\n');
+            return format!("{}\n", Value::from(object)).into_bytes();
+        }
+        let mut line = bucket.map(|name| format!("{name}/")).unwrap_or_default().into_bytes();
+        line.extend(if is_raw { key.to_vec() } else { key_cell(key, self.key_hex).into_bytes() });
+        line.push(if self.null { 0 } else { b'\n' });
         line
     }
 }

@@ -11,7 +11,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::expiry::{self, MapLifetime};
 use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum, with_quorum};
-use crate::value::{ValueSource, context_text};
+use crate::value::{ValueArgument, context_text};
 use crate::{fields, json, output, text};
 
 /// Read and change maps and sets, which the store merges
@@ -42,9 +42,8 @@ enum MapCommand {
         change: Change,
         /// The field
         field: String,
-        /// The value: the text itself, @FILE, or - for stdin
-        #[arg(allow_negative_numbers = true)]
-        value: String,
+        #[command(flatten)]
+        value: ValueArgument,
     },
     /// Change the quantity of a field
     ///
@@ -122,6 +121,8 @@ struct Change {
     #[command(flatten)]
     lifetime: MapLifetime,
     #[command(flatten)]
+    read_quorum: ReadQuorum,
+    #[command(flatten)]
     quorum: WriteQuorum,
 }
 
@@ -133,7 +134,7 @@ impl Map {
                 change.run(|map, _| Ok(members.into_iter().fold(map, ChangeMap::insert)))
             }
             MapCommand::Assign { change, field, value } => {
-                let source = ValueSource::parse(&value)?.open()?;
+                let source = value.open()?;
                 change
                     .run(|map, (bucket, limit)| Ok(map.assign(field, source.read(bucket, limit)?)))
             }
@@ -187,6 +188,7 @@ impl Change {
             let change = edit(change, (&address.bucket, limit.into()))?;
             let change = context.iter().fold(change, ChangeMap::context);
             let change = self.retry_of.into_iter().fold(change, ChangeMap::retry_of);
+            let change = self.read_quorum.set(change, ChangeMap::r, ChangeMap::pr);
             let change = with_quorum!(self.lifetime.apply(change), self.quorum);
             change.await.map_err(|error| failure(&address, error))
         })?;
@@ -230,8 +232,11 @@ pub(crate) async fn read_map(
     command: &str,
 ) -> Result<(Fetched, dynkv_client::Map), CliError> {
     let read = quorum.apply(get).await;
-    if read.as_ref().is_ok_and(|read| read.is_absent() && read.homes == 0) {
-        output::note(super::get::unwitnessed(address));
+    if let Ok(read) = &read
+        && read.is_absent()
+        && read.homes == 0
+    {
+        output::note(format_args!("dyn: {}", super::get::absence(address, read)));
     }
     read.and_then(|fetched| fetched.map().map(|map| (fetched, map)))
         .map_err(CliError::of(format!("{command} {address}")))

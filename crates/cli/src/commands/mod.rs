@@ -3,6 +3,7 @@
 pub(crate) mod bench;
 pub(crate) mod bucket;
 pub(crate) mod cert;
+mod cert_client;
 pub(crate) mod cluster;
 pub(crate) mod completions;
 pub(crate) mod counter;

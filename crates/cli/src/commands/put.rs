@@ -3,15 +3,15 @@
 use clap::Args;
 use dynkv_client::proto::{Buckets, Digest, Lifetime};
 use dynkv_client::typed::{parse_tag, parse_ttl};
-use dynkv_client::{Context, Fetched, Get, Trace};
+use dynkv_client::{Context, Replace, ReplaceError, Stored};
 
 use crate::address::Address;
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::quorum::{DataConnection, WriteQuorum, with_quorum};
+use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum, with_quorum};
 use crate::trace::{self, TraceOption};
-use crate::value::{ValueSource, context_text};
+use crate::value::{ValueArgument, context_text};
 use crate::{json, output, text};
 
 /// Write a value
@@ -27,10 +27,8 @@ use crate::{json, output, text};
 pub(crate) struct Put {
     /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
     key: String,
-    /// The value: the text itself, @FILE, or - for stdin (@@x for text that begins with @; write
-    /// -- before text that begins with -)
-    #[arg(allow_negative_numbers = true)]
-    value: String,
+    #[command(flatten)]
+    value: ValueArgument,
     /// Replace exactly what this context covers; `get --json` and `put --json` print it. @FILE
     /// reads it from a file
     #[arg(long, value_name = "TOKEN", value_parser = context_text, conflicts_with = "blind")]
@@ -55,6 +53,8 @@ pub(crate) struct Put {
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_meta)]
     meta: Vec<(String, String)>,
     #[command(flatten)]
+    read_quorum: ReadQuorum,
+    #[command(flatten)]
     quorum: WriteQuorum,
     /// The key is written in hexadecimal
     #[arg(long)]
@@ -72,26 +72,13 @@ impl Put {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         let address = Address::parse(&self.key, self.key_hex)?;
         let given: Option<Context> = self.context.as_deref().map(str::parse).transpose()?;
-        let source = ValueSource::parse(&self.value)?.open()?;
+        let source = self.value.open()?;
         let trace = self.trace.start();
         let ended = block_on(async {
             let client = self.connection.client().await?;
             let limit = client.view().buckets().get(&address.bucket).value_bytes_max;
             let value = source.read(&address.bucket, u64::from(limit))?;
             let if_tag = self.if_tag.or(self.if_absent.then(Digest::default));
-            let (context, replaced) = match given {
-                // A conditional write replaces all values without a context.
-                None if !self.blind && if_tag.is_none() => {
-                    check_may_read_anew(client.view().buckets(), &address.bucket)?;
-                    let get = client.get(&address.bucket, address.key.clone()).before_put();
-                    let current = read_current(get, &address, trace.as_ref()).await?;
-                    let is_blind = current.is_guess()
-                        && !client.view().buckets().get(&address.bucket).require_context;
-                    ((!is_blind).then_some(current.context), Some(current.siblings.len()))
-                }
-                given => (given, None),
-            };
-
             let mut put = client
                 .put(&address.bucket, address.key.clone(), value)
                 .content_type(&self.content_type)
@@ -99,7 +86,7 @@ impl Put {
             if let Some(tag) = if_tag {
                 put = put.if_tag(tag);
             }
-            if let Some(context) = &context {
+            if let Some(context) = &given {
                 put = put.context(context);
             }
             if let Some(trace) = &trace {
@@ -108,9 +95,14 @@ impl Put {
             for (name, value) in self.meta {
                 put = put.meta(name, value);
             }
-            let stored = with_quorum!(put, self.quorum)
-                .await
-                .map_err(CliError::of(format!("put {address}")))?;
+            let put = with_quorum!(put, self.quorum);
+            // A conditional write replaces all values without a context.
+            let (stored, replaced) = if given.is_some() || self.blind || if_tag.is_some() {
+                (put.await.map_err(CliError::of(format!("put {address}")))?, None)
+            } else {
+                check_may_read_anew(client.view().buckets(), &address.bucket)?;
+                replace(put.replacing(), self.read_quorum, "put", &address).await?
+            };
 
             if replaced.is_some_and(|replaced| replaced > 1) {
                 output::note(format_args!(
@@ -150,17 +142,29 @@ fn check_may_read_anew(buckets: &Buckets, bucket: &str) -> Result<(), CliError> 
     Ok(())
 }
 
-/// Reads what the key holds, for a write that replaces it.
-pub(crate) async fn read_current(
-    mut get: Get,
+/// Runs a write that reads first. Also returns the number of values that it has replaced.
+pub(crate) async fn replace(
+    write: Replace,
+    quorum: ReadQuorum,
+    command: &str,
     address: &Address,
-    trace: Option<&Trace>,
-) -> Result<Fetched, CliError> {
-    let what = format!("{address}: nothing was changed, because reading the key failed");
-    if let Some(trace) = trace {
-        get = get.trace(trace);
-    }
-    get.await.map_err(CliError::of(what))
+) -> Result<(Stored, Option<usize>), CliError> {
+    let replaced =
+        quorum.set(write, Replace::r, Replace::pr).await.map_err(|error| match error {
+            ReplaceError::Read(source) => {
+                let what =
+                    format!("{address}: nothing was changed, because reading the key failed");
+                CliError::Request { what, source }
+            }
+            ReplaceError::Absent(_) => {
+                CliError::NotFound(format!("{address} does not exist: nothing was deleted"))
+            }
+            ReplaceError::Unmet(_) => CliError::Refused(format!("{address}: {error}")),
+            ReplaceError::Write { error, .. } => {
+                CliError::of(format!("{command} {address}"))(*error)
+            }
+        })?;
+    Ok((replaced.stored, Some(replaced.values)))
 }
 
 pub(crate) fn note_duplicate(address: &Address) {

@@ -97,7 +97,9 @@ impl DevCluster {
             host.serving().await?;
         }
         let file = nodes.save_cluster_file()?;
-        self.regions().name(&file).await?;
+        if self.regions().name(&file).await? && file.region().is_none() {
+            return nodes.folder.place_client(file);
+        }
         Ok(file)
     }
 

@@ -245,6 +245,13 @@ impl Folder {
         file.save(&path).map_err(CliError::ClusterFile)?;
         Ok(file)
     }
+
+    /// Puts the clients of the cluster file into the first region.
+    pub(crate) fn place_client(&self, file: ClusterFile) -> Result<ClusterFile, CliError> {
+        let file = file.in_region(self.regions.names()[0].as_str()).map_err(CliError::Usage)?;
+        file.save(self.path.join("cluster.toml")).map_err(CliError::ClusterFile)?;
+        Ok(file)
+    }
 }
 
 fn node_id(number: u8) -> NodeId {

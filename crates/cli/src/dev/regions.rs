@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::time::Duration;
 
-use dynkv_client::proto::are_regions_ready;
+use dynkv_client::proto::{BucketQuorum, Quorum, are_regions_ready};
 use dynkv_client::ring::{self, Layout, Member, NodeId};
 use dynkv_client::{Client, ClusterFile};
 use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
+use crate::nodes::wait_until_known;
 use crate::{output, text};
 
 /// A datagram between two regions takes this long.
@@ -80,23 +81,31 @@ impl Regions {
         Member::new(node).with_zone(self.of(node).zip(number(&node)).map(zone).unwrap_or_default())
     }
 
-    /// Names the regions at the first run, and waits until they are ready.
-    pub(crate) async fn name(&self, file: &ClusterFile) -> Result<(), CliError> {
+    /// Names the regions at the first run, and waits until they are ready. Then it makes `local` the
+    /// default quorum, because two of six replicas can miss a put. Returns whether it is that.
+    pub(crate) async fn name(&self, file: &ClusterFile) -> Result<bool, CliError> {
         let zones =
             self.0.iter().flat_map(|it| ZONES.map(|z| (format!("{it}-{z}"), it.to_string())));
         // Only a layout without zones is invalid.
-        let Ok(change) = Layout::Regions(zones.collect()).to_change() else { return Ok(()) };
+        let Ok(change) = Layout::Regions(zones.collect()).to_change() else { return Ok(false) };
         let client = Client::connect(file).await?;
-        if client.view().membership().regions().is_empty() {
+        let is_new = client.view().membership().regions().is_empty();
+        if is_new {
             client.propose(change, Vec::new()).await.map_err(CliError::of("naming the regions"))?;
         }
         for _ in 0..300 {
             if client.refresh().await.is_ok_and(|view| are_regions_ready(view.membership())) {
-                return Ok(());
+                if is_new {
+                    let change = BucketQuorum::new("", Quorum::Local).to_change();
+                    let set = client.propose(change, Vec::new()).await;
+                    set.map_err(CliError::of("setting the default quorum"))?;
+                    wait_until_known(&client).await;
+                }
+                return Ok(client.view().buckets().quorum("") == Quorum::Local);
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         output::note("the regions are not ready yet: see `dyn diag`");
-        Ok(())
+        Ok(false)
     }
 }

@@ -8,7 +8,7 @@ use dynkv_client::proto::{
     FailureCode, Feature, are_regions_ready, check_bucket_name,
 };
 use dynkv_client::ring::Change;
-use dynkv_client::{Client, ClusterView, Error, Quorum};
+use dynkv_client::{Client, ClusterView, Error};
 use dynkv_http::json::plain_text;
 use serde_json::{Map, Value};
 
@@ -72,7 +72,8 @@ pub(crate) async fn set(
         // Otherwise the keys are imported all the same, with a warning.
         let can_have = view.features().is_enabled(Feature::Regions)
             && (!quorum.is_regional() || are_regions_ready(view.membership()));
-        if !is_set(bucket) && view.buckets().quorum(bucket) == Quorum::None && can_have {
+        if !is_set(bucket) && view.buckets().quorum(bucket) == view.buckets().quorum("") && can_have
+        {
             let what = format!("import: the quorum of bucket {bucket} must be set first");
             let change = BucketQuorum::new(bucket, *quorum).to_change();
             check(what, client.propose(change, vec![]).await.map(drop))?;

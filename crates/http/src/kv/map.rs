@@ -22,7 +22,6 @@ use crate::kv::lifetime::MapLifetime;
 use crate::kv::quorum;
 use crate::kv::read::{Purpose, ReadOptions, read};
 use crate::kv::write::{WriteOptions, with_options};
-use crate::late;
 use crate::limits::read_body;
 use crate::problem::Problem;
 
@@ -140,7 +139,7 @@ impl Change {
         if replaces && self.context.is_none() {
             self.read_context(client).await?;
         }
-        late::check(self.options.times, client)?;
+        client.check_attempt(self.options.times)?;
         let Change { address, edits, id, context, lifetime, options } = self;
         let mut change = with_options!(client.change(address.bucket, address.key), options);
         for edit in edits {
@@ -184,7 +183,12 @@ impl Change {
         let limit = self.options.timeout.unwrap_or(client.options().timeout);
         let removes = self.edits.iter().any(|edit| matches!(edit, Edit::Remove(_) | Edit::Clear));
         let purpose = if removes { Purpose::Change } else { Purpose::Put };
-        let reading = ReadOptions { timeout: Some(limit), purpose, ..ReadOptions::default() };
+        let reading = ReadOptions {
+            timeout: Some(limit),
+            purpose,
+            w: self.options.w,
+            ..ReadOptions::default()
+        };
         let fetched = read(client, &self.address, reading).await.map_err(Problem::before_write)?;
         self.context = Some(fetched.map()?.context);
         self.options.timeout = Some(limit.saturating_sub(begun.elapsed()));

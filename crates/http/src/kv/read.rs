@@ -36,7 +36,7 @@ pub(crate) struct ReadOptions {
     pub(crate) quorum: Option<Quorum>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) touch: Option<Lifetime>,
-    /// How many nodes must acknowledge a touch.
+    /// How many nodes must acknowledge a touch, or the write that follows.
     pub(crate) w: Option<u8>,
     pub(crate) purpose: Purpose,
 }
@@ -49,8 +49,6 @@ pub(crate) enum Purpose {
     Get,
     /// It writes in any case.
     Put,
-    /// It may have to end the life of an expired value.
-    Delete,
     /// It does nothing, as for a touch or a removal from a map.
     Change,
 }
@@ -91,9 +89,8 @@ pub(crate) async fn read(
     let mut get = quorum::client(client, quorum).get(&address.bucket, address.key.clone());
     get = match purpose {
         Purpose::Get => get,
-        Purpose::Put => get.before_put(),
-        Purpose::Delete => get.before_delete(),
-        Purpose::Change => get.witnessed(),
+        Purpose::Put => get.before_put().for_write(w),
+        Purpose::Change => get.witnessed().for_write(w),
     };
     if let Some(r) = r {
         get = get.r(r);

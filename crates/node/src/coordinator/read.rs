@@ -199,9 +199,11 @@ impl<'a> Read<'a> {
                 Err(error) => read.failed(own, error.to_string()),
             }
         }
-        while let Some(home) =
-            read.unasked.pop_if(|it| round.is_some() && core.peers.is_reachable(*it))
+        // A near replica that is down comes before the far ones, and must not hide them.
+        while round.is_some()
+            && let Some(at) = read.unasked.iter().rposition(|it| core.peers.is_reachable(*it))
         {
+            let home = read.unasked.remove(at);
             read.ask(Contact { node: home, slot: home, durable: false });
         }
         while read.verdict() == Verdict::Missed && read.ask_next(false) {}
@@ -517,8 +519,12 @@ impl<'a> Read<'a> {
         } else {
             (got.replicas, need.replicas, "replicas", "-r")
         };
+        let advice = match self.round {
+            Some(_) => "leave out the condition, because it needs the bucket's read quorum".into(),
+            None => format!("read with a smaller {option}"),
+        };
         let message = format!(
-            "only {got} of the {need} {what} that must answer did: {why}. Node {} has asked them: see `dyn status`, or read with a smaller {option}",
+            "only {got} of the {need} {what} that must answer did: {why}. Node {} has asked them: see `dyn status`, or {advice}",
             self.core.cluster.me.id
         );
         failure(&self.context.view, code, message)

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use dynkv_net::Expect;
 use dynkv_proto::NodeInfo;
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
@@ -20,6 +21,10 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// How often the same problem with a seed is logged.
 const LOG_PERIOD: Duration = Duration::from_secs(10);
 
+/// The seeds are checked when all members have been connected for this long, and again at this
+/// interval while one is outdated.
+const CHECK_AFTER: Duration = Duration::from_secs(10);
+
 impl Gossip {
     /// Asks the seeds while a member is not connected. That member may have another address by now,
     /// which a seed may know. So two halves of a cluster find each other after a long separation.
@@ -27,7 +32,11 @@ impl Gossip {
         let core = &self.core;
         let mut seeds = Seeds::new(seeds);
         let mut changes = core.cluster.subscribe();
+        let mut check_at = Some(Instant::now() + CHECK_AFTER);
         while !core.gossip.is_silent() {
+            if changes.has_changed() {
+                check_at.get_or_insert_with(|| Instant::now() + CHECK_AFTER);
+            }
             changes.mark_unchanged();
             let starting = !knows_members(&core.cluster);
             let is_founded = core.cluster.founding().is_some();
@@ -35,10 +44,13 @@ impl Gossip {
                 || others(&core.cluster).iter().any(|info| !core.peers.is_connected(info.id))
             {
                 seeds.ask(core).await;
+                check_at = Some(Instant::now() + CHECK_AFTER);
+            } else if is_founded && check_at.is_some_and(|at| at <= Instant::now()) {
+                check_at = seeds.find_outdated(core).await.then(|| Instant::now() + CHECK_AFTER);
             }
             let period = if starting { PERIOD_STARTING } else { PERIOD };
             // The sender lives in `node`: this ends with a change or with the time.
-            drop(timeout(period, changes.changed()).await);
+            drop(timeout(period, changes.until_changed()).await);
         }
     }
 }
@@ -49,11 +61,13 @@ struct Seeds {
     /// The node that last answered at each seed. Its own address may be written differently.
     answered: BTreeMap<String, NodeId>,
     logged: BTreeMap<String, Instant>,
+    /// The addresses of the members when all seeds last answered.
+    checked: Option<Vec<String>>,
 }
 
 impl Seeds {
     fn new(addresses: Vec<String>) -> Seeds {
-        Seeds { addresses, answered: BTreeMap::new(), logged: BTreeMap::new() }
+        Seeds { addresses, answered: BTreeMap::new(), logged: BTreeMap::new(), checked: None }
     }
 
     /// The seeds that may lead to a missing member. The others lead to this node, to a connected
@@ -88,6 +102,26 @@ impl Seeds {
                 Err(error) => self.log(seed, &error),
             }
         }
+    }
+
+    /// Dials the seeds that are no address of a member, unless no member has moved since they have
+    /// answered. Returns whether one is silent.
+    async fn find_outdated(&mut self, core: &Core) -> bool {
+        let members = others(&core.cluster).into_iter().chain([core.cluster.me.clone()]);
+        let addresses = Vec::from_iter(members.map(|info| info.address));
+        if self.checked.as_ref().is_some_and(|all| all.iter().all(|it| addresses.contains(it))) {
+            self.checked = Some(addresses);
+            return false;
+        }
+        let unknown = Vec::from_iter(self.addresses.iter().filter(|it| !addresses.contains(it)));
+        let dials =
+            join_all(Vec::from_iter(unknown.iter().map(|it| core.peers.dial(it, Expect::AnyNode))))
+                .await;
+        let silent = unknown.into_iter().zip(dials).filter(|(_, dial)| dial.is_err());
+        let silent = Vec::from_iter(silent.map(|(seed, _)| seed.clone()));
+        self.checked = silent.is_empty().then_some(addresses);
+        *core.outdated_seeds.lock() = silent;
+        self.checked.is_none()
     }
 
     fn log(&mut self, seed: String, error: &str) {

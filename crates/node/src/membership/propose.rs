@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use crate::{
     cluster::{HistoryError, NotServing, View},
     core::Core,
+    gossip::others,
     membership::{
         features::{self, invalid},
         service::MembershipChanges,
@@ -219,7 +220,7 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
         [Change::Other { kind: BUCKET_QUOTA_KIND, payload }] => {
             check_quota(view, payload).map_err(|error| invalid(error.to_string()))
         }
-        [Change::Other { kind: BUCKET_QUORUM_KIND, payload }] => check_quorum(view, payload),
+        [Change::Other { kind: BUCKET_QUORUM_KIND, payload }] => check_quorum(core, view, payload),
         [change @ Change::Other { kind: FEATURE_CHANGE_KIND, .. }] => {
             features::check_enabling(core, view, change)
         }
@@ -267,12 +268,16 @@ fn check_quota(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Er
     Ok(BucketQuota::from_payload(payload)?.check()?)
 }
 
-fn check_quorum(view: &View, payload: &[u8]) -> Result<(), Failure> {
+fn check_quorum(core: &Core, view: &View, payload: &[u8]) -> Result<(), Failure> {
     if !view.features.is_enabled(Feature::Regions) {
         return Err(invalid(FeatureDisabled { feature: Feature::Regions }.to_string()));
     }
     let change = BucketQuorum::from_payload(payload).map_err(|it| invalid(it.to_string()))?;
-    check_bucket_name(&change.bucket).map_err(|error| invalid(error.to_string()))?;
+    // The empty name sets the default quorum, which nodes before 0.1.5 would ignore.
+    let is_alike = |node: &NodeInfo| node.version == core.cluster.me.version;
+    if !change.bucket.is_empty() || !others(&core.cluster).iter().all(is_alike) {
+        check_bucket_name(&change.bucket).map_err(|error| invalid(error.to_string()))?;
+    }
     if change.quorum.is_regional() { view.check_regions_ready() } else { Ok(()) }
 }
 

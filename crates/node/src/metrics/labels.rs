@@ -47,6 +47,15 @@ pub(crate) struct RegionLabel {
     pub(crate) region: String,
 }
 
+/// The labels of a client's credential.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub(crate) struct CredentialLabels {
+    /// The name of the client.
+    pub(crate) client: String,
+    /// `token` or `certificate`.
+    pub(crate) credential: String,
+}
+
 /// The label of metrics by bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct BucketLabel {

@@ -25,8 +25,8 @@ mod unusual_keys;
 
 pub(crate) use self::{
     labels::{
-        Abandoned, AbandonedLabel, BUCKET_LABELS_MAX, BucketLabel, Operation, OperationLabel,
-        RegionLabel, RequestLabels, RequestOutcome, Work, WorkLabel,
+        Abandoned, AbandonedLabel, BUCKET_LABELS_MAX, BucketLabel, CredentialLabels, Operation,
+        OperationLabel, RegionLabel, RequestLabels, RequestOutcome, Work, WorkLabel,
     },
     load::{Load, Usage},
     unusual_keys::UnusualKeys,
@@ -188,6 +188,8 @@ metrics! {
     clock_error_ms: Gauge = Gauge::default(), "Milliseconds by which this node's clock is ahead of those of most members; 0 below a minute";
     certificate_expiry_time_seconds: Gauge = Gauge::default(), "When the node's certificate expires, in seconds since 1970";
     ca_expiry_time_seconds: Gauge = Gauge::default(), "When the certificate of the node's CA expires, in seconds since 1970";
+    credential_expiry_time_seconds: Family<CredentialLabels, Gauge> = Family::default(), "When the credential of a client expires, in seconds since 1970, if it was used in the last hour and ends within 14 days; at most 100 credentials";
+    outdated_addresses: Gauge = Gauge::default(), "Seeds of this node at which no node answers although all members are up, and one more if its HTTPS certificate is for other addresses";
     identity_conflicts: Counter = Counter::default(), "Times that two processes ran under one node id";
 }
 

@@ -115,6 +115,8 @@ fn load_core(
         unusual_keys: UnusualKeys::default(),
         env,
         swept: Mutex::default(),
+        outdated_seeds: Default::default(),
+        https: Default::default(),
         neighbours: Default::default(),
         renewal_failed: Mutex::new(false),
         data_dir: Mutex::new(data_dir),

@@ -312,6 +312,12 @@ impl Node {
         self.server.membership.join(member, neighbours).await
     }
 
+    /// Tells the node that its process answers HTTPS at `address` with the node's certificate. The
+    /// node warns while that certificate is for other addresses.
+    pub fn set_https(&self, address: SocketAddr) {
+        *self.server.core.https.lock() = Some(address.ip());
+    }
+
     /// Tells the node all nodes of its process, itself included, in the order of their start. The
     /// last member among them warns unless all are members on one host.
     pub fn set_neighbours(&self, nodes: Vec<NodeId>) {

@@ -198,6 +198,15 @@ impl Server {
             HOLDING, Connect => {
                 inline(frame, responder, |request| Ok(bare(status::holding(core, &request))));
             },
+            EXPIRING, Connect => inline(frame, responder, |request: proto::Expiring| {
+                let list = core.peers.revocations().expiring();
+                list.add(request.used);
+                let mut reply = proto::ExpiringReply::default();
+                if check_right(peer, Right::Inspect).is_ok() {
+                    reply.used = list.all();
+                }
+                Ok(bare(reply))
+            }),
             HEALTH, Inspect => inline(frame, responder, |_: Health| {
                 let mut health = status::health(core);
                 health.warnings.extend(self.redundancy.warning());

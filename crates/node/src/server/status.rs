@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dynkv_net::RequestBytes;
+use dynkv_net::{PeerName, RequestBytes};
 use dynkv_proto::{
     Digest, HealthReply, Holding, HoldingReply, StatusReply, ViewReply, Warning,
     regions_without_copy,
@@ -15,7 +15,7 @@ use crate::{
     cluster::{View, disk::is_refilling},
     core::Core,
     gossip::others,
-    metrics::RegionLabel,
+    metrics::{CredentialLabels, RegionLabel},
     peers::expiry_s,
     placement::{all_placed, is_up, losses},
     space::set_size_metrics,
@@ -100,6 +100,9 @@ pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy) -> String {
     let (view, metrics) = (core.cluster.view(), &core.metrics);
     set_size_metrics(core);
     set_region_lags(core, &view);
+    set_credential_expiries(core);
+    let outdated = core.outdated_seeds.lock().len() + usize::from(core.https_warning().is_some());
+    metrics.outdated_addresses.set(outdated as i64);
     core.load.publish();
     metrics.history_entries.set(view.history.len() as i64);
     metrics.history_fill.set(dynkv_proto::history_fill(&view.history));
@@ -123,6 +126,17 @@ pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy) -> String {
     metrics.request_bytes_max.set(i64::try_from(max).unwrap_or(i64::MAX));
     metrics.requests_refused_memory.set(refused as i64);
     metrics.text()
+}
+
+fn set_credential_expiries(core: &Core) {
+    let expiries = &core.metrics.credential_expiry_time_seconds;
+    expiries.clear();
+    // The earliest credential of a client comes last, so it stays.
+    for used in core.peers.revocations().expiring().all().into_iter().rev() {
+        let Ok(PeerName::Client { name: client, .. }) = used.name.parse() else { continue };
+        let credential = if used.is_token { "token" } else { "certificate" }.into();
+        expiries.get_or_create(&CredentialLabels { client, credential }).set(used.expiry_s as i64);
+    }
 }
 
 fn set_region_lags(core: &Core, view: &View) {

@@ -165,6 +165,17 @@ impl Holdings {
         })
     }
 
+    /// Whether the nodes that are `up` take a write from `region` with this named quorum and the
+    /// default `w`, in each partition whose replicas are known.
+    pub fn can_write(&self, named: Quorum, region: Option<&str>, up: &BTreeSet<NodeId>) -> bool {
+        let (rule, hosts) = (Rule { named, ..self.rules(&[""]).remove(0) }, self.by_host(up).len());
+        self.iter().all(|(partition, placement)| {
+            let left = self.left(placement, |it| up.contains(it));
+            hosts.max(left.len()) >= rule.w.min(placement.holders.len())
+                && self.unmet(&rule, (partition, placement), region, &left).is_none()
+        })
+    }
+
     /// Whether the cluster goes on by itself after these nodes have lost their disks: no partition
     /// waits for an operator, and the other replicas meet the named quorums of all buckets.
     pub fn survives(&self, lost: &BTreeSet<NodeId>) -> Answer {

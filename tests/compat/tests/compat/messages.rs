@@ -347,6 +347,12 @@ fn messages_keep_their_numbers_and_bytes() {
     let mut held = HoldingReply::new([Configuration { partition: 1, epoch: 2, members }]);
     (held.is_serving, held.is_in_memory, held.sealed) = (true, Some(true), (1..2).collect());
     message(&mut pins, "HoldingReply", held);
+    let (mut used, mut told, mut listed) =
+        (ExpiringCredential::default(), Expiring::default(), ExpiringReply::default());
+    (used.expiry_s, used.issued_s, used.name, used.is_token) = (2, 1, "a".into(), true);
+    (told.used, listed.used) = (vec![used.clone()], vec![used]);
+    message(&mut pins, "Expiring", told);
+    message(&mut pins, "ExpiringReply", listed);
     pins.bytes("ReadPurpose::AllWrites", &ReadPurpose::AllWrites.to_body());
     pins.bytes("ReadPurpose::BeforePut", &ReadPurpose::BeforePut.to_body());
     message(

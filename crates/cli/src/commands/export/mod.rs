@@ -66,11 +66,11 @@ pub(crate) struct Export {
     /// store that was set aside gives one node's copy, which is marked as not complete
     #[arg(long, value_name = "PATH", conflicts_with = "r")]
     from: Option<PathBuf>,
-    /// With --from: only this key of the named buckets
-    #[arg(long, value_name = "KEY", requires_all = ["from", "buckets"], conflicts_with_all = ["prefix", "r"])]
+    /// Only this key of the named buckets
+    #[arg(long, value_name = "KEY", requires = "buckets", conflicts_with = "prefix")]
     key: Option<String>,
-    /// With --from: only the keys of the named buckets that begin with this text
-    #[arg(long, value_name = "TEXT", requires_all = ["from", "buckets"], conflicts_with = "r")]
+    /// Only the keys of the named buckets that begin with this text
+    #[arg(long, value_name = "TEXT", requires = "buckets")]
     prefix: Option<String>,
     /// How many keys to read at a time
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024))]
@@ -101,6 +101,8 @@ impl Export {
                 down: statuses.iter().filter(|status| status.answer.is_err()).count(),
                 short_timeout: self.connection.timeout().unwrap_or(ANSWER_WITHIN),
                 r: self.r,
+                key: self.key,
+                prefix: self.prefix,
                 concurrency: self.concurrency.into(),
                 writer: Writer::start(),
                 bar: progress(),
@@ -150,7 +152,8 @@ fn header(source: Value, buckets: &Buckets, chosen: &[String]) -> Value {
     for (name, bytes) in buckets.quotas().filter(|(name, _)| is_chosen(name)) {
         (format, rest["quotas_bytes"][name]) = (format::OF_COUNTERS, bytes.into());
     }
-    for (name, quorum) in buckets.quorums().filter(|(name, _)| is_chosen(name)) {
+    for (name, quorum) in buckets.quorums().filter(|(name, _)| !name.is_empty() && is_chosen(name))
+    {
         (format, rest["quorums"][name]) = (format::LATEST, quorum.name().into());
     }
     json::merged(json::merged(json!({"dynkv_export": format}), source), rest)
@@ -210,6 +213,8 @@ struct Run {
     /// The time limit of requests that may need one of these members.
     short_timeout: Duration,
     r: Option<u8>,
+    key: Option<String>,
+    prefix: Option<String>,
     concurrency: usize,
     writer: Writer,
     bar: ProgressBar,
@@ -257,6 +262,8 @@ impl Run {
         options.page_timeout = self.timeout(n.saturating_sub(1));
         (options.r, options.concurrency) = (self.r, self.concurrency);
         let mut keys = Keys::new(&self.client, bucket, options);
+        keys = self.prefix.as_deref().into_iter().fold(keys, Keys::with_prefix);
+        keys = self.key.as_deref().into_iter().fold(keys, Keys::only);
         let address = |key| Address { bucket: bucket.to_owned(), key };
         while let Some(step) = keys.next().await {
             match step {
@@ -269,7 +276,9 @@ impl Run {
             }
         }
         if self.keys == keys_before && self.problems.count == 0 {
-            self.bar.suspend(|| output::note(format_args!("bucket {bucket} contains no keys")));
+            let such = if self.key.is_some() || self.prefix.is_some() { " such" } else { "" };
+            self.bar
+                .suspend(|| output::note(format_args!("bucket {bucket} contains no{such} keys")));
         }
         Ok(true)
     }

@@ -1,12 +1,13 @@
 //! `dyn hints list`
 
 use clap::Args;
-use dynkv_admin::hints::{HintsReport, report};
+use dynkv_admin::hints::{HintsReport, glance, report};
+use dynkv_admin::live::{Live, State};
 use dynkv_admin::problems::hint_store;
 use dynkv_client::Client;
 use serde_json::json;
 
-use super::{Answer, ask_all, fallbacks};
+use super::Answer;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -38,9 +39,12 @@ impl List {
         if self.json {
             return Ok(json!(report(client).await).to_string());
         }
-        let rows = ask_all(client, &fallbacks(&client.view(), None, None)?).await;
+        let (rows, mut live) = tokio::join!(glance(client), Live::take(client));
+        // The table names the nodes that are down. Others can lack writes although no hint waits.
+        live.states.retain(|_, state| *state != State::Down);
+        let sick = live.troubles().into_iter().map(|line| line + " (see `dyn diag`)");
         let lines = as_table(&rows).into_iter().chain([summary(&rows)]).chain(warnings(&rows));
-        Ok(lines.collect::<Vec<_>>().join("\n"))
+        Ok(lines.chain(sick).collect::<Vec<_>>().join("\n"))
     }
 }
 
@@ -74,7 +78,7 @@ fn summary(rows: &[Answer]) -> String {
     let unanswered = unanswered_names(rows);
     let text = match hints {
         0 if unanswered.is_empty() => {
-            return "no hints: all home replicas have their writes".into();
+            return "no hints: no node keeps a write for another".into();
         }
         0 => "no hints at the nodes that answered".to_owned(),
         _ => format!("{} to deliver ({})", text::count(hints, "hint"), text::bytes(bytes)),
@@ -136,7 +140,7 @@ mod tests {
     fn summary_without_hints_is_one_line() {
         let rows = vec![answer_with("n1", vec![]), answer_with("n2", vec![])];
         assert_eq!(as_table(&rows), None);
-        assert_eq!(summary(&rows), "no hints: all home replicas have their writes");
+        assert_eq!(summary(&rows), "no hints: no node keeps a write for another");
         assert!(warnings(&rows).is_empty());
         let unknown = summary(&[answer_with("n1", vec![]), no_answer("n2")]);
         assert_eq!(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use dynkv_admin::merkle::{Differences, Key, Side, report};
+use dynkv_admin::merkle::{Differences, Key, Side, compare_all, report};
 use dynkv_client::ring::NodeId;
 use serde_json::json;
 
@@ -19,26 +19,32 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The digits of a digest that tables show, enough to tell digests apart.
 const DIGEST_DIGITS: usize = 12;
 
-/// Show the differences between two nodes
+/// Show the differences between all replicas, or between two nodes
 ///
-/// The first node compares its partitions with those of the second one. Nothing is changed. Recent
+/// Without nodes, the command compares the roots of all replicas of each partition. Otherwise the
+/// first node compares its partitions with those of the second one.
+///
+/// Nothing is changed. Recent
 /// writes show as differences for some milliseconds. A state that is "older" lacks writes of the
 /// other one; of two "concurrent" states each lacks writes of the other. Nodes repair differences
 /// by themselves, and at once after `dyn repair start`. The exit code is 5 if a partition could not
 /// be compared.
 #[derive(Debug, Args)]
+#[command(
+    override_usage = "dyn merkle diff [OPTIONS] <NODE> <NODE>\n       dyn merkle diff [OPTIONS]"
+)]
 pub(crate) struct Diff {
     /// The node that compares itself
-    #[arg(value_name = "NODE")]
-    node: NodeId,
+    #[arg(value_name = "NODE", requires = "peer")]
+    node: Option<NodeId>,
     /// The node to compare it with
     #[arg(value_name = "NODE")]
-    peer: NodeId,
+    peer: Option<NodeId>,
     /// Compare only this partition
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
-    /// Also show the keys that differ
-    #[arg(long)]
+    /// With two nodes: also show the keys that differ
+    #[arg(long, requires = "node")]
     keys: bool,
     /// The most keys to show
     #[arg(long, value_name = "N", default_value_t = 100, requires = "keys", value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -56,7 +62,10 @@ pub(crate) struct Diff {
 impl Diff {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        let (node, peer, limit) = (self.node, self.peer, self.keys.then_some(self.limit));
+        let Some((node, peer)) = self.node.zip(self.peer) else {
+            return super::all::show(&compare_all(&client, self.partition).await?, self.json);
+        };
+        let limit = self.keys.then_some(self.limit);
         let timeout = self.connection.timeout().unwrap_or(TIMEOUT);
         let reply = report(&client, [node, peer], self.partition, limit, timeout).await?;
         if self.json {
@@ -80,7 +89,7 @@ impl Diff {
     }
 
     fn summary(&self, reply: &Differences) -> String {
-        let (node, peer) = (self.node, self.peer);
+        let (node, peer) = (reply.node, reply.peer);
         let what = match self.partition {
             Some(partition) => format!("{node} and {peer}, partition {partition}"),
             None => {
@@ -139,7 +148,7 @@ impl Diff {
         });
         let on = |node: NodeId| format!("ON {}", node.to_string().to_uppercase());
         let header = ["BUCKET", "KEY", "PARTITION", "DIFFERENCE"].map(str::to_owned).into_iter();
-        let header = header.chain([on(self.node), on(self.peer)]).collect();
+        let header = header.chain(self.node.into_iter().chain(self.peer).map(on)).collect();
         output::table_of(header, &[2], rows.collect())
     }
 }

@@ -1,5 +1,6 @@
 //! `dyn merkle`
 
+mod all;
 mod diff;
 mod roots;
 

@@ -16,15 +16,12 @@ const NAME_COLUMNS_MAX: usize = 4;
 /// The marks of the nodes, in the order of their ids. Further nodes share the last one.
 const MARKS: &str = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789*";
 
-/// Backgrounds for black letters, legible in light and dark terminals (of the 256 colours).
-const COLOURS: [u8; 12] = [75, 214, 78, 176, 227, 80, 209, 147, 150, 250, 217, 180];
-
 /// Draws the ring, clockwise from the top, with the names of the nodes beside it.
-pub(super) fn draw(ring: &Ring, colours: bool) -> String {
-    let names = names(ring, colours);
+pub(super) fn draw(ring: &Ring) -> String {
+    let names = names(ring);
     let height = names.len().max(LINES);
     let (circle_from, names_from) = ((height - LINES) / 2, (height - names.len()) / 2);
-    let mut circle = circle(ring, colours).into_iter();
+    let mut circle = circle(ring).into_iter();
     let mut names = names.into_iter();
     let mut text = String::new();
     for line in 0..height {
@@ -38,16 +35,12 @@ pub(super) fn draw(ring: &Ring, colours: bool) -> String {
 }
 
 /// The mark of a node, by its place in the order of ids.
-fn mark(index: usize, colours: bool) -> String {
-    let mark = MARKS.as_bytes()[index.min(MARKS.len() - 1)] as char;
-    match colours {
-        true => format!("\x1b[38;5;16;48;5;{}m{mark}\x1b[0m", COLOURS[index % COLOURS.len()]),
-        false => mark.into(),
-    }
+fn mark(index: usize) -> String {
+    char::from(MARKS.as_bytes()[index.min(MARKS.len() - 1)]).into()
 }
 
 /// The lines of the circle, each [`COLUMNS`] wide.
-fn circle(ring: &Ring, colours: bool) -> Vec<String> {
+fn circle(ring: &Ring) -> Vec<String> {
     // All cells between the two radii, clockwise. They share the partitions evenly.
     let mut cells = Vec::new();
     for line in 0..LINES {
@@ -71,7 +64,7 @@ fn circle(ring: &Ring, colours: bool) -> Vec<String> {
             .first()
             .and_then(|owner| ring.members().position(|member| member.id == *owner));
         if let Some(owner) = owner {
-            grid[*line][*column] = mark(owner, colours);
+            grid[*line][*column] = mark(owner);
         }
     }
     for (line, text) in [(LINES / 2 - 1, partitions.to_string()), (LINES / 2, "partitions".into())]
@@ -85,7 +78,7 @@ fn circle(ring: &Ring, colours: bool) -> Vec<String> {
 }
 
 /// The marks and names of the nodes, in as few columns as fit beside the circle.
-fn names(ring: &Ring, colours: bool) -> Vec<String> {
+fn names(ring: &Ring) -> Vec<String> {
     let nodes: Vec<&Member> = ring.members().collect();
     let columns = nodes.len().div_ceil(LINES).clamp(1, NAME_COLUMNS_MAX);
     let lines = nodes.len().div_ceil(columns);
@@ -102,7 +95,7 @@ fn names(ring: &Ring, colours: bool) -> Vec<String> {
         };
         let text = shorten(&text, width - 2);
         let padding = (width - 2).saturating_sub(text.chars().count());
-        Some(format!("{} {text}{}", mark(index, colours), " ".repeat(padding)))
+        Some(format!("{} {text}{}", mark(index), " ".repeat(padding)))
     };
     (0..lines)
         .map(|line| (0..columns).filter_map(|column| entry(column * lines + line)).collect())
@@ -139,7 +132,7 @@ pub(super) mod tests {
     #[test]
     fn drawing_fits_into_80_columns_and_names_all_nodes() {
         for nodes in [1, 2, 3, 15, 16, 30, 31, 50, 70] {
-            let drawing = draw(&ring(256, nodes), false);
+            let drawing = draw(&ring(256, nodes));
             let lines: Vec<&str> = drawing.lines().collect();
             assert!(lines.iter().all(|line| line.chars().count() <= 80), "{drawing}");
             assert_eq!(lines.len(), LINES.max(nodes.div_ceil(NAME_COLUMNS_MAX)), "{drawing}");
@@ -154,25 +147,14 @@ pub(super) mod tests {
     fn every_partition_is_in_the_circle() {
         // With so many nodes, most partitions have an owner of their own.
         let ring = ring(64, 50);
-        let drawing = circle(&ring, false).concat().replace("partitions", "");
+        let drawing = circle(&ring).concat().replace("partitions", "");
         let owners = ring.partitions().ids().map(|partition| ring.homes(partition)[0]);
         let owners: BTreeSet<_> = owners.collect();
         for (index, member) in ring.members().enumerate() {
-            let is_drawn = drawing.contains(&mark(index, false));
+            let is_drawn = drawing.contains(&mark(index));
             assert_eq!(is_drawn, owners.contains(&member.id), "{}: {drawing}", member.id);
         }
         let empty = Ring::empty(PartitionCount::new(4).unwrap(), 3);
-        assert!(draw(&empty, true).contains("partitions"));
-    }
-
-    #[test]
-    fn colours_change_no_letter() {
-        let ring = ring(256, 20);
-        let mut plain = draw(&ring, true).replace("\x1b[0m", "");
-        for colour in COLOURS {
-            plain = plain.replace(&format!("\x1b[38;5;16;48;5;{colour}m"), "");
-        }
-        let trimmed = |text: &str| text.lines().map(str::trim_end).collect::<Vec<_>>().join("\n");
-        assert_eq!(trimmed(&plain), trimmed(&draw(&ring, false)));
+        assert!(draw(&empty).contains("partitions"));
     }
 }

@@ -57,7 +57,7 @@ impl Locate {
                     }
                     None => output::line(as_table(&client.view(), &place))?,
                 }
-                moving(&client.view(), &place).into_iter().try_for_each(output::line)?;
+                moving(&place).into_iter().try_for_each(output::line)?;
             }
             versions.and_then(|versions| versions.problem()).map_or(Ok(Exit::Ok), Err)
         })
@@ -65,15 +65,12 @@ impl Locate {
 }
 
 /// Names the present holders if they are not the planned ones.
-fn moving(view: &ClusterView, place: &Place) -> Option<String> {
+fn moving(place: &Place) -> Option<String> {
     let ids = |nodes: &[Node]| BTreeSet::from_iter(nodes.iter().map(|it| it.node));
     let (now, planned) = (ids(place.holders.as_ref()?), ids(&place.home_replicas));
     (now != planned).then(|| {
-        let now = now.iter().map(|node| match view.membership().departure(node) {
-            Some(_) => format!("{node} (removed)"),
-            None => node.to_string(),
-        });
-        let (now, planned) = (text::join(now), text::join(planned));
+        let now = if now.is_empty() { "no disk of a member".into() } else { text::join(now) };
+        let planned = text::join(planned);
         format!("the partition is moving: it is on {now} now, and will be on {planned}")
     })
 }
@@ -89,7 +86,12 @@ fn as_table(view: &ClusterView, place: &Place) -> String {
                 it.address.clone(),
                 zone.into(),
                 it.region.clone().unwrap_or_default(),
+                it.state.text().into(),
             ]
         });
-    output::table_with_optional(["role", "node", "address", "zone", "region"], &[], rows.collect())
+    output::table_with_optional(
+        ["role", "node", "address", "zone", "region", "state"],
+        &[],
+        rows.collect(),
+    )
 }

@@ -2,15 +2,19 @@
 
 mod drawing;
 mod locate;
+mod overview;
 mod picture;
 mod versions;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use dynkv_admin::live::Live;
 use dynkv_admin::ring::{Share, report};
+use serde_json::json;
 
 use self::locate::Locate;
+use self::overview::Progress;
 use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
@@ -32,12 +36,22 @@ enum RingCommand {
     Locate(Locate),
 }
 
-/// Draw the ring, and show the members and their shares
+/// Show who is up, who holds how much, what moves, and which partitions lack copies
 ///
-/// Each letter of the circle stands for a partition, and names the node that owns it: the first of
-/// its home replicas. The ring begins at the top and runs clockwise.
+/// A terminal gets an overview of the hosts. A pipe gets a table with a line for each node, below a
+/// circle whose letters name the first home replica of each partition. There, STATUS says whether a
+/// node stays a member, SHARE is its planned part of all copies, and STATE says whether it is up.
 #[derive(Debug, Args)]
 struct Show {
+    /// Print the overview also into a pipe
+    #[arg(long, conflicts_with_all = ["json", "nodes"])]
+    overview: bool,
+    /// Give each host a line of the overview, also if there are more than 20
+    #[arg(long, conflicts_with_all = ["json", "nodes"])]
+    all: bool,
+    /// Print only the table of the nodes
+    #[arg(long, conflicts_with = "json")]
+    nodes: bool,
     /// Also draw the ring as SVG
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
@@ -60,32 +74,63 @@ impl Ring {
 impl Show {
     async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
+        let live = Live::take(&client).await;
         let report = report(&client)?;
         let view = client.view();
         if let Some(path) = &self.svg {
             let picture = picture::svg(client.cluster(), view.ring());
-            files::write(path, picture.as_bytes(), Access::Public)?;
+            files::output(path, picture.as_bytes(), Access::Public)?;
+            if files::is_stdout(path) {
+                return Ok(Exit::Ok);
+            }
         }
         if self.json {
-            output::json(&compat::extend(Output::Ring(view.ring()), report))?;
+            let progress = Progress::of(view.membership(), &live);
+            let mut all = compat::extend(Output::Ring(view.ring()), &report);
+            for (at, Share { node, .. }) in report.members.iter().enumerate() {
+                all["members"][at]["state"] = json!(live.state(node));
+                all["members"][at]["partitions_held"] = progress.held_by(node).into();
+            }
+            let mut lacking = Vec::from_iter(progress.lacking.into_values().flatten());
+            lacking.sort_unstable();
+            (all["moving"], all["lacking_copies"]) = (progress.moving.into(), lacking.into());
+            all["holders_unknown"] = progress.unknown.into();
+            output::json(&all)?;
+        } else if self.nodes {
+            output::line(show_table(report.members, &live))?;
+        } else if self.overview || self.all || output::is_for_people() {
+            let drawn =
+                overview::draw(view.membership(), &live, self.all, output::stdout_colours());
+            output::line(format_args!("{}\n\n{drawn}", summary(&client)))?;
         } else {
             output::line(summary(&client))?;
-            output::line(drawing::draw(view.ring(), output::stdout_colours()))?;
-            output::line(show_table(report.members))?;
+            output::line(drawing::draw(view.ring()))?;
+            output::line(show_table(report.members, &live))?;
         }
         Ok(Exit::Ok)
     }
 }
 
-fn show_table(members: Vec<Share>) -> String {
+fn show_table(members: Vec<Share>, live: &Live) -> String {
     let rows = members.into_iter().map(|member| {
         let Share { node, address, zone, host, status, .. } = member;
         let [weight, partitions] = [member.weight, member.partitions].map(|n| n.to_string());
         let share = format!("{:.1} %", member.share * 100.0);
         let region = member.region.unwrap_or_default();
-        [node.to_string(), address, zone, host, weight, status.into(), partitions, share, region]
+        let (status, state) = (status.into(), live.state(&node).text().into());
+        [node.to_string(), address, zone, host, weight, status, partitions, share, region, state]
     });
-    let header =
-        ["node", "address", "zone", "host", "weight", "status", "partitions", "share", "region"];
+    let header = [
+        "node",
+        "address",
+        "zone",
+        "host",
+        "weight",
+        "status",
+        "partitions",
+        "share",
+        "region",
+        "state",
+    ];
     output::table_with_optional(header, &[4, 6, 7], rows.collect())
 }

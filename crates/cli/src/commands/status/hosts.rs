@@ -8,7 +8,7 @@ use dynkv_admin::problems::Problem;
 use dynkv_admin::status::dead_bytes;
 use dynkv_client::proto::StatusReply;
 
-use super::{MATRIX_NODES_MAX, hints, state};
+use super::{MATRIX_NODES_MAX, for_scripts, hints, state};
 use crate::nodes::{NodeStatus, PeerState, peer_state};
 use crate::{output, text};
 
@@ -43,7 +43,7 @@ pub(super) fn table(hosts: &[Host], rows: &[NodeStatus], problems: &[Problem]) -
         "host", "address", "state", "nodes", "up", "records", "disk", "dead", "hints", "version",
         "note",
     ];
-    output::table(header, &[3, 4, 5, 6, 7], hosts.iter().map(line).collect())
+    output::table_without(for_scripts(), header, &[3, 4, 5, 6, 7], hosts.iter().map(line).collect())
 }
 
 /// How the hosts see each other: the worst state that a node of one reports of a node of the other.

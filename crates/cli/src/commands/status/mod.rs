@@ -28,7 +28,7 @@ const MATRIX_NODES_MAX: usize = 12;
 /// Show the state of every node, and how the nodes see each other
 ///
 /// Each node reports its own state, and sees each peer as up, suspect or down. A peer is down if
-/// the node has no connection to it. The number beside the state is phi, which measures the doubt
+/// the node has no connection to it. In a pipe, the number beside the state is phi, the doubt
 /// of the failure detector: 2 for each failed request, and 8 if the other nodes cannot reach the
 /// peer either. A peer with a phi of 8 or more is suspect.
 ///
@@ -85,6 +85,9 @@ impl Status {
             Survey::take_with(client, !has_matrix).await;
         let mut problems = of_nodes(view.digest(), view.features(), &rows, &health);
         problems.extend(of_copies(&transfers));
+        // The connections are shown below, so people need not read about them in each note.
+        problems
+            .retain(|it| !output::is_for_people() || !it.is_consequence() || it.code == "warning");
         let hosts = dynkv_admin::hosts::all(view.membership());
         let is_brief = hosts.len() > brief::HOSTS_MAX && !self.all && !self.nodes;
         let (table, peers) = if is_brief && stdout().is_terminal() {
@@ -153,7 +156,12 @@ fn as_table(rows: &[NodeStatus], problems: &[Problem]) -> String {
         "node", "address", "state", "up", "boot", "records", "disk", "dead", "hints", "version",
         "note",
     ];
-    output::table(header, &[3, 4, 5, 6, 7], rows.collect())
+    output::table_without(for_scripts(), header, &[3, 4, 5, 6, 7], rows.collect())
+}
+
+/// The columns that a terminal does not show, because they need a legend.
+fn for_scripts() -> &'static [&'static str] {
+    if output::is_for_people() { &["boot", "dead", "phi"] } else { &[] }
 }
 
 /// The number of hints, and the age of the oldest.
@@ -162,7 +170,8 @@ fn hints(hints: u64, oldest_s: Option<u64>) -> String {
         (0, _) => "-".into(),
         (hints, None) => hints.to_string(),
         (hints, Some(oldest_s)) => {
-            format!("{hints}, {}", text::duration(oldest_s.saturating_mul(1000)))
+            let oldest = if output::is_for_people() { "oldest " } else { "" };
+            format!("{hints}, {oldest}{}", text::duration(oldest_s.saturating_mul(1000)))
         }
     }
 }
@@ -230,6 +239,7 @@ fn peers_summary(rows: &[NodeStatus]) -> Option<String> {
         let line = |status: &&StatusReply| {
             let cell = |&id: &NodeId| match seen(status, id) {
                 _ if id == status.node.id => "-".to_owned(),
+                Some((state, _)) if output::is_for_people() => state.text().into(),
                 Some((state, phi)) => format!("{} {phi}", state.text()),
                 None => "?".to_owned(),
             };
@@ -245,7 +255,9 @@ fn peers_summary(rows: &[NodeStatus]) -> Option<String> {
         })
     });
     let problems: Vec<_> = problems.collect();
-    (!problems.is_empty()).then(|| output::table(["seen by", "node", "is", "phi"], &[3], problems))
+    (!problems.is_empty()).then(|| {
+        output::table_without(for_scripts(), ["seen by", "node", "is", "phi"], &[3], problems)
+    })
 }
 
 /// The problems of a node, as `dyn diag` also finds them.

@@ -86,6 +86,9 @@ impl SharedGateway {
         identity: Identity,
     ) -> Result<Option<SocketAddr>, CliError> {
         let Some((address, files)) = self.https.clone() else { return Ok(None) };
+        if files.http_certificate.is_none() {
+            node.set_https(address);
+        }
         let mut own = node.local_addr();
         if own.ip().is_unspecified() {
             own.set_ip(match own.ip() {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use data_encoding::BASE64;
 use dynkv_client::proto::Lifetime;
 
 use super::file::Format;
@@ -79,7 +80,7 @@ impl Columns {
         if self.options.leased.is_some() {
             return Err("this is not an export of etcd: leave out --leased".into());
         }
-        let key = self.key(row)?;
+        let key = self.key(row, format)?;
         if format == Format::DynamoDb
             && !self.has_exact_lifetime
             && self.options.lifetime_column().is_some_and(|name| row.get(name).is_some())
@@ -96,7 +97,12 @@ impl Columns {
             Some(name) => {
                 let fix = "give it one, or leave out --value to store whole objects";
                 let cell = required(row, name, "value", fix)?;
-                (cell.bytes().to_vec(), cell.is_nested())
+                let not_base64 =
+                    |_| format!("the value {} is not Base64: leave out --base64", shown(name));
+                match self.options.base64 {
+                    true => (BASE64.decode(cell.bytes()).map_err(not_base64)?, false),
+                    false => (cell.bytes().to_vec(), cell.is_nested()),
+                }
             }
         };
         let content_type = if is_json { JSON.into() } else { String::new() };
@@ -139,7 +145,7 @@ impl Columns {
         Ok(())
     }
 
-    fn key(&mut self, row: &Row) -> Result<Vec<u8>, String> {
+    fn key(&mut self, row: &Row, format: Format) -> Result<Vec<u8>, String> {
         let fix = "give it one, remove the row, or choose another --key";
         let (mut cells, mut is_spaced) = (Vec::new(), false);
         for name in &self.options.key {
@@ -151,7 +157,8 @@ impl Columns {
                 ));
             }
             if let Cell::Text(text) = &*cell {
-                if text.trim().is_empty() {
+                // A space is a valid key in DynamoDB, and often stands for "no sort key".
+                if text.is_empty() || text.trim().is_empty() && format != Format::DynamoDb {
                     return Err(format!("the key {} is empty: {fix}", shown(name)));
                 }
                 is_spaced |= text.trim() != text;

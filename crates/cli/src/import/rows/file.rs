@@ -8,7 +8,7 @@ use super::decode::{Reader, Text};
 use super::dynamodb;
 use super::objects::{Answer, Objects, is_json};
 use super::options::RowOptions;
-use super::row::{Cell, Place, Row, invalid, listed};
+use super::row::{Cell, Place, Row, invalid};
 use super::table::Table;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl RowFile {
     /// `None` if the file has only empty lines.
     pub(super) fn open(file: Reader, options: &RowOptions) -> io::Result<Option<RowFile>> {
         let text = Text::open(file, options.encoding)?;
-        if options.delimiter.is_some() || !is_json(&text.head) {
+        if options.delimiter.is_some() || !options.header.is_empty() || !is_json(&text.head) {
             return Ok(Table::open(text, options)?.map(|table| RowFile {
                 format: Format::Table(table.delimiter),
                 parser: Parser::Table(Box::new(table)),
@@ -90,36 +90,9 @@ impl RowFile {
         objects.answer.map(|_| objects.has_more)
     }
 
-    /// Says what the file is, and returns the options that it probably needs.
-    pub(super) fn describe(mut self) -> io::Result<(String, Vec<String>)> {
-        let names: Vec<String> = match &self.parser {
-            Parser::Table(table) => table.names().map(String::from).collect(),
-            Parser::Objects(_) => {
-                self.next()?.iter().flat_map(Row::names).map(String::from).collect()
-            }
-        };
-        let all = listed(names.iter().map(String::as_str));
-        let what = match self.format {
-            Format::Etcd => return Ok(("an export of etcd".into(), Vec::new())),
-            Format::Table(_) if matches!(&names[..], [only] if only.starts_with('/')) => format!(
-                "a CSV file with the column {all} (the output of `etcdctl get` needs `-w json`)"
-            ),
-            Format::Table(b'\t') => format!("a TSV file with the columns {all}"),
-            Format::Table(_) => format!("a CSV file with the columns {all}"),
-            Format::Json => format!("JSON, and its first object has the members {all}"),
-            Format::DynamoDb => format!(
-                "an export of DynamoDB, and its first item has the attributes {all} (a sort key needs a second --key)"
-            ),
-        };
-        let named = |usual: &str| names.iter().find(|name| name.eq_ignore_ascii_case(usual));
-        let key = ["key", "pk", "id"].into_iter().find_map(named).or(names.first());
-        let mut options = vec!["--key".into(), key.map_or("COLUMN".into(), String::clone)];
-        for (option, name) in [("--key", named("sk")), ("--value", named("value"))] {
-            if let Some(name) = name.filter(|_| named("key").or(named("pk")).is_some()) {
-                options.extend([option.into(), name.clone()]);
-            }
-        }
-        Ok((what, options))
+    pub(super) fn table(&self) -> Option<&Table> {
+        let Parser::Table(table) = &self.parser else { return None };
+        Some(table)
     }
 }
 

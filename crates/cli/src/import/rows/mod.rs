@@ -14,6 +14,7 @@ mod lifetime;
 mod objects;
 pub(crate) mod options;
 mod pages;
+mod proposal;
 mod records;
 mod repeats;
 mod row;
@@ -34,6 +35,7 @@ use self::file::{Format, RowFile};
 use self::input::{CHANGED, Input, temporary};
 use self::options::RowOptions;
 use self::pages::Pages;
+use self::proposal::Proposal;
 use self::repeats::{Found, Repeats};
 use self::row::{Place, invalid, shown};
 use super::{Entry, Item, ItemError, Items, Target, Version};
@@ -163,22 +165,16 @@ impl Rows {
 
     /// The error for a file that lacks options. It shows the command to type.
     fn needs_options(&self, file: RowFile) -> io::Result<io::Error> {
-        let RowOptions { key, encoding, delimiter, .. } = &self.options;
-        if !key.is_empty() {
+        if !self.options.key.is_empty() {
             return Ok(invalid("name the bucket for its rows: add --bucket BUCKET"));
         }
-        let (what, mut options) = file.describe()?;
+        let Proposal { what, options, remarks } = Proposal::of(file, &self.options)?;
         let needed = if options.is_empty() { "the bucket" } else { "the bucket and the key" };
-        if let Some(encoding) = encoding {
-            options.extend(["--encoding".into(), encoding.name().into()]);
-        }
-        if let Some(delimiter) = delimiter {
-            options.extend(["--delimiter".into(), char::from(*delimiter).into()]);
-        }
+        let remarks = String::from_iter(remarks.iter().map(|remark| format!("; {remark}")));
         let options: String = options.iter().map(|word| format!(" {}", for_shell(word))).collect();
-        let bucket = self.bucket.as_deref().unwrap_or("BUCKET");
+        let bucket = for_shell(self.bucket.as_deref().unwrap_or("BUCKET"));
         Ok(invalid(format!(
-            "it is {what}: name {needed}, for example `{} --bucket {bucket}{options} --dry-run`",
+            "it is {what}: name {needed}, for example `{} --bucket {bucket}{options} --dry-run`{remarks}",
             self.command
         )))
     }
@@ -186,7 +182,7 @@ impl Rows {
 
 /// `word` as one argument in a shell.
 fn for_shell(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "_-./".contains(letter);
+    let is_plain = |letter: char| letter.is_alphanumeric() || "_-./,".contains(letter);
     match word.chars().all(is_plain) {
         true => word.into(),
         false => format!("'{}'", printable(word).replace('\'', "'\\''")),

@@ -40,6 +40,15 @@ pub(crate) struct RowOptions {
     /// Read quotes in cells as ordinary characters
     #[arg(long)]
     pub(crate) no_quotes: bool,
+    /// A backslash makes the next character of a cell an ordinary one, as in the CSV of Cassandra
+    #[arg(long)]
+    pub(crate) backslash: bool,
+    /// The names of all columns of a table that has no header
+    #[arg(long = "columns", value_name = "NAME,NAME", value_delimiter = ',')]
+    pub(crate) header: Vec<String>,
+    /// The column of --value is in Base64, as in an export of Consul
+    #[arg(long, requires = "value")]
+    pub(crate) base64: bool,
 }
 
 /// The treatment of a key with a lease, whose remaining time the export of etcd lacks.

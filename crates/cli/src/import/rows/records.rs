@@ -6,6 +6,7 @@ use std::io::{self, BufRead};
 use std::mem::take;
 
 use super::decode::LineCount;
+use super::options::RowOptions;
 use super::row::{CELLS_MAX, Place, ROW_BYTES_MAX};
 use crate::text::bytes;
 
@@ -29,7 +30,7 @@ impl Record {
     fn check_quotes(&self) -> io::Result<()> {
         let Some((at, fault)) = self.fault else { return Ok(()) };
         Err(self.place.error(format_args!(
-            "cell {} {fault}; or use --no-quotes if the quotes belong to the text",
+            "cell {} {fault}; or use --no-quotes if the quotes belong to the text, or --backslash if a backslash marks those that do",
             at + 1
         )))
     }
@@ -68,12 +69,14 @@ pub(super) struct Records<R> {
     text: R,
     delimiter: u8,
     has_quotes: bool,
+    has_backslashes: bool,
     lines: LineCount,
 }
 
 impl<R: BufRead> Records<R> {
-    pub(super) fn new(text: R, delimiter: u8, has_quotes: bool) -> Records<R> {
-        Records { text, delimiter, has_quotes, lines: LineCount::default() }
+    pub(super) fn new(text: R, delimiter: u8, options: &RowOptions) -> Records<R> {
+        let (has_quotes, has_backslashes) = (!options.no_quotes, options.backslash);
+        Records { text, delimiter, has_quotes, has_backslashes, lines: LineCount::default() }
     }
 
     /// The next row that is not empty. A title is read without `checks_quotes`.
@@ -94,7 +97,7 @@ impl<R: BufRead> Records<R> {
         let place = self.lines.place();
         let mut record = Record { place, cells: Vec::new(), quoted: Vec::new(), fault: None };
         let (mut cell, mut quote, mut length) = (Vec::new(), Quote::None, 0);
-        let mut has_ended = false;
+        let (mut has_ended, mut is_escaped) = (false, false);
         while !has_ended {
             let (buffer, mut used) = (self.text.fill_buf()?, 0);
             has_ended = buffer.is_empty();
@@ -102,6 +105,8 @@ impl<R: BufRead> Records<R> {
                 let byte = buffer[used];
                 used += 1;
                 match (quote, byte) {
+                    _ if take(&mut is_escaped) => cell.push(byte),
+                    (Quote::None | Quote::Open, b'\\') if self.has_backslashes => is_escaped = true,
                     (Quote::Open, b'"') => quote = Quote::Closed,
                     (Quote::Open, _) => cell.push(byte),
                     (_, b'\r' | b'\n') => has_ended = true,
@@ -141,6 +146,7 @@ impl<R: BufRead> Records<R> {
                 )));
             }
         }
+        cell.extend(is_escaped.then_some(b'\\'));
         if quote == Quote::Open {
             record.note(NOT_CLOSED);
         }
@@ -183,7 +189,7 @@ mod tests {
             let line = |row: &Vec<String>| row.iter().map(cell).collect::<Vec<_>>().join(",");
             let text = rows.iter().map(line).collect::<Vec<_>>().join(&end);
             let text = BufReader::with_capacity(buffer, text.as_bytes());
-            let mut records = Records::new(text, b',', true);
+            let mut records = Records::new(text, b',', &RowOptions::default());
             for row in rows.iter().filter(|row| filled(row) > 0) {
                 prop_assert_eq!(&records.next(true).unwrap().unwrap().cells, row);
             }

@@ -25,6 +25,9 @@ pub(super) struct Table {
     pub(super) header_place: Place,
     /// Whether rows above the header were skipped.
     pub(super) has_title: bool,
+    /// Whether the names come from the file, and not from `--columns`.
+    pub(super) has_header: bool,
+    pub(super) has_backslashes: bool,
     /// Whether a space follows each delimiter, and belongs to it.
     is_spaced: bool,
     /// The number of cells in the first row.
@@ -39,12 +42,18 @@ impl Table {
         let declared = declared_delimiter(&text.head);
         let named = options.delimiter.or(declared).map(|delimiter| vec![delimiter]);
         let skipped = usize::from(declared.is_some());
-        let has_quotes = !options.no_quotes;
+        // Without a key, the table is only read to propose the options.
+        let needs_backslash = options.key.is_empty() && escapes_quotes(&text.head, options);
+        let options =
+            &RowOptions { backslash: options.backslash || needs_backslash, ..options.clone() };
         let layouts = named.unwrap_or(DELIMITERS.into()).into_iter().map(|delimiter| {
-            let mut records = Records::new(&text.head[..], delimiter, has_quotes);
+            let mut records = Records::new(&text.head[..], delimiter, options);
             let rows = std::iter::from_fn(|| Some(records.next(false).ok()??.cells));
             let rows: Vec<Vec<String>> = rows.skip(skipped).take(HEAD_ROWS).collect();
-            Layout::of(delimiter, &rows, &options.key).ok_or(delimiter)
+            match options.header.len() {
+                0 => Layout::of(delimiter, &rows, &options.key).ok_or(delimiter),
+                columns => Ok(Layout::without_header(delimiter, &rows, columns)),
+            }
         });
         // Of equally good ones, the first. A head of nothing but delimiters has no layout.
         let layouts: Result<Vec<Layout>, u8> = layouts.rev().collect();
@@ -54,7 +63,7 @@ impl Table {
             Ok(None) => return Ok(None),
             Err(delimiter) => (delimiter, None),
         };
-        let mut records = Records::new(BufReader::new(text.into_reader()), delimiter, has_quotes);
+        let mut records = Records::new(BufReader::new(text.into_reader()), delimiter, options);
         for _ in 0..skipped {
             records.next(false)?;
         }
@@ -66,15 +75,19 @@ impl Table {
         for _ in 0..title_rows {
             title.extend(records.next(false)?);
         }
-        let Some(Record { place: header_place, cells: names, .. }) = records.next(true)? else {
-            return Ok(None);
+        let header = match &options.header[..] {
+            [] => records.next(true)?.map(|it| (it.place, it.cells)),
+            names => Some((Place::line(1), names.to_vec())),
         };
+        let Some((header_place, names)) = header else { return Ok(None) };
         let table = Table {
             records,
             delimiter,
             header: names.iter().map(|name| name_of(name).into()).collect(),
             header_place,
             has_title: title_rows > 0,
+            has_header: options.header.is_empty(),
+            has_backslashes: options.backslash,
             is_spaced,
             first_cells: None,
             keys: options.key.clone(),
@@ -104,6 +117,11 @@ impl Table {
         })
     }
 
+    /// The number of columns, with those that have no name.
+    pub(super) fn width(&self) -> usize {
+        self.header.len()
+    }
+
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.header.iter().map(|name| &**name).filter(|name| !name.is_empty())
     }
@@ -112,7 +130,7 @@ impl Table {
         let is_unknown = |name: &&String| !has_column(&self.header, name);
         if let Some(name) = options.columns().find(is_unknown) {
             return Err(format!(
-                "the header has no column {}, only {}: name one of these; if this line is not the header, add a header, or remove the lines above it",
+                "the header has no column {}, only {}: name one of these; if this line is not the header, add a header or --columns, or remove the lines above it",
                 shown(name),
                 listed(self.names())
             ));
@@ -144,6 +162,20 @@ impl Table {
     }
 
     fn check_row(&mut self, cells: &[String]) -> Result<(), String> {
+        if !self.has_header {
+            let columns = self.header.len();
+            let is_first = self.first_cells.replace(columns).is_none();
+            return match cells.len() == columns {
+                true if is_first && self.is_header(cells) => {
+                    Err("the row is a header: leave out --columns".into())
+                }
+                true => Ok(()),
+                false => Err(format!(
+                    "the row has {}, and --columns names {columns}: name each column",
+                    count(cells.len() as u64, "cell")
+                )),
+            };
+        }
         let (header, line) = (&self.header, self.header_place.line);
         let named = header.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
         // The header may be a title that is as wide as the table, such as `Sorted by,id`.
@@ -218,6 +250,11 @@ struct Layout {
 }
 
 impl Layout {
+    fn without_header(delimiter: u8, rows: &[Vec<String>], columns: usize) -> Layout {
+        let alike = rows.iter().filter(|row| row.len() == columns).count();
+        Layout { delimiter, title_rows: 0, is_spaced: false, fit: (true, true, alike, 0, false) }
+    }
+
     /// `None` if there are no rows.
     fn of(delimiter: u8, rows: &[Vec<String>], keys: &[String]) -> Option<Layout> {
         // A title has fewer cells than the header. Otherwise a row of data that happens to contain
@@ -251,6 +288,16 @@ impl Layout {
             && later_cells.all(|cell| has_space(cell) || needs_quotes(cell));
         Some(Layout { delimiter, title_rows, is_spaced, fit })
     }
+}
+
+/// Whether more of the first rows have correct quotes if a backslash escapes them.
+fn escapes_quotes(head: &[u8], options: &RowOptions) -> bool {
+    let correct = |backslash| {
+        let options = RowOptions { backslash, ..options.clone() };
+        let mut records = Records::new(head, options.delimiter.unwrap_or(b','), &options);
+        std::iter::from_fn(|| records.next(true).ok()?).count()
+    };
+    head.windows(2).any(|pair| pair == b"\\\"") && correct(true) > correct(false)
 }
 
 fn has_keys(row: &[String], keys: &[String]) -> bool {

@@ -1,0 +1,52 @@
+//! `dyn merkle diff` without nodes
+
+use dynkv_admin::merkle::{Comparison, Replicas};
+use serde_json::json;
+
+use crate::error::CliError;
+use crate::exit::Exit;
+use crate::{output, text};
+
+/// The most partitions that the table lists.
+const ROWS_MAX: usize = 20;
+
+pub(super) fn show(all: &Comparison, as_json: bool) -> Result<Exit, CliError> {
+    output::line(if as_json { json!(all).to_string() } else { as_text(all) })?;
+    if all.skipped.is_empty() {
+        return Ok(Exit::Ok);
+    }
+    Err(CliError::Unknown(format!(
+        "in {}, the replicas on {} could not be compared: see `dyn diag`, then repeat",
+        text::count(all.skipped.len() as u64, "partition"),
+        text::some(all.without.iter().map(|(node, why)| format!("{node} ({why})"))),
+    )))
+}
+
+fn as_text(all: &Comparison) -> String {
+    let Some(first) = all.differing.values().next() else {
+        return match all.skipped.is_empty() {
+            true => {
+                format!("all replicas of {} are equal", text::count(all.equal.into(), "partition"))
+            }
+            false => "the replicas that could be compared are equal".into(),
+        };
+    };
+    let group = |it: &Replicas| {
+        format!("{} ({})", text::join(&it.nodes), text::count(it.records, "record"))
+    };
+    let rows = all.differing.iter().take(ROWS_MAX).map(|(partition, groups)| {
+        [
+            partition.to_string(),
+            group(&groups[0]),
+            Vec::from_iter(groups[1..].iter().map(group)).join("; "),
+        ]
+    });
+    format!(
+        "{}\nthe replicas of {} differ{}: `dyn merkle diff {} {} --keys` names keys",
+        output::table(["partition", "replicas", "differ from"], &[0], rows.collect()),
+        text::count(all.differing.len() as u64, "partition"),
+        if all.differing.len() > ROWS_MAX { " (--json has all)" } else { "" },
+        first[0].nodes[0],
+        first[1].nodes[0],
+    )
+}

@@ -1,0 +1,306 @@
+//! The ring for people: who is up, who holds how much, what moves, and what lacks copies.
+
+use std::collections::BTreeMap;
+
+use dynkv_admin::hosts;
+use dynkv_admin::live::{Live, State};
+use dynkv_client::ring::{Membership, NodeId, PartitionId};
+
+use crate::{output, text};
+
+/// With more hosts, each zone gets one line, in which each host is one mark.
+const HOSTS_MAX: usize = 20;
+
+/// The length of the longest bar, and the most hosts in one line of a zone.
+const BAR_MAX: usize = 36;
+
+/// The cells of the line that stands for the whole ring.
+const STRIP_MAX: usize = 64;
+
+/// The marks with their meanings and colours.
+const MARKS: [(char, &str, u8); 4] =
+    [('#', "held", 32), ('+', "arriving", 36), ('-', "leaving", 33), ('x', "out of reach", 31)];
+
+/// The numbers of partitions of a node or a host, in the order of [`MARKS`].
+type Parts = [usize; 4];
+
+/// What the holders of the partitions lack, compared with the ring.
+#[derive(Default)]
+pub(super) struct Progress {
+    parts: BTreeMap<NodeId, Parts>,
+    pub(super) moving: Vec<u32>,
+    /// The partitions with fewer copies in reach than the ring plans, by their number of copies.
+    pub(super) lacking: BTreeMap<usize, Vec<u32>>,
+    /// The partitions whose holders the nodes do not tell.
+    pub(super) unknown: Vec<u32>,
+}
+
+impl Progress {
+    pub(super) fn of(membership: &Membership, live: &Live) -> Progress {
+        let mut all = Progress::default();
+        for (partition, holders) in membership.partitions().ids().zip(&live.holders) {
+            let Some((holders, copies)) = holders.as_ref().zip(live.copies(partition)) else {
+                all.unknown.push(partition.0);
+                continue;
+            };
+            let planned = membership.ring().homes(partition);
+            let arriving = Vec::from_iter(planned.iter().filter(|it| !holders.contains(it)));
+            arriving.iter().for_each(|node| all.parts.entry(**node).or_default()[1] += 1);
+            for node in holders {
+                let [held, _, leaving, lost] = all.parts.entry(*node).or_default();
+                match live.state(node) {
+                    state if state >= State::CutOff => *lost += 1,
+                    _ if planned.contains(node) => *held += 1,
+                    _ => *leaving += 1,
+                }
+            }
+            if !arriving.is_empty() || holders.len() != planned.len() {
+                all.moving.push(partition.0);
+            }
+            if copies < planned.len() {
+                all.lacking.entry(copies).or_default().push(partition.0);
+            }
+        }
+        all
+    }
+
+    /// The partitions that are on the disk of `node` now.
+    pub(super) fn held_by(&self, node: &NodeId) -> usize {
+        self.parts.get(node).map_or(0, |[held, _, leaving, lost]| held + leaving + lost)
+    }
+}
+
+struct Host {
+    /// Its region and its zone.
+    place: [String; 2],
+    name: String,
+    state: State,
+    /// Such as `1 of 4 down`.
+    state_text: String,
+    parts: Parts,
+    holds: usize,
+    disk_bytes: Option<u64>,
+}
+
+fn all_hosts(membership: &Membership, live: &Live, progress: &Progress) -> Vec<Host> {
+    let host = |hosts::Host { name, nodes, .. }| {
+        let zone = membership.member(nodes.first()?)?.member.zone_name();
+        let region = membership.regions().of(&nodes[0]).unwrap_or_default();
+        let state = nodes.iter().map(|node| live.state(node)).max()?;
+        let state_text = match nodes.iter().filter(|node| live.state(node) == state).count() {
+            some if some < nodes.len() => format!("{some} of {} {}", nodes.len(), state.text()),
+            _ => state.text().into(),
+        };
+        let parts = || nodes.iter().filter_map(|node| progress.parts.get(node));
+        Some(Host {
+            place: [region, zone].map(String::from),
+            parts: std::array::from_fn(|at| parts().map(|it| it[at]).sum()),
+            holds: nodes.iter().map(|node| progress.held_by(node)).sum(),
+            disk_bytes: nodes.iter().map(|node| live.disk_bytes.get(node)).sum(),
+            name,
+            state,
+            state_text,
+        })
+    };
+    let mut all = Vec::from_iter(hosts::all(membership).into_iter().filter_map(host));
+    // The length comes first, so that db9 stands before db10.
+    all.sort_by_key(|host| (host.place.clone(), host.name.len()));
+    all
+}
+
+/// The hosts, and below them the state of the partitions. `shows_all` hosts, however many there are.
+pub(super) fn draw(membership: &Membership, live: &Live, shows_all: bool, colours: bool) -> String {
+    let progress = Progress::of(membership, live);
+    let hosts = all_hosts(membership, live, &progress);
+    let mut lines = match hosts.len() > HOSTS_MAX && !shows_all {
+        true => by_zone(&hosts, colours),
+        false => by_host(&hosts, colours),
+    };
+    lines.push(String::new());
+    lines.extend(
+        live.separation.iter().cloned().chain(live.troubles()).map(|it| paint(&it, 31, colours)),
+    );
+    let planned = membership.ring().homes(PartitionId(0)).len();
+    let some = |all: &[u32]| text::count(all.len() as u64, "partition");
+    for (copies, all) in &progress.lacking {
+        lines.push(format!(
+            "{} with {copies} of {planned} copies in reach: {}",
+            some(all),
+            ranges(all)
+        ));
+    }
+    if !progress.unknown.is_empty() {
+        lines.push(format!("the nodes do not tell who holds {}", some(&progress.unknown)));
+    } else if progress.lacking.is_empty() {
+        lines.push(format!("every partition has {planned} of {planned} copies"));
+    }
+    lines.push(match &progress.moving[..] {
+        [] if !progress.unknown.is_empty() => "`dyn transfers` shows what moves".into(),
+        [] => "nothing moves".into(),
+        all => format!("{} on the move (see `dyn transfers`): {}", some(all), ranges(all)),
+    });
+    if !progress.lacking.is_empty() {
+        lines.push(format!("fewest copies around the ring: {}", strip(membership, live, colours)));
+    }
+    lines.join("\n")
+}
+
+fn by_host(hosts: &[Host], colours: bool) -> Vec<String> {
+    let longest = hosts.iter().map(|host| host.parts.iter().sum()).max().unwrap_or(1).max(1);
+    let row = |host: &Host| {
+        let Host { name, state_text, parts: [_, arriving, leaving, _], .. } = host;
+        let moves = [('+', arriving), ('-', leaving)].into_iter().filter(|it| *it.1 > 0);
+        let moves = String::from_iter(moves.map(|(sign, count)| format!(" {sign}{count}")));
+        let disk = host.disk_bytes.map(text::bytes).unwrap_or_default();
+        let cells = [name.clone(), state_text.clone(), disk, format!("{}{moves}", host.holds)];
+        let lengths = host.parts.map(|count| (count * BAR_MAX / longest).max(count.min(1)));
+        (host.place.clone(), cells, (0..4).map(|at| marks(at, lengths[at], colours)).collect())
+    };
+    let used = (0..4).filter(|at| hosts.iter().any(|host| host.parts[*at] > 0));
+    let legend = text::join(used.map(|at| format!("{} {}", marks(at, 1, colours), MARKS[at].1)));
+    table(["HOST", "STATE", "DISK", "PARTITIONS"], legend, hosts.iter().map(row).collect())
+}
+
+fn by_zone(hosts: &[Host], colours: bool) -> Vec<String> {
+    let mut rows = Vec::new();
+    for zone in hosts.chunk_by(|one, other| one.place == other.place) {
+        let up = zone.iter().filter(|host| host.state < State::CutOff).count();
+        let holds = || zone.iter().map(|host| host.holds);
+        let mut cells = [
+            zone.len().to_string(),
+            up.to_string(),
+            text::bytes(zone.iter().filter_map(|host| host.disk_bytes).sum()),
+            format!("{} to {}", holds().min().unwrap_or(0), holds().max().unwrap_or(0)),
+        ];
+        let mark = |host: &Host| match host.state < State::CutOff {
+            true => marks((1..3).find(|at| host.parts[*at] > 0).unwrap_or(0), 1, colours),
+            false => marks(3, 1, colours),
+        };
+        for some in zone.chunks(BAR_MAX) {
+            rows.push((
+                zone[0].place.clone(),
+                std::mem::take(&mut cells),
+                some.iter().map(mark).collect(),
+            ));
+        }
+    }
+    let mut lines = table(["HOSTS", "UP", "DISK", "PARTITIONS EACH"], String::new(), rows);
+    lines.push(
+        "each mark is a host: # up, + receives, - hands over, x out of reach; --all lists them"
+            .into(),
+    );
+    lines
+}
+
+/// A table with a picture at the end of each row. A region or a zone is named in its first row, and
+/// has no column if it is the only one.
+fn table(
+    titles: [&str; 4],
+    legend: String,
+    rows: Vec<([String; 2], [String; 4], String)>,
+) -> Vec<String> {
+    let places =
+        Vec::from_iter((0..2).filter(|at| rows.iter().any(|it| it.0[*at] != rows[0].0[*at])));
+    let header = places.iter().map(|at| ["REGION", "ZONE"][*at]).chain(titles).map(String::from);
+    let cells = rows.iter().enumerate().map(|(line, (place, cells, _))| {
+        let is_first = |at: usize| line == 0 || rows[line - 1].0[at] != place[at];
+        let place = places.iter().map(|at| if is_first(*at) { &*place[*at] } else { "" });
+        place.chain(cells.iter().map(String::as_str)).map(text::one_line).collect()
+    });
+    let aligned =
+        output::aligned(&Vec::from_iter(header), &[places.len() + 2], &Vec::from_iter(cells));
+    let width = aligned.lines().map(|line| line.chars().count()).max().unwrap_or(0);
+    let pictures = std::iter::once(legend).chain(rows.into_iter().map(|(.., picture)| picture));
+    let line =
+        |(cells, picture): (&str, String)| format!("{cells:width$}  {picture}").trim_end().into();
+    aligned.split('\n').zip(pictures).map(line).collect()
+}
+
+/// The ring from its first partition to its last. Each digit is the fewest copies in its part.
+fn strip(membership: &Membership, live: &Live, colours: bool) -> String {
+    let all = Vec::from_iter(membership.partitions().ids());
+    let cell = |part: &[PartitionId]| {
+        let Some(copies) = part.iter().map(|it| live.copies(*it)).min().flatten() else {
+            return "?".into();
+        };
+        let colour = match copies {
+            _ if copies >= membership.ring().homes(part[0]).len() => 32,
+            2.. => 33,
+            _ => 31,
+        };
+        paint(&copies.min(9).to_string(), colour, colours)
+    };
+    all.chunks(all.len().div_ceil(STRIP_MAX)).map(cell).collect()
+}
+
+/// The first of some sorted numbers: `0-3, 7, ...`.
+fn ranges(numbers: &[u32]) -> String {
+    const CHARS_MAX: usize = 32;
+    let mut shown = String::new();
+    for run in numbers.chunk_by(|one, next| one + 1 == *next) {
+        shown += if shown.is_empty() { "" } else { ", " };
+        match run {
+            _ if shown.len() > CHARS_MAX => return shown + "...",
+            [first, .., last] => shown += &format!("{first}-{last}"),
+            _ => shown += &run[0].to_string(),
+        }
+    }
+    shown
+}
+
+fn marks(at: usize, count: usize, colours: bool) -> String {
+    paint(&MARKS[at].0.to_string().repeat(count), MARKS[at].2, colours && count > 0)
+}
+
+fn paint(text: &str, colour: u8, colours: bool) -> String {
+    if colours { format!("\x1b[{colour}m{text}\x1b[0m") } else { text.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use dynkv_client::ring::{Change, Entry, Founding, FoundingId, History, Member};
+
+    use super::*;
+    use crate::nodes::tests::id;
+
+    /// The last of these hosts has just joined, and db1 is down.
+    fn shown(hosts: usize, colours: bool) -> String {
+        let member =
+            |it| Member::new(id(&format!("db{it}"))).with_zone(format!("eu-west-{}", it % 3));
+        let founding = Founding {
+            id: FoundingId::new(7),
+            cluster: "c".into(),
+            partitions: Default::default(),
+            replicas: 3,
+            members: (1..hosts).map(member).collect(),
+        };
+        let mut history = History::new();
+        history.insert(Entry::new(1, id("db1"), Change::Create(founding)).unwrap()).unwrap();
+        let (before, mut live) = (Membership::fold(&history), Live::default());
+        history.insert(Entry::new(2, id("db1"), Change::Join(member(hosts))).unwrap()).unwrap();
+        live.holders =
+            before.partitions().ids().map(|it| Some(before.ring().homes(it).into())).collect();
+        live.states = (1..=hosts).map(|it| (member(it).id, State::Up)).collect();
+        live.disk_bytes = (2..=hosts).map(|it| (member(it).id, 123 << 30)).collect();
+        live.states.insert(id("db1"), State::Down);
+        draw(&Membership::fold(&history), &live, false, colours)
+    }
+
+    #[test]
+    fn trouble_shows_at_each_size() {
+        for hosts in [3, 12, 100] {
+            let plain = shown(hosts, false);
+            println!("{plain}\n");
+            assert!(plain.lines().count() <= 20 && plain.lines().all(|it| it.len() <= 100));
+            let rows = || plain.lines().skip(1).take_while(|it| it.starts_with(['e', ' ']));
+            let count =
+                |mark| rows().filter(|it| it.rsplit(' ').next().unwrap().contains(mark)).count();
+            assert_eq!((count('x'), count('+')), (1, 1));
+            for words in ["down: db1\n", "of 3 copies in reach: ", "on the move"] {
+                assert!(plain.contains(words), "{words}");
+            }
+            let without = |text: String, code| text.replace(&format!("\x1b[{code}m"), "");
+            assert_eq!([0, 31, 32, 33, 36].into_iter().fold(shown(hosts, true), without), plain);
+        }
+    }
+}
