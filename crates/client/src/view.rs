@@ -73,10 +73,9 @@ impl ClusterView {
         {
             return ClusterView::new().with(&theirs, reply.nodes);
         }
-        let removals = Removals::fold(&theirs);
-        Removals::fold(&self.history).merge(&removals)?;
+        Split::check(&self.history, &theirs)?;
         // The cluster takes no entry from a removed node, so it may never get these.
-        let removed = removals.nodes();
+        let removed = Removals::fold(&theirs).nodes();
         let is_stranded = |it: &Entry| removed.contains(&it.issuer()) && !theirs.contains(it);
         if theirs.founding() == self.history.founding() && self.history.entries().any(is_stranded) {
             let empty = ClusterView { nodes: self.nodes.clone(), ..ClusterView::new() };

@@ -294,6 +294,9 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<BTreeMap<u32, Marks>
         };
         let history = History::from_bytes(&reply.history)
             .map_err(|error| AdmitError::History(error.to_string()))?;
+        if !core.cluster.take_removals(&history, *other) {
+            continue;
+        }
         core.cluster
             .merge_history(&history)
             .await

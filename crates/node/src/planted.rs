@@ -295,7 +295,7 @@ bugs! {
     ReturnedNearDiskNotRead,
     /// A node exchanges gossip and data with removed nodes.
     RemovedNodesAccepted,
-    /// A node merges the histories of two sides that have removed each other.
+    /// A node takes the removals of a removed side from any sender.
     SplitSidesMerged,
     /// A node takes single removals from gossip.
     RemovalsInPieces,

@@ -62,11 +62,11 @@ impl Warning {
         Warning { kind, key: String::new(), text }
     }
 
-    /// The warning that these nodes have run after their removal; `None` without nodes.
+    /// The warning that these nodes may have run after their removal; `None` without nodes.
     pub fn of_stranded(nodes: &[NodeId]) -> Option<Warning> {
         let names = Vec::from_iter(nodes.iter().map(NodeId::as_str));
         let text = format!(
-            "acknowledged writes may be stranded on {}, which ran after being removed",
+            "acknowledged writes may be stranded on {}: a node has run after its removal",
             names.join(", ")
         );
         let warning = Warning { kind: WarningKind::Stranded, key: names.join(" "), text };

@@ -326,9 +326,8 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::PairUnconfirmed => Some(regions::only_near_disk_returns),
         Bug::SealWaitsForEachRegion => Some(regions::only_far_replica_dies_during_a_move),
         Bug::RemovedNodesAccepted => Some(given_up::living_region_is_removed),
-        Bug::SplitSidesMerged | Bug::RemovalsInPieces => {
-            Some(given_up::third_party_meets_both_sides)
-        }
+        Bug::SplitSidesMerged => Some(given_up::spare_comes_from_the_removed_side),
+        Bug::RemovalsInPieces => Some(given_up::third_party_meets_both_sides),
         Bug::DeadRegionOutlastsCopies => Some(given_up::dead_region_goes_before_any_copy),
         Bug::ReturnedNearDiskNotRead => Some(regions::one_of_two_near_volumes_returns),
         Bug::KeepersOfRingOnly | Bug::SilentKeeperStruckOff | Bug::ListsStayBehind => {

@@ -7,7 +7,7 @@ pub(crate) mod disk;
 mod founding;
 mod hosts;
 pub(crate) mod neighbours;
-mod removed;
+pub(crate) mod removed;
 mod serving;
 mod state;
 mod stored_history;

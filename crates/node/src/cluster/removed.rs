@@ -5,7 +5,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dynkv_proto::{Holder, Removals, Split, Warning, WarningKind};
-use dynkv_ring::{History, NodeId};
+use dynkv_ring::{Change, Entry, History, NodeId};
+use dynkv_vclock::HybridTime;
 use tokio::time::Instant;
 
 use crate::{
@@ -16,12 +17,20 @@ use crate::{
 /// A split is reported for this long after the other side has last answered.
 const SPLIT_REPORTED: Duration = Duration::from_secs(30);
 
+/// Nodes that were removed within this time of each other may have been cut off together.
+const TOGETHER_MS: u64 = 24 * 3_600_000;
+
+/// Whether `entry` makes `node` a member.
+pub(crate) fn is_join_of(entry: &Entry, node: NodeId) -> bool {
+    matches!(entry.change(), Change::Join(new) | Change::Replace { new, .. } if new.id == node)
+}
+
 /// What this run knows of removed nodes.
 #[derive(Default)]
 pub(super) struct Removed {
     /// The removals of all histories that this node has taken, also if they are not stored yet.
-    taken: Removals,
-    /// The removed nodes that have run since, and nodes that have joined only their side.
+    pub(super) taken: Removals,
+    /// The removed nodes that may have run since, and nodes that have joined only their side.
     heard: BTreeSet<NodeId>,
     split: Option<(Split, Instant)>,
 }
@@ -29,13 +38,6 @@ pub(super) struct Removed {
 impl Removed {
     pub(super) fn new(history: &History) -> Removed {
         Removed { taken: Removals::fold(history), ..Removed::default() }
-    }
-
-    /// Takes the side of the first history that this node stores.
-    pub(super) fn follow(&mut self, history: &History) {
-        if self.taken == Removals::default() {
-            self.taken = Removals::fold(history);
-        }
     }
 }
 
@@ -50,21 +52,40 @@ impl Cluster {
                     && view.membership.member(node).is_none())
     }
 
-    /// Notes that a node of a removed side runs.
+    /// Notes that a node of a removed side runs. The nodes that were removed with it may have
+    /// learned of their removal from it, and may have ended unheard.
     pub(crate) fn note_excluded(&self, node: NodeId) {
-        if self.removed.lock().heard.insert(node) {
+        let Removed { taken, heard, .. } = &mut *self.removed.lock();
+        if heard.insert(node) {
             tracing::warn!(%node, "a removed node runs, and may have writes that the cluster lacks");
+            let ms = |it: &NodeId| Some(HybridTime::from_u64(taken.time_of(it)?).wall_ms());
+            heard.extend(taken.nodes().into_iter().filter(|it| {
+                ms(it).zip(ms(&node)).is_some_and(|(a, b)| a.abs_diff(b) <= TOGETHER_MS)
+            }));
         }
     }
 
-    /// Takes the side of `history`, unless this node is on the other side of a split.
-    pub(crate) fn take_removals(&self, history: &History) -> Result<(), Split> {
-        let theirs = Removals::fold(history);
-        let merged = self.removed.lock().taken.merge(&theirs);
-        match planted::is(Bug::SplitSidesMerged) {
-            true => Ok(()),
-            false => merged.inspect_err(|split| self.note_split(split.clone())),
+    /// Takes the side of the whole `history` of `sender`. Returns `false` instead if its new
+    /// removals may come from a removed side: if it has a new entry of a removed node, and the
+    /// sender has not been a member since before that removal.
+    pub(crate) fn take_removals(&self, history: &History, sender: NodeId) -> bool {
+        let view = self.view();
+        let taken = &mut self.removed.lock().taken;
+        if Removals::fold(history).nodes().is_subset(&taken.nodes()) {
+            return true;
         }
+        let is_member =
+            view.membership.member(&sender).is_some() && taken.time_of(&sender).is_none();
+        let joined = view.history.entries().find(|it| is_join_of(it, sender)).map(Entry::time);
+        let new = history.entries().filter(|it| !view.history.contains(it));
+        let first_removal = new.filter_map(|it| taken.time_of(&it.issuer())).min();
+        let is_taken = first_removal.is_none()
+            || is_member && joined < first_removal
+            || planted::is(Bug::SplitSidesMerged);
+        if is_taken {
+            taken.add(history);
+        }
+        is_taken
     }
 
     pub(crate) fn note_split(&self, split: Split) {

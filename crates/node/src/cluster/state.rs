@@ -7,7 +7,7 @@ use std::sync::{
 
 use bytes::Bytes;
 use dynkv_net::RevocationList;
-use dynkv_proto::{FeatureSet, NodeInfo, Split};
+use dynkv_proto::{FeatureSet, NodeInfo};
 use dynkv_ring::{Departure, Entry, History};
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
@@ -32,8 +32,6 @@ use crate::{
 pub(crate) enum HistoryError {
     #[error(transparent)]
     Entries(#[from] dynkv_ring::HistoryError),
-    #[error(transparent)]
-    Split(#[from] Split),
     #[error("this node belongs to no founding")]
     NotFounded,
     #[error("the history could not be stored: {0}")]
@@ -231,7 +229,6 @@ impl Cluster {
     /// Merges `other` into the history. Returns whether it contained new entries, which are on disk
     /// then.
     pub(crate) async fn merge_history(&self, other: &History) -> Result<bool, HistoryError> {
-        self.take_removals(other)?;
         self.change_history(|_, history| history.merge(other).map_err(HistoryError::from)).await
     }
 
@@ -247,7 +244,7 @@ impl Cluster {
             let added: Result<usize, dynkv_ring::HistoryError> =
                 entries.iter().map(|entry| history.insert(entry.clone()).map(usize::from)).sum();
             let added = added.map_err(HistoryError::from)?;
-            self.take_removals(history).map_err(HistoryError::from)?;
+            self.removed.lock().taken.add(history);
             Ok::<_, E>(added)
         })
         .await?;
@@ -275,7 +272,7 @@ impl Cluster {
     /// Replaces the view. Its history must be on disk.
     pub(super) fn publish(&self, view: View) {
         tracing::info!(view = %view.digest, entries = view.history.len(), "the membership history has grown");
-        self.removed.lock().follow(&view.history);
+        self.removed.lock().taken.add(&view.history);
         // First, so that each partition of a founded cluster has a configuration.
         self.configurations.follow(&view);
         if let Some(list) = self.revocations.get() {

@@ -6,7 +6,7 @@ use std::{error::Error, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Frame, NodeInfo, Removals, View, ViewReply};
+use dynkv_proto::{Frame, NodeInfo, Removals, Split, View, ViewReply};
 use dynkv_ring::{Entry, History, NodeId};
 use dynkv_vclock::HybridTime;
 use tokio::time::sleep;
@@ -39,7 +39,9 @@ async fn fetch_from(core: &Core, peer: NodeId) -> Result<(), Box<dyn Error>> {
         core.peers.call_with(peer, Class::Background, frame, FETCH_TIMEOUT, Patience::WhileHeard);
     let reply: ViewReply = call.await?.message()?;
     let history = History::from_bytes(&reply.history.ok_or("the answer has no history")?)?;
-    core.cluster.take_removals(&history)?;
+    if !core.cluster.take_removals(&history, peer) {
+        return Err("it comes from a removed side".into());
+    }
     core.gossip.take_history(&history);
     Ok(())
 }
@@ -53,8 +55,7 @@ pub(super) async fn probe(core: &Core) {
         let Some(info) = nodes.get(turn % nodes.len().max(1)) else { continue };
         if let Some(history) = core.peers.history_at(info).await {
             core.cluster.note_excluded(info.id);
-            let mut own = Removals::fold(&core.cluster.view().history);
-            if let Err(split) = own.merge(&Removals::fold(&history)) {
+            if let Err(split) = Split::check(&core.cluster.view().history, &history) {
                 // The other side counts all of these as its members.
                 split.here.iter().for_each(|node| core.cluster.note_excluded(*node));
                 core.cluster.note_split(split);

@@ -51,7 +51,8 @@ async fn fetch(core: &Core) -> Option<History> {
             let frame = Frame::new(&View { view: core.cluster.view().digest }, Bytes::new());
             let asked = core.peers.request::<ViewReply>(id, Class::Background, frame, WAIT_MAX);
             if let Ok((reply, _)) = asked.await {
-                return History::from_bytes(&reply.history?).ok();
+                let history = History::from_bytes(&reply.history?).ok();
+                return history.filter(|it| core.cluster.take_removals(it, id));
             }
         }
         sleep(PERIOD).await;

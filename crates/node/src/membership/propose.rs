@@ -93,9 +93,7 @@ impl MembershipChanges {
         });
         let entries = added.await.map_err(|error| match error {
             Refusal::Failure(failure) => failure,
-            Refusal::History(error @ (HistoryError::Entries(_) | HistoryError::Split(_))) => {
-                invalid(error.to_string())
-            }
+            Refusal::History(error @ HistoryError::Entries(_)) => invalid(error.to_string()),
             Refusal::History(HistoryError::NotFounded) => {
                 NotServing::NotFounded(core.cluster.unfounded()).into()
             }

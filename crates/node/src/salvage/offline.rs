@@ -40,7 +40,8 @@ impl NodeCopy {
         } else if let Some(store) = [path.join("store"), path.into()].into_iter().find(is_store) {
             Source::Store(Remains::open(&store, &scratch.join("store"))?)
         } else {
-            return Err(StorageError::Failed { reason: "it holds no store".into() });
+            let reason = "it holds no store itself; a host with several nodes has a folder for each node, so name one of those";
+            return Err(StorageError::Failed { reason: reason.into() });
         };
         let (mut history, mut is_readable) = (History::new(), true);
         source.scan::<StorageError>(Space::Meta, |key, value| {

@@ -154,6 +154,51 @@ pub fn third_party_meets_both_sides(seed: u64) -> Verdict {
     })
 }
 
+/// The west has removed only a part of the east. A spare node has heard of that, and then joins the
+/// east.
+pub fn spare_comes_from_the_removed_side(seed: u64) -> Verdict {
+    simulate(async {
+        let mut stage = Stage::new(seed, 6, 2).await;
+        stage.cut().await;
+        stage.give_up(0, 3).await;
+        let part = [2, 4].map(|node| Change::Remove(stage.world.hosts[node].id));
+        commit(&stage.clients[1].0, [set_n(4)].into_iter().chain(part)).await;
+        sleep(SETTLE).await;
+        stage.world.network.clear();
+        sleep(SETTLE).await;
+        commit(&stage.clients[0].0, [Change::Join(stage.world.member(7))]).await;
+        sleep(SETTLE).await;
+        for node in EAST {
+            let removed = stage.world.node(node).map(|it| it.membership().departed().len());
+            check(removed == Some(3), format!("node {node} has removed {removed:?} nodes"))?;
+        }
+        stage.serves(0, Quorum::Majority, "east").await
+    })
+}
+
+/// Each side of a cut removes one node of the other. The four common members agree again.
+pub fn two_nodes_remove_each_other(seed: u64) -> Verdict {
+    simulate(async {
+        let mut stage = Stage::new(seed, 6, 0).await;
+        // So the two are the issuers.
+        (2..6).for_each(|node| stage.world.kill(node));
+        stage.cut().await;
+        for side in 0..2 {
+            let other = Change::Remove(stage.world.hosts[1 - side].id);
+            commit(&stage.clients[side].0, [set_n(4), other]).await;
+        }
+        (2..6).for_each(|node| stage.world.start(node));
+        sleep(SETTLE).await;
+        stage.world.network.clear();
+        sleep(2 * SETTLE).await;
+        for node in 2..6 {
+            let removed = stage.world.node(node).map(|it| it.membership().departed().len());
+            check(removed == Some(2), format!("node {node} has removed {removed:?} nodes"))?;
+        }
+        stage.serves(0, Quorum::Majority, "both").await
+    })
+}
+
 /// Only the east removes the west, and collects garbage. Meanwhile the west takes writes, changes a
 /// bucket, and with odd seeds gets a new member.
 pub fn living_region_is_removed(seed: u64) -> Verdict {
@@ -225,7 +270,8 @@ pub fn dead_region_goes_before_any_copy(seed: u64) -> Verdict {
             stage.serves(0, Quorum::Remote, "remote").await?;
             stage.serves(0, Quorum::Majority, "majority").await?;
             let is_copying = stage.world.running().any(|(_, node)| node.misplaced().is_some());
-            assert!(is_copying, "the copies are still going on");
+            // With n = 3, some rings need no copy.
+            assert!(is_copying || n == 3, "the copies are still going on");
             for (node, _) in stage.world.running() {
                 client.limit_transfers(node, None).await.expect("the node runs");
             }

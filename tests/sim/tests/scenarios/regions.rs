@@ -214,6 +214,16 @@ fn third_party_takes_one_side() {
 }
 
 #[test]
+fn spare_carries_no_removal_of_a_removed_side() {
+    first_seeds(4).for_each(|seed| given_up::spare_comes_from_the_removed_side(seed).unwrap());
+}
+
+#[test]
+fn sides_with_common_members_agree_again() {
+    first_seeds(4).for_each(|seed| given_up::two_nodes_remove_each_other(seed).unwrap());
+}
+
+#[test]
 fn removed_region_keeps_its_stranded_writes() {
     first_seeds(4).for_each(|seed| given_up::living_region_is_removed(seed).unwrap());
 }

@@ -38,8 +38,8 @@ impl AcceptLoss {
         awaited.dedup();
         let mut others: BTreeSet<NodeId> = awaited.iter().map(|disk| disk.node).collect();
         let is_awaited = self.nodes.iter().any(|node| others.contains(node));
-        let stranded = survey.stranded().into_iter();
-        awaited.extend(stranded.map(|node| Holder { node, disk: Holder::FIRST_DISK }));
+        let mut stranded = BTreeSet::from_iter(survey.stranded());
+        awaited.extend(stranded.iter().map(|&node| Holder { node, disk: Holder::FIRST_DISK }));
         let is_unknown = |node: &&NodeId| awaited.iter().all(|disk| disk.node != **node);
         if let Some(node) = self.nodes.iter().find(is_unknown) {
             return Err(CliError::Refused(format!(
@@ -48,12 +48,13 @@ impl AcceptLoss {
             )));
         }
         others.retain(|node| !self.nodes.contains(node));
+        stranded.retain(|node| !self.nodes.contains(node));
         awaited.retain(|disk| self.nodes.contains(&disk.node));
         let failed = |source| CliError::Request { what: "cluster accept-loss".into(), source };
         client.accept_loss(awaited).await.map_err(failed)?;
         wait_until_known(&client).await;
         output::line(match others.is_empty() {
-            _ if !is_awaited => "`dyn diag` no longer warns of stranded writes on these nodes".into(),
+            _ if !is_awaited => format!("the loss is accepted; `dyn diag` now warns of stranded writes on {}", names(&stranded)),
             false => format!("the loss is accepted; partitions still wait for the disks of {}", names(&others)),
             true => "the loss is accepted: the partitions continue with what is left, and `dyn import` of an export restores missing keys".into(),
         })?;

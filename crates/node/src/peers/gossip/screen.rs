@@ -4,10 +4,10 @@
 
 use dynkv_gossip::GrowSet;
 use dynkv_proto::Removals;
-use dynkv_ring::{Change, Entry, NodeId};
+use dynkv_ring::{Entry, NodeId};
 
 use crate::{
-    cluster::Cluster,
+    cluster::{Cluster, removed::is_join_of},
     peers::gossip::wire::{HistoryEntry, Message},
     planted::{self, Bug},
 };
@@ -27,12 +27,15 @@ pub(super) fn screen(
     };
     let received = entries.iter().flat_map(|it| &it.values).map(|(_, it)| it.get());
     let new = Vec::from_iter(received.filter(|it| !known.contains(*it)).map(|it| &it.entry));
-    let joins_removed_side = |entry: &&Entry| {
-        matches!(entry.change(), Change::Join(new) | Change::Replace { new, .. } if new.id == from)
-            && cluster.excludes(&entry.issuer())
-    };
-    if cluster.excludes(&from) || new.iter().any(joins_removed_side) {
+    let is_stranded = |entry: &&Entry| cluster.excludes(&entry.issuer());
+    let is_excluded =
+        cluster.excludes(&from) || new.iter().any(|it| is_join_of(it, from) && is_stranded(it));
+    if is_excluded {
         cluster.note_excluded(from);
+    }
+    if is_excluded
+        || new.iter().any(is_stranded) && cluster.view().membership.member(&from).is_none()
+    {
         // The comparison goes on, so that the sender learns of its removal.
         entries.iter_mut().for_each(|it| it.values.clear());
         (exchange.states, *configurations) = (None, None);
