@@ -1,5 +1,7 @@
 //! The reference of commands, from clap's definition of the command line.
 
+use std::cmp::Reverse;
+
 use clap::{Arg, Command};
 
 use super::{
@@ -26,6 +28,9 @@ describes the files and the environment variables that `dyn` reads.
 
 const TITLES: [&str; 4] = ["argument", "meaning", "default", "variable"];
 
+/// An argument that this many commands take is described under "Shared arguments".
+const SHARING_COMMANDS_MIN: usize = 6;
+
 /// The whole command line, with the arguments that commands inherit.
 pub(super) fn definition() -> Command {
     let mut root = dynkv_cli::command().disable_help_subcommand(true);
@@ -42,7 +47,8 @@ pub(super) struct Argument {
     pub(super) meaning: String,
     pub(super) default: String,
     pub(super) variable: String,
-    heading: String,
+    /// The usage without the value of an option.
+    name: String,
 }
 
 impl Argument {
@@ -78,7 +84,7 @@ impl Argument {
             meaning,
             default,
             variable: code(&arg.get_env().unwrap_or_default().to_string_lossy()),
-            heading: arg.get_help_heading().unwrap_or_default().into(),
+            name: code(arg.to_string().split(' ').next().unwrap_or_default()),
         }
     }
 
@@ -116,16 +122,38 @@ pub(super) fn page() -> Page {
     let rows: Vec<_> = codes.map(|(code, meaning)| [code.into(), escaped(meaning)]).collect();
     page.table(["code", "meaning"], &rows);
 
-    page.add("## Connection options");
-    page.paragraph("The commands that connect to a cluster share these options.");
-    let mut shared = Argument::all_of(root.find_subcommand("status").expect("dyn status"));
-    shared.retain(|argument| argument.heading == "Connection");
+    page.add("## Shared arguments");
+    page.paragraph("Each command names the shared arguments that it takes.");
+    let shared = shared_arguments(&root);
     add_table(&mut page, &shared);
 
+    let mut sections =
+        vec![Section { label: "[Shared arguments](#shared-arguments)".into(), arguments: shared }];
     for command in below(&root) {
-        add_command(&mut page, command, &shared);
+        add_command(&mut page, command, &mut sections);
     }
     page
+}
+
+/// A part of the page to which later commands refer, instead of repeating its arguments.
+struct Section {
+    label: String,
+    arguments: Vec<Argument>,
+}
+
+/// The arguments that many commands take. Only the most frequent meaning of a name is shared.
+fn shared_arguments(root: &Command) -> Vec<Argument> {
+    let all: Vec<_> = below(root).into_iter().flat_map(Argument::all_of).collect();
+    let count = |argument: &Argument| all.iter().filter(|it| *it == argument).count();
+    let mut shared = all.clone();
+    shared.retain(|it| count(it) >= SHARING_COMMANDS_MIN);
+    shared.sort_by_cached_key(|it| (it.name.clone(), Reverse(count(it))));
+    shared.dedup_by_key(|it| it.name.clone());
+    shared
+}
+
+fn link(text: &str, command: &Command) -> String {
+    format!("[`{text}`](#{})", name(command).replace(' ', "-"))
 }
 
 fn name(command: &Command) -> &str {
@@ -136,14 +164,13 @@ fn name(command: &Command) -> &str {
 fn add_index(page: &mut Page, command: &Command) {
     let row = |it: &Command| {
         let about = it.get_about().unwrap_or_else(|| panic!("{} needs a doc comment", name(it)));
-        let link = format!("[`{}`](#{})", name(it), name(it).replace(' ', "-"));
-        [link, sentence(&escaped(&about.to_string()))]
+        [link(name(it), it), sentence(&escaped(&about.to_string()))]
     };
     let rows: Vec<_> = command.get_subcommands().filter(|it| !it.is_hide_set()).map(row).collect();
     page.table(["command", "purpose"], &rows);
 }
 
-fn add_command(page: &mut Page, command: &Command, shared: &[Argument]) {
+fn add_command(page: &mut Page, command: &Command, sections: &mut Vec<Section>) {
     page.add(&format!("{} {}", "#".repeat(name(command).split(' ').count()), name(command)));
     let about = command.get_long_about().or(command.get_about());
     let after = command.get_after_long_help().or(command.get_after_help());
@@ -159,16 +186,32 @@ fn add_command(page: &mut Page, command: &Command, shared: &[Argument]) {
     let usage = command.clone().render_usage().to_string().replace("Usage:", "");
     page.code("text", &usage.lines().map(str::trim).collect::<Vec<_>>().join("\n"));
 
+    add_arguments(page, command, sections);
+    if command.has_subcommands() {
+        let shown = command.get_subcommands().filter(|it| !it.is_hide_set());
+        let links: Vec<_> = shown.map(|it| link(it.get_name(), it)).collect();
+        page.paragraph(&format!("Subcommands: {}.", links.join(", ")));
+    }
+}
+
+/// Describes the arguments that no earlier section describes, and links to the others.
+fn add_arguments(page: &mut Page, command: &Command, sections: &mut Vec<Section>) {
     let mut arguments = Argument::all_of(command);
-    let connects = shared.iter().all(|it| arguments.contains(it));
-    arguments.retain(|it| !connects || !shared.contains(it));
+    let mut references = Vec::new();
+    for section in sections.iter() {
+        let described = arguments.iter().filter(|it| section.arguments.contains(it));
+        let names: Vec<_> = described.map(|it| it.name.as_str()).collect();
+        if !names.is_empty() {
+            references.push(format!("{}: {}.", section.label, names.join(", ")));
+        }
+        arguments.retain(|it| !section.arguments.contains(it));
+    }
     if !arguments.is_empty() {
         add_table(page, &arguments);
     }
-    if connects {
-        page.paragraph("The command also takes the [connection options](#connection-options).");
+    if !references.is_empty() {
+        page.paragraph(&references.join(" "));
     }
-    if command.has_subcommands() {
-        add_index(page, command);
-    }
+    let label = format!("As in {}", link(name(command), command));
+    sections.push(Section { label, arguments });
 }
