@@ -120,3 +120,18 @@ tests:
           - { labels: '{job="due"}', value: 1 }
           - { labels: '{job="future"}', value: 1 }
           - { labels: '{job="stopped"}', value: 1 }
+
+  - name: a credential ends soon, and an address is outdated
+    interval: 1m
+    input_series:
+      - { series: 'dynkv_credential_expiry_time_seconds{client="a", node="n1"}', values: 86400x15 }
+      - { series: 'dynkv_credential_expiry_time_seconds{client="a", node="n2"}', values: 86400x15 }
+      - { series: 'dynkv_credential_expiry_time_seconds{client="b", node="n1"}', values: 864000x15 }
+      - { series: 'dynkv_outdated_addresses{node="n1"}', values: 1x15 }
+      - { series: 'dynkv_outdated_addresses{node="n2"}', values: 0x15 }
+    promql_expr_test:
+      - expr: count by (alertname, client, node) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="DynkvAddressesOutdated", node="n1"}', value: 1 }
+          - { labels: '{alertname="DynkvCredentialExpires", client="a"}', value: 1 }

@@ -26,7 +26,7 @@ const LINE_BYTES_MAX: u64 = 64 * 1024;
 /// The keys of a command.
 #[derive(Debug, Args)]
 pub(crate) struct Keys {
-    /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
+    /// BUCKET/KEY, separated by the first slash; a single key without a slash is in `default`
     #[arg(value_name = "KEY", required = true, conflicts_with = "stdin")]
     keys: Vec<String>,
     /// Read the keys from standard input, one BUCKET/KEY in each line, as `dyn ls BUCKET/` prints
@@ -95,7 +95,13 @@ impl Keys {
             (_, Some((name, _))) => {
                 Err(CliError::Usage(format!("{name} is for a single key: name exactly one")))
             }
-            _ => Ok(None),
+            // A forgotten quote or slash must not name other keys.
+            (keys, None) => keys.iter().find(|key| !key.contains('/')).map_or(Ok(None), |bare| {
+                Err(CliError::Usage(format!(
+                    "'{}' has no bucket: write each of several keys as BUCKET/KEY, and quote a key with spaces",
+                    show_key(bare.as_bytes())
+                )))
+            }),
         }
     }
 
@@ -200,7 +206,7 @@ fn addresses(
             let line = line.strip_prefix(mark.as_bytes()).unwrap_or(&line);
             let problem = match read {
                 Err(error) => format!("it cannot be read ({error})"),
-                _ if line.is_empty() => continue,
+                _ if line.trim_ascii().is_empty() => continue,
                 _ if line.contains(&0) => {
                     has_ended = true;
                     "it has a zero byte, and the rest was not read: after `dyn ls -0` add -0, and save a file as UTF-8".into()
@@ -212,7 +218,12 @@ fn addresses(
                     "it ends with a line break instead of a zero byte: leave out -0".into()
                 }
                 _ if !line.contains(&b'/') => {
-                    format!("'{}' has no bucket: list keys with `dyn ls BUCKET/`", show_key(line))
+                    // The start of a further bare key could be taken for a bucket.
+                    has_ended = true;
+                    format!(
+                        "'{}' has no bucket, and the rest was not read: list keys with `dyn ls BUCKET/`",
+                        show_key(line)
+                    )
                 }
                 _ => match Address::from_bytes(line, is_hex) {
                     Ok(address) => return Some(Ok(address)),
@@ -299,7 +310,7 @@ mod tests {
         let long = format!("b/{}b/tail\nb/next\n", "x".repeat(LINE_BYTES_MAX as usize - 2));
         for (input, is_null, expected) in [
             ("\u{feff}b/1\r\n\nb/ 2 \nb/-", false, "b/1|b/ 2 |b/-"),
-            ("bare\nb/\nb/1\n", false, "?|?|b/1"),
+            ("b/\nb/1\nbare\nb/2\n", false, "?|b/1|?"),
             ("b/1\nc/2\0b/\r\0", true, "b/1\\nc/2|b/\\r"),
             ("b/1\0b/2\nc/3", false, "?"),
             ("b/1\nb/2\n", true, "?"),

@@ -22,7 +22,7 @@ use crate::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::inner::{Inner, deadline};
 use crate::key::check_key;
 use crate::request::{Answer, Routing, Target, read_reply};
-use crate::{Context, Error, Fetched, Replace, Trace};
+use crate::{Context, Error, Fetched, Trace};
 
 /// The common part of puts and deletes.
 #[derive(Clone)]
@@ -248,12 +248,6 @@ macro_rules! write_settings {
                 self
             }
 
-            /// Reads the key first, and replaces all values that the read finds. Set the other
-            /// options before this one.
-            pub fn replacing(self) -> Replace {
-                Replace::new(self.0)
-            }
-
             /// Writes only if the key still has exactly the values of this read, and replaces them.
             ///
             /// Otherwise the write fails with
@@ -374,7 +368,7 @@ macro_rules! write_settings {
 /// ```
 #[derive(Clone)]
 #[must_use = "a put does nothing until it is awaited"]
-pub struct Put(Write);
+pub struct Put(pub(crate) Write);
 
 write_settings!(Put);
 
@@ -426,7 +420,7 @@ impl Put {
 /// ```
 #[derive(Clone)]
 #[must_use = "a delete does nothing until it is awaited"]
-pub struct Delete(Write);
+pub struct Delete(pub(crate) Write);
 
 write_settings!(Delete);
 

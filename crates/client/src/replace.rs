@@ -4,20 +4,20 @@ use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 
-use dynkv_proto::{ContextToken, Digest, FailureCode, Feature, parse_dot};
+use dynkv_proto::{AttemptTimes, ContextToken, Digest, FailureCode, Feature, parse_dot};
 use tokio::time::Instant;
 
 use crate::inner::deadline;
 use crate::put::Write;
-use crate::{Client, Context, Error, Fetched, Get, Sibling, Stored};
+use crate::{Client, Context, Delete, Error, Fetched, Get, Put, Sibling, Stored};
 
 /// A tag that no key has. A repetition with it can find its first attempt, but cannot write.
 const NO_TAG: Digest = Digest(u128::MAX);
 
 type Condition = Box<dyn Fn(&Fetched) -> bool + Send + Sync>;
 
-/// A write that reads its key first, created by [`Put::replacing`](crate::Put::replacing) or
-/// [`Delete::replacing`](crate::Delete::replacing). Await it to run it.
+/// A write that reads its key first, created by [`Put::replacing`] or
+/// [`Delete::replacing`]. Await it to run it.
 ///
 /// It replaces all values that the read finds, unless it has a context of its own. A value that
 /// another client writes in between stays as a sibling. The time limit includes the read.
@@ -65,13 +65,43 @@ pub enum ReplaceError {
     Write {
         /// The reason and the outcome.
         error: Box<Error>,
-        /// The context of the write, with which it can be [repeated](crate::Put::retry_of).
+        /// The context of the write, with which it can be [repeated](Put::retry_of).
         context: Option<Context>,
     },
 }
 
+impl Client {
+    /// For a gateway: checks that the caller has not given up an attempt with these `times`.
+    ///
+    /// # Errors
+    /// [`FailureCode::Late`] if its deadline has certainly passed.
+    pub fn check_attempt(&self, times: Option<AttemptTimes>) -> Result<(), Error> {
+        let deadline_ms = times.and_then(|times| times.deadline_ms);
+        let Some(late_ms) = deadline_ms.and_then(|ms| self.time_ms()?.checked_sub(ms)) else {
+            return Ok(());
+        };
+        let message =
+            format!("the Attempt-Deadline passed {late_ms} ms ago, so nothing was changed");
+        Err(Error::refused(FailureCode::Late, message))
+    }
+}
+
+impl Put {
+    /// Reads the key first, and replaces all values that it finds. Set other options before this.
+    pub fn replacing(self) -> Replace {
+        Replace::new(self.0)
+    }
+}
+
+impl Delete {
+    /// Reads the key first, and deletes all values that it finds. Set other options before this.
+    pub fn replacing(self) -> Replace {
+        Replace::new(self.0)
+    }
+}
+
 impl Replace {
-    pub(crate) fn new(write: Write) -> Replace {
+    fn new(write: Write) -> Replace {
         Replace { write, r: None, pr: None, condition: None, is_blind: false }
     }
 

@@ -4,13 +4,12 @@
 
 use std::time::Duration;
 
-use dynkv_proto::{AttemptTimes, FailureCode, Feature};
+use dynkv_proto::{AttemptTimes, Feature};
 use dynkv_ring::PartitionId;
 use tokio::time::Instant;
 
 use crate::inner::Inner;
 use crate::request::Target;
-use crate::{Client, Error};
 
 /// A call whose attempt may still be on its way ends no sooner than this after it was first sent.
 const REPEAT_AFTER: Duration = Duration::from_millis(50);
@@ -35,22 +34,6 @@ pub(crate) struct Sample {
     told: Option<(u64, Instant)>,
     /// Whether the next answer replaces that one even if it has no time.
     is_doubted: bool,
-}
-
-impl Client {
-    /// For a gateway: checks that the caller has not given up an attempt with these `times`.
-    ///
-    /// # Errors
-    /// [`FailureCode::Late`] if its deadline has certainly passed.
-    pub fn check_attempt(&self, times: Option<AttemptTimes>) -> Result<(), Error> {
-        let deadline_ms = times.and_then(|times| times.deadline_ms);
-        let Some(late_ms) = deadline_ms.and_then(|ms| self.time_ms()?.checked_sub(ms)) else {
-            return Ok(());
-        };
-        let message =
-            format!("the Attempt-Deadline passed {late_ms} ms ago, so nothing was changed");
-        Err(Error::refused(FailureCode::Late, message))
-    }
 }
 
 impl Inner {

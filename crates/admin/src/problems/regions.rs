@@ -58,6 +58,6 @@ pub(super) fn explain(survey: &Survey, problems: &mut [Problem]) -> Option<Probl
         format!("in {}, {working} for writes", text::list(regions))
     });
     let text = [cause, Vec::from_iter(quorums).join("; ")].join(": ");
-    let help = "repair the link, or start the region: the other side keeps its writes as hints. Meanwhile `dyn bucket set BUCKET quorum=local` makes a bucket writable. Remove a region only if it is gone for good: see docs/regions.md";
+    let help = "repair the link, or start the region: the other side keeps its writes as hints. Meanwhile `dyn bucket set BUCKET quorum=local` helps a bucket that refuses writes. Remove a region only if it is gone for good: see docs/regions.md";
     Some(Problem::of(severity, "regions", None, text.trim_end_matches(": "), help))
 }

@@ -101,10 +101,10 @@ impl Client {
         Ok(())
     }
 
-    /// The client and its rights. It gets those of the `old` file if that has its name.
+    /// The client and its rights. Even a mistyped name keeps the buckets of the `old` file.
     fn holder(&self, cluster: &str, old: Option<&ClusterFile>) -> Result<PeerName, CliError> {
-        let old = old.and_then(rights).filter(|(name, ..)| *name == self.name);
-        let role = self.role.or(old.as_ref().map(|(_, role, _)| *role));
+        let old = old.and_then(rights);
+        let role = self.role.or(old.as_ref().filter(|it| it.0 == self.name).map(|it| it.1));
         let role = role.ok_or_else(|| self.lacks("--role reader, writer or admin"))?;
         // An admin cannot be limited to some buckets.
         let buckets = match old {

@@ -48,10 +48,10 @@ pub(crate) struct Ls {
     /// --after are then hexadecimal, too
     #[arg(long)]
     key_hex: bool,
-    /// End each key with a zero byte instead of a line break, for `xargs -0` and `--stdin -0`
+    /// Print BUCKET/KEY, and end it with a zero byte, for `xargs -0` and `--stdin -0`
     #[arg(short = '0', long, conflicts_with = "json")]
     null: bool,
-    /// Whether the argument had a slash.
+    /// Whether keys are printed with their bucket.
     #[arg(skip)]
     has_slash: bool,
     /// Print each key as JSON: {"key": ...}, or {"key_hex": ...} for one that is not UTF-8
@@ -70,6 +70,7 @@ impl Ls {
             (self.bucket, self.has_slash) = (bucket.into(), true);
             self.prefix += prefix;
         }
+        self.has_slash |= self.null;
         let is_raw = !self.json && !self.key_hex && !io::stdout().is_terminal();
         check_bucket_name(&self.bucket)?;
         block_on(async {
@@ -107,8 +108,9 @@ impl Ls {
             }
             let what = format!("ls {}", self.bucket);
             if misleads {
-                output::confirm(format_args!(
-                    "other commands take the start of a key with a slash for its bucket: `dyn {what}/` prints what they need"
+                output::note(format_args!(
+                    "other commands take the start of a key with a slash for its bucket: `dyn ls {}/` prints what they need",
+                    self.bucket
                 ));
             }
             match first_error {
@@ -188,7 +190,7 @@ impl Ls {
     /// are printed in any case, as scripts expect.
     fn breaks_line(&self, key: &[u8]) -> bool {
         let ends = |byte: &u8| *byte == 0 || !self.null && b"\n\r".contains(byte);
-        (self.has_slash || self.null) && key.iter().any(ends)
+        self.has_slash && key.iter().any(ends)
     }
 
     /// A raw key keeps its control characters.

@@ -264,7 +264,7 @@ impl Start {
 fn check_cores(cores: Option<Cores>, ids: &[NodeId]) -> Result<(), CliError> {
     let Some(cores) = cores.filter(|cores| cores.nodes() > ids.len()) else { return Ok(()) };
     Err(CliError::Usage(format!(
-        "{0} cores are for {1} nodes, but the certificate file has only {2}: issue it again with `dyn cert node ID --cores {0} --force`, or lower `cores`",
+        "{0} cores are for {1} nodes, but the certificate file has only {2}: issue it again with `dyn cert node ID --cores {0} --ca CA --out DIR --force`, or lower `cores`",
         cores.0,
         cores.nodes(),
         text::join(ids)

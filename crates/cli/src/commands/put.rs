@@ -3,7 +3,7 @@
 use clap::Args;
 use dynkv_client::proto::{Buckets, Digest, Lifetime};
 use dynkv_client::typed::{parse_tag, parse_ttl};
-use dynkv_client::{Context, Replace, ReplaceError, Stored};
+use dynkv_client::{Context, Error, Replace, ReplaceError, Stored};
 
 use crate::address::Address;
 use crate::connection::block_on;
@@ -151,7 +151,10 @@ pub(crate) async fn replace(
 ) -> Result<(Stored, Option<usize>), CliError> {
     let replaced =
         quorum.set(write, Replace::r, Replace::pr).await.map_err(|error| match error {
-            ReplaceError::Read(source) => {
+            ReplaceError::Read(mut source) => {
+                if let Error::NotDone { message, .. } = &mut source {
+                    *message = message.replace("read with a smaller -r", "use a smaller -w and -r");
+                }
                 let what =
                     format!("{address}: nothing was changed, because reading the key failed");
                 CliError::Request { what, source }

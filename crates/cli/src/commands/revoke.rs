@@ -173,7 +173,7 @@ async fn refuse_those_in_use(client: &Client, all: &[Revocation]) -> Result<(), 
     }
     if client.credential().is_revoked_by(&revocations) {
         return Err(CliError::Refused(
-            "nothing was revoked, because this command uses that certificate: issue another one with `dyn cert client NAME --role admin` and use it, or add --force".into(),
+            "nothing was revoked, because this command uses that certificate: issue another one with `dyn cert client NAME --role admin --ca CA --seed HOST:PORT --out FILE` and use it, or add --force".into(),
         ));
     }
     for row in ask_status(client, ANSWER_WITHIN).await {

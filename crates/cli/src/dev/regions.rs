@@ -81,7 +81,7 @@ impl Regions {
         Member::new(node).with_zone(self.of(node).zip(number(&node)).map(zone).unwrap_or_default())
     }
 
-    /// Names the regions at the first run, and waits until they are ready. Then it makes `local` the
+    /// Names the regions at the first run, and waits until they are ready. Then makes `local` the
     /// default quorum, because two of six replicas can miss a put. Returns whether it is that.
     pub(crate) async fn name(&self, file: &ClusterFile) -> Result<bool, CliError> {
         let zones =

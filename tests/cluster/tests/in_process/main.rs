@@ -1,6 +1,7 @@
 //! Clusters in one process, used through the client library or through direct connections to nodes.
 
 mod absence;
+mod advice;
 mod anti_entropy;
 mod cancellation;
 mod credentials;

@@ -453,3 +453,25 @@ fn pipes_and_folders_of_dynamodb_are_read_whole() {
     let above = shell(&format!("mkdir s3 && mv e s3 && \"$0\" import s3 {options}"));
     assert_eq!((above.code, above.stderr), (lacking.code, lacking.stderr));
 }
+
+#[test]
+fn proposed_command_reads_the_file_as_it_is_meant() {
+    let proposed = |file: &str| {
+        let told = import(file, "").stderr;
+        let options = told.split("--bucket BUCKET").nth(1).unwrap_or_else(|| panic!("{told}"));
+        first(file, options.split("--dry-run").next().unwrap())
+    };
+    let id = "5b6962dd-3f90-4c93-8f61-eabfa4a803e2";
+    let row = format!(r#"{{"c1":"{id}","c2":"7","c3":"15"}}"#);
+    assert_eq!(proposed(&format!("{id},7,15\nx,8,16\n"))[0], object(id, &row));
+    let quoted = proposed("1,\"say \\\"hi\\\", then go\"\n");
+    assert_eq!(quoted[0], object("1", r#"{"c1":"1","c2":"say \"hi\", then go"}"#));
+    assert_eq!(proposed(r#"[{"key":"port","flags":0,"value":"ODA4MA=="}]"#)[0]["value"], "8080");
+    let sale = proposed(r#"[{"key":"sale","value":"2.50","expires_ms":4102444800000}]"#);
+    assert_eq!(
+        sale,
+        json!([{"key": "sale", "value": "2.50", "expires_ms": 4_102_444_800_000_u64}])
+    );
+    let item = proposed(r#"{"Item":{"pk":{"S":"a"},"sk":{"S":" "}}}"#);
+    assert!(item[0]["key"].as_str().unwrap().ends_with(' '), "{item}");
+}

@@ -1,6 +1,7 @@
 //! Tests of the `dyn` command with real processes, files and signals.
 #![cfg(unix)]
 
+mod ageing;
 mod backup;
 mod backup_faults;
 mod bench;
@@ -51,6 +52,7 @@ mod releases;
 mod restores;
 mod rollouts;
 mod round_trip;
+mod shell;
 mod sick;
 mod signals;
 mod sizes;

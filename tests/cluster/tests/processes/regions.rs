@@ -15,6 +15,7 @@ use crate::DYN;
 use crate::dev::{Home, stop};
 use crate::documents::check_examples;
 use crate::fleet::Fleet;
+use crate::hosts::until;
 use crate::survival::runtime;
 
 const PAGE: &str = include_str!("../../../../docs/regions.md");
@@ -28,6 +29,18 @@ fn dev_runs_two_regions() {
     assert!(home.run(&["status"]).ok().contains("6 replicas each (3 in eu, 3 in us)"));
     assert_eq!(home.json(&["ring", "show"])["members"][5]["region"], "us");
     assert!(home.run(&["cluster", "plan", "--region", "ap=typo"]).ok().contains("no member: ap"));
+    let problems = || home.json(&["diag"])["problems"].as_array().unwrap().clone();
+    home.run(&["bucket", "set", "loose", "quorum=none"]).ok();
+    assert!(problems().iter().any(|it| it.to_string().contains("dyn bucket set loose quorum=")));
+    home.run(&["dev", "cut", "eu", "us"]).ok();
+    let cut = "regions eu and us are cut off from each other: in eu and us, only the quorums none and local work for writes";
+    until("the cut is the only warning", || {
+        let all = problems();
+        all[0]["problem"] == cut && all[1..].iter().all(|it| it["severity"] == "advice")
+    });
+    assert_eq!(home.json(&["bucket", "show", "new"])["quorum"], "local");
+    home.run(&["put", "new/k", "v"]).ok();
+    assert_eq!(home.run(&["get", "new/k"]).ok(), "v");
     stop(dev);
     home.run(&["dev", "--regions", "eu,asia"]).fails(2, "does not have these regions");
 }

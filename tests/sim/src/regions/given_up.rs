@@ -158,7 +158,7 @@ pub fn third_party_meets_both_sides(seed: u64) -> Verdict {
 /// east.
 pub fn spare_comes_from_the_removed_side(seed: u64) -> Verdict {
     simulate(async {
-        let mut stage = Stage::new(seed, 6, 2).await;
+        let stage = Stage::new(seed, 6, 2).await;
         stage.cut().await;
         stage.give_up(0, 3).await;
         let part = [2, 4].map(|node| Change::Remove(stage.world.hosts[node].id));

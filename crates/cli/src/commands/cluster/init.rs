@@ -322,7 +322,7 @@ fn grow(
     let trusted = files::read_text(&folder.join("ca.pem"))?;
     Identity::all_from_pem(&trusted, &certificates, &keys).map_err(|error| {
         CliError::Refused(format!(
-            "nothing was written, because the certificates in {} cannot be extended ({error}): first issue them again with `dyn cert node {id} --force`",
+            "nothing was written, because the certificates in {} cannot be extended ({error}): first issue them again with `dyn cert node {id} --ca CA --out DIR --force`",
             folder.display()
         ))
     })?;

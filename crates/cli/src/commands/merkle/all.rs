@@ -28,7 +28,10 @@ fn as_text(all: &Comparison) -> String {
             true => {
                 format!("all replicas of {} are equal", text::count(all.equal.into(), "partition"))
             }
-            false => "the replicas that could be compared are equal".into(),
+            false => format!(
+                "no difference was found, but only {} could be compared in full",
+                text::count(all.equal.into(), "partition")
+            ),
         };
     };
     let group = |it: &Replicas| {

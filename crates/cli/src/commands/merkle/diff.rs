@@ -24,11 +24,10 @@ const DIGEST_DIGITS: usize = 12;
 /// Without nodes, the command compares the roots of all replicas of each partition. Otherwise the
 /// first node compares its partitions with those of the second one.
 ///
-/// Nothing is changed. Recent
-/// writes show as differences for some milliseconds. A state that is "older" lacks writes of the
-/// other one; of two "concurrent" states each lacks writes of the other. Nodes repair differences
-/// by themselves, and at once after `dyn repair start`. The exit code is 5 if a partition could not
-/// be compared.
+/// Nothing is changed. Recent writes show as differences for some milliseconds. A state that is
+/// "older" lacks writes of the other one; of two "concurrent" states each lacks writes of the
+/// other. Nodes repair differences by themselves, and at once after `dyn repair start`. The exit
+/// code is 5 if a partition could not be compared.
 #[derive(Debug, Args)]
 #[command(
     override_usage = "dyn merkle diff [OPTIONS] <NODE> <NODE>\n       dyn merkle diff [OPTIONS]"

@@ -108,7 +108,7 @@ fn all_hosts(membership: &Membership, live: &Live, progress: &Progress) -> Vec<H
     all
 }
 
-/// The hosts, and below them the state of the partitions. `shows_all` hosts, however many there are.
+/// The hosts, and below them the state of the partitions. `shows_all` lifts [`HOSTS_MAX`].
 pub(super) fn draw(membership: &Membership, live: &Live, shows_all: bool, colours: bool) -> String {
     let progress = Progress::of(membership, live);
     let hosts = all_hosts(membership, live, &progress);
@@ -132,7 +132,8 @@ pub(super) fn draw(membership: &Membership, live: &Live, shows_all: bool, colour
     if !progress.unknown.is_empty() {
         lines.push(format!("the nodes do not tell who holds {}", some(&progress.unknown)));
     } else if progress.lacking.is_empty() {
-        lines.push(format!("every partition has {planned} of {planned} copies"));
+        let but = if live.separation.is_some() { ", but they drift apart" } else { "" };
+        lines.push(format!("every partition has {planned} of {planned} copies{but}"));
     }
     lines.push(match &progress.moving[..] {
         [] if !progress.unknown.is_empty() => "`dyn transfers` shows what moves".into(),

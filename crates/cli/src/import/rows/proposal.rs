@@ -47,7 +47,9 @@ impl Proposal {
                     "if that is a header, leave out --columns, and name its column in --key".into(),
                 );
                 names = (1..=table.width()).map(|at| format!("c{at}")).collect();
-            } else if table.has_header && key_in(&names).is_none() {
+            } else if table.has_header
+                && (key_in(&names).is_none() || names.iter().any(|it| is_data(it)))
+            {
                 all.remarks
                     .push("if the file has no header, name its columns with --columns".into());
             }

@@ -56,7 +56,7 @@ fn read_help(shell: &mut Shell, command: &str) {
             shell.facts.add(&topic, &format!("requires [{}]", required.join(" ")));
         }
         if !line.starts_with(' ') {
-            section = line;
+            section = if line.ends_with(" commands:") { "Commands:" } else { line };
             continue;
         }
         let (head, text) = line.trim().split_once("  ").unwrap_or((line.trim(), ""));
@@ -66,6 +66,7 @@ fn read_help(shell: &mut Shell, command: &str) {
                 read_help(shell, &format!("{command} {head}"));
                 continue;
             }
+            "Examples:" => continue,
             "Exit codes:" => vec![format!("exit code {head}")],
             "Environment:" => vec![format!("env {head}")],
             "Arguments:" => {

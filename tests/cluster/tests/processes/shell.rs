@@ -1,0 +1,99 @@
+//! `dyn` in shell scripts.
+
+use std::fs;
+
+use clap::Command;
+use dynkv_tests::process::{self, command};
+
+use crate::DYN;
+use crate::documents::check_examples;
+use crate::fleet::Fleet;
+use crate::hosts::until;
+use crate::regions::run;
+
+/// Makes a shell find `dyn` and the cluster.
+fn prepare(fleet: &Fleet) -> String {
+    let bin = fleet.path("bin");
+    if fs::create_dir(&bin).is_ok() {
+        std::os::unix::fs::symlink(DYN, bin.join("dyn")).unwrap();
+    }
+    format!("export PATH='{}':\"$PATH\" DYN_CLUSTER='{}'", bin.display(), fleet.text("admin.toml"))
+}
+
+/// Runs a script in the folder of the fleet. Each of its commands must succeed.
+#[track_caller]
+pub(crate) fn sh(fleet: &Fleet, script: &str) -> String {
+    let (home, script) = (fleet.path(""), format!("{}\n{script}", prepare(fleet)));
+    process::run(command("sh", &home).current_dir(&home).args(["-ec", &script])).ok()
+}
+
+fn examples(command: &Command) -> Vec<String> {
+    let own = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let own = own.strip_prefix("Examples:").map(String::from);
+    own.into_iter().chain(command.get_subcommands().flat_map(examples)).collect()
+}
+
+#[test]
+fn recipes_and_examples_run() {
+    let fleet = Fleet::start();
+    let page = include_str!("../../../../docs/shell.md");
+    check_examples(page, &fleet.path(""), &format!("exec 2>&1; {}", prepare(&fleet)));
+    let examples = examples(&dynkv_cli::command());
+    assert!(examples.len() > 10);
+    for script in examples {
+        sh(&fleet, &format!("dyn put carts/alice milk -w 3{script}"));
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn files_keys_and_values_stay_what_they_are() {
+    let fleet = Fleet::start();
+    let cases = [
+        ("dyn put b/k v; touch f; chmod 640 f; dyn get b/k -o f; stat -c %a f; cat f", "640\nv"),
+        ("ln -s new link; dyn get b/k -o link; test -L link; cat new", "v"),
+        ("mkfifo pipe; cat pipe & dyn get b/k -o pipe; wait; test -p pipe", "v"),
+        ("dyn get b/k -o -; test ! -e ./-", "v"),
+        ("echo a > log; dyn get b/k -o /dev/fd/3 3>> log; cat log", "a\nv"),
+        ("dyn ring show --svg f > log; stat -c %a f", "640\n"),
+        (
+            "dyn cert client a --role reader --ca ca --seed 127.0.0.1:1 --out f --force; stat -c %a f",
+            "f\n600\n",
+        ),
+        ("DYN_CLUSTER=none dyn --cluster admin.toml get b/k", "v"),
+        (
+            "for v in - @f @@ --json; do dyn put --literal -- b/k $v; dyn get b/k; done",
+            "-@f@@--json",
+        ),
+        ("dyn map assign --literal -- b/m f @f; dyn get b/m b/k", "b/m\tf\t@f\nb/k\t--json\n"),
+        ("dyn put cache/users/1 a; dyn put users/1 b; dyn ls cache/us", "cache/users/1\n"),
+        ("dyn put cache/users/12 c; dyn export cache --key users/1 | grep -c users/", "1\n"),
+        ("dyn put 'cache/x\nusers/1' d; dyn ls cache/x || echo $?", "5\n"),
+        ("dyn ls -0 cache/ | xargs -0 dyn delete; dyn ls cache; dyn get users/1", "b"),
+        ("dyn delete users/1 bare || echo $?", "2\n"),
+        ("dyn get b/none users/1 || echo $?", "users/1\tb\n1\n"),
+        ("printf 'users/1\nbare\n' | dyn delete --stdin || echo $?; dyn ls users", "5\n"),
+    ];
+    for (script, expected) in cases {
+        assert_eq!(sh(&fleet, script), expected, "{script}");
+    }
+}
+
+#[test]
+fn views_name_dead_nodes_and_the_last_node_takes_writes() {
+    let mut fleet = Fleet::start();
+    sh(&fleet, "dyn put b/k old -w 3; dyn put b/gone v -w 3; dyn map assign b/m f old -w 3");
+    fleet.kill(0);
+    let shown = sh(&fleet, "dyn ring show --overview");
+    assert!(shown.contains("down: n1\n16 partitions with 2 of 3 copies in reach: 0-15"), "{shown}");
+    sh(&fleet, "dyn ring show | grep '^n1 .* active .* down$'");
+    sh(&fleet, "dyn ring locate b/k | grep '^home  *n1 .* down$'");
+    run(&fleet, "merkle diff n1 n2").fails(6, "node n1 cannot be reached");
+    let all = run(&fleet, "merkle diff");
+    assert!(all.code == Some(5) && all.stderr.contains("n1 (down)"), "{all:?}");
+    fleet.kill(1);
+    until("n3 is alone", || run(&fleet, "get b/k --timeout 1s").code == Some(3));
+    sh(&fleet, "dyn put b/k new -w 1; dyn delete b/gone -w 1; dyn map assign b/m f new -w 1");
+    assert_eq!(sh(&fleet, "dyn get b/k b/m b/gone -r 1 || echo $?"), "b/k\tnew\nb/m\tf\tnew\n1\n");
+    run(&fleet, "put b/k v -w 1 -r 2 --timeout 2s").fails(3, "nothing was changed");
+}
