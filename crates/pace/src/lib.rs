@@ -1,4 +1,6 @@
-//! Limits background work to a fixed share of a thread's time.
+#![doc = include_str!("../README.md")]
+//!
+//! ## How it works
 //!
 //! While clients send requests, all work that no client waits for gets [`Pace::share`] of the
 //! request thread's time. Without clients it gets all of it.
@@ -265,10 +267,6 @@ pub async fn turn() {
     }
     yield_now().await;
 }
-
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;
 
 #[cfg(test)]
 mod tests {

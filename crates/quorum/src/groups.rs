@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 /// assert!(remote.are_met(|home| ["oslo", "rome", "cali"].contains(home)));
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Groups<Id>(Vec<(usize, Vec<Id>)>);
+pub struct Groups<Id>(pub(crate) Vec<(usize, Vec<Id>)>);
 
 /// No condition.
 impl<Id> Default for Groups<Id> {

@@ -1,19 +1,22 @@
-//! Counts the answers of replicas (Dynamo paper, sections 4.5 and 4.6), without I/O.
+#![doc = include_str!("../README.md")]
+//!
+//! ## How it works
 //!
 //! A partition has one *slot* for each home replica. A home replica fills its own slot. A fallback
 //! fills the slot of the home replica that it replaces, with a hint or with its answer to a read.
 //!
-//! No host and no slot counts twice: the result is the size of the greatest matching of [`Hosts`]
-//! and slots among the answers. So a hint and its target's own copy are one acknowledgement, and so
-//! are two hints on one host. Home replicas count separately even if they share a host, because
-//! that happens only until their partition has moved, or if there are too few hosts.
+//! The result is the size of the greatest matching of [`Hosts`] and slots among the answers. So a
+//! hint and its target's own copy are one acknowledgement, and so are two hints on one host.
+//! Sections 4.5 and 4.6 of the Dynamo paper describe quorums and hints.
 
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
 
+mod checked;
 mod groups;
 
+pub use checked::QuorumError;
 pub use groups::Groups;
 
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
@@ -82,6 +85,8 @@ impl Need {
 
 impl<'a, Id: Copy + Ord, C: Counting<Id>> Quorum<'a, Id, C> {
     /// Begins to count a request to the home replicas `homes`, of which there are at most 255.
+    ///
+    /// Home replicas that share a host count separately. [`Quorum::try_new`] refuses them.
     pub fn new(need: Need, homes: &'a [Id], hosts: &'a C) -> Self {
         let got = Need { replicas: 0, durable: 0, homes: 0 };
         Quorum {
@@ -118,7 +123,7 @@ impl<'a, Id: Copy + Ord, C: Counting<Id>> Quorum<'a, Id, C> {
         self.need
     }
 
-    /// A request was sent to `contact`.
+    /// A request was sent to `contact`. [`Quorum::try_asked`] also checks its slot.
     pub fn asked(&mut self, contact: Contact<Id>) {
         if self.counts(&contact) {
             self.outstanding.push(contact);
@@ -129,7 +134,7 @@ impl<'a, Id: Copy + Ord, C: Counting<Id>> Quorum<'a, Id, C> {
         contact.is_home() || self.hosts.may_fill(contact, self.homes)
     }
 
-    /// `contact` has filled its slot.
+    /// `contact` has filled its slot. [`Quorum::try_answered`] also checks that the slot exists.
     pub fn answered(&mut self, contact: Contact<Id>) {
         self.failed(contact);
         if self.counts(&contact) {
@@ -358,10 +363,6 @@ fn augment<Id: Copy + Eq>(
     }
     false
 }
-
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;
 
 #[cfg(test)]
 mod tests {

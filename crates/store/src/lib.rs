@@ -1,4 +1,6 @@
-//! A local store of ordered byte strings: synchronous reads, queued writes.
+#![doc = include_str!("../README.md")]
+//!
+//! ## How it works
 //!
 //! Each read-modify-write of a record goes through [`Storage::submit`]. The operations run one
 //! after the other, and each sees the writes of those before it, so records need no locks. Many
@@ -39,6 +41,13 @@ pub use fjall::{FjallOptions, FjallStorage, Remains};
 pub use memory::MemoryStorage;
 use problem::mebibytes;
 pub use problem::{DiskProblem, Purpose, explain};
+
+/// The length of the longest key. The shortest key has one byte.
+pub const KEY_BYTES_MAX: usize = u16::MAX as usize;
+
+/// The length of the longest value.
+// The engine reads a value with one system call, which returns less than 2 GiB.
+pub const VALUE_BYTES_MAX: usize = 2_000_000_000;
 
 /// A separate key space. There are few, because each costs memory and files even when it is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -106,6 +115,17 @@ pub enum StorageError {
     /// The store is closed. Nothing was read or written.
     #[error("the store is closed: the node is stopping")]
     Closed,
+    /// A key is empty, or a key or value is too long. None of the operation's writes took effect.
+    #[error(
+        "nothing was written, because a key has {key_bytes} bytes and its value {value_bytes}: \
+         use keys of 1 to {KEY_BYTES_MAX} bytes, and values of at most {VALUE_BYTES_MAX} bytes"
+    )]
+    InvalidLength {
+        /// The length of the key.
+        key_bytes: usize,
+        /// The length of its value; 0 for a delete.
+        value_bytes: usize,
+    },
 }
 
 impl StorageError {
@@ -228,6 +248,9 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Queues one operation. Never blocks, because the thread that serves requests calls it.
     ///
+    /// If the operation writes an empty key, or exceeds [`KEY_BYTES_MAX`] or [`VALUE_BYTES_MAX`],
+    /// all its writes are dropped, and its [`Done`] gets [`StorageError::InvalidLength`].
+    ///
     /// # Errors
     /// [`StorageError::Busy`], [`StorageError::Refused`] and [`StorageError::Closed`]. `apply` is
     /// dropped without having run.
@@ -340,7 +363,12 @@ pub trait Committed {
 pub struct Transaction<'a> {
     committed: &'a dyn Committed,
     overlay: &'a mut Overlay,
+    undo: Vec<Undo>,
+    refusal: Option<StorageError>,
 }
+
+/// A written key, and the entry that the overlay had for it before.
+type Undo = ((Space, Bytes), Option<Option<Bytes>>);
 
 /// Writes that are to be committed as one atomic batch; `None` deletes.
 pub type Overlay = BTreeMap<(Space, Bytes), Option<Bytes>>;
@@ -349,7 +377,29 @@ impl<'a> Transaction<'a> {
     /// Creates a transaction that reads `overlay` first, then `committed`, and writes to `overlay`.
     #[inline]
     pub fn new(committed: &'a dyn Committed, overlay: &'a mut Overlay) -> Transaction<'a> {
-        Transaction { committed, overlay }
+        Transaction { committed, overlay, undo: Vec::new(), refusal: None }
+    }
+
+    /// Runs one operation. An invalid length undoes all its writes, because operations are atomic.
+    pub(crate) fn run(mut self, apply: Apply) -> Done {
+        let done = apply(&mut self);
+        let Some(refusal) = self.refusal else { return done };
+        for (key, before) in self.undo.into_iter().rev() {
+            match before {
+                Some(entry) => self.overlay.insert(key, entry),
+                None => self.overlay.remove(&key),
+            };
+        }
+        Box::new(move |_| done(Err(refusal)))
+    }
+
+    fn write(&mut self, space: Space, key: Bytes, value: Option<Bytes>) {
+        let (key_bytes, value_bytes) = (key.len(), value.as_ref().map_or(0, Bytes::len));
+        if !(1..=KEY_BYTES_MAX).contains(&key_bytes) || value_bytes > VALUE_BYTES_MAX {
+            self.refusal.get_or_insert(StorageError::InvalidLength { key_bytes, value_bytes });
+        }
+        let before = self.overlay.insert((space, key.clone()), value);
+        self.undo.push(((space, key), before));
     }
 
     /// The value of `key`, including writes of earlier operations in the open batch.
@@ -364,16 +414,16 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Sets the value of `key`.
+    /// Sets the value of `key`. [`Storage::submit`] has the limits.
     #[inline]
     pub fn put(&mut self, space: Space, key: Bytes, value: Bytes) {
-        self.overlay.insert((space, key), Some(value));
+        self.write(space, key, Some(value));
     }
 
     /// Deletes `key`.
     #[inline]
     pub fn delete(&mut self, space: Space, key: Bytes) {
-        self.overlay.insert((space, key), None);
+        self.write(space, key, None);
     }
 }
 
@@ -414,7 +464,3 @@ pub async fn write_durably(
     storage.submit(Durability::Disk, apply)?;
     receiver.await.unwrap_or(Err(StorageError::Closed))
 }
-
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::{
-    DiskProblem, Durability, FjallOptions, FjallStorage, MemoryStorage, Space, Storage,
-    StorageError, Transaction,
+    DiskProblem, Durability, FjallOptions, FjallStorage, KEY_BYTES_MAX, MemoryStorage, Space,
+    Storage, StorageError, Transaction, VALUE_BYTES_MAX,
 };
 
 fn key(text: &str) -> Bytes {
@@ -155,11 +155,74 @@ fn closed_store_refuses_everything(storage: &dyn Storage) {
     storage.close();
 }
 
+fn invalid_length_fails_only_its_operation(storage: &dyn Storage) {
+    let (long_key, long_value) = (KEY_BYTES_MAX + 1, VALUE_BYTES_MAX + 1);
+    for (key_bytes, value_bytes) in
+        [(0, Some(1)), (0, None), (long_key, Some(1)), (long_key, None), (1, Some(long_value))]
+    {
+        // A frozen store queues both operations for one batch. The store in memory has no batches.
+        let (began, frozen) = tokio::sync::oneshot::channel();
+        drop(storage.freeze(Duration::from_secs(60), began));
+        let (sender, outcomes) = mpsc::channel();
+        // Pages of zeros take no memory until they are written.
+        let zeros = |bytes| Bytes::from(vec![0; bytes]);
+        let valid = vec![(key("a"), Some(key("kept")))];
+        let invalid = vec![
+            (key("a"), None),
+            (zeros(key_bytes), value_bytes.map(zeros)),
+            (key("a"), Some(key("undone"))),
+            (key("b"), Some(key("undone"))),
+        ];
+        for writes in [valid, invalid] {
+            let sender = sender.clone();
+            let apply: crate::Apply = Box::new(move |tx| {
+                writes.into_iter().for_each(|(at, value)| match value {
+                    Some(value) => tx.put(Space::Records, at, value),
+                    None => tx.delete(Space::Records, at),
+                });
+                Box::new(move |outcome| drop(sender.send(outcome)))
+            });
+            storage.submit(Durability::Disk, apply).unwrap();
+        }
+        drop((frozen, sender));
+        let value_bytes = value_bytes.unwrap_or(0);
+        let refusal = StorageError::InvalidLength { key_bytes, value_bytes };
+        assert_eq!(Vec::from_iter(outcomes), [Ok(()), Err(refusal)]);
+        assert_eq!(scan(storage, Space::Records, "", "", 9), ["a=kept"]);
+    }
+}
+
+fn reads_accept_any_length(storage: &dyn Storage) {
+    let (longest, long) = (&*"k".repeat(KEY_BYTES_MAX), &*"k".repeat(KEY_BYTES_MAX + 1));
+    put(storage, longest, "");
+    put(storage, "z", "");
+    for (at, value) in [("", None), (longest, Some(key(""))), (long, None)] {
+        assert_eq!(storage.get(Space::Records, at.as_bytes()), Ok(value));
+    }
+    for (prefix, from, count) in
+        [("", longest, 2), ("", long, 1), (longest, "", 1), (longest, long, 0), (long, "", 0)]
+    {
+        assert_eq!(scan(storage, Space::Records, prefix, from, 9).len(), count);
+        let mut keys = 0;
+        let mut visit = |_: &[u8]| {
+            keys += 1;
+            ControlFlow::Continue(())
+        };
+        storage.scan_keys(Space::Records, prefix.as_bytes(), from.as_bytes(), &mut visit).unwrap();
+        assert_eq!(keys, count);
+    }
+    if let Ok(view) = storage.view() {
+        view.scan(Space::Records, long.as_bytes(), &mut |_, _| ControlFlow::Break(())).unwrap();
+    }
+}
+
 fn check(make: impl Fn() -> Arc<dyn Storage>) {
     reads_return_latest_write(&*make());
     scans_are_ordered_within_prefix(&*make());
     operations_see_earlier_ones(&make());
     done_runs_before_next_operation(&make());
+    invalid_length_fails_only_its_operation(&*make());
+    reads_accept_any_length(&*make());
     closed_store_refuses_everything(&*make());
 }
 

@@ -1,11 +1,11 @@
 //! The fjall engine with its key spaces, its errors, and its files.
 
-use std::{io, path::Path, thread::JoinHandle};
+use std::{io, ops::Bound, path::Path, thread::JoinHandle};
 
 use bytes::Bytes;
-use fjall::{AbstractTree, Database, Keyspace, OwnedWriteBatch, PersistMode};
+use fjall::{AbstractTree, Database, Keyspace, OwnedWriteBatch, PersistMode, UserKey};
 
-use crate::{Committed, Overlay, Space, StorageError, problem::explain};
+use crate::{Committed, KEY_BYTES_MAX, Overlay, Space, StorageError, problem::explain};
 
 /// A key that is written only to advance the engine's clock. It has a value only in `meta`.
 pub(super) const CLOCK_KEY: &[u8] = b"compacted";
@@ -74,8 +74,20 @@ impl Engine {
 
 impl Committed for Engine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        if key.len() > KEY_BYTES_MAX {
+            return Ok(None);
+        }
         Ok(self.keyspace(space).get(key).map_err(failed)?.map(Bytes::from_owner))
     }
+}
+
+/// The keys from `from` on. The engine panics at a bound that is longer than any key.
+pub(super) fn keys_from(from: &[u8]) -> (Bound<UserKey>, Bound<UserKey>) {
+    let start = match from.len() > KEY_BYTES_MAX {
+        true => Bound::Excluded(from[..KEY_BYTES_MAX].into()),
+        false => Bound::Included(from.into()),
+    };
+    (start, Bound::Unbounded)
 }
 
 pub(super) fn name_of(space: Space) -> &'static str {

@@ -36,7 +36,7 @@ pub use self::remains::Remains;
 use std::{
     cell::RefCell,
     fmt,
-    ops::{Bound, ControlFlow},
+    ops::ControlFlow,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -53,12 +53,12 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
 use crate::{
-    Apply, Committed, DiskProblem, Durability, Frozen, JournalStats, Purpose, ReadFor, Space,
-    Storage, StorageError, StorageStats, View, Visit,
+    Apply, Committed, DiskProblem, Durability, Frozen, JournalStats, KEY_BYTES_MAX, Purpose,
+    ReadFor, Space, Storage, StorageError, StorageStats, View, Visit,
     fjall::{
         engine::{
-            Engine, cannot_open, failed, io_failed, is_current, join, name_of, occupied_bytes,
-            spawn,
+            Engine, cannot_open, failed, io_failed, is_current, join, keys_from, name_of,
+            occupied_bytes, spawn,
         },
         health::Health,
         journal_limit::JournalSize,
@@ -265,7 +265,7 @@ struct FjallView {
 impl View for FjallView {
     fn scan(&self, space: Space, from: &[u8], visit: &mut Visit<'_>) -> Result<(), StorageError> {
         with_engine(&self.engine, |engine| {
-            for entry in self.snapshot.range(engine.keyspace(space), from..) {
+            for entry in self.snapshot.range(engine.keyspace(space), keys_from(from)) {
                 let (key, value) = entry
                     .into_inner()
                     .map_err(failed)
@@ -324,7 +324,7 @@ impl Storage for FjallStorage {
         visit: &mut Visit<'_>,
     ) -> Result<(), StorageError> {
         self.with_engine(|engine| {
-            for entry in engine.keyspace(space).range(prefix.max(from)..) {
+            for entry in engine.keyspace(space).range(keys_from(prefix.max(from))) {
                 let (key, value) = entry.into_inner().map_err(failed)?;
                 if !key.starts_with(prefix)
                     || visit(Bytes::from_owner(key), Bytes::from_owner(value))
@@ -346,13 +346,14 @@ impl Storage for FjallStorage {
         visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         let from = prefix.max(from);
-        if !from.starts_with(prefix) {
+        if prefix.len() > KEY_BYTES_MAX || !from.starts_with(prefix) {
             return Ok(());
         }
+        let (start, _) = keys_from(from);
         // With an end, the engine skips other files, and the deleted keys after the prefix.
         let (_, end) = fjall::util::prefix_to_range(prefix);
         self.with_engine(|engine| {
-            for entry in engine.keyspace(space).range((Bound::Included(from.into()), end)) {
+            for entry in engine.keyspace(space).range((start, end)) {
                 if visit(&entry.key().map_err(failed)?).is_break() {
                     break;
                 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use fjall::{AbstractTree, Database, SeqNo};
 
 use crate::{
-    Committed, Space, StorageError,
+    Committed, KEY_BYTES_MAX, Space, StorageError,
     fjall::{
         check::{Lock, check_structure},
         engine::{Engine, cannot_open, failed, io_failed},
@@ -64,6 +64,9 @@ impl Remains {
 
     /// A value that `key` had before the first missing batch, if the engine still has one.
     pub fn get_before_loss(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        if key.len() > KEY_BYTES_MAX {
+            return Ok(None);
+        }
         let seqno = self.loss.map_or(SeqNo::MAX, |loss| loss.seqno);
         let read = self.engine.keyspace(space).tree.get(key, seqno);
         Ok(readable(read.map_err(failed))?.flatten().map(Bytes::from_owner))

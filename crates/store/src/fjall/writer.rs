@@ -212,7 +212,7 @@ impl<'a> Batch<'a> {
             on_disk: Vec::new(),
             sync_after: SYNC_LATER_DELAY,
         });
-        let done = apply(&mut Transaction::new(&open.read, &mut open.overlay));
+        let done = Transaction::new(&open.read, &mut open.overlay).run(apply);
         if durability != Durability::Later {
             open.sync_after = SYNC_DELAY;
         }
