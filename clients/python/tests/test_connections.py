@@ -36,6 +36,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if self.path == "/livez":
             self.wfile.write(whole(b""))
             return
+        if self.path == "/readyz":
+            self.wfile.write(whole(b"", b"HTTP/1.1 503 Not ready\r\n"))
+            return
         self.server.connections.append(self)
         answer = self.server.answers.pop(0) if self.server.answers else Cut()
         answer = answer() if callable(answer) else answer

@@ -24,6 +24,7 @@ class Gateway(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.answers, self.requests = list(answers), []
         self.time_ms, self.probes = None, 0
+        self.readiness = 503, {}
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
         self.url = f"http://127.0.0.1:{self.server_port}"
 
@@ -39,6 +40,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if self.path == "/livez":
             self.server.probes += 1
             answer = 200, {}
+        elif self.path == "/readyz":
+            answer = self.server.readiness
         else:
             self.server.requests.append((self.command, self.path, dict(self.headers), body))
             answer = self.server.answers.pop(0)

@@ -54,6 +54,7 @@ class _Batch(Request):
         is_write = any(one.put_id or "touch" in one.members for one in operations)
         super().__init__("POST", "/v1/batch", is_write=is_write)
         self.pending = operations
+        self.is_conditional = any("if_tag" in one.members for one in operations)
         self.repeat_after_s = REPEAT_AFTER_S + _OPERATION_S * len(operations)
 
     def payload(self) -> bytes:

@@ -7,6 +7,7 @@ import json
 import random
 import ssl
 import time
+from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress
 from typing import Any, TypeVar
@@ -18,6 +19,7 @@ from ._connections import Address, Connection, Pool, Runtime
 from ._errors import ConditionError, RequestError
 from ._interrupt import follow
 from ._reader import Answer
+from ._route import Route
 
 T = TypeVar("T")
 
@@ -29,6 +31,10 @@ DO_NOT_REPEAT = "The change has no id, so a second one could count twice: read t
 _TIMED = ("/v1/kv/", "/v1/map/", "/v1/counter/", "/v1/touch/")
 #: A write is repeated no sooner. Until then, nodes carry it out without asking each other.
 REPEAT_AFTER_S = 0.1
+# The most that far replicas add to this for a conditional write, as in the Rust client.
+_FAR_MAX_S = 0.75
+# A call waits this long to learn whether a preferred gateway is ready again.
+_PROBE_S = 0.1
 # A longer body may have to wait for the network.
 _SENT_AT_ONCE_BYTES = 16 << 10
 #: Proxies refuse a header line beyond 8 KiB, and the gateway a head beyond 64 KiB.
@@ -73,6 +79,8 @@ class Request:
         self.is_once = is_once
         #: How long each attempt stays the only one, if the store needs to know.
         self.repeat_after_s = None if put_id is None else REPEAT_AFTER_S
+        #: It has a condition, whose leader waits for all regions.
+        self.is_conditional = self.parameters.get("if_tag") is not None
         #: Gives the header lines with the times of the next attempt, for the size of its body.
         self.times: Callable[[int], str] = lambda _: ""
 
@@ -98,7 +106,7 @@ class Request:
         for name, value in self.headers.items():
             head += _header(name, value)
         if self.method == "GET":
-            return f"{head}\r\n".encode("latin-1")
+            return f"{head}{self.times(0)}\r\n".encode("latin-1")
         if self.put_id is not None:
             head += _header("Idempotency-Key" if self.is_repeated else "Dynkv-Put-Id", self.put_id)
         body = self.payload() or b""
@@ -132,8 +140,9 @@ class Transport:
         self._token = token
         self.timeout_s = timeout_s
         self.runtime = runtime
-        # The gateway that answered last.
-        self._preferred = 0
+        self._route = Route()
+        # How long the latest conditional writes took.
+        self._conditions_s: deque[float] = deque(maxlen=8)
         self.busy_maps = BusyMaps()
         self.quorum: str | None = None
         # They are kept, so that each remembers which gateway has answered last.
@@ -146,7 +155,7 @@ class Transport:
         if quorum not in ("none", "majority", "local", "remote"):
             raise ValueError(f"quorum cannot be {quorum!r}: use none, majority, local or remote")
         other = copy.copy(self)
-        other.quorum = quorum
+        other.quorum, other._route = quorum, Route(self._route.current)
         return self._with_quorum.setdefault(quorum, other)
 
     def on(self, runtime: Runtime) -> Transport:
@@ -156,8 +165,16 @@ class Transport:
 
     def send(self, request: Request) -> Awaitable[Answer]:
         """Returns any answer that a repetition would not change. Raises RequestError."""
+        attempt = self._measure if request.is_conditional else _Gateway.exchange
         # A silent gateway must leave time for another attempt.
-        return self._repeat(request, _Gateway.exchange, self.timeout_s / 2)
+        return self._repeat(request, attempt, self.timeout_s / 2)
+
+    async def _measure(self, gateway: _Gateway, request: Request, timeout_s: float) -> Answer:
+        begun = time.monotonic()
+        answer = await gateway.exchange(request, timeout_s)
+        if answer.status == 200:
+            self._conditions_s.append(time.monotonic() - begun)
+        return answer
 
     async def json(self, request: Request) -> Any:
         """Returns the JSON of an answer with status 200. Raises RequestError."""
@@ -209,18 +226,28 @@ class Transport:
         timeout_s = attempt_s
         deadline_max = deadline + request.waits_s
         pause_s = _PAUSE_S
-        at = self._preferred
+        route = self._route
+        at = first = current = route.current
+        # A ready gateway may still fail, so only a request that can be repeated tries it out.
+        if current and not request.is_once:
+            at = await self._choose_gateway()
+        is_returning, was_late = at != first, False
         untrusted = set()
         while True:
-            gateway = self._gateways[at % len(self._gateways)]
+            gateway = self._gateways[at]
             repeat_after = None
             try:
                 if request.is_write:
                     repeat_after = await self._set_times(gateway, request, timeout_s)
                 result = await attempt(gateway, request, timeout_s)
-                self._preferred = at % len(self._gateways)
+                # A slow answer must not undo the return of another call to a preferred gateway.
+                if at != current:
+                    route.current = at
                 return result
             except RequestError as error:
+                # The gateway works if the request itself is the reason for the refusal.
+                if at != current and (error.status not in REPEATED or error.code == "late"):
+                    route.current = current = at
                 if error.status not in REPEATED:
                     raise
                 failure = error
@@ -232,9 +259,13 @@ class Transport:
             except OSError as error:
                 outcome = "unknown" if request.is_write else "not_done"
                 failure = _no_answer(gateway, error, request, outcome)
+            # The first `late` corrects the client's time. A second may be the gateway's fault.
+            was_late = failure.code == "late" and not was_late
+            if not was_late:
+                route.rest(at, time.monotonic() - begun)
             if request.is_once and failure.outcome == "unknown":
                 # Otherwise each further change would be lost at a gateway that has hung.
-                self._preferred = (at + 1) % len(self._gateways)
+                route.current = (at + 1) % len(self._gateways)
                 raise failure
             if request.is_write and failure.outcome == "unknown":
                 request.is_repeated = True
@@ -250,26 +281,48 @@ class Transport:
             deadline = min(deadline + time.monotonic() - begun, deadline_max)
             if time.monotonic() + pause_s >= deadline or len(untrusted) == len(self._gateways):
                 raise failure
-            at += 1
-            # The next gateway is asked at once. After a whole round there is a pause.
-            if (at - self._preferred) % len(self._gateways) == 0:
-                await self.runtime.sleep(pause_s * random.uniform(0.5, 1.0))
-                pause_s = min(2 * pause_s, _PAUSE_MAX_S)
+            if not was_late:
+                # After a failed return, skip the gateways that have failed before.
+                at = first if is_returning else (at + 1) % len(self._gateways)
+                # The next gateway is asked at once. After a whole round there is a pause.
+                if at == first and not is_returning:
+                    await self.runtime.sleep(pause_s * random.uniform(0.5, 1.0))
+                    pause_s = min(2 * pause_s, _PAUSE_MAX_S)
+                is_returning = False
             begun = time.monotonic()
             timeout_s = min(max(0.01, deadline - begun), attempt_s)
+
+    async def _choose_gateway(self) -> int:
+        """A preferred gateway that is ready again, or else the current one."""
+        if (at := self._route.take_candidate()) is not None:
+            begun, timeout_s = time.monotonic(), min(_PROBE_S, self.timeout_s / 10)
+            with suppress(RequestError, NotSent, OSError):
+                answer = await self._gateways[at].exchange(Request("GET", "/readyz"), timeout_s)
+                if answer.status == 200:
+                    return at
+            self._route.rest(at, time.monotonic() - begun)
+        return self._route.current
 
     async def _set_times(
         self, gateway: _Gateway, request: Request, timeout_s: float
     ) -> float | None:
         """Gives an attempt its deadline. Returns from which monotonic time it may be repeated."""
-        if not self._clock.has_heard and not request.is_once:
+        if not self._clock.has_heard:
             try:
                 with suppress(RequestError):
                     await gateway.exchange(Request("GET", "/livez"), timeout_s)
             except OSError as error:
                 raise NotSent(str(error)) from error
+            if request.is_once:
+                # A proxy may be closing that connection, and this request gets no second attempt.
+                gateway.close()
         now = time.monotonic()
         repeat_after = None if request.repeat_after_s is None else now + request.repeat_after_s
+        if repeat_after is not None and request.is_conditional:
+            # The leader needs up to three long round trips, and a conditional write takes two.
+            # A fixed allowance, or one slow sample, would delay failover within one region.
+            far_s = 1.5 * min(self._conditions_s.copy(), default=0.0)
+            repeat_after += min(far_s, _FAR_MAX_S, timeout_s / 2)
         # Sending the body and waiting for the answer each have the whole time limit.
         request.times = lambda size: self._clock.headers(
             repeat_after, now + timeout_s * (2 if size > _SENT_AT_ONCE_BYTES else 1)
@@ -331,7 +384,9 @@ class _Gateway:
                         detail = "the answer began before a fork"
                         raise RequestError(detail, code="forked", advice=advice)
             if reader.status != 200:
-                raise problem(reader.take_answer(), request)
+                answer = reader.take_answer()
+                self._clock.note(answer)
+                raise problem(answer, request)
             if rest:
                 raise ConnectionError("the answer ended within a line")
             # An interrupt must not reach the next user of the connection.

@@ -102,7 +102,8 @@ def connect(
     """Returns a store. No request is sent yet.
 
     urls: gateways, for example "https://n1.example:7480". The default is that of `dyn dev`. If one
-        does not answer, the next is asked.
+        does not answer, the next is asked. List near gateways first: the store returns to an
+        earlier one when that is ready again.
     token: from `dyn cert token`.
     tls: for a private CA, `ssl.create_default_context(cafile="ca.pem")`.
     timeout_s: how long a call may take, repetitions included.
