@@ -6,6 +6,7 @@ mod bucket_error;
 #[doc(hidden)]
 pub mod cbor;
 mod conflict;
+mod device;
 mod error;
 mod garbage;
 mod hollow;
@@ -20,6 +21,7 @@ mod write;
 pub use blob::Blob;
 pub use bucket_error::BucketError;
 pub use conflict::Conflict;
+pub use device::{Device, DeviceError};
 pub use dynkv_vclock as vclock;
 pub use error::DecodeError;
 pub use garbage::{Garbage, forgettable_changes, garbage_in, without_garbage};

@@ -46,10 +46,20 @@ pub struct ChangeIdError;
 
 impl ChangeId {
     /// Creates an id from the time in milliseconds since 1970, and random bits. The lowest 48 of
-    /// these bits are not used.
+    /// these bits are not used, so prefer [`ChangeId::from_random`].
     pub fn new(time_ms: u64, random: u128) -> ChangeId {
         let time = u128::from(time_ms.min(HybridTime::WALL_MS_MAX)) << 80;
         ChangeId(time | (random >> 48 & !UUID_MASK) | UUID_V7)
+    }
+
+    /// Like [`new`](ChangeId::new), but every random bit counts.
+    ///
+    /// ```
+    /// use dynkv_state::ChangeId;
+    /// assert_ne!(ChangeId::from_random(5, 1), ChangeId::from_random(5, 2));
+    /// ```
+    pub fn from_random(time_ms: u64, random: u128) -> ChangeId {
+        ChangeId::new(time_ms, xxh3_128(&random.to_be_bytes()))
     }
 
     /// The id whose elements have this actor. `None` for the actor of a node: its birth number

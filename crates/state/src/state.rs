@@ -78,7 +78,10 @@ const VERSION_FIELDS: usize = 9;
 /// state.put(Actor(1, 0), &first.context, version("oats", 3), Conflict::Siblings)?;
 /// assert_eq!(state.siblings().len(), 2);
 ///
-/// assert_eq!(State::decode(state.encode())?, state);
+/// let (mut bytes, digest) = (state.encode().to_vec(), State::digest(&state.encode())?);
+/// assert_eq!(State::decode_checked(bytes.clone().into(), digest)?, state);
+/// *bytes.last_mut().unwrap() ^= 1;
+/// assert!(State::decode_checked(bytes.into(), digest).is_err());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -282,6 +285,7 @@ impl State {
     }
 
     /// Decodes a state from [`State::encode`]. The values are slices of `bytes`, not copies.
+    /// It verifies no checksum, unlike [`State::decode_checked`].
     ///
     /// # Errors
     /// [`DecodeError`] if the bytes are not an encoded state. Unknown fields and flags are
@@ -316,6 +320,17 @@ impl State {
             });
         }
         Ok(State { siblings: Siblings::from_parts(context, versions) })
+    }
+
+    /// Like [`decode`](State::decode), but refuses any changed bit. Store or send the
+    /// [`digest`](State::digest) of the encoded state beside it.
+    ///
+    /// # Errors
+    /// Those of `decode`, and [`DecodeError::Body`] if the state is damaged.
+    pub fn decode_checked(bytes: Bytes, digest: Digest) -> Result<State, DecodeError> {
+        let state = (State::digest(&bytes)? == digest).then(|| State::decode(bytes)).transpose()?;
+        let damaged = || DecodeError::Body { reason: "the state fails its checksum".into() };
+        state.filter(State::is_intact).ok_or_else(damaged)
     }
 
     /// The digest of an encoded state: the xxh3-128 hash of its header.

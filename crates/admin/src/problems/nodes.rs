@@ -154,7 +154,7 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
         WarningKind::Tallies => (
             "tallies",
             format!(
-                "each restart of a node adds a tally to the fields that it counts afterwards. Read the map, and assign each field its quantity with the context of that read: see `dyn map get {key} --json` and `dyn map assign --help`"
+                "each restart of a node adds a tally to the fields that it counts afterwards. Remove fields that you no longer need, or count on in another key: see `dyn map get {key} --json`"
             ),
         ),
         WarningKind::Refill => (

@@ -13,7 +13,7 @@ use crate::{
 /// Why no version was written.
 #[derive(Clone, Debug, Error)]
 pub(crate) enum WriteError {
-    #[error("{refusal}")]
+    #[error("{refusal}{}", command_for(.refusal))]
     Refused {
         refusal: Refusal,
         /// Whether an earlier attempt was applied, of which nothing is left.
@@ -49,6 +49,16 @@ impl From<HintError> for WriteError {
             HintError::Storage(error) => WriteError::Storage(error),
             refused => WriteError::Hint(refused),
         }
+    }
+}
+
+/// The command that helps with a refusal, as the end of its message.
+fn command_for(refusal: &Refusal) -> &'static str {
+    match refusal {
+        Refusal::Map(MapError::Bytes { .. }) => " value_bytes_max with `dyn bucket set`",
+        Refusal::Map(MapError::Entries(_) | MapError::Changes | MapError::NoTime)
+        | Refusal::ExpiredBytes { .. } => " (see `dyn status`)",
+        _ => "",
     }
 }
 

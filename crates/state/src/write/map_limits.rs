@@ -35,7 +35,7 @@ pub enum MapError {
     )]
     BelowFloor { floor_ms: u64 },
     #[error(
-        "the map would have {0} values and increments, the limit is {ELEMENTS_MAX}: remove fields, or assign quantities in place of their increments"
+        "the map would have {0} values and increments, the limit is {ELEMENTS_MAX}: remove fields, or send increments without an id"
     )]
     Elements(usize),
     #[error(
@@ -43,19 +43,19 @@ pub enum MapError {
     )]
     Fields(usize),
     #[error(
-        "the map would have {0} tallies, the limit is {TALLIES_MAX}: read it, and assign each field its quantity"
+        "the map would have {0} tallies, the limit is {TALLIES_MAX}: remove fields that you no longer need, or count on in another key"
     )]
     Tallies(usize),
     #[error(
-        "the map remembers {0} tallies and changes, the limit is {CONTEXT_ENTRIES_MAX}: assign quantities in place of increments; tallies are forgotten only while all members are up (`dyn status`)"
+        "the map remembers {0} tallies and changes, the limit is {CONTEXT_ENTRIES_MAX}: count on in another key; tallies are forgotten only while all members are up"
     )]
     Entries(usize),
     #[error(
-        "the values of the map would have {bytes} bytes, the limit is {limit}: remove fields, or raise value_bytes_max with `dyn bucket set`"
+        "the values of the map would have {bytes} bytes, the limit is {limit}: remove fields, or raise the limit"
     )]
     Bytes { bytes: usize, limit: usize },
     #[error(
-        "the map remembers {CHANGES_MAX} changes, which is the limit: send the change without an id of your own, or try again in a minute; changes are forgotten only while all members are up (`dyn status`)"
+        "the map remembers {CHANGES_MAX} changes, which is the limit: send the change without an id of your own, or try again in a minute; changes are forgotten only while all members are up"
     )]
     Changes,
     #[error("the map remembers many changes already: send this one without an id")]
@@ -65,7 +65,7 @@ pub enum MapError {
     )]
     Overflow(String),
     #[error(
-        "it has not heard the clock of another machine yet, so it cannot tell when this key expires: try again, or see `dyn status`"
+        "it has not heard the clock of another machine yet, so it cannot tell when this key expires: try again"
     )]
     NoTime,
     #[error(

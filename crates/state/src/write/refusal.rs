@@ -22,7 +22,7 @@ pub enum Refusal {
     )]
     ContextLimit { entries: usize, limit: usize },
     #[error(
-        "the key's expired versions have {bytes} bytes, the limit is {limit}, and too few replicas answer to drop them: see `dyn status`, or delete the key"
+        "the key's expired versions have {bytes} bytes, the limit is {limit}, and too few replicas answer to drop them: try again, or delete the key"
     )]
     ExpiredBytes { bytes: usize, limit: usize },
     #[error(
