@@ -79,7 +79,9 @@ impl Store {
         (Address, ReadOptions): TryFrom<T, Error = Problem>,
     {
         let (caller, timeout) = (caller(&request), timeout(request.metadata().as_ref()));
-        let (address, options) = <(Address, ReadOptions)>::try_from(request.into_inner())?;
+        let (metadata, _, message) = request.into_parts();
+        let (address, options) = <(Address, ReadOptions)>::try_from(message)?;
+        let options = options.with_times(metadata.as_ref())?;
         caller.check(options.right(&address.bucket))?;
         read(&self.gateway.client, &address, ReadOptions { timeout, ..options }).await
     }

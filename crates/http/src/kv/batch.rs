@@ -167,8 +167,10 @@ pub(crate) fn run(
     memory: Option<Part>,
 ) -> impl Stream<Item = Ended> + Send + 'static {
     let with_times = move |mut operation| {
-        if let Ok(Operation::Write(write)) = &mut operation {
-            write.options.times = times;
+        match &mut operation {
+            Ok(Operation::Write(write)) => write.options.times = times,
+            Ok(Operation::Get(_, options)) => options.times = times,
+            Err(_) => {}
         }
         operation
     };

@@ -29,7 +29,7 @@ pub(crate) async fn get(
     address: Address,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let options = ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?)?;
+    let options = ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?, &request.headers)?;
     let fetched = read(&gateway.client, &address, options).await?;
     let map = fetched.map()?;
     let object = json!({"value": map.count(), "context": map.context.to_string()});

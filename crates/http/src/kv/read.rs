@@ -7,10 +7,10 @@ use axum::http::header::{
     CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderValue, IF_MATCH, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::request::Parts;
-use axum::http::{Response, StatusCode};
+use axum::http::{HeaderMap, Response, StatusCode};
 use axum::response::IntoResponse;
 use dynkv_client::net::Right;
-use dynkv_client::proto::{Lifetime, Outcome};
+use dynkv_client::proto::{AttemptTimes, Lifetime, Outcome};
 use dynkv_client::{Client, Fetched, Quorum};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -23,6 +23,7 @@ use crate::headers::{
 };
 use crate::json;
 use crate::kv::{lifetime, quorum};
+use crate::late;
 use crate::problem::Problem;
 
 /// How often a request that waits for a change reads the key.
@@ -39,6 +40,8 @@ pub(crate) struct ReadOptions {
     /// How many nodes must acknowledge a touch, or the write that follows.
     pub(crate) w: Option<u8>,
     pub(crate) purpose: Purpose,
+    /// The caller's deadline, after which a touch is refused.
+    pub(crate) times: Option<AttemptTimes>,
 }
 
 /// What the gateway does if the key is absent, and so how certain that must be.
@@ -54,7 +57,7 @@ pub(crate) enum Purpose {
 }
 
 impl ReadOptions {
-    pub(crate) fn of(query: &Query) -> Result<ReadOptions, Problem> {
+    pub(crate) fn of(query: &Query, headers: &HeaderMap) -> Result<ReadOptions, Problem> {
         // The OpenAPI file has the long name: generated Go code with a parameter `r` is invalid.
         let r = match (query.number("r")?, query.number("read_quorum")?) {
             (Some(_), Some(_)) => {
@@ -63,15 +66,22 @@ impl ReadOptions {
             (short, long) => short.or(long),
         };
         let touch = query.text("touch").map(|text| lifetime::time_or_bucket("touch", &text));
-        Ok(ReadOptions {
+        ReadOptions {
             r,
             pr: query.number("pr")?,
             quorum: quorum::of(query)?,
             timeout: query.duration("timeout")?,
             touch: touch.transpose()?,
             w: query.number("w")?,
-            purpose: Purpose::Get,
-        })
+            ..ReadOptions::default()
+        }
+        .with_times(headers)
+    }
+
+    /// Takes the moments of a request that touches. Other reads ignore these headers.
+    pub(crate) fn with_times(self, headers: &HeaderMap) -> Result<ReadOptions, Problem> {
+        let times = self.touch.map_or(Ok(None), |_| late::times(headers))?;
+        Ok(ReadOptions { times, ..self })
     }
 
     /// The right that the caller of this read needs.
@@ -85,7 +95,8 @@ pub(crate) async fn read(
     address: &Address,
     options: ReadOptions,
 ) -> Result<Fetched, Problem> {
-    let ReadOptions { r, pr, quorum, timeout, touch, w, purpose } = options;
+    let ReadOptions { r, pr, quorum, timeout, touch, w, purpose, times } = options;
+    client.check_attempt(touch.and(times))?;
     let mut get = quorum::client(client, quorum).get(&address.bucket, address.key.clone());
     get = match purpose {
         Purpose::Get => get,
@@ -123,7 +134,7 @@ pub(crate) async fn get(
 ) -> Result<Response<Body>, Problem> {
     let known = ["r", "read_quorum", "pr", "quorum", "timeout", "wait", "touch"];
     let query = Query::parse(&request.uri, &known)?;
-    let options = ReadOptions::of(&query)?;
+    let options = ReadOptions::of(&query, &request.headers)?;
     // A wait would touch again and again, and status 412 would deny a touch that is done.
     if options.touch.is_some()
         && (query.bytes("wait").is_some() || request.headers.contains_key(IF_MATCH))

@@ -30,7 +30,9 @@ pub(crate) async fn post(
     // A ttl in the body would be ignored.
     let advice = "A touch has no body: give the parameter ttl.";
     drop(read_body(&gateway.budget, &request.headers, body, 0, advice).await?);
-    let options = ReadOptions { touch, purpose: Purpose::Change, ..ReadOptions::of(&query)? };
+    let options = ReadOptions::of(&query, &request.headers)?;
+    let options =
+        ReadOptions { touch, purpose: Purpose::Change, ..options }.with_times(&request.headers)?;
     let fetched = read(&gateway.client, &address, options).await?;
     if fetched.is_absent() {
         return Err(absent(&address, &fetched));

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use dynkv_client::Client;
 use dynkv_http::{
     Options,
-    grpc::generated::{DeleteRequest, PutRequest, WriteReply},
+    grpc::generated::{DeleteRequest, PutRequest, TouchRequest, WriteReply},
 };
 use dynkv_net::Role;
 use dynkv_proto::PutId;
@@ -213,22 +213,29 @@ async fn write_after_its_deadline_changes_nothing() {
         ("DELETE", "/v1/kv/b/k", ""),
         ("POST", "/v1/counter/b/c", r#"{"reset":true}"#),
         ("DELETE", "/v1/buckets/b?confirm=b", ""),
+        ("POST", "/v1/touch/b/k?ttl=30d", ""),
+        ("GET", "/v1/kv/b/k?touch=30d", ""),
+        ("GET", "/v1/map/b/c?touch=30d", ""),
+        ("GET", "/v1/counter/b/c?touch=30d", ""),
     ] {
         let answer = request(store.at, method, path, &late, body).await;
         let refusal = (answer.status, &answer.json()["code"], &answer.json()["outcome"]);
         assert_eq!(refusal, (503, &json!("late"), &json!("not_done")), "{path}");
     }
-    let line = r#"{"op":"delete","bucket":"b","key":"k"}"#;
-    assert_eq!(
-        request(store.at, "POST", "/v1/batch", &late, line).await.json()["error"]["code"],
-        "late"
-    );
+    for op in [r#""delete""#, r#""get","touch":"30d""#] {
+        let line = format!(r#"{{"op":{op},"bucket":"b","key":"k"}}"#);
+        let answer = request(store.at, "POST", "/v1/batch", &late, &line).await;
+        assert_eq!(answer.json()["error"]["code"], "late", "{op}");
+    }
     let repeated = [late[0], ("idempotency-key", &"1".repeat(32))];
     assert_eq!(store.send("PUT", "k", &repeated, "first").await.json()["outcome"], "unknown");
     assert_eq!(store.send("GET", "k", &late, "").await.status, 200);
     let delete = DeleteRequest { bucket: "b".into(), key: "k".into(), ..Default::default() };
     let mut grpc = store.grpc().await;
     let refused = grpc.call::<WriteReply>("/dynkv.v1.Store/Delete", &late, &delete).await;
+    assert_eq!(refused.text("dynkv-code"), "late");
+    let touch = TouchRequest { bucket: "b".into(), key: "k".into(), ..Default::default() };
+    let refused = grpc.call::<WriteReply>("/dynkv.v1.Store/Touch", &late, &touch).await;
     assert_eq!(refused.text("dynkv-code"), "late");
     assert!(refused.text("dynkv-time").parse::<u64>().is_ok());
     for wrong in ["5s", "5000", "1798348720", "1798348720000000"] {
