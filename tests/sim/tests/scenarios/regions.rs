@@ -3,7 +3,7 @@
 use std::{cell::Cell, net::IpAddr, time::Duration};
 
 use dynkv_client::{Client, Watch, WatchEvent};
-use dynkv_proto::Quorum;
+use dynkv_proto::{FailureCode, Quorum};
 use dynkv_ring::Change;
 use dynkv_sim::{
     regions::{self, EAST, ROUND_TRIP, WEST, commit, given_up, set_n, until_placed},
@@ -231,4 +231,28 @@ fn removed_region_keeps_its_stranded_writes() {
 #[test]
 fn removal_of_a_region_restores_quorums_first() {
     first_seeds(4).for_each(|seed| given_up::dead_region_goes_before_any_copy(seed).unwrap());
+}
+
+#[test]
+fn conditions_outlive_any_dead_host() {
+    simulate(async {
+        let mut world = far_world(1);
+        world.create_cluster(8, 6, 0).await;
+        let client = regions::beside(&world.client(Duration::from_secs(5)).await, 0);
+        regions::name(&world, &client).await;
+        for node in [EAST[1], WEST[1]] {
+            world.kill(node);
+            sleep(Duration::from_secs(12)).await;
+            for quorum in [Quorum::None, Quorum::Local, Quorum::Remote, Quorum::Majority] {
+                for key in (0..8).map(|key| format!("{node}-{quorum}-{key}")) {
+                    let (client, begun) = (client.with_quorum(quorum), Instant::now());
+                    let put = || client.put("b", key.clone(), "v").if_absent();
+                    put().await.unwrap();
+                    assert!(begun.elapsed() < 10 * ROUND_TRIP, "{key}: {:?}", begun.elapsed());
+                    assert_eq!(put().await.unwrap_err().code(), Some(FailureCode::Condition));
+                }
+            }
+            world.start(node);
+        }
+    });
 }
