@@ -2,8 +2,9 @@
 
 use bytesize::ByteSize;
 use dynkv_client::proto::{
-    BucketChange, BucketDeleteWins, BucketError, BucketQuorum, BucketQuota, BucketTtl, Conflict,
-    Feature, FeatureDisabled, Quorum,
+    BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange,
+    BucketDeleteWins, BucketError, BucketQuorum, BucketQuota, BucketTtl, Conflict, Feature,
+    FeatureDisabled, Quorum,
 };
 use dynkv_client::{Client, ClusterView, Error};
 
@@ -101,7 +102,8 @@ impl BucketSettings {
     }
 
     /// Proposes the settings. A `ttl`, `delete_wins`, quota or quorum that the client's view has
-    /// already is left out, so that they can be set again in a cluster without the features.
+    /// already is left out, so that they can be set again in a cluster without the features. The
+    /// first choice of a default is recorded where possible, so that no import overrides it.
     ///
     /// # Errors
     /// [`Error`]. Its outcome is unknown if some of the properties are set.
@@ -112,10 +114,22 @@ impl BucketSettings {
             || self.quota_bytes.is_some()
             || self.quorum.is_some();
         let has_others = !has_own_entries || self.change != BucketChange::new(bucket);
-        let ttl_ms = self.ttl_ms.filter(|ttl_ms| *ttl_ms != view.buckets().ttl_ms(bucket));
-        let wins = self.delete_wins.filter(|wins| *wins != view.buckets().delete_wins(bucket));
-        let quota = self.quota_bytes.filter(|bytes| *bytes != view.buckets().quota_bytes(bucket));
-        let quorum = self.quorum.filter(|quorum| *quorum != view.buckets().quorum(bucket));
+        let all = view.buckets();
+        let is_first = |kind, feature| {
+            !has_others && !all.is_chosen(bucket, kind) && view.features().is_enabled(feature)
+        };
+        let ttl_ms = self
+            .ttl_ms
+            .filter(|it| *it != all.ttl_ms(bucket) || is_first(BUCKET_TTL_KIND, Feature::Data));
+        let wins = self.delete_wins.filter(|it| {
+            *it != all.delete_wins(bucket) || is_first(BUCKET_DELETE_WINS_KIND, Feature::DeleteWins)
+        });
+        let quota = self.quota_bytes.filter(|it| {
+            *it != all.quota_bytes(bucket) || is_first(BUCKET_QUOTA_KIND, Feature::Resilience)
+        });
+        let quorum = self.quorum.filter(|it| {
+            *it != all.quorum(bucket) || is_first(BUCKET_QUORUM_KIND, Feature::Regions)
+        });
         let quorum_entry = |quorum| BucketQuorum::new(bucket, quorum).to_change();
         // A bucket stays strict while a named quorum takes the place of pr and pw, or the reverse.
         let changes = [

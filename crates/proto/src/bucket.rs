@@ -325,6 +325,8 @@ pub struct Buckets {
     quorums: BTreeMap<String, Quorum>,
     /// The buckets of `set` whose latest change has dropped them.
     dropped: BTreeSet<String>,
+    /// For each bucket, the kinds of the entries that have named it since it was last dropped.
+    chosen: BTreeMap<String, BTreeSet<u16>>,
 }
 
 impl Buckets {
@@ -341,6 +343,7 @@ impl Buckets {
                 if change == BucketChange::dropping(&*change.bucket, n) {
                     // The defaults must not stay capped when n rises.
                     buckets.apply(&BucketChange::dropping(&*change.bucket, u8::MAX));
+                    buckets.chosen.remove(&change.bucket);
                     buckets.dropped.insert(change.bucket);
                 } else {
                     buckets.dropped.remove(&change.bucket);
@@ -350,6 +353,7 @@ impl Buckets {
             } else if let Change::Other { kind: BUCKET_QUORUM_KIND, payload } = entry.change()
                 && let Ok(change) = BucketQuorum::from_payload(payload)
             {
+                buckets.choose(&change.bucket, BUCKET_QUORUM_KIND);
                 match change.quorum {
                     default if default == buckets.quorum("") && !change.bucket.is_empty() => {
                         buckets.quorums.remove(&change.bucket)
@@ -359,6 +363,7 @@ impl Buckets {
             } else if let Change::Other { kind: BUCKET_TTL_KIND, payload } = entry.change()
                 && let Ok(BucketTtl { bucket, ttl_ms }) = BucketTtl::from_payload(payload)
             {
+                buckets.choose(&bucket, BUCKET_TTL_KIND);
                 match ttl_ms {
                     Some(ttl_ms) => buckets.ttls_ms.insert(bucket, ttl_ms),
                     None => buckets.ttls_ms.remove(&bucket),
@@ -366,10 +371,12 @@ impl Buckets {
             } else if let Change::Other { kind: BUCKET_DELETE_WINS_KIND, payload } = entry.change()
                 && let Ok(change) = BucketDeleteWins::from_payload(payload)
             {
+                buckets.choose(&change.bucket, BUCKET_DELETE_WINS_KIND);
                 buckets.delete_wins.insert(change.bucket, change.delete_wins);
             } else if let Change::Other { kind: BUCKET_QUOTA_KIND, payload } = entry.change()
                 && let Ok(change) = BucketQuota::from_payload(payload)
             {
+                buckets.choose(&change.bucket, BUCKET_QUOTA_KIND);
                 match change.quota_bytes.filter(|bytes| *bytes > 0) {
                     Some(bytes) => buckets.quotas.insert(change.bucket, bytes),
                     None => buckets.quotas.remove(&change.bucket),
@@ -377,6 +384,17 @@ impl Buckets {
             }
         }
         buckets
+    }
+
+    fn choose(&mut self, bucket: &str, kind: u16) {
+        self.chosen.entry(bucket.into()).or_default().insert(kind);
+    }
+
+    /// Whether an operator has chosen the property with this kind of entry, such as
+    /// [`BUCKET_TTL_KIND`], even if the choice was its default. In a bucket that
+    /// [is set](Buckets::is_set), all properties count as chosen.
+    pub fn is_chosen(&self, bucket: &str, kind: u16) -> bool {
+        self.is_set(bucket) || self.chosen.get(bucket).is_some_and(|kinds| kinds.contains(&kind))
     }
 
     /// The lifetime of values whose put names none, in milliseconds. [`BucketTtl`] sets it.

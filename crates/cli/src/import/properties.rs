@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use dynkv_admin::text::quota;
 use dynkv_client::proto::{
-    BUCKET_QUOTA_KIND, BucketChange, BucketDeleteWins, BucketQuorum, BucketQuota, Conflict,
-    FailureCode, Feature, are_regions_ready, check_bucket_name,
+    BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange,
+    BucketDeleteWins, BucketQuorum, BucketQuota, Conflict, FailureCode, Feature, are_regions_ready,
+    check_bucket_name,
 };
 use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
@@ -18,7 +19,7 @@ use crate::error::CliError;
 use crate::nodes::wait_until_known;
 use crate::{json, output, text};
 
-/// Sets the properties of the buckets in an export that have none of their own yet, and warns of
+/// Sets the exported properties that no operator has chosen here, and names them. Warns of
 /// those that differ afterwards. If `is_optional`, a client that is no admin only gets the warning.
 pub(crate) async fn set(
     client: &Client,
@@ -26,7 +27,7 @@ pub(crate) async fn set(
     is_optional: bool,
 ) -> Result<(), CliError> {
     let view = client.view();
-    let is_set = |name: &str| view.buckets().is_set(name);
+    let is_open = |name: &str, kind| !view.buckets().is_chosen(name, kind);
     let check = |what: String, result: Result<(), Error>| match result {
         Err(error) if is_optional && error.code() == Some(FailureCode::Forbidden) => Ok(()),
         result => result.map_err(CliError::of(what)),
@@ -34,7 +35,7 @@ pub(crate) async fn set(
     let mut changes = Vec::new();
     for properties in &header.buckets {
         let mut change = change_of(properties)?;
-        if !is_set(&change.bucket) {
+        if !view.buckets().is_set(&change.bucket) {
             let replicas = view.membership().replicas();
             // A dropped bucket keeps it.
             if view.buckets().iter().any(|(name, _)| name == change.bucket) {
@@ -52,7 +53,7 @@ pub(crate) async fn set(
     }
     // First, because a repeated import leaves a bucket with properties as it is.
     for (bucket, ttl_ms) in &header.ttls_ms {
-        if !is_set(bucket) && view.buckets().ttl_ms(bucket).is_none() {
+        if is_open(bucket, BUCKET_TTL_KIND) && view.buckets().ttl_ms(bucket).is_none() {
             let what = format!("import: the ttl of bucket {bucket} must be set first");
             check(what, set_ttl(client, bucket, Some(*ttl_ms)).await)?;
         }
@@ -61,7 +62,7 @@ pub(crate) async fn set(
     for bucket in &header.delete_wins {
         // A dropped bucket may have kept `lww`, which excludes the property.
         let can_have = view.buckets().get(bucket).conflict != Conflict::Lww;
-        if !is_set(bucket) && !view.buckets().delete_wins(bucket) && can_have {
+        if is_open(bucket, BUCKET_DELETE_WINS_KIND) && can_have {
             let what = format!("import: delete_wins of bucket {bucket} must be set first");
             let change = BucketDeleteWins::new(bucket, true).to_change();
             check(what, client.propose(change, vec![]).await.map(drop))?;
@@ -72,7 +73,9 @@ pub(crate) async fn set(
         // Otherwise the keys are imported all the same, with a warning.
         let can_have = view.features().is_enabled(Feature::Regions)
             && (!quorum.is_regional() || are_regions_ready(view.membership()));
-        if !is_set(bucket) && view.buckets().quorum(bucket) == view.buckets().quorum("") && can_have
+        if is_open(bucket, BUCKET_QUORUM_KIND)
+            && view.buckets().quorum(bucket) == view.buckets().quorum("")
+            && can_have
         {
             let what = format!("import: the quorum of bucket {bucket} must be set first");
             let change = BucketQuorum::new(bucket, *quorum).to_change();
@@ -90,7 +93,15 @@ pub(crate) async fn set(
     if has_changed {
         wait_until_known(client).await;
     }
-    warn_of_differences(&client.view(), header);
+    let left = all_differences(&client.view(), header);
+    for (bucket, name, _, exported) in all_differences(&view, header) {
+        if !left.iter().any(|it| it.0 == bucket && it.1 == name) {
+            note_set(&bucket, name, &exported);
+        }
+    }
+    for (bucket, name, here, exported) in left {
+        warn(&bucket, name, here, exported);
+    }
     Ok(())
 }
 
@@ -117,7 +128,10 @@ pub(crate) async fn set_quotas(
         } else {
             let change = BucketQuota::new(bucket, Some(*bytes)).to_change();
             match client.propose(change, vec![]).await {
-                Ok(_) => has_changed = true,
+                Ok(_) => {
+                    note_set(bucket, "quota", &exported);
+                    has_changed = true;
+                }
                 Err(error) if error.code() == Some(FailureCode::Forbidden) => {
                     warn(bucket, "quota", here, exported);
                 }
@@ -176,6 +190,11 @@ fn lower_quorums(change: &mut BucketChange, replicas: u8) {
     }
 }
 
+fn note_set(bucket: &str, name: &str, exported: &str) {
+    let bucket = text::printable(bucket);
+    output::note(format_args!("bucket {bucket} takes {name}={exported} from the export"));
+}
+
 fn warn(bucket: &str, name: &str, here: String, exported: String) {
     if here != exported {
         output::note(format_args!(
@@ -204,22 +223,38 @@ fn differences<'a>(
     found
 }
 
-fn warn_of_differences(view: &ClusterView, header: &Header) {
+/// Like [`differences`], with the bucket first, and for all exported properties but quotas.
+fn all_differences<'a>(
+    view: &ClusterView,
+    header: &'a Header,
+) -> Vec<(String, &'a str, String, String)> {
+    let (buckets, mut all) = (view.buckets(), Vec::new());
     for properties in &header.buckets {
         for (name, here, exported) in differences(view, properties) {
-            warn(&name_of(properties), name, here, exported);
+            all.push((name_of(properties), name, here, exported));
         }
     }
     for (bucket, ttl_ms) in &header.ttls_ms {
-        warn(bucket, "ttl", text::ttl(view.buckets().ttl_ms(bucket)), text::ttl(Some(*ttl_ms)));
+        all.push((
+            bucket.clone(),
+            "ttl",
+            text::ttl(buckets.ttl_ms(bucket)),
+            text::ttl(Some(*ttl_ms)),
+        ));
     }
     for (bucket, quorum) in &header.quorums {
-        warn(bucket, "quorum", view.buckets().quorum(bucket).to_string(), quorum.to_string());
+        all.push((
+            bucket.clone(),
+            "quorum",
+            buckets.quorum(bucket).to_string(),
+            quorum.to_string(),
+        ));
     }
     let named = header.buckets.iter().map(name_of).chain(header.delete_wins.iter().cloned());
     for bucket in named.collect::<BTreeSet<String>>() {
-        let (here, exported) =
-            (view.buckets().delete_wins(&bucket), header.delete_wins.contains(&bucket));
-        warn(&bucket, "delete_wins", here.to_string(), exported.to_string());
+        let (here, exported) = (buckets.delete_wins(&bucket), header.delete_wins.contains(&bucket));
+        all.push((bucket, "delete_wins", here.to_string(), exported.to_string()));
     }
+    all.retain(|(_, _, here, exported)| here != exported);
+    all
 }

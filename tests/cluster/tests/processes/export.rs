@@ -114,3 +114,18 @@ fn files_of_one_node_are_exported_with_hints() {
     assert_eq!(values(&other.run(&["export"]).ok()), values(&whole));
     assert!(other.run(&["bucket", "show", "b"]).ok().contains("siblings_max=7"));
 }
+
+#[test]
+fn import_keeps_defaults_that_an_operator_has_chosen() {
+    let fleet = Fleet::start();
+    let sh = |script: &str| crate::shell::sh(&fleet, script);
+    sh("dyn bucket set b ttl=1h delete_wins=true quorum=majority; dyn put b/k v; dyn export b > f");
+    for bucket in ["b", "unset"] {
+        let chosen = sh(&format!("dyn bucket set {bucket} ttl=none delete_wins=false quorum=none"));
+        let told = sh(&format!("dyn import f --bucket {bucket} 2>&1"));
+        assert_eq!(told.matches("in the export: an admin").count(), 3, "{told}");
+        assert_eq!(sh(&format!("dyn bucket show {bucket}")), chosen);
+    }
+    let told = sh("dyn import f --bucket new 2>&1");
+    assert_eq!(told.matches("bucket new takes ").count(), 3, "{told}");
+}
