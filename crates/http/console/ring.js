@@ -133,7 +133,7 @@ function table(all, shown, choose, label = "Nodes of the ring") {
                     h("th", { scope: "col" }, "State"),
                     regions && h("th", { scope: "col" }, "Region"),
                     zones && h("th", { scope: "col" }, "Zone"),
-                    h("th", { scope: "col", class: "number" }, "Share"),
+                    h("th", { scope: "col", class: "number" }, "Of all copies"),
                     h("th", { scope: "col", class: "number wide" }, "Partitions"),
                     cluster.playground && h("th", { scope: "col", class: "number" }, "Try"),
                 ),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use dynkv_client::Client;
 use dynkv_http::{
     Options,
-    grpc::generated::{DeleteRequest, PutRequest, TouchRequest, WriteReply},
+    grpc::generated::{DeleteRequest, PutRequest, WriteReply},
 };
 use dynkv_net::Role;
 use dynkv_proto::PutId;
@@ -234,8 +234,8 @@ async fn write_after_its_deadline_changes_nothing() {
     let mut grpc = store.grpc().await;
     let refused = grpc.call::<WriteReply>("/dynkv.v1.Store/Delete", &late, &delete).await;
     assert_eq!(refused.text("dynkv-code"), "late");
-    let touch = TouchRequest { bucket: "b".into(), key: "k".into(), ..Default::default() };
-    let refused = grpc.call::<WriteReply>("/dynkv.v1.Store/Touch", &late, &touch).await;
+    // A touch names its bucket and its key in the same fields.
+    let refused = grpc.call::<WriteReply>("/dynkv.v1.Store/Touch", &late, &delete).await;
     assert_eq!(refused.text("dynkv-code"), "late");
     assert!(refused.text("dynkv-time").parse::<u64>().is_ok());
     for wrong in ["5s", "5000", "1798348720", "1798348720000000"] {
