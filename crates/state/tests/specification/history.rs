@@ -53,7 +53,12 @@ pub(crate) struct Read {
     /// The writes that had reached the replica.
     pub(crate) heard: Writes,
     pub(crate) time: u64,
+    /// When garbage was last collected; 0 if it never was.
+    pub(crate) collected_at: u64,
     pub(crate) answer: Answer,
+    pub(crate) concurrent_delete: bool,
+    /// For each field, its shown assignment plus its increments.
+    pub(crate) quantities: BTreeMap<String, i64>,
 }
 
 #[derive(Clone, Debug)]
@@ -67,22 +72,34 @@ pub(crate) struct Write {
     pub(crate) is_edit: bool,
     pub(crate) is_blind: bool,
     pub(crate) is_conditional: bool,
+    pub(crate) has_id: bool,
     /// What its client has read.
     pub(crate) read: Read,
     /// The writes that its client has seen, those that their clients have seen, and so on.
     pub(crate) past: Writes,
     /// Whether its replica has first merged the states of all others.
     pub(crate) asked_all: bool,
-    /// When garbage was last collected; 0 if it never was.
-    pub(crate) collected_at: u64,
     /// What its replica showed just before it, and just after it.
     pub(crate) found: Read,
-    pub(crate) left: Answer,
+    pub(crate) left: Read,
 }
 
 impl Write {
     pub(crate) fn adds(&self) -> bool {
         matches!(self.kind, Kind::Put | Kind::Restore | Kind::Assign(_) | Kind::Add(..))
+    }
+
+    /// Its value or increment: a power of two, so that a sum tells its items.
+    pub(crate) fn amount(&self) -> i64 {
+        (if let Kind::Add(_, sign) = self.kind { sign } else { 1 }) << self.item
+    }
+
+    /// The expiry that it asks for.
+    pub(crate) fn expiry(&self) -> Option<u64> {
+        match self.ttl {
+            Ttl::Until(ms) | Ttl::Keep(ms) | Ttl::Window(ms) => Some(ms),
+            Ttl::Unset | Ttl::Never => None,
+        }
     }
 
     pub(crate) fn field(&self) -> Option<&'static str> {

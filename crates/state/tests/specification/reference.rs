@@ -2,21 +2,32 @@
 //!
 //! Writes are numbered in the order in which they happen. An *item* is a value, an assignment or an
 //! increment, and has the number of the write that first added it.
+//!
+//! Some rules use what a write has found and left, and whether it has asked other replicas. These
+//! come from the tested code, so each is checked before it can excuse anything.
+
+use std::collections::BTreeMap;
+
+use dynkv_state::{MapError, Refusal};
 
 use crate::history::{Answer, Bucket, Kind::*, NEVER, Read, Ttl, Write};
 
 /// Checks the answer to a read.
 pub(crate) fn check_read(bucket: Bucket, all: &[Write], read: &Read) {
+    assert!(read.answer.keys().all(|&n| all[n].adds() && all[n].item == n), "an item is invented");
+    check_quantities(all, read);
+    check_concurrent_delete(bucket, all, read);
     let heard = || all.iter().filter(|it| read.heard.has(it));
     for item in all.iter().filter(|it| it.adds() && it.number == it.item) {
         let mut copies = heard().filter(|it| it.item == item.item).peekable();
         // An item lives until the latest expiry that any write has left it with.
-        let promised = heard().filter_map(|it| *it.left.get(&item.item)?).max();
+        let promised = heard().filter_map(|it| *it.left.answer.get(&item.item)?).max();
         // An increment may share the expiry of another increment of its field.
         let shares =
             |n: usize| n == item.item || matches!(item.kind, Add(..)) && all[n].kind == item.kind;
-        let shared =
-            || heard().flat_map(|it| &it.left).filter_map(|(n, it)| it.filter(|_| shares(*n)));
+        let shared = || {
+            heard().flat_map(|it| &it.left.answer).filter_map(|(n, it)| it.filter(|_| shares(*n)))
+        };
         let is_safe = !all.iter().any(|by| may_remove(bucket, all, by, item));
         let Some(&expiry) = read.answer.get(&item.item) else {
             let is_due = copies.peek().is_some()
@@ -34,6 +45,40 @@ pub(crate) fn check_read(bucket: Bucket, all: &[Write], read: &Read) {
     }
 }
 
+/// A field shows the latest of its assignments, plus its increments.
+fn check_quantities(all: &[Write], read: &Read) {
+    let items = || read.answer.keys().map(|n| &all[*n]);
+    if items().any(|it| it.field().is_none()) {
+        // Clients cannot read a map beside a value, and `fields_at` does not order it by time.
+        return;
+    }
+    let mut expected = BTreeMap::<String, i64>::new();
+    for item in items() {
+        let is_latest = || !items().any(|it| it.kind == item.kind && it.item > item.item);
+        if let Some(field) = item.field()
+            && (matches!(item.kind, Add(..)) || is_latest())
+        {
+            *expected.entry(field.into()).or_default() += item.amount();
+        }
+    }
+    assert_eq!(read.quantities, expected, "a quantity is wrong");
+}
+
+/// A delete is reported beside values until a writer has seen it. A collection may forget it.
+fn check_concurrent_delete(bucket: Bucket, all: &[Write], read: &Read) {
+    let heard = || all.iter().filter(|it| read.heard.has(it));
+    let applies = bucket != Bucket::Lww && read.answer.keys().any(|n| all[*n].field().is_none());
+    let mut deletes = heard().filter(|it| applies && it.kind == Delete);
+    let is_kept = |it: &Write, read: &Read| read.collected_at < it.found.time;
+    if read.concurrent_delete {
+        let stays = |it| !heard().any(|by| removes(bucket, all, by, it) && is_kept(it, &by.read));
+        assert!(deletes.any(stays), "a concurrent delete is invented");
+    } else {
+        let is_seen = |it| heard().any(|by| by.past.has(it));
+        assert!(deletes.all(|it| is_seen(it) || !is_kept(it, read)), "a concurrent delete is lost");
+    }
+}
+
 /// Whether `item` is gone for every reader that has heard of `by`.
 fn removes(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
     // An edit belongs to the logins before it. A logout that has seen them all ends the edit.
@@ -45,7 +90,7 @@ fn removes(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
         Delete
             if bucket == Bucket::DeleteWins
                 && item.is_edit
-                && (by.collected_at == 0 || !by.read.answer.is_empty())
+                && (by.found.collected_at == 0 || !by.read.answer.is_empty())
                 && logins.all(|it| by.read.heard.has(it)) =>
         {
             true
@@ -84,9 +129,59 @@ fn may_remove(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
         }
 }
 
-/// Checks what a write has left at its own replica.
+/// Checks whether a write `asks` other replicas, after what it has found at its own.
+pub(crate) fn check_asking(bucket: Bucket, all: &[Write], write: &Write, asks: bool) {
+    let Write { found, read, .. } = write;
+    let must = write.is_conditional
+        || !matches!(write.kind, Put | Restore) && write.expiry().is_some()
+        || matches!(write.ttl, Ttl::Keep(_)) && write.number == write.item;
+    let heard = || all.iter().filter(|it| found.heard.has(it));
+    // Another replica may have prolonged what expires here.
+    let expiry = heard().filter_map(Write::expiry).min();
+    let may_be_behind = read.heard.0 & !found.heard.0 != 0 || found.collected_at > 0;
+    let may = match write.kind {
+        Put if matches!(write.ttl, Ttl::Keep(_)) => true,
+        Put if bucket == Bucket::DeleteWins && may_be_behind => true,
+        Put | Delete => expiry.is_some_and(|ms| ms <= found.time),
+        Assign(_) | Remove(_) => expiry.is_some() || found.answer.is_empty() || may_be_behind,
+        Add(..) | Clear => expiry.is_some() || found.answer.is_empty(),
+        Restore | Touch => false,
+    };
+    assert!(asks || !must, "the write does not read first");
+    assert!(!asks || must || may, "the write reads first without need");
+}
+
+/// Checks that a write may be refused for this reason.
+pub(crate) fn check_refusal(bucket: Bucket, all: &[Write], write: &Write, refusal: &Refusal) {
+    check_read(bucket, all, &write.found);
+    let Write { found, read, .. } = write;
+    let mut fields = found.answer.keys().map(|n| all[*n].field());
+    let (may_differ, is_collected) =
+        (read.time < found.time || write.asked_all, found.collected_at > 0);
+    let is_allowed = match refusal {
+        Refusal::IsMap => write.kind == Put && fields.any(|field| field.is_some()),
+        Refusal::Map(MapError::IsValue) => {
+            matches!(write.kind, Assign(_) | Add(..) | Remove(_) | Clear)
+                && fields.any(|field| field.is_none())
+        }
+        Refusal::Map(MapError::BelowFloor { .. }) => write.item != write.number && is_collected,
+        Refusal::Condition => write.is_conditional && may_differ,
+        Refusal::Forgotten => {
+            bucket == Bucket::DeleteWins
+                && may_differ
+                && (is_collected || all.iter().any(|it| !it.has_id))
+        }
+        _ => false,
+    };
+    assert!(is_allowed, "the write is refused: {refusal:?}");
+}
+
+/// Checks what the last of `all` writes has found and left at its own replica.
 pub(crate) fn check_write(bucket: Bucket, all: &[Write], write: &Write) {
-    let (found, left): (&Answer, &Answer) = (&write.found.answer, &write.left);
+    // Without the write itself, which would excuse the loss of what it replaces.
+    check_read(bucket, &all[..write.number], &write.found);
+    check_read(bucket, all, &write.left);
+    let (found, left): (&Answer, &Answer) = (&write.found.answer, &write.left.answer);
     let is_known = all.iter().any(|it| it.item == write.item && write.found.heard.has(it));
     let is_single = |n: &&usize| all.iter().filter(|it| it.item == **n).count() == 1;
     let is_new = |n: &usize| *n == write.item && (!is_known || write.kind == Put);
@@ -99,6 +194,22 @@ pub(crate) fn check_write(bucket: Bucket, all: &[Write], write: &Write) {
         !write.is_conditional || found.keys().eq(write.read.answer.keys()),
         "the key has changed"
     );
+    if write.adds() && write.number == write.item && !left.contains_key(&write.item) {
+        assert!(all.iter().any(|by| may_remove(bucket, all, by, write)), "the write adds nothing");
+    }
+    // This also bounds repeated writes, which the exact rules below leave out.
+    for (n, expiry) in left.iter().filter(|(n, it)| found.get(n) != Some(it)) {
+        let is_asked = match expiry {
+            None => all[*n].expiry().is_none(),
+            Some(NEVER) if all[*n].field().is_some() => true,
+            // A known fault: a repeated change prolongs a value beside its map like an element.
+            Some(NEVER) => {
+                write.number != write.item && matches!(write.kind, Assign(_) | Add(..) | Remove(_))
+            }
+            _ => all.iter().any(|it| write.left.heard.has(it) && it.expiry() == *expiry),
+        };
+        assert!(is_asked, "no write has asked for the expiry {expiry:?} of item {n}");
+    }
     let values = left.keys().filter(|n| all[**n].field().is_none()).count();
     assert!(values <= 1 || bucket != Bucket::Lww && !write.is_conditional, "a sibling stays");
     let latest = found.values().copied().max().flatten();

@@ -9,7 +9,7 @@ use dynkv_state::{
 
 use crate::{
     history::{Answer, Bucket, Kind, Read, Ttl, Write, Writes},
-    reference::{check_read, check_write},
+    reference::{check_asking, check_read, check_refusal, check_write},
 };
 
 /// Lifetimes end at multiples of this time. Each step takes one millisecond.
@@ -56,7 +56,6 @@ struct Replica {
 struct Sent {
     /// The state that the client has read.
     state: Rc<State>,
-    how: How,
     ttl: Ttl,
     id: ChangeId,
     dot: Option<Dot<Actor>>,
@@ -81,16 +80,19 @@ impl Replica {
         self.heard.0 |= other.heard.0;
     }
 
-    /// Each item has a power of two as its value or amount, so that a sum tells its items.
-    fn read(&self, time: u64) -> Read {
+    fn read(&self, time: u64, collected_at: u64) -> Read {
         let mut answer = Answer::new();
         for (_, version) in self.state.visible_at(time) {
             let sum: i64 = str::from_utf8(&version.value).unwrap().parse().unwrap();
-            for item in (0..=sum.abs().ilog2() as usize).filter(|item| sum.abs() >> item & 1 == 1) {
+            let bits = if version.is_increment() { sum.abs() } else { sum };
+            for item in (0..=bits.ilog2() as usize).filter(|item| bits >> item & 1 == 1) {
                 assert!(answer.insert(item, version.expires_ms()).is_none(), "{item} counts twice");
             }
         }
-        Read { heard: self.heard, time, answer }
+        let fields = self.state.fields_at(time).into_iter();
+        let quantities = fields.map(|(name, it)| (name, it.quantity().unwrap())).collect();
+        let concurrent_delete = self.state.has_concurrent_delete(time);
+        Read { heard: self.heard, time, collected_at, answer, concurrent_delete, quantities }
     }
 }
 
@@ -122,7 +124,7 @@ impl World {
             Step::Send(kind, ttl, how) => self.send(at, kind, ttl, how),
             Step::Repeat(back) => {
                 if let Some(number) = self.writes.len().checked_sub(back + 1)
-                    && self.sent[number].how != How::WithoutId
+                    && self.writes[number].has_id
                 {
                     self.write(at, self.writes[number].clone(), self.sent[number].clone());
                 }
@@ -152,10 +154,11 @@ impl World {
         let (mut forwards, mut backwards) = <(Replica, Replica)>::default();
         self.replicas.iter().for_each(|it| forwards.merge(it, self.facts.conflict));
         self.replicas.iter().rev().for_each(|it| backwards.merge(it, self.facts.conflict));
+        let mut replicas = vec![&self.replicas[at], &forwards, &backwards];
+        replicas.dedup_by(|a, b| a.heard == b.heard && a.state == b.state);
         for time in [self.now_ms, self.end_of(1), self.end_of(2)] {
-            for replica in [&self.replicas[at], &forwards, &backwards] {
-                let read = replica.read(time);
-                assert!(read.answer.keys().all(|item| self.writes[*item].adds()));
+            for replica in &replicas {
+                let read = replica.read(time, self.facts.floor_ms);
                 check_read(self.bucket, &self.writes, &read);
             }
         }
@@ -171,7 +174,7 @@ impl World {
     }
 
     fn read(&self, at: usize) -> (Read, Rc<State>) {
-        (self.replicas[at].read(self.now_ms), self.replicas[at].state.clone())
+        (self.replicas[at].read(self.now_ms, self.facts.floor_ms), self.replicas[at].state.clone())
     }
 
     fn pull_all(&mut self, at: usize) {
@@ -211,18 +214,14 @@ impl World {
             is_edit: kind == Kind::Put && shows_value,
             is_blind,
             is_conditional,
+            has_id: how != How::WithoutId,
             read,
             past,
             asked_all: false,
-            collected_at: 0,
             found,
             left,
         };
-        self.write(
-            at,
-            write,
-            Sent { state, how, ttl, id: ChangeId::new(self.now_ms, 0), dot: None },
-        );
+        self.write(at, write, Sent { state, ttl, id: ChangeId::new(self.now_ms, 0), dot: None });
     }
 
     /// Does what a node does with an attempt.
@@ -243,20 +242,18 @@ impl World {
         let mut facts = self.facts;
         facts.now = Facts::at(self.now_ms).now;
         facts.earlier_attempt = sent.dot;
-        if let Decision::ReadFirst(_) = self.replicas[at].state.decide(&operation, &facts) {
+        let asks =
+            matches!(self.replicas[at].state.decide(&operation, &facts), Decision::ReadFirst(_));
+        (write.number, write.found) = (self.writes.len(), self.read(at).0);
+        check_asking(self.bucket, &self.writes, &write, asks);
+        if asks {
             facts.merged = if self.is_connected { Merged::Majority } else { Merged::Minority };
         }
         write.asked_all = facts.merged == Merged::Majority;
-        let needs_others = write.is_conditional
-            || !matches!(write.kind, Kind::Put | Kind::Restore)
-                && matches!(write.ttl, Ttl::Until(_) | Ttl::Window(_))
-            || matches!(write.ttl, Ttl::Keep(_)) && sent.dot.is_none();
-        assert!(facts.merged != Merged::NotAsked || !needs_others, "the write does not read first");
-        write.collected_at = facts.floor_ms;
         if write.asked_all {
             self.pull_all(at);
+            write.found = self.read(at).0;
         }
-        (write.number, write.found) = (self.writes.len(), self.read(at).0);
         let Replica { state, heard, actor } = &mut self.replicas[at];
         let applied = match state.decide(&operation, &facts) {
             Decision::Write(plan) => (**state).clone().apply(plan, &mut (*actor, self.now_ms)),
@@ -266,14 +263,14 @@ impl World {
         };
         let applied = match applied {
             Ok(applied) => applied,
-            Err(refusal) => return assert!(self.may_refuse(&write, &refusal), "{refusal:?}"),
+            Err(refusal) => return check_refusal(self.bucket, &self.writes, &write, &refusal),
         };
         *state = Rc::new(State::decode(applied.encoded).unwrap());
         write.past.0 = write.read.heard.0 | if write.is_conditional { heard.0 } else { 0 };
         heard.0 |= 1 << write.number;
         let seen = self.writes.iter().filter(|it| write.past.has(it));
         write.past.0 |= seen.fold(0, |past, it| past | it.past.0);
-        write.left = self.read(at).0.answer;
+        write.left = self.read(at).0;
         let receipt = applied.receipt;
         self.sent.push(Sent { dot: receipt.dot, ..sent });
         self.writes.push(write);
@@ -290,31 +287,12 @@ impl World {
             );
         }
     }
-
-    fn may_refuse(&self, write: &Write, refusal: &Refusal) -> bool {
-        let mut fields = write.found.answer.keys().map(|item| self.writes[*item].field());
-        let (is_stale, is_collected) = (write.read.time < self.now_ms, self.facts.floor_ms > 0);
-        match refusal {
-            Refusal::IsMap => fields.any(|field| field.is_some()),
-            Refusal::Map(MapError::IsValue) => fields.any(|field| field.is_none()),
-            Refusal::Map(MapError::BelowFloor { .. }) => write.item != write.number && is_collected,
-            Refusal::Condition => write.is_conditional && (is_stale || write.asked_all),
-            Refusal::Forgotten => {
-                let has_map = self.sent.iter().any(|it| it.how == How::WithoutId);
-                self.bucket == Bucket::DeleteWins
-                    && (is_stale || write.asked_all)
-                    && (is_collected || has_map)
-            }
-            _ => false,
-        }
-    }
 }
 
-fn operation(write: &Write, &Sent { ref state, how, id, .. }: &Sent) -> Operation {
-    let (amount, seen) = (1_i64 << write.item, state.context().clone());
+fn operation(write: &Write, &Sent { ref state, id, .. }: &Sent) -> Operation {
+    let (amount, seen) = (write.amount(), state.context().clone());
     let mut version = Version::new(id.into(), amount.to_string());
-    let mut change =
-        Change::new(id, if how == How::WithoutId { Delivery::Once } else { Delivery::WithId });
+    let mut change = Change::new(id, if write.has_id { Delivery::WithId } else { Delivery::Once });
     change.expiry = match write.ttl {
         Ttl::Unset => MapExpiry::Kept,
         Ttl::Never => MapExpiry::Never,
@@ -340,7 +318,7 @@ fn operation(write: &Write, &Sent { ref state, how, id, .. }: &Sent) -> Operatio
         Kind::Assign(field) => {
             Operation::Change(change.replacing(state, &[field]).assign(field, version.value))
         }
-        Kind::Add(field, sign) => Operation::Change(change.increment(field, sign * amount)),
+        Kind::Add(field, _) => Operation::Change(change.increment(field, amount)),
         Kind::Remove(field) => Operation::Change(change.replacing(state, &[field])),
         Kind::Clear => {
             change.seen = seen;
