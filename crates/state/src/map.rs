@@ -152,8 +152,9 @@ impl Element {
 impl State {
     /// The fields of the map that a reader gets at `now_ms`.
     pub fn fields_at(&self, now_ms: u64) -> BTreeMap<String, Field> {
-        let shown = self.shown_at(now_ms).into_iter().filter_map(|(_, it)| Element::of(it));
-        Field::collect(&shown.collect::<Vec<_>>())
+        let mut shown = Vec::from_iter(self.visible_at(now_ms).map(|(_, version)| version));
+        shown.sort_by_key(|version| version.time);
+        Field::collect(&Vec::from_iter(shown.into_iter().filter_map(Element::of)))
     }
 
     /// A change as a state: merging it removes the `covered` elements and adds the new ones.

@@ -66,8 +66,10 @@ pub(super) fn apply(
     let covered = lives::after_change(&state, covered, facts);
     // A repetition must not undo a lifetime that a later change has given.
     let expiry = if is_known { MapExpiry::Kept } else { change.expiry };
+    // Only a repetition can find a value beside the map, and it must not prolong that value.
+    let has_value = is_known && state.visible_at(now_ms).any(|(_, it)| !it.is_element());
     // Without the time, a removal could not tell live elements from expired ones.
-    let expires_ms = (facts.now.is_some() || !elements.is_empty())
+    let expires_ms = (!has_value && (facts.now.is_some() || !elements.is_empty()))
         .then(|| expiry.apply(&mut state, (&covered, replaced.is_none()), now))
         .flatten();
     let has_field = |name| unexpired(&state, now_ms).any(|it| it.field() == Some(name));

@@ -199,3 +199,9 @@ fn login_survives_a_collected_logout() {
         run_at_one(Bucket::DeleteWins, history);
     }
 }
+
+#[test]
+fn repeated_change_does_not_prolong_a_value() {
+    let (assign, put) = (Send(Assign("x"), Unset, Plain), Send(Put, Until(1), Plain));
+    run(Bucket::Siblings, 2, &[(0, assign), (1, put), (0, Pull(1)), (0, Repeat(1))]);
+}

@@ -48,10 +48,6 @@ pub(crate) fn check_read(bucket: Bucket, all: &[Write], read: &Read) {
 /// A field shows the latest of its assignments, plus its increments.
 fn check_quantities(all: &[Write], read: &Read) {
     let items = || read.answer.keys().map(|n| &all[*n]);
-    if items().any(|it| it.field().is_none()) {
-        // Clients cannot read a map beside a value, and `fields_at` does not order it by time.
-        return;
-    }
     let mut expected = BTreeMap::<String, i64>::new();
     for item in items() {
         let is_latest = || !items().any(|it| it.kind == item.kind && it.item > item.item);
@@ -201,11 +197,7 @@ pub(crate) fn check_write(bucket: Bucket, all: &[Write], write: &Write) {
     for (n, expiry) in left.iter().filter(|(n, it)| found.get(n) != Some(it)) {
         let is_asked = match expiry {
             None => all[*n].expiry().is_none(),
-            Some(NEVER) if all[*n].field().is_some() => true,
-            // A known fault: a repeated change prolongs a value beside its map like an element.
-            Some(NEVER) => {
-                write.number != write.item && matches!(write.kind, Assign(_) | Add(..) | Remove(_))
-            }
+            Some(NEVER) => all[*n].field().is_some(),
             _ => all.iter().any(|it| write.left.heard.has(it) && it.expiry() == *expiry),
         };
         assert!(is_asked, "no write has asked for the expiry {expiry:?} of item {n}");
