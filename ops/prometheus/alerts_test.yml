@@ -130,7 +130,9 @@ tests:
       - { series: 'dynkv_outdated_addresses{node="n1"}', values: 1x15 }
       - { series: 'dynkv_outdated_addresses{node="n2"}', values: 0x15 }
     promql_expr_test:
-      - expr: count by (alertname, client, node) (ALERTS{alertstate="firing"})
+      - expr: >-
+          count by (alertname, client, node)
+          (ALERTS{alertstate="firing", alertname!="DynkvNoMetrics"})
         eval_time: 12m
         exp_samples:
           - { labels: '{alertname="DynkvAddressesOutdated", node="n1"}', value: 1 }

@@ -108,7 +108,7 @@ fn bucket_comes_back_and_bad_files_are_named() {
     fs::write(fleet.path("b"), export(&["b"]).ok()).unwrap();
     fleet.run(&["import", &fleet.text("b"), "--replace-newer"]).ok();
     check_all(&fleet);
-    fleet.run(&["export", "b", "--key", "k1"]).fails(2, "--from");
+    assert_eq!(keys(&fleet.run(&["export", "b", "--key", "k1"]), 0).len(), 1);
     fleet.run(&["export", "--from", &fleet.text("all")]).fails(3, "contains backups");
 
     let whole = keys(&export(&[]), 0);

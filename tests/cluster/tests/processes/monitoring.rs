@@ -142,7 +142,9 @@ async fn prometheus_sees_a_healthy_cluster() {
 
     let rules = fs::read_to_string(ops().join("prometheus/alerts.yml")).unwrap();
     let rules = rules.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let (known, panels) = (samples(&metrics), panels("shop"));
+    let (mut known, panels) = (samples(&metrics), panels("shop"));
+    // It appears only beside a credential that ends soon. `ageing.rs` has one.
+    known.insert("dynkv_credential_expiry_time_seconds".into());
     assert!(known.len() > 90 && panels.len() > 20, "{known:?} {panels:?}");
     for expression in rules.chain(panels.iter().map(String::as_str)) {
         for metric in metrics_in(expression) {
