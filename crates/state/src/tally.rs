@@ -6,7 +6,7 @@
 
 use dynkv_vclock::{CausalContext, Dot, Siblings};
 
-use crate::{Actor, Element, Version};
+use crate::{Actor, Element, Version, map::integer};
 
 /// The two highest bits of the birth of a tally. Those of the id of a change are `10`.
 const TALLY: u64 = 1 << 62;
@@ -17,7 +17,8 @@ const INDEX_BITS: u32 = 16;
 /// The counter before the first unit. Clients of 0.1.2 list up to 1,000 dots of an actor as dead.
 pub const TALLY_START: u64 = 1024;
 
-/// The maximum number of tallies of a map. Its header then has about half a megabyte.
+/// The maximum number of tallies of a map. Its header then has about half a megabyte. With
+/// [`Joining`](crate::Joining), a map whose fields have short names may have more.
 pub const TALLIES_MAX: usize = 4096;
 
 type Versions = Siblings<Actor, Version>;
@@ -114,6 +115,11 @@ fn adjusted(dot: &Dot<Actor>, version: &Version, other: &Versions) -> Option<Ver
     let mut new = new.unwrap_or_else(|| whole.clone());
     new.set_expires_ms(expires_ms);
     Some(new)
+}
+
+/// The number of units that a tally spans.
+pub(crate) fn units(tally: &Version) -> u64 {
+    integer(&tally.value).map_or(0, i64::unsigned_abs)
 }
 
 /// The element of a tally. `None` if it is damaged: a trim would give it a correct hash.

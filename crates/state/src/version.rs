@@ -29,6 +29,9 @@ const INCREMENT_OF: &str = "\0increment";
 /// The name under which a value's metadata has its life, unless that is 0.
 const LIFE: &str = "\0life";
 
+/// The name under which the offset of a sum lists its sources.
+const SOURCES: &str = "\0sources";
+
 /// The name under which a hollow version has the length of its value. It exists only in memory.
 const HOLLOW: &str = "\0hollow";
 
@@ -117,6 +120,15 @@ impl Version {
     /// Makes the version an element of a map.
     pub(crate) fn set_field(&mut self, field: String, is_increment: bool) {
         self.meta.insert(if is_increment { INCREMENT_OF } else { VALUE_OF }.into(), field);
+    }
+
+    /// The names of the tallies that an offset cancels.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &str> {
+        self.meta.get(SOURCES).map_or("", String::as_str).split(' ')
+    }
+
+    pub(crate) fn set_sources(&mut self, names: &[String]) {
+        self.meta.insert(SOURCES.into(), names.join(" "));
     }
 
     /// Whether it is an element of a map.

@@ -1,15 +1,17 @@
 //! The rules of changes of maps, and of restores (`docs/protocols/maps.md`).
 
-use dynkv_vclock::Siblings;
+use std::{borrow::Cow, collections::BTreeSet};
+
+use dynkv_vclock::{CausalContext, Siblings};
 
 use crate::{
-    Applied, Change, ChangeId, Conflict, Delivery, Effect, Element, Facts, Field, MapError,
-    MapExpiry, Receipt, Refusal, State, Writer,
+    Actor, Applied, Change, ChangeId, Conflict, Delivery, Effect, Element, Facts, Field, Joining,
+    MapError, MapExpiry, Receipt, Refusal, State, Writer,
     write::{
         expired::{self, unexpired},
         lives,
         map_limits::{self, Size},
-        tallies::OwnDots,
+        tallies::{OwnDots, check_reset},
     },
 };
 
@@ -45,8 +47,19 @@ pub(super) fn check(state: &State, change: &Change, facts: &Facts) -> Result<(),
         Err(MapError::IsValue.into())
     } else if is_new && facts.exceeds_quota && !change.elements.iter().all(only_counts) {
         Err(Refusal::Quota)
+    } else if is_new {
+        let fields = change.replaced.as_ref().map(|it| &it.fields[..]);
+        check_reset(state, &covered(state, change), fields, facts)
     } else {
         Ok(())
+    }
+}
+
+/// The dots that a change removes.
+fn covered<'a>(state: &State, change: &'a Change) -> Cow<'a, CausalContext<Actor>> {
+    match &change.replaced {
+        Some(replaced) => Cow::Owned(replaced.within(&change.seen, state)),
+        None => Cow::Borrowed(&change.seen),
     }
 }
 
@@ -62,8 +75,7 @@ pub(super) fn apply(
     if !facts.may_be_touched() {
         state.drop_expired(now_ms);
     }
-    let covered = replaced.as_ref().map_or_else(|| seen.clone(), |it| it.within(seen, &state));
-    let covered = lives::after_change(&state, covered, facts);
+    let covered = lives::after_change(&state, covered(&state, change).into_owned(), facts);
     // A repetition must not undo a lifetime that a later change has given.
     let expiry = if is_known { MapExpiry::Kept } else { change.expiry };
     // Only a repetition can find a value beside the map, and it must not prolong that value.
@@ -72,14 +84,25 @@ pub(super) fn apply(
     let expires_ms = (!has_value && (facts.now.is_some() || !elements.is_empty()))
         .then(|| expiry.apply(&mut state, (&covered, replaced.is_none()), now))
         .flatten();
-    let has_field = |name| unexpired(&state, now_ms).any(|it| it.field() == Some(name));
-    let before = (Size::of(&state, now_ms), elements.iter().any(|it| !has_field(&it.field)));
+    let mut new_fields: BTreeSet<&String> = elements.iter().map(|it| &it.field).collect();
+    let mut fields = unexpired(&state, now_ms).filter_map(|it| it.field());
+    while !new_fields.is_empty()
+        && let Some(field) = fields.next()
+    {
+        new_fields.remove(field);
+    }
+    drop(fields);
+    let before = (Size::of(&state, now_ms), !new_fields.is_empty());
     let dot = if change.delivery == Delivery::Once {
         let actor = writer.actor(state.context(), seen);
         state.merge(Siblings::from_parts(covered, []).into(), facts.conflict);
         let time = writer.time_after(state.latest_time());
         let own = OwnDots { actor, time, put_id: (*id).into(), expires_ms, now };
-        own.add(&mut state, elements).ok_or(Refusal::Counter)?
+        // A map that may fill up cannot wait until its writers are idle.
+        let is_urgent = before.0.counted_tallies() + elements.len() > before.0.tallies_max(facts);
+        let joining =
+            facts.joining.map(|it| if is_urgent { Joining { idle_ms: 0, ..it } } else { it });
+        own.add(&mut state, elements, joining).ok_or(Refusal::Counter)?
     } else {
         let new = Siblings::from(State::of_change(*id, covered, elements)).map(|_, mut version| {
             // A repetition must not give a new life to its own elements after they have expired.
@@ -89,8 +112,9 @@ pub(super) fn apply(
         merge_change(&mut state, new.into(), facts.conflict)?;
         id.first_dot()
     };
+    let size = Size::of(&state, now_ms);
     if !is_known {
-        map_limits::check(&state, now_ms, before, facts.map_bytes_max, change.delivery)?;
+        map_limits::check(&state, size, before, facts, change.delivery)?;
         if !elements.is_empty() {
             expired::check(&state, now_ms)?;
         }
@@ -100,7 +124,8 @@ pub(super) fn apply(
         effect: if is_known { Effect::Repeated } else { Effect::Change },
         dot: Some(dot),
         quantities: quantities(&state, now_ms, counted, is_known)?,
-        tallies: Size::of(&state, now_ms).tallies,
+        tallies: size.counted_tallies(),
+        tallies_max: size.tallies_max(facts),
         ..Receipt::default()
     };
     Ok(Applied::new(state, receipt))
@@ -116,6 +141,7 @@ pub(super) fn check_restore(
         return Ok(());
     }
     check_floor(id, facts)?;
+    check_reset(state, versions.context(), None, facts)?;
     if facts.exceeds_quota { Err(Refusal::Quota) } else { Ok(()) }
 }
 

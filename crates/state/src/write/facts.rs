@@ -2,7 +2,7 @@
 
 use dynkv_vclock::{CausalContext, Dot, HybridTime};
 
-use crate::{Actor, Conflict};
+use crate::{Actor, Conflict, Joining};
 
 /// Bounds of the present time, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,6 +43,9 @@ pub struct Facts {
     pub keeps_floor: bool,
     /// Whether any replica may prolong versions.
     pub has_touches: bool,
+    /// Set if the replicas join old tallies. They must then agree on each
+    /// [`JoinStep`](crate::JoinStep).
+    pub joining: Option<Joining>,
     /// The time before other replicas were asked, because they may prolong what expires later.
     /// `None` if the replica does not know the time.
     pub now: Option<Now>,
@@ -71,6 +74,7 @@ impl Facts {
             has_lives: false,
             keeps_floor: true,
             has_touches: true,
+            joining: None,
             now: Some(Now { earliest_ms: now_ms, latest_ms: now_ms }),
             merged: Merged::NotAsked,
             merged_at_ms: 0,

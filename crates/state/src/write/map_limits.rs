@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use thiserror::Error;
 
 use crate::{
-    ChangeId, Content, Delivery, ELEMENTS_MAX, HEADER_BYTES_MAX, State, TALLIES_MAX,
-    write::expired::unexpired,
+    ChangeId, Content, Delivery, ELEMENTS_MAX, FIELD_BYTES_MAX, Facts, HEADER_BYTES_MAX, State,
+    TALLIES_MAX, write::expired::unexpired,
 };
 
 /// Limit for the changes that a key remembers.
@@ -15,6 +15,17 @@ const CHANGES_MAX: usize = 5000;
 /// From this many context entries on, a map gets no further tallies. The entry of an emptied tally
 /// stays until garbage collection, and the merged map of three sides of a cut must stay deletable.
 const CONTEXT_ENTRIES_MAX: usize = 40_000;
+
+/// Where tallies are joined, a map may exceed [`TALLIES_MAX`] while they take at most this much of
+/// its header. It then has room for a rolling restart, during which nothing is joined.
+const TALLIES_BYTES_MAX: usize = 1 << 20;
+
+/// The same with the tallies that a join will remove: enough to join all fields of a full map.
+const WHILE_JOINING_BYTES_MAX: usize =
+    (TALLIES_MAX + 3 * ELEMENTS_MAX) * (TALLY_BYTES + FIELD_BYTES_MAX);
+
+/// The bytes of a tally in a header, without the name of its field.
+const TALLY_BYTES: usize = 100;
 
 /// A map is *busy* when it remembers this many ids of increments and of removed elements.
 const BUSY_MIN: usize = 48;
@@ -43,7 +54,7 @@ pub enum MapError {
     )]
     Fields(usize),
     #[error(
-        "the map would have {0} tallies, the limit is {TALLIES_MAX}: remove fields that you no longer need, or count on in another key"
+        "the map would have {0} tallies, which is above its limit: try again when old ones are joined, remove fields that you no longer need, or count on in another key"
     )]
     Tallies(usize),
     #[error(
@@ -80,7 +91,12 @@ pub(super) struct Size {
     values: usize,
     /// Increments that are no tallies.
     increments: usize,
-    pub(super) tallies: usize,
+    tallies: usize,
+    tallies_bytes: usize,
+    /// The joins that have begun.
+    offsets: usize,
+    /// The tallies that these joins will remove.
+    leaving: usize,
     /// The bytes of all elements but tallies.
     bytes: usize,
 }
@@ -95,13 +111,32 @@ impl Size {
                     (&mut size.values, version.value.len())
                 }
                 Content::Increment(_) => (&mut size.increments, version.value.len()),
-                Content::Tally(_) => (&mut size.tallies, 0),
+                Content::Tally(field) => {
+                    size.tallies_bytes += TALLY_BYTES + field.len();
+                    if dot.actor.is_offset() {
+                        size.offsets += 1;
+                        size.leaving += 1 + version.sources().count();
+                    }
+                    (&mut size.tallies, 0)
+                }
                 Content::Value | Content::Tombstone | Content::Hollow(None) => continue,
             };
             *count += 1;
             size.bytes += bytes;
         }
         size
+    }
+
+    /// The tallies that count for the limit. Those that leave do not, unless they fill the header.
+    pub(super) fn counted_tallies(self) -> usize {
+        let has_room = self.tallies_bytes <= WHILE_JOINING_BYTES_MAX;
+        let leaving = if has_room { self.leaving.min(2 * TALLIES_MAX) } else { 0 };
+        self.tallies.saturating_sub(leaving).max(self.offsets)
+    }
+
+    pub(super) fn tallies_max(self, facts: &Facts) -> usize {
+        let each = self.tallies_bytes.checked_div(self.tallies).filter(|_| facts.joining.is_some());
+        each.map_or(0, |bytes| TALLIES_BYTES_MAX / bytes).max(TALLIES_MAX)
     }
 
     fn elements(self) -> usize {
@@ -120,12 +155,14 @@ pub(super) fn is_busy(state: &State) -> bool {
 /// Checks the state after a change. Merges can exceed the limits, so a map may always shrink.
 pub(super) fn check(
     state: &State,
-    now_ms: u64,
+    size: Size,
     (before, adds_field): (Size, bool),
-    limit: usize,
+    facts: &Facts,
     delivery: Delivery,
 ) -> Result<(), MapError> {
-    let size = Size::of(state, now_ms);
+    let (now_ms, limit) = (facts.now_ms(), facts.map_bytes_max);
+    // An increment that begins a join adds up to three tallies. A full map needs it to shrink.
+    let for_joins = 3 * size.offsets.saturating_sub(before.offsets);
     let fields = || unexpired(state, now_ms).filter_map(|it| it.field()).collect::<BTreeSet<_>>();
     let has_id = delivery != Delivery::Once;
     let entries = state.context().len();
@@ -141,8 +178,10 @@ pub(super) fn check(
         MapError::Fields(size.values)
     } else if adds_field && state.siblings().len() > ELEMENTS_MAX && fields().len() > ELEMENTS_MAX {
         MapError::Fields(fields().len())
-    } else if size.tallies > TALLIES_MAX.max(before.tallies) {
-        MapError::Tallies(size.tallies)
+    } else if size.counted_tallies() > size.tallies_max(facts)
+        && size.tallies > before.tallies + for_joins
+    {
+        MapError::Tallies(size.counted_tallies())
     } else if !has_id && entries > CONTEXT_ENTRIES_MAX && size.tallies > before.tallies {
         MapError::Entries(entries)
     } else {

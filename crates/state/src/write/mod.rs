@@ -82,8 +82,10 @@ pub struct Receipt {
     pub discarded: usize,
     /// After a change, the quantity of each field that it has incremented.
     pub quantities: Vec<(String, Option<i64>)>,
-    /// After a change, the number of tallies of the map.
+    /// After a change, the number of tallies of the map, without those that a join will remove.
     pub tallies: usize,
+    /// After a change, the limit for that number.
+    pub tallies_max: usize,
 }
 
 /// The result of a write.

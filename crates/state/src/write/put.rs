@@ -8,6 +8,7 @@ use crate::{
     Actor, Applied, Conflict, Effect, Facts, Lives, Put, Receipt, Refusal, State, Version, Writer,
     write::{
         expired, lives,
+        tallies::check_reset,
         writer_context::{bounded, replaced_in},
     },
 };
@@ -47,6 +48,7 @@ pub(super) fn check(state: &State, put: &Put, facts: &Facts) -> Result<Option<Re
     } else if put.if_tag.is_some_and(|tag| tag != state.tag_at(now_ms)) {
         return Err(Refusal::Condition);
     }
+    check_reset(state, &put.seen, None, facts)?;
     if new.tombstone {
         Ok(None)
     } else if state.siblings().values().any(|it| it.is_element() && !it.is_expired(now_ms)) {

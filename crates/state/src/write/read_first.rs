@@ -41,9 +41,12 @@ pub(super) fn needed(
     facts: &Facts,
     checked: &Result<Option<Receipt>, Refusal>,
 ) -> Option<ReadFirst> {
-    use Refusal::{Forgotten, IsMap, Map, Quota};
+    use Refusal::{Forgotten, IsMap, Joined, Map, Quota};
     if facts.merged != Merged::NotAsked {
         return None;
+    }
+    if matches!(checked, Err(Joined)) {
+        return operation.always_reads().or(Some(ReadFirst::MajorityIfPossible));
     }
     let is_open =
         matches!(checked, Ok(None) | Err(Forgotten | IsMap | Map(MapError::IsValue) | Quota));

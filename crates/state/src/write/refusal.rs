@@ -45,4 +45,8 @@ pub enum Refusal {
     Quota,
     #[error("a stored value fails its checksum")]
     Damaged,
+    #[error(
+        "the increments that this context has read may have been added up with others since: get the key again"
+    )]
+    Joined,
 }

@@ -60,6 +60,14 @@ const OF_BOTH: &[Step] = &[
     SwitchNetwork,
 ];
 
+const UP: Step = Send(Add("x", 1), Unset, WithoutId);
+const DOWN: Step = Send(Add("x", -1), Unset, WithoutId);
+const RESET: Step = Send(Remove("x"), Unset, Plain);
+
+/// A join takes too many steps for the search of all histories.
+const OF_JOINS: &[Step] =
+    &[UP, UP, UP, DOWN, DOWN, Restart, Restart, Pull(1), ReadEarly, Agree, Join, JoinAll];
+
 /// Checks all continuations of `history` up to `length` steps, and returns their number.
 fn explore(world: &World, replicas: usize, history: &mut Vec<(usize, Step)>, length: usize) -> u64 {
     // Replicas that no step has used yet are alike.
@@ -104,6 +112,8 @@ fn random_histories(cases: u32) {
         history(&[&[LOGIN, LOGOUT, Collect, ReadEarly, Wait, SwitchNetwork, CLEAR], OF_VALUES]),
         history(&[OF_BOTH, OF_VALUES]),
         history(&[OF_BOTH, OF_MAPS]),
+        history(&[OF_JOINS, &[RESET, Send(Add("y", 1), Unset, WithoutId)]]),
+        history(&[OF_JOINS, OF_JOINS, OF_JOINS, OF_BOTH, OF_MAPS]),
         history(&[OF_BOTH, OF_VALUES, OF_MAPS])
     ];
     let seed = std::env::var("DYNKV_SEED").map_or(1, |seed| seed.parse().unwrap());
@@ -204,4 +214,33 @@ fn login_survives_a_collected_logout() {
 fn repeated_change_does_not_prolong_a_value() {
     let (assign, put) = (Send(Assign("x"), Unset, Plain), Send(Put, Until(1), Plain));
     run(Bucket::Siblings, 2, &[(0, assign), (1, put), (0, Pull(1)), (0, Repeat(1))]);
+}
+
+/// A reset reads and arrives at every moment of a join, and at every replica.
+#[test]
+fn reset_beside_a_join_is_exact_or_refused() {
+    let join = [
+        (1, UP),
+        (1, DOWN),
+        (0, Pull(1)),
+        (0, UP),
+        (1, UP),
+        (1, Pull(2)),
+        (0, Agree),
+        (0, Join),
+        (0, JoinAll),
+        (0, JoinAll),
+        (1, UP),
+        (1, DOWN),
+        (0, Pull(1)),
+    ];
+    for (read, sent) in (0..=join.len()).flat_map(|sent| (0..=sent).map(move |read| (read, sent))) {
+        for (reset, at) in [RESET, LOGOUT].into_iter().flat_map(|it| (0..3).map(move |at| (it, at)))
+        {
+            let mut history = join.to_vec();
+            history.insert(sent, (at, reset));
+            history.insert(read, (1, ReadEarly));
+            run(Bucket::Siblings, 3, &history);
+        }
+    }
 }

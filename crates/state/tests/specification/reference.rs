@@ -143,8 +143,19 @@ pub(crate) fn check_asking(bucket: Bucket, all: &[Write], write: &Write, asks: b
         Add(..) | Clear => expiry.is_some() || found.answer.is_empty(),
         Restore | Touch => false,
     };
+    let may = may || may_miss_sum(all, write);
     assert!(asks || !must, "the write does not read first");
     assert!(!asks || must || may, "the write reads first without need");
+}
+
+/// Whether a write has read increments without an id, and its replica has other ones by now. A
+/// client that reads again at the same replica is never refused.
+fn may_miss_sum(all: &[Write], Write { read, found, .. }: &Write) -> bool {
+    let counted = || all.iter().filter(|it| matches!(it.kind, Add(..)) && !it.has_id);
+    let is_read =
+        |it| read.heard.has(it) || all.iter().any(|by| read.heard.has(by) && by.past.has(it));
+    let differs = counted().any(|it| read.heard.has(it) != found.heard.has(it));
+    counted().any(is_read) && (differs || found.collected_at > 0 && read.time < found.time)
 }
 
 /// Checks that a write may be refused for this reason.
@@ -161,6 +172,7 @@ pub(crate) fn check_refusal(bucket: Bucket, all: &[Write], write: &Write, refusa
                 && fields.any(|field| field.is_none())
         }
         Refusal::Map(MapError::BelowFloor { .. }) => write.item != write.number && is_collected,
+        Refusal::Joined => may_miss_sum(all, write),
         Refusal::Condition => write.is_conditional && may_differ,
         Refusal::Forgotten => {
             bucket == Bucket::DeleteWins

@@ -1,6 +1,6 @@
 //! Runs a history on real states, and shows each write and each read to the reference.
 
-use std::rc::Rc;
+use std::{collections::BTreeMap, rc::Rc};
 
 use dynkv_state::{
     vclock::{Dot, HybridTime, Siblings},
@@ -38,6 +38,13 @@ pub(crate) enum Step {
     Restart,
     /// All replicas agree on a state, and this one removes its garbage.
     Collect,
+    /// If all replicas have the same step of a join, they agree on it. The last replica of three
+    /// is a fallback, which also agrees if it has nothing.
+    Agree,
+    /// The replica takes the step that was last agreed on.
+    Join,
+    /// The replicas with a copy merge their states, agree, and take the step.
+    JoinAll,
     /// The present period ends.
     Wait,
     /// Writes become able or unable to read other replicas.
@@ -69,6 +76,9 @@ pub(crate) struct World {
     writes: Vec<Write>,
     sent: Vec<Sent>,
     early: Option<(Read, Rc<State>)>,
+    agreed: Option<JoinStep>,
+    /// The increments that are negative.
+    negative: Writes,
     is_connected: bool,
     now_ms: u64,
 }
@@ -80,13 +90,21 @@ impl Replica {
         self.heard.0 |= other.heard.0;
     }
 
-    fn read(&self, time: u64, collected_at: u64) -> Read {
-        let mut answer = Answer::new();
-        for (_, version) in self.state.visible_at(time) {
-            let sum: i64 = str::from_utf8(&version.value).unwrap().parse().unwrap();
-            let bits = if version.is_increment() { sum.abs() } else { sum };
-            for item in (0..=bits.ilog2() as usize).filter(|item| bits >> item & 1 == 1) {
-                assert!(answer.insert(item, version.expires_ms()).is_none(), "{item} counts twice");
+    fn read(&self, time: u64, world: &World) -> Read {
+        // A sum and its offset cancel each other, so increments are added up first.
+        let mut sums = BTreeMap::<_, i64>::new();
+        for (dot, version) in self.state.visible_at(time) {
+            let apart = Some(dot).filter(|it| !it.actor.is_tally());
+            let amount: i64 = str::from_utf8(&version.value).unwrap().parse().unwrap();
+            *sums.entry((apart, version.field(), version.expires_ms())).or_default() += amount;
+        }
+        let (mut answer, collected_at) = (Answer::new(), world.facts.floor_ms);
+        for ((.., expiry), mut sum) in sums {
+            while sum != 0 {
+                let item = sum.trailing_zeros() as usize;
+                assert!(item <= world.writes.len(), "a quantity is wrong");
+                sum -= if world.negative.0 >> item & 1 == 1 { -1 << item } else { 1 << item };
+                assert!(answer.insert(item, expiry).is_none(), "{item} counts twice");
             }
         }
         let fields = self.state.fields_at(time).into_iter();
@@ -101,6 +119,8 @@ impl World {
         let mut facts = Facts::at(0);
         facts.delete_wins = bucket == Bucket::DeleteWins;
         facts.conflict = if bucket == Bucket::Lww { Conflict::Lww } else { Conflict::Siblings };
+        let joining = facts.joining.insert(Joining::default());
+        (joining.idle_ms, joining.tallies_min, joining.entries_min) = (0, 2, 1);
         let replica = |n| Replica { actor: Actor(n as u64, 0), ..Replica::default() };
         let (replicas, (writes, sent, early)) =
             ((1..=replicas).map(replica).collect(), Default::default());
@@ -111,6 +131,8 @@ impl World {
             writes,
             sent,
             early,
+            agreed: None,
+            negative: Writes(0),
             is_connected: false,
             now_ms: PERIOD_MS,
         }
@@ -139,6 +161,9 @@ impl World {
             }
             Step::Restart => self.replicas[at].actor.1 = self.now_ms,
             Step::Collect => self.collect(at),
+            Step::Agree => self.agree(),
+            Step::Join => self.join(at),
+            Step::JoinAll => self.join_all(),
             Step::Wait => self.now_ms = self.now_ms.next_multiple_of(PERIOD_MS),
             Step::SwitchNetwork => self.is_connected ^= true,
         }
@@ -158,7 +183,7 @@ impl World {
         replicas.dedup_by(|a, b| a.heard == b.heard && a.state == b.state);
         for time in [self.now_ms, self.end_of(1), self.end_of(2)] {
             for replica in &replicas {
-                let read = replica.read(time, self.facts.floor_ms);
+                let read = replica.read(time, self);
                 check_read(self.bucket, &self.writes, &read);
             }
         }
@@ -174,7 +199,7 @@ impl World {
     }
 
     fn read(&self, at: usize) -> (Read, Rc<State>) {
-        (self.replicas[at].read(self.now_ms, self.facts.floor_ms), self.replicas[at].state.clone())
+        (self.replicas[at].read(self.now_ms, self), self.replicas[at].state.clone())
     }
 
     fn pull_all(&mut self, at: usize) {
@@ -191,7 +216,39 @@ impl World {
         if state.context().highest(actor) == 0 {
             actor.1 = self.now_ms;
         }
-        self.facts.floor_ms = self.now_ms;
+        (self.agreed, self.facts.floor_ms) = (None, self.now_ms);
+    }
+
+    fn step_of(&self, at: usize) -> Option<JoinStep> {
+        JoinStep::of(&self.replicas[at].state, self.facts.joining.unwrap())
+    }
+
+    /// The number of replicas without an empty fallback.
+    fn copies(&self) -> usize {
+        2 + self.replicas[2..].iter().filter(|it| !it.state.context().is_empty()).count()
+    }
+
+    fn agree(&mut self) {
+        let step = self.step_of(0);
+        if step.is_some() && (1..self.copies()).all(|at| self.step_of(at) == step) {
+            (self.agreed, self.facts.floor_ms) = (step, self.now_ms);
+        }
+    }
+
+    fn join(&mut self, at: usize) {
+        if let Some(step) = self.step_of(at).filter(|it| Some(it) == self.agreed.as_ref()) {
+            let Replica { state, actor, .. } = &mut self.replicas[at];
+            if step.retires(actor) {
+                actor.1 = self.now_ms;
+            }
+            step.apply(Rc::make_mut(state));
+        }
+    }
+
+    fn join_all(&mut self) {
+        (0..self.copies()).for_each(|at| self.pull_all(at));
+        self.agree();
+        (0..self.copies()).for_each(|at| self.join(at));
     }
 
     fn send(&mut self, at: usize, kind: Kind, ttl: Ttl, how: How) {
@@ -221,6 +278,8 @@ impl World {
             found,
             left,
         };
+        self.negative.0 =
+            self.negative.0 & !(1 << number) | u64::from(write.amount() < 0) << number;
         self.write(at, write, Sent { state, ttl, id: ChangeId::new(self.now_ms, 0), dot: None });
     }
 
