@@ -91,14 +91,15 @@ impl Journals<'_> {
     /// Accepts unreadable pages only after the last sync, where a failed write leaves them on ext4.
     /// Earlier ones may be readable at the next attempt, so they must not cause a rebuild.
     fn if_readable(mut self) -> io::Result<Self> {
-        match self.journals.iter_mut().find_map(|journal| journal.unreadable.take()) {
-            Some(error) if self.synced.is_none() || self.loss().is_some() => Err(error),
-            Some(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "a page of the journal after the last known sync is unreadable");
-                Ok(self)
-            }
-            None => Ok(self),
+        if (self.synced.is_none() || self.loss().is_some())
+            && let Some(error) = self.journals.iter_mut().find_map(|it| it.unreadable.take())
+        {
+            return Err(error);
         }
+        if let Some(error) = self.journals.iter().find_map(|it| it.unreadable.as_ref()) {
+            tracing::warn!(target: LOG_TARGET, %error, "a page of the journal after the last known sync is unreadable");
+        }
+        Ok(self)
     }
 
     /// Reads the journals without batches that only the cache has, because their sync has failed.
@@ -180,7 +181,8 @@ impl Journals<'_> {
             let length = last.batches[..last.leading].last().map_or(0, |batch| batch.bytes.end);
             if last.leading < last.batches.len() {
                 // If the file `synced` lagged behind, these batches may have been acknowledged.
-                let kept = path.with_extension(format!("torn-{length}"));
+                let cause = if last.unreadable.is_some() { ".unreadable" } else { "" };
+                let kept = path.with_extension(format!("torn-{length}{cause}"));
                 copy(&path, &last.batches[last.leading..], &kept)?;
                 sync_folder(self.directory)?;
             }
@@ -330,12 +332,16 @@ mod tests {
         let batch =
             |n: u64| [&[START, 0, 0, 0, 0][..], &n.to_le_bytes(), &[END], &sum, MAGIC].concat();
         let intact = |page, end: Option<u64>| {
-            let file = Holed(io::Cursor::new((0..500).flat_map(batch).collect()), page);
+            let (dir, bytes) =
+                (tempfile::tempdir().unwrap(), Vec::from_iter((0..500).flat_map(batch)));
+            fs::write(dir.path().join("0.jnl"), &bytes).unwrap();
+            let file = Holed(io::Cursor::new(bytes), page);
             let journals = vec![Journal::read(file, 0).unwrap()];
             let synced = end.map(|end| Position { journal: 0, end });
-            let read =
-                Journals { directory: Path::new(""), journals, synced }.if_readable().ok()?;
+            let read = Journals { directory: dir.path(), journals, synced }.if_readable().ok()?;
             let Journal { leading, batches, has_damage, .. } = &read.journals[0];
+            read.cut_tail().unwrap();
+            assert_eq!(dir.path().join("0.torn-4082.unreadable").exists(), *has_damage);
             Some((*leading, batches.len(), *has_damage))
         };
         // A page holds 157 batches and a half.

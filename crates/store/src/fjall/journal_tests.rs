@@ -1,6 +1,6 @@
 //! The limit of the journals, with the real engine.
 
-use std::thread::sleep;
+use std::{thread::sleep, time::Instant};
 
 use super::{journal_limit::ONE_JOURNAL_BYTES, *};
 

@@ -7,11 +7,15 @@ use std::{
     cell::RefCell,
     collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},
+    time::Instant,
 };
 
 use bytes::Bytes;
 
-use crate::{Committed, Overlay, Space, StorageError, fjall::engine::Engine};
+use crate::{
+    Committed, Overlay, Space, StorageError,
+    fjall::{engine::Engine, reader::Outlook},
+};
 
 /// The key of the counter in [`Space::Meta`].
 pub(super) const KEY: &[u8] = b"live-bytes";
@@ -32,6 +36,7 @@ pub(super) struct LiveBytes {
 /// value that they replace.
 pub(super) struct Lengths<'a> {
     engine: &'a Engine,
+    outlook: &'a Outlook,
     read: RefCell<[LengthsByKey; Space::ALL.len()]>,
 }
 
@@ -114,8 +119,8 @@ fn bytes(space: Space, key: &[u8], value: Option<u64>) -> u64 {
 }
 
 impl<'a> Lengths<'a> {
-    pub(super) fn new(engine: &'a Engine) -> Lengths<'a> {
-        Lengths { engine, read: RefCell::default() }
+    pub(super) fn new(engine: &'a Engine, outlook: &'a Outlook) -> Lengths<'a> {
+        Lengths { engine, outlook, read: RefCell::default() }
     }
 
     /// The length of a committed value. `None` also for one that cannot be read: a repair may
@@ -130,7 +135,9 @@ impl<'a> Lengths<'a> {
 
 impl Committed for Lengths<'_> {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        let begun = Instant::now();
         let value = self.engine.get(space, key)?;
+        self.outlook.note_latency(begun.elapsed());
         if is_counted(space) {
             let length = value.as_ref().map(|value| value.len() as u64);
             self.read.borrow_mut()[space as usize].insert(key.into(), length);

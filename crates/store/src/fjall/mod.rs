@@ -44,7 +44,7 @@ use std::{
         mpsc::{SyncSender, TrySendError, sync_channel},
     },
     thread::JoinHandle,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -288,9 +288,7 @@ impl Drop for FjallStorage {
 
 impl Storage for FjallStorage {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let begun = Instant::now();
-        let read = self.with_engine(|engine| engine.get(space, key));
-        self.outlook.note_read(begun.elapsed());
+        let read = self.outlook.timed(|| self.with_engine(|engine| engine.get(space, key)));
         read.inspect_err(|error| self.note_failed_read(space, error))
     }
 
@@ -364,7 +362,29 @@ impl Storage for FjallStorage {
     }
 
     fn submit(&self, durability: Durability, apply: Apply) -> Result<(), StorageError> {
-        self.queue(Submitted::Write(durability, apply))
+        self.queue(Submitted::Write(durability, apply, None))
+    }
+
+    fn submit_reading(
+        &self,
+        key: &Bytes,
+        durability: Durability,
+        apply: Apply,
+    ) -> Result<(), StorageError> {
+        if !self.outlook.is_disk_slow() {
+            return self.submit(durability, apply);
+        }
+        let (fetching, fetched) = sync_channel(0);
+        self.queue(Submitted::Write(durability, apply, Some(fetched)))?;
+        let (engine, outlook, key) = (self.engine.clone(), self.outlook.clone(), key.clone());
+        // This only fills the engine's cache. The operation reads for itself, so it can miss no
+        // later change, no failed commit and no damage.
+        let fetch = move || {
+            drop(outlook.timed(|| with_engine(&engine, |it| it.get(Space::Records, &key))));
+            drop(fetching);
+        };
+        self.reader.read(ReadFor::Request, Box::new(fetch));
+        Ok(())
     }
 
     fn view(&self) -> Result<Box<dyn View>, StorageError> {

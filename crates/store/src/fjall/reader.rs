@@ -37,6 +37,15 @@ const LOG_TARGET: &str = "dynkv_node::storage::fjall::reader";
 /// Several threads for requests, so that the disk can work on several reads at once.
 const REQUEST_THREADS: usize = 4;
 
+/// While the disk is slow, a read that finds no idle thread starts another one, up to this number.
+const REQUEST_THREADS_MAX: usize = 48;
+
+/// The disk is slow while more than one in so many of the latest reads takes this long.
+const SLOW: (u64, Duration) = (16, Duration::from_micros(150));
+
+/// About so many reads count as the latest ones. Each slow one adds this weight.
+const LATEST: u64 = 256;
+
 /// Background work has its own threads, because it may read thousands of entries at once.
 const BACKGROUND_THREADS: usize = 2;
 
@@ -64,6 +73,7 @@ type Read = Box<dyn FnOnce() + Send>;
 pub(super) struct Reader {
     /// Taken to stop the threads.
     running: Mutex<Option<Running>>,
+    outlook: Arc<Outlook>,
 }
 
 struct Running {
@@ -93,9 +103,21 @@ impl Queue {
 struct Sender(Arc<Queue>);
 
 impl Sender {
-    fn send(&self, read: Read) {
+    /// Returns whether a thread was idle.
+    fn send(&self, read: Read) -> bool {
         self.0.reads.lock().0.push_back(read);
-        self.0.changed.notify_one();
+        self.0.changed.notify_one()
+    }
+
+    fn add_thread(
+        &self,
+        name: &'static str,
+        number: usize,
+        outlook: &Arc<Outlook>,
+    ) -> Result<JoinHandle<()>, StorageError> {
+        let (reads, outlook) = (self.0.clone(), outlook.clone());
+        let next = move || reads.next();
+        spawn(name, move || std::iter::from_fn(next).for_each(|read| outlook.run(number, read)))
     }
 }
 
@@ -112,29 +134,30 @@ impl Reader {
         let mut start = |name, numbers: Range<usize>| {
             let queue = Sender(Arc::default());
             for number in numbers {
-                let (reads, outlook) = (queue.0.clone(), outlook.clone());
-                let next = move || reads.next();
-                let run =
-                    move || std::iter::from_fn(next).for_each(|read| outlook.run(number, read));
-                threads.push(spawn(name, run)?);
+                threads.push(queue.add_thread(name, number, outlook)?);
             }
             Ok::<_, StorageError>(queue)
         };
         let for_requests = start("dynkv-reads", 0..REQUEST_THREADS)?;
         let for_background = start("dynkv-bg-reads", REQUEST_THREADS..THREADS)?;
         let running = Running { for_requests, for_background, threads };
-        Ok(Reader { running: Mutex::new(Some(running)) })
+        Ok(Reader { running: Mutex::new(Some(running)), outlook: outlook.clone() })
     }
 
     /// Queues a read. The numbers of requests and of pieces of background work are limited.
     pub(super) fn read(&self, what_for: ReadFor, read: Read) {
-        let running = self.running.lock();
-        if let Some(Running { for_requests, for_background, .. }) = &*running {
-            let queue = match what_for {
-                ReadFor::Request => for_requests,
-                ReadFor::Background => for_background,
-            };
-            queue.send(read);
+        let Some(Running { for_requests, for_background, threads }) = &mut *self.running.lock()
+        else {
+            return;
+        };
+        if what_for == ReadFor::Background {
+            for_background.send(read);
+        } else if !for_requests.send(read)
+            && threads.len() < REQUEST_THREADS_MAX + BACKGROUND_THREADS
+            && self.outlook.is_disk_slow()
+        {
+            // Without a further thread, the read only waits longer.
+            threads.extend(for_requests.add_thread("dynkv-reads", threads.len(), &self.outlook));
         }
     }
 
@@ -160,7 +183,9 @@ pub(super) struct Outlook {
     reads: AtomicU64,
     disk_bytes: AtomicU64,
     reads_use_disk: AtomicBool,
-    /// When each [`Reader`] thread began its read, in milliseconds after `created`; or [`IDLE`].
+    /// The decaying weight of slow reads. It is the square of [`LATEST`] if all are slow.
+    slow_weight: AtomicU64,
+    /// When each of the first threads began its read, in milliseconds after `created`; or [`IDLE`].
     reading_since_ms: [AtomicU64; THREADS],
 }
 
@@ -176,6 +201,7 @@ impl Outlook {
             reads: AtomicU64::new(0),
             disk_bytes: AtomicU64::new(0),
             reads_use_disk: AtomicBool::new(false),
+            slow_weight: AtomicU64::new(0),
             reading_since_ms: [const { AtomicU64::new(IDLE) }; THREADS],
         }
     }
@@ -183,11 +209,12 @@ impl Outlook {
     /// Runs a read on this thread of [`Reader`]. After a panic, the reader of the result finds that
     /// there is none.
     fn run(&self, thread: usize, read: Read) {
-        self.reading_since_ms[thread].store(self.now_ms(), Ordering::Relaxed);
+        let since = self.reading_since_ms.get(thread);
+        since.inspect(|it| it.store(self.now_ms(), Ordering::Relaxed));
         if catch_unwind(AssertUnwindSafe(read)).is_err() {
             tracing::error!(target: LOG_TARGET, "a read has panicked: please report the lines above");
         }
-        self.reading_since_ms[thread].store(IDLE, Ordering::Relaxed);
+        since.inspect(|it| it.store(IDLE, Ordering::Relaxed));
     }
 
     /// Whether a memtable was being written to a file, or nearly full, at the last check.
@@ -197,7 +224,8 @@ impl Outlook {
 
     /// Whether a read may have to wait now.
     pub(super) fn is_bad(&self) -> bool {
-        if self.is_flushing() || self.reads_use_disk.load(Ordering::Relaxed) {
+        if self.is_flushing() || self.is_disk_slow() || self.reads_use_disk.load(Ordering::Relaxed)
+        {
             return true;
         }
         let now_ms = self.now_ms();
@@ -227,8 +255,30 @@ impl Outlook {
         }
     }
 
-    /// Notes how long a read took.
-    pub(super) fn note_read(&self, took: Duration) {
+    /// Whether reads gain from running side by side.
+    pub(super) fn is_disk_slow(&self) -> bool {
+        self.slow_weight.load(Ordering::Relaxed) > LATEST * LATEST / SLOW.0
+    }
+
+    /// Two threads may overwrite each other's note, which hardly changes the average.
+    pub(super) fn note_latency(&self, took: Duration) {
+        let before = self.slow_weight.load(Ordering::Relaxed);
+        let after = before - before / LATEST + if took > SLOW.1 { LATEST } else { 0 };
+        if after != before {
+            self.slow_weight.store(after, Ordering::Relaxed);
+        }
+    }
+
+    /// Runs a read outside the writing thread, and notes how long it took.
+    pub(super) fn timed<T>(&self, read: impl FnOnce() -> T) -> T {
+        let begun = Instant::now();
+        let result = read();
+        self.note_read(begun.elapsed());
+        result
+    }
+
+    fn note_read(&self, took: Duration) {
+        self.note_latency(took);
         self.reads.fetch_add(1, Ordering::Relaxed);
         if took > WAITED {
             self.expect_waits(AFTERMATH_MAX.min(took * 10));
@@ -261,6 +311,31 @@ pub(super) fn bytes_from_disk() -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn disk_is_slow_while_many_reads_are() {
+        let outlook = Outlook::new(FjallOptions::default());
+        for (one_in, is_slow) in [(50, false), (4, true), (50, false)] {
+            (0..1000).for_each(|at| outlook.note_latency(WAITED * u32::from(at % one_in == 0)));
+            assert_eq!(outlook.is_disk_slow(), is_slow, "one in {one_in}");
+        }
+    }
+
+    /// The reads end only if they all run at once.
+    #[test]
+    fn slow_disk_gets_further_threads() {
+        let outlook = Arc::new(Outlook::new(FjallOptions::default()));
+        (0..LATEST).for_each(|_| outlook.note_latency(WAITED));
+        let reader = Reader::start(&outlook).unwrap();
+        let (all, (done, ended)) =
+            (Arc::new(std::sync::Barrier::new(20)), std::sync::mpsc::channel());
+        for _ in 0..20 {
+            let (all, done) = (all.clone(), done.clone());
+            reader.read(ReadFor::Request, Box::new(move || drop(done.send(all.wait()))));
+        }
+        assert!(ended.recv_timeout(Duration::from_secs(60)).is_ok());
+        reader.stop();
+    }
 
     #[test]
     fn reads_move_while_many_use_the_disk() {

@@ -297,3 +297,26 @@ fn close_and_freeze_commit_the_writes_before_them() {
         assert_eq!(storage.get(Space::Records, b"k"), Ok(Some("v".into())));
     }
 }
+
+/// Each operation's fetch begins before the operations ahead of it have changed the key.
+#[test]
+fn fetched_record_hides_no_later_change() {
+    let dir = tempfile::tempdir().unwrap();
+    let (storage, key) = (open(dir.path()).unwrap(), Bytes::from_static(b"k"));
+    let (sender, found) = std::sync::mpsc::channel();
+    let written = |number: u8| (!number.is_multiple_of(5)).then(|| Bytes::from(vec![number; 600]));
+    for number in 1..200 {
+        (0..100).for_each(|_| storage.outlook.note_latency(Duration::from_secs(1)));
+        let (sender, at) = (sender.clone(), key.clone());
+        let apply: Apply = Box::new(move |tx| {
+            let before = tx.get(Space::Records, &at);
+            match written(number) {
+                Some(value) => tx.put(Space::Records, at, value),
+                None => tx.delete(Space::Records, at),
+            }
+            Box::new(move |done| sender.send(done.and(before)).unwrap())
+        });
+        storage.submit_reading(&key, Durability::Memory, apply).unwrap();
+    }
+    (0..199).for_each(|number| assert_eq!(found.recv().unwrap(), Ok(written(number))));
+}

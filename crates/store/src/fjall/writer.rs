@@ -34,8 +34,15 @@ const SYNC_DELAY: Duration = Duration::from_millis(5);
 /// sync.
 const SYNC_LATER_DELAY: Duration = Duration::from_secs(1);
 
+/// A batch waits this long for fetches. If all reading threads are busy, it then reads by itself.
+const FETCH_WAIT_MAX: Duration = Duration::from_millis(20);
+
+/// A batch takes further operations for this long after it has met its first fetch.
+const FETCH_SPAN: Duration = Duration::from_millis(2);
+
 pub(super) enum Submitted {
-    Write(Durability, Apply),
+    /// The channel closes when another thread has fetched the record that the operation reads.
+    Write(Durability, Apply, Option<Receiver<()>>),
     /// See [`Storage::freeze`](crate::Storage::freeze).
     Freeze(Duration, oneshot::Sender<Frozen>),
     Close,
@@ -157,6 +164,7 @@ struct Batch<'a> {
     sync_after: Option<Duration>,
     /// Whether nothing more may be added, because the store is to be closed or frozen.
     ends: bool,
+    fetching_since: Option<Instant>,
     freeze: Option<(Duration, oneshot::Sender<Frozen>)>,
 }
 
@@ -172,7 +180,15 @@ struct Open<'a> {
 impl<'a> Batch<'a> {
     fn new(writer: &'a Writer<'a>) -> Batch<'a> {
         let on_disk = Vec::new();
-        Batch { writer, open: None, on_disk, sync_after: None, ends: false, freeze: None }
+        Batch {
+            writer,
+            open: None,
+            on_disk,
+            sync_after: None,
+            ends: false,
+            fetching_since: None,
+            freeze: None,
+        }
     }
 
     /// The number of operations that have run and are not acknowledged.
@@ -182,7 +198,9 @@ impl<'a> Batch<'a> {
     }
 
     fn has_room(&self) -> bool {
-        !self.ends && self.waiting() < BATCH_MAX
+        // Otherwise new operations would keep arriving during the fetches, and put off the sync.
+        let is_due = self.fetching_since.is_some_and(|since| since.elapsed() > FETCH_SPAN);
+        !self.ends && !is_due && self.waiting() < BATCH_MAX
     }
 
     /// Runs the queued operations. Commits them only if one of them does not wait for the disk: the
@@ -191,7 +209,12 @@ impl<'a> Batch<'a> {
         let mut next = Some(first);
         while let Some(item) = next {
             match item {
-                Submitted::Write(durability, apply) => self.apply(durability, apply),
+                Submitted::Write(durability, apply, fetched) => {
+                    if let Some(fetched) = fetched {
+                        self.wait_for(&fetched);
+                    }
+                    self.apply(durability, apply);
+                }
                 Submitted::Freeze(limit, began) => {
                     (self.ends, self.freeze) = (true, Some((limit, began)));
                 }
@@ -204,10 +227,16 @@ impl<'a> Batch<'a> {
         }
     }
 
+    fn wait_for(&mut self, fetched: &Receiver<()>) {
+        let since = *self.fetching_since.get_or_insert_with(Instant::now);
+        // Fails in any case: nothing is ever sent.
+        let _ = fetched.recv_timeout(FETCH_WAIT_MAX.saturating_sub(since.elapsed()));
+    }
+
     fn apply(&mut self, durability: Durability, apply: Apply) {
         let open = self.open.get_or_insert_with(|| Open {
             overlay: Overlay::new(),
-            read: Lengths::new(self.writer.engine),
+            read: Lengths::new(self.writer.engine, self.writer.outlook),
             in_memory: Vec::new(),
             on_disk: Vec::new(),
             sync_after: SYNC_LATER_DELAY,
