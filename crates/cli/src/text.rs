@@ -37,6 +37,12 @@ pub(crate) fn printable(text: &str) -> String {
 
 /// Any bytes as printable text, from which `printf %b` makes the same bytes again.
 pub(crate) fn escaped(bytes: &[u8]) -> String {
+    if is_plain(bytes)
+        && !bytes.contains(&b'\\')
+        && let Ok(text) = str::from_utf8(bytes)
+    {
+        return text.into();
+    }
     let mut out = String::with_capacity(bytes.len());
     let octal = |out: &mut String, bytes: &[u8]| {
         for byte in bytes {
@@ -60,6 +66,9 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
 
 /// JSON in which the remaining characters that can control a terminal are escaped, too.
 pub(crate) fn printable_json(json: &str) -> String {
+    if is_plain(json.as_bytes()) {
+        return json.into();
+    }
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
         if controls_terminal(c) {
@@ -70,6 +79,11 @@ pub(crate) fn printable_json(json: &str) -> String {
         }
     }
     out
+}
+
+/// Whether all bytes are printable ASCII. Without an early exit, many are checked at once.
+fn is_plain(bytes: &[u8]) -> bool {
+    bytes.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
 }
 
 /// Whether `c` is a control character, or reorders the text around it.
