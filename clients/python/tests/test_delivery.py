@@ -38,6 +38,15 @@ class Delivery(unittest.TestCase):
             bucket.map("k").increment("n")
         self.assertEqual(deliveries(gateway), [OFFER, ONCE, ONCE, ONCE | {"context": "c1"}, OFFER])
 
+    def test_refused_context_is_read_again_unless_the_caller_gave_it(self):
+        joined, again = refusal(400, "joined", code="context"), (200, READ[1] | {"context": "c2"})
+        gateway = self.gateway(READ, joined, again, DONE, READ, joined)
+        cart = self.bucket(gateway.url).map("k")
+        cart.remove("n")
+        with self.assertRaises(dynkv.RequestError):
+            cart.remove("n", context="own")
+        self.assertEqual([sent["context"] for sent in deliveries(gateway)], ["c1", "c2", "own"])
+
     def test_retry_keeps_its_id_whatever_the_answer(self):
         first, second = self.gateway(READ, None), self.gateway(BUSY)
         with self.assertRaises(dynkv.RequestError) as caught:

@@ -100,14 +100,15 @@ class Blocking(unittest.TestCase):
         self.assertEqual((len(near.requests), len(down.requests)), (2, 1))
 
     def test_slow_conditions_are_repeated_later(self):
-        clock, gateway = self.patch("dynkv._http.time").monotonic, self.gateway(*[OK] * 6)
+        clock, gateway = self.patch("dynkv._http.time").monotonic, self.gateway(*[OK] * 7)
         self.patch("dynkv._clock.time").monotonic.return_value = 0
         bucket = self.bucket(gateway)
         for takes_s, options, expected_ms in (
             (2, {"if_absent": True}, 100),
             (0.2, {"if_absent": True}, 850),
             (2, {"if_absent": True, "meta": {"a": "b"}}, 400),
-            (0, {}, 100),
+            (0.1, {}, 100),
+            (0, {}, 250),
             (0, {"if_absent": True}, 400),
             (0, {"if_absent": True}, 100),
         ):

@@ -31,7 +31,7 @@ DO_NOT_REPEAT = "The change has no id, so a second one could count twice: read t
 _TIMED = ("/v1/kv/", "/v1/map/", "/v1/counter/", "/v1/touch/")
 #: A write is repeated no sooner. Until then, nodes carry it out without asking each other.
 REPEAT_AFTER_S = 0.1
-# The most that far replicas add to this for a conditional write, as in the Rust client.
+# The most that far replicas add to this, as in the Rust client.
 _FAR_MAX_S = 0.75
 # A call waits this long to learn whether a preferred gateway is ready again.
 _PROBE_S = 0.1
@@ -141,8 +141,8 @@ class Transport:
         self.timeout_s = timeout_s
         self.runtime = runtime
         self._route = Route()
-        # How long the latest conditional writes took.
-        self._conditions_s: deque[float] = deque(maxlen=8)
+        # How long the latest writes took: those without a condition, and those with one.
+        self._writes_s: list[deque[float]] = [deque(maxlen=8), deque(maxlen=8)]
         self.busy_maps = BusyMaps()
         self.quorum: str | None = None
         # They are kept, so that each remembers which gateway has answered last.
@@ -165,7 +165,7 @@ class Transport:
 
     def send(self, request: Request) -> Awaitable[Answer]:
         """Returns any answer that a repetition would not change. Raises RequestError."""
-        attempt = self._measure if request.is_conditional else _Gateway.exchange
+        attempt = _Gateway.exchange if request.repeat_after_s is None else self._measure
         # A silent gateway must leave time for another attempt.
         return self._repeat(request, attempt, self.timeout_s / 2)
 
@@ -173,7 +173,7 @@ class Transport:
         begun = time.monotonic()
         answer = await gateway.exchange(request, timeout_s)
         if answer.status == 200:
-            self._conditions_s.append(time.monotonic() - begun)
+            self._writes_s[request.is_conditional].append(time.monotonic() - begun)
         return answer
 
     async def json(self, request: Request) -> Any:
@@ -318,10 +318,10 @@ class Transport:
                 gateway.close()
         now = time.monotonic()
         repeat_after = None if request.repeat_after_s is None else now + request.repeat_after_s
-        if repeat_after is not None and request.is_conditional:
-            # The leader needs up to three long round trips, and a conditional write takes two.
+        if repeat_after is not None:
+            # A node checks after up to three long round trips, and a write that reads takes two.
             # A fixed allowance, or one slow sample, would delay failover within one region.
-            far_s = 1.5 * min(self._conditions_s.copy(), default=0.0)
+            far_s = 1.5 * min(self._writes_s[request.is_conditional].copy(), default=0.0)
             repeat_after += min(far_s, _FAR_MAX_S, timeout_s / 2)
         # Sending the body and waiting for the answer each have the whole time limit.
         request.times = lambda size: self._clock.headers(

@@ -190,8 +190,9 @@ class Map(Generic[T]):
         is_busy, is_old = self._path in self._transport.busy_maps, False
         refusals: set[str] = set()
         removes = any(edit["op"] in ("clear", "remove") for edit in change["edits"])
+        reads = needs_context and "context" not in change
         while True:
-            lacks_context = needs_context and "context" not in change
+            lacks_context = reads and "context" not in change
             read = {}
             if lacks_context or not is_busy:
                 # An id begins with its time, and the clock of this host may be wrong.
@@ -219,6 +220,9 @@ class Map(Generic[T]):
                     self._transport.busy_maps.add(self._path)
                 elif error.code == "invalid" and _UNKNOWN_DELIVERY.search(error.detail):
                     is_busy, is_old = False, True
+                elif error.code == "context" and reads:
+                    # The cluster has added up the increments that were just read.
+                    del change["context"]
                 elif error.code != "change_time":
                     raise
 
