@@ -104,6 +104,7 @@ FEATURES: dict[str, tuple[list[str], Callable[[Cluster, Path], None] | None]] = 
     "resilience": ([], None),
     "long_history": ([], None),
     "keepers": ([], check_keepers),
+    "sums": ([], None),
 }
 
 

@@ -5,6 +5,7 @@ import argparse
 import json
 import subprocess
 import tempfile
+import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -16,7 +17,7 @@ from nodes import ROOT
 # The stores remember their addresses. No test listens on this one.
 HOST = "127.0.0.77"
 # The fixture that the checkout writes when it has raised the format.
-CHECKOUT = "format-6"
+CHECKOUT = "format-7"
 # A second fixture of the checkout, whose cluster has another shape.
 REGIONS = "regions"
 # A second fixture of a release, with enough hosts for the limit of keepers.
@@ -70,6 +71,24 @@ def write_counters(cluster: Cluster, name: str) -> list[str]:
     cluster.run(f"put {touched} touched --ttl 1h -w 3")
     cluster.run(f"touch {touched} --ttl 90y -w 3")
     return [login, ended, counter, cart, touched]
+
+
+def write_sums(cluster: Cluster) -> list[str]:
+    """Gives two counters eight old tallies, and joins those of the first. Returns their keys."""
+    keys = ["views/joined", "views/joining"]
+    for _ in range(4):
+        for key in keys:
+            cluster.run(f"counter add {key} 2 -w 3")
+            cluster.run(f"counter add {key} -1 -w 3")
+        for node in NODES[:4]:
+            cluster.stop(node)
+            cluster.start(node, cluster.dyn, f"--memory-bytes {128 << 20}")
+        cluster.settle()
+    # A tally counts as old after this time.
+    time.sleep(10)
+    cluster.run(f"counter add {keys[0]} 1 -w 3")
+    wait("the join", lambda: {it["amount"] for it in cluster.get(keys[0])["siblings"]} == {1, 4})
+    return keys
 
 
 def is_hollow(cluster: Cluster, key: str) -> bool:
@@ -126,7 +145,8 @@ def fill(cluster: Cluster) -> None:
     cluster.run("bucket set times conflict=lww")
     # A century, so that the tombstones stay.
     cluster.run("bucket set plain siblings_max=7 dw=2 grace_ms=3153600000000")
-    keys = write(cluster, "first", 120)
+    sums = write_sums(cluster) if cluster.release == CHECKOUT else []
+    keys = write(cluster, "first", 120) + sums
     if is_recent:
         revoke(cluster)
         cluster.run("bucket set sessions ttl=36500d")
@@ -168,6 +188,8 @@ def fill(cluster: Cluster) -> None:
     if has_counters:
         keys += write_counters(cluster, "hinted")
         wait("hollow versions", lambda: is_hollow(cluster, "plain/expired-hinted"))
+    for key in sums[1:]:
+        cluster.run(f"counter add {key} 1 -w 3")
     save("keys.json", json.dumps([cluster.get(key) for key in keys]))
     save("hints.json", cluster.run("hints list --json", codes=(0, 5)))
     cluster.stop("n1")

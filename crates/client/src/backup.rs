@@ -74,8 +74,18 @@ impl ListBuckets {
     }
 
     async fn run(self) -> Result<BucketNames, Error> {
+        let until = deadline(&self.inner, self.timeout);
+        self.inner.ensure_founded(until).await?;
+        loop {
+            if let Some(names) = self.clone().ask_members(until).await? {
+                return Ok(names);
+            }
+        }
+    }
+
+    /// `None` if a change of members has spoiled the answers, and `until` leaves time for new ones.
+    async fn ask_members(self, until: Instant) -> Result<Option<BucketNames>, Error> {
         let ListBuckets { inner, timeout } = self;
-        inner.ensure_founded(deadline(&inner, timeout)).await?;
         let view = inner.view();
         let mut asked = JoinSet::new();
         for state in view.membership().members() {
@@ -95,7 +105,11 @@ impl ListBuckets {
                 () = until_silent(&inner, &open), if has_news => {
                     has_news = false;
                     judge(&inner, &mut names, &mut replies, timeout).await;
-                    if !names.complete {
+                    let has_moved = inner.view().digest() != view.digest()
+                        || replies.values().any(|reply| !reply.is_placed);
+                    if !names.complete && has_moved && Instant::now() < until {
+                        return Ok(None);
+                    } else if !names.complete {
                         continue;
                     }
                     let silent = || Error::refused(FailureCode::NoAnswer, "no answer in time");
@@ -124,7 +138,7 @@ impl ListBuckets {
         if has_news && !names.complete {
             judge(&inner, &mut names, &mut replies, timeout).await;
         }
-        Ok(names)
+        Ok(Some(names))
     }
 }
 

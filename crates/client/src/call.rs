@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynkv_net::{Connection, SilenceWatch};
+use dynkv_net::{Class, Connection, SilenceWatch};
 use dynkv_proto::{FailureCode, Frame};
 use dynkv_ring::NodeId;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -196,7 +196,11 @@ impl Call<'_> {
         if left.is_zero() || left < ATTEMPT_LIMIT_MIN && self.attempts.count() > 0 {
             return Err(NextStep::GiveUp);
         }
-        let limit = self.attempts.limit(left, inner.pool.farthest());
+        // A page of a listing reads many records, which takes long on slow disks.
+        let is_page =
+            routing.class == Class::Background && !matches!(routing.target, Target::Node(_));
+        let least = if is_page { left / 2 } else { Duration::ZERO };
+        let limit = self.attempts.limit(left, inner.pool.farthest()).max(least);
         let connection = match self.connect(view, node, limit).await {
             Ok(connection) => connection,
             Err(error) => {
@@ -204,7 +208,8 @@ impl Call<'_> {
                 return Err(self.failed(node, error));
             }
         };
-        let frame = (self.request)(millis(limit - limit / ANSWER_SHARE), &self.attempts);
+        let for_answer = (limit / ANSWER_SHARE + inner.pool.distance(node)).min(limit / 2);
+        let frame = (self.request)(millis(limit - for_answer), &self.attempts);
         let frame = inner.scoped(view, frame);
         self.attempts.begin();
         self.trace(|trace| {

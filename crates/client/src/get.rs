@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    ContextToken, Digest, Element, FailureCode, Feature, Frame, FullGetReply, Hops, Lifetime,
-    Lives, Outcome, PutId, Quorum, ReadPurpose, Touch, display_dot, tag_of,
+    AttemptTimes, ContextToken, Digest, Element, FailureCode, Feature, Frame, FullGetReply,
+    FullTouch, Hops, Lifetime, Lives, Outcome, PutId, Quorum, ReadPurpose, display_dot, tag_of,
 };
 use dynkv_ring::Position;
 use dynkv_vclock::HybridTime;
@@ -50,6 +50,7 @@ pub struct Get {
     timeout: Option<Duration>,
     trace: Option<Trace>,
     touch: Option<Lifetime>,
+    deadline_ms: Option<u64>,
     w: Option<u8>,
     purpose: Option<ReadPurpose>,
     witness: Witness,
@@ -76,6 +77,7 @@ impl Get {
             timeout: None,
             trace: None,
             touch: None,
+            deadline_ms: None,
             w: None,
             purpose: None,
             witness: Witness::UnlessAllDown,
@@ -114,6 +116,12 @@ impl Get {
     /// [unknown](crate::Error::Unknown) outcome it can simply be repeated.
     pub fn touch(mut self, lifetime: Lifetime) -> Get {
         self.touch = Some(lifetime);
+        self
+    }
+
+    /// For a gateway: refuses a [touch](Get::touch) after the deadline of its caller's attempt.
+    pub fn attempt_times(mut self, times: AttemptTimes) -> Get {
+        self.deadline_ms = times.deadline_ms;
         self
     }
 
@@ -209,7 +217,7 @@ impl Get {
 
     async fn run(self) -> Result<Fetched, Error> {
         let Get { inner, bucket, key, mut r, mut pr, mut all_but, timeout, trace, .. } = self;
-        let Get { touch, w, purpose, .. } = self;
+        let Get { touch, w, purpose, deadline_ms, .. } = self;
         check_key(&bucket, &key)?;
         let deadline = deadline(&inner, timeout);
         inner.ensure_founded(deadline).await?;
@@ -259,8 +267,8 @@ impl Get {
             let frame = match touch {
                 None => Frame::new(&message, body),
                 Some(lifetime) => {
-                    let mut touch = Touch::new(message.clone(), lifetime);
-                    touch.w = w;
+                    let mut touch = FullTouch::new(message.clone(), lifetime);
+                    (touch.w, touch.deadline_ms) = (w, deadline_ms);
                     Frame::new(&touch, body)
                 }
             };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_net::Class;
@@ -22,6 +23,11 @@ pub(crate) const PARTITIONS_MAX: u32 = 1024;
 /// goes on with one request for each partition, of which several can run at a time.
 const PARTITIONS_MIN: u32 = 8;
 
+/// After this time, further attempts ask for only so many keys. Slow disks may never read a whole
+/// page within the time limit of an attempt.
+const SHRINK_AFTER: Duration = Duration::from_millis(200);
+const SHRUNK_KEYS: u32 = 64;
+
 /// Requests a page from any node, and again from others if too few replicas have answered.
 pub(crate) async fn page(
     inner: &Arc<Inner>,
@@ -29,7 +35,7 @@ pub(crate) async fn page(
     deadline: Instant,
     is_patient: &AtomicBool,
 ) -> Result<ListManyReply, Error> {
-    let mut pauses = INCOMPLETE_PAUSES.into_iter();
+    let (mut pauses, begun) = (INCOMPLETE_PAUSES.into_iter(), Instant::now());
     loop {
         let routing = Routing {
             target: Target::Any,
@@ -41,6 +47,9 @@ pub(crate) async fn page(
         };
         let request = |timeout_ms, _: &Attempts| {
             message.list.timeout_ms = timeout_ms;
+            if message.ordered && begun.elapsed() > SHRINK_AFTER {
+                message.list.limit = message.list.limit.min(SHRUNK_KEYS);
+            }
             Frame::new(&message, Bytes::new())
         };
         let read = |frame: &Frame| {

@@ -296,7 +296,16 @@ impl ChangeMap {
     }
 
     async fn run(mut self) -> Result<Stored, Error> {
-        let deadline = deadline(&self.inner, self.timeout);
+        let (deadline, reads) = (deadline(&self.inner, self.timeout), self.context.is_none());
+        let sent = self.read_and_send(deadline).await;
+        // The tallies that were just read have been joined.
+        if reads && is_refusal(&sent, FailureCode::Context) && self.context.take().is_some() {
+            return self.read_and_send(deadline).await;
+        }
+        sent
+    }
+
+    async fn read_and_send(&mut self, deadline: Instant) -> Result<Stored, Error> {
         self.complete(deadline).await.map_err(|error| match self.id {
             Some(id) => self.failed(error, id),
             None => error,

@@ -14,7 +14,7 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::{
     background::{Background, Work},
     cluster::{Cluster, configurations::Configurations, neighbours},
-    data_dir::{DataDir, FORMAT, FORMAT_OF_COUNTERS, FORMAT_OF_DATA},
+    data_dir::{DataDir, FORMAT, FORMAT_OF_COUNTERS, FORMAT_OF_DATA, FORMAT_OF_PARTS},
     env::{ClusterTime, Env},
     metrics::{Load, Metrics, UnusualKeys},
     peers::{Peers, expiry_warnings, gossip::GossipState},
@@ -121,7 +121,8 @@ impl Core {
             (Feature::DeleteWins, FORMAT_OF_COUNTERS),
             (Feature::Counters, FORMAT_OF_COUNTERS),
             (Feature::Resilience, FORMAT_OF_COUNTERS),
-            (Feature::LongHistory, FORMAT),
+            (Feature::LongHistory, FORMAT_OF_PARTS),
+            (Feature::Sums, FORMAT),
         ];
         for (feature, format) in formats {
             if view.features.is_enabled(feature) {
@@ -186,7 +187,8 @@ impl Core {
         let host = host.into_iter().map(|text| Warning::new(WarningKind::Host, text));
         let others = foundings.chain(self.cluster.removal_warnings());
         let others = others.chain(self.seeds_warning()).chain(self.https_warning());
-        others.chain(host).chain(clocks).chain(certificates).chain(journals).collect()
+        let torn = self.data_dir.lock().as_ref().and_then(|dir| crate::torn::warning(&dir.store()));
+        others.chain(host).chain(clocks).chain(certificates).chain(journals).chain(torn).collect()
     }
 
     fn seeds_warning(&self) -> Option<Warning> {

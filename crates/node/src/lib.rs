@@ -20,7 +20,7 @@
 //!   and reports the sizes of buckets.
 //! - `keepers` limits the nodes that may hold a partition, and that `gc` has to ask.
 //! - `snapshots` copies the store while the node serves; `migration` and `conversion` update an old
-//!   one, and `salvage` rebuilds a damaged one.
+//!   one, and `salvage` rebuilds a damaged one. `torn` refills one whose journal was unreadable.
 //! - `reconfig` moves partitions to the nodes that should hold them, `transfers` reports on it.
 //! - `background` limits the work that no client waits for, `memory` the size of the other parts.
 //!
@@ -38,7 +38,7 @@
 //! transfers gossip
 //! placement remote
 //! core
-//! replica peers background
+//! replica peers background torn
 //! cluster record memory
 //! metrics data_dir
 //! storage notify env planted tasks
@@ -88,6 +88,7 @@ mod snapshots;
 mod space;
 pub mod storage;
 mod tasks;
+mod torn;
 mod transfers;
 mod trees;
 mod watch;

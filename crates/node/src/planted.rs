@@ -237,6 +237,8 @@ bugs! {
     DeadlineIgnored,
     /// A first attempt that arrives late asks no other replica about its id.
     RepetitionNotSought,
+    /// An attempt counts as early by this node's clocks, although it meets a later write.
+    StoppedClockTrusted,
     /// A ballot takes its time from the leader's own clock.
     BallotOfOwnClock,
     /// A removal leaves a tally whole if it has grown since the read.
@@ -249,6 +251,8 @@ bugs! {
     TallyForBothSigns,
     /// A node continues the tallies of an earlier run.
     TallyOutlivesRestart,
+    /// The tallies of earlier runs stay for ever.
+    TalliesNeverJoined,
     /// The first unit of a tally has the counter 1.
     TalliesCountFromOne,
     /// A node replaces the tallies of other actors by their sum.

@@ -1,7 +1,7 @@
 //! The messages that stop late attempts of a write (`docs/protocols/late-attempts.md`).
 
 use crate::{
-    Digest, Lifetime, Put, PutId, PutReply, PutWith,
+    Digest, FullGetReply, Get, Lifetime, Put, PutId, PutReply, PutWith,
     array::{array, message},
 };
 
@@ -48,6 +48,27 @@ impl FullPutWith {
     /// Creates the request.
     pub fn new(PutWith { put, lifetime, if_tag }: PutWith, times: Option<AttemptTimes>) -> Self {
         FullPutWith { put, lifetime, if_tag, times }
+    }
+}
+
+message! {
+    /// A [`Touch`](crate::Touch) with a further field, which older nodes skip.
+    TOUCH, FullTouch => FullGetReply {
+        /// The read.
+        get: Get,
+        /// How long the versions live at least.
+        lifetime: Lifetime,
+        /// See [`Put::w`].
+        w: Option<u8>,
+        /// See [`AttemptTimes::deadline_ms`].
+        deadline_ms: Option<u64> = None,
+    }
+}
+
+impl FullTouch {
+    /// Creates the request, with the bucket's `w` and no deadline.
+    pub fn new(get: Get, lifetime: Lifetime) -> FullTouch {
+        FullTouch { get, lifetime, w: None, deadline_ms: None }
     }
 }
 

@@ -48,6 +48,9 @@ pub enum Feature {
     /// With more than nine hosts, only a few nodes may hold each partition, and garbage collection
     /// asks only them. It requires all earlier features.
     Keepers,
+    /// The tallies that restarts leave in a counter are joined. It requires [`Feature::Counters`]
+    /// and [`Feature::Resilience`].
+    Sums,
 }
 
 impl Feature {
@@ -67,6 +70,7 @@ impl Feature {
             Feature::LongHistory,
             Feature::Regions,
             Feature::Keepers,
+            Feature::Sums,
         ]
         .into_iter()
     }
@@ -83,6 +87,7 @@ impl Feature {
             Feature::LongHistory => 7,
             Feature::Regions => 8,
             Feature::Keepers => 9,
+            Feature::Sums => 10,
         }
     }
 
@@ -98,6 +103,7 @@ impl Feature {
             Feature::LongHistory => "long_history",
             Feature::Regions => "regions",
             Feature::Keepers => "keepers",
+            Feature::Sums => "sums",
         }
     }
 
@@ -113,6 +119,7 @@ impl Feature {
             Feature::LongHistory => "a change of the cluster does not rewrite the stored history",
             Feature::Regions => "changes of n, regions, and the quorums majority, local and remote",
             Feature::Keepers => "a large cluster collects garbage while some hosts are down",
+            Feature::Sums => "counters do not grow with the restarts of nodes",
         }
     }
 
@@ -124,6 +131,7 @@ impl Feature {
             Feature::Revocation => "0.1.2",
             Feature::DeleteWins | Feature::Counters | Feature::Resilience => "0.1.3",
             Feature::LongHistory | Feature::Regions | Feature::Keepers => "0.1.4",
+            Feature::Sums => "0.1.5",
         }
     }
 

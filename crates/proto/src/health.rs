@@ -38,6 +38,8 @@ pub enum WarningKind {
     Seeds,
     /// The certificate of its HTTPS listener is for other addresses.
     Https,
+    /// It has cut writes off its journal that it may have acknowledged.
+    Torn,
     /// Any other subject, including those of newer versions.
     #[serde(other)]
     Other,

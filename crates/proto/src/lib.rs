@@ -90,7 +90,7 @@ mod transfers;
 mod trees;
 mod watch;
 
-pub use attempt::{AttemptTimes, FindRepetition, FindRepetitionReply, FullPutWith};
+pub use attempt::{AttemptTimes, FindRepetition, FindRepetitionReply, FullPutWith, FullTouch};
 pub use backup::{
     CreateSnapshot, CreateSnapshotReply, Freeze, FreezeReply, ListBuckets, ListBucketsReply,
     SnapshotInfo, Snapshots, SnapshotsReply,

@@ -154,7 +154,7 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
         WarningKind::Tallies => (
             "tallies",
             format!(
-                "each restart of a node adds a tally to the fields that it counts afterwards. Remove fields that you no longer need, or count on in another key: see `dyn map get {key} --json`"
+                "each restart of a node adds a tally to the fields that it counts afterwards. With the feature sums (see `dyn cluster features`), further increments join them while all members are up. Otherwise remove fields that you no longer need, or count on in another key: see `dyn map get {key} --json`"
             ),
         ),
         WarningKind::Refill => (
@@ -169,6 +169,12 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
             "journals",
             format!(
                 "they fill the disk and slow down the next start. If `dyn metrics` shows a `store_backlog`, write less or give {node} a faster disk; otherwise see its log. Never delete a journal: it may hold acknowledged writes"
+            ),
+        ),
+        WarningKind::Torn => (
+            "torn_journal",
+            format!(
+                "the other replicas refill it with the writes that they have. Check its disk, and move the file out of the data directory once `dyn node removable {node}` succeeds"
             ),
         ),
         WarningKind::Seeds => (

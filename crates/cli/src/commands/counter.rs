@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use dynkv_client::proto::COUNTER_FIELD;
-use dynkv_client::{Error, Stored};
+use dynkv_client::{ChangeMap, Error, MapContext, Stored, proto::FailureCode};
 use serde_json::{Value, json};
 
 use crate::address::Address;
@@ -149,10 +149,11 @@ impl Reset {
         let get =
             client.get(&address.bucket, address.key.clone()).witnessed().for_write(self.quorum.w);
         let (_, map) = read_map(get, &address, self.read_quorum, "counter reset").await?;
-        let reset = client.reset_count(&address.bucket, address.key.clone()).context(&map.context);
-        let stored = with_quorum!(self.lifetime.apply(reset), self.quorum)
-            .await
-            .map_err(failure("reset", &address, TAKES_MORE))?;
+        let reset = client.reset_count(&address.bucket, address.key.clone());
+        let stored =
+            after_read(with_quorum!(self.lifetime.apply(reset), self.quorum), &map.context)
+                .await
+                .map_err(failure("reset", &address, TAKES_MORE))?;
         report("reset", &address, &stored, self.target.json)
     }
 }
@@ -168,11 +169,20 @@ impl Delete {
             let message = format!("the counter {address} does not exist: nothing was deleted");
             return Err(CliError::NotFound(message));
         }
-        let change = client.change(&address.bucket, address.key.clone()).context(&map.context);
-        let stored = with_quorum!(change.remove(COUNTER_FIELD), self.quorum)
+        let change = client.change(&address.bucket, address.key.clone()).remove(COUNTER_FIELD);
+        let stored = after_read(with_quorum!(change, self.quorum), &map.context)
             .await
             .map_err(failure("delete", &address, TAKES_MORE))?;
         report("deleted", &address, &stored, self.target.json)
+    }
+}
+
+/// Sends a change with the context of the command's own read. If tallies were joined since that
+/// read, the change reads again.
+async fn after_read(change: ChangeMap, read: &MapContext) -> Result<Stored, Error> {
+    match change.clone().context(read).await {
+        Err(Error::NotDone { code: FailureCode::Context, .. }) => change.await,
+        sent => sent,
     }
 }
 

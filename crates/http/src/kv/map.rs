@@ -6,7 +6,7 @@ use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::request::Parts;
 use bytes::Bytes;
 use data_encoding::BASE64;
-use dynkv_client::proto::{CONTEXT_BYTES_MAX, ChangeId, ELEMENTS_MAX, Outcome, PutId};
+use dynkv_client::proto::{CONTEXT_BYTES_MAX, ChangeId, ELEMENTS_MAX, FailureCode, Outcome, PutId};
 use dynkv_client::{Client, Error, Fetched, Map, MapContext, Stored};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -136,16 +136,31 @@ impl Change {
             )));
         }
         let replaces = self.edits.iter().any(|edit| !matches!(edit, Edit::Increment(..)));
-        if replaces && self.context.is_none() {
-            self.read_context(client).await?;
+        let reads = replaces && self.context.is_none();
+        let mut may_read_again = reads;
+        loop {
+            if reads {
+                self.read_context(client).await?;
+            }
+            client.check_attempt(self.options.times)?;
+            match self.send(client).await {
+                // The tallies that were just read have been joined.
+                Err(Error::NotDone { code: FailureCode::Context, .. }) if may_read_again => {
+                    may_read_again = false;
+                }
+                sent => return sent.map_err(|error| failed(error, self.context)),
+            }
         }
-        client.check_attempt(self.options.times)?;
+    }
+
+    async fn send(&self, client: &Client) -> Result<Stored, Error> {
         let Change { address, edits, id, context, lifetime, options } = self;
-        let mut change = with_options!(client.change(address.bucket, address.key), options);
+        let mut change =
+            with_options!(client.change(&address.bucket, address.key.clone()), *options);
         for edit in edits {
             change = match edit {
-                Edit::Assign(field, value) => change.assign(field, value),
-                Edit::Increment(field, amount) => change.increment(field, amount),
+                Edit::Assign(field, value) => change.assign(field, value.clone()),
+                Edit::Increment(field, amount) => change.increment(field, *amount),
                 Edit::Remove(field) => change.remove(field),
                 Edit::Clear => change.clear(),
             };
@@ -153,7 +168,7 @@ impl Change {
         if let Some(context) = &context {
             change = change.context(context);
         }
-        change = match id {
+        change = match *id {
             Id::OfGateway => change,
             Id::Given(id) => change.id(id),
             Id::UnlessBusy(id) => change.id_unless_busy(id),
@@ -163,7 +178,7 @@ impl Change {
         if lifetime.is_window {
             change = change.as_window();
         }
-        change.await.map_err(|error| failed(error, context))
+        change.await
     }
 
     /// The client could read the context itself, but the caller needs it for a repetition.

@@ -115,6 +115,9 @@ pub(crate) async fn read(
     if let Some(lifetime) = touch {
         get = get.touch(lifetime);
     }
+    if let Some(times) = times {
+        get = get.attempt_times(times);
+    }
     if let Some(w) = w {
         get = get.w(w);
     }

@@ -17,6 +17,9 @@ const IDS: Bytes = Bytes::from_static(b"disk-ids");
 /// The key of the mark of a disk that replaces a lost one, until the lost copies are made again.
 pub(crate) const REFILLING: Bytes = Bytes::from_static(b"refilling");
 
+/// The value of that mark on a disk that has kept its id, but may have lost its latest writes.
+pub(crate) const TORN: &[u8] = b"torn";
+
 /// The key of the mark that a restore of the whole cluster leaves, until most hosts have met.
 pub(crate) const AWAITS_HOSTS: Bytes = Bytes::from_static(b"awaits-hosts");
 

@@ -10,6 +10,7 @@ use dynkv_net::Class;
 use dynkv_proto::{AttemptTimes, Failure, FailureCode, FindRepetition, FindRepetitionReply, Frame};
 use dynkv_quorum::Groups;
 use dynkv_ring::NodeId;
+use dynkv_vclock::HybridTime;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::time::Instant;
 
@@ -19,6 +20,7 @@ use crate::{
         retry::{LOOKUP_FRACTION, refusal},
     },
     core::Core,
+    env::CLOCK_ERROR_MS_MAX,
     peers::Patience,
     planted::{self, Bug},
     replica::{ToWrite, WriteError},
@@ -28,16 +30,25 @@ use crate::{
 const HEAD_START_MS: u64 = 1000;
 
 /// Refuses an attempt after its deadline, and a first attempt whose repetition a replica remembers.
+/// `met` is the latest timestamp that the attempt has met. Returns whether it has passed as early.
 pub(super) async fn check_not_late(
     core: &Core,
     context: &mut Context,
     new: &ToWrite,
     times: AttemptTimes,
-) -> Result<(), Failure> {
+    met: HybridTime,
+) -> Result<bool, Failure> {
     let now = core.now();
-    if let Some((deadline_ms, now)) = times.deadline_ms.zip(now)
+    // A pause of this machine may have stopped all its clocks. A later write still tells the time.
+    let met_ms = if planted::is(Bug::StoppedClockTrusted) { 0 } else { met.wall_ms() };
+    let plausible_ms = times.repeat_after_ms.saturating_add(CLOCK_ERROR_MS_MAX);
+    if let Some((deadline_ms, mut now)) = times.deadline_ms.zip(now)
         && !planted::is(Bug::DeadlineIgnored)
     {
+        // No replica remembers the repetition of a touch, so only its deadline can stop it.
+        if new.operation.put_id().is_none() && met_ms < plausible_ms {
+            now.earliest_ms = now.earliest_ms.max(met_ms);
+        }
         let left = Duration::from_millis(deadline_ms.saturating_sub(now.earliest_ms));
         if left.is_zero() {
             core.metrics.puts_refused_late.inc();
@@ -50,17 +61,18 @@ pub(super) async fn check_not_late(
         }
         context.deadline = Instant::now() + left.min(context.time_left());
     }
-    let latest_ms = now.map_or(u64::MAX, |now| now.latest_ms);
     // Each later attempt asks the other nodes about its id anyway.
-    if !new.attempt.is_first
-        || latest_ms < times.repeat_after_ms
-        || planted::is(Bug::RepetitionNotSought)
-    {
-        return Ok(());
+    if !new.attempt.is_first || planted::is(Bug::RepetitionNotSought) {
+        return Ok(false);
+    }
+    let met_ms = met_ms.min(plausible_ms);
+    let latest_ms = now.map_or(u64::MAX, |now| now.latest_ms).max(met_ms);
+    if latest_ms < times.repeat_after_ms {
+        return Ok(true);
     }
     let within_ms = (latest_ms - times.repeat_after_ms).saturating_add(HEAD_START_MS);
     // Far nodes make the time inexact, so `local` waits for them only if the moment has passed.
-    let needed = match now.is_some_and(|now| now.earliest_ms < times.repeat_after_ms) {
+    let needed = match now.is_some_and(|now| now.earliest_ms.max(met_ms) < times.repeat_after_ms) {
         true => Groups::default().majority_of(&context.read_homes()),
         false => context.witnesses(),
     };
@@ -71,7 +83,7 @@ pub(super) async fn check_not_late(
         core.metrics.puts_refused_late.inc();
         return Err(refusal(core, context, &WriteError::Superseded));
     }
-    Ok(())
+    Ok(false)
 }
 
 /// Asks the home replicas, until one remembers a repetition or the `needed` ones rule it out.

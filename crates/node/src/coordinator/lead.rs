@@ -83,7 +83,7 @@ struct Proposal {
 pub(super) async fn lead(core: &Core, mut context: Context, write: &mut Write, answer: Answer) {
     let Write { key, new, tried, .. } = &*write;
     if let Some(times) = write.times
-        && let Err(failure) = check_not_late(core, &mut context, new, times).await
+        && let Err(failure) = check_not_late(core, &mut context, new, times, new.seen_time).await
     {
         return answer.failed(&failure);
     }
@@ -182,6 +182,12 @@ impl Leader<'_> {
                 return self.claim(proposal).await;
             }
             self.core.metrics.ballots_repeated.inc();
+            // Two near leaders would outbid each other for ever, before any far promise arrives.
+            let travel = self.core.peers.travel_time(self.context.members.homes.iter().copied());
+            if !travel.is_zero() && lessons.began_at.elapsed() > travel / 2 {
+                let pause = travel * self.core.env.random_below(300) as u32 / 100;
+                tokio::time::sleep(pause.min(self.context.time_left() / 2)).await;
+            }
         }
         let message = "other nodes kept leading writes of this key: try again".into();
         Err(failure(&self.context.view, FailureCode::Timeout, message))
@@ -216,7 +222,8 @@ impl Leader<'_> {
             .filter(|_| self.write.new.operation.if_tag() == Some(Digest::default()))
             && merged.state.visible_at(self.write.new.facts.now_ms()).next().is_none()
         {
-            let checked = check_not_late(core, &mut self.context, &self.write.new, times).await;
+            let checked =
+                check_not_late(core, &mut self.context, &self.write.new, times, latest).await;
             checked.inspect_err(|_| {
                 _ = core.replica.promises.release(self.write.key.position, ballot);
             })?;

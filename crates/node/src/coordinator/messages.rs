@@ -7,8 +7,8 @@ use std::sync::{
 
 use bytes::Bytes;
 use dynkv_proto::{
-    ChangeMap, EditMap, Failure, FullPutWith, Get, Lifetime, List, ListAll, Put, PutWith, Request,
-    Restore, Touch,
+    ChangeMap, EditMap, Failure, FullPutWith, FullTouch, Get, Lifetime, List, ListAll, Put,
+    PutWith, Request, Restore,
 };
 use tracing::{Span, debug_span};
 
@@ -124,7 +124,7 @@ impl Writes for Restore {
     }
 }
 
-impl Writes for Touch {
+impl Writes for FullTouch {
     fn envelope(&mut self) -> Envelope<'_> {
         Envelope { operation: Operation::Put, ..self.get.envelope() }
     }

@@ -12,14 +12,17 @@ use dynkv_proto::{
 };
 use dynkv_ring::NodeId;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tokio::{sync::oneshot, time::Instant};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout},
+};
 
 use crate::{
     coordinator::{
         merged_read::{MergedRead, ReplicaState},
         promises::PromiseRound,
         quorum::{Contact, Need, Quorum, Verdict},
-        request::{Context, failure, fallbacks},
+        request::{Context, FOLLOW_PAUSE, failure, fallbacks},
     },
     core::Core,
     peers::PeerError,
@@ -114,6 +117,8 @@ pub(super) struct Read<'a> {
     /// Whether a fallback held a state.
     pub(super) from_fallback: bool,
     answers: Answers<'a>,
+    /// Whether another thread reads this node's record, and no other node was asked yet.
+    awaits_own: bool,
     pub(super) errors: Vec<String>,
     /// The home replicas that have answered, with the digests of their states; `None` if a replica
     /// has no state.
@@ -163,6 +168,7 @@ impl<'a> Read<'a> {
             fallbacks: None,
             from_fallback: false,
             answers: Answers::new(),
+            awaits_own: false,
             errors: Vec::new(),
             held: BTreeMap::new(),
             without_data: BTreeSet::new(),
@@ -182,6 +188,7 @@ impl<'a> Read<'a> {
         read.quorum.asked(own);
         if core.replica.get_may_wait(key, None) {
             core.metrics.reads_elsewhere.inc();
+            read.awaits_own = place == Place::Home && round.is_none();
             read.read_own_elsewhere(own, place, epoch);
         } else {
             let answered = read.read_own(&place);
@@ -206,8 +213,24 @@ impl<'a> Read<'a> {
             let home = read.unasked.remove(at);
             read.ask(Contact { node: home, slot: home, durable: false });
         }
-        while read.verdict() == Verdict::Missed && read.ask_next(false) {}
+        while !read.awaits_own && read.verdict() == Verdict::Missed && read.ask_next(false) {}
         read
+    }
+
+    /// Waits briefly for this node's copy, and then asks the others. With its digest, they need not
+    /// read their values.
+    async fn ask_after_own(&mut self) {
+        if let Ok(Some((own, mut answered))) = timeout(HEDGE_MIN, self.answers.next()).await {
+            if let Ok((answer, ..)) = &mut answered
+                && let ReplicaAnswer::State(Some(copy)) = answer
+                && let Ok(digest) = copy.digest()
+            {
+                self.merged.set_own(digest, std::mem::take(&mut copy.state));
+                *answer = ReplicaAnswer::Same;
+            }
+            self.take(own, answered);
+        }
+        while self.verdict() == Verdict::Missed && self.ask_next(false) {}
     }
 
     /// Ends the read.
@@ -227,8 +250,7 @@ impl<'a> Read<'a> {
         Ok(marks)
     }
 
-    /// Lets another thread read this node's copy, while other replicas are asked. The answer is
-    /// treated like theirs.
+    /// Lets another thread read this node's copy. The answer arrives like that of a replica.
     fn read_own_elsewhere(&mut self, own: Contact, place: Place, epoch: u64) {
         let (core, conflict) = (self.core, self.conflict);
         let partition = self.key.partition.0;
@@ -333,6 +355,10 @@ impl<'a> Read<'a> {
 
     /// Waits for the quorum, and asks further nodes when answers fail or are late.
     pub(super) async fn until_met(&mut self) -> Result<(), Missed> {
+        if std::mem::take(&mut self.awaits_own) {
+            // Boxed, so that the future of a plain get stays small.
+            Box::pin(self.ask_after_own()).await;
+        }
         let (begun, late) = (Instant::now(), self.hedge_after());
         let (late_at, mut hedge_at) = (begun + late, begun + late.min(SILENT_AFTER));
         let (fallbacks_at, mut may_hedge) = (hedge_at + FALLBACK_DELAY, true);
@@ -349,7 +375,11 @@ impl<'a> Read<'a> {
                 }
                 Verdict::Missed => {
                     let sealed: Vec<NodeId> = self.quorum.uncounted().collect();
-                    return Err(match sealed.is_empty() || self.context.time_left().is_zero() {
+                    // A further read would time out, and blame replicas that are well.
+                    let is_last = self.context.time_left().is_zero()
+                        || !self.without_data.is_empty()
+                            && self.context.time_left() <= FOLLOW_PAUSE + late;
+                    return Err(match sealed.is_empty() || is_last {
                         true => Missed::Failed(self.missed(FailureCode::Quorum)),
                         false => Missed::Sealed(sealed),
                     });
@@ -426,6 +456,7 @@ impl<'a> Read<'a> {
         self.context.trace.add(contact.node, || match &answered {
             Err(_) if !self.core.peers.is_reachable(contact.node) => "cannot be reached".into(),
             Err(error) => format!("does not answer: {}", error.text),
+            Ok(_) if contact.node == self.core.cluster.me.id => "has read its own copy".into(),
             Ok((ReplicaAnswer::Same, ..)) => "has the same state: sends only a digest".into(),
             Ok((ReplicaAnswer::State(None), ..)) => "has nothing of the key".into(),
             Ok((ReplicaAnswer::State(Some(incoming)), ..)) => {
@@ -490,7 +521,8 @@ impl<'a> Read<'a> {
             return failure(view, code, losses::why_waiting(view, members));
         }
         let empty = self.without_data.iter();
-        let empty = empty.map(|home| format!("{home}: its disk is new and has no copy yet"));
+        let empty =
+            empty.map(|home| format!("{home}: its disk is being filled, and may lack the key"));
         let why = self.quorum.why_missed(self.errors.iter().cloned().chain(empty));
         if let Some(group) = self.quorum.unmet_group() {
             let unmet = self.context.unmet(self.core.cluster.me.id, group);

@@ -165,7 +165,7 @@ impl Context {
 
 /// How long a request waits for the next members before it tries the known ones again: a few round
 /// trips.
-const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
 
 /// Waits for the next members of a partition after some of the present ones were found `sealed`.
 /// Returns whether there is time to try again.

@@ -1,6 +1,6 @@
 //! Turns the message of a touch into an operation.
 
-use dynkv_proto::{Failure, FailureCode, Lifetime, Touch};
+use dynkv_proto::{AttemptTimes, Failure, FailureCode, FullTouch, Lifetime};
 use dynkv_state::Operation;
 
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
 pub(super) fn touch(
     core: &Core,
     context: &mut Context,
-    Touch { get, lifetime, w, .. }: &Touch,
+    FullTouch { get, lifetime, w, deadline_ms, .. }: &FullTouch,
 ) -> Result<Write, Failure> {
     let key = checked_key(&context.view, &get.bucket, &get.key)?;
     let Some(until_ms) = expiry(core, context, &get.bucket, *lifetime)? else {
@@ -34,5 +34,6 @@ pub(super) fn touch(
     })?;
     let quorum = write_quorum(core, context, &key, (*w, None, None))?;
     let write = Write::new(context, key, quorum, Operation::Touch(until_ms), 0);
-    Ok(Write { reply: Reply::Values, ..write })
+    let times = deadline_ms.map(|ms| AttemptTimes::new(ms, Some(ms)));
+    Ok(Write { reply: Reply::Values, times, ..write })
 }

@@ -56,7 +56,8 @@ pub(super) async fn coordinate(
             new.facts.merged_at_ms = core.passed_ms();
         }
         if let Some(times) = write.times {
-            Box::pin(check_not_late(core, &mut context, new, times)).await?;
+            let checked = Box::pin(check_not_late(core, &mut context, new, times, new.seen_time));
+            new.early_for = checked.await?.then_some(times);
         }
         let tried = write.tried.as_deref();
         let applied_before = !new.attempt.is_first
@@ -106,7 +107,7 @@ pub(super) async fn write_locally(
     applied_before: bool,
 ) -> Result<Written, Failure> {
     let (me, durability) = (core.cluster.me.id, local_durability(quorum));
-    // There are at most two rounds, because no write reads twice.
+    // There are at most three rounds, because no write reads twice, or asks twice.
     let error = loop {
         let place = context.place(me);
         let pending = core.replica.write_version(key, place.clone(), new.clone(), durability);
@@ -129,6 +130,10 @@ pub(super) async fn write_locally(
             }
             Err(WriteError::Unread(read)) => {
                 new.note_read(Box::pin(read_first(core, context, key, read, quorum)).await?);
+            }
+            Err(WriteError::MayBeLate(times, met)) => {
+                new.early_for = None;
+                Box::pin(check_not_late(core, context, new, times, met)).await?;
             }
             Err(error) => break error,
         }
@@ -165,7 +170,7 @@ pub(super) async fn acknowledge(
     if possible_duplicate {
         core.metrics.puts_possible_duplicate.inc();
     }
-    core.unusual_keys.note_tallies(&key.bucket, &key.key, version.receipt.tallies);
+    core.unusual_keys.note_tallies(&key.bucket, &key.key, &version.receipt);
     let to_send = version.receipt.dot.map(|dot| (version.state.clone(), version.stamp, dot));
     let reply = PendingReply {
         kind: *reply,

@@ -56,6 +56,7 @@ impl Write {
         facts.has_lives = view.buckets.has_lives(&key.bucket);
         facts.keeps_floor = facts.has_lives && view.features.is_enabled(Feature::LongHistory);
         facts.has_touches = view.features.is_enabled(Feature::Counters);
+        facts.joining = view.features.is_enabled(Feature::Sums).then(Default::default);
         let new = ToWrite::new(operation, facts);
         Write { key, quorum, new, bytes, reply: Reply::Put, times: None, tried: None }
     }

@@ -1,25 +1,27 @@
 //! A member's part in a garbage collection round.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use dynkv_proto::{
-    Digest, Failure, FailureCode, GcAskBatchReply, GcAskKeeper, GcAskKeeperReply, GcDecide,
-    GcDecideReply, GcDrop, GcDropReply, GcKey, GcPrepare, GcPrepareReply, GcVotesReply, Marks,
-    Round,
+    Digest, Failure, FailureCode, Feature, GcAskBatchReply, GcAskKeeper, GcAskKeeperReply,
+    GcDecide, GcDecideReply, GcDrop, GcDropReply, GcKey, GcPrepare, GcPrepareReply, GcVotesReply,
+    Marks, Round,
 };
 use dynkv_ring::NodeId;
+use dynkv_state::JoinStep;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use crate::{
     cluster::{View, disk::is_refilling},
     core::Core,
+    gc::steps::{step_of, with_step},
     placement::{
         losses::disk_that_may_return,
         wanted::{self, are_all_asked, has_no_records},
     },
     planted::{self, Bug},
-    record::{Key, Record, RecordAt},
+    record::{Key, Record, RecordAt, partition_of},
     replica::{
         Replica,
         garbage::record_without_garbage,
@@ -52,7 +54,7 @@ pub(crate) enum Refusal {
     Storage(#[from] StorageError),
 }
 
-/// A key of a round, with the digest of its state.
+/// A key of a round, with the digest of its state, or of its [`JoinStep`].
 pub(super) struct Candidate {
     pub(super) at: RecordAt,
     pub(super) digest: Digest,
@@ -151,6 +153,7 @@ fn prepare_within(
     if disk_that_may_return(core, &view).is_some() {
         return Err(Refusal::View);
     }
+    replica.joins.are_possible.store(view.features.is_enabled(Feature::Sums), Ordering::SeqCst);
     let targets = hint_targets(replica)?;
     let mut epochs = epochs.iter().copied();
     let votes = rounds.iter().map(|&(GcPrepare { partition, round, decided, .. }, ref keys)| {
@@ -360,8 +363,14 @@ impl Replica {
     ) -> bool {
         let Candidate { at, digest } = candidate;
         let Ok(indexed) = self.trees.indexed(tx, at) else { return false };
-        let is_it = match read_digest(tx, at) {
-            Ok(Some(held)) => held == *digest && indexed == Some(held),
+        let may_join = JoinStep::may_have(*digest);
+        let is_it = match read_record(tx, at) {
+            Ok(Some(record)) => record.digest().is_ok_and(|held| {
+                let has_step = || step_of(&record).is_some_and(|(it, _)| it.digest() == *digest);
+                indexed == Some(held) && (held == *digest || may_join && has_step())
+            }),
+            // A reset relies on finding each sum at any majority of the home replicas.
+            Ok(None) if may_join && self.configurations.holds(partition_of(&at.record)) => false,
             // A missing record that the index names is damaged, too.
             Ok(None) => indexed.is_none_or(|indexed| indexed == *digest),
             Err(StorageError::Damaged { .. }) => indexed == Some(*digest),
@@ -419,6 +428,11 @@ impl Replica {
             Err(error) => return Err(error),
         };
         let held = record.digest()?;
+        if let Some(joined) = with_step(&record, *digest) {
+            changes.compacted += 1;
+            changes.records.push(self.records.put(tx, at, Some(held), &joined)?);
+            return Ok(());
+        }
         if !is_unchanged(held, *digest) {
             return Ok(());
         }
@@ -487,10 +501,6 @@ impl Replica {
 
 fn read_record(tx: &Transaction<'_>, at: &RecordAt) -> Result<Option<Record>, StorageError> {
     tx.get(Space::Records, &at.record)?.map(Record::decode).transpose()
-}
-
-fn read_digest(tx: &Transaction<'_>, at: &RecordAt) -> Result<Option<Digest>, StorageError> {
-    read_record(tx, at)?.as_ref().map(Record::digest).transpose()
 }
 
 /// The failure that tells the issuer the reason.

@@ -25,10 +25,12 @@ pub(crate) mod answer;
 mod batch;
 mod candidates;
 mod issue;
+mod joins;
 mod member;
 mod pool;
 mod rounds;
 mod service;
+mod steps;
 #[cfg(test)]
 mod tally_tests;
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use dynkv_proto::{Feature, GcDecide, GcDrop, GcKey, GcPrepare, Round};
 use dynkv_ring::{NodeId, PartitionId};
+use dynkv_state::JoinStep;
 use futures_util::future::join_all;
 
 use crate::{
@@ -118,6 +119,17 @@ impl Rounds<'_> {
             for (attempt, marks) in attempts.zip(reply.batch.marks) {
                 if reply.refused.contains(&attempt.partition) && !attempt.keys.is_empty() {
                     attempt.abandon(self.core, Abandoned::Refused);
+                }
+                // It would get no keys, and so could not object that it lacks a sum.
+                if !member.needs_keys(attempt.partition)
+                    && self
+                        .core
+                        .configurations
+                        .members(PartitionId(attempt.partition))
+                        .homes
+                        .contains(&member.id)
+                {
+                    attempt.keys.retain(|key| !JoinStep::may_have(key.digest));
                 }
                 attempt.decided = attempt.decided.max(marks.decided);
                 attempt.round.0 = attempt.round.0.max(marks.promise.0.saturating_add(1));

@@ -164,3 +164,23 @@ fn extreme_amounts_take_further_tallies() {
     }
     assert_eq!(sum(&state, "x", 0), i128::from(i64::MAX) - 2);
 }
+
+/// Each writer follows the last one at once, and adds a further field.
+#[test]
+fn quick_restarts_do_not_fill_a_map_with_long_names() {
+    let (mut state, mut facts) = (State::default(), Facts::at(1));
+    let joining = *facts.joining.insert(Joining::default());
+    for run in 0..5 {
+        for amount in [2, -1] {
+            let change = Change::new(ChangeId::new(0, 0), Delivery::Once);
+            let names = (0..900 + run).map(|number| format!("{number:0100}"));
+            let change = names.fold(change, |change, name| change.increment(&name, amount));
+            state.write(&Operation::Change(change), &facts, Actor(run, 0)).unwrap();
+        }
+        // Every other writer runs while a member is down.
+        if let Some(step) = JoinStep::of(&state, joining).filter(|_| run % 2 == 1) {
+            step.apply(&mut state);
+        }
+    }
+    assert_eq!(sum(&state, &"0".repeat(100), 1), 5);
+}

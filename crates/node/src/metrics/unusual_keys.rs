@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use dynkv_proto::{TALLIES_MAX, Warning, WarningKind};
+use dynkv_proto::{Warning, WarningKind};
+use dynkv_state::Receipt;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -37,8 +38,8 @@ impl UnusualKeys {
     }
 
     /// Notes how many tallies a key has after a write.
-    pub(crate) fn note_tallies(&self, bucket: &str, key: &[u8], count: usize) {
-        note(&self.tallies, (bucket, key), count, TALLIES_MAX / 2);
+    pub(crate) fn note_tallies(&self, bucket: &str, key: &[u8], receipt: &Receipt) {
+        note(&self.tallies, (bucket, key), receipt.tallies, receipt.tallies_max / 2);
     }
 
     /// Warnings for operators.
@@ -52,7 +53,7 @@ impl UnusualKeys {
             Warning { kind: WarningKind::Siblings, key, text }
         });
         let tallies = recent(&self.tallies).map(|(key, count)| {
-            let text = format!("many tallies: the map {key} has {count} of at most {TALLIES_MAX}");
+            let text = format!("many tallies: the map {key} has {count}, over half of its limit");
             Warning { kind: WarningKind::Tallies, key, text }
         });
         siblings.into_iter().chain(tallies).collect()

@@ -43,7 +43,7 @@ use crate::{
 /// speak in the name of a node that is started after it.
 pub(super) struct Tasks {
     core: Arc<Core>,
-    handles: [JoinHandle<()>; 29],
+    handles: [JoinHandle<()>; 30],
 }
 
 impl Drop for Tasks {
@@ -193,6 +193,7 @@ fn spawn(
         tasks::spawn(server.admission.clone().run()),
         spawn_measured(core, Work::GarbageCollection, server.gc.clone().run()),
         spawn_measured(core, Work::GarbageCollection, server.gc.clone().run_for_crowded_maps()),
+        spawn_measured(core, Work::GarbageCollection, server.gc.clone().run_joins()),
         spawn_measured(core, Work::GarbageCollection, free_expired_values(core.clone())),
         spawn_measured(core, Work::TreeUpkeep, count_partitions(core.clone())),
         tasks::spawn(follow_quotas(core.clone())),

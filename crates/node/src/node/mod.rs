@@ -112,6 +112,7 @@ async fn prepare_store(
     // yet.
     let mut storage = open_store(data_dir, options, env)?;
     migration::migrate(&storage).await.map_err(LoadError::from)?;
+    crate::torn::note(&data_dir.store(), data_dir.boot, &storage).await.map_err(LoadError::from)?;
     if disk::is_old(&storage).map_err(LoadError::from)? {
         let carried = cluster::carried_over(&storage).map_err(LoadError::from)?;
         storage.close();
@@ -220,6 +221,12 @@ impl Node {
     /// The id of this node.
     pub fn id(&self) -> NodeId {
         self.server.core.cluster.me.id
+    }
+
+    /// For simulations, whose nodes share one monotonic clock: this node's has stood still.
+    #[doc(hidden)]
+    pub fn lose_time(&self, lost_ms: u64) {
+        self.server.core.peers.clocks.lose_time(lost_ms);
     }
 
     /// What this node tells others about itself.

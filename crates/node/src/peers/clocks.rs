@@ -165,6 +165,13 @@ impl Clocks {
         clocks.into_iter().nth_back(samples.others.div_ceil(2))
     }
 
+    /// Acts as if the monotonic clock had stood still for this long since the latest samples.
+    pub(crate) fn lose_time(&self, lost_ms: u64) {
+        let Samples { of_machine, earliest, latest, .. } = &mut *self.samples.lock();
+        let bounds = of_machine.values_mut().flat_map(|(earliest, latest)| [earliest, latest]);
+        bounds.chain(earliest).chain(latest).for_each(|ms| *ms = ms.saturating_sub(lost_ms));
+    }
+
     fn since_start_ms(&self, at: Instant) -> u64 {
         (at - self.start).as_millis() as u64
     }

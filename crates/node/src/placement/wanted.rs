@@ -41,7 +41,7 @@ pub(crate) fn wanting(view: &View, node: NodeId) -> BTreeSet<u32> {
 
 /// The nodes whose answer to a roll call this node needs before it agrees to a round.
 pub(crate) fn awaited(core: &Core, view: &View, partition: u32, list: &List) -> BTreeSet<NodeId> {
-    if !view.are_keepers_limited || core.configurations.lacks_data(partition) {
+    if !view.are_keepers_limited || core.configurations.is_no_replica(partition) {
         return BTreeSet::new();
     }
     let wanted = wanted(view, partition, &core.configurations.members(PartitionId(partition)));
@@ -63,7 +63,7 @@ pub(crate) fn are_all_asked(core: &Core, view: &View, partition: u32, epoch: u64
     marks.roles.is_enrolled(partition)
         && has_most_disks(view, &members)
         && with_fate(view, &members, Fate::Missing).next().is_none()
-        && (configurations.lacks_data(partition) || marks.lists.rely(partition, is_exact))
+        && (configurations.is_no_replica(partition) || marks.lists.rely(partition, is_exact))
         && !configurations.is_sealed(partition)
         && ([members.epoch, configurations.members(PartitionId(partition)).epoch] == [epoch; 2]
             || planted::is(Bug::RoundIgnoresEpochs))

@@ -80,6 +80,7 @@ impl RedundancyWatch {
                     && !core.replica.marks.roles.has_unlisted_data()
                     && write_durably(&*core.replica.storage, end).await.is_ok()
                 {
+                    core.configurations.note_refilled();
                     return tracing::info!("this node's disk is refilled");
                 }
             }
@@ -95,7 +96,10 @@ impl RedundancyWatch {
             Change::Other { kind, .. } => *kind == RECOVERY_CHANGE_KIND,
             _ => true,
         });
-        self.core.cluster.me.disk.wrapping_add(moves.count() as u64 + u64::from(view.layouts))
+        let me = &self.core.cluster.me;
+        // The members may remember an earlier refill of a torn disk.
+        let disk = me.disk ^ if self.core.configurations.is_torn() { me.boot << 32 } else { 0 };
+        disk.wrapping_add(moves.count() as u64 + u64::from(view.layouts))
             ^ (u64::from(is_narrow) << 63)
     }
 

@@ -1,6 +1,6 @@
 //! The maps for which garbage collection should not wait for its next pass.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::atomic::AtomicBool};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 /// Limit for the crowded maps noted. Their next change notes the others again.
 const NOTED_MAX: usize = 256;
 
-/// Keys of maps with many changes that a round could forget.
+/// Keys of maps that need a round.
 #[derive(Default)]
 pub(crate) struct Crowded {
     records: Mutex<BTreeSet<Bytes>>,
@@ -28,4 +28,13 @@ impl Crowded {
     pub(crate) fn take(&self) -> BTreeSet<Bytes> {
         std::mem::take(&mut self.records.lock())
     }
+}
+
+/// What a replica knows about joins of tallies.
+#[derive(Default)]
+pub(crate) struct Joins {
+    /// The maps with a [`JoinStep`](dynkv_state::JoinStep).
+    pub(crate) due: Crowded,
+    /// Whether this run has voted with the feature `sums`. A waiting write may not know of it.
+    pub(crate) are_possible: AtomicBool,
 }

@@ -60,7 +60,7 @@ impl Replica {
                 done(result.map(|()| epoch).map_err(MergeError::from));
             })
         });
-        self.storage.submit(durability, apply)
+        self.storage.submit_reading(&key.record, durability, apply)
     }
 
     /// Merges `incoming` into the record of `key`, and waits until that is written. Returns the

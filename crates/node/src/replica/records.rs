@@ -129,9 +129,15 @@ impl Records {
         new: &NewRecord,
     ) -> Result<RecordChange, StorageError> {
         let summary = RecordSummary { digest: new.record.digest()?, garbage: new.garbage };
-        let change = self.put_digest(tx, at, old, summary);
+        // The tree still counts a record that the disk has lost. The sizes may, too.
+        let lost = if old.is_none() { self.trees.indexed(tx, at).ok().flatten() } else { None };
+        let change = self.put_digest(tx, at, old.or(lost), summary);
         tx.put(Space::Records, at.record.clone(), new.record.encode());
-        self.sizes.change(&at.record, new.replaced.as_ref(), &new.weight);
+        self.sizes.change(
+            &at.record,
+            new.replaced.as_ref().filter(|_| lost.is_none()),
+            &new.weight,
+        );
         Ok(change)
     }
 

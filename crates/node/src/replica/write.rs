@@ -7,9 +7,10 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use dynkv_proto::{Actor, Conflict, Stamp, State};
+use dynkv_proto::{Actor, AttemptTimes, Conflict, Stamp, State};
 use dynkv_state::{
-    Applied, Decision, Effect, Facts, Merged, Operation, Receipt, Writer, forgettable_changes,
+    Applied, Decision, Effect, Facts, JoinStep, Merged, Operation, Receipt, Writer,
+    forgettable_changes,
 };
 use dynkv_vclock::{CausalContext, HybridTime};
 use tokio::{sync::oneshot, time::Instant};
@@ -50,13 +51,23 @@ pub(crate) struct ToWrite {
     pub(crate) seen_time: HybridTime,
     /// The time for its timestamp, taken before the attempt was found not to be late.
     pub(crate) wall_ms: u64,
+    /// The moments of an attempt that has looked too early to ask for its repetition.
+    pub(crate) early_for: Option<AttemptTimes>,
 }
 
 impl ToWrite {
     /// The first attempt of an operation.
     pub(crate) fn new(operation: Operation, facts: Facts) -> ToWrite {
         let (operation, attempt) = (Arc::new(operation), Attempt { number: 0, is_first: true });
-        ToWrite { operation, facts, attempt, permit: None, seen_time: HybridTime::MIN, wall_ms: 0 }
+        ToWrite {
+            operation,
+            facts,
+            attempt,
+            permit: None,
+            seen_time: HybridTime::MIN,
+            wall_ms: 0,
+            early_for: None,
+        }
     }
 
     /// Notes that the other replicas were asked for their copies.
@@ -145,7 +156,7 @@ impl Replica {
                 drop(written_sender.send(result));
             })
         });
-        self.storage.submit(durability, apply)?;
+        self.storage.submit_reading(&key.record, durability, apply)?;
         Ok(PendingWrite { version, written, decided })
     }
 
@@ -220,6 +231,7 @@ impl Replica {
             }
             Decision::Write(plan) => plan,
         };
+        self.check_early(&request, &state)?;
         self.begin_write(&request, found)?;
         let actor = before.and_then(|record| record.local_actor);
         let (mut writer, weight) =
@@ -228,6 +240,14 @@ impl Replica {
             true => simpler_rules::apply(state, operation, *facts, actor, &mut writer),
             false => state.apply(plan, &mut writer),
         };
+        // A full map may wait for a join.
+        let has_step = |joining| match &applied {
+            Ok(it) => it.receipt.tallies > 0 && JoinStep::of(&it.state, joining).is_some(),
+            Err(_) => operation.is_once(),
+        };
+        if facts.joining.is_some_and(has_step) {
+            self.joins.due.note(&at.record);
+        }
         let Applied { state, encoded, receipt, .. } = applied.map_err(refused)?;
         if let Some(quota) = self.records.sizes.quota(&at.record)
             && let Err(over) = quota.check(&weight, &Weight::of(&state))
@@ -242,6 +262,9 @@ impl Replica {
     fn add_facts(&self, at: &RecordAt, found: Option<&Bytes>, request: &mut ToWrite) {
         let (facts, put_id) = (&mut request.facts, request.operation.put_id());
         facts.floor_ms = self.marks.promised(partition_of(&at.record)).floor_ms();
+        if self.joins.are_possible.load(Ordering::SeqCst) {
+            facts.joining.get_or_insert_default();
+        }
         facts.earlier_attempt = put_id.and_then(|id| self.put_ids().dot(id));
         // With the time of its first ballot, the version would lose against a rival that no replica
         // here has seen yet. So a conditional retry writes it again, if it is still alone.
@@ -249,6 +272,19 @@ impl Replica {
             && request.permit.as_ref().zip(found).is_some_and(|(permit, found)| {
                 self.promises.sole_writer(permit.position, found, true) == put_id
             });
+    }
+
+    /// Stops an attempt that would get a timestamp from after its possible repetition.
+    fn check_early(&self, request: &ToWrite, state: &State) -> Result<(), WriteError> {
+        let Some(times) = request.early_for else { return Ok(()) };
+        let mut met = state.latest_time();
+        if request.facts.conflict == Conflict::Lww {
+            met = met.max(self.clock.lock().last());
+        }
+        match met.wall_ms() < times.repeat_after_ms {
+            true => Ok(()),
+            false => Err(WriteError::MayBeLate(times, met)),
+        }
     }
 
     /// Refuses a put that a later attempt or another leader has overtaken.

@@ -1,7 +1,8 @@
 //! Why a replica has not carried out a write.
 
-use dynkv_proto::FailureCode;
+use dynkv_proto::{AttemptTimes, FailureCode};
 use dynkv_state::{MapError, ReadFirst, Refusal};
+use dynkv_vclock::HybridTime;
 use thiserror::Error;
 
 use crate::{
@@ -29,6 +30,9 @@ pub(crate) enum WriteError {
     /// The coordinator asks other replicas for their copies, and tries again.
     #[error("this node lacks what other replicas may have: try again")]
     Unread(ReadFirst),
+    /// The coordinator asks other replicas for a repetition, and tries again.
+    #[error("this node has a write from after a possible repetition: try again")]
+    MayBeLate(AttemptTimes, HybridTime),
     #[error("this node does not hold partition {partition} any more")]
     NotHeld { partition: u32 },
     #[error("this node keeps hints for the home replicas of this key: {0}")]
@@ -56,7 +60,9 @@ impl From<HintError> for WriteError {
 fn command_for(refusal: &Refusal) -> &'static str {
     match refusal {
         Refusal::Map(MapError::Bytes { .. }) => " value_bytes_max with `dyn bucket set`",
-        Refusal::Map(MapError::Entries(_) | MapError::Changes | MapError::NoTime)
+        Refusal::Map(
+            MapError::Tallies(_) | MapError::Entries(_) | MapError::Changes | MapError::NoTime,
+        )
         | Refusal::ExpiredBytes { .. } => " (see `dyn status`)",
         _ => "",
     }
@@ -78,7 +84,7 @@ impl WriteError {
                     FailureCode::SiblingLimit
                 }
                 Refusal::ContextLimit { .. } => FailureCode::TooLarge,
-                Refusal::Forgotten => FailureCode::Context,
+                Refusal::Forgotten | Refusal::Joined => FailureCode::Context,
                 Refusal::ExpiredBytes { .. } => FailureCode::Quorum,
                 Refusal::Condition => FailureCode::Condition,
                 Refusal::Counter => FailureCode::Overloaded,
@@ -90,7 +96,9 @@ impl WriteError {
                 Refusal::Map(_) => FailureCode::MapFull,
                 _ => FailureCode::Invalid,
             },
-            WriteError::Unread(_) | WriteError::Unpromised => FailureCode::Stale,
+            WriteError::Unread(_) | WriteError::MayBeLate(..) | WriteError::Unpromised => {
+                FailureCode::Stale
+            }
             WriteError::Quota { .. } => FailureCode::Quota,
             WriteError::Superseded => FailureCode::NoAnswer,
             WriteError::NotHeld { .. } => FailureCode::NotHome,

@@ -134,7 +134,7 @@ impl Server {
             CHANGE_MAP, Connect, Data => self.coordinate::<ChangeMap>(from, frame, responder),
             RESTORE, Administer, Data => self.coordinate::<proto::Restore>(from, frame, responder),
             EDIT_MAP, Connect, Counters => self.coordinate::<EditMap>(from, frame, responder),
-            TOUCH, Connect, Counters => self.coordinate::<proto::Touch>(from, frame, responder),
+            TOUCH, Connect, Counters => self.coordinate::<proto::FullTouch>(from, frame, responder),
             CLOCK, Connect, Data => inline(frame, responder, |Clock { partition }| {
                 Ok(bare(self.coordinator.clock(partition)))
             }),

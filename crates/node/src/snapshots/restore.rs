@@ -186,7 +186,8 @@ fn restore(
         (identity.node, identity.disk) = (node.to_string(), env.random().max(1));
     }
     let set = Some(reader.header.set).filter(|set| *set != 0 && new_disk.is_none());
-    let format = if set.is_some() { data_dir::FORMAT } else { data_dir::FORMAT_OF_COUNTERS };
+    let format =
+        if set.is_some() { data_dir::FORMAT_OF_PARTS } else { data_dir::FORMAT_OF_COUNTERS };
     identity.format = identity.format.max(format);
     let mut restored = Restored {
         node: identity.node.clone(),

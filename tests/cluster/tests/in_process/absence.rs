@@ -1,7 +1,11 @@
-//! The gateway while all home replicas of a key are down.
+//! Keys whose absence no running home replica can confirm.
 
 use dynkv_net::Role;
-use dynkv_tests::{cluster::Cluster, http::start_gateway};
+use dynkv_tests::{
+    cluster::{Cluster, id},
+    http::start_gateway,
+    wait::eventually,
+};
 
 use crate::gateway_data::expect;
 
@@ -41,4 +45,34 @@ async fn logout_is_not_done_and_the_next_login_survives() {
     }
     cluster.wait_until_drained().await;
     assert_eq!(expect(at, 200, "GET kv/b/k?r=3&pr=3&timeout=20s", "").await.text(), "second");
+}
+
+/// A put may have been only in the lost part of the journal of n1, and on n2.
+#[tokio::test]
+#[ignore = "`.ci/run clusters`"]
+async fn store_with_an_unreadable_journal_page_is_refilled() {
+    let mut cluster = Cluster::start(3).await;
+    let (client, [n1, n2, n3]) = (cluster.client(Role::Admin).await, ["n1", "n2", "n3"].map(id));
+    client.put("b", "old", "v").w(3).await.unwrap();
+    let tear = async |cluster: &mut Cluster, node| {
+        std::fs::write(cluster.data_dir(node).join("store/0.torn-9.unreadable"), "").unwrap();
+        cluster.restart_in_place(node).await;
+    };
+    cluster.stop(n2).await;
+    cluster.stop(n1).await;
+    tear(&mut cluster, n1).await;
+    eventually("older keys are served", async || client.get("b", "old").await.ok()).await;
+    assert!(client.get("b", "new").await.is_err());
+    let problems = dynkv_admin::problems::report(&client).await.problems;
+    let torn = problems.iter().find(|it| it.code == "torn_journal");
+    assert!(torn.is_some_and(|it| it.text.contains("store/0.torn-9.")), "{problems:?}");
+
+    // The same on all nodes needs no operator.
+    cluster.stop(n3).await;
+    for node in [n2, n3] {
+        tear(&mut cluster, node).await;
+    }
+    let read =
+        eventually("all are refilled", async || client.get("b", "new").r(3).pr(3).await.ok());
+    assert!(read.await.is_absent());
 }

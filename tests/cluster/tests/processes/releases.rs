@@ -18,11 +18,11 @@ use crate::{DYN, fleet::Fleet, survival::runtime};
 const RELEASES: [&str; 5] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"];
 
 /// The fixtures that a checkout has written between two releases.
-const FORMATS: [&str; 5] = ["format-2", "format-3", "format-4", "format-5", "format-6"];
+const FORMATS: [&str; 6] = ["format-2", "format-3", "format-4", "format-5", "format-6", "format-7"];
 
 /// The format of a fixture's data directories. It also tells what they contain: from 2 on the
 /// traces of recoveries, from 3 on blob files, from 4 on expiring values and maps, and from 5 on
-/// lives, tallies, and touched and hollow versions.
+/// lives, tallies, and touched and hollow versions. Format 7 has sums of tallies.
 fn format_of(fixture: &str) -> u64 {
     match fixture {
         "0.1.0" | "0.1.1" => 1,
@@ -272,6 +272,14 @@ fn data_directories_open_whole(fixtures: &[&str]) {
             let ended = format!("logins/ended-{name}");
             fleet.run(&["put", &ended, "late", "--context", &context]).ok();
             fleet.run(&["get", &ended]).fails(1, "does not exist");
+        }
+        for key in ["views/joined", "views/joining"].into_iter().filter(|_| format >= 7) {
+            assert_eq!(fleet.run(&["counter", "add", key, "1"]).ok(), "6\n");
+            runtime().block_on(eventually("the tallies are joined", async || {
+                (report(&fleet, &["get", key])["siblings"].as_array()?.len() == 3).then_some(())
+            }));
+            fleet.run(&["counter", "reset", key]).ok();
+            assert_eq!(fleet.run(&["counter", "get", key]).ok(), "0\n");
         }
 
         let cart = all.iter().find(|key| key["bucket"] == "carts").unwrap();

@@ -445,6 +445,9 @@ fn messages_keep_their_numbers_and_bytes() {
     let (full, times) = (&mut Source::default(), AttemptTimes::new(1, Some(2)));
     message(&mut pins, "FullPutWith", FullPutWith::new(Sample::sample(full), Some(times)));
     message(&mut pins, "FullReplicaPut", FullReplicaPut::unpromised(Sample::sample(full)));
+    let mut touch = FullTouch::new(Sample::sample(full), Lifetime::ForMs(1));
+    touch.deadline_ms = Some(2);
+    message(&mut pins, "FullTouch", touch);
     message(&mut pins, "RollCallReply", RollCallReply { denied: vec![(1, Round(2, 3))] });
     message(&mut pins, "GcAskKeeper", GcAskKeeper { view: Digest(1), rounds: vec![(2, 3)] });
     let batch = GcAskBatchReply::new(Vec::new(), 1, vec![2]);

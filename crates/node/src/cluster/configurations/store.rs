@@ -12,6 +12,7 @@ use dynkv_ring::{NodeId, PartitionId};
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::{
+    cluster::disk::{REFILLING, TORN},
     cluster::{
         configurations::cell::{Cell, Members, Stored, founded, founding_ring},
         view::View,
@@ -42,6 +43,8 @@ pub(super) struct State {
     pub(super) loaded: BTreeMap<u32, Stored>,
     /// This node's first disk.
     pub(super) first_disk: Option<u64>,
+    /// Whether the disk may lack writes that it has acknowledged, until it is refilled.
+    is_torn: bool,
     /// The nodes of this node's region, once the regions are ready.
     pub(super) near: BTreeSet<NodeId>,
     /// Nodes that have confirmed, since this run began, that they know no later disk of this node.
@@ -89,7 +92,8 @@ impl Configurations {
                 reason: "the configuration of a partition".into(),
             });
         }
-        let state = RwLock::new(State { loaded, ..State::default() });
+        let is_torn = storage.get(Space::Meta, &REFILLING)?.is_some_and(|mark| mark == TORN);
+        let state = RwLock::new(State { loaded, is_torn, ..State::default() });
         Ok(Configurations { storage, me, disk, state, changed: ChangeNotifier::default() })
     }
 
@@ -238,9 +242,25 @@ impl Configurations {
 
     /// The epoch at which this node serves reads of a partition that begin now. [`Stamp::NO_EPOCH`]
     /// if it serves none, for example because it is sealed, and [`Stamp::LACKS_DATA`] if it is no
-    /// replica.
+    /// replica, or its journal was torn.
     pub(crate) fn serving(&self, partition: u32) -> u64 {
-        self.serving_unless(partition, planted::is(Bug::NoSealOnReads))
+        match self.is_torn() {
+            true => Stamp::LACKS_DATA,
+            false => self.serving_unless(partition, planted::is(Bug::NoSealOnReads)),
+        }
+    }
+
+    pub(crate) fn is_torn(&self) -> bool {
+        self.state().is_torn
+    }
+
+    pub(crate) fn note_refilled(&self) {
+        self.state.write().is_torn = false;
+    }
+
+    /// Whether the configuration of a partition does not name this node's disk.
+    pub(crate) fn is_no_replica(&self, partition: u32) -> bool {
+        self.serving_writes(partition) == Stamp::LACKS_DATA
     }
 
     /// Whether this node may lack keys of a partition, because it is no replica or has a new disk.
