@@ -276,6 +276,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
             Some(crate::data::delete_wins_for_ever)
         }
         Bug::DeadlineIgnored => Some(crate::data::attempts_arrive_after_their_deadline),
+        Bug::StoppedClockTrusted => Some(crate::data::attempts_arrive_after_a_pause),
         Bug::RepetitionNotSought => Some(crate::data::attempts_arrive_after_an_early_repetition),
         Bug::TimeIgnoresContext => Some(crate::data::wrong_clocks_write_in_turn),
         Bug::BallotOfOwnClock => Some(crate::data::promise_is_lost_between_ballots),
@@ -304,6 +305,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::FreedByHeardClocks => Some(crate::data::minority_of_clocks_frees_nothing),
         Bug::HollowBeatsTouch => Some(crate::data::touched_copy_fills_hollow_ones),
         Bug::HollowIsTouched => Some(crate::data::touch_leaves_hollow_copies_alone),
+        Bug::TalliesNeverJoined => Some(crate::data::busy_counter_is_joined),
         Bug::TallyOutlivesRound => Some(crate::data::tally_ends_with_its_round),
         Bug::TalliesCountFromOne => Some(crate::data::old_client_removes_one_field),
         Bug::WatchLogIdReused | Bug::WatchLogOfEarlierRun => {
@@ -348,9 +350,9 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::EnrolmentLeavesRound => Some(keeper_races::enrolment_precedes_a_decision),
         Bug::FormerPromiseForgotten => Some(keeper_races::only_a_former_keeper_has_agreed),
         Bug::NewDiskDenies | Bug::NewDiskAgrees => Some(keeper_races::new_disk_is_asked),
-        Bug::MapKeepsEveryId => Some(|seed| {
-            Row { fault: Fault::Killed, layout: Layout::Unrelated, seed }.check(Operation::Map)
-        }),
+        Bug::MapKeepsEveryId => {
+            Some(|seed| Row::new(Fault::Killed, Layout::Unrelated, seed).check(Operation::Map))
+        }
         _ => None,
     }
 }

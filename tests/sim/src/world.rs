@@ -414,6 +414,14 @@ impl World {
         self.log.note(format!("{} {now}", self.hosts[index].id));
     }
 
+    /// Takes a time off both clocks of a host, as a pause of its virtual machine does. Timers that
+    /// are running still end on time.
+    pub fn stop_clocks(&self, index: usize, lost_ms: u64) {
+        self.node(index).inspect(|node| node.lose_time(lost_ms));
+        let skew_ms = self.hosts[index].skew_ms.load(Ordering::Relaxed);
+        self.set_skew(index, skew_ms - lost_ms.cast_signed());
+    }
+
     /// The clock from which those of the hosts may differ.
     pub fn true_clock(&self) -> TrueClock {
         TrueClock(self.start)

@@ -53,7 +53,7 @@ fn cluster_is_founded_once() {
 /// A cell is right only if no request has waited for more than 300 ms.
 #[test]
 fn paused_member_delays_no_request() {
-    let row = Row { fault: sick::Fault::Paused, layout: Layout::Home, seed: 1 };
+    let row = Row::new(sick::Fault::Paused, Layout::Home, 1);
     let cells = row.run(&[Operation::Get, Operation::Put]);
     assert!(matches!(cells[..], [Cell::Right { .. }, Cell::Right { .. }]), "{cells:?}");
 }

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use dynkv_client::{Error, Fetched, MapContext, Stored};
-use dynkv_proto::{ChangeId, Element, FailureCode, Outcome};
+use dynkv_client::{Error, Fetched, MapContext, Sibling, Stored};
+use dynkv_proto::{ChangeId, Element, FailureCode, Outcome, parse_dot};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -135,6 +135,11 @@ impl Edit {
     }
 }
 
+/// The increment of a field with this number. Each sum tells of which increments it consists.
+pub(super) fn increment(bit: u32) -> i64 {
+    if bit % 3 == 1 { -1 << bit } else { 1 << bit }
+}
+
 /// A value, an element, or one of the increments of a tally, in the answer to a get.
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
@@ -148,12 +153,29 @@ pub(super) struct Seen {
 impl Seen {
     pub(super) fn all(fetched: &Fetched) -> Vec<Seen> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        // A sum and its offset cancel each other, so the tallies of a field are added up first.
+        let group = |it: &Sibling| {
+            let is_tally = parse_dot(&it.dot).is_some_and(|dot| dot.actor.is_tally());
+            Some((it.element.clone().filter(|_| is_tally)?.field, it.expires_ms))
+        };
+        let mut sums = BTreeMap::<_, i64>::new();
+        for sibling in &fetched.siblings {
+            if let Some((group, element)) = group(sibling).zip(sibling.element.as_ref()) {
+                *sums.entry(group).or_default() += element.amount;
+            }
+        }
         let all = fetched.siblings.iter().flat_map(|sibling| {
             let names = match &sibling.element {
                 None => vec![text(&sibling.value)],
                 Some(Element { field, value: None, amount }) => {
-                    let powers = (0..63).map(|bit| 1 << bit).filter(|it| amount.abs() & it != 0);
-                    powers.map(|power| format!("{field}{:+}", amount.signum() * power)).collect()
+                    let mut rest =
+                        group(sibling).map_or(*amount, |it| sums.remove(&it).unwrap_or(0));
+                    let mut names = Vec::new();
+                    while let bit @ ..62 = rest.trailing_zeros() {
+                        names.push(format!("{field}{:+}", increment(bit)));
+                        rest -= increment(bit);
+                    }
+                    names
                 }
                 Some(Element { field, .. }) if sibling.value.is_empty() => {
                     vec![format!("{field}@{}", sibling.put_id)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dynkv_client::{Client, Put};
 use dynkv_proto::{AttemptTimes, BucketDeleteWins, PutId};
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -54,9 +54,21 @@ async fn values(client: &Client, bucket: &str, key: &'static str) -> String {
     values.collect::<Vec<_>>().join(" ")
 }
 
+/// What happens between the later writes and the first attempts.
+#[derive(PartialEq)]
+enum Meanwhile {
+    Nothing,
+    AllRestart,
+    ClocksStop,
+}
+
 /// One node misses the repetitions and the later writes. Then its gateway gets the first attempts,
 /// whose deadlines pass after `deadline`.
-async fn deliver_late(seed: u64, deadline: Duration, restarts: bool) -> Result<(), Violation> {
+async fn deliver_late(
+    seed: u64,
+    deadline: Duration,
+    meanwhile: Meanwhile,
+) -> Result<(), Violation> {
     let mut stage = stage(seed).await;
     let [late, well] = [0, 1].map(|offset| (seed as usize + offset) % 3);
     let [gateway, other] = [late, well].map(|at| stage.clients[at].clone());
@@ -73,15 +85,19 @@ async fn deliver_late(seed: u64, deadline: Duration, restarts: bool) -> Result<(
         };
         later.expect("two nodes");
     }
-    for node in (0..3).filter(|_| restarts) {
+    for node in (0..3).filter(|_| meanwhile == Meanwhile::AllRestart) {
         stage.world.stop(node).await;
         stage.world.start(node);
     }
     stage.heal().await;
     stage.separate(late, well).await;
-    for (id, (key, bucket, _)) in (1..).zip(KEYS) {
-        drop(attempt(&gateway, bucket, key).await.put_id(PutId(id)).attempt_times(times).await);
+    let attempts = join_all(KEYS.map(|(key, bucket, _)| attempt(&gateway, bucket, key))).await;
+    gateway.learn_time().await;
+    if meanwhile == Meanwhile::ClocksStop {
+        stage.world.stop_clocks(late, stage.world.true_clock().ms_at(Instant::now()) - sent_ms);
     }
+    let send = |(id, put): (u128, Put)| put.put_id(PutId(id)).attempt_times(times).into_future();
+    join_all((1..).zip(attempts).map(send)).await;
     stage.heal().await;
     for (key, bucket, deletes) in KEYS {
         let found = format!("{key}: {}", values(&other, bucket, key).await);
@@ -95,7 +111,7 @@ async fn deliver_late(seed: u64, deadline: Duration, restarts: bool) -> Result<(
 /// # Errors
 /// One of them is carried out.
 pub fn attempts_arrive_after_their_deadline(seed: u64) -> Result<(), Violation> {
-    simulate(deliver_late(seed, 5 * SECOND, true))
+    simulate(deliver_late(seed, 5 * SECOND, Meanwhile::AllRestart))
 }
 
 /// The attempts were repeated early, and arrive before their deadline.
@@ -103,7 +119,35 @@ pub fn attempts_arrive_after_their_deadline(seed: u64) -> Result<(), Violation> 
 /// # Errors
 /// One of them is carried out.
 pub fn attempts_arrive_after_an_early_repetition(seed: u64) -> Result<(), Violation> {
-    simulate(deliver_late(seed, 100 * SECOND, false))
+    simulate(deliver_late(seed, 100 * SECOND, Meanwhile::Nothing))
+}
+
+/// The clocks of the coordinator have stood still since the attempts were sent.
+///
+/// # Errors
+/// One of them is carried out.
+pub fn attempts_arrive_after_a_pause(seed: u64) -> Result<(), Violation> {
+    simulate(deliver_late(seed, 100 * SECOND, Meanwhile::ClocksStop))
+}
+
+/// A touch is held back while the clocks of its coordinator stand still, and the key is put anew.
+///
+/// # Errors
+/// The touch prolongs the new value.
+pub fn touch_arrives_after_a_pause(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let stage = stage(seed).await;
+        stage.separate(0, 1).await;
+        let sent_ms = stage.world.true_clock().ms_at(Instant::now());
+        sleep(2 * SECOND).await;
+        stage.clients[1].put("plain", "k", "v").ttl(60 * SECOND).await.expect("two nodes");
+        stage.world.stop_clocks(0, stage.world.true_clock().ms_at(Instant::now()) - sent_ms);
+        let touch = stage.clients[0].touch("plain", "k", 3_600 * SECOND);
+        drop(touch.attempt_times(AttemptTimes::new(0, Some(sent_ms + 1_000))).await);
+        sleep(60 * SECOND).await;
+        stage.heal().await;
+        expect(NO_LATE_ATTEMPT, values(&stage.clients[1], "plain", "k").await, "")
+    })
 }
 
 /// A node whose clock is ahead writes a key. Then one whose clock is behind, and which has missed

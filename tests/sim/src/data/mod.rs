@@ -8,6 +8,7 @@ mod check;
 mod draw;
 mod fields;
 mod hollow;
+mod joins;
 mod journal;
 mod late;
 mod leaders;
@@ -36,10 +37,12 @@ pub use self::{
         expired_bytes_go_while_a_member_is_sick, minority_of_clocks_frees_nothing,
         touch_leaves_hollow_copies_alone, touched_copy_fills_hollow_ones,
     },
+    joins::{busy_counter_is_joined, counters_outlast_restarts},
     journal::Journal,
     late::{
-        attempts_arrive_after_an_early_repetition, attempts_arrive_after_their_deadline,
-        promise_is_lost_between_ballots, wrong_clocks_write_in_turn,
+        attempts_arrive_after_a_pause, attempts_arrive_after_an_early_repetition,
+        attempts_arrive_after_their_deadline, promise_is_lost_between_ballots,
+        touch_arrives_after_a_pause, wrong_clocks_write_in_turn,
     },
     leaders::{LeaderFault, leader_fails, leader_is_nearly_full},
     logout::{delete_wins_for_ever, logout_outlasts_its_edits},

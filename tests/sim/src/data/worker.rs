@@ -209,9 +209,8 @@ impl Worker {
         let count = journal.of(key).increments.entry(field.into()).or_default();
         let bit = std::mem::replace(count, *count + 1);
         drop(journal);
-        let sign = if self.random.random_bool(0.3) { -1 } else { 1 };
         match bit < INCREMENTS_MAX {
-            true => Edit::Increment(field.into(), sign << bit),
+            true => Edit::Increment(field.into(), super::journal::increment(bit)),
             false => Edit::Assign(field.into(), self.serial()),
         }
     }

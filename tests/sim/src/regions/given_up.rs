@@ -148,6 +148,11 @@ pub fn third_party_meets_both_sides(seed: u64) -> Verdict {
         }
         sleep(SETTLE).await;
         stage.world.network.clear();
+        // Its exchanges with both sides then overlap.
+        stage
+            .world
+            .network
+            .slow_down(stage.world.hosts[6].address.ip(), Duration::from_millis(300));
         stage.world.start(6);
         sleep(2 * SETTLE).await;
         stage.stays_split(Quorum::Remote).await

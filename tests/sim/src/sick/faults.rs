@@ -16,6 +16,9 @@ const HOUR_MS: i64 = 3_600_000;
 /// A restarting node is down for the first time, and then runs for the second.
 pub(super) const RESTARTS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 
+/// The duration of a slow read.
+const SLOW_READ: Duration = Duration::from_millis(200);
+
 /// The sickness of the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Fault {
@@ -39,6 +42,8 @@ pub enum Fault {
     DiskHangs,
     /// Its disk is ten times slower.
     DiskSlow,
+    /// Half of the reads of all disks take 200 ms.
+    ReadsSlow,
     /// Its clock is an hour ahead.
     ClockAhead,
     /// Its clock is an hour behind.
@@ -60,8 +65,12 @@ pub enum Layout {
     Unrelated,
     /// It is one of three hosts with two nodes each.
     Host,
-    /// It is one of two regions with three nodes each, and is cut off. Buckets have the quorum
-    /// `local`. With `restarting`, the nodes of the clients' region also restart in turn.
+    /// It is one of three nodes in the clients' region. A second region is 80 ms away.
+    Near,
+    /// It is one of the three nodes of that second region.
+    Far,
+    /// It is the whole second region, which is cut off. With `restarting`, the nodes of the
+    /// clients' region also restart in turn.
     Region,
     /// It is one of twelve hosts, so that each partition has only nine keepers.
     Large,
@@ -74,9 +83,13 @@ impl Layout {
             Layout::Home => (3, 3),
             Layout::Unrelated => (5, 5),
             Layout::Host => (6, 3),
-            Layout::Region => (6, 6),
+            Layout::Near | Layout::Far | Layout::Region => (6, 6),
             Layout::Large => (12, 12),
         }
+    }
+
+    pub(super) fn has_regions(self) -> bool {
+        matches!(self, Layout::Near | Layout::Far | Layout::Region)
     }
 
     /// Whether the table has a row for this fault.
@@ -160,6 +173,7 @@ impl Fault {
                 let Speed { commit, sync } = Speed::USUAL;
                 disk.set_speed(Speed { commit: commit * 10, sync: sync * 10 });
             }
+            Fault::ReadsSlow => world.hosts.iter().for_each(|it| it.disk.set_reads_wait(SLOW_READ)),
             Fault::ClockAhead => world.set_skew(node, HOUR_MS),
             Fault::ClockBehind => world.set_skew(node, -HOUR_MS),
             Fault::FarBehind => world.start(node),

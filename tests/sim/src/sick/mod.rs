@@ -3,6 +3,7 @@
 //! The result is a table. Each row is one simulated cluster with one [`Fault`]. In it, all
 //! [`Operation`]s repeat side by side, from shortly before the fault until long into it.
 
+mod excuses;
 mod faults;
 mod operator;
 mod probe;
@@ -14,6 +15,7 @@ use std::fmt;
 
 use clap::{Args, ValueEnum};
 use dynkv_node::planted::{Bug, plant};
+use dynkv_proto::Quorum;
 
 pub use self::{
     faults::{Fault, Layout},
@@ -31,6 +33,9 @@ pub struct Sick {
     /// Only these places of the sick member.
     #[arg(long, value_delimiter = ',')]
     pub layout: Vec<Layout>,
+    /// Only these quorums.
+    #[arg(long, value_delimiter = ',', default_value = "none,majority,local,remote")]
+    pub quorum: Vec<Quorum>,
     /// Only these operations.
     #[arg(long, value_delimiter = ',')]
     pub operation: Vec<Operation>,
@@ -59,10 +64,13 @@ impl Sick {
     /// Runs the chosen rows.
     pub fn run(&self) -> Table {
         let (operations, seed) = (chosen(&self.operation), self.seed);
-        let of_layout =
-            |layout| chosen(&self.fault).into_iter().map(move |fault| Row { fault, layout, seed });
-        let mut rows: Vec<Row> = chosen(&self.layout).into_iter().flat_map(of_layout).collect();
-        rows.retain(|row| row.layout.has(row.fault));
+        let mut rows = Vec::new();
+        for layout in chosen(&self.layout) {
+            for &quorum in &self.quorum {
+                let faults = chosen(&self.fault).into_iter().filter(|it| layout.has(*it));
+                rows.extend(faults.map(|fault| Row { fault, layout, quorum, seed }));
+            }
+        }
         let rows = in_parallel(&rows, cores(), |row| {
             plant(self.bug);
             let filter = self.log.as_deref().unwrap_or_default();
@@ -84,12 +92,12 @@ impl Table {
     /// Describes each cell that has failed, with the arguments that repeat it.
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
-        for (Row { fault, layout, seed }, cells) in &self.rows {
+        for (Row { fault, layout, quorum, seed }, cells) in &self.rows {
             for (operation, cell) in self.operations.iter().zip(cells) {
                 if let Cell::Failed(what) = cell {
                     let (fault, layout, operation) = (name(fault), name(layout), name(operation));
                     failures.push(format!(
-                        "{operation}: {what} (--fault {fault} --layout {layout} --seed {seed})"
+                        "{operation}: {what} (--fault {fault} --layout {layout} --quorum {quorum} --seed {seed})"
                     ));
                 }
             }
@@ -102,20 +110,30 @@ impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<String> = self.operations.iter().map(name).collect();
         let mut line = |first: String, cells: Vec<String>| {
-            write!(f, "{first:<24}")?;
+            write!(f, "{first:<34}")?;
             for (cell, name) in cells.iter().zip(&names) {
                 write!(f, " {cell:>0$}", name.len().max(5))?;
             }
             writeln!(f)
         };
         line(String::new(), names.clone())?;
+        let mut reasons = Vec::new();
+        let letter = |at: usize| format!("({})", char::from(b'a' + at as u8));
         for (row, cells) in &self.rows {
-            let first = format!("{} {}", name(&row.layout), name(&row.fault));
-            line(first, cells.iter().map(ToString::to_string).collect())?;
+            let text = |cell: &Cell| {
+                let Cell::Skipped(reason) = *cell else { return cell.to_string() };
+                let at = reasons.iter().position(|it| *it == reason).unwrap_or(reasons.len());
+                reasons.extend((at == reasons.len()).then_some(reason));
+                letter(at)
+            };
+            let first = format!("{} {} {}", name(&row.layout), row.quorum, name(&row.fault));
+            line(first, cells.iter().map(text).collect())?;
+        }
+        for (at, reason) in reasons.into_iter().enumerate() {
+            writeln!(f, "{} is not judged: {reason}.", letter(at))?;
         }
         writeln!(f, "A number is the longest wait for a right answer, in simulated milliseconds.")?;
         writeln!(f, "\"?\": a request that cannot be repeated met the failure, and was unknown.")?;
-        writeln!(f, "\"-\": the operation is not judged in this row.")?;
         write!(f, "\"named\": the operation needs the sick member, and says so.")?;
         self.failures().iter().try_for_each(|failure| write!(f, "\nFAILED {failure}"))
     }

@@ -90,7 +90,8 @@ pub(super) async fn import_increments(probe: &Probe) -> Judged {
     const TIMEOUT: Duration = Duration::from_millis(280);
     let round = async |number| {
         let (bucket, key) = probe.key("increments", number);
-        let get = probe.client().get(bucket, key).r(3).pr(3).timeout(TIMEOUT);
+        let n = if probe.row.layout.has_regions() { 6 } else { 3 };
+        let get = probe.client().get(bucket, key).r(n).pr(n).timeout(TIMEOUT * probe.slowness);
         probe
             .answer("a get", get)
             .await?

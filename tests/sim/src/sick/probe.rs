@@ -34,8 +34,8 @@ pub enum Cell {
     },
     /// The operation needs the sick member, and has named it in time.
     Named,
-    /// The row does not judge the operation.
-    Skipped,
+    /// The row does not judge the operation, for this reason.
+    Skipped(&'static str),
     /// An answer was wrong, late or missing.
     Failed(String),
 }
@@ -47,7 +47,7 @@ impl fmt::Display for Cell {
                 write!(f, "{}{}", longest.as_millis(), if *had_unknown { "?" } else { "" })
             }
             Cell::Named => f.write_str("named"),
-            Cell::Skipped => f.write_str("-"),
+            Cell::Skipped(_) => f.write_str("-"),
             Cell::Failed(_) => f.write_str("FAIL"),
         }
     }
@@ -59,6 +59,8 @@ pub(super) type Judged<T = ()> = Result<T, String>;
 /// The clients of one operation, and the record of their waits.
 pub(super) struct Probe {
     pub(super) row: Row,
+    /// The factor for all limits.
+    pub(super) slowness: u32,
     pub(super) clients: Vec<Client>,
     pub(super) sick: Vec<NodeId>,
     /// When the fault begins.
@@ -71,10 +73,16 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    pub(super) fn new(row: Row, clients: Vec<Client>, sick: Vec<NodeId>, onset: Instant) -> Probe {
+    pub(super) fn new(
+        row: Row,
+        slowness: u32,
+        clients: Vec<Client>,
+        sick: Vec<NodeId>,
+        onset: Instant,
+    ) -> Probe {
         let ring = clients[0].view().ring().clone();
         let (longest, had_unknown, has_named) = Default::default();
-        Probe { row, clients, sick, onset, ring, longest, had_unknown, has_named }
+        Probe { row, slowness, clients, sick, onset, ring, longest, had_unknown, has_named }
     }
 
     pub(super) fn client(&self) -> &Client {
@@ -114,7 +122,7 @@ impl Probe {
 
     /// Records a wait that began at `since` and ends now.
     pub(super) fn waited(&self, what: &str, since: Instant, limit: Duration) -> Judged {
-        let waited = since.elapsed();
+        let (waited, limit) = (since.elapsed(), limit * self.slowness);
         self.longest.set(self.longest.get().max(waited));
         expect(waited <= limit, || format!("{} took {waited:?}", self.at(what, since)))
     }
@@ -153,7 +161,7 @@ impl Probe {
 
     /// Like [`answer`](Probe::answer), for a request that the client cannot repeat. `None` if its
     /// outcome is unknown, which is right only if the sick member has failed while it had the
-    /// request.
+    /// request, or if all disks are sick.
     pub(super) async fn at_most_once<T>(
         &self,
         what: &str,
@@ -162,7 +170,8 @@ impl Probe {
         let sent = Instant::now();
         match self.answer(what, request).await? {
             Err(error) if error.outcome() == Outcome::Unknown => {
-                expect(self.meets_failure(sent), || format!("{}: {error}", self.at(what, sent)))?;
+                let is_excused = self.meets_failure(sent) || self.row.fault == Fault::ReadsSlow;
+                expect(is_excused, || format!("{}: {error}", self.at(what, sent)))?;
                 self.had_unknown.set(true);
                 Ok(None)
             }

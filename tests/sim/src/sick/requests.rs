@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dynkv_client::{ChangeMap, Error, Fetched, Stored};
-use dynkv_proto::{FailureCode, Field};
+use dynkv_proto::{FailureCode, Field, Quorum};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep_until};
 
@@ -34,7 +34,16 @@ pub(super) async fn check(
     (bucket, key): &(&str, String),
     value: Option<&str>,
 ) -> Judged<Fetched> {
-    let read = probe.done("a get", probe.client().get(*bucket, key.clone())).await?;
+    let mut get = probe.client().get(*bucket, key.clone());
+    // Two of six replicas may both lack a write that most have.
+    if probe.row.quorum == Quorum::None && matches!(probe.row.layout, Layout::Near | Layout::Far) {
+        get = get.r(3);
+    }
+    // A fallback may stand in for a slow replica. That hides no key, but may hide its last write.
+    if probe.row.fault == Fault::ReadsSlow && *bucket != CATALOG {
+        get = get.pr(2);
+    }
+    let read = probe.done("a get", get).await?;
     probe.same(key, values(&read), value.map(str::to_owned).into_iter().collect())?;
     Ok(read)
 }
@@ -157,10 +166,12 @@ pub(super) async fn map(probe: &Probe) -> Judged {
     };
     probe.repeat(1, round).await?;
     // These changes take long, so only two rows make them.
-    if matches!(
-        (probe.row.fault, probe.row.layout),
-        (Fault::Killed, Layout::Unrelated) | (Fault::ClockBehind, Layout::Home)
-    ) {
+    if probe.row.quorum == Quorum::None
+        && matches!(
+            (probe.row.fault, probe.row.layout),
+            (Fault::Killed, Layout::Unrelated) | (Fault::ClockBehind, Layout::Home)
+        )
+    {
         let at = probe.key("busy", 0);
         for number in 1..=MANY_CHANGES {
             probe.done("a change", client.change(at.0, at.1.clone()).increment("n", 1)).await?;

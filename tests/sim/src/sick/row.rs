@@ -5,11 +5,12 @@ use std::{collections::BTreeSet, time::Duration};
 use clap::ValueEnum;
 use dynkv_client::Client;
 use dynkv_proto::{BucketQuorum, Quorum};
-use futures_util::future::join_all;
+use futures_util::{StreamExt, future::join_all, stream};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     Cell, Fault, Layout,
+    excuses::{excuse, slowness},
     faults::Parties,
     operator::{self, Site},
     probe::{BUCKETS, Judged, Probe},
@@ -19,7 +20,7 @@ use crate::{
     buckets::Bucket,
     checker::Violation,
     plan::WARM_UP_MS_MIN,
-    regions::{self, ROUND_TRIP, WEST},
+    regions::{self, EAST, ROUND_TRIP, WEST},
     run::REPLICAS,
     world::{World, machine_of, simulate},
 };
@@ -107,19 +108,6 @@ impl Operation {
         }
     }
 
-    fn is_judged_in(self, layout: Layout) -> bool {
-        use Operation::*;
-        match layout {
-            // The quorum `local` confines these to their region.
-            Layout::Region => {
-                matches!(self, Get | Put | Delete | Ttl | Map | Counter | Limit | List)
-            }
-            // A join would change the keepers.
-            Layout::Large => self != Join,
-            _ => self != Garbage,
-        }
-    }
-
     async fn judge(self, probe: &Probe, site: &Site) -> Judged {
         match self {
             Operation::Get => requests::get(probe).await,
@@ -152,14 +140,22 @@ pub struct Row {
     pub fault: Fault,
     /// The place of the sick member.
     pub layout: Layout,
+    /// The quorum of all buckets.
+    pub quorum: Quorum,
     /// Seed for the network and the clients. It also chooses the sick member.
     pub seed: u64,
 }
 
 impl Row {
+    /// A row whose buckets have no named quorum.
+    pub fn new(fault: Fault, layout: Layout, seed: u64) -> Row {
+        Row { fault, layout, quorum: Quorum::None, seed }
+    }
+
     /// Judges the operations side by side.
     pub fn run(self, operations: &[Operation]) -> Vec<Cell> {
-        simulate(self.judge(operations))
+        let skipped = operations.iter().map(|it| excuse(self, *it).map(Cell::Skipped));
+        skipped.collect::<Option<_>>().unwrap_or_else(|| simulate(self.judge(operations)))
     }
 
     /// Judges one operation alone.
@@ -179,7 +175,7 @@ impl Row {
         let (members, hosts) = self.layout.size();
         let mut world = World::new(self.seed, members as u8 + 1);
         world.machines = if hosts < members { hosts } else { 0 };
-        let has_regions = self.layout == Layout::Region;
+        let (has_regions, is_region) = (self.layout.has_regions(), self.layout == Layout::Region);
         if has_regions {
             world.zones = members;
             WEST.iter()
@@ -188,8 +184,12 @@ impl Row {
         let locate = |client| if has_regions { regions::beside(&client, 0) } else { client };
         world.create_cluster(PARTITIONS, if has_regions { 6 } else { REPLICAS }, 1).await;
         // The node that joins later has the index `members`, and so shares the first host.
-        let sick_host = 1 + self.seed as usize % (hosts - 1);
-        let (sick, well) = (0..=members).partition(|node| match has_regions {
+        let sick_host = match self.layout {
+            Layout::Near => EAST[1 + self.seed as usize % 2],
+            Layout::Far => WEST[self.seed as usize % 3],
+            _ => 1 + self.seed as usize % (hosts - 1),
+        };
+        let (sick, well) = (0..=members).partition(|node| match is_region {
             true => WEST.contains(node),
             false => *node < members && machine_of(*node, hosts) == sick_host,
         });
@@ -197,8 +197,10 @@ impl Row {
         let writer = locate(world.client(TIMEOUT).await);
         if has_regions {
             regions::name(&world, &writer).await;
+        }
+        if self.quorum != Quorum::None {
             for bucket in BUCKETS.into_iter().chain([CATALOG]) {
-                let change = BucketQuorum::new(bucket, Quorum::Local).to_change();
+                let change = BucketQuorum::new(bucket, self.quorum).to_change();
                 writer.propose(change, Vec::new()).await.expect(WELL);
             }
         }
@@ -239,17 +241,17 @@ impl Row {
         let onset = Instant::now() + LEAD;
         let sick: Vec<_> = parties.sick.iter().map(|node| world.hosts[*node].id).collect();
         let cells = operations.iter().zip(clients).map(async |(operation, clients)| {
-            let probe = Probe::new(self, clients, sick.clone(), onset);
-            let cell = match !operation.is_judged_in(self.layout) {
-                true => Cell::Skipped,
-                false => probe.verdict(operation.judge(&probe, &site).await),
+            let probe = Probe::new(self, slowness(self, *operation), clients, sick.clone(), onset);
+            let cell = match excuse(self, *operation) {
+                Some(reason) => Cell::Skipped(reason),
+                None => probe.verdict(operation.judge(&probe, &site).await),
             };
             join_all(probe.clients.iter().map(Client::close)).await;
             cell
         });
         let fault = async {
             sleep_until(onset).await;
-            match has_regions {
+            match is_region {
                 true => self.fault.last_in_region(&mut world, &parties).await,
                 false => self.fault.last(&mut world, &parties).await,
             }
@@ -265,7 +267,9 @@ impl Row {
 const WELL: &str = "a quorum is well";
 
 async fn write_items(writer: &Client, numbers: std::ops::Range<usize>) {
-    for key in numbers.map(item) {
-        writer.put(CATALOG, key.clone(), key).await.expect(WELL);
+    let put = |key: String| writer.put(CATALOG, key.clone(), key).into_future();
+    let mut puts = stream::iter(numbers.map(item).map(put)).buffered(8);
+    while let Some(stored) = puts.next().await {
+        stored.expect(WELL);
     }
 }

@@ -102,7 +102,7 @@ pub(super) async fn synced(probe: &Probe) -> Judged {
     let once = async |client: &Client| {
         let (since, mut copy, mut watch) = (Instant::now(), Copy::default(), client.watch(CATALOG));
         loop {
-            let event = timeout(REPORT_MAX * 2, watch.next()).await;
+            let event = timeout(REPORT_MAX * 2 * probe.slowness, watch.next()).await;
             probe.waited("the listing of a watch", since, REPORT_MAX)?;
             let event = event.map_err(|error| error.to_string())?;
             if copy.apply(event.map_err(|error| format!("the watch fails: {error}"))?) {

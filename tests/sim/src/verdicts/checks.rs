@@ -96,7 +96,15 @@ pub(super) async fn run(case: &Case) -> Findings {
         let living = (0..stage.world.hosts.len()).filter(|node| stage.world.is_up(*node));
         let failure = living.map(|node| case.region_of(node)).find_map(|it| failures[&it].clone());
         let mut problems = Box::pin(problems::report(&operator)).await.problems.into_iter();
-        let problem = problems.find(|it| ["quorums", "sealed"].contains(&it.code));
+        // A dead region is one problem, which lists the quorums that still work.
+        let omits_quorum = |part: &str| {
+            part.ends_with("for writes")
+                && !["all quorums", case.quorum.name()].iter().any(|it| part.contains(it))
+        };
+        let problem = problems.find(|it| match it.code {
+            "regions" => it.text.split("; ").any(omits_quorum),
+            code => ["quorums", "sealed"].contains(&code),
+        });
         findings.compare("diag", problem.map(|it| it.text), failure, is_blurred(&stage));
     }
     let failure = failures.into_values().flatten().next();

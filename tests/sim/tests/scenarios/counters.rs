@@ -175,3 +175,17 @@ fn node_that_missed_a_window_does_not_prolong_it() {
 fn forwarded_count_is_not_sent_again() {
     assert_some(&check_seeds(2, forwarder_hears_no_answer), "changes without an id unknown");
 }
+
+#[test]
+fn counters_do_not_grow_with_restarts() {
+    data::counters_outlast_restarts(1, 20, 24).unwrap();
+    data::busy_counter_is_joined(1).unwrap();
+}
+
+/// `DYNKV_RESTARTS` sets the number of rolling restarts.
+#[test]
+#[ignore = "a long search: `.ci/run searches`"]
+fn large_map_of_counters_does_not_grow_with_restarts() {
+    let rounds = std::env::var("DYNKV_RESTARTS").map_or(30, |it| it.parse().unwrap());
+    println!("{:?} bytes", data::counters_outlast_restarts(1, 900, rounds).unwrap());
+}

@@ -39,3 +39,9 @@ fn write_keeps_what_it_could_not_read() {
 fn expired_copy_hides_no_live_one() {
     data::expired_copy_meets_touched_one(1).unwrap();
 }
+
+#[test]
+fn stopped_clock_lets_no_late_attempt_pass() {
+    (0..3).try_for_each(data::attempts_arrive_after_a_pause).unwrap();
+    data::touch_arrives_after_a_pause(1).unwrap();
+}

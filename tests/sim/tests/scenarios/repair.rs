@@ -159,3 +159,20 @@ fn comparisons_under_load_follow_only_lasting_differences() {
         assert_eq!(early(), 20);
     });
 }
+
+#[test]
+fn write_over_a_lost_record_counts_once() {
+    simulate(async {
+        let mut world = World::new(1, 3);
+        world.create_cluster(8, 3, 0).await;
+        let client = world.client(Duration::from_secs(5)).await;
+        sleep(Duration::from_secs(12)).await;
+        for _ in 0..2 {
+            world.hosts[2].disk.drop_entries(Space::Records, 1);
+            for key in 0..40 {
+                client.put("b", format!("k{key}"), "v").w(3).dw(3).await.unwrap();
+            }
+            assert_eq!(client.status(world.hosts[2].id).await.unwrap().records, 40);
+        }
+    });
+}

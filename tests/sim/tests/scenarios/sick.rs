@@ -24,7 +24,7 @@ fn cut_leaves_one_change_unknown() {
 
 #[test]
 fn join_beside_a_full_disk_stops_no_request() {
-    let row = Row { fault: Fault::DiskFull, layout: Layout::Home, seed: 1 };
+    let row = Row::new(Fault::DiskFull, Layout::Home, 1);
     let cells = row.run(&[Operation::Put, Operation::Join]);
     assert!(
         cells.iter().all(|cell| matches!(cell, dynkv_sim::sick::Cell::Right { .. })),

@@ -83,10 +83,11 @@ fn stall_names_its_cause() {
 
 #[test]
 fn start_does_not_await_a_dead_member_after_a_join() {
-    let row = Row { fault: sick::Fault::Killed, layout: Layout::Unrelated, seed: 1 };
+    let row = Row::new(sick::Fault::Killed, Layout::Unrelated, 1);
     let cells = row.run(&[Operation::Synced, Operation::Join]);
+    // A start during the move resets after 1 s. Waiting for the dead member would take 2 s.
     assert!(
-        matches!(cells[0], sick::Cell::Right { longest, .. } if longest.as_millis() < 1000),
+        matches!(cells[0], sick::Cell::Right { longest, .. } if longest.as_millis() < 1500),
         "{cells:?}"
     );
 }
