@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_client::Client;
-use dynkv_client::proto::Obstacle;
+use dynkv_client::proto::{Obstacle, RedundancyReply};
 use dynkv_client::ring::NodeId;
 
 use crate::nodes::{NodeAnswer, NodeStatus, PeerState, answer_time, peer_state};
@@ -42,7 +42,13 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
     }
     // A partition that moves may have other replicas by the time of the restart.
     let replies = survey.redundancy.iter().filter_map(NodeAnswer::answered);
-    for (node, reply) in replies.filter(|(node, _)| left.contains(node)) {
+    // The others may not have heard of a new disk yet, for which partitions are about to move.
+    let has_new_disk = |node: &NodeId, reply: &RedundancyReply| {
+        let is_unadmitted = reply.obstacles.iter().any(|it| it.contains("new or restored disk"));
+        !nodes.contains(node) && (reply.is_refilling || is_unadmitted)
+    };
+    for (node, reply) in replies.filter(|(node, it)| left.contains(node) || has_new_disk(node, it))
+    {
         let obstacles = reply.obstacles.iter().map(|text| Obstacle::of(text));
         // Hints survive a restart.
         let obstacles = obstacles.filter(|it| !matches!(it, Obstacle::Hints(_)));

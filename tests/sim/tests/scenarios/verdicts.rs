@@ -32,6 +32,15 @@ fn new_hosts_are_not_enough_before_the_move_ends() {
     check(case, &["backup no", "export no", "bucket list no", "plan no"]);
 }
 
+/// At that moment, only the wiped node knows of its new disk.
+#[test]
+fn restart_waits_for_a_new_disk() {
+    let mut case = Case::new(3_352_374_400, Layout::Refilling, Quorum::None, &[1]);
+    (case.has_defaults, case.has_slow_reads, case.cut_at_ms) = (true, false, 3709);
+    let findings = case.run();
+    assert!(findings.answers.iter().any(|it| it == "restart no"), "{findings:?}");
+}
+
 #[test]
 fn backup_goes_on_without_a_joining_host() {
     let case = |seed| Case::new(seed, Layout::Growing, Quorum::None, &[4]);
