@@ -100,13 +100,7 @@ fn number(read: &Fetched) -> usize {
     numbers.max().unwrap_or(0)
 }
 
-async fn count(
-    client: &Client,
-    bucket: Bucket,
-    key: &str,
-    (fault, at): (LeaderFault, Instant),
-    count: &RefCell<Count>,
-) {
+async fn count(client: &Client, bucket: Bucket, key: &str, at: Instant, count: &RefCell<Count>) {
     while Instant::now() < at + FAULT_LASTS {
         let read = client.get(bucket.name(), key.to_owned()).await.expect("one node is sick");
         let put = client.put(bucket.name(), key.to_owned(), (number(&read) + 1).to_string());
@@ -114,11 +108,7 @@ async fn count(
         let stored = put.if_unchanged(&read).await;
         {
             let mut count = count.borrow_mut();
-            // A write that still suffers from one pause may meet the next. Each has its own limit.
-            let latest = at + Duration::from_secs(at.elapsed().as_secs());
-            let is_further = fault == LeaderFault::PausedOften && latest > at;
-            let split_at = if is_further { latest.max(began_at) } else { began_at };
-            count.longest = count.longest.max(split_at - began_at).max(split_at.elapsed());
+            count.longest = count.longest.max(began_at.elapsed());
             match stored {
                 Ok(_) => *count.winners.entry(read.tag()).or_default() += 1,
                 Err(error) if error.outcome() == Outcome::Unknown => count.unknown += 1,
@@ -205,9 +195,7 @@ pub fn leader_fails(seed: u64, fault: LeaderFault) -> Result<(Duration, usize), 
         let peer = homes(&world, keys[0].0, &keys[0].1)[1];
         let at = Instant::now() + Duration::from_millis(500 + seed % 7);
         let sessions = keys.iter().flat_map(|(bucket, key, writers, counted)| {
-            clients[writers.clone()]
-                .iter()
-                .map(move |it| count(it, *bucket, key, (fault, at), counted))
+            clients[writers.clone()].iter().map(move |it| count(it, *bucket, key, at, counted))
         });
         join(join_all(sessions), async {
             sleep_until(at).await;
