@@ -92,12 +92,22 @@ class Blocking(unittest.TestCase):
             self.assertEqual(bucket.get("k"), expected, now_s)
 
     def test_failed_return_loses_no_request(self):
-        clock, near, down = self.route_clock(), self.gateway(None, None), self.gateway(None)
+        clock, near, down = self.route_clock(), self.gateway(None, None, None), self.gateway(None)
         bucket = self.bucket(near, down, self.gateway(FAR, DONE, FAR))
         bucket.get("k")
         clock.return_value, near.readiness = 100, OK
-        self.assertEqual((bucket.counter("k").add(), bucket.get("k")), (7, "far"))
-        self.assertEqual((len(near.requests), len(down.requests)), (2, 1))
+        self.assertEqual(bucket.counter("k").add(), 7)
+        clock.return_value = 200
+        self.assertEqual(bucket.get("k"), "far")
+        self.assertEqual((len(near.requests), len(down.requests)), (3, 1))
+
+    def test_program_that_only_counts_returns(self):
+        clock, near = self.route_clock(), self.gateway(None, OK, DONE)
+        bucket = self.bucket(near, self.gateway(FAR))
+        bucket.get("k")
+        clock.return_value = 100
+        self.assertEqual(bucket.counter("k").add(), 7)
+        self.assertEqual([request[0] for request in near.requests], ["GET", "GET", "POST"])
 
     def test_slow_conditions_are_repeated_later(self):
         clock, gateway = self.patch("dynkv._http.time").monotonic, self.gateway(*[OK] * 7)

@@ -228,9 +228,8 @@ class Transport:
         pause_s = _PAUSE_S
         route = self._route
         at = first = current = route.current
-        # A ready gateway may still fail, so only a request that can be repeated tries it out.
-        if current and not request.is_once:
-            at = await self._choose_gateway()
+        if current:
+            at = await self._choose_gateway(request)
         is_returning, was_late = at != first, False
         untrusted = set()
         while True:
@@ -292,13 +291,16 @@ class Transport:
             begun = time.monotonic()
             timeout_s = min(max(0.01, deadline - begun), attempt_s)
 
-    async def _choose_gateway(self) -> int:
+    async def _choose_gateway(self, request: Request) -> int:
         """A preferred gateway that is ready again, or else the current one."""
         if (at := self._route.take_candidate()) is not None:
             begun, timeout_s = time.monotonic(), min(_PROBE_S, self.timeout_s / 10)
+            probe, good = Request("GET", "/readyz"), {200}
+            if request.is_once:
+                # A ready gateway may still fail, and this request gets no second attempt.
+                probe, good = Request("GET", request.path, {"quorum": self.quorum}), {200, 404}
             with suppress(RequestError, NotSent, OSError):
-                answer = await self._gateways[at].exchange(Request("GET", "/readyz"), timeout_s)
-                if answer.status == 200:
+                if (await self._gateways[at].exchange(probe, timeout_s)).status in good:
                     return at
             self._route.rest(at, time.monotonic() - begun)
         return self._route.current
