@@ -44,7 +44,8 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
     let replies = survey.redundancy.iter().filter_map(NodeAnswer::answered);
     // The others may not have heard of a new disk yet, for which partitions are about to move.
     let has_new_disk = |node: &NodeId, reply: &RedundancyReply| {
-        let is_unadmitted = reply.obstacles.iter().any(|it| it.contains("new or restored disk"));
+        let mut obstacles = reply.obstacles.iter().map(|text| Obstacle::of(text));
+        let is_unadmitted = obstacles.any(|it| matches!(it, Obstacle::UnadmittedDisk(_)));
         !nodes.contains(node) && (reply.is_refilling || is_unadmitted)
     };
     for (node, reply) in replies.filter(|(node, it)| left.contains(node) || has_new_disk(node, it))

@@ -195,15 +195,21 @@ message! {
 pub enum Obstacle<'a> {
     /// The node keeps hints for this member.
     Hints(NodeId),
+    /// The node has a new or restored disk, of which too few hosts know yet. The whole sentence.
+    UnadmittedDisk(&'a str),
     /// A reason that only operators need to understand.
     Other(&'a str),
 }
 
 const KEEPS_HINTS: &str = "it keeps hints for ";
+const UNADMITTED: &str = " has a new or restored disk ";
 
 impl<'a> Obstacle<'a> {
     /// Reads a sentence of a node.
     pub fn of(text: &'a str) -> Obstacle<'a> {
+        if text.contains(UNADMITTED) {
+            return Obstacle::UnadmittedDisk(text);
+        }
         let target = text.strip_prefix(KEEPS_HINTS).and_then(|target| target.parse().ok());
         target.map_or(Obstacle::Other(text), Obstacle::Hints)
     }
@@ -213,7 +219,7 @@ impl fmt::Display for Obstacle<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Obstacle::Hints(target) => write!(f, "{KEEPS_HINTS}{target}"),
-            Obstacle::Other(text) => f.write_str(text),
+            Obstacle::UnadmittedDisk(text) | Obstacle::Other(text) => f.write_str(text),
         }
     }
 }

@@ -186,3 +186,16 @@ impl From<NotServing> for Failure {
         Failure::not_done(FailureCode::NotServing, reason.to_string())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use dynkv_proto::Obstacle;
+
+    use super::*;
+
+    #[test]
+    fn clients_recognise_an_unadmitted_disk() {
+        let text = NotServing::Admitting { node: "n1".parse().unwrap() }.to_string();
+        assert_eq!(Obstacle::of(&text), Obstacle::UnadmittedDisk(&text));
+    }
+}
