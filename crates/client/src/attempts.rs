@@ -26,6 +26,8 @@ use crate::Error;
 pub(crate) enum RetryPolicy {
     /// Always: it changes nothing.
     Read,
+    /// Like `Read`, with longer attempts: a page of a listing takes long on slow disks.
+    Page,
     /// Always, with the same put id and marked as a retry, so that it takes effect once.
     Put,
     /// Like `Put`, but one attempt at a time: a node can then tell whether all have failed.
@@ -37,6 +39,12 @@ pub(crate) enum RetryPolicy {
     /// Like `Once`, but for requests of applications: it goes on after refusals, and gives up on a
     /// silent node as soon as another policy would have an answer from the next one.
     AtMostOnce,
+}
+
+impl RetryPolicy {
+    pub(crate) fn only_reads(self) -> bool {
+        matches!(self, RetryPolicy::Read | RetryPolicy::Page)
+    }
 }
 
 /// Why one attempt at one node failed.
@@ -171,14 +179,14 @@ impl Attempts {
         let message = format!("no answer for {} ms", silence.as_millis());
         let error = NodeError { node, code: None, message };
         match self.policy {
-            RetryPolicy::Read => self.silent = Some(error),
+            RetryPolicy::Read | RetryPolicy::Page => self.silent = Some(error),
             _ => self.note_unknown(error),
         }
     }
 
     /// Whether another node may be asked before the present one has failed.
     pub(crate) fn may_overtake(&self) -> bool {
-        matches!(self.policy, RetryPolicy::Read | RetryPolicy::Put)
+        self.policy.only_reads() || self.policy == RetryPolicy::Put
     }
 
     /// The silence after which an attempt ends with an unknown outcome, if there is such a limit.
@@ -219,6 +227,7 @@ impl Attempts {
     pub(crate) fn limit(&self, left: Duration, farthest: Duration) -> Duration {
         let share = match self.policy {
             RetryPolicy::Read => 2 << 2u32.saturating_sub(self.count),
+            RetryPolicy::Page => 2,
             RetryPolicy::Put if self.asks_same_node => 4,
             RetryPolicy::Put | RetryPolicy::Conditional | RetryPolicy::Promised => 2,
             RetryPolicy::Once | RetryPolicy::AtMostOnce => 1,
@@ -244,7 +253,7 @@ impl Attempts {
             AttemptError::NoAnswer(message) => {
                 let error = NodeError { node, code: None, message };
                 match self.policy {
-                    RetryPolicy::Read => {
+                    RetryPolicy::Read | RetryPolicy::Page => {
                         self.silent = Some(error);
                         NextStep::NextNode
                     }
@@ -259,7 +268,7 @@ impl Attempts {
             }
             AttemptError::Failure(Failure { code, outcome, message, .. }) => {
                 let error = NodeError { node, code: Some(code), message };
-                let is_unknown = outcome == Outcome::Unknown && self.policy != RetryPolicy::Read;
+                let is_unknown = outcome == Outcome::Unknown && !self.policy.only_reads();
                 // The first such refusal may come from the client's own estimate of the time.
                 let was_late =
                     code == FailureCode::Late && std::mem::replace(&mut self.is_late, true);

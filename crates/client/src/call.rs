@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynkv_net::{Class, Connection, SilenceWatch};
+use dynkv_net::{Connection, SilenceWatch};
 use dynkv_proto::{FailureCode, Frame};
 use dynkv_ring::NodeId;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -32,9 +32,9 @@ const JUST: Duration = Duration::from_millis(40);
 /// its outcome is unknown.
 const EARLIER_WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// A leader that has received a conditional write is probed after this time. Its silence must be
+/// A leader that has received a conditional write is probed at this interval. Its silence must be
 /// noticed early, because the next leader waits for it, too.
-const LEADER_PROBE_AFTER: Duration = Duration::from_millis(40);
+const LEADER_PROBE_INTERVAL: Duration = Duration::from_millis(40);
 
 /// The end of a call that a node has answered.
 struct Answered {
@@ -196,11 +196,7 @@ impl Call<'_> {
         if left.is_zero() || left < ATTEMPT_LIMIT_MIN && self.attempts.count() > 0 {
             return Err(NextStep::GiveUp);
         }
-        // A page of a listing reads many records, which takes long on slow disks.
-        let is_page =
-            routing.class == Class::Background && !matches!(routing.target, Target::Node(_));
-        let least = if is_page { left / 2 } else { Duration::ZERO };
-        let limit = self.attempts.limit(left, inner.pool.farthest()).max(least);
+        let limit = self.attempts.limit(left, inner.pool.farthest());
         let connection = match self.connect(view, node, limit).await {
             Ok(connection) => connection,
             Err(error) => {
@@ -213,8 +209,7 @@ impl Call<'_> {
         let frame = inner.scoped(view, frame);
         self.attempts.begin();
         self.trace(|trace| {
-            let is_read = routing.retry == RetryPolicy::Read;
-            trace.asked(node, is_read, &inner.reason(view, node, routing));
+            trace.asked(node, routing.retry.only_reads(), &inner.reason(view, node, routing));
         });
         let asked = Asked::new(node, &connection, &frame);
         self.open.push(node, inner.ask(connection, node, routing, limit, frame));
@@ -250,8 +245,8 @@ impl Call<'_> {
         let may_overtake =
             self.attempts.may_overtake() && !matches!(self.routing.target, Target::Node(_));
         let silence_max = self.attempts.silence_max();
-        let probe_at = Instant::now() + LEADER_PROBE_AFTER + asked.transfer;
-        let mut needs_probe = self.routing.retry == RetryPolicy::Promised;
+        let mut probe_at = Instant::now() + LEADER_PROBE_INTERVAL + asked.transfer;
+        let needs_probe = self.routing.retry == RetryPolicy::Promised;
         loop {
             tokio::select! {
                 biased;
@@ -264,7 +259,7 @@ impl Call<'_> {
                     }
                 }
                 () = sleep_until(probe_at), if needs_probe => {
-                    needs_probe = false;
+                    probe_at = Instant::now() + LEADER_PROBE_INTERVAL;
                     if !asked.watch.is_silent() {
                         asked.watch.probe();
                     }

@@ -40,7 +40,7 @@ pub(crate) async fn page(
         let routing = Routing {
             target: Target::Any,
             preferred: None,
-            retry: RetryPolicy::Read,
+            retry: RetryPolicy::Page,
             class: Class::Background,
             deadline,
             trace: None,

@@ -83,7 +83,7 @@ pub(crate) async fn page(
         let routing = Routing {
             target: Target::Partition(partition),
             preferred,
-            retry: RetryPolicy::Read,
+            retry: RetryPolicy::Page,
             class: Class::Background,
             deadline,
             trace: None,

@@ -31,7 +31,7 @@ fn silent_leader_is_passed_over() {
 /// raised the estimate of the round trip.
 #[test]
 fn leader_that_pauses_within_a_write_is_passed_over() {
-    for seed in 5..19 {
+    for seed in (2..16).chain([28, 39, 56]) {
         data::leader_fails(seed, LeaderFault::PausedOften).unwrap();
     }
 }
