@@ -260,7 +260,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         | Bug::NewDisksAloneAcknowledge
         | Bug::HintLeftToNewDisk
         | Bug::GcWithoutMissingDisk => Some(operators::volumes_are_missing),
-        Bug::CacheKeepsReplaced | Bug::CacheSkipsChecksums => {
+        Bug::CacheKeepsReplaced | Bug::CacheKeepsFailed | Bug::CacheSkipsChecksums => {
             Some(crate::reads::gets_return_only_the_current_record)
         }
         Bug::WriteReadsCache => Some(crate::reads::disk_loses_cached_records),

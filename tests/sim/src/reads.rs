@@ -14,7 +14,7 @@ use crate::{
     world::{World, simulate},
 };
 
-/// No get returns a replaced, deleted or damaged record, and a verification reads the disk.
+/// No get returns a replaced, unwritten or damaged record, and a verification reads the disk.
 pub(crate) fn gets_return_only_the_current_record(seed: u64) -> Result<(), Violation> {
     simulate(async {
         let mut world = World::new(seed, 1);
@@ -36,18 +36,26 @@ pub(crate) fn gets_return_only_the_current_record(seed: u64) -> Result<(), Viola
             let values = read.siblings.iter().map(|it| it.value.to_vec());
             ensure(values.eq(value), "a get returns the latest write")?;
         }
-        assert_eq!(world.counters()["reads_cached"], 4);
+        // Only the first get after the first put has read the disk.
+        assert_eq!(world.counters()["reads_cached"], 7);
+
+        let kept = client.put("b", "kept", vec![5; 4000]).await.expect("no faults");
+        world.hosts[0].disk.set_full(true);
+        assert!(client.delete("b", "kept").context(&kept.context).await.is_err());
+        world.hosts[0].disk.set_full(false);
+        let is_kept = twice("kept").await.is_ok_and(|it| !it.is_absent());
+        ensure(is_kept, "a get returns no record whose commit has failed")?;
 
         client.put("b", "cold", vec![4; 4000]).await.expect("no faults");
-        assert_eq!(world.hosts[0].disk.flip_bits(Space::Records, 1), 2);
+        assert_eq!(world.hosts[0].disk.flip_bits(Space::Records, 1), 3);
         // The client's own checksum would hide that the node has served it.
         let is_refused = twice("cold").await.is_err_and(|error| error.code().is_some());
-        let is_cached = world.counters()["reads_cached"] > 4;
+        let is_cached = world.counters()["reads_cached"] > 7;
         ensure(is_refused && !is_cached, "a damaged value is not returned")?;
         client.verify(world.hosts[0].id).await.expect("the node is up");
         sleep(Duration::from_secs(10)).await;
         let health = client.health(world.hosts[0].id).await.expect("the node is up");
-        ensure(health.records_unhealed == 2, "a verification reads the disk")?;
+        ensure(health.records_unhealed == 3, "a verification reads the disk")?;
         ensure(twice("hot").await.is_err(), "the cache hides no known damage")
     })
 }

@@ -1,8 +1,9 @@
-//! The records that gets have read often, or only their digests.
+//! The records that are often read or replaced, or only their digests.
 //!
 //! Invariant: an entry is that of the committed record. A change removes the entry when it begins,
 //! and a read that overlaps a change adds none. Otherwise a get could read the old record from the
-//! store, and add it after the commit of the new one.
+//! store, and add it after the commit of the new one. A change adds its own record only after its
+//! commit, and only if no later change has begun: commits are not reported in their order.
 
 use bytes::Bytes;
 use dynkv_proto::Digest;
@@ -29,6 +30,30 @@ pub(crate) struct Cache(Mutex<Inner>);
 struct Inner {
     entries: unsync::Cache<Box<[u8]>, Entry, ByMemory>,
     changes: Vec<Changes>,
+    /// The hashes of keys that were offered lately. A full cache takes a key only the second time,
+    /// so that keys which are read once cost no copy and no eviction.
+    offered: Vec<u64>,
+}
+
+impl Inner {
+    fn new(bytes: u64, changes: Vec<Changes>) -> Inner {
+        let count = (bytes / 2048).max(1) as usize;
+        let entries = unsync::Cache::with_weighter(count, bytes, ByMemory);
+        Inner { entries, changes, offered: vec![0; count] }
+    }
+
+    /// Returns whether the key was offered before.
+    fn offer(&mut self, key: &[u8]) -> bool {
+        let hash = xxh3_64(key);
+        let at = hash as usize % self.offered.len();
+        std::mem::replace(&mut self.offered[at], hash) == hash
+    }
+
+    fn remove(&mut self, key: &[u8]) {
+        if self.entries.remove(key).is_some() {
+            self.offer(key);
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -44,7 +69,7 @@ struct Changes {
     ended: u64,
 }
 
-/// The number of changes that had ended before a read of the store.
+/// The number of changes that had ended before a record was read from the store.
 #[derive(Clone, Copy)]
 pub(super) struct Before(u64);
 
@@ -61,18 +86,15 @@ fn group_of(key: &[u8]) -> usize {
     xxh3_64(key) as usize % GROUPS
 }
 
-fn entries(bytes: u64) -> unsync::Cache<Box<[u8]>, Entry, ByMemory> {
-    unsync::Cache::with_weighter((bytes / 2048).max(1) as usize, bytes, ByMemory)
-}
-
 impl Cache {
     pub(super) fn new() -> Cache {
         let changes = vec![Changes::default(); GROUPS];
-        Cache(Mutex::new(Inner { entries: entries(DEFAULT_BYTES), changes }))
+        Cache(Mutex::new(Inner::new(DEFAULT_BYTES, changes)))
     }
 
     pub(crate) fn resize(&self, bytes: u64) {
-        self.0.lock().entries = entries(bytes);
+        let mut inner = self.0.lock();
+        *inner = Inner::new(bytes, std::mem::take(&mut inner.changes));
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<Entry> {
@@ -83,12 +105,16 @@ impl Cache {
         Before(self.0.lock().changes[group_of(key)].ended)
     }
 
-    /// Adds what was read from the store, unless a change may have replaced it.
+    /// Adds a record of the store, unless a change may have replaced it.
     pub(super) fn add(&self, key: &[u8], before: Before, digest: Digest, state: Option<&[u8]>) {
-        // Copied, because the bytes from the store keep a whole block in memory.
-        let state = state.filter(|it| it.len() <= STATE_BYTES_MAX).map(Bytes::copy_from_slice);
+        let state = state.filter(|it| it.len() <= STATE_BYTES_MAX);
+        let bytes = (ENTRY_BYTES + key.len() + state.map_or(0, <[u8]>::len)) as u64;
         let mut inner = self.0.lock();
-        if inner.changes[group_of(key)].begun == before.0 {
+        let Changes { begun, ended } = inner.changes[group_of(key)];
+        let has_room = inner.entries.weight() + bytes <= inner.entries.capacity();
+        if begun == before.0 && ended == begun && (has_room || inner.offer(key)) {
+            // Copied, because the bytes from the store keep a whole block in memory.
+            let state = state.map(Bytes::copy_from_slice);
             inner.entries.insert(key.into(), Entry { digest, state });
         }
     }
@@ -97,16 +123,19 @@ impl Cache {
     /// notice if the disk has lost that.
     pub(crate) fn evict(&self, key: &[u8]) {
         if !planted::is(Bug::WriteReadsCache) {
-            self.0.lock().entries.remove(key);
+            self.0.lock().remove(key);
         }
     }
 
-    pub(super) fn begin_change(&self, key: &[u8]) {
+    /// With the result, the new record can be added after the end of the change.
+    pub(super) fn begin_change(&self, key: &[u8]) -> Before {
         let mut inner = self.0.lock();
-        inner.changes[group_of(key)].begun += 1;
         if !planted::is(Bug::CacheKeepsReplaced) {
-            inner.entries.remove(key);
+            inner.remove(key);
         }
+        let changes = &mut inner.changes[group_of(key)];
+        changes.begun += 1;
+        Before(changes.begun)
     }
 
     /// The change is committed. After any other outcome, its group of keys is no longer cached.
@@ -131,7 +160,7 @@ mod tests {
                     (0, 0) => before = cache.before_read(b"k"),
                     (0, 1) => read = stored,
                     (0, _) => cache.add(b"k", before, read, None),
-                    (_, 0) => cache.begin_change(b"k"),
+                    (_, 0) => _ = cache.begin_change(b"k"),
                     (_, 1) => stored = Digest(2),
                     _ => cache.end_change(b"k"),
                 }
@@ -141,6 +170,30 @@ mod tests {
             cached += usize::from(cache.get(b"k").is_some());
         }
         assert_eq!(cached, 1);
+    }
+
+    #[test]
+    fn change_that_is_reported_late_hides_no_later_one() {
+        for (order, expected) in [([0, 1], Some(Digest(2))), ([1, 0], None)] {
+            let cache = Cache::new();
+            let changes = [Digest(1), Digest(2)].map(|digest| (cache.begin_change(b"k"), digest));
+            for (before, digest) in order.map(|at: usize| changes[at]) {
+                cache.end_change(b"k");
+                cache.add(b"k", before, digest, None);
+            }
+            assert_eq!(cache.get(b"k").map(|it| it.digest), expected);
+        }
+    }
+
+    #[test]
+    fn full_cache_takes_a_key_the_second_time() {
+        let cache = Cache::new();
+        let add = |key: u32| {
+            cache.add(&key.to_be_bytes(), Before(0), Digest(1), Some(&[0; 1000]));
+            cache.get(&key.to_be_bytes()).is_some()
+        };
+        let refused = (0..1000).find(|key| !add(*key)).unwrap();
+        assert!(refused > 800 && add(refused));
     }
 
     #[test]

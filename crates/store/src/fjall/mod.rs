@@ -21,6 +21,7 @@ mod merge_tests;
 mod merges;
 mod monitor;
 mod options;
+mod queue;
 mod reader;
 mod reclaim;
 mod remains;
@@ -67,9 +68,10 @@ use crate::{
         merge_hook::Hooks,
         merges::Levels,
         monitor::Monitor,
+        queue::{Fetch, Submitted},
         reader::{Outlook, Reader},
         synced::Synced,
-        writer::{Submitted, Writer},
+        writer::Writer,
     },
 };
 
@@ -374,7 +376,7 @@ impl Storage for FjallStorage {
         if !self.outlook.is_disk_slow() {
             return self.submit(durability, apply);
         }
-        let (fetching, fetched) = sync_channel(0);
+        let (fetching, fetched) = Fetch::begin();
         self.queue(Submitted::Write(durability, apply, Some(fetched)))?;
         let (engine, outlook, key) = (self.engine.clone(), self.outlook.clone(), key.clone());
         // This only fills the engine's cache. The operation reads for itself, so it can miss no

@@ -41,7 +41,7 @@ const REQUEST_THREADS: usize = 4;
 const REQUEST_THREADS_MAX: usize = 48;
 
 /// The disk is slow while more than one in so many of the latest reads takes this long.
-const SLOW: (u64, Duration) = (16, Duration::from_micros(150));
+const SLOW: (u64, Duration) = (16, Duration::from_micros(350));
 
 /// About so many reads count as the latest ones. Each slow one adds this weight.
 const LATEST: u64 = 256;

@@ -18,6 +18,7 @@ use crate::{
         health::Health,
         live::{Lengths, LiveBytes},
         memtables::Memtables,
+        queue::{Queue, Submitted},
         reader::Outlook,
         synced::Synced,
     },
@@ -34,20 +35,6 @@ const SYNC_DELAY: Duration = Duration::from_millis(5);
 /// sync.
 const SYNC_LATER_DELAY: Duration = Duration::from_secs(1);
 
-/// A batch waits this long for fetches. If all reading threads are busy, it then reads by itself.
-const FETCH_WAIT_MAX: Duration = Duration::from_millis(20);
-
-/// A batch takes further operations for this long after it has met its first fetch.
-const FETCH_SPAN: Duration = Duration::from_millis(2);
-
-pub(super) enum Submitted {
-    /// The channel closes when another thread has fetched the record that the operation reads.
-    Write(Durability, Apply, Option<Receiver<()>>),
-    /// See [`Storage::freeze`](crate::Storage::freeze).
-    Freeze(Duration, oneshot::Sender<Frozen>),
-    Close,
-}
-
 /// What the writing thread works with.
 pub(super) struct Writer<'a> {
     pub(super) engine: &'a Engine,
@@ -63,7 +50,7 @@ impl Writer<'_> {
     /// Writes until the store is closed. A panic ends the thread and is recorded, so that the node
     /// can end with an error instead of going on without a store.
     pub(super) fn run(&self, submitted: &Receiver<Submitted>) {
-        let run = AssertUnwindSafe(|| self.write_until_closed(submitted));
+        let run = AssertUnwindSafe(|| self.write_until_closed(&mut Queue::new(submitted)));
         if let Err(panic) = catch_unwind(run) {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
@@ -72,15 +59,12 @@ impl Writer<'_> {
         }
     }
 
-    fn write_until_closed(&self, submitted: &Receiver<Submitted>) {
+    fn write_until_closed(&self, submitted: &mut Queue<'_>) {
         // When the writes acknowledged from memory must be synced.
         let mut sync_by: Option<Instant> = None;
         let mut sync_took = Duration::ZERO;
         loop {
-            let next = match sync_by {
-                Some(by) => submitted.recv_timeout(by.saturating_duration_since(Instant::now())),
-                None => submitted.recv().map_err(|_| RecvTimeoutError::Disconnected),
-            };
+            let next = submitted.next(sync_by);
             let mut batch = Batch::new(self);
             match next {
                 Ok(first) => batch.apply_queued(submitted, first),
@@ -93,8 +77,7 @@ impl Writer<'_> {
             if batch.waiting() > 1 {
                 let until = Instant::now() + SYNC_DELAY.min(sync_took / 2);
                 while batch.has_room()
-                    && let Ok(next) =
-                        submitted.recv_timeout(until.saturating_duration_since(Instant::now()))
+                    && let Ok(next) = submitted.next(Some(until))
                 {
                     batch.apply_queued(submitted, next);
                 }
@@ -164,7 +147,6 @@ struct Batch<'a> {
     sync_after: Option<Duration>,
     /// Whether nothing more may be added, because the store is to be closed or frozen.
     ends: bool,
-    fetching_since: Option<Instant>,
     freeze: Option<(Duration, oneshot::Sender<Frozen>)>,
 }
 
@@ -180,15 +162,7 @@ struct Open<'a> {
 impl<'a> Batch<'a> {
     fn new(writer: &'a Writer<'a>) -> Batch<'a> {
         let on_disk = Vec::new();
-        Batch {
-            writer,
-            open: None,
-            on_disk,
-            sync_after: None,
-            ends: false,
-            fetching_since: None,
-            freeze: None,
-        }
+        Batch { writer, open: None, on_disk, sync_after: None, ends: false, freeze: None }
     }
 
     /// The number of operations that have run and are not acknowledged.
@@ -198,39 +172,26 @@ impl<'a> Batch<'a> {
     }
 
     fn has_room(&self) -> bool {
-        // Otherwise new operations would keep arriving during the fetches, and put off the sync.
-        let is_due = self.fetching_since.is_some_and(|since| since.elapsed() > FETCH_SPAN);
-        !self.ends && !is_due && self.waiting() < BATCH_MAX
+        !self.ends && self.waiting() < BATCH_MAX
     }
 
     /// Runs the queued operations. Commits them only if one of them does not wait for the disk: the
     /// others gain nothing from a commit before their sync.
-    fn apply_queued(&mut self, submitted: &Receiver<Submitted>, first: Submitted) {
-        let mut next = Some(first);
+    fn apply_queued(&mut self, submitted: &mut Queue<'_>, first: Submitted) {
+        let (mut next, now) = (Some(first), Instant::now());
         while let Some(item) = next {
             match item {
-                Submitted::Write(durability, apply, fetched) => {
-                    if let Some(fetched) = fetched {
-                        self.wait_for(&fetched);
-                    }
-                    self.apply(durability, apply);
-                }
+                Submitted::Write(durability, apply, _) => self.apply(durability, apply),
                 Submitted::Freeze(limit, began) => {
                     (self.ends, self.freeze) = (true, Some((limit, began)));
                 }
                 Submitted::Close => self.ends = true,
             }
-            next = if self.has_room() { submitted.try_recv().ok() } else { None };
+            next = if self.has_room() { submitted.next(Some(now)).ok() } else { None };
         }
         if self.open.as_ref().is_some_and(|open| !open.in_memory.is_empty()) {
             self.commit();
         }
-    }
-
-    fn wait_for(&mut self, fetched: &Receiver<()>) {
-        let since = *self.fetching_since.get_or_insert_with(Instant::now);
-        // Fails in any case: nothing is ever sent.
-        let _ = fetched.recv_timeout(FETCH_WAIT_MAX.saturating_sub(since.elapsed()));
     }
 
     fn apply(&mut self, durability: Durability, apply: Apply) {
