@@ -82,9 +82,13 @@ impl Tokens {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
             _ => return Err(unauthenticated("the header Authorization has no bearer token")),
         };
+        Ok(Some(Caller::Peer(self.holder(token)?)))
+    }
+
+    pub(crate) fn holder(&self, token: &str) -> Result<Arc<Credential>, Problem> {
         let known = || self.known.lock();
         if let Some(credential) = known().get(token) {
-            return Ok(Some(Caller::Peer(credential.clone())));
+            return Ok(credential.clone());
         }
         let verified = self.verifier.credential(token);
         let credential =
@@ -95,7 +99,7 @@ impl Tokens {
             known.clear();
         }
         known.insert(token.to_owned(), credential.clone());
-        Ok(Some(Caller::Peer(credential)))
+        Ok(credential)
     }
 }
 

@@ -16,11 +16,10 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::RwLock;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinError;
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::access::{Access, Caller, Tokens};
@@ -28,18 +27,14 @@ use crate::activity::{TrackedBody, TrackedStream};
 use crate::gateway::Gateway;
 use crate::limits::{CONNECTIONS_DEFAULT, HEAD_BYTES_MAX, HEAD_TIME, connections_possible};
 use crate::places::{Place, Places};
+use crate::port::{self, Protocol};
 use crate::problem::Problem;
 use crate::router::Routes;
 use crate::socket::Socket;
 use crate::spare::{Spare, Spares};
 use crate::threads::Threads;
+use crate::tls::{Certificates, HANDSHAKE_TIME, TLS_HANDSHAKE};
 use crate::{http2, lapse};
-
-/// The first byte of a TLS connection.
-const TLS_HANDSHAKE: u8 = 0x16;
-
-/// The time for a TLS handshake.
-const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 
 /// How long a listener that stops waits for requests in progress.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
@@ -50,11 +45,14 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A TCP socket that accepts HTTP connections.
 pub struct Listener {
     tcp: TcpListener,
+    port: Option<Port>,
     tls: Option<Certificates>,
     access: Access,
     threads: usize,
     connections_max: usize,
 }
+
+type Port = (TcpListener, Arc<dyn Protocol>);
 
 impl std::fmt::Debug for Listener {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -62,32 +60,6 @@ impl std::fmt::Debug for Listener {
             .field("tcp", &self.tcp)
             .field("has_tls", &self.tls.is_some())
             .finish()
-    }
-}
-
-/// What an HTTPS listener presents and accepts. Clones share it.
-#[derive(Clone)]
-pub struct Certificates {
-    tls: Arc<RwLock<Arc<ServerConfig>>>,
-    tokens: Arc<RwLock<Tokens>>,
-}
-
-impl Certificates {
-    /// Uses `tls` for all further connections and `tokens` for all further requests. The listener
-    /// goes on accepting, and open connections stay.
-    pub fn replace(&self, tls: Arc<ServerConfig>, tokens: TokenVerifier) {
-        *self.tls.write() = tls;
-        *self.tokens.write() = Tokens::new(tokens);
-    }
-
-    fn acceptor(&self) -> TlsAcceptor {
-        self.tls.read().clone().into()
-    }
-}
-
-impl std::fmt::Debug for Certificates {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Certificates").finish_non_exhaustive()
     }
 }
 
@@ -110,6 +82,7 @@ impl Listener {
             tcp,
             tls: Some(Certificates { tls: Arc::new(RwLock::new(tls)), tokens }),
             access,
+            port: None,
             threads: 1,
             connections_max: CONNECTIONS_DEFAULT,
         })
@@ -127,17 +100,32 @@ impl Listener {
     /// # Errors
     /// Those of the system, and an error if `address` can be reached from other machines.
     pub async fn bind_local(address: SocketAddr) -> io::Result<Listener> {
-        if !address.ip().is_loopback() {
-            let reason = "other machines can reach this address, so it needs TLS";
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
-        }
+        check_loopback(address)?;
         Ok(Listener {
             tcp: TcpListener::bind(address).await?,
             tls: None,
             access: Access::default(),
+            port: None,
             threads: 1,
             connections_max: CONNECTIONS_DEFAULT,
         })
+    }
+
+    /// Also listens for another protocol, with the same TLS, credentials and limits. It replaces an
+    /// earlier such port. Returns its address.
+    ///
+    /// # Errors
+    /// Those of [`bind`](Listener::bind) or [`bind_local`](Listener::bind_local).
+    pub async fn bind_port(
+        &mut self,
+        address: SocketAddr,
+        protocol: impl Protocol,
+    ) -> io::Result<SocketAddr> {
+        if self.tls.is_none() {
+            check_loopback(address)?;
+        }
+        let tcp = TcpListener::bind(address).await?;
+        self.port.insert((tcp, Arc::new(protocol))).0.local_addr()
     }
 
     /// Lets a [local](Listener::bind_local) listener accept the hosts and pages of these proxies,
@@ -199,7 +187,7 @@ impl Listener {
                 () = &mut follow_time => {}
                 Some(ended) = connections.join_next() => gateway.connection_ended(ended),
                 Some(ended) = spares.join_next() => gateway.connection_ended(ended),
-                accepted = self.tcp.accept(), if can_accept => {
+                (accepted, protocol) = accept(&self.tcp, &self.port), if can_accept => {
                     let tcp = match accepted {
                         Ok((tcp, _)) => tcp,
                         Err(error) => {
@@ -209,27 +197,27 @@ impl Listener {
                         }
                     };
                     gateway.0.metrics.connections.inc();
-                    let tls = self.tls.as_ref().map(Certificates::acceptor);
-                    let (gateway, routes) = (gateway.clone(), routes.clone());
+                    let (own, routes, tls) = (gateway.clone(), routes.clone(), self.tls.clone());
+                    let serve = async move |tcp, spare: Option<Spare>, place| match protocol {
+                        Some(it) => port::serve(it, own, (tcp, tls), spare.is_some(), place).await,
+                        None => serve_connection(own, routes, tcp, tls, spare, place).await,
+                    };
                     if connections.is_full() && connections.close_idle() {
                         gateway.0.metrics.connections_displaced.inc();
                     }
                     if !connections.is_full() {
                         connections.take(|tasks, place| {
-                            threads.spawn(tasks, tcp, |tcp| {
-                                serve_connection(gateway, routes, tcp, tls, None, place)
-                            })
+                            threads.spawn(tasks, tcp, |tcp| serve(tcp, None, place))
                         });
                     } else {
                         gateway.0.metrics.connections_over_limit.inc();
                         let (spare, place) = Spare::new(limit);
-                        let spare = Some(spare);
-                        spares.spawn(serve_connection(gateway, routes, tcp, tls, spare, place));
+                        spares.spawn(serve(tcp, Some(spare), place));
                     }
                 }
             }
         }
-        drop((self.tcp, follow, follow_time, spares));
+        drop((self.tcp, self.port, follow, follow_time, spares));
         connections.close_all();
         gateway.0.events.end();
         gateway.0.watchers.end();
@@ -241,6 +229,26 @@ impl Listener {
         if timeout(DRAIN_TIME, drained).await.is_err() {
             tracing::warn!("the HTTP listener stopped before all requests were complete");
         }
+    }
+}
+
+fn check_loopback(address: SocketAddr) -> io::Result<()> {
+    if !address.ip().is_loopback() {
+        let reason = "other machines can reach this address, so it needs TLS";
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
+    }
+    Ok(())
+}
+
+/// The next connection, with its protocol if that is not HTTP.
+async fn accept(
+    http: &TcpListener,
+    port: &Option<Port>,
+) -> (io::Result<(TcpStream, SocketAddr)>, Option<Arc<dyn Protocol>>) {
+    let Some((other, protocol)) = port else { return (http.accept().await, None) };
+    tokio::select! {
+        accepted = http.accept() => (accepted, None),
+        accepted = other.accept() => (accepted, Some(protocol.clone())),
     }
 }
 
@@ -258,13 +266,10 @@ async fn serve_connection(
     gateway: Gateway,
     routes: Arc<Routes>,
     tcp: TcpStream,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Certificates>,
     spare: Option<Spare>,
     mut place: Place,
 ) {
-    // Without this an answer may wait for the client to confirm the one before. A failure costs
-    // only that.
-    let _ = tcp.set_nodelay(true);
     let mut socket = Socket::new(tcp);
     let (first, limit) = match tls {
         Some(_) => (&[TLS_HANDSHAKE][..], HANDSHAKE_TIME),
@@ -281,44 +286,24 @@ async fn serve_connection(
         return serve_requests(gateway, routes, socket, is_http2, caller, spare, place).await;
     };
     let in_use = place.activity.begin();
-    let handshake = async move {
-        let _in_use = in_use;
-        if !begins?? {
-            socket.write_all(needs_tls().as_bytes()).await?;
-            socket.shutdown().await?;
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"));
-        }
-        tls.accept(socket).await
-    };
-    match timeout(HANDSHAKE_TIME, handshake).await {
-        Ok(Ok(stream)) => {
-            let connection = stream.get_ref().1;
-            let is_http2 = connection.alpn_protocol() == Some(b"h2");
-            let certificate = https::client_credential(connection).map(Arc::new);
-            let caller = certificate.clone().map_or(Caller::Unknown, Caller::Peer);
-            let ended = async {
-                match &certificate {
-                    Some(certificate) => {
-                        lapse::connection_end(gateway.client().revocations(), certificate).await;
-                    }
-                    None => std::future::pending().await,
-                }
-            };
-            let served =
-                serve_requests(gateway.clone(), routes, stream, is_http2, caller, spare, place);
-            tokio::select! {
-                () = served => {}
-                () = ended => tracing::debug!("the certificate of an HTTP connection has ended"),
+    let Some(stream) = tls.accept(&gateway, socket, begins, needs_tls).await else { return };
+    drop(in_use);
+    let connection = stream.get_ref().1;
+    let is_http2 = connection.alpn_protocol() == Some(b"h2");
+    let certificate = https::client_credential(connection).map(Arc::new);
+    let caller = certificate.clone().map_or(Caller::Unknown, Caller::Peer);
+    let ended = async {
+        match &certificate {
+            Some(certificate) => {
+                lapse::connection_end(gateway.client().revocations(), certificate).await;
             }
+            None => std::future::pending().await,
         }
-        failed => {
-            gateway.0.metrics.handshakes_failed.inc();
-            let reason = match failed {
-                Ok(Err(error)) => error.to_string(),
-                _ => "it took too long".into(),
-            };
-            tracing::debug!(%reason, "a TLS handshake has failed");
-        }
+    };
+    let served = serve_requests(gateway.clone(), routes, stream, is_http2, caller, spare, place);
+    tokio::select! {
+        () = served => {}
+        () = ended => tracing::debug!("the certificate of an HTTP connection has ended"),
     }
 }
 
@@ -409,7 +394,7 @@ where
 mod tests {
     use proptest::prelude::*;
     use proptest::{collection, sample};
-    use tokio::io::{AsyncReadExt, duplex};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
     use tokio::runtime;
     use tokio::sync::watch;
 

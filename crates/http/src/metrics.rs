@@ -22,11 +22,13 @@ pub(crate) enum Operation {
     List,
     Batch,
     Other,
+    RedisRead,
+    RedisWrite,
 }
 
 /// The class of an answer's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
-enum Answer {
+pub enum Answer {
     /// The status is below 400.
     Ok,
     /// The status is from 400 to 499, which includes a key without a value.
@@ -140,6 +142,10 @@ impl Metrics {
             400..500 => Answer::Refused,
             _ => Answer::Failed,
         };
+        self.count(operation, answer, time);
+    }
+
+    pub(crate) fn count(&self, operation: Operation, answer: Answer, time: Duration) {
         self.requests.get_or_create(&RequestLabels { operation, answer }).inc();
         self.seconds.get_or_create(&OperationLabel { operation }).observe(time.as_secs_f64());
     }

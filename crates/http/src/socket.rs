@@ -6,8 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -36,6 +35,9 @@ pub(crate) struct Socket {
 
 impl Socket {
     pub(crate) fn new(tcp: TcpStream) -> Socket {
+        // Without this an answer may wait for the client to confirm the one before. A failure costs
+        // only that.
+        let _ = tcp.set_nodelay(true);
         Socket { tcp, first: Vec::new(), stall: None, linger: None, is_read: false, hangup: None }
     }
 
@@ -64,12 +66,26 @@ impl Socket {
                 break;
             }
             self.hangup = None;
-            let ready = self.tcp.ready(Interest::READABLE).now_or_never().transpose()?;
-            if ready.is_some_and(Ready::is_read_closed) {
+            if self.has_left() {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
         }
         Ok(())
+    }
+
+    /// Whether the client has closed its side. It asks the system, because the runtime may not have
+    /// looked since a pause of this process.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn has_left(&self) -> bool {
+        use rustix::event::{PollFd, PollFlags, Timespec, poll};
+        let mut socket = [PollFd::new(&self.tcp, PollFlags::RDHUP)];
+        poll(&mut socket, Some(&Timespec::default())).is_ok_and(|events| events > 0)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn has_left(&self) -> bool {
+        let ready = self.tcp.ready(tokio::io::Interest::READABLE);
+        matches!(futures_util::FutureExt::now_or_never(ready), Some(Ok(it)) if it.is_read_closed())
     }
 
     /// Ends a wait that takes too long.

@@ -77,8 +77,11 @@ resources:
   requests: { cpu: "1", memory: 1Gi }
   limits: { memory: 1Gi }
 
-# Further settings of the nodes, such as DYN_LOG: debug. For IPv6, set DYN_LISTEN to "[::]:7400"
-# and DYN_HTTP to "[::]:7480".
+# Whether the nodes also answer Redis clients, at port 6379 of the service: see docs/redis.md.
+redis: false
+
+# Further settings of the nodes, such as DYN_LOG: debug. For IPv6, set DYN_LISTEN to "[::]:7400",
+# DYN_HTTP to "[::]:7480", and with `redis` also DYN_REDIS to "[::]:6379".
 env: {}
 
 # Leaves the ids of the user and the group to the platform, as OpenShift demands. Otherwise 7400.

@@ -49,13 +49,18 @@ impl Gateway {
             reload.watch(paths());
             let listen = Listen::Https(http, files.clone());
             let mut http = Http::start(listen, Upstream::File(file), vec![]).await?;
-            let address = http.address;
+            let mut event = json!({"event": "listening", "http": http.address});
+            let mut urls = format!("https://{}", http.address);
+            if let Some(redis) = http.redis {
+                event["redis"] = json!(redis);
+                urls += &format!(" and rediss://{redis}");
+            }
             // A closed stdout does not stop the gateway.
             let _ = match json {
-                true => output::json(&json!({"event": "listening", "http": address.to_string()})),
-                false => output::line(format_args!(
-                    "the gateway of cluster {cluster} answers at https://{address}"
-                )),
+                true => output::json(&event),
+                false => {
+                    output::line(format_args!("the gateway of cluster {cluster} answers at {urls}"))
+                }
             };
             loop {
                 tokio::select! {

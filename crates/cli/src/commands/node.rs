@@ -196,7 +196,13 @@ impl Start {
         });
         let ids = ids.collect::<Result<Vec<NodeId>, _>>()?;
         check_cores(self.cores.or(file.cores), &ids)?;
-        let https = self.http.or(file.http).map(|address| (address, self.https.or(&file)));
+        let (http, files) = (self.http.or(file.http), self.https.or(&file));
+        if files.redis.is_some() && http.is_none() {
+            return Err(CliError::Usage(
+                "the Redis port is a part of the HTTP gateway: add --http IP:PORT, or the setting `http`".into(),
+            ));
+        }
+        let https = http.map(|address| (address, files));
         let engine = self.engine.or(file.engine).unwrap_or(Engine::Disk);
         let data_dir = match (engine, self.data_dir.or(file.data_dir)) {
             (Engine::Disk, None) => return Err(missing("a folder for its data", "data-dir")),

@@ -53,6 +53,8 @@ pub(crate) struct NodeFile {
     pub(crate) http_key: Option<PathBuf>,
     pub(crate) http_threads: Option<std::num::NonZeroU8>,
     pub(crate) http_connections_max: Option<std::num::NonZeroU16>,
+    #[serde(default, deserialize_with = "deserialize_listen")]
+    pub(crate) redis: Option<SocketAddr>,
     #[serde(default)]
     pub(crate) join: bool,
     #[serde(default, deserialize_with = "deserialize_origins")]

@@ -13,10 +13,11 @@ use dynkv_client::net::{Endpoint, Identity, https};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterFile, Options};
 use dynkv_http::{Certificates, Gateway, Listener, MakeReport, Playground};
+use dynkv_redis::Redis;
 use tokio::runtime;
 use tokio::sync::oneshot;
 
-use crate::daemon::config::{NodeFile, parse_cors_origin};
+use crate::daemon::config::{NodeFile, parse_cors_origin, parse_listen};
 use crate::error::CliError;
 use crate::files;
 
@@ -60,6 +61,10 @@ pub(crate) struct HttpsFiles {
     /// [default: 1024]
     #[arg(long, value_name = "N", value_parser = parse_connections)]
     http_connections_max: Option<NonZeroU16>,
+    /// Answer Redis clients at this address, too, for sessions and caches. Needs --http, whose TLS,
+    /// tokens, threads and limits it shares
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
+    pub(crate) redis: Option<SocketAddr>,
 }
 
 fn parse_connections(text: &str) -> Result<NonZeroU16, &'static str> {
@@ -78,6 +83,7 @@ impl HttpsFiles {
         }
         self.http_threads = self.http_threads.or(file.http_threads);
         self.http_connections_max = self.http_connections_max.or(file.http_connections_max);
+        self.redis = self.redis.or(file.redis);
         match self.http_certificate {
             Some(_) => self,
             None => HttpsFiles {
@@ -119,6 +125,10 @@ pub(crate) struct DevHttp {
     /// The port for HTTP and the console [default: 7480, or the next free one]
     #[arg(long, value_name = "PORT")]
     http_port: Option<u16>,
+    /// Answer Redis clients at this address of this machine, such as 127.0.0.1:6379, without TLS or
+    /// a password
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_dev_redis)]
+    redis: Option<SocketAddr>,
     /// The address of a proxy in front of the console, such as http://dev.test:8080; may be
     /// repeated. All its clients and pages may read and change everything
     #[arg(long, value_name = "ORIGIN", value_parser = parse_origin)]
@@ -135,8 +145,15 @@ impl DevHttp {
     /// The options of a further gateway.
     pub(crate) fn at_next_port(self) -> DevHttp {
         let next = |port: u16| if port == 0 { 0 } else { port.wrapping_add(1) };
-        DevHttp { http_port: self.http_port.map(next), ..self }
+        let redis = self.redis.map(|it| SocketAddr::new(it.ip(), next(it.port())));
+        DevHttp { http_port: self.http_port.map(next), redis, ..self }
     }
+}
+
+fn parse_dev_redis(text: &str) -> Result<SocketAddr, &'static str> {
+    let address = text.parse().ok().filter(|it: &SocketAddr| it.ip().is_loopback());
+    address
+        .ok_or("write 127.0.0.1:PORT. The port needs no password, so it is for this machine only")
 }
 
 fn parse_origin(text: &str) -> Result<String, &'static str> {
@@ -211,6 +228,14 @@ impl Listen {
         cores.max(nodes).div_ceil(2).min(THREADS_DEFAULT_MAX)
     }
 
+    async fn bind_redis(&self, listener: &mut Listener) -> Result<Option<SocketAddr>, CliError> {
+        let (Listen::Dev(_, DevHttp { redis, .. }) | Listen::Https(_, HttpsFiles { redis, .. })) =
+            self;
+        let Some(address) = *redis else { return Ok(None) };
+        let bound = listener.bind_port(address, Redis::default()).await;
+        bound.map(Some).map_err(not_bound("Redis clients", address, "--redis"))
+    }
+
     async fn bind(&self, upstream: &Upstream) -> Result<Listener, CliError> {
         match self {
             Listen::Dev(_, DevHttp { http_port, allow_origin, .. }) => {
@@ -222,7 +247,7 @@ impl Listen {
                         Ok(listener) => return Ok(listener.allow_origins(allow_origin.clone())),
                         Err(error)
                             if error.kind() == io::ErrorKind::AddrInUse && http_port.is_none() => {}
-                        Err(error) => return Err(not_bound(address, "--http-port")(error)),
+                        Err(error) => return Err(not_bound("HTTP", address, "--http-port")(error)),
                     }
                 }
                 Err(CliError::Refused("no port is free for HTTP: stop other programs".into()))
@@ -230,7 +255,7 @@ impl Listen {
             Listen::Https(address, files) => {
                 let (tls, tokens) = files.read(upstream)?;
                 let bound = Listener::bind(*address, tls, tokens).await;
-                let listener = bound.map_err(not_bound(*address, "--http"))?;
+                let listener = bound.map_err(not_bound("HTTP", *address, "--http"))?;
                 Ok(match files.http_connections_max {
                     Some(max) => listener.connections_max(max.get().into()),
                     None => listener,
@@ -240,10 +265,10 @@ impl Listen {
     }
 }
 
-fn not_bound(address: SocketAddr, option: &str) -> impl FnOnce(io::Error) -> CliError {
+fn not_bound(what: &str, address: SocketAddr, option: &str) -> impl FnOnce(io::Error) -> CliError {
     move |error| {
         CliError::Refused(format!(
-            "cannot listen for HTTP on {address} ({error}): choose another address with {option}"
+            "cannot listen for {what} on {address} ({error}): choose another address with {option}"
         ))
     }
 }
@@ -251,6 +276,7 @@ fn not_bound(address: SocketAddr, option: &str) -> impl FnOnce(io::Error) -> Cli
 /// A running gateway. It has its own threads, so that it and the nodes do not delay each other.
 pub(crate) struct Http {
     pub(crate) address: SocketAddr,
+    pub(crate) redis: Option<SocketAddr>,
     gateway: Gateway,
     certificates: Option<Certificates>,
     stop: oneshot::Sender<()>,
@@ -276,13 +302,15 @@ impl Http {
         let (ended, stopped) = oneshot::channel();
         let run = async move {
             let bound = async {
-                let listener = listen.bind(&upstream).await?.threads(listen.threads(nodes.len()));
+                let mut listener =
+                    listen.bind(&upstream).await?.threads(listen.threads(nodes.len()));
                 let address = listener.local_addr().map_err(failed)?;
-                Ok::<_, CliError>((listener, address, upstream.connect().await?))
+                let addresses = (address, listen.bind_redis(&mut listener).await?);
+                Ok::<_, CliError>((listener, addresses, upstream.connect().await?))
             };
             match bound.await {
                 Err(error) => drop(ready.send(Err(error))),
-                Ok((listener, address, client)) => {
+                Ok((listener, addresses, client)) => {
                     let client = nodes.first().map(|node| client.beside(*node)).unwrap_or(client);
                     let (playground, cors) = match listen {
                         Listen::Dev(playground, dev) => (Some(playground), dev.cors_origin),
@@ -293,7 +321,7 @@ impl Http {
                         dynkv_http::Options { nodes, report, playground, ..Default::default() };
                     let gateway = Gateway::with_cors(client.clone(), options, cors);
                     // If the command has ended meanwhile, `stopping` ends the gateway at once.
-                    let _ = ready.send(Ok((address, gateway.clone(), listener.certificates())));
+                    let _ = ready.send(Ok((addresses, gateway.clone(), listener.certificates())));
                     listener.serve(gateway, async { drop(stopping.await) }).await;
                     client.close().await;
                 }
@@ -306,8 +334,8 @@ impl Http {
             .map_err(failed)?;
         match started.await {
             Ok(started) => {
-                let (address, gateway, certificates) = started?;
-                Ok(Http { address, gateway, certificates, stop, stopped })
+                let ((address, redis), gateway, certificates) = started?;
+                Ok(Http { address, redis, gateway, certificates, stop, stopped })
             }
             Err(_) => Err(CliError::Refused(
                 "the HTTP gateway has stopped unexpectedly: see the log above".into(),

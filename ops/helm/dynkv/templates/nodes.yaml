@@ -73,6 +73,7 @@ spec:
               "DYN_ZONE" .name
             }}
             {{- with $.Values.cores }}{{ $_ := set $env "DYN_CORES" (toString .) }}{{ end }}
+            {{- if $.Values.redis }}{{ $_ := set $env "DYN_REDIS" "0.0.0.0:6379" }}{{ end }}
             {{- range $variable, $value := mergeOverwrite $env $.Values.env }}
             - { name: {{ quote $variable }}, value: {{ quote $value }} }
             {{- end }}
@@ -82,6 +83,9 @@ spec:
             - { name: quic-{{ add1 . }}, containerPort: {{ add 7400 . }}, protocol: UDP }
             {{- end }}
             - { name: https, containerPort: 7480, protocol: TCP }
+            {{- if $.Values.redis }}
+            - { name: redis, containerPort: 6379, protocol: TCP }
+            {{- end }}
           # A large store may be rebuilt before the port opens: a day.
           startupProbe:
             httpGet: { path: /livez, port: https, scheme: HTTPS }

@@ -16,7 +16,7 @@ spec:
     - { name: quic, port: 7400, targetPort: quic, protocol: UDP }
     - { name: https, port: 7480, targetPort: https, protocol: TCP }
 ---
-# For HTTP and gRPC clients: any ready node.
+# For HTTP, gRPC and Redis clients: any ready node.
 apiVersion: v1
 kind: Service
 metadata:
@@ -26,3 +26,8 @@ spec:
   selector: {{- include "dynkv.nodeLabels" . | nindent 4 }}
   ports:
     - { name: https, port: 7480, targetPort: https, protocol: TCP }
+    {{- if .Values.redis }}
+    - { name: redis, port: 6379, targetPort: redis, protocol: TCP }
+  # Only the gateway that has made a cursor of SCAN knows it.
+  sessionAffinity: ClientIP
+    {{- end }}

@@ -144,6 +144,7 @@ impl Dev {
         drill: Option<Drill>,
     ) {
         let (http, regions) = (gateways[0].address, cluster.regions());
+        let redis = Vec::from_iter(gateways.iter().filter_map(|it| it.redis));
         let gateways = regions.names().iter().zip(gateways.iter().map(|it| it.address));
         if let Some(drill) = &drill {
             drill.warn(http);
@@ -164,6 +165,12 @@ impl Dev {
             for (region, http) in gateways {
                 ready["gateways"][region.as_str()] = json!(http);
             }
+            if let Some(first) = redis.first() {
+                ready["redis"] = json!(first);
+            }
+            for (region, redis) in regions.names().iter().zip(&redis) {
+                ready["redis_ports"][region.as_str()] = json!(redis);
+            }
             if let Some(drill) = drill {
                 ready["backup"] = json!(drill);
             }
@@ -179,6 +186,11 @@ impl Dev {
                 list += &format!(
                     "  region {region}: {here}, gateway http://{http}, {away} ms from the others\n"
                 );
+            }
+            for (at, redis) in redis.iter().enumerate() {
+                let region = regions.names().get(at).map(|region| format!(" in {region}"));
+                list +=
+                    &format!("  Redis clients{}: redis://{redis}\n", region.unwrap_or_default());
             }
             // Other commands find the default path by themselves.
             let export = if path == ClusterFile::default_path() {

@@ -31,14 +31,14 @@ impl Events {
         }
     }
 
-    pub(super) fn tell_http(&self, http: SocketAddr) {
+    pub(super) fn tell_port(&self, event: &str, words: &str, address: SocketAddr) {
         let node = self.node;
         // A closed stdout does not stop the node.
         let _ = match self.json {
             true => output::json(
-                &json!({"event": "http", "node": node.to_string(), "http": http.to_string()}),
+                &json!({"event": event, "node": node.to_string(), event: address.to_string()}),
             ),
-            false => output::line(format_args!("node {node} answers HTTP at https://{http}")),
+            false => output::line(format_args!("node {node} answers {words}://{address}")),
         };
     }
 

@@ -79,12 +79,12 @@ impl SharedGateway {
         }
     }
 
-    /// Notes that `node` runs. Returns the address of the gateway if this has started it.
+    /// Notes that `node` runs. If this starts the gateway, returns its addresses for HTTP and Redis.
     pub(super) async fn attach(
         &self,
         node: &Node,
         identity: Identity,
-    ) -> Result<Option<SocketAddr>, CliError> {
+    ) -> Result<Option<(SocketAddr, Option<SocketAddr>)>, CliError> {
         let Some((address, files)) = self.https.clone() else { return Ok(None) };
         if files.http_certificate.is_none() {
             node.set_https(address);
@@ -103,7 +103,8 @@ impl SharedGateway {
                 let nodes = self.counted.lock().clone();
                 let started = Http::start(Listen::Https(address, files), upstream, nodes).await;
                 let http = started.inspect_err(|_| drop(state.nodes.pop()))?;
-                Ok(Some(state.http.insert(http).address))
+                let http = state.http.insert(http);
+                Ok(Some((http.address, http.redis)))
             }
             (Some(http), Some(upstream)) => {
                 http.set_seeds(&upstream);

@@ -78,7 +78,10 @@ pub(super) async fn run_once(
     events
         .tell("listening", &format!("node {id} of cluster {cluster} listens on {}", events.listen));
     match host.gateway.attach(&node, config.identity.clone()).await {
-        Ok(Some(address)) => events.tell_http(address),
+        Ok(Some((http, redis))) => {
+            events.tell_port("http", "HTTP at https", http);
+            redis.inspect(|it| events.tell_port("redis", "Redis clients at rediss", *it));
+        }
         Ok(None) => {}
         Err(error) => {
             node.shutdown().await;

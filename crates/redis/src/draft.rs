@@ -1,0 +1,342 @@
+//! Runs operations on a copy of a key. No I/O.
+//!
+//! Invariant: an operation that fails leaves the data and the expiry as they were.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dynkv_client::proto::{COUNTER_FIELD, ELEMENTS_MAX, FIELD_BYTES_MAX, Lifetime};
+
+use crate::found::Found;
+use crate::glob;
+use crate::operation::{Data, Fields, Life, NEVER, NO_INTEGER, Operation, Read, Value, integer};
+use crate::reply::{OK, REPLY_BYTES_MAX, Reply, bulk, error, too_long};
+
+/// A map ignores a shortening of up to this time, because rate limiters round their times.
+const SLACK_MS: u64 = 2000;
+
+/// For a named moment, it also ignores one part in so many of its remaining life. Spring Session
+/// counts from the start of a request, and a slow request may end after a later one.
+const MOMENT_SLACK_PARTS: u64 = 20;
+
+/// A value ignores one part in so many, up to [`SLACK_MS`]. The time of a cluster is not exact, and
+/// renewing a lifetime must not need a condition.
+const VALUE_SLACK_PARTS: u64 = 200;
+
+pub(crate) fn not_shortened() -> Reply {
+    error("the life of a hash or counter cannot be shortened: delete the key and write it again")
+}
+
+/// The properties of a bucket on which operations depend.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rules {
+    pub(crate) ttl_ms: Option<u64>,
+    pub(crate) value_bytes_max: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Edit {
+    Assign(Bytes),
+    Add(i64),
+    Remove,
+}
+
+/// A key with the changes that are still to be written.
+pub(crate) struct Draft<'a> {
+    pub(crate) found: &'a Found,
+    pub(crate) rules: Rules,
+    pub(crate) data: Data,
+    pub(crate) expires_ms: u64,
+    /// `None` keeps the expiry that was read.
+    pub(crate) lifetime: Option<Lifetime>,
+    /// The changes of a map's fields.
+    pub(crate) edits: BTreeMap<Bytes, Edit>,
+    /// Whether the data that was read is replaced or deleted as a whole.
+    pub(crate) is_replaced: bool,
+    /// Whether an operation has done so without looking at that data.
+    pub(crate) is_overwritten: bool,
+    /// Whether an operation has looked at that data, if it is no map.
+    pub(crate) is_conditional: bool,
+    /// Whether a `GETDEL` or `RENAME` takes the data away, so that even a map must be unchanged.
+    pub(crate) is_taken: bool,
+}
+
+impl<'a> Draft<'a> {
+    pub(crate) fn new(found: &'a Found, rules: Rules) -> Draft<'a> {
+        Draft {
+            found,
+            rules,
+            data: found.data.clone(),
+            expires_ms: found.expires_ms,
+            lifetime: None,
+            edits: BTreeMap::new(),
+            is_replaced: false,
+            is_overwritten: false,
+            is_conditional: false,
+            is_taken: false,
+        }
+    }
+
+    /// Returns a reply for each operation.
+    pub(crate) fn run(&mut self, operations: &[Operation]) -> Vec<Reply> {
+        let mut weight = 0;
+        let run = |operation: &Operation| {
+            if weight > REPLY_BYTES_MAX {
+                return too_long();
+            }
+            let is_touch = matches!(operation, Operation::Expire(..));
+            self.is_conditional |= !self.is_overwritten && !operation.overwrites() && !is_touch;
+            let reply = self.apply(operation).unwrap_or_else(|error| error);
+            self.is_overwritten |= operation.overwrites() && reply.code().is_none();
+            weight += reply.weight();
+            reply
+        };
+        operations.iter().map(run).collect()
+    }
+
+    fn apply(&mut self, operation: &Operation) -> Result<Reply, Reply> {
+        let exists = self.data.exists();
+        Ok(match operation {
+            Operation::Read(read) => self.read(read)?,
+            Operation::Set { value, life, only, returns_old } => {
+                let old = returns_old.then(|| self.read(&Read::Get)).transpose()?;
+                if if exists { only.nx } else { only.xx } {
+                    return Ok(old.unwrap_or(Reply::Nil));
+                }
+                self.check_bytes(value.len())?;
+                self.replace(
+                    Data::Value(Value { bytes: value.clone(), ..Value::default() }),
+                    *life,
+                );
+                old.unwrap_or(OK)
+            }
+            Operation::GetDelete => self.read(&Read::Get).inspect(|_| self.take())?,
+            Operation::GetExpire(life) => {
+                let value = self.read(&Read::Get)?;
+                exists.then(|| self.expire(*life)).transpose()?;
+                value
+            }
+            Operation::Increment(amount) => self.increment(*amount)?,
+            Operation::Delete | Operation::Discard => {
+                self.delete();
+                exists.into()
+            }
+            Operation::Expire(life, only) => {
+                let (old, new) = (self.expires_ms, self.resolve(*life).0);
+                let is_excluded = if old == NEVER { only.xx } else { only.nx }
+                    || only.gt && new <= old
+                    || only.lt && new >= old;
+                (exists && !is_excluded).then(|| self.expire(*life)).transpose()?.is_some().into()
+            }
+            Operation::SetFields(pairs) => self.assign(pairs.iter().cloned().collect())?,
+            Operation::DeleteFields(names) => self.remove(names)?,
+            Operation::IncrementField(name, amount) => {
+                self.add(name, *amount, "hash value is not an integer")?
+            }
+            Operation::Become(data, life) => {
+                self.replace(data.clone(), *life);
+                OK
+            }
+            Operation::DeleteCopied(data) => {
+                (!exists || self.data == *data).then(|| self.take()).is_some().into()
+            }
+        })
+    }
+
+    fn read(&self, read: &Read) -> Result<Reply, Reply> {
+        let pairs = |pattern: &[u8]| {
+            let fields = self.fields()?.iter().filter(|(name, _)| glob::matches(pattern, name));
+            Ok(fields.flat_map(|(name, value)| [name, value]).cloned().map(bulk).collect())
+        };
+        Ok(match read {
+            Read::Get => self.string()?.into(),
+            Read::GetIfString => self.data.string().into(),
+            Read::Exists => self.data.exists().into(),
+            Read::Type => Reply::Status(match self.string() {
+                Ok(None) => "none",
+                Ok(Some(_)) => "string",
+                Err(_) => "hash",
+            }),
+            Read::Ttl { unit_ms } => Reply::Integer(match self.expires_ms {
+                _ if !self.data.exists() => -2,
+                NEVER => -1,
+                ms => ((ms.saturating_sub(self.found.now_ms) + unit_ms / 2) / unit_ms) as i64,
+            }),
+            Read::Field(name) => self.fields()?.get(name).into(),
+            Read::Fields(names) => {
+                let fields = self.fields()?;
+                Reply::Array(names.iter().map(|name| fields.get(name).into()).collect())
+            }
+            Read::HasField(name) => self.fields()?.contains_key(name).into(),
+            Read::FieldCount => Reply::Integer(self.fields()?.len() as i64),
+            Read::Names => Reply::Array(self.fields()?.keys().cloned().map(bulk).collect()),
+            Read::Values => Reply::Array(self.fields()?.values().cloned().map(bulk).collect()),
+            Read::All => return pairs(b"*").map(Reply::Map),
+            Read::Matching(pattern) => Reply::Array(vec![bulk("0"), Reply::Array(pairs(pattern)?)]),
+        })
+    }
+
+    fn string(&self) -> Result<Option<&Bytes>, Reply> {
+        self.data.exists().then(|| self.data.string().ok_or_else(wrong_type)).transpose()
+    }
+
+    fn fields(&self) -> Result<&Fields, Reply> {
+        static NONE: Fields = Fields::new();
+        match &self.data {
+            Data::Absent => Ok(&NONE),
+            Data::Value(_) => Err(wrong_type()),
+            Data::Map(fields) => Ok(fields),
+        }
+    }
+
+    /// The expiry that `life` stands for, and how a write names it.
+    fn resolve(&self, life: Life) -> (u64, Option<Lifetime>) {
+        let after = |ms: u64| (self.found.now_ms + ms, Some(Lifetime::ForMs(ms)));
+        match (life, self.rules.ttl_ms) {
+            (Life::Kept, _) if self.data.exists() => (self.expires_ms, self.lifetime),
+            (Life::OfBucket | Life::Kept, Some(ms)) => (after(ms).0, Some(Lifetime::OfBucket)),
+            (Life::OfBucket | Life::Kept, None) => (NEVER, Some(Lifetime::OfBucket)),
+            (Life::Unlimited, _) => (NEVER, Some(Lifetime::Unlimited)),
+            (Life::For(ms), _) => after(ms.max(0) as u64),
+            (Life::Until(ms), _) => (ms.max(0) as u64, Some(Lifetime::UntilMs(ms as u64))),
+        }
+    }
+
+    fn replace(&mut self, data: Data, life: Life) {
+        (self.expires_ms, self.lifetime) = self.resolve(life);
+        let has_ended = life != Life::Kept && self.expires_ms <= self.found.now_ms;
+        (self.data, self.is_replaced) = (if has_ended { Data::Absent } else { data }, true);
+        let fields = self.fields().into_iter().flatten();
+        self.edits = fields.map(|(name, it)| (name.clone(), Edit::Assign(it.clone()))).collect();
+    }
+
+    fn delete(&mut self) {
+        self.replace(Data::Absent, Life::Unlimited);
+    }
+
+    fn take(&mut self) {
+        self.is_taken = true;
+        self.delete();
+    }
+
+    fn expire(&mut self, life: Life) -> Result<(), Reply> {
+        let (mut new, Found { expires_ms: stored_ms, now_ms, .. }) =
+            (self.resolve(life), self.found);
+        if new.0 <= *now_ms {
+            self.is_conditional |= !self.is_overwritten;
+            self.delete();
+            return Ok(());
+        }
+        if !self.is_replaced && *stored_ms != NEVER && new.0 <= *stored_ms {
+            let (is_map, left_ms) = (matches!(self.data, Data::Map(_)), stored_ms - now_ms);
+            let slack_ms = match life {
+                _ if !is_map => SLACK_MS.min(left_ms / VALUE_SLACK_PARTS),
+                Life::Until(_) => SLACK_MS.max(left_ms / MOMENT_SLACK_PARTS),
+                _ => SLACK_MS,
+            };
+            if stored_ms - new.0 <= slack_ms {
+                new = (*stored_ms, None);
+            } else if is_map {
+                return Err(not_shortened());
+            }
+        }
+        (self.expires_ms, self.lifetime) = new;
+        Ok(())
+    }
+
+    fn increment(&mut self, amount: i64) -> Result<Reply, Reply> {
+        let sum = sum(self.string()?, amount, NO_INTEGER)?;
+        let old = match (&self.data, &self.found.data) {
+            (Data::Value(old), _) => old.clone(),
+            // A counter in place of the deleted value would take two writes.
+            (Data::Absent, Data::Value(_)) => Value::default(),
+            _ => return self.add(&COUNTER_FIELD.into(), amount, NO_INTEGER),
+        };
+        self.replace(Data::Value(Value { bytes: sum.to_string().into(), ..old }), Life::Kept);
+        Ok(Reply::Integer(sum))
+    }
+
+    fn add(&mut self, name: &Bytes, amount: i64, no_integer: &str) -> Result<Reply, Reply> {
+        let sum = sum(self.fields()?.get(name), amount, no_integer)?;
+        let added = match self.edits.get(name) {
+            None => Some(amount),
+            Some(Edit::Add(earlier)) => earlier.checked_add(amount),
+            Some(_) => None,
+        };
+        self.assign(Fields::from([(name.clone(), sum.to_string().into())]))?;
+        self.edits.extend(added.map(|added| (name.clone(), Edit::Add(added))));
+        Ok(Reply::Integer(sum))
+    }
+
+    /// Returns the number of new fields.
+    fn assign(&mut self, new: Fields) -> Result<Reply, Reply> {
+        let old = self.fields()?;
+        let added = new.keys().filter(|name| !old.contains_key(*name)).count();
+        if new.keys().any(|name| name.len() > FIELD_BYTES_MAX || str::from_utf8(name).is_err()) {
+            return Err(error(format!(
+                "the name of a field must be UTF-8 of up to {FIELD_BYTES_MAX} bytes"
+            )));
+        }
+        if added > 0 && old.len() + added > ELEMENTS_MAX {
+            return Err(error(format!("a hash can have {ELEMENTS_MAX} fields: use several keys")));
+        }
+        self.check_bytes(new.values().map(Bytes::len).sum())?;
+        self.edits.extend(new.iter().map(|(name, it)| (name.clone(), Edit::Assign(it.clone()))));
+        if let Data::Map(fields) = &mut self.data {
+            fields.extend(new);
+        } else {
+            (self.expires_ms, self.lifetime) = self.resolve(Life::OfBucket);
+            self.data = Data::Map(new);
+        }
+        Ok(Reply::Integer(added as i64))
+    }
+
+    fn remove(&mut self, names: &[Bytes]) -> Result<Reply, Reply> {
+        let before = self.fields()?.len();
+        if let Data::Map(fields) = &mut self.data {
+            let removed = names.iter().filter(|name| fields.remove(*name).is_some());
+            self.edits.extend(removed.map(|name| (name.clone(), Edit::Remove)));
+            if fields.is_empty() {
+                self.delete();
+            }
+        }
+        Ok(Reply::Integer((before - self.fields()?.len()) as i64))
+    }
+
+    /// The nodes check this, too, but perhaps after the old data was deleted.
+    fn check_bytes(&self, bytes: usize) -> Result<(), Reply> {
+        match self.rules.value_bytes_max {
+            limit if bytes <= limit => Ok(()),
+            limit => Err(error(format!(
+                "the value has {bytes} bytes, and the bucket allows {limit}: store less, or raise its value_bytes_max"
+            ))),
+        }
+    }
+
+    /// Counts the concurrent additions, which only the `quantities` of the write show, in a reply.
+    pub(crate) fn correct(
+        &self,
+        operation: &Operation,
+        reply: &Reply,
+        quantities: &BTreeMap<String, Option<i64>>,
+    ) -> Option<Reply> {
+        let name = match operation {
+            Operation::Increment(_) => COUNTER_FIELD,
+            Operation::IncrementField(name, _) => str::from_utf8(name).ok()?,
+            _ => return None,
+        };
+        let (Reply::Integer(own), false) = (reply, self.is_replaced) else { return None };
+        let expected = integer(self.fields().ok()?.get(name.as_bytes())?)?;
+        let concurrent = (*quantities.get(name)?)?.checked_sub(expected)?;
+        own.checked_add(concurrent).map(Reply::Integer)
+    }
+}
+
+fn sum(old: Option<&Bytes>, amount: i64, no_integer: &str) -> Result<i64, Reply> {
+    let old = old.map_or(Some(0), |old| integer(old)).ok_or_else(|| error(no_integer))?;
+    old.checked_add(amount).ok_or_else(|| error("increment or decrement would overflow"))
+}
+
+fn wrong_type() -> Reply {
+    Reply::Error("WRONGTYPE", "Operation against a key holding the wrong kind of value".into())
+}

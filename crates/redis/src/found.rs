@@ -1,0 +1,88 @@
+//! The one meaning that the port gives to all siblings of a key.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dynkv_client::Sibling;
+use dynkv_client::proto::Field;
+
+use crate::operation::{Data, NEVER, Value};
+
+/// The metadata in which a conditional put keeps the [rank](Found::rank) that it has read.
+pub(crate) const RANK: &str = "redis-rank";
+
+/// A key as it was read. Times are milliseconds since 1970, by the clocks of the cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Found {
+    pub(crate) data: Data,
+    pub(crate) expires_ms: u64,
+    pub(crate) now_ms: u64,
+    /// The timestamp of the plain put from which the value descends; 0 if there is none.
+    pub(crate) rank: u64,
+    /// When the last of the values expires that have lost against this one.
+    pub(crate) losers_end_ms: Option<u64>,
+    /// Whether the key has elements of a map. A cut can leave them beside a value.
+    pub(crate) has_elements: bool,
+    /// Whether concurrent changes have left elements with different expiries.
+    pub(crate) is_uneven: bool,
+}
+
+impl Found {
+    /// `now_ms` is used unless the read has told the time.
+    pub(crate) fn of(siblings: &[Sibling], now_ms: impl FnOnce() -> u64) -> Found {
+        let told = siblings.iter().find_map(|it| Some(it.expires_ms? - it.ttl?.as_millis() as u64));
+        let mut found = Found::absent(told.unwrap_or_else(now_ms));
+        let elements = || siblings.iter().filter_map(|it| it.element.as_ref());
+        let values = || siblings.iter().filter(|it| it.element.is_none());
+        let end = |it: &Sibling| it.expires_ms.unwrap_or(NEVER);
+        found.has_elements = elements().next().is_some();
+        if let Some(winner) = values().max_by_key(|it| (rank(it), it.time, it.put_id)) {
+            let meta = winner.meta.iter().filter(|(name, _)| *name != RANK);
+            found.data = Data::Value(Value {
+                bytes: winner.value.clone(),
+                content_type: winner.content_type.clone(),
+                meta: meta.map(|(name, text)| (name.clone(), text.clone())).collect(),
+            });
+            (found.expires_ms, found.rank) = (end(winner), rank(winner));
+            found.losers_end_ms = values().filter(|it| it.put_id != winner.put_id).map(end).max();
+        } else if found.has_elements {
+            let fields = Field::collect(elements()).into_iter();
+            let fields = fields.map(|(name, field)| (name.into(), shown(&field)));
+            found.data = Data::Map(BTreeMap::from_iter(fields));
+            found.expires_ms =
+                siblings.iter().filter_map(|it| it.expires_ms).max().unwrap_or(NEVER);
+            found.is_uneven = siblings.iter().any(|it| end(it) != found.expires_ms);
+        }
+        found
+    }
+
+    pub(crate) fn absent(now_ms: u64) -> Found {
+        Found {
+            data: Data::Absent,
+            expires_ms: NEVER,
+            now_ms,
+            rank: 0,
+            losers_end_ms: None,
+            has_elements: false,
+            is_uneven: false,
+        }
+    }
+
+    /// Whether one put can and should remove siblings that would appear at `expires_ms`.
+    pub(crate) fn is_outlived(&self, expires_ms: u64) -> bool {
+        self.losers_end_ms > Some(expires_ms) && !self.has_elements
+    }
+}
+
+/// Other clients can write metadata, too, so it never raises a rank.
+fn rank(value: &Sibling) -> u64 {
+    let inherited = value.meta.get(RANK).and_then(|text| text.parse().ok());
+    value.time.as_u64().min(inherited.unwrap_or(u64::MAX))
+}
+
+fn shown(field: &Field) -> Bytes {
+    match field.increments.and_then(|_| field.sum()) {
+        Some(sum) => sum.to_string().into(),
+        None => field.value().cloned().unwrap_or_default(),
+    }
+}

@@ -1,0 +1,147 @@
+//! Runs commands on the keys of a bucket: in order for each key, and the keys side by side.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use dynkv_http::port::{Guest, Memory};
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::command::{Join, Keyed};
+use crate::draft::Draft;
+use crate::operation::{Life, NEVER, Operation};
+use crate::queues::Queues;
+use crate::reply::{OK, REPLY_BYTES_MAX, Reply, TRY_AGAIN, error, too_long};
+use crate::store::{Key, time_left};
+
+/// The keys of one connection that are read or written at a time.
+const KEYS_AT_ONCE: usize = 100;
+
+/// The time and the memory of the commands that are answered together.
+pub(crate) struct Allowance {
+    pub(crate) deadline: Instant,
+    /// The weight of the replies, and the memory for it.
+    held: Mutex<(usize, Vec<Memory>)>,
+}
+
+impl Allowance {
+    pub(crate) fn until(deadline: Instant) -> Allowance {
+        Allowance { deadline, held: Mutex::default() }
+    }
+}
+
+/// A bucket that a connection may use.
+pub(crate) struct Keyspace<'a> {
+    pub(crate) guest: &'a Guest,
+    pub(crate) bucket: &'a str,
+    pub(crate) may_write: bool,
+    pub(crate) queues: &'a Queues,
+    pub(crate) allowance: &'a Allowance,
+}
+
+impl Keyspace<'_> {
+    fn key<'a>(&'a self, name: &'a Bytes) -> Key<'a> {
+        let (client, deadline) = (self.guest.client(), self.allowance.deadline);
+        Key { client, bucket: self.bucket, name, deadline }
+    }
+
+    /// Counts a part of the replies against the memory of the gateway. It does not wait for memory,
+    /// because the bytes have arrived already.
+    pub(crate) fn hold(&self, weight: usize) -> Result<(), Reply> {
+        let mut held = self.allowance.held.lock();
+        if held.0 + weight > REPLY_BYTES_MAX {
+            return Err(too_long());
+        }
+        held.1.push(self.guest.reserve_now(weight).map_err(|why| Reply::Error(TRY_AGAIN, why))?);
+        held.0 += weight;
+        Ok(())
+    }
+
+    /// Returns a reply for each command.
+    pub(crate) async fn run(&self, commands: Vec<Keyed>) -> Vec<Reply> {
+        // For each key, its operations and their places among all operations.
+        let mut by_key: HashMap<Bytes, (Vec<Operation>, Vec<usize>)> = HashMap::new();
+        let (mut shapes, mut replies) = (Vec::new(), Vec::new());
+        for command in commands {
+            shapes.push((command.operations.len(), command.writes(), command.join));
+            for (key, operation) in command.operations {
+                let (operations, places) = by_key.entry(key).or_default();
+                operations.push(operation);
+                places.push(replies.len());
+                replies.push(Reply::Nil);
+            }
+        }
+        let run = |(key, (operations, places)): (Bytes, (_, Vec<usize>))| async move {
+            let replies = self.run_key(&key, operations).await;
+            replies.unwrap_or_else(|error| vec![error; places.len()]).into_iter().zip(places)
+        };
+        let mut ended = stream::iter(by_key).map(run).buffer_unordered(KEYS_AT_ONCE);
+        while let Some(of_key) = ended.next().await {
+            of_key.for_each(|(reply, place)| replies[place] = reply);
+        }
+        let mut replies = replies.into_iter();
+        let reply = |(count, writes, join)| joined(replies.by_ref().take(count), writes, join);
+        shapes.into_iter().map(reply).collect()
+    }
+
+    pub(crate) async fn run_one(&self, command: Keyed) -> Result<Reply, Reply> {
+        let reply = self.run(vec![command]).await.remove(0);
+        if reply.code().is_none() { Ok(reply) } else { Err(reply) }
+    }
+
+    async fn run_key(&self, name: &Bytes, operations: Vec<Operation>) -> Result<Vec<Reply>, Reply> {
+        time_left(self.allowance.deadline)?;
+        let (key, weight) = (self.key(name), |all: &[Reply]| all.iter().map(Reply::weight).sum());
+        if operations.iter().any(Operation::writes) {
+            let replies = self.queues.run(&key, operations, self.guest.peer()).await?;
+            self.hold(weight(&replies)).map_err(|error| error.after("the command has run"))?;
+            return Ok(replies);
+        }
+        let found = key.read().await?;
+        let replies = Draft::new(&found, key.rules()).run(&operations);
+        self.hold(weight(&replies))?;
+        if self.may_write && found.is_outlived(found.expires_ms) {
+            // Every plan writes such a value back. If that fails, the next read tries again.
+            drop(self.queues.run(&key, operations, self.guest.peer()).await);
+        }
+        Ok(replies)
+    }
+
+    /// Writes the new key, and deletes the old one. Copies again if the old key has changed.
+    pub(crate) async fn rename(&self, from: &Bytes, to: &Bytes) -> Result<Reply, Reply> {
+        let mut is_copied = false;
+        let renamed = async {
+            loop {
+                let found = self.key(from).read().await?;
+                if !found.data.exists() && !is_copied {
+                    return Err(error("no such key"));
+                } else if !found.data.exists() || from == to {
+                    return Ok(OK);
+                }
+                let life = match found.expires_ms {
+                    NEVER => Life::Unlimited,
+                    ms => Life::Until(ms as i64),
+                };
+                self.run_one(Keyed::one(to, Operation::Become(found.data.clone(), life))).await?;
+                is_copied = true;
+                let delete = Keyed::one(from, Operation::DeleteCopied(found.data));
+                if self.run_one(delete).await? == Reply::Integer(1) {
+                    return Ok(OK);
+                }
+            }
+        };
+        renamed.await.map_err(|it| if is_copied { it.after("both keys may exist") } else { it })
+    }
+}
+
+/// The reply to a command. An error never hides that other keys have changed.
+fn joined(replies: impl Iterator<Item = Reply>, writes: bool, join: Join) -> Reply {
+    let mut replies = Vec::from_iter(replies);
+    let Some(at) = replies.iter().position(|it| it.code().is_some()) else { return join(replies) };
+    let error = replies.swap_remove(at);
+    match writes && replies.iter().any(Reply::may_be_done) {
+        true => error.after("some of the keys may have changed"),
+        false => error,
+    }
+}

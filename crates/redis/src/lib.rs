@@ -1,0 +1,20 @@
+#![doc = include_str!("../README.md")]
+
+mod buckets;
+mod command;
+mod draft;
+mod found;
+mod glob;
+mod keyspace;
+mod operation;
+mod plan;
+mod queues;
+mod reply;
+mod request;
+mod scan;
+mod session;
+mod store;
+
+#[doc(hidden)]
+pub use request::read_in_pieces;
+pub use session::Redis;

@@ -1,0 +1,148 @@
+//! The part of a command that concerns one key, and a key as Redis sees it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dynkv_client::proto::COUNTER_FIELD;
+
+use crate::reply::Reply;
+
+/// The expiry of a key that has none.
+pub(crate) const NEVER: u64 = u64::MAX;
+
+pub(crate) type Fields = BTreeMap<Bytes, Bytes>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Data {
+    Absent,
+    Value(Value),
+    /// At least one field.
+    Map(Fields),
+}
+
+/// A string, with the labels that other interfaces may have given it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Value {
+    pub(crate) bytes: Bytes,
+    pub(crate) content_type: String,
+    pub(crate) meta: BTreeMap<String, String>,
+}
+
+impl Data {
+    /// The bytes of a value, or the digits of a counter.
+    pub(crate) fn string(&self) -> Option<&Bytes> {
+        match self {
+            Data::Value(value) => Some(&value.bytes),
+            Data::Map(fields) if fields.len() == 1 => fields.get(COUNTER_FIELD.as_bytes()),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        !matches!(self, Data::Absent)
+    }
+}
+
+/// The lifetime that a command names. Times are milliseconds, and may have passed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Life {
+    OfBucket,
+    Kept,
+    Unlimited,
+    For(i64),
+    Until(i64),
+}
+
+/// The options NX, XX, GT and LT.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Only {
+    pub(crate) nx: bool,
+    pub(crate) xx: bool,
+    pub(crate) gt: bool,
+    pub(crate) lt: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Read(Read),
+    Set {
+        value: Bytes,
+        life: Life,
+        only: Only,
+        returns_old: bool,
+    },
+    GetDelete,
+    GetExpire(Life),
+    Increment(i64),
+    Delete,
+    /// A delete without a condition, for `FLUSHDB`.
+    Discard,
+    Expire(Life, Only),
+    SetFields(Vec<(Bytes, Bytes)>),
+    DeleteFields(Vec<Bytes>),
+    IncrementField(Bytes, i64),
+    /// The first half of `RENAME`.
+    Become(Data, Life),
+    /// The second half. Its reply is 0 if the key has other data by now.
+    DeleteCopied(Data),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Read {
+    Get,
+    /// For `MGET`, to which a hash is no error.
+    GetIfString,
+    Exists,
+    Type,
+    Ttl {
+        unit_ms: u64,
+    },
+    Field(Bytes),
+    Fields(Vec<Bytes>),
+    HasField(Bytes),
+    FieldCount,
+    Names,
+    Values,
+    All,
+    /// `HSCAN` with its pattern.
+    Matching(Bytes),
+}
+
+impl Operation {
+    pub(crate) fn writes(&self) -> bool {
+        !matches!(self, Operation::Read(_))
+    }
+
+    /// Whether it replaces the key, whatever that holds.
+    pub(crate) fn overwrites(&self) -> bool {
+        match self {
+            Operation::Set { life, only, returns_old, .. } => {
+                *life != Life::Kept && *only == Only::default() && !returns_old
+            }
+            other => matches!(other, Operation::Become(..) | Operation::Discard),
+        }
+    }
+
+    /// Whether it has given the key an expiry, if it has got this reply.
+    pub(crate) fn limits_life(&self, reply: &Reply) -> bool {
+        matches!(
+            (self, reply),
+            (Operation::Expire(life, _), Reply::Integer(1))
+            | (Operation::GetExpire(life), Reply::Bulk(_)) if *life != Life::Unlimited
+        )
+    }
+
+    /// Whether it may run although no home replica has confirmed that the key is absent.
+    pub(crate) fn only_adds(&self) -> bool {
+        use Operation::{Discard, IncrementField, SetFields};
+        matches!(self, SetFields(_) | IncrementField(..)) || self.overwrites() && *self != Discard
+    }
+}
+
+/// A number as Redis reads it: without spaces, a plus sign or leading zeros.
+pub(crate) fn integer(word: &[u8]) -> Option<i64> {
+    let is_plain = matches!(word, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    str::from_utf8(word).ok().filter(|_| is_plain)?.parse().ok()
+}
+
+pub(crate) const NO_INTEGER: &str = "value is not an integer or out of range";

@@ -1,0 +1,149 @@
+//! Chooses the write that turns the key as it was read into the draft. No I/O.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dynkv_client::proto::{COUNTER_FIELD, Lifetime};
+
+use crate::draft::{Draft, Edit};
+use crate::found::RANK;
+use crate::operation::{Data, NEVER, Value};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Write {
+    Delete { is_conditional: bool },
+    Put { value: Value, lifetime: Lifetime, is_conditional: bool },
+    Touch(Lifetime),
+    Change { clears: bool, edits: BTreeMap<Bytes, Edit>, lifetime: Lifetime, is_window: bool },
+}
+
+/// At most one write. But a delete must come first if a value replaces a map, or a map a value.
+pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
+    let Draft { found, is_replaced, expires_ms, .. } = *draft;
+    let was_map = matches!(found.data, Data::Map(_));
+    let is_untidy = found.is_outlived(expires_ms) || found.is_uneven && draft.lifetime.is_some();
+    if !is_replaced && draft.edits.is_empty() && !is_untidy {
+        match draft.lifetime {
+            _ if expires_ms == found.expires_ms => return Vec::new(),
+            Some(lifetime) if (found.expires_ms..NEVER).contains(&expires_ms) => {
+                return vec![Write::Touch(lifetime)];
+            }
+            _ => {}
+        }
+    }
+    let delete = |is_conditional| Write::Delete { is_conditional };
+    match &draft.data {
+        Data::Absent => vec![delete(if was_map { draft.is_taken } else { draft.is_conditional })],
+        Data::Value(value) if was_map && found.data.string().is_some() && is_plain(value) => {
+            vec![change(draft, [(COUNTER_FIELD.into(), Edit::Assign(value.bytes.clone()))].into())]
+        }
+        Data::Value(value) if found.has_elements => vec![delete(true), put(draft, value, false)],
+        Data::Value(value) => vec![put(draft, value, draft.is_conditional || !is_replaced)],
+        Data::Map(_) => {
+            let first = (found.data.exists() && !was_map).then(|| delete(true));
+            first.into_iter().chain([change(draft, draft.edits.clone())]).collect()
+        }
+    }
+}
+
+/// Whether the field of a counter can hold all of this value.
+fn is_plain(value: &Value) -> bool {
+    value.content_type.is_empty() && value.meta.is_empty()
+}
+
+fn put(draft: &Draft<'_>, value: &Value, is_conditional: bool) -> Write {
+    let mut value = value.clone();
+    if !draft.is_overwritten {
+        value.meta.insert(RANK.into(), draft.found.rank.to_string());
+    }
+    let kept = match draft.expires_ms {
+        NEVER => Lifetime::Unlimited,
+        // `KeptMs` respects a concurrent touch, but would also take the expiry of a loser.
+        ms if draft.found.losers_end_ms > Some(ms) => Lifetime::UntilMs(ms),
+        ms => Lifetime::KeptMs(ms),
+    };
+    Write::Put { value, lifetime: draft.lifetime.unwrap_or(kept), is_conditional }
+}
+
+fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Write {
+    let clears = draft.is_replaced && matches!(draft.found.data, Data::Map(_));
+    let has_ttl = draft.rules.ttl_ms.is_some();
+    let lifetime = match (draft.lifetime, draft.expires_ms) {
+        // `OfBucket` would pass on the old expiry, or add that of the bucket.
+        (_, NEVER) if clears || has_ttl => Lifetime::Unlimited,
+        (Some(lifetime), _) => lifetime,
+        (None, ms) if clears || draft.found.is_uneven => Lifetime::UntilMs(ms),
+        (None, _) => Lifetime::OfBucket,
+    };
+    // The ttl of the bucket would slide with each change.
+    let is_window = has_ttl && !clears && lifetime == Lifetime::OfBucket;
+    Write::Change { clears, edits, lifetime, is_window }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{Command, parse};
+    use crate::draft::Rules;
+    use crate::found::Found;
+
+    fn run<'a>(found: &'a Found, commands: &'static str) -> Draft<'a> {
+        let mut draft = Draft::new(found, Rules { ttl_ms: None, value_bytes_max: 10 });
+        for command in commands.split_terminator("; ") {
+            let words = Vec::from_iter(command.split(' ').map(Bytes::from));
+            let Ok(Command::Keyed(mut keyed)) = parse(&words) else { panic!("{command}") };
+            draft.run(&[keyed.operations.remove(0).1]);
+        }
+        draft
+    }
+
+    /// A condition waits for all regions, so it matters in both directions.
+    #[test]
+    fn commands_become_the_right_writes() {
+        let (value, counter, hash) = ("set k 1 ex 100", "incr k; expire k 100", "hset k a 1");
+        for (before, commands, expected) in [
+            (value, "set k 2", "put"),
+            (value, "expire k 200; set k 2; expire k 5; get k", "put"),
+            (value, "get k; set k 2", "put if"),
+            (value, "set k 2 xx", "put if ranked"),
+            (value, "set k 2 keepttl", "put if ranked"),
+            (value, "set k much-too-long; incr k", "put if ranked"),
+            (value, "del k; incr k", "put if ranked"),
+            (value, "expire k 50", "put if ranked"),
+            (value, "persist k", "put if ranked"),
+            (value, "getex k ex 200", "touch"),
+            (value, "pexpire k 99900; setnx k 2; hset k a 1", ""),
+            (value, "del k", "delete if"),
+            (value, "expire k 0", "delete if"),
+            (value, "del k; hset k a 1", "delete if, change"),
+            ("", "setnx k 1", "put if ranked"),
+            ("", "incr k; expire k 100; expire k 5", "change"),
+            ("", "expire k 5; hdel k a", ""),
+            (counter, "set k 2", "clear"),
+            (counter, "expire k 200", "touch"),
+            (counter, "expire k 99; expire k 50", ""),
+            (counter, "persist k", "change"),
+            (counter, "del k", "delete"),
+            (counter, "getdel k", "delete if"),
+            (hash, "expire k 5", "change"),
+            (hash, "hdel k a", "delete"),
+            (hash, "set k 2", "delete if, put"),
+        ] {
+            let absent = Found::absent(1_800_000_000_000);
+            let Draft { data, expires_ms, .. } = run(&absent, before);
+            let has_elements = matches!(data, Data::Map(_));
+            let found = Found { data, expires_ms, has_elements, ..absent };
+            let names = plan(&run(&found, commands)).into_iter().map(|write| match write {
+                Write::Delete { is_conditional: true } => "delete if",
+                Write::Delete { .. } => "delete",
+                Write::Put { is_conditional: false, .. } => "put",
+                Write::Put { value, .. } if value.meta.contains_key(RANK) => "put if ranked",
+                Write::Put { .. } => "put if",
+                Write::Touch(_) => "touch",
+                Write::Change { clears: true, .. } => "clear",
+                Write::Change { .. } => "change",
+            });
+            assert_eq!(Vec::from_iter(names).join(", "), expected, "{before}; {commands}");
+        }
+    }
+}

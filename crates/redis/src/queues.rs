@@ -1,0 +1,175 @@
+//! The writes that wait for one key. They share a read and a write, instead of racing each other.
+//!
+//! Invariant: a job is written only if its connection was open after the read. Otherwise a client
+//! could give up a `SET` at a paused gateway, log out at another one, and the `SET` would then read
+//! the logout and replace it. If the read comes before the logout, the logout wins by itself.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynkv_client::Client;
+use dynkv_http::port::Peer;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep};
+
+use crate::draft::{Draft, not_shortened};
+use crate::operation::{Data, NEVER, Operation};
+use crate::plan::plan;
+use crate::reply::{Reply, TRY_AGAIN, UNKNOWN, error};
+use crate::store::{Failure, Key, time_left};
+
+/// The jobs that share a write.
+const BATCH_MAX: usize = 128;
+
+/// After so many conflicts in a row, the nodes' word "invalid" is passed on.
+const INVALID_MAX: u32 = 3;
+
+/// The pause after a conflict is random, and at most this long for each conflict in a row.
+const PAUSE: Duration = Duration::from_millis(1);
+
+/// A bucket and a key.
+type Address = (Arc<str>, Bytes);
+
+/// A connection waits for its jobs, so the limit of connections bounds the queues.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Queues(Arc<Mutex<HashMap<Address, mpsc::UnboundedSender<Job>>>>);
+
+/// Operations of one connection that take effect together.
+struct Job {
+    operations: Vec<Operation>,
+    deadline: Instant,
+    peer: Peer,
+    replies: oneshot::Sender<Result<Vec<Reply>, Reply>>,
+}
+
+impl Queues {
+    /// Returns a reply for each operation, or one error for all.
+    pub(crate) async fn run(
+        &self,
+        key: &Key<'_>,
+        operations: Vec<Operation>,
+        peer: Peer,
+    ) -> Result<Vec<Reply>, Reply> {
+        let (replies, answered) = oneshot::channel();
+        self.push(key, Job { operations, deadline: key.deadline, peer, replies });
+        let text = "the gateway has stopped or crashed during the command: read the key";
+        answered.await.unwrap_or_else(|_| Err(Reply::Error(UNKNOWN, text.into())))
+    }
+
+    fn push(&self, key: &Key<'_>, job: Job) {
+        let (address, mut queues) = ((key.bucket.into(), key.name.clone()), self.0.lock());
+        let unsent = match queues.get(&address) {
+            // This fails if the task of the queue has crashed.
+            Some(queue) => queue.send(job).err().map(|error| error.0),
+            None => Some(job),
+        };
+        if let Some(job) = unsent {
+            let (queue, arrivals) = mpsc::unbounded_channel();
+            queues.insert(address.clone(), queue);
+            tokio::spawn(self.clone().drain(key.client.clone(), address, job, arrivals));
+        }
+    }
+
+    async fn drain(
+        self,
+        client: Client,
+        address: Address,
+        first: Job,
+        mut arrivals: mpsc::UnboundedReceiver<Job>,
+    ) {
+        // `alone`: the first jobs, which run one by one, because their common write was refused.
+        let (mut jobs, mut alone, mut conflicts) = (VecDeque::from([first]), 0_usize, 0);
+        loop {
+            {
+                let mut queues = self.0.lock();
+                jobs.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
+                if jobs.is_empty() {
+                    queues.remove(&address);
+                    return;
+                }
+            }
+            let count = if alone > 0 { 1 } else { jobs.len().min(BATCH_MAX) };
+            let mut batch: Vec<Job> = jobs.drain(..count).collect();
+            let failure = attempt(&client, &address, &mut batch).await.err();
+            match failure {
+                Some(Failure::Changed) => conflicts += 1,
+                Some(Failure::Invalid(_)) if conflicts < INVALID_MAX => conflicts += 1,
+                Some(Failure::Invalid(error) | Failure::Other(error)) => match error.code() {
+                    Some("ERR" | "OOM") if batch.len() > 1 => alone = batch.len(),
+                    _ => refuse(&mut batch, |_| Err(error.clone())),
+                },
+                None => {}
+            }
+            if batch.is_empty() {
+                (alone, conflicts) = (alone.saturating_sub(1), 0);
+            } else if conflicts > 1 {
+                sleep((PAUSE * conflicts.min(8)).mul_f64(rand::random())).await;
+            }
+            batch.into_iter().rev().for_each(|job| jobs.push_front(job));
+        }
+    }
+}
+
+/// Answers and removes the jobs that fail a check.
+fn refuse(batch: &mut Vec<Job>, check: impl Fn(&Job) -> Result<(), Reply>) {
+    for job in std::mem::take(batch) {
+        match check(&job) {
+            Ok(()) => batch.push(job),
+            Err(error) => drop(job.replies.send(Err(error))),
+        }
+    }
+}
+
+/// Reads the key, runs the jobs, and writes the result. Leaves the unanswered jobs in `batch`.
+async fn attempt(
+    client: &Client,
+    (bucket, name): &Address,
+    batch: &mut Vec<Job>,
+) -> Result<(), Failure> {
+    refuse(batch, |job| time_left(job.deadline).map(drop));
+    let Some(deadline) = batch.iter().map(|job| job.deadline).min() else { return Ok(()) };
+    let key = Key { client, bucket, name, deadline };
+    let read = match batch.iter().all(|job| job.operations[0].only_adds()) {
+        true => key.get().before_put().for_write(None).await,
+        false => key.get().witnessed().await,
+    };
+    let read = read.map_err(|error| Failure::Other(error.into()))?;
+    refuse(batch, |job| match job.peer.has_left() {
+        true => Err(error("the client has closed its side: keep it open until the reply")),
+        false if Instant::now() < deadline => Ok(()),
+        false => Err(Reply::Error(TRY_AGAIN, "the gateway was paused: repeat it".into())),
+    });
+    let found = key.found(&read);
+    let mut draft = Draft::new(&found, key.rules());
+    let replies: Vec<_> = batch.iter().map(|job| draft.run(&job.operations)).collect();
+    let quantities = key.write(&read, plan(&draft)).await?;
+    let has_kept_life = has_kept_life(&key, &draft).await?;
+    for (job, mut replies) in batch.drain(..).zip(replies) {
+        for (operation, reply) in job.operations.iter().zip(&mut replies) {
+            if let Some(corrected) = draft.correct(operation, reply, &quantities) {
+                *reply = corrected;
+            } else if has_kept_life && operation.limits_life(reply) {
+                *reply = not_shortened();
+            }
+        }
+        drop(job.replies.send(Ok(replies)));
+    }
+    Ok(())
+}
+
+/// Whether a map has ignored its first expiry. After `PERSIST`, a map has the latest possible one,
+/// which readers cannot tell from none.
+async fn has_kept_life(key: &Key<'_>, draft: &Draft<'_>) -> Result<bool, Failure> {
+    let lasts = |data: &Data, expires_ms| matches!(data, Data::Map(_)) && expires_ms == NEVER;
+    let Draft { found, is_replaced, expires_ms, .. } = *draft;
+    if is_replaced || expires_ms == NEVER || !lasts(&found.data, found.expires_ms) {
+        return Ok(false);
+    }
+    match key.read().await {
+        Ok(after) => Ok(lasts(&after.data, after.expires_ms)),
+        Err(error) => Err(Failure::Other(Reply::from(error).after("the key may lack its expiry"))),
+    }
+}

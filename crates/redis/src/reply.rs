@@ -1,0 +1,122 @@
+//! Replies, and their bytes in RESP2 and RESP3.
+
+use std::fmt::{Display, Write};
+
+use bytes::{Bytes, BytesMut};
+
+/// The limit for the replies to one command or one `MULTI`, by their [weight](Reply::weight).
+pub(crate) const REPLY_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// The memory that a word of a request or a reply takes besides its bytes, with all its uses.
+pub(crate) const WORD_BYTES: usize = 256;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Reply {
+    Status(&'static str),
+    /// The first word of the error, and the rest.
+    Error(&'static str, String),
+    Integer(i64),
+    Bulk(Bytes),
+    Nil,
+    Array(Vec<Reply>),
+    /// Names and values in turn.
+    Map(Vec<Reply>),
+}
+
+pub(crate) const OK: Reply = Reply::Status("OK");
+
+/// Nothing was changed, and the same command may succeed later.
+pub(crate) const TRY_AGAIN: &str = "TRYAGAIN";
+
+/// The command may have been carried out, wholly or in part.
+pub(crate) const UNKNOWN: &str = "UNKNOWN";
+
+/// Nothing was changed, and repeating the command does not help.
+pub(crate) fn error(text: impl Display) -> Reply {
+    Reply::Error("ERR", text.to_string())
+}
+
+pub(crate) fn too_long() -> Reply {
+    error(format!("the reply exceeds {} MiB: ask for less at a time", REPLY_BYTES_MAX >> 20))
+}
+
+pub(crate) fn bulk(bytes: impl Into<Bytes>) -> Reply {
+    Reply::Bulk(bytes.into())
+}
+
+/// A client's word, for a message.
+pub(crate) fn quoted(word: &[u8]) -> String {
+    format!("'{}'", word[..word.len().min(64)].escape_ascii())
+}
+
+impl From<Option<&Bytes>> for Reply {
+    fn from(value: Option<&Bytes>) -> Reply {
+        value.cloned().map_or(Reply::Nil, Reply::Bulk)
+    }
+}
+
+impl From<bool> for Reply {
+    fn from(is_so: bool) -> Reply {
+        Reply::Integer(is_so.into())
+    }
+}
+
+impl Reply {
+    /// The first word of an error.
+    pub(crate) fn code(&self) -> Option<&'static str> {
+        if let Reply::Error(code, _) = self { Some(code) } else { None }
+    }
+
+    /// Whether the write that has got this reply may have changed something.
+    pub(crate) fn may_be_done(&self) -> bool {
+        self.code().is_none_or(|code| code == UNKNOWN)
+    }
+
+    /// This error, for a command that has done `part` already.
+    pub(crate) fn after(self, part: impl Display) -> Reply {
+        match self {
+            Reply::Error(_, text) => Reply::Error(UNKNOWN, format!("{part}: {text}")),
+            other => other,
+        }
+    }
+
+    /// The memory of its values.
+    pub(crate) fn weight(&self) -> usize {
+        match self {
+            Reply::Bulk(bytes) => WORD_BYTES + bytes.len(),
+            Reply::Array(items) | Reply::Map(items) => items.iter().map(Reply::weight).sum(),
+            _ => 0,
+        }
+    }
+
+    /// Appends its bytes to `out`, and frees each value that it has copied.
+    pub(crate) fn encode(self, is_resp3: bool, out: &mut BytesMut) {
+        let mut line = |kind: char, text: &dyn Display| {
+            write!(out, "{kind}{text}\r\n").expect("the buffer grows");
+        };
+        match &self {
+            Reply::Status(text) => line('+', text),
+            // A line break would begin another reply.
+            Reply::Error(code, text) => {
+                line('-', &format_args!("{code} {}", text.replace(char::is_control, " ")));
+            }
+            Reply::Integer(number) => line(':', number),
+            Reply::Bulk(bytes) => line('$', &bytes.len()),
+            Reply::Nil if is_resp3 => line('_', &""),
+            Reply::Nil => line('$', &-1),
+            Reply::Map(items) if is_resp3 => line('%', &(items.len() / 2)),
+            Reply::Array(items) | Reply::Map(items) => line('*', &items.len()),
+        }
+        match self {
+            Reply::Bulk(bytes) => {
+                out.reserve(bytes.len() + 2);
+                out.extend_from_slice(&bytes);
+                out.extend_from_slice(b"\r\n");
+            }
+            Reply::Array(items) | Reply::Map(items) => {
+                items.into_iter().for_each(|item| item.encode(is_resp3, out));
+            }
+            _ => {}
+        }
+    }
+}

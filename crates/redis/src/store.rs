@@ -1,0 +1,160 @@
+//! The reads and writes of one key, through the client.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use dynkv_client::proto::{FailureCode, Outcome};
+use dynkv_client::{Client, Context, Error, Fetched, Get, Stored};
+use tokio::time::Instant;
+
+use crate::draft::{Edit, Rules};
+use crate::found::Found;
+use crate::plan::Write;
+use crate::reply::{Reply, TRY_AGAIN, UNKNOWN};
+
+/// No step of a command begins with less time, because its outcome would likely be unknown.
+const STEP_TIME_MIN: Duration = Duration::from_millis(500);
+
+/// Returns the time for a further step of a command.
+pub(crate) fn time_left(deadline: Instant) -> Result<Duration, Reply> {
+    let text = "the command ran out of time: repeat it, name fewer keys, or look at `dyn status`";
+    let left = deadline.saturating_duration_since(Instant::now());
+    if left >= STEP_TIME_MIN { Ok(left) } else { Err(Reply::Error(TRY_AGAIN, text.into())) }
+}
+
+impl From<Error> for Reply {
+    fn from(error: Error) -> Reply {
+        use FailureCode::*;
+        let code = match error.code() {
+            _ if error.outcome() == Outcome::Unknown => UNKNOWN,
+            Some(Forbidden) => "NOPERM",
+            Some(Quota) => "OOM",
+            Some(Invalid | TooLarge | MapFull | Overflow | UnknownKind) => "ERR",
+            _ => TRY_AGAIN,
+        };
+        Reply::Error(code, error.to_string())
+    }
+}
+
+pub(crate) enum Failure {
+    /// Nothing was written, because the key has changed since it was read.
+    Changed,
+    /// Nothing was written. Nodes also say this if a value has become a map, or a map a value.
+    Invalid(Reply),
+    Other(Reply),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        match error.code().filter(|_| error.outcome() == Outcome::NotDone) {
+            Some(FailureCode::Condition | FailureCode::Context) => Failure::Changed,
+            Some(FailureCode::Invalid) => Failure::Invalid(error.into()),
+            _ => Failure::Other(error.into()),
+        }
+    }
+}
+
+pub(crate) struct Key<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) bucket: &'a str,
+    pub(crate) name: &'a Bytes,
+    pub(crate) deadline: Instant,
+}
+
+impl Key<'_> {
+    pub(crate) fn rules(&self) -> Rules {
+        let view = self.client.view();
+        let value_bytes_max = view.buckets().get(self.bucket).value_bytes_max as usize;
+        Rules { ttl_ms: view.buckets().ttl_ms(self.bucket), value_bytes_max }
+    }
+
+    fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    pub(crate) fn get(&self) -> Get {
+        self.client.get(self.bucket, self.name.clone()).timeout(self.left())
+    }
+
+    /// A reply cannot show that no home replica has answered, so "absent" needs one.
+    pub(crate) async fn read(&self) -> Result<Found, Error> {
+        Ok(self.found(&self.get().witnessed().await?))
+    }
+
+    pub(crate) fn found(&self, read: &Fetched) -> Found {
+        let own_ms = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        Found::of(&read.siblings, || self.client.time_ms().unwrap_or_else(own_ms))
+    }
+
+    /// Carries out a plan. Returns the quantities of the fields that it has incremented.
+    pub(crate) async fn write(
+        &self,
+        read: &Fetched,
+        writes: Vec<Write>,
+    ) -> Result<BTreeMap<String, Option<i64>>, Failure> {
+        let mut stored: Option<Stored> = None;
+        for write in writes {
+            let context = stored.as_ref().map_or(&read.context, |deleted| &deleted.context);
+            stored = match self.send(read, context, write).await {
+                Err(error) if stored.is_some() => {
+                    let error = Reply::from(error).after("the old data of the key is deleted");
+                    return Err(Failure::Other(error));
+                }
+                sent => sent?,
+            };
+        }
+        Ok(stored.map(|stored| stored.quantities).unwrap_or_default())
+    }
+
+    async fn send(
+        &self,
+        read: &Fetched,
+        context: &Context,
+        write: Write,
+    ) -> Result<Option<Stored>, Error> {
+        let (Key { client, bucket, .. }, name, left) = (self, self.name.clone(), self.left());
+        let stored = match write {
+            Write::Touch(lifetime) if self.get().touch(lifetime).await?.is_absent() => {
+                let message = "the key has ended before the touch".into();
+                Err(Error::NotDone { code: FailureCode::Condition, node: None, message })
+            }
+            Write::Touch(_) => return Ok(None),
+            // The logout of an expired session is stored, or a slow request would bring it back.
+            Write::Delete { .. } if read.is_absent() && !read.has_open_life() => return Ok(None),
+            Write::Delete { is_conditional } => {
+                let delete = client.delete(*bucket, name).context(context).timeout(left);
+                if is_conditional { delete.if_tag(read.tag()) } else { delete }.await
+            }
+            Write::Put { value, lifetime, is_conditional } => {
+                let put = client.put(*bucket, name, value.bytes).content_type(value.content_type);
+                let put =
+                    value.meta.into_iter().fold(put, |put, (name, text)| put.meta(name, text));
+                let put = match is_conditional {
+                    true => put.if_unchanged(read),
+                    false if read.is_guess() => put,
+                    false => put.context(context),
+                };
+                put.lifetime(lifetime).timeout(left).await
+            }
+            Write::Change { clears, edits, lifetime, is_window } => {
+                // A value that was read is deleted by now, so there is nothing to replace.
+                let mut elements = read.clone();
+                elements.siblings.retain(|sibling| sibling.element.is_some());
+                let mut change = client.change(*bucket, name).context(&elements.map()?.context);
+                change = if clears { change.clear() } else { change };
+                change = if is_window { change.as_window() } else { change };
+                for (field, edit) in edits {
+                    let field = String::from_utf8_lossy(&field);
+                    change = match edit {
+                        Edit::Assign(value) => change.assign(field, value),
+                        Edit::Add(amount) => change.increment(field, amount).without_id(),
+                        Edit::Remove => change.remove(field),
+                    };
+                }
+                change.lifetime(lifetime).timeout(left).await
+            }
+        };
+        stored.map(Some)
+    }
+}
