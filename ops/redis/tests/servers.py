@@ -1,0 +1,135 @@
+"""Real servers for the tests of the Redis port. DYN names the binary."""
+
+import os
+import signal
+import socket
+import ssl
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "bench"))
+
+from nodes import HTTP, ROOT, Nodes
+
+DYN = Path(os.environ.get("DYN", ROOT / "target/debug/dyn"))
+# Only a test that fails waits this long.
+PATIENCE_S = 60
+
+
+class Error(str):
+    """An error reply."""
+
+
+class Wire:
+    """A connection that shows replies as they are, and repeats nothing."""
+
+    def __init__(self, address, tls=None):
+        if isinstance(address, Path):
+            self.socket = socket.socket(socket.AF_UNIX)
+            self.socket.connect(str(address))
+        else:
+            host, port = address.split(":")
+            self.socket = socket.create_connection((host, int(port)), PATIENCE_S)
+            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname="localhost")
+        self.file = self.socket.makefile("rb")
+
+    def send(self, text, *more):
+        words = [it if isinstance(it, bytes) else str(it).encode() for it in (*text.split(), *more)]
+        strings = b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
+        self.socket.sendall(b"*%d\r\n%b" % (len(words), strings))
+
+    def reply(self):
+        line = self.file.readline().decode()
+        match line[:1], line[1:-2]:
+            case ("_", "") | ("$", "-1"):
+                return None
+            case "+", text:
+                return text
+            case "-", text:
+                return Error(text)
+            case ":", digits:
+                return int(digits)
+            case "$", length:
+                return self.file.read(int(length) + 2)[:-2]
+            case "*", count:
+                return [self.reply() for _ in range(int(count))]
+            case "%", count:
+                return {self.reply(): self.reply() for _ in range(int(count))}
+        raise ConnectionError(f"no reply, but {line!r}")
+
+    def __call__(self, text, *more):
+        self.send(text, *more)
+        return self.reply()
+
+    def close(self):
+        self.file.close()
+        self.socket.close()
+
+
+class Servers(Nodes):
+    """Processes that end with the tests of a class."""
+
+    def __init__(self, tests, options=""):
+        folder = tempfile.TemporaryDirectory()
+        super().__init__(DYN, Path(folder.name), options, keeps_logs=True)
+        self.later = tests.addClassCleanup
+        self.later(folder.cleanup)
+        self.later(self.close)
+
+    def wire(self, address, tls=None):
+        wire = Wire(address, tls)
+        self.later(wire.close)
+        return wire
+
+
+class Dev(Servers):
+    """`dyn dev`."""
+
+    def __init__(self, tests, options=""):
+        super().__init__(tests)
+        self.spawn("dev", f"dev --json --dir dev --http-port 0 --redis 127.0.0.1:0 {options}")
+        self.ready = self.event("dev", "ready")
+        (self.folder / "admin.toml").symlink_to(self.ready["cluster_file"])
+
+    def connect(self, region=None):
+        return self.wire(self.ready["redis_ports"][region] if region else self.ready["redis"])
+
+
+class Cluster(Servers):
+    """Three processes with TLS, and the buckets `redis` and `app`."""
+
+    def __init__(self, tests):
+        super().__init__(tests, f"{HTTP} --redis 127.0.0.1:0")
+        self.start_cluster(3, "--partitions 16")
+        for bucket in "redis", "app":
+            self.run(f"bucket set {bucket} delete_wins=true")
+        self.password, self.ca = self.token(), self.folder / "ca/ca.pem"
+        self.tls = ssl.create_default_context(cafile=self.ca)
+
+    def address(self, node="n1"):
+        return self.event(node, "redis")["redis"]
+
+    def connect(self, node="n1"):
+        wire = self.wire(self.address(node), self.tls)
+        assert wire("AUTH", self.password) == "OK"
+        return wire
+
+    def pause(self, node):
+        self.processes[node].send_signal(signal.SIGSTOP)
+        os.waitpid(self.processes[node].pid, os.WUNTRACED)
+
+    def resume(self, node):
+        self.processes[node].send_signal(signal.SIGCONT)
+
+
+def until(check):
+    """Returns the first true result of `check`."""
+    deadline = time.monotonic() + PATIENCE_S
+    while not (result := check()):
+        assert time.monotonic() < deadline, "waited in vain"
+        time.sleep(0.05)
+    return result
