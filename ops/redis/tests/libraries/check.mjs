@@ -1,0 +1,25 @@
+// Keyv works. The scripts of rate-limit-redis and rate-limiter-flexible do not.
+import { rejects, deepStrictEqual as same } from "node:assert";
+import { createKeyv } from "@keyv/redis";
+import { RedisStore } from "rate-limit-redis";
+import { RateLimiterRedis } from "rate-limiter-flexible";
+import { createClient } from "redis";
+
+const url = process.env.REDIS_URL;
+const client = await createClient({ url }).connect();
+
+const keyv = createKeyv(url, { namespace: "cache", throwOnErrors: true });
+await keyv.set("a", [1], 600_000);
+await keyv.setMany(["b", "c"].map((key) => ({ key, value: key, ttl: 600_000 })));
+same(await keyv.getMany(["a", "b", "absent"]), [[1], "b", undefined]);
+same([await keyv.delete("a"), await keyv.deleteMany(["b"])], [true, true]);
+same(await keyv.hasMany(["a", "b", "c"]), [false, false, true]);
+await keyv.clear();
+same(await client.keys("*"), []);
+await keyv.disconnect();
+
+const store = new RedisStore({ sendCommand: (...words) => client.sendCommand(words) });
+await rejects(store.init({ windowMs: 60_000 }), /unknown command/);
+const options = { storeClient: client, useRedisPackage: true, points: 2, duration: 60 };
+await rejects(new RateLimiterRedis(options).consume("ada"), /unknown command/);
+await client.close();
