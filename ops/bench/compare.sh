@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares dynkv with etcd and Redis on this machine, in turns and with the same workload:
+# Compares dynkv with etcd and Valkey on this machine, in turns and with the same workload:
 #
 #   ops/bench/compare.sh [BINARY...] > comparison.md
 #
@@ -7,8 +7,8 @@
 # all keys are written, then half of the requests are gets, then all of them. The load on dynkv
 # comes from `dyn bench`, and that on the others from load.c, which needs a C compiler.
 #
-# If etcd or Redis is not on PATH, its Debian packages are unpacked into a temporary folder. They
-# are not installed: no service starts, and nothing is left behind.
+# It uses the programs etcd and valkey-server on PATH, or redis-server in place of Valkey. Each
+# result is added to a file as it ends. After an interruption, `table.py FOLDER` prints the tables.
 #
 # Environment:
 #   KEYS           number of keys (200000)
@@ -16,6 +16,7 @@
 #   ROUNDS         how often the sides alternate; the tables have medians (5)
 #   DURABLE        if set, leave out the sides that sync fewer copies than they could
 #   DYN            the binary, if no argument names one; built here if unset
+#   RESULTS        a new folder for the results (target/bench/compare-DATE)
 #   TMPDIR         the folder for the data
 set -euo pipefail
 
@@ -54,30 +55,10 @@ wait_for() { # WHAT COMMAND...
     fail "$what did not start within 30 s; its log is above"
 }
 
-fetch_packages() {
-    command -v apt-get >/dev/null ||
-        fail "etcd, etcdctl, redis-server and redis-cli are not on PATH, and there is no apt-get"
-    note "fetching etcd and Redis"
-    mkdir -p "$dir/packages" "$dir/root"
-    local uris
-    uris=$(apt-get install --print-uris -qq --no-install-recommends \
-        etcd-server etcd-client redis-server redis-tools) ||
-        fail "the packages are not known: run apt-get update first"
-    # Lines: 'URI' FILE_VERSION_ARCH.deb SIZE HASH. Installed packages are not listed.
-    (cd "$dir/packages" && awk '{ split($2, part, "_"); print part[1] }' <<<"$uris" |
-        xargs apt-get download -qq 2>/dev/null) ||
-        fail "the packages cannot be downloaded: check the network"
-    for package in "$dir"/packages/*.deb; do dpkg-deb -x "$package" "$dir/root"; done
-    export PATH="$dir/root/usr/bin:$PATH"
-    local libraries
-    libraries=$(echo "$dir"/root/usr/lib/*-linux-gnu*)
-    export LD_LIBRARY_PATH="${libraries// /:}${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
-}
-
 # record NAME COMMAND...: adds the JSON that a command prints to the rounds of the next side.
 record() {
     local file
-    file=$dir/$((++side + 100)).rounds
+    file=$results/$((++side + 100)).rounds
     note "round $round of $rounds: $1"
     [ -e "$file" ] || echo "$1" >"$file"
     "${@:2}" >>"$file"
@@ -107,13 +88,13 @@ run_etcd() {
         others+=($!)
     done
     for i in 0 1 2; do
-        wait_for etcd env ETCDCTL_API=3 etcdctl --endpoints "127.0.0.1:${client[i]}" endpoint health
+        wait_for etcd curl --fail --noproxy '*' --max-time 5 "http://127.0.0.1:${client[i]}/health"
     done
     "$dir/load" etcd "$keys" "$seconds" "$(join "${client[@]}")" "$(join "${others[@]}")"
     stop_servers
 }
 
-has_two_replicas() { [ "$(redis-cli -p "$1" info replication | grep -c state=online)" = 2 ]; }
+has_two_replicas() { [ "$("$cache-cli" -p "$1" info replication | grep -c state=online)" = 2 ]; }
 
 run_redis() { # APPENDFSYNC
     local fsync=$1 port=() i
@@ -122,23 +103,26 @@ run_redis() { # APPENDFSYNC
         mkdir -p "$dir/data/$i"
         local replica=()
         [ "$i" = 0 ] || replica=(--replicaof 127.0.0.1 "${port[0]}")
-        redis-server --port "${port[i]}" --bind 127.0.0.1 --dir "$dir/data/$i" --daemonize no \
+        "$cache-server" --port "${port[i]}" --bind 127.0.0.1 --dir "$dir/data/$i" --daemonize no \
             --save "" --appendonly yes --appendfsync "$fsync" --repl-diskless-sync-delay 0 \
             "${replica[@]}" >"$dir/redis$i.log" 2>&1 &
         others+=($!)
     done
-    wait_for Redis has_two_replicas "${port[0]}"
+    wait_for "$cache" has_two_replicas "${port[0]}"
     "$dir/load" redis "$keys" "$seconds" "${port[0]}" "$(join "${others[@]}")"
     stop_servers
 }
 
-for program in python3 awk cc "${binaries[@]}"; do
-    command -v "$program" >/dev/null || fail "$program is needed"
+cache=valkey
+if ! command -v valkey-server >/dev/null && command -v redis-server >/dev/null; then cache=redis; fi
+for program in python3 cc curl etcd "$cache-server" "$cache-cli" "${binaries[@]}"; do
+    command -v "$program" >/dev/null || fail "$program is needed on PATH"
 done
 cc -O2 -Wall -Wextra -o "$dir/load" "$here/load.c" -lm
-for program in etcd etcdctl redis-server redis-cli; do
-    command -v "$program" >/dev/null || { fetch_packages; break; }
-done
+results=${RESULTS:-$here/../../target/bench/compare-$(date +%FT%H%M%S)}
+[ ! -e "$results" ] || fail "$results exists already: name another folder in RESULTS"
+mkdir -p "$results"
+note "the results go to $results"
 
 for round in $(seq "$rounds"); do
     side=0
@@ -147,13 +131,13 @@ for round in $(seq "$rounds"); do
         record "$binary, dw 2" run_dynkv "$binary" --dw 2
     done
     record etcd run_etcd
-    [ -n "${DURABLE:-}" ] || record "Redis, WAIT 1, fsync everysec" run_redis everysec
-    record "Redis, WAIT 1, fsync always" run_redis always
+    [ -n "${DURABLE:-}" ] || record "${cache^}, WAIT 1, fsync everysec" run_redis everysec
+    record "${cache^}, WAIT 1, fsync always" run_redis always
 done
 
 echo "$keys keys of 16 bytes, values of 1 KiB, 64 requests in flight, $rounds rounds."
 echo "Servers and load share $(nproc) cores."
 for binary in "${binaries[@]}"; do echo "$binary is $("$binary" --version)."; done
-echo "$(etcd --version | sed -n 1p); $(redis-server --version | cut -d ' ' -f 1-3)."
+echo "$(etcd --version | sed -n 1p); $("$cache-server" --version | cut -d ' ' -f 1-3)."
 echo
-python3 "$here/table.py" "$dir"
+python3 "$here/table.py" "$results"

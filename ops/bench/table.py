@@ -14,15 +14,15 @@ PHASES = {"load": "load (puts)", "a": "half gets, half puts", "c": "gets"}
 NOTES = """\
 Figures are medians of the rounds. "Load busy" is the share of one core that the load generator
 uses: far below 100 %, the generator is not the limit. Memory is of all three nodes together.
-Neither etcd's nor Redis' traffic is encrypted here; dynkv's always is.
+Only the traffic of dynkv is encrypted.
 
 | | a put is acknowledged by | a get is answered by |
 |---|---|---|
 | dynkv, default | 2 of 3 nodes, 1 of them fsynced | 2 of 3 nodes |
 | dynkv, dw 2 | 2 of 3 nodes, both fsynced | the same |
 | etcd | a majority, fsynced (Raft) | the leader, after asking a majority |
-| Redis, fsync everysec | 2 of 3 nodes, in memory | the primary alone |
-| Redis, fsync always | 2 of 3 nodes, fsynced on the primary | the same |"""
+| Valkey or Redis, fsync everysec | 2 of 3 nodes, in memory | the primary alone |
+| Valkey or Redis, fsync always | 2 of 3 nodes, fsynced on the primary | the same |"""
 
 
 def row(name: str, rounds: list[Any], kinds: list[str], etcd_rate: float) -> str:
