@@ -7,7 +7,7 @@ use dynkv_sim::{
 
 /// Returns the number of unknown outcomes. With `--nocapture`, prints the longest waits.
 fn outlast(faults: &[LeaderFault]) -> usize {
-    let runs = faults.iter().flat_map(|fault| (0..2).map(move |seed| (seed, *fault)));
+    let runs = faults.iter().flat_map(|fault| crate::first_seeds(2).map(|seed| (seed, *fault)));
     let unknown = runs.map(|(seed, fault)| {
         let (longest, unknown) = data::leader_fails(seed, fault).unwrap();
         eprintln!("{fault:?}: at most {longest:?}, {unknown} unknown");
@@ -31,7 +31,7 @@ fn silent_leader_is_passed_over() {
 /// raised the estimate of the round trip.
 #[test]
 fn leader_that_pauses_within_a_write_is_passed_over() {
-    for seed in (2..16).chain([28, 39, 56]) {
+    for seed in crate::first_seeds(14).map(|it| it + 2).chain([28, 39, 56]) {
         data::leader_fails(seed, LeaderFault::PausedOften).unwrap();
     }
 }

@@ -108,6 +108,7 @@ fn map_is_not_refused_while_a_member_is_down() {
 }
 
 #[test]
+#[ignore = "a long search: `.ci/run searches`"]
 fn map_is_not_refused_while_a_clock_is_slow() {
     assert_never_refused(|world| world.set_skew(0, -50 * 60 * 1000));
 }
