@@ -58,6 +58,7 @@ pub struct ChangeMap {
     delivery: Option<Delivery>,
     lifetime: Lifetime,
     is_window: bool,
+    is_at_leader: bool,
     retry: bool,
     r: Option<u8>,
     pr: Option<u8>,
@@ -82,6 +83,7 @@ impl ChangeMap {
             delivery: None,
             lifetime: Lifetime::OfBucket,
             is_window: false,
+            is_at_leader: false,
             retry: false,
             r: None,
             pr: None,
@@ -169,6 +171,13 @@ impl ChangeMap {
     /// Makes the lifetime of the change, or else that of the bucket, a [window](ChangeMap::window).
     pub fn as_window(mut self) -> ChangeMap {
         self.is_window = true;
+        self
+    }
+
+    /// Sends the change to the replica that takes the map's increments. Such changes see each
+    /// other's lifetimes, except across regions or in a failover. Default: the fastest replica.
+    pub fn at_leader(mut self) -> ChangeMap {
+        self.is_at_leader = true;
         self
     }
 
@@ -381,8 +390,9 @@ impl ChangeMap {
         let mut body = body.map(|replaced| replaced.encode()).unwrap_or_default();
         // If all clients count at one replica, it has one tally, and its quantities are current.
         let counts = self.elements.iter().any(|element| element.value.is_none());
+        let target = if counts || self.is_at_leader { Target::Leader } else { Target::Partition };
         let routing = Routing {
-            target: if counts { Target::Leader(partition) } else { Target::Partition(partition) },
+            target: target(partition),
             preferred: covered.as_ref().and_then(|token| token.fastest),
             retry: match delivery {
                 _ if self.restored.is_some() => RetryPolicy::Once,

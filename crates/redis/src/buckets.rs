@@ -43,7 +43,8 @@ impl Buckets {
         let (client, _turn) = (guest.client(), self.preparing.lock().await);
         let (view, mut settings) = (client.refresh().await?, BucketSettings::new(bucket));
         settings.delete_wins = Some(true);
-        if !guest.is_local() || view.buckets().has_lives(bucket) || settings.check(&view).is_err() {
+        if !guest.is_local() || view.buckets().delete_wins(bucket) || settings.check(&view).is_err()
+        {
             return Ok(());
         }
         let mut list = client.list(bucket).page_keys(1);
@@ -64,7 +65,10 @@ fn suits(client: &Client, bucket: &str) -> Result<(), Reply> {
     let view = client.view();
     let properties = view.buckets().get(bucket);
     let needed = match () {
-        () if properties.conflict != Conflict::Siblings => "conflict=siblings delete_wins=true",
+        () if properties.conflict != Conflict::Siblings => {
+            let advice = "in which a delete cannot win: name another bucket as the user";
+            return Err(error(format!("bucket '{bucket}' has conflict=lww, {advice}")));
+        }
         () if !view.buckets().delete_wins(bucket) => "delete_wins=true",
         // Its owner wants no write that replaces whatever it finds.
         () if properties.require_context => "require_context=false",

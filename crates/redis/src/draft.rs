@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dynkv_client::proto::{COUNTER_FIELD, ELEMENTS_MAX, FIELD_BYTES_MAX, Lifetime};
 
 use crate::found::Found;
-use crate::glob;
+use crate::glob::Matcher;
 use crate::operation::{Data, Fields, Life, NEVER, NO_INTEGER, Operation, Read, Value, integer};
 use crate::reply::{OK, REPLY_BYTES_MAX, Reply, bulk, error, too_long};
 
@@ -59,6 +59,9 @@ pub(crate) struct Draft<'a> {
     pub(crate) is_conditional: bool,
     /// Whether a `GETDEL` or `RENAME` takes the data away, so that even a map must be unchanged.
     pub(crate) is_taken: bool,
+    /// Whether there was an `EXPIRE`, even one without an effect.
+    pub(crate) has_expire: bool,
+    matcher: Matcher,
 }
 
 impl<'a> Draft<'a> {
@@ -74,6 +77,8 @@ impl<'a> Draft<'a> {
             is_overwritten: false,
             is_conditional: false,
             is_taken: false,
+            has_expire: false,
+            matcher: Matcher::default(),
         }
     }
 
@@ -84,8 +89,9 @@ impl<'a> Draft<'a> {
             if weight > REPLY_BYTES_MAX {
                 return too_long();
             }
-            let is_touch = matches!(operation, Operation::Expire(..));
-            self.is_conditional |= !self.is_overwritten && !operation.overwrites() && !is_touch;
+            let is_expire = matches!(operation, Operation::Expire(..));
+            self.is_conditional |= !self.is_overwritten && !operation.overwrites() && !is_expire;
+            self.has_expire |= is_expire;
             let reply = self.apply(operation).unwrap_or_else(|error| error);
             self.is_overwritten |= operation.overwrites() && reply.code().is_none();
             weight += reply.weight();
@@ -134,20 +140,28 @@ impl<'a> Draft<'a> {
                 self.add(name, *amount, "hash value is not an integer")?
             }
             Operation::Become(data, life) => {
+                // A plain put would lose against the delete of a `RENAME` in the other direction.
+                self.is_conditional = true;
                 self.replace(data.clone(), *life);
                 OK
             }
-            Operation::DeleteCopied(data) => {
-                (!exists || self.data == *data).then(|| self.take()).is_some().into()
+            Operation::DeleteCopied { writes, expires_ms } => {
+                let is_copied = (self.found.writes, self.expires_ms) == (*writes, *expires_ms)
+                    && !self.is_replaced
+                    && self.edits.is_empty();
+                (!exists || is_copied).then(|| self.take()).is_some().into()
             }
         })
     }
 
-    fn read(&self, read: &Read) -> Result<Reply, Reply> {
-        let pairs = |pattern: &[u8]| {
-            let fields = self.fields()?.iter().filter(|(name, _)| glob::matches(pattern, name));
-            Ok(fields.flat_map(|(name, value)| [name, value]).cloned().map(bulk).collect())
-        };
+    /// The matching fields and their values, in turn.
+    fn pairs(&mut self, pattern: &[u8]) -> Result<Vec<Reply>, Reply> {
+        let fields = fields_of(&self.data)?;
+        let names = self.matcher.matching(pattern, fields.keys().cloned())?;
+        Ok(names.iter().flat_map(|name| [name, &fields[name]]).cloned().map(bulk).collect())
+    }
+
+    fn read(&mut self, read: &Read) -> Result<Reply, Reply> {
         Ok(match read {
             Read::Get => self.string()?.into(),
             Read::GetIfString => self.data.string().into(),
@@ -171,8 +185,10 @@ impl<'a> Draft<'a> {
             Read::FieldCount => Reply::Integer(self.fields()?.len() as i64),
             Read::Names => Reply::Array(self.fields()?.keys().cloned().map(bulk).collect()),
             Read::Values => Reply::Array(self.fields()?.values().cloned().map(bulk).collect()),
-            Read::All => return pairs(b"*").map(Reply::Map),
-            Read::Matching(pattern) => Reply::Array(vec![bulk("0"), Reply::Array(pairs(pattern)?)]),
+            Read::All => Reply::Map(self.pairs(b"*")?),
+            Read::Matching(pattern) => {
+                Reply::Array(vec![bulk("0"), Reply::Array(self.pairs(pattern)?)])
+            }
         })
     }
 
@@ -181,12 +197,7 @@ impl<'a> Draft<'a> {
     }
 
     fn fields(&self) -> Result<&Fields, Reply> {
-        static NONE: Fields = Fields::new();
-        match &self.data {
-            Data::Absent => Ok(&NONE),
-            Data::Value(_) => Err(wrong_type()),
-            Data::Map(fields) => Ok(fields),
-        }
+        fields_of(&self.data)
     }
 
     /// The expiry that `life` stands for, and how a write names it.
@@ -272,9 +283,10 @@ impl<'a> Draft<'a> {
     fn assign(&mut self, new: Fields) -> Result<Reply, Reply> {
         let old = self.fields()?;
         let added = new.keys().filter(|name| !old.contains_key(*name)).count();
-        if new.keys().any(|name| name.len() > FIELD_BYTES_MAX || str::from_utf8(name).is_err()) {
+        let fits = |name: &str| (1..=FIELD_BYTES_MAX).contains(&name.len());
+        if !new.keys().all(|name| str::from_utf8(name).is_ok_and(fits)) {
             return Err(error(format!(
-                "the name of a field must be UTF-8 of up to {FIELD_BYTES_MAX} bytes"
+                "the name of a field must be UTF-8 of 1 to {FIELD_BYTES_MAX} bytes"
             )));
         }
         if added > 0 && old.len() + added > ELEMENTS_MAX {
@@ -327,8 +339,19 @@ impl<'a> Draft<'a> {
         };
         let (Reply::Integer(own), false) = (reply, self.is_replaced) else { return None };
         let expected = integer(self.fields().ok()?.get(name.as_bytes())?)?;
-        let concurrent = (*quantities.get(name)?)?.checked_sub(expected)?;
+        // A map that has expired since the read has no quantities left.
+        let quantity = quantities.get(name)?.filter(|it| *it != 0 || self.expires_ms == NEVER)?;
+        let concurrent = quantity.checked_sub(expected)?;
         own.checked_add(concurrent).map(Reply::Integer)
+    }
+}
+
+fn fields_of(data: &Data) -> Result<&Fields, Reply> {
+    static NONE: Fields = Fields::new();
+    match data {
+        Data::Absent => Ok(&NONE),
+        Data::Value(_) => Err(wrong_type()),
+        Data::Map(fields) => Ok(fields),
     }
 }
 

@@ -19,6 +19,8 @@ pub(crate) struct Found {
     pub(crate) now_ms: u64,
     /// The timestamp of the plain put from which the value descends; 0 if there is none.
     pub(crate) rank: u64,
+    /// The sum of the put ids. It differs after a write of the same data, too.
+    pub(crate) writes: u128,
     /// When the last of the values expires that have lost against this one.
     pub(crate) losers_end_ms: Option<u64>,
     /// Whether the key has elements of a map. A cut can leave them beside a value.
@@ -35,6 +37,7 @@ impl Found {
         let elements = || siblings.iter().filter_map(|it| it.element.as_ref());
         let values = || siblings.iter().filter(|it| it.element.is_none());
         let end = |it: &Sibling| it.expires_ms.unwrap_or(NEVER);
+        found.writes = siblings.iter().map(|it| it.put_id.0).fold(0, u128::wrapping_add);
         found.has_elements = elements().next().is_some();
         if let Some(winner) = values().max_by_key(|it| (rank(it), it.time, it.put_id)) {
             let meta = winner.meta.iter().filter(|(name, _)| *name != RANK);
@@ -62,15 +65,16 @@ impl Found {
             expires_ms: NEVER,
             now_ms,
             rank: 0,
+            writes: 0,
             losers_end_ms: None,
             has_elements: false,
             is_uneven: false,
         }
     }
 
-    /// Whether one put can and should remove siblings that would appear at `expires_ms`.
-    pub(crate) fn is_outlived(&self, expires_ms: u64) -> bool {
-        self.losers_end_ms > Some(expires_ms) && !self.has_elements
+    /// Whether one write can and should let the whole key end at `expires_ms`.
+    pub(crate) fn is_untidy(&self, expires_ms: u64) -> bool {
+        self.is_uneven || self.losers_end_ms > Some(expires_ms) && !self.has_elements
     }
 }
 

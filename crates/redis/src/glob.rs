@@ -1,7 +1,36 @@
 //! The patterns of `KEYS`, `SCAN` and `HSCAN`. They match bytes, and none is malformed.
 
-/// A match takes up to this many steps for each byte of a key.
+use bytes::Bytes;
+
+use crate::reply::{Reply, error};
+
 pub(crate) const PATTERN_BYTES_MAX: usize = 512;
+
+/// Matching blocks its thread, and a text can take a step for each pair of bytes.
+const STEPS_MAX: usize = 10_000_000;
+
+/// Matches the keys of one page, or the fields of one hash.
+#[derive(Default)]
+pub(crate) struct Matcher {
+    steps: usize,
+}
+
+impl Matcher {
+    pub(crate) fn matching(
+        &mut self,
+        pattern: &[u8],
+        texts: impl IntoIterator<Item = Bytes>,
+    ) -> Result<Vec<Bytes>, Reply> {
+        let mut found = Vec::new();
+        for text in texts {
+            if self.steps > STEPS_MAX {
+                return Err(error("matching the pattern takes too long: simplify it"));
+            }
+            found.extend(matches(pattern, &text, &mut self.steps).then_some(text));
+        }
+        Ok(found)
+    }
+}
 
 /// The bytes with which all matching keys begin.
 pub(crate) fn prefix(mut pattern: &[u8]) -> Vec<u8> {
@@ -17,10 +46,13 @@ pub(crate) fn prefix(mut pattern: &[u8]) -> Vec<u8> {
     }
 }
 
-pub(crate) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+fn matches(mut pattern: &[u8], mut text: &[u8], steps: &mut usize) -> bool {
     // Where to go on if the latest star takes another byte. Earlier stars never need to.
     let mut star = None;
-    while let [byte, after @ ..] = text {
+    while let [byte, after @ ..] = text
+        && pattern != b"*"
+    {
+        *steps += if pattern.starts_with(b"[") { pattern.len() } else { 1 };
         if let [b'*', rest @ ..] = pattern {
             (pattern, star) = (rest, Some((pattern, after)));
             continue;

@@ -18,6 +18,10 @@ use crate::store::{Key, time_left};
 /// The keys of one connection that are read or written at a time.
 const KEYS_AT_ONCE: usize = 100;
 
+/// A connection has this much memory of its own for requests, and as much for replies. It gets no
+/// more before its login.
+pub(crate) const OWN_BYTES: usize = 32 * 1024;
+
 /// The time and the memory of the commands that are answered together.
 pub(crate) struct Allowance {
     pub(crate) deadline: Instant,
@@ -53,7 +57,10 @@ impl Keyspace<'_> {
         if held.0 + weight > REPLY_BYTES_MAX {
             return Err(too_long());
         }
-        held.1.push(self.guest.reserve_now(weight).map_err(|why| Reply::Error(TRY_AGAIN, why))?);
+        if held.0 + weight > OWN_BYTES {
+            held.1
+                .push(self.guest.reserve_now(weight).map_err(|why| Reply::Error(TRY_AGAIN, why))?);
+        }
         held.0 += weight;
         Ok(())
     }
@@ -101,8 +108,8 @@ impl Keyspace<'_> {
         let found = key.read().await?;
         let replies = Draft::new(&found, key.rules()).run(&operations);
         self.hold(weight(&replies))?;
-        if self.may_write && found.is_outlived(found.expires_ms) {
-            // Every plan writes such a value back. If that fails, the next read tries again.
+        if self.may_write && found.is_untidy(found.expires_ms) {
+            // Every plan tidies such a key. If that fails, the next read tries again.
             drop(self.queues.run(&key, operations, self.guest.peer()).await);
         }
         Ok(replies)
@@ -119,13 +126,14 @@ impl Keyspace<'_> {
                 } else if !found.data.exists() || from == to {
                     return Ok(OK);
                 }
-                let life = match found.expires_ms {
+                let (writes, expires_ms) = (found.writes, found.expires_ms);
+                let life = match expires_ms {
                     NEVER => Life::Unlimited,
                     ms => Life::Until(ms as i64),
                 };
-                self.run_one(Keyed::one(to, Operation::Become(found.data.clone(), life))).await?;
+                self.run_one(Keyed::one(to, Operation::Become(found.data, life))).await?;
                 is_copied = true;
-                let delete = Keyed::one(from, Operation::DeleteCopied(found.data));
+                let delete = Keyed::one(from, Operation::DeleteCopied { writes, expires_ms });
                 if self.run_one(delete).await? == Reply::Integer(1) {
                     return Ok(OK);
                 }

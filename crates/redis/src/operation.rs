@@ -83,8 +83,11 @@ pub(crate) enum Operation {
     IncrementField(Bytes, i64),
     /// The first half of `RENAME`.
     Become(Data, Life),
-    /// The second half. Its reply is 0 if the key has other data by now.
-    DeleteCopied(Data),
+    /// The second half. Its reply is 0 if the key has changed since it was copied.
+    DeleteCopied {
+        writes: u128,
+        expires_ms: u64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

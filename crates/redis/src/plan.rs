@@ -21,8 +21,7 @@ pub(crate) enum Write {
 pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
     let Draft { found, is_replaced, expires_ms, .. } = *draft;
     let was_map = matches!(found.data, Data::Map(_));
-    let is_untidy = found.is_outlived(expires_ms) || found.is_uneven && draft.lifetime.is_some();
-    if !is_replaced && draft.edits.is_empty() && !is_untidy {
+    if !is_replaced && draft.edits.is_empty() && !found.is_untidy(expires_ms) {
         match draft.lifetime {
             _ if expires_ms == found.expires_ms => return Vec::new(),
             Some(lifetime) if (found.expires_ms..NEVER).contains(&expires_ms) => {
@@ -68,11 +67,15 @@ fn put(draft: &Draft<'_>, value: &Value, is_conditional: bool) -> Write {
 fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Write {
     let clears = draft.is_replaced && matches!(draft.found.data, Data::Map(_));
     let has_ttl = draft.rules.ttl_ms.is_some();
+    // The map may end before the write. If no `EXPIRE` follows, the new one would last for ever.
+    let needs_expiry = draft.has_expire || edits.values().any(|edit| matches!(edit, Edit::Add(_)));
     let lifetime = match (draft.lifetime, draft.expires_ms) {
         // `OfBucket` would pass on the old expiry, or add that of the bucket.
         (_, NEVER) if clears || has_ttl => Lifetime::Unlimited,
         (Some(lifetime), _) => lifetime,
-        (None, ms) if clears || draft.found.is_uneven => Lifetime::UntilMs(ms),
+        (None, ms @ ..NEVER) if clears || needs_expiry || draft.found.is_uneven => {
+            Lifetime::UntilMs(ms)
+        }
         (None, _) => Lifetime::OfBucket,
     };
     // The ttl of the bucket would slide with each change.
@@ -120,6 +123,9 @@ mod tests {
             ("", "incr k; expire k 100; expire k 5", "change"),
             ("", "expire k 5; hdel k a", ""),
             (counter, "set k 2", "clear"),
+            (counter, "incr k", "change until"),
+            (counter, "hset k a 1; expire k 200 nx", "change until"),
+            (counter, "hset k a 1", "change"),
             (counter, "expire k 200", "touch"),
             (counter, "expire k 99; expire k 50", ""),
             (counter, "persist k", "change"),
@@ -141,6 +147,7 @@ mod tests {
                 Write::Put { .. } => "put if",
                 Write::Touch(_) => "touch",
                 Write::Change { clears: true, .. } => "clear",
+                Write::Change { lifetime: Lifetime::UntilMs(_), .. } => "change until",
                 Write::Change { .. } => "change",
             });
             assert_eq!(Vec::from_iter(names).join(", "), expected, "{before}; {commands}");

@@ -79,8 +79,7 @@ impl Keyspace<'_> {
             Err(_) => false,
         };
         let last = keys.last().filter(|_| !has_ended).cloned();
-        keys.retain(|key| glob::matches(pattern, key));
-        Ok((keys, last))
+        Ok((glob::Matcher::default().matching(pattern, keys)?, last))
     }
 
     fn held(&self, keys: Vec<Bytes>) -> Result<Vec<Reply>, Reply> {

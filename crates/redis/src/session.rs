@@ -14,9 +14,9 @@ use tokio::time::Instant;
 
 use crate::buckets::Buckets;
 use crate::command::{Command, Keyed, Login, parse};
-use crate::keyspace::{Allowance, Keyspace};
+use crate::keyspace::{Allowance, Keyspace, OWN_BYTES};
 use crate::queues::Queues;
-use crate::reply::{OK, Reply, TRY_AGAIN, UNKNOWN, bulk, error};
+use crate::reply::{OK, REPLY_BYTES_MAX, Reply, TRY_AGAIN, UNKNOWN, WORD_BYTES, bulk, error};
 use crate::request::{Reader, Request, weight_of};
 use crate::scan::Cursors;
 
@@ -28,9 +28,6 @@ const COMMAND_TIME: Duration = Duration::from_millis(3800);
 
 /// The limit for a request, and for all requests of a `MULTI`.
 const REQUEST_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + 1024 * 1024;
-
-/// A connection has this much memory of its own for requests, and gets no more before its login.
-const OWN_BYTES: usize = 32 * 1024;
 
 /// So many reads of a pipeline may overlap.
 const READS_MAX: usize = 16;
@@ -109,22 +106,31 @@ impl Session {
             let Some(mut request) = reader.next(limit) else {
                 self.answer(std::mem::take(&mut reads), &mut out, &mut connection).await?;
                 connection.send(&std::mem::take(&mut out)).await?;
-                if !reserved.fit(queued + reader.weight(), &self.guest).await {
+                // The start of an `EXEC` must not be refused.
+                let begun = reader.weight().saturating_sub(2 * WORD_BYTES);
+                if !reserved.fit(queued + begun, &self.guest).await {
                     reader.skip(Request::NoMemory);
                 }
                 let is_idle = reader.is_between_requests() && reserved.parts.is_empty();
                 connection.receive(&mut reader.input, is_idle, &self.guest).await?;
                 continue;
             };
-            let weight = if let Request::Words(words) = &request { weight_of(words) } else { 0 };
+            let (weight, ends_multi) = match &request {
+                // It needs no memory, because a refusal would leave the `MULTI` open.
+                Request::Words(words) if is_any(&words[0], ["exec", "discard"]) => (0, true),
+                Request::Words(words) => (weight_of(words), false),
+                _ => (0, false),
+            };
             if !reserved.fit(queued + weight, &self.guest).await {
                 request = Request::NoMemory;
             }
             let (command, is_last) = admit(request, access);
+            self.multi.take_if(|_| ends_multi && command.is_err());
             let command = self.queue(command, weight);
-            let is_read = matches!(&command, Command::Keyed(it) if !it.writes());
+            let is_read =
+                matches!(&command, Command::Keyed(it) if it.operations.len() == 1 && !it.writes());
             let overlaps = is_read && weight <= OWN_BYTES / READS_MAX;
-            if !overlaps || reads.len() == READS_MAX {
+            if !overlaps || !reads.is_empty() && reads.len() >= self.reads_max() {
                 self.answer(std::mem::take(&mut reads), &mut out, &mut connection).await?;
             }
             match overlaps {
@@ -136,6 +142,12 @@ impl Session {
                 return connection.close().await;
             }
         }
+    }
+
+    /// Reads that overlap share the limit of one reply.
+    fn reads_max(&self) -> usize {
+        let bytes = self.guest.client().view().buckets().get(&self.bucket).value_bytes_max;
+        READS_MAX.min(REPLY_BYTES_MAX / 2 / bytes.max(1) as usize)
     }
 
     /// Adds a command to an open `MULTI`. Returns the command that is to run now.
@@ -315,20 +327,21 @@ impl Session {
 #[derive(Default)]
 struct Reserved {
     bytes: usize,
-    parts: Vec<Memory>,
+    /// Each with the bytes of the parts before it.
+    parts: Vec<(usize, Memory)>,
 }
 
 impl Reserved {
     /// Returns whether requests of this weight have their memory.
     async fn fit(&mut self, weight: usize, guest: &Guest) -> bool {
         let needed = weight.saturating_sub(OWN_BYTES).next_multiple_of(OWN_BYTES);
-        if needed < self.bytes {
-            *self = Reserved::default();
+        // A part is given back only if the others suffice, so that fewer bytes always fit.
+        while let Some((before, _)) = self.parts.pop_if(|(before, _)| *before >= needed) {
+            self.bytes = before;
         }
         if needed > self.bytes {
             let Ok(part) = guest.reserve(needed - self.bytes).await else { return false };
-            self.parts.push(part);
-            self.bytes = needed;
+            self.parts.push((std::mem::replace(&mut self.bytes, needed), part));
         }
         true
     }
@@ -339,7 +352,7 @@ fn admit(request: Request, access: Result<(), Denied>) -> (Result<Command, Reply
     let command = match request {
         Request::Malformed(why) => return (Err(error(format!("Protocol error: {why}"))), true),
         // A web page can make a browser send commands to this machine, in the body of a request.
-        Request::Words(words) if is_http(&words[0]) => {
+        Request::Words(words) if is_any(&words[0], ["post", "host:"]) => {
             return (Err(error("this port speaks the protocol of Redis, not HTTP")), true);
         }
         Request::Words(words) => parse(&words),
@@ -355,8 +368,8 @@ fn admit(request: Request, access: Result<(), Denied>) -> (Result<Command, Reply
     }
 }
 
-fn is_http(word: &[u8]) -> bool {
-    word.eq_ignore_ascii_case(b"post") || word.eq_ignore_ascii_case(b"host:")
+fn is_any(word: &[u8], names: [&str; 2]) -> bool {
+    names.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
 }
 
 fn too_large() -> Reply {

@@ -107,6 +107,13 @@ impl Key<'_> {
         Ok(stored.map(|stored| stored.quantities).unwrap_or_default())
     }
 
+    /// The logout of an expired session is stored, or a slow request would bring it back. With
+    /// regions, the condition of the delete finds a login that has not arrived here yet.
+    fn has_nothing_to_delete(&self, read: &Fetched) -> bool {
+        let has_regions = !self.client.view().membership().regions().is_empty();
+        read.is_absent() && !read.has_open_life() && !has_regions
+    }
+
     async fn send(
         &self,
         read: &Fetched,
@@ -120,8 +127,7 @@ impl Key<'_> {
                 Err(Error::NotDone { code: FailureCode::Condition, node: None, message })
             }
             Write::Touch(_) => return Ok(None),
-            // The logout of an expired session is stored, or a slow request would bring it back.
-            Write::Delete { .. } if read.is_absent() && !read.has_open_life() => return Ok(None),
+            Write::Delete { .. } if self.has_nothing_to_delete(read) => return Ok(None),
             Write::Delete { is_conditional } => {
                 let delete = client.delete(*bucket, name).context(context).timeout(left);
                 if is_conditional { delete.if_tag(read.tag()) } else { delete }.await
@@ -152,7 +158,8 @@ impl Key<'_> {
                         Edit::Remove => change.remove(field),
                     };
                 }
-                change.lifetime(lifetime).timeout(left).await
+                // At another replica, a concurrent change would miss the first `EXPIRE`.
+                change.at_leader().lifetime(lifetime).timeout(left).await
             }
         };
         stored.map(Some)

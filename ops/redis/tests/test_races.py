@@ -1,0 +1,210 @@
+"""The races of crates/redis/README.md, and sessions while a fault lasts."""
+
+import json
+import threading
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+from servers import Cluster, Dev, Error, until
+
+ROUNDS = 40
+
+
+def race(*calls):
+    """Sends all commands before it reads a reply."""
+    for wire, command in calls:
+        wire.send(command)
+    return [wire.reply() for wire, _ in calls]
+
+
+def surely(wire, command):
+    """Repeats a command whose repetition does no harm. A starved node can seem silent."""
+    for _ in range(5):
+        if not isinstance(reply := wire(command), Error):
+            return reply
+    raise AssertionError(f"{command}: {reply}")
+
+
+def keep_sessions(test, wires, begin_fault):
+    """Each writer logs in and out, at its two gateways in turn. Returns the last values."""
+    lasts, begun = {}, threading.Event()
+
+    def write(number, pair):
+        key, during = f"session{number}", 0
+        for step in range(100_000):
+            one, other = pair[step % 2], pair[1 - step % 2]
+            lasts[key] = None if step % 3 == 2 else b"%d" % step
+            surely(one, f"SET {key} {step} EX 900" if lasts[key] else f"DEL {key}")
+            test.assertEqual(other(f"GETEX {key} EX 999"), lasts[key])
+            during += begun.is_set()
+            if during > ROUNDS + number:
+                return
+
+    with ThreadPoolExecutor(3) as pool:
+        writers = [pool.submit(write, number, wires()) for number in range(3)]
+        try:
+            begin_fault()
+        finally:
+            begun.set()
+        for writer in writers:
+            writer.result()
+    return lasts
+
+
+class Gateways(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.nodes = Cluster(cls)
+
+    def setUp(self):
+        self.one, self.other = self.pair()
+
+    def pair(self):
+        return self.nodes.connect("n1"), self.nodes.connect("n2")
+
+    def outcomes(self, before, first, second, look):
+        """For each round, the replies of a race, and what the key holds afterwards."""
+        for _ in range(ROUNDS):
+            for command in "DEL k", *before:
+                surely(self.one, command)
+            yield *race((self.one, first), (self.other, second)), self.one(look)
+
+    def test_expire_undoes_no_delete(self):
+        for before in ["SET k v EX 500"], ["HSET k f v", "EXPIRE k 500"], ["HSET k f v"]:
+            for expire in "EXPIRE k 100", "EXPIRE k 900":
+                for _, deleted, exists in self.outcomes(before, expire, "DEL k", "EXISTS k"):
+                    self.assertTrue(exists == 0 or isinstance(deleted, Error), (before, expire))
+
+    def test_expire_undoes_no_set(self):
+        for _, stored, value in self.outcomes(["SET k old"], "EXPIRE k 900", "SET k new", "GET k"):
+            self.assertEqual((stored, value), ("OK", b"new"))
+
+    def test_first_expire_covers_a_concurrent_field(self):
+        outcomes = self.outcomes(["HSET k a 1"], "EXPIRE k 900", "HSET k a 2", "TTL k")
+        # A starved leader can be passed over.
+        self.assertLess(sum(ttl < 0 for *_, ttl in outcomes), 3)
+
+    def test_each_window_of_a_limiter_begins_with_1(self):
+        for _ in range(ROUNDS * 10):
+            if (count := surely(self.one, "INCR window")) == 1:
+                surely(self.one, "PEXPIRE window 10")
+            self.assertGreater(count, 0)
+        until(lambda: self.one("EXISTS window") == 0)
+
+    def test_rename_loses_nothing(self):
+        for second in "RENAME l k", "EXPIRE k 900":
+            for *replies, ttl in self.outcomes(["MSET k v l v"], "RENAME k l", second, "TTL l"):
+                self.assertGreater(self.one("EXISTS k l"), 0, replies)
+                self.assertTrue(replies != ["OK", 1] or ttl > 0)
+
+    def test_one_of_two_wins(self):
+        for before, command in (["SET k v"], "DEL k"), ([], "SETNX k v"):
+            for *replies, _ in self.outcomes(before, command, command, "PING"):
+                self.assertTrue(replies.count(1) == 1 or "UNKNOWN" in str(replies), replies)
+
+    def test_increments_count_once(self):
+        wires = [self.nodes.connect(node) for node in ("n1", "n2", "n3") * 4]
+        self.one("SET value 0")
+        for key in "value", "counter":
+            calls = [(wire, f"INCR {key}") for wire in wires]
+            replies = []
+            for number in range(ROUNDS):
+                replies += race((self.one, f"EXPIRE {key} {9000 - 9 * number}"), *calls)[1:]
+            numbers = [it for it in replies if isinstance(it, int)]
+            uncounted = int(self.one("GET", key)) - len(numbers)
+            self.assertIn(uncounted, range(str(replies).count("UNKNOWN") + 1))
+            # The replies of a counter can repeat while a starved node is passed over.
+            self.assertGreater(len(set(numbers)), len(replies) * 0.75)
+            self.assertTrue(key == "counter" or len(set(numbers)) == len(numbers))
+
+    def test_paused_gateway_undoes_no_logout(self):
+        stuck, after = self.nodes.connect("n3"), self.nodes.connect("n3")
+        self.one("SET login old")
+        self.nodes.pause("n3")
+        stuck.send("SET login late")
+        stuck.close()
+        surely(self.one, "DEL login")
+        self.nodes.resume("n3")
+        for _ in range(ROUNDS):
+            self.assertEqual(surely(after, "EXPIRE login 900"), 0)
+
+    def test_sessions_outlast_a_killed_or_paused_host(self):
+        nodes = self.nodes
+        for begin, end in (nodes.kill, nodes.start), (nodes.pause, nodes.resume):
+            lasts = keep_sessions(self, self.pair, lambda begin=begin: begin("n3"))
+            flusher = nodes.connect()
+            flusher("AUTH app", nodes.password)
+            replies = [surely(flusher, it) for it in ("SET k v", "FLUSHDB", "GET k")]
+            self.assertEqual(replies, ["OK", "OK", None])
+            end("n3")
+            nodes.event("n3", "serving")
+            self.assertEqual(nodes.connect("n3")("MGET", *lasts), list(lasts.values()))
+
+
+class Regions(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.dev = Dev(cls, "--regions east,west")
+        cls.dev.run("bucket set redis quorum=local delete_wins=true")
+        cls.east, cls.west = cls.dev.connect("east"), cls.dev.connect("west")
+
+    def play(self, words):
+        return self.dev.run(f"dev {words} --dir dev")
+
+    def heal(self):
+        until(lambda: "are up to date" in self.play("heal"))
+
+    def test_writes_of_both_sides_get_one_meaning(self):
+        east, west = self.east, self.west
+        east("MSET ranked old ended old")
+        until(lambda: west("EXISTS ranked ended") == 2)
+        self.play("cut east west")
+        for first, second in (
+            ("SET ranked new", "EXPIRE ranked 900"),
+            ("DEL ended", "EXPIRE ended 900"),
+            ("SET outlived loser", "SET outlived winner EX 900"),
+            ("SET mixed value", "HSET mixed f v"),
+            ("INCRBY sum 2", "INCRBY sum 3"),
+            ("EXPIRE sum 900", "PING"),
+        ):
+            surely(east, first)
+            time.sleep(0.2)
+            surely(west, second)
+        self.heal()
+        values = east("MGET ranked ended outlived mixed sum")
+        self.assertEqual(values, [b"new", None, b"winner", b"value", b"5"])
+        self.assertNotIn("loser", self.dev.run("get redis/outlived"))
+        self.assertEqual((east("SET mixed next"), east("GET mixed")), ("OK", b"next"))
+        self.assertEqual(east("INCR sum"), 6)
+        self.assertGreater(east("TTL sum"), 0)
+
+    def test_logout_finds_a_login_of_the_other_region(self):
+        self.east("SET travelling v")
+        surely(self.west, "DEL travelling")
+        until(lambda: self.east("EXISTS travelling") == 0)
+
+    def test_sessions_outlast_a_host_that_is_cut_off(self):
+        def cut():
+            for others in "n1", "n2", "west":
+                self.play(f"cut n3 {others}")
+
+        lasts = keep_sessions(self, lambda: [self.dev.connect("east") for _ in range(2)], cut)
+        self.heal()
+        self.assertEqual(self.west("MGET", *lasts), list(lasts.values()))
+
+    def test_session_waits_for_no_far_node(self):
+        self.addCleanup(self.heal)
+        for node in "n4", "n5", "n6":
+            self.play(f"slow {node} --by 400ms")
+        took_s = {}
+        for number in range(5):
+            for command in (
+                *("GET s", "SET s v EX 900", "SET s w EX 900", "EXPIRE s 900", "EXPIRE s 999"),
+                *("HSET h f v", "EXPIRE h 900", "HSET h f w", "HGETALL h", "INCR c"),
+            ):
+                (name, key, *rest), begun = command.split(), time.monotonic()
+                self.assertNotIsInstance(self.east(name, f"{key}{number}", *rest), Error)
+                took_s.setdefault(command, []).append(time.monotonic() - begun)
+        # No answer of a far node can be quicker, however fast the machine is.
+        self.assertLess(max(map(min, took_s.values())), 0.4, json.dumps(took_s))
