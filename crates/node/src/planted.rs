@@ -353,6 +353,8 @@ bugs! {
     EditOutlivesCollectedDelete,
     /// A node uses an empty tally again after a round has forgotten it.
     TallyOutlivesRound,
+    /// A leader asks no replica for a promise that comes after a dead one.
+    DeadReplicaHidesOthers,
     /// A change leaves the old record in the cache.
     CacheKeepsReplaced,
     /// A change adds its record to the cache, although its commit has failed.

@@ -263,6 +263,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::CacheKeepsReplaced | Bug::CacheKeepsFailed | Bug::CacheSkipsChecksums => {
             Some(crate::reads::gets_return_only_the_current_record)
         }
+        Bug::DeadReplicaHidesOthers => Some(crate::sick::conditions_beside_a_dead_host),
         Bug::WriteReadsCache => Some(crate::reads::disk_loses_cached_records),
         Bug::LateReadCounts => Some(crate::reads::partitions_move_during_reads),
         Bug::GenerationsMixed => Some(operators::restore_is_partial),

@@ -27,6 +27,7 @@ use crate::{
     core::Core,
     peers::PeerError,
     placement::losses,
+    planted::{self, Bug},
     record::{Incoming, Key, Place},
     storage::{ReadFor, StorageError},
 };
@@ -209,6 +210,7 @@ impl<'a> Read<'a> {
         // A near replica that is down comes before the far ones, and must not hide them.
         while round.is_some()
             && let Some(at) = read.unasked.iter().rposition(|it| core.peers.is_reachable(*it))
+            && (at + 1 == read.unasked.len() || !planted::is(Bug::DeadReplicaHidesOthers))
         {
             let home = read.unasked.remove(at);
             read.ask(Contact { node: home, slot: home, durable: false });

@@ -22,7 +22,11 @@ pub use self::{
     probe::Cell,
     row::{Operation, Row},
 };
-use crate::batch::{cores, in_parallel};
+use crate::{
+    batch::{cores, in_parallel},
+    checker::Violation,
+    keepers::ensure,
+};
 
 /// Let one member stay sick, and print which operations still give the right answer in time.
 #[derive(Args, Debug)]
@@ -79,6 +83,13 @@ impl Sick {
         });
         Table { operations, rows }
     }
+}
+
+/// One cell of the table, for a planted bug.
+pub(crate) fn conditions_beside_a_dead_host(seed: u64) -> Result<(), Violation> {
+    let row = Row { fault: Fault::Killed, layout: Layout::Near, quorum: Quorum::Local, seed };
+    let is_right = matches!(row.run(&[Operation::Condition])[..], [Cell::Right { .. }]);
+    ensure(is_right, "one dead host stops no conditional write of its region")
 }
 
 /// Faults against operations.
