@@ -345,8 +345,8 @@ fn wrong_count(name: &str) -> Reply {
 }
 
 fn unknown(name: &[u8]) -> Reply {
-    error(format!(
-        "unknown command {}: dynkv has only commands for sessions and caches (see docs/redis.md)",
-        quoted(name)
-    ))
+    // phpredis turns `ERR` into `false`, and Laravel's rate limiter then lets every request pass.
+    let code = if name.eq_ignore_ascii_case(b"eval") { "UNSUPPORTED" } else { "ERR" };
+    let why = "dynkv has only commands for sessions and caches (see docs/redis.md)";
+    Reply::Error(code, format!("unknown command {}: {why}", quoted(name)))
 }

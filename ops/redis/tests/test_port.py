@@ -67,7 +67,7 @@ class Keys(unittest.TestCase):
         redis = self.bucket("limits")
         redis("HSET h f v")
         for command, expected in (
-            (["EVAL", "return 1", 0], "ERR unknown command 'EVAL'"),
+            (["EVAL", "return 1", 0], "UNSUPPORTED unknown command 'EVAL'"),
             (["", b"A\r\n+OK"], r"ERR unknown command 'A\r\n+OK'"),
             (["SET h", "x" * (2 << 20)], "value_bytes_max"),
             (["SET h", "x" * (18 << 20)], "17 MiB"),
