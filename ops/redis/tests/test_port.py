@@ -47,7 +47,7 @@ class Keys(unittest.TestCase):
             self.assertEqual(redis("SET k w"), "OK")
 
     def test_ttl_of_the_bucket_does_not_slide(self):
-        redis = self.bucket("brief", "ttl=1000s")
+        redis = self.bucket("brief", "ttl=1000s delete_wins=true")
         self.dev.run("map increment brief/short value 1 --ttl 500s")
         for command in "SET s v", "INCR c", "INCR short", "INCR p", "PERSIST p", "INCR p":
             self.assertIn(redis(command), ("OK", 1, 2))

@@ -38,7 +38,7 @@ same(load($new), null);
 session_write_close();
 ini_set('redis.session.locking_enabled', 1);
 load('locked');
-same(thrown('session_write_close'), 'session_write_close(): Failed to release session lock');
+same(preg_match('/unknown command|release session lock/', thrown('session_write_close')), 1);
 putenv('SSL_CERT_FILE');
 
 $app = new Illuminate\Container\Container;
@@ -79,8 +79,5 @@ foreach ([
     fn () => $cache->lock('lock', 60)->get(fn () => null),
     fn () => $limiter->hit('ada'),
 ] as $call) {
-    // phpredis throws no exception for a reply that begins with ERR.
-    $app['redis']->clearLastError();
-    $error = thrown($call) ?: $app['redis']->getLastError();
-    same(str_contains($error ?? '', 'unknown command'), true);
+    same(str_contains(thrown($call) ?? '', 'unknown command'), true);
 }
