@@ -13,7 +13,7 @@ import subprocess
 import tempfile
 import time
 from collections import defaultdict
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from statistics import median
 
@@ -42,6 +42,10 @@ def rates(nodes: Nodes, keys: str, seconds: int) -> dict[str, float]:
         "new keys": f"load --keys 10k --bucket new{seed}",
     }
     common = f"--popularity uniform --seconds {seconds}"
+    # Some hosts evict idle pages within seconds, which would make the fast reads slow, too.
+    for path in nodes.folder.glob("*/store/keyspaces/*/*/*"):
+        with suppress(FileNotFoundError):
+            path.read_bytes()
     return {
         name: nodes.bench(f"{common} --seed {time.time_ns()} --phases {words}")["ops_per_s"]
         for name, words in loads.items()

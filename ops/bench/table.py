@@ -46,7 +46,10 @@ def main() -> None:
     sides = {}
     for path in sorted(Path(sys.argv[1]).glob("*.rounds")):
         name, *lines = path.read_text().splitlines()
-        sides[name] = [phase for line in lines for phase in json.loads(line)["phases"]]
+        if lines:
+            sides[name] = [phase for line in lines for phase in json.loads(line)["phases"]]
+    if "etcd" not in sides:
+        sys.exit(f"{sys.argv[1]} has no round of etcd to compare with")
     for phase, title in PHASES.items():
         results = {name: [it for it in of if it["name"] == phase] for name, of in sides.items()}
         kinds = sorted(results["etcd"][0]["latency_us"])

@@ -181,6 +181,7 @@ mod tests {
             http_key,
             http_threads,
             http_connections_max,
+            redis,
             join,
             cors_origins,
             zone,
@@ -203,6 +204,7 @@ mod tests {
         assert_eq!(cores.map(Cores::nodes), Some(4));
         assert_eq!(http_threads.map(u8::from), Some(4));
         assert_eq!(http_connections_max.map(u16::from), Some(1024));
+        assert_eq!(redis.map(|it| it.port()), Some(6379));
         assert_eq!(engine, Some(Engine::Disk));
         assert_eq!(memory_bytes, Some(1 << 30));
         assert_eq!(log.as_deref(), Some("info"));
