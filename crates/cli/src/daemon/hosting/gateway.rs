@@ -79,7 +79,7 @@ impl SharedGateway {
         }
     }
 
-    /// Notes that `node` runs. If this starts the gateway, returns its addresses for HTTP and Redis.
+    /// Notes that `node` runs. Returns the gateway's ports for HTTP and Redis if it starts now.
     pub(super) async fn attach(
         &self,
         node: &Node,
