@@ -116,8 +116,15 @@ impl Sender {
         outlook: &Arc<Outlook>,
     ) -> Result<JoinHandle<()>, StorageError> {
         let (reads, outlook) = (self.0.clone(), outlook.clone());
-        let next = move || reads.next();
-        spawn(name, move || std::iter::from_fn(next).for_each(|read| outlook.run(number, read)))
+        spawn(name, move || {
+            while let Some(read) = reads.next() {
+                outlook.run(number, read);
+                // With many idle threads, each read would wake one instead of finding one awake.
+                if number >= THREADS && outlook.is_disk_fast() {
+                    break;
+                }
+            }
+        })
     }
 }
 
@@ -152,12 +159,12 @@ impl Reader {
         };
         if what_for == ReadFor::Background {
             for_background.send(read);
-        } else if !for_requests.send(read)
-            && threads.len() < REQUEST_THREADS_MAX + BACKGROUND_THREADS
-            && self.outlook.is_disk_slow()
-        {
-            // Without a further thread, the read only waits longer.
-            threads.extend(for_requests.add_thread("dynkv-reads", threads.len(), &self.outlook));
+        } else if !for_requests.send(read) && self.outlook.is_disk_slow() {
+            threads.retain(|thread| !thread.is_finished());
+            if threads.len() < REQUEST_THREADS_MAX + BACKGROUND_THREADS {
+                // Without a further thread, the read only waits longer.
+                threads.extend(for_requests.add_thread("dynkv-reads", THREADS, &self.outlook));
+            }
         }
     }
 
@@ -260,6 +267,11 @@ impl Outlook {
         self.slow_weight.load(Ordering::Relaxed) > LATEST * LATEST / SLOW.0
     }
 
+    /// It is far from slow, so that threads do not come and go all the time.
+    fn is_disk_fast(&self) -> bool {
+        self.slow_weight.load(Ordering::Relaxed) < LATEST * LATEST / SLOW.0 / 4
+    }
+
     /// Two threads may overwrite each other's note, which hardly changes the average.
     pub(super) fn note_latency(&self, took: Duration) {
         let before = self.slow_weight.load(Ordering::Relaxed);
@@ -323,7 +335,7 @@ mod tests {
 
     /// The reads end only if they all run at once.
     #[test]
-    fn slow_disk_gets_further_threads() {
+    fn further_threads_run_while_the_disk_is_slow() {
         let outlook = Arc::new(Outlook::new(FjallOptions::default()));
         (0..LATEST).for_each(|_| outlook.note_latency(WAITED));
         let reader = Reader::start(&outlook).unwrap();
@@ -334,6 +346,14 @@ mod tests {
             reader.read(ReadFor::Request, Box::new(move || drop(done.send(all.wait()))));
         }
         assert!(ended.recv_timeout(Duration::from_secs(60)).is_ok());
+        (0..10 * LATEST).for_each(|_| outlook.note_latency(Duration::ZERO));
+        assert!((0..60_000).any(|_| {
+            reader.read(ReadFor::Request, Box::new(|| {}));
+            std::thread::sleep(WAITED);
+            let running = reader.running.lock();
+            running.iter().flat_map(|it| &it.threads).filter(|it| !it.is_finished()).count()
+                == THREADS
+        }));
         reader.stop();
     }
 
