@@ -13,6 +13,8 @@ use super::{
     row::{CATALOG, catalog, some_item},
 };
 
+const SECOND: Duration = Duration::from_secs(1);
+
 /// More changes than a map can remember while it waits for a member.
 const MANY_CHANGES: usize = 5_100;
 
@@ -28,12 +30,7 @@ pub(super) fn values(read: &Fetched) -> Vec<String> {
     values
 }
 
-/// Reads a key, and compares its value.
-pub(super) async fn check(
-    probe: &Probe,
-    (bucket, key): &(&str, String),
-    value: Option<&str>,
-) -> Judged<Fetched> {
+async fn fetch(probe: &Probe, (bucket, key): &(&str, String)) -> Judged<Fetched> {
     let mut get = probe.client().get(*bucket, key.clone());
     // Two of six replicas may both lack a write that most have.
     if probe.row.quorum == Quorum::None && matches!(probe.row.layout, Layout::Near | Layout::Far) {
@@ -43,8 +40,17 @@ pub(super) async fn check(
     if probe.row.fault == Fault::ReadsSlow && *bucket != CATALOG {
         get = get.pr(2);
     }
-    let read = probe.done("a get", get).await?;
-    probe.same(key, values(&read), value.map(str::to_owned).into_iter().collect())?;
+    probe.done("a get", get).await
+}
+
+/// Reads a key, and compares its value.
+pub(super) async fn check(
+    probe: &Probe,
+    at: &(&str, String),
+    value: Option<&str>,
+) -> Judged<Fetched> {
+    let read = fetch(probe, at).await?;
+    probe.same(&at.1, values(&read), value.map(str::to_owned).into_iter().collect())?;
     Ok(read)
 }
 
@@ -87,17 +93,28 @@ pub(super) async fn ttl(probe: &Probe) -> Judged {
         // The lives begin further and further apart.
         sleep_until(begun + Duration::from_millis(25) * (number * number) as u32).await;
         let (at, is_touched) = (probe.key("ttl", number), number % 4 < 2);
-        let put = client.put(at.0, at.1.clone(), "v").ttl(Duration::from_secs(2));
-        probe.done("a put", put).await?;
+        // A lifetime begins between the call and its answer.
+        let mut lives_until = Instant::now() + 2 * SECOND;
+        probe.done("a put", client.put(at.0, at.1.clone(), "v").ttl(2 * SECOND)).await?;
         let born = Instant::now();
-        sleep_until(born + Duration::from_secs(1)).await;
-        check(probe, &at, Some("v")).await?;
+        let check_alive = async |until: Instant| {
+            let found = values(&fetch(probe, &at).await?);
+            if Instant::now() < until { probe.same(&at.1, found, vec!["v".into()]) } else { Ok(()) }
+        };
+        sleep_until(lives_until - SECOND).await;
+        check_alive(lives_until).await?;
+        let mut gone_at = born + 3 * SECOND;
         if is_touched {
-            probe.done("a touch", client.touch(at.0, at.1.clone(), Duration::from_secs(3))).await?;
+            let sent = Instant::now();
+            probe.done("a touch", client.touch(at.0, at.1.clone(), 3 * SECOND)).await?;
+            gone_at = Instant::now() + 4 * SECOND;
+            if Instant::now() < lives_until {
+                lives_until = sent + 3 * SECOND;
+            }
+            sleep_until(lives_until - SECOND).await;
+            check_alive(lives_until).await?;
         }
-        sleep_until(born + Duration::from_secs(3)).await;
-        check(probe, &at, is_touched.then_some("v")).await?;
-        sleep_until(born + Duration::from_secs(5)).await;
+        sleep_until(gone_at).await;
         check(probe, &at, None).await.map(drop)
     };
     try_join_all((0..28).map(life)).await.map(drop)
