@@ -355,6 +355,8 @@ bugs! {
     TallyOutlivesRound,
     /// A leader asks no replica for a promise that comes after a dead one.
     DeadReplicaHidesOthers,
+    /// A fallback decides a write by its hints alone, which it may have delivered since its read.
+    ReadLeavesWithHint,
     /// A change leaves the old record in the cache.
     CacheKeepsReplaced,
     /// A change adds its record to the cache, although its commit has failed.

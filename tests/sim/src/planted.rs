@@ -264,6 +264,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
             Some(crate::reads::gets_return_only_the_current_record)
         }
         Bug::DeadReplicaHidesOthers => Some(crate::sick::conditions_beside_a_dead_host),
+        Bug::ReadLeavesWithHint => Some(crate::data::replaced_leader_lets_one_writer_win),
         Bug::WriteReadsCache => Some(crate::reads::disk_loses_cached_records),
         Bug::LateReadCounts => Some(crate::reads::partitions_move_during_reads),
         Bug::GenerationsMixed => Some(operators::restore_is_partial),

@@ -1,5 +1,7 @@
 //! Merges the copies of other replicas into this node's, for writes that depend on them.
 
+use std::sync::Arc;
+
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use dynkv_state::{ReadFirst, State};
 use tokio::time::Instant;
@@ -15,7 +17,7 @@ use crate::{
     core::Core,
     placement::is_up,
     planted::{self, Bug},
-    record::{Incoming, Key},
+    record::{Incoming, Key, Place},
 };
 
 /// With more expired versions than this, a write reads all regions, so that it may drop them.
@@ -69,7 +71,9 @@ async fn catch_up(
     }
     let mut wide = context.clone();
     (wide.demand.everywhere, wide.deadline) = (true, Instant::now() + context.time_left() / 4);
-    Ok(Box::pin(catch_up(core, &mut wide, key, true)).await.unwrap_or(false))
+    let is_whole = Box::pin(catch_up(core, &mut wide, key, true)).await.unwrap_or(false);
+    context.read = wide.read;
+    Ok(is_whole)
 }
 
 /// Expired versions pile up while garbage collection waits for a member.
@@ -81,17 +85,18 @@ fn should_read_everywhere(core: &Core, context: &Context, state: &State) -> bool
         && context.witnesses().are_met(|home| is_up(core, home))
 }
 
-/// Merges the result of a read into this node's copy.
+/// Merges the result of a read into this node's copy. A fallback also keeps it for the write.
 pub(super) async fn store_read(
     core: &Core,
-    context: &Context,
+    context: &mut Context,
     key: &Key,
     merged: MergedRead,
 ) -> Result<(), Failure> {
     if merged.state.has_expiry() {
         cluster_time(core, &context.view)?;
     }
-    if merged.different().is_empty() {
+    let (place, is_stored) = (context.place(core.cluster.me.id), merged.different().is_empty());
+    if is_stored && (place == Place::Home || merged.own.is_none()) {
         return Ok(());
     }
     let again =
@@ -99,7 +104,10 @@ pub(super) async fn store_read(
     let marks =
         merged.marks().ok_or_else(|| again("garbage collection overtook the read".into()))?;
     let incoming = Incoming { bytes: merged.state.encode(), state: merged.state, marks };
-    let place = context.place(core.cluster.me.id);
+    context.read = (place != Place::Home).then(|| Arc::new(incoming.clone()));
+    if is_stored {
+        return Ok(());
+    }
     merge_here(core, context, key, &place, incoming).await.map_err(|error| again(error.to_string()))
 }
 

@@ -121,6 +121,7 @@ impl Coordinator {
             is_once: false,
             sealed: Vec::new(),
             homes_read: 0,
+            read: None,
             write_queue: self.write_queue.clone(),
             trace,
         })

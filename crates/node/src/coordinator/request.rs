@@ -22,7 +22,7 @@ use crate::{
     env::ClusterTime,
     metrics::Operation,
     placement::{exchange, wanted::preference_list},
-    record::{Key, Place},
+    record::{Incoming, Key, Place},
     replica::put_ids::Attempt,
 };
 
@@ -111,6 +111,8 @@ pub(crate) struct Context {
     pub(crate) sealed: Vec<NodeId>,
     /// The number of home replicas that have answered the read before a write.
     pub(crate) homes_read: u8,
+    /// The result of that read, if this node is a fallback.
+    pub(crate) read: Option<Arc<Incoming>>,
     /// Where puts wait until this node has time for them.
     pub(crate) write_queue: Arc<WriteQueue>,
     /// The steps of the request, if the client wants to see them.

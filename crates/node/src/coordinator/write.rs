@@ -110,6 +110,7 @@ pub(super) async fn write_locally(
     // There are at most three rounds, because no write reads twice, or asks twice.
     let error = loop {
         let place = context.place(me);
+        new.read.clone_from(&context.read);
         let pending = core.replica.write_version(key, place.clone(), new.clone(), durability);
         let pending = pending.map_err(|error| refusal(core, context, &error.into()))?;
         let version = tokio::select! {

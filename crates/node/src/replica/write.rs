@@ -18,9 +18,10 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::{
     env::CLOCK_ERROR_MS_MAX,
     planted::{self, Bug},
-    record::{Key, Place, Record, RecordAt, partition_of},
+    record::{Incoming, Key, Place, Record, RecordAt, partition_of},
     replica::{
         garbage::CUTOFF_MARGIN_MS,
+        hints::HintError,
         promises::WritePermit,
         put_ids::Attempt,
         records::NewRecord,
@@ -53,6 +54,9 @@ pub(crate) struct ToWrite {
     pub(crate) wall_ms: u64,
     /// The moments of an attempt that has looked too early to ask for its repetition.
     pub(crate) early_for: Option<AttemptTimes>,
+    /// What a fallback has read for this write. Its copy may lack that by now, because a hint is
+    /// deleted as soon as it is delivered.
+    pub(crate) read: Option<Arc<Incoming>>,
 }
 
 impl ToWrite {
@@ -67,6 +71,7 @@ impl ToWrite {
             seen_time: HybridTime::MIN,
             wall_ms: 0,
             early_for: None,
+            read: None,
         }
     }
 
@@ -176,7 +181,15 @@ impl Replica {
         // Taken before the record is read: see `marks`.
         let stamp =
             Stamp(self.configurations.serving_writes(partition), self.marks.durable(partition));
-        let found = self.find(tx, &at.record, place, request.facts.conflict)?;
+        let conflict = request.facts.conflict;
+        let mut found = self.find(tx, &at.record, place, conflict)?;
+        if let (Place::Fallback(_), Some(read)) = (place, request.read.as_deref())
+            && !planted::is(Bug::ReadLeavesWithHint)
+        {
+            self.check_marks(&at.record, read).map_err(HintError::from)?;
+            let merged = self.merged(&at.record, found.record.clone(), read.clone(), conflict)?;
+            found.record = merged.map(|merged| merged.record).or(found.record);
+        }
         let (state, receipt, record) = self.next_record(at, found.record.as_ref(), request)?;
         self.metrics.lww_discarded.inc_by(receipt.discarded as u64);
         match receipt.effect {

@@ -16,6 +16,7 @@ mod lifetimes;
 mod logout;
 mod mixed;
 mod once;
+mod replaced;
 mod rivals;
 mod sizes;
 mod stage;
@@ -51,6 +52,7 @@ pub use self::{
         expired_copy_meets_touched_one, expired_values_have_their_own_limit,
         lifetimes_follow_a_change_without_ttl, writes_follow_missed_touches,
     },
+    replaced::replaced_leader_lets_one_writer_win,
     rivals::{
         asked_node_forwards_nothing, failed_condition_stays_certain,
         first_home_leads_without_promises, forwarded_write_stays_unknown, full_leader_deletes,

@@ -87,3 +87,8 @@ fn first_home_leads_without_the_feature() {
 fn one_writer_wins_while_promises_are_enabled() {
     (0..2).try_for_each(data::write_outlasts_the_enabling_of_promises).unwrap();
 }
+
+#[test]
+fn one_writer_wins_while_the_leader_is_replaced() {
+    crate::first_seeds(6).try_for_each(data::replaced_leader_lets_one_writer_win).unwrap();
+}
