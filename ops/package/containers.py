@@ -26,6 +26,7 @@ from network import ROOT, TARGET, expect, run, wait
 KEYS = 2000
 # CoreDNS keeps an answer for up to 30 s.
 LAG_S = 28
+REDIS = "--set=redis=true"
 
 
 @contextmanager
@@ -54,9 +55,16 @@ def writing(put: Callable[[str], object], keys: list[str]) -> Iterator[None]:
     expect("no put has failed", failed[:3], [])
 
 
+def check_redis(engine: Engine, nodes: list[str], ca: Path, token: str) -> None:
+    """Adds to a counter at the Redis port of each node."""
+    cli = [*engine.network.enter("client"), "redis-cli", "--tls", "--cacert", str(ca), "-a", token]
+    counts = [run(*cli, "-h", engine.network.addresses[node], "incr", "n") for node in nodes]
+    expect("each node answers Redis clients", [it.strip() for it in counts], ["1", "2", "3"])
+
+
 def compose(engine: Engine) -> None:
-    file = ROOT / "ops/compose/compose.yaml"
-    rendered = run("docker-compose", "-f", file, "--profile=tools", "config", "--format=json")
+    files = [f"--file={ROOT}/ops/compose/{name}.yaml" for name in ("compose", "redis")]
+    rendered = run("docker-compose", *files, "--profile=tools", "config", "--format=json")
     services = json.loads(rendered)["services"]
     nodes = [name for name, service in services.items() if "ports" in service]
 
@@ -101,6 +109,8 @@ def compose(engine: Engine) -> None:
         f"https://localhost:{port['published']}/v1/kv/carts/alice",
     )
     expect("HTTPS at localhost", value, "milk")
+    engine.run(container("dyn", "bucket set redis delete_wins=true"))
+    check_redis(engine, nodes, engine.folder / "volumes/files/ca/ca.pem", token)
     with writing(lambda key: engine.run(container("dyn", f"put b/{key} v")), []):
         for node in nodes:
             engine.run(container("dyn", f"node removable {node} --wait"))
@@ -235,6 +245,9 @@ def chart(engine: Engine, values: list[str], growth: str, zones: list[str]) -> N
     def dyn(words: str, *mounts: tuple[Path, str, bool]) -> str:
         return engine.run(replace(job, args=words.split(), mounts=[*job.mounts, *mounts]))
 
+    if REDIS in values:
+        dyn("bucket set redis delete_wins=true")
+        check_redis(engine, list(release.pods), release.secrets / "ca/ca.pem", token)
     keys = [f"k{number}" for number in range(KEYS)]
     (engine.folder / "import").mkdir()
     entries = (json.dumps({"key": key, "value": "v" * 1000}) + "\n" for key in keys)
@@ -275,7 +288,7 @@ def main() -> None:
     zones = ["--values", str(ROOT / "ops/helm/zones.yaml")]
     checks: dict[str, Callable[[Engine], None]] = {
         "compose": compose,
-        "chart": lambda engine: chart(engine, [], "nodes=5", ["default"] * 5),
+        "chart": lambda engine: chart(engine, [REDIS], "nodes=5", ["default"] * 5),
         "zones": lambda engine: chart(
             engine, zones, "zones[0].nodes=2,zones[1].nodes=2", [*"aabbc"]
         ),
