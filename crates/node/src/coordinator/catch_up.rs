@@ -1,7 +1,5 @@
 //! Merges the copies of other replicas into this node's, for writes that depend on them.
 
-use std::sync::Arc;
-
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use dynkv_state::{ReadFirst, State};
 use tokio::time::Instant;
@@ -10,9 +8,9 @@ use crate::{
     coordinator::{
         get::read_quorum,
         merged_read::MergedRead,
+        own_copy::{depend_on, merge_here},
         read::{Missed, Read},
         request::{Context, cluster_time, effective_properties, failure, wait_for_next_members},
-        retry::merge_here,
     },
     core::Core,
     placement::is_up,
@@ -72,8 +70,12 @@ async fn catch_up(
     let mut wide = context.clone();
     (wide.demand.everywhere, wide.deadline) = (true, Instant::now() + context.time_left() / 4);
     let is_whole = Box::pin(catch_up(core, &mut wide, key, true)).await.unwrap_or(false);
-    context.read = wide.read;
-    Ok(is_whole)
+    // In another epoch, the result may have gone to a copy that the write does not see.
+    if !is_whole || wide.members.epoch != context.members.epoch {
+        return Ok(false);
+    }
+    context.bases = wide.bases;
+    Ok(true)
 }
 
 /// Expired versions pile up while garbage collection waits for a member.
@@ -85,7 +87,7 @@ fn should_read_everywhere(core: &Core, context: &Context, state: &State) -> bool
         && context.witnesses().are_met(|home| is_up(core, home))
 }
 
-/// Merges the result of a read into this node's copy. A fallback also keeps it for the write.
+/// Merges the result of a read into this node's copy.
 pub(super) async fn store_read(
     core: &Core,
     context: &mut Context,
@@ -99,16 +101,18 @@ pub(super) async fn store_read(
     if is_stored && (place == Place::Home || merged.own.is_none()) {
         return Ok(());
     }
-    let again =
-        |reason: String| failure(&context.view, FailureCode::Stale, format!("{reason}: try again"));
+    let view = context.view.clone();
+    let again = |reason: String| failure(&view, FailureCode::Stale, format!("{reason}: try again"));
     let marks =
         merged.marks().ok_or_else(|| again("garbage collection overtook the read".into()))?;
     let incoming = Incoming { bytes: merged.state.encode(), state: merged.state, marks };
-    context.read = (place != Place::Home).then(|| Arc::new(incoming.clone()));
+    // A leader reads again for each ballot, and must not keep all results.
+    context.bases.retain(|old| !incoming.state.context().includes(old.incoming.state.context()));
     if is_stored {
+        depend_on(core, context, incoming);
         return Ok(());
     }
-    merge_here(core, context, key, &place, incoming).await.map_err(|error| again(error.to_string()))
+    merge_here(core, context, key, incoming).await.map_err(|error| again(error.to_string()))
 }
 
 /// Like [`catch_up`] from a majority, but it fails only if the write needs that many home replicas

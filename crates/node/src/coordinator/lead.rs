@@ -87,7 +87,7 @@ pub(super) async fn lead(core: &Core, mut context: Context, write: &mut Write, a
     {
         return answer.failed(&failure);
     }
-    match find_earlier_attempts(core, &context, key, new, tried.as_deref()).await {
+    match find_earlier_attempts(core, &mut context, key, new, tried.as_deref()).await {
         Ok(earlier) => Leader { core, context, write, earlier }.run(answer).await,
         Err(failure) => answer.failed(&failure),
     }

@@ -18,6 +18,7 @@ mod map;
 mod merged_read;
 mod messages;
 mod once;
+mod own_copy;
 mod promises;
 mod put;
 mod quorum;
@@ -121,7 +122,7 @@ impl Coordinator {
             is_once: false,
             sealed: Vec::new(),
             homes_read: 0,
-            read: None,
+            bases: Vec::new(),
             write_queue: self.write_queue.clone(),
             trace,
         })

@@ -16,13 +16,14 @@ use tracing::Span;
 use crate::{
     cluster::{View, configurations::Members},
     coordinator::{
-        answer::Answer, quorum::Quorum, scope::Demand, trace::Trace, write_queue::WriteQueue,
+        answer::Answer, own_copy::Basis, quorum::Quorum, scope::Demand, trace::Trace,
+        write_queue::WriteQueue,
     },
     core::Core,
     env::ClusterTime,
     metrics::Operation,
     placement::{exchange, wanted::preference_list},
-    record::{Incoming, Key, Place},
+    record::{Key, Place},
     replica::put_ids::Attempt,
 };
 
@@ -111,8 +112,8 @@ pub(crate) struct Context {
     pub(crate) sealed: Vec<NodeId>,
     /// The number of home replicas that have answered the read before a write.
     pub(crate) homes_read: u8,
-    /// The result of that read, if this node is a fallback.
-    pub(crate) read: Option<Arc<Incoming>>,
+    /// The results of such reads, and the states with an earlier attempt of the write.
+    pub(crate) bases: Vec<Basis>,
     /// Where puts wait until this node has time for them.
     pub(crate) write_queue: Arc<WriteQueue>,
     /// The steps of the request, if the client wants to see them.

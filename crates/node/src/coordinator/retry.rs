@@ -12,14 +12,14 @@ use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use crate::{
     coordinator::{
         condition::has_promises,
+        own_copy::{depend_on, merge_here},
         request::{Context, failure},
     },
     core::Core,
     peers::{Patience, PeerError},
     planted::{self, Bug},
-    record::{Incoming, Key, Place},
-    replica::{Replica, ToWrite, WriteError, hints::HintError},
-    storage::{Durability, Purpose},
+    record::{Incoming, Key},
+    replica::{Replica, ToWrite, WriteError},
 };
 
 /// If a client names more nodes that it has tried, every member is asked.
@@ -50,7 +50,7 @@ pub(super) struct Earlier {
 /// finds it.
 pub(super) async fn find_earlier_attempts(
     core: &Core,
-    context: &Context,
+    context: &mut Context,
     key: &Key,
     new: &ToWrite,
     tried: Option<&[NodeId]>,
@@ -59,7 +59,7 @@ pub(super) async fn find_earlier_attempts(
     let Some(put_id) = new.operation.put_id().filter(|_| is_retry) else {
         return Ok(Earlier::default());
     };
-    let (me, homes, attempt) = (core.cluster.me.id, &context.members.homes, new.attempt.number);
+    let (me, attempt) = (core.cluster.me.id, new.attempt.number);
     context.trace.add(me, || "asks the others what became of earlier attempts".into());
     let mine = lookup_here(core, context, key, new, put_id).await?;
     tracing::debug!(outcome = ?mine, "what this node knows of earlier attempts");
@@ -71,7 +71,8 @@ pub(super) async fn find_earlier_attempts(
     writers.note(me, mine, core.replica.forwards.receivers(put_id, attempt));
     // Other home replicas may know more of the put than a writer that is silent.
     let is_well = |home: &NodeId| core.peers.is_reachable(*home) && !core.peers.is_failing(*home);
-    let mut witnesses: Vec<NodeId> = homes.iter().copied().filter(is_well).collect();
+    let mut witnesses: Vec<NodeId> =
+        context.members.homes.iter().copied().filter(is_well).collect();
     let (mut answers, mut dots, mut has_won) = (FuturesUnordered::new(), BTreeSet::new(), false);
     let mut asked = BTreeSet::from([me]);
     let is_hurried = new.operation.if_tag().is_some() && tried.is_some_and(|it| it.len() > 1);
@@ -89,7 +90,7 @@ pub(super) async fn find_earlier_attempts(
         tracing::debug!(?outcome, "what another node knows of earlier attempts");
         let Ok((reply, state)) = answer else { continue };
         if matches!(reply.outcome, PutOutcome::Applied | PutOutcome::AppliedPerhapsTwice) {
-            adopt(core, context, key, &context.place(me), put_id, &reply, state).await?;
+            adopt(core, context, key, put_id, &reply, state).await?;
             dots.insert(Dot { actor: reply.actor, counter: reply.counter });
         }
         has_won |= reply.has_won;
@@ -143,7 +144,7 @@ impl<'a> Writers<'a> {
 /// does not know.
 async fn lookup_here(
     core: &Core,
-    context: &Context,
+    context: &mut Context,
     key: &Key,
     new: &ToWrite,
     put_id: PutId,
@@ -153,7 +154,13 @@ async fn lookup_here(
     let begin = move |it: &Replica| it.begin_retry(&key, &place, conflict, put_id, attempt);
     match core.replica.read_without_delay(begin).await {
         Err(superseded @ WriteError::Superseded) => Err(refusal(core, context, &superseded)),
-        outcome => Ok(outcome.unwrap_or(PutOutcome::Unknown)),
+        Err(_) => Ok(PutOutcome::Unknown),
+        Ok((outcome, copy)) => {
+            if let Some(copy) = copy {
+                depend_on(core, context, copy);
+            }
+            Ok(outcome)
+        }
     }
 }
 
@@ -172,45 +179,19 @@ async fn lookup(
 /// Merges the state of a node that has applied the put.
 async fn adopt(
     core: &Core,
-    context: &Context,
+    context: &mut Context,
     key: &Key,
-    place: &Place,
     put_id: PutId,
     reply: &FullPutLookupReply,
     state: Bytes,
 ) -> Result<(), Failure> {
-    let refuse = |message: String| failure(&context.view, FailureCode::Storage, message);
+    let view = context.view.clone();
+    let refuse = |message: String| failure(&view, FailureCode::Storage, message);
     let incoming =
         Incoming::verify(state, reply.stamp.1).map_err(|error| refuse(error.to_string()))?;
-    merge_here(core, context, key, place, incoming)
-        .await
-        .map_err(|error| refuse(error.to_string()))?;
+    merge_here(core, context, key, incoming).await.map_err(|error| refuse(error.to_string()))?;
     core.replica.remember(vec![(put_id, Dot { actor: reply.actor, counter: reply.counter })]);
     Ok(())
-}
-
-/// Merges a state into the copy to which this node is about to write.
-pub(super) async fn merge_here(
-    core: &Core,
-    context: &Context,
-    key: &Key,
-    place: &Place,
-    incoming: Incoming,
-) -> Result<(), HintError> {
-    let conflict = context.properties.conflict;
-    match place {
-        Place::Home => {
-            let merged = core
-                .replica
-                .merge(key, incoming, conflict, Durability::Memory, Purpose::Repair)
-                .await;
-            merged.map(drop).map_err(HintError::from)
-        }
-        Place::Fallback(homes) => {
-            let target = homes.first().copied().unwrap_or(core.cluster.me.id);
-            core.replica.merge_hint(key, target, incoming, conflict).await
-        }
-    }
 }
 
 /// The failure of a put that was certainly not done.

@@ -42,8 +42,12 @@ impl NewVersion<'_> {
         let written = match self.merge(self.stamped.clone(), durability).await {
             Err(MergeError::Behind(_)) => {
                 match remote::read_local(self.core, self.key, &self.source) {
-                    Ok(Some(stamped)) => self.merge(stamped, durability).await,
-                    Ok(None) => Err(StorageError::Failed { reason: NOT_HERE.into() }.into()),
+                    Ok(Some(stamped))
+                        if contains(&stamped.state, &self.stamped.state, self.dot) =>
+                    {
+                        self.merge(stamped, durability).await
+                    }
+                    Ok(_) => Err(StorageError::Failed { reason: NOT_HERE.into() }.into()),
                     Err(error) => Err(error.into()),
                 }
             }
@@ -57,7 +61,9 @@ impl NewVersion<'_> {
         let kept = match self.merge_hint(home, self.stamped.clone()).await {
             Err(HintError::Refused(MergeError::Behind(_))) => {
                 match remote::read_local(self.core, self.key, &self.source) {
-                    Ok(Some(stamped)) if contains(&stamped.state, self.dot) => {
+                    Ok(Some(stamped))
+                        if contains(&stamped.state, &self.stamped.state, self.dot) =>
+                    {
                         self.merge_hint(home, stamped).await
                     }
                     Ok(_) => return Err(NOT_HERE.into()),
@@ -90,7 +96,9 @@ impl NewVersion<'_> {
         match remote::send_claiming(core, to, key, &source, stamped, options, claim).await {
             // The pointers differ only if the state was read again. Comparing the bytes would take
             // long.
-            Ok((reply, taken)) if taken.as_ptr() == sent.as_ptr() || contains(&taken, dot) => {
+            Ok((reply, taken))
+                if taken.as_ptr() == sent.as_ptr() || contains(&taken, &sent, dot) =>
+            {
                 Ok(reply.stamp.0)
             }
             Ok(_) => Err(NOT_HERE.into()),
@@ -127,7 +135,36 @@ fn verify(stamped: StampedState) -> Result<Incoming, StorageError> {
     Incoming::verify(stamped.state, stamped.marks).map_err(damaged)
 }
 
-/// Whether a state contains a version, or has replaced it.
-fn contains(state: &Bytes, dot: Dot<Actor>) -> bool {
-    State::decode(state.clone()).is_ok_and(|state| state.context().contains(&dot))
+/// Whether a state contains the version `dot` of the `written` one, or has replaced it. A touch has
+/// no dot of its own, so the expiries count, too.
+fn contains(state: &Bytes, written: &Bytes, dot: Dot<Actor>) -> bool {
+    let [Ok(state), Ok(written)] = [state, written].map(|it| State::decode(it.clone())) else {
+        return false;
+    };
+    let mut expiries = written.siblings().iter().filter_map(|(dot, written)| {
+        state.siblings().get(dot)?.expires_ms().zip(written.expires_ms())
+    });
+    state.context().contains(&dot) && expiries.all(|(found, written)| found >= written)
+}
+
+#[cfg(test)]
+mod tests {
+    use dynkv_proto::{PutId, Version};
+    use dynkv_vclock::CausalContext;
+
+    use super::*;
+
+    #[test]
+    fn untouched_copy_does_not_stand_for_a_touch() {
+        let dot = Dot { actor: Actor(1, 0), counter: 1 };
+        let [untouched, touched] = [1000, 2000].map(|expires_ms| {
+            let (mut state, mut version) = (State::default(), Version::new(PutId(1), "value"));
+            version.set_expires_ms(Some(expires_ms));
+            state.put(dot.actor, &CausalContext::new(), version, Conflict::Siblings).unwrap();
+            state.encode()
+        });
+        assert!(contains(&touched, &untouched, dot) && contains(&touched, &touched, dot));
+        assert!(!contains(&untouched, &touched, dot));
+        assert!(!contains(&State::default().encode(), &touched, dot));
+    }
 }

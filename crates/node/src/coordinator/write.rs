@@ -13,7 +13,7 @@ use crate::{
         answer::Answer,
         catch_up::read_first,
         late::check_not_late,
-        once,
+        once, own_copy,
         quorum::Need,
         replicate::{Claims, LocalVersion, replicate},
         reply::PendingReply,
@@ -61,7 +61,9 @@ pub(super) async fn coordinate(
         }
         let tried = write.tried.as_deref();
         let applied_before = !new.attempt.is_first
-            && Box::pin(find_earlier_attempts(core, &context, key, new, tried)).await?.is_uncertain;
+            && Box::pin(find_earlier_attempts(core, &mut context, key, new, tried))
+                .await?
+                .is_uncertain;
         // A node that has just started may have learned the time only during these steps.
         new.facts.now = now.or_else(|| core.now());
         context.trace.add(me, || "hands the new version to its disk".into());
@@ -110,7 +112,10 @@ pub(super) async fn write_locally(
     // There are at most three rounds, because no write reads twice, or asks twice.
     let error = loop {
         let place = context.place(me);
-        new.read.clone_from(&context.read);
+        if !context.bases.is_empty() {
+            let prepared = Box::pin(own_copy::prepare(core, context, key)).await;
+            new.bases = prepared.map_err(|error| refusal(core, context, &error.into()))?;
+        }
         let pending = core.replica.write_version(key, place.clone(), new.clone(), durability);
         let pending = pending.map_err(|error| refusal(core, context, &error.into()))?;
         let version = tokio::select! {

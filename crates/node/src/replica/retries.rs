@@ -8,7 +8,7 @@ use dynkv_vclock::Dot;
 use tokio::time::Instant;
 
 use crate::{
-    record::{Key, Place, Record},
+    record::{Incoming, Key, Place, Record},
     replica::{
         put_ids::{Attempt, PutIds, applied_seen},
         store::Replica,
@@ -65,7 +65,8 @@ impl Replica {
         self.put_ids().is_begun(put_id)
     }
 
-    /// Begins a retry with this node as coordinator. Returns what this node knows of the put.
+    /// Begins a retry with this node as coordinator. Returns what this node knows of the put, and
+    /// its copy if that has the put.
     pub(crate) fn begin_retry(
         &self,
         key: &Key,
@@ -73,13 +74,16 @@ impl Replica {
         conflict: Conflict,
         put_id: PutId,
         attempt: Attempt,
-    ) -> Result<PutOutcome, WriteError> {
+    ) -> Result<(PutOutcome, Option<Incoming>), WriteError> {
         let (seen, known) = {
             let mut ids = self.put_ids();
             (ids.begin(put_id, attempt, Instant::now())?, ids.dot(put_id))
         };
-        let applied = self.applied(put_id, self.read_at(key, place, conflict)?.as_ref())?;
-        Ok(applied.map_or(seen, |dot| applied_seen(seen, known, dot)))
+        let (marks, record) = (self.stamp(key).1, self.read_at(key, place, conflict)?);
+        let Some((dot, record)) = self.applied(put_id, record.as_ref())?.zip(record) else {
+            return Ok((seen, None));
+        };
+        Ok((applied_seen(seen, known, dot), Incoming::verify(record.state, marks).ok()))
     }
 
     /// The dot of the put, if `record` contains or covers it.

@@ -54,9 +54,8 @@ pub(crate) struct ToWrite {
     pub(crate) wall_ms: u64,
     /// The moments of an attempt that has looked too early to ask for its repetition.
     pub(crate) early_for: Option<AttemptTimes>,
-    /// What a fallback has read for this write. Its copy may lack that by now, because a hint is
-    /// deleted as soon as it is delivered.
-    pub(crate) read: Option<Arc<Incoming>>,
+    /// The states on which the write of a fallback depends. Its hints may lack them by now.
+    pub(crate) bases: Vec<Arc<Incoming>>,
 }
 
 impl ToWrite {
@@ -71,7 +70,7 @@ impl ToWrite {
             seen_time: HybridTime::MIN,
             wall_ms: 0,
             early_for: None,
-            read: None,
+            bases: Vec::new(),
         }
     }
 
@@ -183,11 +182,11 @@ impl Replica {
             Stamp(self.configurations.serving_writes(partition), self.marks.durable(partition));
         let conflict = request.facts.conflict;
         let mut found = self.find(tx, &at.record, place, conflict)?;
-        if let (Place::Fallback(_), Some(read)) = (place, request.read.as_deref())
-            && !planted::is(Bug::ReadLeavesWithHint)
-        {
-            self.check_marks(&at.record, read).map_err(HintError::from)?;
-            let merged = self.merged(&at.record, found.record.clone(), read.clone(), conflict)?;
+        debug_assert!(request.bases.is_empty() || *place != Place::Home);
+        for basis in request.bases.iter().filter(|_| !planted::is(Bug::ReadLeavesWithHint)) {
+            self.check_marks(&at.record, basis).map_err(HintError::from)?;
+            let (before, basis) = (found.record.clone(), Incoming::clone(basis));
+            let merged = self.merged(&at.record, before, basis, conflict)?;
             found.record = merged.map(|merged| merged.record).or(found.record);
         }
         let (state, receipt, record) = self.next_record(at, found.record.as_ref(), request)?;
@@ -201,7 +200,7 @@ impl Replica {
         // An earlier attempt may have left its version in the hint for another home replica. The
         // version is copied into the first one's hint, because this node acknowledges for that
         // replica.
-        let record = match (record, found.unstored_merge()) {
+        let record = match (record, found.unstored_merge(place)) {
             (None, Some(unstored_merge)) => {
                 let state = unstored_merge.decode_state()?;
                 Some(NewRecord::new(unstored_merge, &state, None))

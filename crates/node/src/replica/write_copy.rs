@@ -45,11 +45,10 @@ impl StoredChange {
 impl StoredCopy {
     /// The merged hints, if the hint for the first home replica does not contain all their
     /// versions.
-    pub(crate) fn unstored_merge(&self) -> Option<Record> {
-        let record = self.record.as_ref()?;
-        // A home replica has no hint, and its record is complete.
-        let hint = self.hint.as_ref()?;
-        (hint.record.state != record.state).then(|| record.clone())
+    pub(crate) fn unstored_merge(&self, place: &Place) -> Option<Record> {
+        let record = self.record.as_ref().filter(|_| *place != Place::Home)?;
+        let is_stored = self.hint.as_ref().is_some_and(|hint| hint.record.state == record.state);
+        (!is_stored).then(|| record.clone())
     }
 }
 
@@ -211,4 +210,32 @@ fn merged(hints: Vec<Option<Hint>>, conflict: Conflict) -> Result<Option<Record>
 
 fn decode(bytes: Bytes) -> Result<State, StorageError> {
     State::decode(bytes).map_err(unreadable)
+}
+
+#[cfg(test)]
+mod tests {
+    use dynkv_proto::{Actor, Marks};
+    use dynkv_state::{Effect, Facts, Operation, Put};
+    use dynkv_vclock::CausalContext;
+
+    use super::*;
+    use crate::replica::{
+        ToWrite,
+        repair::tests::{key, replica, version},
+    };
+
+    #[test]
+    fn fallback_finds_and_stores_an_earlier_attempt_whose_hint_has_left() {
+        let (replica, key, mut state) = (replica(), key(1), State::default());
+        state.put(Actor(1, 0), &CausalContext::new(), version(b"v"), Conflict::Siblings).unwrap();
+        let put = Put::new(version(b"v"), CausalContext::new());
+        let mut retry = ToWrite::new(Operation::Put(put), Facts::at(0));
+        retry.bases.push(Incoming::verify(state.encode(), Marks::default()).unwrap().into());
+        let place = Place::Fallback(["home".parse().unwrap()].into());
+        let mut pending =
+            replica.write_version(&key, place.clone(), retry, Durability::Disk).unwrap();
+        assert_eq!(pending.version.try_recv().unwrap().unwrap().receipt.effect, Effect::Repeated);
+        let stored = replica.read_at(&key, &place, Conflict::Siblings).unwrap();
+        assert_eq!(stored.unwrap().state, state.encode());
+    }
 }

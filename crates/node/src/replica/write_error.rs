@@ -96,9 +96,10 @@ impl WriteError {
                 Refusal::Map(_) => FailureCode::MapFull,
                 _ => FailureCode::Invalid,
             },
-            WriteError::Unread(_) | WriteError::MayBeLate(..) | WriteError::Unpromised => {
-                FailureCode::Stale
-            }
+            WriteError::Unread(_)
+            | WriteError::MayBeLate(..)
+            | WriteError::Unpromised
+            | WriteError::Hint(HintError::Refused(_)) => FailureCode::Stale,
             WriteError::Quota { .. } => FailureCode::Quota,
             WriteError::Superseded => FailureCode::NoAnswer,
             WriteError::NotHeld { .. } => FailureCode::NotHome,
