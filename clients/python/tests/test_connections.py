@@ -96,9 +96,15 @@ class Connections(unittest.TestCase):
         self.assertEqual(list(keys), ["b"])
 
     def test_interrupted_request_leaves_no_answer_behind(self):
-        bucket = self.bucket(self.gateway(whole(b"first"), whole(b"second")))
-        interrupt = mock.patch("socket.socket.recv", side_effect=KeyboardInterrupt)
-        with interrupt, self.assertRaises(KeyboardInterrupt):
+        taken = threading.Event()
+        bucket = self.bucket(self.gateway(lambda: taken.set() or whole(b"first"), whole(b"second")))
+
+        def interrupt(*_):
+            # Otherwise the gateway could give its first answer to the second connection.
+            self.assertTrue(taken.wait(60))
+            raise KeyboardInterrupt
+
+        with mock.patch("socket.socket.recv", interrupt), self.assertRaises(KeyboardInterrupt):
             bucket.get("first")
         self.assertEqual(bucket.get("second"), b"second")
         self.assertIsNot(*self.server.connections)
