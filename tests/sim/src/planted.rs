@@ -115,22 +115,22 @@ fn seeds_max(bug: Bug) -> u64 {
 /// A seed that caught `bug` when this was written, if the hunt took long. It is tried first.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        Bug::HintRemovedThoughChanged => Some(115),
+        Bug::HintRemovedThoughChanged => Some(34),
         Bug::NodeCountsTwice => Some(225),
         Bug::NoSealOnReads => Some(191),
-        Bug::AcceptedIgnored | Bug::SealTimesOut => Some(62),
-        Bug::SealForgotten => Some(47),
-        Bug::DecidedAfterOne => Some(24),
-        Bug::RetryWithoutLookup => Some(6),
+        Bug::AcceptedIgnored => Some(63),
+        Bug::SealTimesOut => Some(86),
+        Bug::SealForgotten => Some(51),
+        Bug::DecidedAfterOne | Bug::RetryWithoutLookup => Some(23),
         Bug::HintToOneSuccessor => Some(63),
         Bug::AdoptedBeforeDecided => Some(27),
         Bug::GcRestamps => Some(91),
-        Bug::RetryWithoutQuorum => Some(52),
+        Bug::RetryWithoutQuorum => Some(16),
         Bug::FreedByOwnClock => Some(3),
         Bug::GcKeylessDespiteHints => Some(77),
-        Bug::DuplicatesUnreported | Bug::ReadOneFewer => Some(9),
-        Bug::SlotCountsTwice => Some(13),
-        Bug::ReadFromUnsealed => Some(7),
+        Bug::DuplicatesUnreported => Some(9),
+        Bug::ReadOneFewer => Some(11),
+        Bug::SlotCountsTwice | Bug::ReadFromUnsealed => Some(13),
         _ => None,
     }
 }
