@@ -139,7 +139,19 @@ impl Call<'_> {
         if let Some(answered) = self.await_earlier().await {
             return Ok(answered);
         }
-        let error = self.attempts.into_error();
+        // So short a wait for a connection, a queue or replicas says nothing about the nodes.
+        let was_hurried =
+            self.time_left().is_zero() && self.routing.deadline < self.began_at + ATTEMPT_LIMIT_MIN;
+        let error = match self.attempts.into_error() {
+            Error::Connect { .. }
+            | Error::NotDone { code: FailureCode::Overloaded | FailureCode::Quorum, .. }
+                if was_hurried =>
+            {
+                let message = "the time was up before a node could answer: allow a longer timeout";
+                Error::refused(FailureCode::Timeout, message)
+            }
+            error => error,
+        };
         let is_silence = matches!(
             error,
             Error::Connect { .. } | Error::NotDone { code: FailureCode::Timeout, .. }

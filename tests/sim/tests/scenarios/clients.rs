@@ -1,10 +1,14 @@
-//! Clients with unusual contexts.
+//! Clients with unusual contexts and time limits.
 
+use std::time::Duration;
+
+use dynkv_proto::FailureCode;
 use dynkv_sim::{
     buckets::Bucket,
     history::Key,
     plan::Plan,
     workload::{Action, Step},
+    world::{World, simulate},
 };
 
 use crate::{check_each, final_values, plain_key, repeat};
@@ -44,4 +48,20 @@ fn context_of_another_key_is_refused() {
             assert_eq!(final_values(report, &other), ["s0v2"]);
         },
     );
+}
+
+/// The time ends during handshakes at first, and later during the wait for an answer.
+#[test]
+fn tiny_timeout_blames_no_node() {
+    simulate(async {
+        let mut world = World::new(1, 6);
+        world.create_cluster(32, 3, 0).await;
+        let client = world.client_of(world.addresses()[..1].into(), Duration::from_secs(5)).await;
+        world.network.slow_down(world.latest_client_ip(), Duration::from_millis(10));
+        for number in 0..100 {
+            let get = client.get("b", format!("k{number}")).timeout(Duration::from_millis(1));
+            let error = get.await.unwrap_err();
+            assert_eq!(error.code(), Some(FailureCode::Timeout), "{error}");
+        }
+    });
 }
