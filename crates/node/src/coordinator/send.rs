@@ -136,13 +136,13 @@ fn verify(stamped: StampedState) -> Result<Incoming, StorageError> {
 }
 
 /// Whether a state contains the version `dot` of the `written` one, or has replaced it. A touch has
-/// no dot of its own, so the expiries count, too.
+/// no dot of its own, so the expiries count, too. As in a merge, any expiry is later than none.
 fn contains(state: &Bytes, written: &Bytes, dot: Dot<Actor>) -> bool {
     let [Ok(state), Ok(written)] = [state, written].map(|it| State::decode(it.clone())) else {
         return false;
     };
     let mut expiries = written.siblings().iter().filter_map(|(dot, written)| {
-        state.siblings().get(dot)?.expires_ms().zip(written.expires_ms())
+        Some((state.siblings().get(dot)?.expires_ms(), written.expires_ms()))
     });
     state.context().contains(&dot) && expiries.all(|(found, written)| found >= written)
 }
@@ -157,14 +157,16 @@ mod tests {
     #[test]
     fn untouched_copy_does_not_stand_for_a_touch() {
         let dot = Dot { actor: Actor(1, 0), counter: 1 };
-        let [untouched, touched] = [1000, 2000].map(|expires_ms| {
+        let [unlimited, untouched, touched] = [None, Some(1000), Some(2000)].map(|expires_ms| {
             let (mut state, mut version) = (State::default(), Version::new(PutId(1), "value"));
-            version.set_expires_ms(Some(expires_ms));
+            version.set_expires_ms(expires_ms);
             state.put(dot.actor, &CausalContext::new(), version, Conflict::Siblings).unwrap();
             state.encode()
         });
         assert!(contains(&touched, &untouched, dot) && contains(&touched, &touched, dot));
         assert!(!contains(&untouched, &touched, dot));
+        // The first touch of a map gives its elements an expiry.
+        assert!(!contains(&unlimited, &touched, dot) && contains(&touched, &unlimited, dot));
         assert!(!contains(&State::default().encode(), &touched, dot));
     }
 }
