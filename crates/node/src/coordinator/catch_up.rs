@@ -8,7 +8,7 @@ use crate::{
     coordinator::{
         get::read_quorum,
         merged_read::MergedRead,
-        own_copy::{depend_on, merge_here},
+        own_copy::{depend_on, forget_older, merge_here},
         read::{Missed, Read},
         request::{Context, cluster_time, effective_properties, failure, wait_for_next_members},
     },
@@ -106,8 +106,7 @@ pub(super) async fn store_read(
     let marks =
         merged.marks().ok_or_else(|| again("garbage collection overtook the read".into()))?;
     let incoming = Incoming { bytes: merged.state.encode(), state: merged.state, marks };
-    // A leader reads again for each ballot, and must not keep all results.
-    context.bases.retain(|old| !incoming.state.context().includes(old.incoming.state.context()));
+    forget_older(context, &incoming);
     if is_stored {
         depend_on(core, context, incoming);
         return Ok(());

@@ -27,6 +27,12 @@ pub(super) fn depend_on(core: &Core, context: &mut Context, incoming: Incoming) 
     context.bases.push(Basis { incoming: Arc::new(incoming), is_in_record });
 }
 
+/// Forgets the states that a new read covers. A leader reads again for each ballot, and must not
+/// keep all results.
+pub(super) fn forget_older(context: &mut Context, read: &Incoming) {
+    context.bases.retain(|old| !read.state.context().includes(old.incoming.state.context()));
+}
+
 /// Merges a state into this node's copy, and notes that the write depends on it.
 pub(super) async fn merge_here(
     core: &Core,

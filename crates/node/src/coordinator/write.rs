@@ -25,7 +25,7 @@ use crate::{
     metrics::RequestOutcome,
     planted::{self, Bug},
     record::Place,
-    replica::{WriteError, WrittenVersion},
+    replica::{ToWrite, WriteError, WrittenVersion},
     storage::{Durability, StorageError},
 };
 
@@ -111,12 +111,13 @@ pub(super) async fn write_locally(
     let (me, durability) = (core.cluster.me.id, local_durability(quorum));
     // There are at most three rounds, because no write reads twice, or asks twice.
     let error = loop {
-        let place = context.place(me);
+        let (place, mut bases) = (context.place(me), Vec::new());
         if !context.bases.is_empty() {
             let prepared = Box::pin(own_copy::prepare(core, context, key)).await;
-            new.bases = prepared.map_err(|error| refusal(core, context, &error.into()))?;
+            bases = prepared.map_err(|error| refusal(core, context, &error.into()))?;
         }
-        let pending = core.replica.write_version(key, place.clone(), new.clone(), durability);
+        let request = ToWrite { bases, ..new.clone() };
+        let pending = core.replica.write_version(key, place.clone(), request, durability);
         let pending = pending.map_err(|error| refusal(core, context, &error.into()))?;
         let version = tokio::select! {
             biased;
@@ -162,7 +163,7 @@ pub(super) async fn write_locally(
 /// Replicates a version. When enough replicas have it, calls `on_quorum` and answers.
 pub(super) async fn acknowledge(
     core: &Core,
-    context: Context,
+    mut context: Context,
     Write { key, quorum, new, reply, .. }: &Write,
     Written { version, outcome, place, applied_before, claims }: Written,
     answer: Answer,
@@ -170,6 +171,8 @@ pub(super) async fn acknowledge(
     on_quorum: impl FnOnce(),
 ) {
     let me = core.cluster.me.id;
+    // The replication may linger, and its limit of memory does not count these states.
+    context.bases.clear();
     context.trace.add(me, || "has the new version in memory".into());
     let possible_duplicate =
         (applied_before || version.receipt.twins) && !planted::is(Bug::DuplicatesUnreported);
