@@ -1,6 +1,6 @@
 //! The columns for the requests of applications.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{cell::Cell, collections::BTreeSet, time::Duration};
 
 use dynkv_client::{ChangeMap, Error, Fetched, Stored};
 use dynkv_proto::{FailureCode, Field, Quorum};
@@ -89,6 +89,8 @@ pub(super) async fn delete(probe: &Probe) -> Judged {
 /// Values live for 2 s. Half of them are touched after 1 s, to live for 3 s more.
 pub(super) async fn ttl(probe: &Probe) -> Judged {
     let (client, begun) = (probe.client(), Instant::now());
+    // A read that ends after the earliest possible expiry may find either answer.
+    let (reads, too_late) = (Cell::new(0), Cell::new(0));
     let life = async |number: usize| {
         // The lives begin further and further apart.
         sleep_until(begun + Duration::from_millis(25) * (number * number) as u32).await;
@@ -99,7 +101,12 @@ pub(super) async fn ttl(probe: &Probe) -> Judged {
         let born = Instant::now();
         let check_alive = async |until: Instant| {
             let found = values(&fetch(probe, &at).await?);
-            if Instant::now() < until { probe.same(&at.1, found, vec!["v".into()]) } else { Ok(()) }
+            reads.set(reads.get() + 1);
+            if Instant::now() < until {
+                return probe.same(&at.1, found, vec!["v".into()]);
+            }
+            too_late.set(too_late.get() + 1);
+            Ok(())
         };
         sleep_until(lives_until - SECOND).await;
         check_alive(lives_until).await?;
@@ -117,7 +124,9 @@ pub(super) async fn ttl(probe: &Probe) -> Judged {
         sleep_until(gone_at).await;
         check(probe, &at, None).await.map(drop)
     };
-    try_join_all((0..28).map(life)).await.map(drop)
+    try_join_all((0..28).map(life)).await?;
+    let (reads, too_late) = (reads.get(), too_late.get());
+    expect(2 * too_late < reads, || format!("{too_late} of {reads} reads were too late to judge"))
 }
 
 pub(super) async fn condition(probe: &Probe) -> Judged {
