@@ -359,8 +359,6 @@ bugs! {
     ReadLeavesWithHint,
     /// A change leaves the old record in the cache.
     CacheKeepsReplaced,
-    /// A change adds its record to the cache, although its commit has failed.
-    CacheKeepsFailed,
     /// The cache takes and serves records that fail their checksums.
     CacheSkipsChecksums,
     /// The read before a write takes the cached record, although the disk may have lost it.

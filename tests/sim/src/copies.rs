@@ -27,6 +27,25 @@ const AT_ONCE: usize = 6;
 /// A stored configuration, in CBOR: its epoch, its replicas, and the state of the next proposal.
 type StoredConfiguration = (u64, Vec<Holder>, Round, IgnoredAny, IgnoredAny, IgnoredAny);
 
+/// What one disk knows of the replicas of a partition.
+#[derive(Default)]
+pub(crate) struct Configuration {
+    pub(crate) epoch: u64,
+    pub(crate) homes: Vec<NodeId>,
+    /// Whether the disk has promised a ballot for the next replicas.
+    pub(crate) is_sealed: bool,
+}
+
+/// `None` if the disk has stored nothing about the partition since the founding.
+pub(crate) fn configuration_on(disk: &Disk, partition: PartitionId) -> Option<Configuration> {
+    let key = [CONFIGURATIONS, &(partition.0 as u16).to_be_bytes()].concat();
+    let (_, cell) = disk.content(Space::Meta, &key).pop()?;
+    let (epoch, holders, promised, ..): StoredConfiguration =
+        ciborium::from_reader(&cell[..]).expect("nothing spoils what is stored of partitions");
+    let homes = holders.into_iter().map(|holder| holder.node).collect();
+    Some(Configuration { epoch, homes, is_sealed: promised != Round::default() })
+}
+
 /// The disks of all nodes.
 #[derive(Clone)]
 pub struct Copies {
@@ -88,24 +107,18 @@ impl Copies {
 
     /// Whether any disk has promised a ballot for the next replicas of a partition.
     pub fn is_changing(&self, partition: PartitionId) -> bool {
-        self.stored(partition).any(|(_, _, promised, ..)| promised != Round::default())
+        self.stored(partition).any(|stored| stored.is_sealed)
     }
 
     /// All configurations of a partition that any node knows, by epoch.
     fn configurations(&self, partition: PartitionId) -> BTreeMap<u64, Vec<NodeId>> {
         let mut known = BTreeMap::from([(0, self.founding.homes(partition).to_vec())]);
-        for (epoch, members, ..) in self.stored(partition) {
-            known.insert(epoch, members.into_iter().map(|holder| holder.node).collect());
-        }
+        known.extend(self.stored(partition).map(|stored| (stored.epoch, stored.homes)));
         known
     }
 
-    fn stored(&self, partition: PartitionId) -> impl Iterator<Item = StoredConfiguration> {
-        let key = [CONFIGURATIONS, &(partition.0 as u16).to_be_bytes()].concat();
-        let cells = self.disks.iter().flat_map(move |(_, disk)| disk.content(Space::Meta, &key));
-        cells.map(|(_, cell)| {
-            ciborium::from_reader(&cell[..]).expect("nothing spoils what is stored of partitions")
-        })
+    fn stored(&self, partition: PartitionId) -> impl Iterator<Item = Configuration> {
+        self.disks.iter().filter_map(move |(_, disk)| configuration_on(disk, partition))
     }
 
     /// Repeatedly counts the copies of some acknowledged puts in `history`.

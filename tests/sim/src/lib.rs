@@ -72,6 +72,7 @@ pub mod replicas;
 pub mod report;
 pub mod run;
 pub mod scale;
+pub mod seals;
 pub mod shrink;
 pub mod sick;
 pub mod verdicts;

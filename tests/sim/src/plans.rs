@@ -216,9 +216,6 @@ pub fn last_good_copy_is_on_a_failing_disk(seed: u64) -> Plan {
     Plan::quiet(seed, 3, 30_000)
         .session(steps.concat())
         .fault(1_500, 18_500, Fault::FullDisk(behind))
-        // Restarts empty the caches, which would answer in place of the disks.
-        .fault(3_200, 100, Fault::Kill(damaged))
-        .fault(4_000, 100, Fault::Kill(failing))
         .fault(5_000, 12_000, Fault::DiskErrors(failing, errors))
         .fault(5_500, 1_000, Fault::Rot(damaged, 1))
 }

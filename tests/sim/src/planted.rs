@@ -117,7 +117,6 @@ fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
         Bug::HintRemovedThoughChanged => Some(34),
         Bug::NodeCountsTwice => Some(225),
-        Bug::NoSealOnReads => Some(191),
         Bug::AcceptedIgnored => Some(63),
         Bug::SealTimesOut => Some(86),
         Bug::SealForgotten => Some(51),
@@ -225,7 +224,6 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
         Bug::DroppedWithoutPush | Bug::LeftAtOnce => membership::leaving_node_has_only_copy(seed),
         Bug::DroppedThoughJoining => membership::node_leaves_while_joining(seed),
         // The replicas choose the new configuration about a second after the node has joined.
-        Bug::NoSealOnReads => membership::replica_stays_at_old_epoch(seed, 7_030 + 2 * (seed % 30)),
         Bug::ReadFromUnsealed => {
             membership::replica_stays_at_old_epoch(seed, 6_500 + 10 * (seed % 40))
         }
@@ -260,11 +258,12 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         | Bug::NewDisksAloneAcknowledge
         | Bug::HintLeftToNewDisk
         | Bug::GcWithoutMissingDisk => Some(operators::volumes_are_missing),
-        Bug::CacheKeepsReplaced | Bug::CacheKeepsFailed | Bug::CacheSkipsChecksums => {
+        Bug::CacheKeepsReplaced | Bug::CacheSkipsChecksums => {
             Some(crate::reads::gets_return_only_the_current_record)
         }
         Bug::DeadReplicaHidesOthers => Some(crate::sick::conditions_beside_a_dead_host),
         Bug::ReadLeavesWithHint => Some(crate::data::replaced_leader_lets_one_writer_win),
+        Bug::NoSealOnReads => Some(crate::seals::sealed_replica_serves_no_read),
         Bug::WriteReadsCache => Some(crate::reads::disk_loses_cached_records),
         Bug::LateReadCounts => Some(crate::reads::partitions_move_during_reads),
         Bug::GenerationsMixed => Some(operators::restore_is_partial),

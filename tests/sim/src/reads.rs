@@ -36,8 +36,7 @@ pub(crate) fn gets_return_only_the_current_record(seed: u64) -> Result<(), Viola
             let values = read.siblings.iter().map(|it| it.value.to_vec());
             ensure(values.eq(value), "a get returns the latest write")?;
         }
-        // Only the first get after the first put has read the disk.
-        assert_eq!(world.counters()["reads_cached"], 7);
+        assert_eq!(world.counters()["reads_cached"], 4);
 
         let kept = client.put("b", "kept", vec![5; 4000]).await.expect("no faults");
         world.hosts[0].disk.set_full(true);
@@ -50,7 +49,7 @@ pub(crate) fn gets_return_only_the_current_record(seed: u64) -> Result<(), Viola
         assert_eq!(world.hosts[0].disk.flip_bits(Space::Records, 1), 3);
         // The client's own checksum would hide that the node has served it.
         let is_refused = twice("cold").await.is_err_and(|error| error.code().is_some());
-        let is_cached = world.counters()["reads_cached"] > 7;
+        let is_cached = world.counters()["reads_cached"] > 4;
         ensure(is_refused && !is_cached, "a damaged value is not returned")?;
         client.verify(world.hosts[0].id).await.expect("the node is up");
         sleep(Duration::from_secs(10)).await;

@@ -1,9 +1,8 @@
-//! The records that are often read or replaced, or only their digests.
+//! The records that gets have read often, or only their digests.
 //!
 //! Invariant: an entry is that of the committed record. A change removes the entry when it begins,
 //! and a read that overlaps a change adds none. Otherwise a get could read the old record from the
-//! store, and add it after the commit of the new one. A change adds its own record only after its
-//! commit, and only if no later change has begun: commits are not reported in their order.
+//! store, and add it after the commit of the new one.
 
 use bytes::Bytes;
 use dynkv_proto::Digest;
@@ -49,6 +48,7 @@ impl Inner {
         std::mem::replace(&mut self.offered[at], hash) == hash
     }
 
+    /// The next read of the key brings it back, also into a full cache.
     fn remove(&mut self, key: &[u8]) {
         if self.entries.remove(key).is_some() {
             self.offer(key);
@@ -69,7 +69,7 @@ struct Changes {
     ended: u64,
 }
 
-/// The number of changes that had ended before a record was read from the store.
+/// The number of changes that had ended before a read of the store.
 #[derive(Clone, Copy)]
 pub(super) struct Before(u64);
 
@@ -105,14 +105,14 @@ impl Cache {
         Before(self.0.lock().changes[group_of(key)].ended)
     }
 
-    /// Adds a record of the store, unless a change may have replaced it.
+    /// Adds what was read from the store, unless a change may have replaced it.
     pub(super) fn add(&self, key: &[u8], before: Before, digest: Digest, state: Option<&[u8]>) {
         let state = state.filter(|it| it.len() <= STATE_BYTES_MAX);
         let bytes = (ENTRY_BYTES + key.len() + state.map_or(0, <[u8]>::len)) as u64;
         let mut inner = self.0.lock();
-        let Changes { begun, ended } = inner.changes[group_of(key)];
+        let is_current = inner.changes[group_of(key)].begun == before.0;
         let has_room = inner.entries.weight() + bytes <= inner.entries.capacity();
-        if begun == before.0 && ended == begun && (has_room || inner.offer(key)) {
+        if is_current && (has_room || inner.offer(key)) {
             // Copied, because the bytes from the store keep a whole block in memory.
             let state = state.map(Bytes::copy_from_slice);
             inner.entries.insert(key.into(), Entry { digest, state });
@@ -127,15 +127,12 @@ impl Cache {
         }
     }
 
-    /// With the result, the new record can be added after the end of the change.
-    pub(super) fn begin_change(&self, key: &[u8]) -> Before {
+    pub(super) fn begin_change(&self, key: &[u8]) {
         let mut inner = self.0.lock();
+        inner.changes[group_of(key)].begun += 1;
         if !planted::is(Bug::CacheKeepsReplaced) {
             inner.remove(key);
         }
-        let changes = &mut inner.changes[group_of(key)];
-        changes.begun += 1;
-        Before(changes.begun)
     }
 
     /// The change is committed. After any other outcome, its group of keys is no longer cached.
@@ -160,7 +157,7 @@ mod tests {
                     (0, 0) => before = cache.before_read(b"k"),
                     (0, 1) => read = stored,
                     (0, _) => cache.add(b"k", before, read, None),
-                    (_, 0) => _ = cache.begin_change(b"k"),
+                    (_, 0) => cache.begin_change(b"k"),
                     (_, 1) => stored = Digest(2),
                     _ => cache.end_change(b"k"),
                 }
@@ -170,19 +167,6 @@ mod tests {
             cached += usize::from(cache.get(b"k").is_some());
         }
         assert_eq!(cached, 1);
-    }
-
-    #[test]
-    fn change_that_is_reported_late_hides_no_later_one() {
-        for (order, expected) in [([0, 1], Some(Digest(2))), ([1, 0], None)] {
-            let cache = Cache::new();
-            let changes = [Digest(1), Digest(2)].map(|digest| (cache.begin_change(b"k"), digest));
-            for (before, digest) in order.map(|at: usize| changes[at]) {
-                cache.end_change(b"k");
-                cache.add(b"k", before, digest, None);
-            }
-            assert_eq!(cache.get(b"k").map(|it| it.digest), expected);
-        }
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::{
     planted::{self, Bug},
     record::{Record, RecordAt, partition_of},
     replica::{
-        cache::{Before, Cache},
+        cache::Cache,
         changes::{Changes, SAVED_LOGS},
         expiring::Expiring,
         garbage::{Garbage, garbage_in},
@@ -72,9 +72,6 @@ pub(crate) struct RecordChange {
     /// The key of the record.
     record: Bytes,
     tree: Option<TreeChange>,
-    before: Before,
-    /// The new state of a replaced record. A key that is replaced is likely to be read again.
-    for_cache: Option<(Digest, Bytes)>,
     /// Whether readers can see a difference.
     is_visible: bool,
     committed: bool,
@@ -83,18 +80,13 @@ pub(crate) struct RecordChange {
 impl RecordChange {
     /// Reports that the transaction is committed.
     pub(crate) fn committed(mut self) {
+        self.records.cache.end_change(&self.record);
         self.committed = true;
     }
 }
 
 impl Drop for RecordChange {
     fn drop(&mut self) {
-        if self.committed || planted::is(Bug::CacheKeepsFailed) {
-            self.records.cache.end_change(&self.record);
-            if let Some((digest, state)) = &self.for_cache {
-                self.records.cache.add(&self.record, self.before, *digest, Some(state));
-            }
-        }
         if self.is_visible {
             self.records.changes.note(&self.record, self.committed);
         }
@@ -139,10 +131,7 @@ impl Records {
         let summary = RecordSummary { digest: new.record.digest()?, garbage: new.garbage };
         // The tree still counts a record that the disk has lost. The sizes may, too.
         let lost = if old.is_none() { self.trees.indexed(tx, at).ok().flatten() } else { None };
-        let mut change = self.put_digest(tx, at, old.or(lost), summary);
-        change.for_cache = old
-            .filter(|_| !planted::is(Bug::CacheKeepsReplaced))
-            .map(|_| (summary.digest, new.record.state.clone()));
+        let change = self.put_digest(tx, at, old.or(lost), summary);
         tx.put(Space::Records, at.record.clone(), new.record.encode());
         self.sizes.change(
             &at.record,
@@ -285,7 +274,7 @@ impl Records {
         tree: Option<TreeChange>,
     ) -> RecordChange {
         self.under_way.fetch_add(1, Ordering::SeqCst);
-        let before = self.cache.begin_change(record);
+        self.cache.begin_change(record);
         if self.has_saved_logs.swap(false, Ordering::SeqCst)
             && !planted::is(Bug::WatchLogOfEarlierRun)
         {
@@ -295,15 +284,7 @@ impl Records {
             tx.delete(Space::Meta, SAVED_SIZES.into());
         }
         let (records, record) = (self.clone(), record.clone());
-        RecordChange {
-            records,
-            record,
-            tree,
-            before,
-            for_cache: None,
-            is_visible: true,
-            committed: false,
-        }
+        RecordChange { records, record, tree, is_visible: true, committed: false }
     }
 }
 

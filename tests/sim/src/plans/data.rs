@@ -201,8 +201,6 @@ pub fn lone_node_has_missed_a_touch(seed: u64) -> Plan {
         .session(in_turn(key, &[(22_000, add)]));
     plan = tie(tie(tie(plan, 0, other), 1, lone), 2, lone);
     plan = cut(plan, 0, 30_000, &[(Place::Node(lone), Place::Node(other))]);
-    // A restart empties the cache, which would answer in place of the slow disk.
-    plan = plan.fault(15_000, 100, Fault::Kill(third));
     plan.fault(21_990, 3_000, Fault::SlowReads(third, 3_000))
 }
 

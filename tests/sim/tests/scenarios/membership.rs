@@ -475,3 +475,8 @@ fn clock_jump_keeps_the_order_of_changes() {
         },
     );
 }
+
+#[test]
+fn sealed_replica_serves_no_read() {
+    crate::first_seeds(6).try_for_each(dynkv_sim::seals::sealed_replica_serves_no_read).unwrap();
+}
