@@ -17,7 +17,8 @@ pub(crate) enum Write {
     Change { clears: bool, edits: BTreeMap<Bytes, Edit>, lifetime: Lifetime, is_window: bool },
 }
 
-/// At most one write. But a delete must come first if a value replaces a map, or a map a value.
+/// At most one write. But a delete must come first if a value replaces a map, or a map a value. So
+/// it must if a map is taken and written again, because a change has no condition.
 pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
     let Draft { found, is_replaced, expires_ms, .. } = *draft;
     let was_map = matches!(found.data, Data::Map(_));
@@ -31,17 +32,18 @@ pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
         }
     }
     let delete = |is_conditional| Write::Delete { is_conditional };
+    let changed = |edits| {
+        let deletes = if was_map { draft.is_taken } else { found.data.exists() };
+        deletes.then(|| delete(true)).into_iter().chain([change(draft, edits)]).collect()
+    };
     match &draft.data {
         Data::Absent => vec![delete(if was_map { draft.is_taken } else { draft.is_conditional })],
         Data::Value(value) if was_map && found.data.string().is_some() && is_plain(value) => {
-            vec![change(draft, [(COUNTER_FIELD.into(), Edit::Assign(value.bytes.clone()))].into())]
+            changed([(COUNTER_FIELD.into(), Edit::Assign(value.bytes.clone()))].into())
         }
         Data::Value(value) if found.has_elements => vec![delete(true), put(draft, value, false)],
         Data::Value(value) => vec![put(draft, value, draft.is_conditional || !is_replaced)],
-        Data::Map(_) => {
-            let first = (found.data.exists() && !was_map).then(|| delete(true));
-            first.into_iter().chain([change(draft, draft.edits.clone())]).collect()
-        }
+        Data::Map(_) => changed(draft.edits.clone()),
     }
 }
 
@@ -131,6 +133,8 @@ mod tests {
             (counter, "persist k", "change"),
             (counter, "del k", "delete"),
             (counter, "getdel k", "delete if"),
+            (counter, "getdel k; incr k", "delete if, clear"),
+            (counter, "getdel k; set k 2", "delete if, clear"),
             (hash, "expire k 5", "change"),
             (hash, "hdel k a", "delete"),
             (hash, "set k 2", "delete if, put"),

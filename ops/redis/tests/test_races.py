@@ -103,6 +103,17 @@ class Gateways(unittest.TestCase):
             for *replies, _ in self.outcomes(before, command, command, "PING"):
                 self.assertTrue(replies.count(1) == 1 or "UNKNOWN" in str(replies), replies)
 
+    def test_one_of_two_takes_a_counter(self):
+        for _ in range(ROUNDS):
+            surely(self.one, "DEL k")
+            if self.one("INCRBY k 100") != 100:
+                continue
+            for wire in self.one, self.other:
+                for command in "MULTI", "GETDEL k", "INCR k":
+                    wire(command)
+            replies = race((self.one, "EXEC"), (self.other, "EXEC"))
+            self.assertLess(str(replies).count("b'100'"), 2, replies)
+
     def test_increments_count_once(self):
         wires = [self.nodes.connect(node) for node in ("n1", "n2", "n3") * 4]
         self.one("SET value 0")
