@@ -33,6 +33,8 @@ pub(crate) struct Reader {
     /// The unread bytes of the word whose length has arrived.
     length: Option<usize>,
     weight: usize,
+    /// Whether `input` may have grown for a request whose memory is no longer counted.
+    is_inflated: bool,
     /// Why the request is skipped.
     skipped: Option<Request>,
 }
@@ -45,7 +47,11 @@ pub(crate) fn weight_of(words: &[Bytes]) -> usize {
 impl Reader {
     /// The next request of at most `limit` bytes; `None` if more input is needed.
     pub(crate) fn next(&mut self, limit: usize) -> Option<Request> {
-        self.read(limit).unwrap_or_else(|why| Some(Request::Malformed(why)))
+        let request = self.read(limit).unwrap_or_else(|why| Some(Request::Malformed(why)));
+        if std::mem::take(&mut self.is_inflated) {
+            self.input = BytesMut::from(&self.input[..]);
+        }
+        request
     }
 
     /// The memory that the unfinished request needs, as far as it is announced.
@@ -60,9 +66,14 @@ impl Reader {
     /// Discards the unfinished array, if there is one, and returns `why` at its end.
     pub(crate) fn skip(&mut self, why: Request) {
         if self.missing > 0 {
-            (self.words, self.weight) = (Vec::new(), 0);
+            self.take_words();
             self.skipped.get_or_insert(why);
         }
+    }
+
+    fn take_words(&mut self) -> Vec<Bytes> {
+        self.is_inflated |= std::mem::take(&mut self.weight) > LINE_BYTES_MAX;
+        std::mem::take(&mut self.words)
     }
 
     fn read(&mut self, limit: usize) -> Result<Option<Request>, &'static str> {
@@ -105,10 +116,8 @@ impl Reader {
             self.input.advance(*left + 2);
             (self.length, self.missing) = (None, self.missing - 1);
         }
-        if std::mem::take(&mut self.weight) > LINE_BYTES_MAX {
-            self.input = BytesMut::from(&self.input[..]);
-        }
-        Ok(Some(self.skipped.take().unwrap_or(Request::Words(std::mem::take(&mut self.words)))))
+        let words = self.take_words();
+        Ok(Some(self.skipped.take().unwrap_or(Request::Words(words))))
     }
 
     fn line(&mut self) -> Result<Option<BytesMut>, &'static str> {
@@ -202,6 +211,18 @@ mod tests {
             (&"x".repeat(50_000), r#"Malformed("too big inline request")"#),
         ] {
             assert_eq!(read_in_pieces(input.as_bytes(), 1000).join(" "), expected);
+        }
+    }
+
+    #[test]
+    fn buffer_shrinks_with_its_request() {
+        let word = format!("$100000\r\n{}\r\n", "x".repeat(100_000));
+        // Whole, refused at its last word, and refused but unfinished.
+        for (words, sent) in [(1, 1), (2, 2), (3, 2)] {
+            let mut reader = Reader::default();
+            reader.input.extend(format!("*{words}\r\n{}", word.repeat(sent)).bytes());
+            assert_eq!(reader.next(150_000).is_some(), words == sent);
+            assert!(!reader.input.try_reclaim(LINE_BYTES_MAX), "{sent} of {words} words");
         }
     }
 
