@@ -24,7 +24,9 @@ const MOMENT_SLACK_PARTS: u64 = 20;
 const VALUE_SLACK_PARTS: u64 = 200;
 
 pub(crate) fn not_shortened() -> Reply {
-    error("the life of a hash or counter cannot be shortened: delete the key and write it again")
+    error(
+        "the life of a hash or counter cannot be shortened: give a new key its life in the MULTI that creates it",
+    )
 }
 
 /// The properties of a bucket on which operations depend.

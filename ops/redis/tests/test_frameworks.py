@@ -20,6 +20,7 @@ from django.http import HttpResponse
 from django.test import Client, override_settings
 from django.urls import path
 from redis.backoff import ConstantBackoff
+from redis.exceptions import TryAgainError
 from redis.retry import Retry
 from servers import PATIENCE_S, ROOT, Cluster, Dev, until
 
@@ -96,7 +97,7 @@ class Frameworks:
         default = {
             "BACKEND": "django.core.cache.backends.redis.RedisCache",
             "LOCATION": url,
-            "OPTIONS": {"retry": Retry(ConstantBackoff(0.1), 5)},
+            "OPTIONS": {"retry": Retry(ConstantBackoff(0.1), 5), "retry_on_error": [TryAgainError]},
         }
         if self.ca:
             default["OPTIONS"]["ssl_ca_certs"] = self.ca
