@@ -46,7 +46,7 @@ pub enum MapError {
     )]
     BelowFloor { floor_ms: u64 },
     #[error(
-        "the map would have {0} values and increments, the limit is {ELEMENTS_MAX}: remove fields, or send increments without an id"
+        "the map would have {0} values and increments, the limit is {ELEMENTS_MAX}: remove fields, or send new increments without an id"
     )]
     Elements(usize),
     #[error(
@@ -184,6 +184,12 @@ pub(super) fn check(
         MapError::Tallies(size.counted_tallies())
     } else if !has_id && entries > CONTEXT_ENTRIES_MAX && size.tallies > before.tallies {
         MapError::Entries(entries)
+    } else if delivery == Delivery::WithIdUnlessBusy
+        && size.increments > before.increments
+        && size.elements() + size.increments > ELEMENTS_MAX
+    {
+        // Half of the room stays for retries, which must keep their ids.
+        MapError::Busy
     } else {
         return Ok(());
     };

@@ -85,7 +85,7 @@ pub enum Delivery {
     /// The map remembers the id, so the change can be sent again.
     #[serde(rename = "i")]
     WithId,
-    /// Like `WithId`, but a map that remembers many ids refuses the change as busy.
+    /// Like `WithId`, but a map with many ids or increments refuses the change as busy.
     #[serde(rename = "b")]
     WithIdUnlessBusy,
     /// The map does not remember the id, so the change must not be repeated if it may have arrived.

@@ -121,6 +121,20 @@ async fn busy_map_refuses_only_an_offered_id() {
     assert_eq!(repeated["quantities"]["n"], count);
 }
 
+/// The retry of a change that may have been applied must keep its id.
+#[tokio::test]
+async fn large_changes_leave_room_for_a_retry() {
+    let (_cluster, [at, _]) = start().await;
+    let edits = vec![json!({"op": "increment", "field": "n", "amount": 1}); 250];
+    let offers = [(true, 200), (true, 200), (true, 409), (false, 200)];
+    for (unless_busy, status) in offers {
+        let id = get(at, "map/b/m").await["next_id"].clone();
+        let change = json!({"id": id, "unless_busy": unless_busy, "edits": edits});
+        let answer = post(at, status, "map/b/m?w=3", change).await;
+        assert_eq!(answer["code"] == "map_busy", status == 409, "{answer}");
+    }
+}
+
 #[tokio::test]
 async fn unknown_addition_is_not_to_be_repeated() {
     let (mut cluster, [at, _]) = start().await;

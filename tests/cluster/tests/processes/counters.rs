@@ -150,7 +150,7 @@ fn dyn_changes_a_map_that_is_full_of_ids() {
         let client = connect(&fleet.cluster_file()).await;
         let change = client.change("c", "k").timeout(Duration::from_secs(60));
         let full = (0..1000).fold(change.clone(), |change, _| change.increment("milk", 1));
-        full.await.unwrap();
+        full.prepare().await.unwrap().0.await.unwrap();
         let (one_more, _) = change.increment("milk", 1).prepare().await.unwrap();
         assert_eq!(one_more.await.unwrap_err().code(), Some(dynkv_proto::FailureCode::MapFull));
     });
