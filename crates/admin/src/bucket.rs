@@ -6,6 +6,7 @@ use dynkv_client::proto::{
     BucketDeleteWins, BucketError, BucketQuorum, BucketQuota, BucketTtl, Conflict, Feature,
     FeatureDisabled, Quorum,
 };
+use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
 
 /// New values for properties of one bucket. Properties that are `None` stay as they are.
@@ -124,9 +125,10 @@ impl BucketSettings {
         let wins = self.delete_wins.filter(|it| {
             *it != all.delete_wins(bucket) || is_first(BUCKET_DELETE_WINS_KIND, Feature::DeleteWins)
         });
-        let quota = self.quota_bytes.filter(|it| {
-            *it != all.quota_bytes(bucket) || is_first(BUCKET_QUOTA_KIND, Feature::Resilience)
-        });
+        // An import sets a quota last, so the other properties do not show that it was chosen.
+        let quota = self
+            .quota_bytes
+            .filter(|it| *it != all.quota_bytes(bucket) || is_quota_open(&view, bucket));
         let quorum = self.quorum.filter(|it| {
             *it != all.quorum(bucket) || is_first(BUCKET_QUORUM_KIND, Feature::Regions)
         });
@@ -153,4 +155,13 @@ impl BucketSettings {
         }
         Ok(())
     }
+}
+
+/// Whether the cluster has quotas, and no operator or import has chosen that of this bucket yet.
+pub fn is_quota_open(view: &ClusterView, bucket: &str) -> bool {
+    let is_chosen = view.history().entries().any(|entry| {
+        matches!(entry.change(), Change::Other { kind: BUCKET_QUOTA_KIND, payload }
+            if BucketQuota::from_payload(payload).is_ok_and(|quota| quota.bucket == bucket))
+    });
+    !is_chosen && view.features().is_enabled(Feature::Resilience)
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use dynkv_admin::bucket::is_quota_open;
 use dynkv_admin::text::quota;
 use dynkv_client::proto::{
-    BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange,
-    BucketDeleteWins, BucketQuorum, BucketQuota, Conflict, FailureCode, Feature, are_regions_ready,
+    BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins,
+    BucketQuorum, BucketQuota, Conflict, FailureCode, Feature, are_regions_ready,
     check_bucket_name,
 };
-use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
 use dynkv_http::json::plain_text;
 use serde_json::{Map, Value};
@@ -151,15 +151,11 @@ pub(crate) async fn set_quotas(
 /// Whether a bucket has never had a quota, so that no operator has removed it, and has the
 /// exported properties. An earlier run of the import may have set those.
 fn takes_quota(view: &ClusterView, header: &Header, bucket: &str) -> bool {
-    let has_had_quota = view.history().entries().any(|entry| {
-        matches!(entry.change(), Change::Other { kind: BUCKET_QUOTA_KIND, payload }
-            if BucketQuota::from_payload(payload).is_ok_and(|quota| quota.bucket == bucket))
-    });
     let is_as_exported = match header.buckets.iter().find(|it| name_of(it) == bucket) {
         Some(properties) => differences(view, properties).is_empty(),
         None => !view.buckets().is_set(bucket),
     };
-    !has_had_quota && is_as_exported && view.features().is_enabled(Feature::Resilience)
+    is_as_exported && is_quota_open(view, bucket)
 }
 
 /// The change that sets the properties in the JSON form of a bucket.

@@ -77,8 +77,10 @@ async fn import_sets_the_quota_after_the_keys() {
     let repeated: Value = serde_json::from_str(&import("copy").ok()).unwrap();
     assert_eq!([&repeated["stored"], &repeated["unchanged"], &quota_of("copy")], [1, 1, 50]);
 
-    // An operator has removed the quota of one bucket, and has configured another one.
-    for (bucket, property) in [("copy", "quota=none"), ("own", "siblings_max=8")] {
+    // An operator has removed a quota, has configured a bucket, or has chosen to have no quota.
+    let choices =
+        [("copy", "quota=none"), ("own", "siblings_max=8"), ("free", "siblings_max=7 quota=none")];
+    for (bucket, property) in choices {
         run(&fleet, &format!("bucket set {bucket} {property}")).ok();
         let imported = import(bucket);
         assert!(imported.stderr.contains("quota=none here, and 50B in the export"), "{imported:?}");
