@@ -62,7 +62,7 @@ pub(super) fn check_copies(
     }
     let options = Vec::from_iter(unaccepted.iter().map(|node| format!("--accept-loss {node}")));
     Err(AdminError::Refused(format!(
-        "{loss}: start all nodes that still have their disks, and wait until `dyn transfers` says `nothing moves`. Only if those disks are destroyed, add {}",
+        "{loss}: start all nodes that still have their disks, and wait until `dyn transfers` shows no more transfers. Only if those disks are destroyed, add {}",
         options.join(" ")
     )))
 }

@@ -87,6 +87,14 @@ fn present_holders_count_and_planned_ones_do_not() {
     assert_eq!(lagging.has_all(""), "unknown");
 }
 
+/// With only the hosts a and b, the two nodes of b could acknowledge a write alone.
+#[test]
+fn host_counts_once_only_after_the_move() {
+    let grown = || Cluster::new("a1 a2 b1 b2 c", 3);
+    assert_eq!(grown().told("a1 a2 c", 0, "a1 a2 b1").has_all(""), "unknown");
+    assert_eq!(grown().told("a1 a2 c", 1, "b1 a1 c").has_all(""), "yes");
+}
+
 #[test]
 fn doubtful_disk_proves_nothing() {
     let two = || Cluster::new("a b c", 3).told("a b", 0, "a b c");
@@ -172,7 +180,10 @@ fn absent_nodes_hide_a_write_only_as_a_quorum() {
             let may_write =
                 usize::from(holdings.hosts.count(contacts, &homes)) >= homes.len().min(2);
             let answer = holdings.has_all_writes(&[""], &ids(&subset(!bits)));
-            assert_eq!(answer == Answer::Yes, !may_write, "{holders} without {}", subset(bits));
+            let case = format!("{holders} without {}", subset(bits));
+            assert_eq!(word(&answer) == "no", may_write, "{case}");
+            let is_crowded = holdings.count_hosts(&homes) < homes.len();
+            assert!(word(&answer) != "unknown" || is_crowded, "{case}");
         }
     }
 }

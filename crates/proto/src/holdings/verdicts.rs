@@ -69,19 +69,20 @@ impl Holdings {
             let former = sizes.iter().rfind(|n| is_growing && **n <= holders.len());
             rule.w.min(former.copied().unwrap_or(holders.len()))
         };
-        let hidden = |placement: &Placement, hosts: &ByHost, is_out: &dyn Fn(&NodeId) -> bool| {
-            let homes = placement.homes();
-            let out = Vec::from_iter(homes.iter().copied().filter(is_out));
-            let count = self.count(&homes, &out, hosts);
-            // `pw` does not help: former replicas count as fallbacks here.
-            rules.iter().find(|rule| {
-                count >= w(rule, placement)
-                    && rule.named.may_write(self.membership.regions(), &homes, &out)
-            })
-        };
-        let hosts = self.by_host(&absent);
+        let hidden =
+            |placement: &Placement, hosts: &ByHost, is_out: &dyn Fn(&NodeId) -> bool, more| {
+                let homes = placement.homes();
+                let out = Vec::from_iter(homes.iter().copied().filter(is_out));
+                let count = self.count(&homes, &out, hosts) + more;
+                // `pw` does not help: former replicas count as fallbacks here.
+                rules.iter().find(|rule| {
+                    count >= w(rule, placement)
+                        && rule.named.may_write(self.membership.regions(), &homes, &out)
+                })
+            };
+        let (hosts, is_absent) = (self.by_host(&absent), |home: &NodeId| !asked.contains(home));
         let answer = self.judge(|partition, placement| {
-            let rule = hidden(placement, &hosts, &|home| !asked.contains(home))?;
+            let rule = hidden(placement, &hosts, &is_absent, 0)?;
             let quorum = match rule.named {
                 Quorum::None => format!("w={}", w(rule, placement)),
                 named => format!("the quorum {named}"),
@@ -94,16 +95,35 @@ impl Holdings {
         if answer != Answer::Yes {
             return answer;
         }
+        let crowded = self.iter().find(|(_, placement)| {
+            let more = self.counted_singly(placement, &hosts);
+            more > 0 && hidden(placement, &hosts, &is_absent, more).is_some()
+        });
+        if let Some((partition, _)) = crowded {
+            return Answer::Unknown(format!(
+                "partition {partition} is still moving to separate hosts, and may have a write that is only on the nodes of an absent host"
+            ));
+        }
         let doubtful = Vec::from_iter(present.into_iter().filter(|it| self.doubt(it).is_some()));
         let hosts = self.by_host(absent.iter().chain(&doubtful));
         let unproven = self.iter().find(|(_, placement)| {
             let counts = |it: &NodeId| asked.contains(it) && placement.confirmed.contains(it);
-            hidden(placement, &hosts, &|home| !counts(home) || doubtful.contains(home)).is_some()
+            hidden(placement, &hosts, &|home| !counts(home) || doubtful.contains(home), 0).is_some()
         });
         unproven.map_or(Answer::Yes, |(partition, _)| {
             let doubt = doubtful.iter().find_map(|node| self.doubt(node));
             Answer::Unknown(doubt.unwrap_or_else(|| uncertain(partition)))
         })
+    }
+
+    /// The further acknowledgements that these `nodes` could give while the cluster had fewer hosts
+    /// than replicas. A partition from that time has several holders on one host until it has moved.
+    fn counted_singly(&self, placement: &Placement, nodes: &ByHost) -> usize {
+        let hosts = self.by_host(&placement.homes());
+        if placement.is_planned || hosts.len() == placement.holders.len() {
+            return 0;
+        }
+        hosts.keys().filter_map(|host| nodes.get(host)).map(|here| here.len() - 1).sum()
     }
 
     /// The numbers of replicas that the cluster has had, the latest last.
