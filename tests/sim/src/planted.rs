@@ -115,16 +115,17 @@ fn seeds_max(bug: Bug) -> u64 {
 /// A seed that caught `bug` when this was written, if the hunt took long. It is tried first.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        Bug::HintRemovedThoughChanged => Some(34),
+        Bug::HintRemovedThoughChanged => Some(97),
         Bug::NodeCountsTwice => Some(225),
         Bug::AcceptedIgnored => Some(63),
         Bug::SealTimesOut => Some(86),
         Bug::SealForgotten => Some(51),
-        Bug::DecidedAfterOne | Bug::RetryWithoutLookup => Some(23),
+        Bug::DecidedAfterOne => Some(23),
+        Bug::RetryWithoutLookup => Some(115),
         Bug::HintToOneSuccessor => Some(63),
         Bug::AdoptedBeforeDecided => Some(27),
-        Bug::GcRestamps => Some(91),
-        Bug::RetryWithoutQuorum => Some(16),
+        Bug::GcRestamps => Some(43),
+        Bug::RetryWithoutQuorum => Some(47),
         Bug::FreedByOwnClock => Some(3),
         Bug::GcKeylessDespiteHints => Some(77),
         Bug::DuplicatesUnreported => Some(9),
