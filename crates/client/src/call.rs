@@ -139,9 +139,11 @@ impl Call<'_> {
         if let Some(answered) = self.await_earlier().await {
             return Ok(answered);
         }
-        // So short a wait for a connection, a queue or replicas says nothing about the nodes.
-        let was_hurried =
-            self.time_left().is_zero() && self.routing.deadline < self.began_at + ATTEMPT_LIMIT_MIN;
+        // So short a wait for a connection, a queue or replicas says nothing about the nodes. But
+        // reports hurry a question on purpose if they know that its node is down.
+        let was_hurried = matches!(self.routing.target, Target::Partition(_) | Target::Leader(_))
+            && self.routing.deadline < self.began_at + ATTEMPT_LIMIT_MIN
+            && self.time_left().is_zero();
         let error = match self.attempts.into_error() {
             Error::Connect { .. }
             | Error::NotDone { code: FailureCode::Overloaded | FailureCode::Quorum, .. }
