@@ -113,6 +113,9 @@ class Gateways(unittest.TestCase):
                     wire(command)
             replies = race((self.one, "EXEC"), (self.other, "EXEC"))
             self.assertLess(str(replies).count("b'100'"), 2, replies)
+            if not any(isinstance(reply, Error) for reply in replies):
+                amounts = [taken for taken, _ in replies] + [surely(self.one, "GET k")]
+                self.assertEqual(sum(int(amount or 0) for amount in amounts), 102, replies)
 
     def test_increments_count_once(self):
         wires = [self.nodes.connect(node) for node in ("n1", "n2", "n3") * 4]
