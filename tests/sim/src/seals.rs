@@ -22,8 +22,8 @@ const SEALED: usize = 1;
 const BEHIND: usize = 2;
 const JOINER: usize = 3;
 
-/// The proposer and the new node acknowledge a put at the next epoch. The two other replicas are cut
-/// off before they learn of that epoch, and are asked for the key.
+/// The proposer and the new node acknowledge a put at the next epoch. The two other replicas are
+/// cut off before they learn of that epoch, and are asked for the key.
 ///
 /// # Errors
 /// If they answer without the put.

@@ -117,7 +117,7 @@ impl Holdings {
     }
 
     /// The further acknowledgements that these `nodes` could give while the cluster had fewer hosts
-    /// than replicas. A partition from that time has several holders on one host until it has moved.
+    /// than replicas. A partition from that time has several holders on a host until it moves.
     fn counted_singly(&self, placement: &Placement, nodes: &ByHost) -> usize {
         let hosts = self.by_host(&placement.homes());
         if placement.is_planned || hosts.len() == placement.holders.len() {
