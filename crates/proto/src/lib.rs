@@ -183,7 +183,7 @@ pub use regions::{
     are_regions_ready, has_n_changed,
 };
 pub use removals::{Removals, SAVE_STRANDED, Split};
-pub use replicas::{Fate, quorum_hosts, regions_without_copy, waits_for_disks};
+pub use replicas::{Fate, majority, quorum_hosts, regions_without_copy, waits_for_disks};
 pub use restore::Restore;
 pub use revocation::{REVOCATION_CHANGE_KIND, Revocation, Revocations};
 pub use runs::{

@@ -1,5 +1,8 @@
 //! Rules about the replicas of a partition, which nodes and [verdicts](crate::Holdings) share.
 
+use std::collections::BTreeSet;
+
+pub use dynkv_quorum::majority;
 use dynkv_quorum::{Groups, Hosts};
 use dynkv_ring::{Membership, NodeId, PartitionId, Regions};
 
@@ -56,7 +59,8 @@ pub fn waits_for_disks(
     let has_lost_most = |nodes: &[NodeId]| {
         let here = holders.iter().filter(|holder| nodes.contains(&holder.node));
         let count = |wanted| here.clone().filter(|holder| fate(holder) == wanted).count();
-        count(Fate::Missing) > 0 && count(Fate::Missing) + count(Fate::GivenUp) > nodes.len() / 2
+        let missing = count(Fate::Missing);
+        missing > 0 && missing + count(Fate::GivenUp) >= majority(nodes.len())
     };
     let homes = Vec::from_iter(holders.iter().map(|holder| holder.node));
     // A `local` write on the only replica of a region counts like one with `w = 1`.
@@ -118,6 +122,18 @@ impl Quorum {
     ) -> bool {
         let unread = Vec::from_iter(homes.iter().copied().filter(|home| !is_read(home)));
         unread.len() < usize::from(w).min(homes.len()) || !self.may_write(regions, homes, &unread)
+    }
+
+    /// Tells of a home replica whether it proves that the `silent` members alone have acknowledged
+    /// no write of its partition. It does for a `remote` write, if it is outside their one region.
+    pub fn outlasts<'a>(
+        self,
+        regions: &'a Regions,
+        silent: impl IntoIterator<Item = NodeId>,
+    ) -> impl Fn(&NodeId) -> bool + 'a {
+        let lost = BTreeSet::from_iter(silent.into_iter().map(|node| regions.of(&node)));
+        let is_one = self == Quorum::Remote && lost.len() == 1;
+        move |home| is_one && !lost.contains(&regions.of(home))
     }
 }
 

@@ -2,6 +2,11 @@
 
 use alloc::vec::Vec;
 
+/// The smallest number that is more than half of `replicas`.
+pub const fn majority(replicas: usize) -> usize {
+    replicas / 2 + 1
+}
+
 /// Groups of home replicas, and how many of each group must answer.
 ///
 /// A *region* is a list of the home replicas that are near each other.
@@ -39,7 +44,7 @@ impl<Id: Copy + Eq> Groups<Id> {
     /// Also needs more than half of these home replicas.
     #[must_use]
     pub fn majority_of(self, homes: &[Id]) -> Self {
-        self.at_least(homes.len() / 2 + 1, homes)
+        self.at_least(majority(homes.len()), homes)
     }
 
     /// Also needs a majority in each region.

@@ -17,7 +17,7 @@ mod checked;
 mod groups;
 
 pub use checked::QuorumError;
-pub use groups::Groups;
+pub use groups::{Groups, majority};
 
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use core::fmt::Display;

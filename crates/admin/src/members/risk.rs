@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dynkv_client::proto::{Answer, Holdings, StatusReply};
+use dynkv_client::proto::{Answer, Holdings, StatusReply, majority};
 use dynkv_client::ring::{NodeId, Plan};
 use serde::Serialize;
 
@@ -106,7 +106,7 @@ impl Risk {
                 let left = answering.iter().filter(|home| !dropped.contains(home)).count();
                 risk.partitions += 1;
                 risk.alone += u32::from(left == 0);
-                risk.without_majority += u32::from(left * 2 <= homes.len());
+                risk.without_majority += u32::from(left < majority(homes.len()));
             }
             risk
         };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_client::ClusterView;
 use dynkv_client::proto::{
-    Buckets, HISTORY_FILL_OF_BUCKETS, Quorum, are_regions_ready, history_fill,
+    Buckets, HISTORY_FILL_OF_BUCKETS, Quorum, are_regions_ready, history_fill, majority,
 };
 use dynkv_client::ring::{History, Membership, NodeId, PartitionCount, Ring};
 
@@ -158,7 +158,7 @@ pub(super) fn of_buckets(buckets: &Buckets, ring: &Ring) -> Vec<Problem> {
                     "bucket {bucket} has r + w = {}, and {replicas} replicas: a get may miss the latest put",
                     properties.r + properties.w
                 ),
-                format!("`dyn bucket set {word} r={0} w={0}`, or set its quorum", replicas / 2 + 1),
+                format!("`dyn bucket set {word} r={0} w={0}`, or set its quorum", majority(replicas)),
             ));
         }
     }

@@ -3,13 +3,13 @@
 //! Invariant: unless a reset is due, the watch has missed no entry of a log since it began to
 //! follow that log, or since the latest reset if that came later.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use dynkv_proto::{CursorToken, Digest, FailureCode, Quorum};
+use dynkv_proto::{CursorToken, Digest, FailureCode, majority};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -49,14 +49,13 @@ pub(super) struct Count {
     pub(super) up: usize,
     /// Likely to report a write at once.
     pub(super) prompt: usize,
-    /// Whether each write reaches a source that is up, even if these are no majority. That holds in
-    /// a `remote` bucket, if all silent members are in one region and a source is in another.
+    /// Whether each write reaches a source that is up, even if these are no majority.
     is_outside_of_loss: bool,
 }
 
 impl Count {
     pub(super) fn majority(&self) -> usize {
-        self.replicas / 2 + 1
+        majority(self.replicas)
     }
 }
 
@@ -478,12 +477,11 @@ impl Sources {
         let regions = view.membership().regions();
         let is_up = |source: &Source| source.offer.is_some() && source.failures < FAILURES_MAX;
         let silent = self.all.values().filter(|source| !is_up(source));
-        let lost = BTreeSet::from_iter(silent.map(|source| regions.of(&source.node)));
-        let is_remote = view.buckets().quorum(&self.scope.bucket) == Quorum::Remote;
+        let quorum = view.buckets().quorum(&self.scope.bucket);
+        let outlasts = quorum.outlasts(regions, silent.map(|source| source.node));
         for source in self.all.values() {
             let (Some(offer), Some(place)) = (&source.offer, source.place) else { continue };
-            let survives =
-                is_remote && lost.len() == 1 && !lost.contains(&regions.of(&source.node));
+            let survives = outlasts(&source.node);
             for partition in offer.partitions.iter() {
                 let Some(count) = counts.get_mut(partition as usize) else { break };
                 count.replicas = count.replicas.max(source.replicas_of(partition).unwrap_or(0));

@@ -138,5 +138,5 @@ async fn try_catch_up(
 
 /// More than half of the replicas, or of those in the region to which the request is confined.
 fn majority(context: &Context) -> u8 {
-    context.read_homes().len() as u8 / 2 + 1
+    dynkv_quorum::majority(context.read_homes().len()) as u8
 }

@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dynkv_proto::{Ballot, Conflict, Digest, Failure, FailureCode, PutId, State};
+use dynkv_proto::{Ballot, Conflict, Digest, Failure, FailureCode, PutId, State, majority};
 use dynkv_ring::NodeId;
 use dynkv_vclock::HybridTime;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -340,7 +340,7 @@ impl Leader<'_> {
         let (core, homes) = (self.core, &self.context.members.homes);
         let is_up = |home: NodeId| home == core.cluster.me.id || core.peers.is_reachable(home);
         let able = homes.iter().filter(|home| is_up(**home) && !lessons.unable.contains(home));
-        let majority = homes.len() / 2 + 1;
+        let majority = majority(homes.len());
         match is_strict {
             _ if planted::is(Bug::PromiseOfLeaderAlone) => 1,
             true => majority as u8,

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     Actor, Ballot, BucketProperties, Digest, Failure, FailureCode, Frame, PromisedPut, Stamp,
+    majority,
 };
 use dynkv_ring::NodeId;
 use dynkv_vclock::{CausalContext, Dot, HybridTime};
@@ -161,11 +162,11 @@ pub(super) async fn replicate(
         }
         need = need_in_next_epoch(need, replication.quorum.got());
         local = replication.restart();
-        let was_majority = usize::from(need.homes) > context.members.homes.len() / 2;
+        let was_majority = usize::from(need.homes) >= majority(context.members.homes.len());
         wait_for_next_members(core, &mut context, key.partition, sealed).await;
         // A conditional write needs a majority again, and there may be more replicas now.
         if was_majority && local.claims.is_some() {
-            need.homes = need.homes.max(context.members.homes.len() as u8 / 2 + 1);
+            need.homes = need.homes.max(majority(context.members.homes.len()) as u8);
             need.replicas = need.replicas.max(need.homes);
             need.durable = if need.durable > 0 { need.durable.max(need.homes) } else { 0 };
         }

@@ -5,7 +5,7 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use dynkv_proto::{Conflict, Failure, FailureCode, Quorum as Named, ReadPurpose, Scope};
+use dynkv_proto::{Conflict, Failure, FailureCode, Quorum as Named, ReadPurpose, Scope, majority};
 use dynkv_quorum::Groups;
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
@@ -108,7 +108,7 @@ impl Context {
         let (regions, homes) = (self.view.membership.regions(), &*self.members.homes);
         let (named, w) = match self.demand.all_writes {
             // A watch follows a majority, which a read of very few replicas could miss.
-            Some(named) => (named, self.properties.w.min(homes.len() as u8 / 2 + 1)),
+            Some(named) => (named, self.properties.w.min(majority(homes.len()) as u8)),
             None => (Named::None, self.properties.w),
         };
         named.sees_all_writes(w, regions, homes, is_read)
@@ -169,7 +169,8 @@ impl Context {
             groups = groups.at_least(homes.len().saturating_sub(spare.into()).max(1), homes);
         }
         if demand.majority && planted::is(Bug::MajorityOfHistory) {
-            groups = groups.at_least(homes.len().min(membership.replicas().into()) / 2 + 1, homes);
+            let count = majority(homes.len().min(membership.replicas().into()));
+            groups = groups.at_least(count, homes);
         } else if demand.majority {
             groups = Named::Majority.add_to(groups, membership.regions(), (homes, homes), is_write);
         }

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use dynkv_proto::{Enrol, EnrolReply, Failure, FailureCode, Marks, Round, Stamp};
+use dynkv_proto::{Enrol, EnrolReply, Failure, FailureCode, Marks, Round, Stamp, majority};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
 
@@ -96,8 +96,8 @@ fn begin(
         let all: Vec<NodeId> = known.map(|state| state.member.id).collect();
         with(all.clone(), None, all.len())
     });
-    let majority = if planted::is(Bug::EnrolledByOne) { 1 } else { members.homes.len() / 2 + 1 };
-    let by_most = || with(members.homes.to_vec(), Some(members.epoch), majority);
+    let most = if planted::is(Bug::EnrolledByOne) { 1 } else { majority(members.homes.len()) };
+    let by_most = || with(members.homes.to_vec(), Some(members.epoch), most);
     by_all.flatten().or_else(|| by_most().filter(|_| has_most))
 }
 
@@ -114,7 +114,7 @@ fn begin_as_guest(core: &Core, view: &View, partition: u32) -> Option<(Vec<NodeI
     let present = with_fate(view, &members, Fate::Present).map(|replica| replica.node);
     let up: Vec<NodeId> = present.filter(|node| is_up(core, node)).collect();
     let attempt = Attempt { epoch: Some(members.epoch), missing: 1, latest: Marks::default() };
-    (may_begin && (1..=members.homes.len() / 2).contains(&up.len())).then_some((up, attempt))
+    (may_begin && (1..majority(members.homes.len())).contains(&up.len())).then_some((up, attempt))
 }
 
 async fn enrol(

@@ -1,6 +1,6 @@
 //! Chooses the next replicas of a partition, and how many of the present ones must be sealed.
 
-use dynkv_proto::{BucketProperties, Holder};
+use dynkv_proto::{BucketProperties, Holder, majority};
 use dynkv_quorum::Groups;
 use dynkv_ring::NodeId;
 
@@ -103,7 +103,7 @@ impl Freshness {
     }
 
     pub(crate) fn is_majority(&self, sealed: usize) -> bool {
-        sealed > self.members / 2
+        sealed >= majority(self.members)
     }
 
     /// Whether the next configuration may be chosen when `sealed` replicas are sealed, and `gone`

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dynkv_proto::majority;
 use dynkv_ring::{NodeId, PartitionId};
 
 use crate::{
@@ -71,7 +72,8 @@ pub(crate) fn are_all_asked(core: &Core, view: &View, partition: u32, epoch: u64
 
 /// Whether most replicas have their disks, so that their lists name all keepers.
 pub(crate) fn has_most_disks(view: &View, members: &Members) -> bool {
-    members.holders.iter().filter(|it| has_its_disk(view, it)).count() > members.holders.len() / 2
+    let holders = &members.holders;
+    holders.iter().filter(|it| has_its_disk(view, it)).count() >= majority(holders.len())
 }
 
 /// Whether this node has neither a record nor a hint of a partition.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     Accepted, Configuration, Digest, Frame, Holder, Message, ReconfigAccept, ReconfigAcceptReply,
-    ReconfigJoin, ReconfigPrepare, ReconfigPrepareReply, Round, Vote,
+    ReconfigJoin, ReconfigPrepare, ReconfigPrepareReply, Round, Vote, majority,
 };
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
@@ -275,7 +275,7 @@ impl Proposal<'_> {
     fn votes_to_decide(&self) -> usize {
         match &self.electorate.voters {
             Voters::Members if planted::is(Bug::DecidedAfterOne) => 1,
-            Voters::Members => self.members.holders.len() / 2 + 1,
+            Voters::Members => majority(self.members.holders.len()),
             Voters::Cluster(_, nodes) => nodes.len(),
         }
     }

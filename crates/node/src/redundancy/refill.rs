@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     FailureCode, Feature, Frame, RECOVERY_CHANGE_KIND, Redundancy, RedundancyReply, Refill,
-    Warning, WarningKind,
+    Warning, WarningKind, majority,
 };
 use dynkv_ring::{Change, NodeId};
 use futures_util::future::join_all;
@@ -113,7 +113,9 @@ impl RedundancyWatch {
             let (keepers, homes) = (wanted(view, partition.0, &members), &members.homes);
             if keepers.contains(&me) {
                 needed.extend(keepers);
-            } else if homes.iter().filter(|home| passed.contains(home)).count() <= homes.len() / 2 {
+            } else if homes.iter().filter(|home| passed.contains(home)).count()
+                < majority(homes.len())
+            {
                 needed.extend(homes.iter());
             }
         }

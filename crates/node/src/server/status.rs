@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dynkv_net::{PeerName, RequestBytes};
 use dynkv_proto::{
-    Digest, HealthReply, Holding, HoldingReply, StatusReply, ViewReply, Warning,
+    Digest, HealthReply, Holding, HoldingReply, StatusReply, ViewReply, Warning, majority,
     regions_without_copy,
 };
 use dynkv_ring::{NodeId, PartitionId};
@@ -172,8 +172,8 @@ fn without_majority(core: &Core, view: &View) -> i64 {
         return 0;
     }
     let lacks_majority = |partition: &PartitionId| {
-        let members = core.configurations.members(*partition);
-        members.homes.iter().filter(|home| up.contains(home)).count() * 2 <= members.homes.len()
+        let homes = &core.configurations.members(*partition).homes;
+        homes.iter().filter(|home| up.contains(home)).count() < majority(homes.len())
     };
     view.membership.partitions().ids().filter(lacks_majority).count() as i64
 }

@@ -95,6 +95,25 @@ fn host_counts_once_only_after_the_move() {
     assert_eq!(grown().told("a1 a2 c", 1, "b1 a1 c").has_all(""), "yes");
 }
 
+/// A watch knows only its sources, and not the other holders.
+#[test]
+fn source_outlasts_only_members_that_cannot_have_written_alone() {
+    let (members, mut outlasted) = (ids::<Vec<_>>("a b c x y"), 0);
+    let membership = Membership::fold(&Cluster::new("a b c x y", 3).history);
+    let some = |bits: u8| (0..5).filter(move |at| bits >> at & 1 == 1).map(|at| members[at]);
+    let regions = membership.regions();
+    for (homes, silent) in (1..32).flat_map(|homes| (0..32).map(move |silent| (homes, silent))) {
+        let (homes, unread) = (Vec::from_iter(some(homes)), Vec::from_iter(some(homes & silent)));
+        for quorum in [Quorum::None, Quorum::Majority, Quorum::Local, Quorum::Remote] {
+            if homes.iter().any(quorum.outlasts(regions, some(silent))) {
+                assert!(!quorum.may_write(regions, &homes, &unread), "{unread:?} of {homes:?}");
+                outlasted += 1;
+            }
+        }
+    }
+    assert_eq!(outlasted, 7 * 24 + 3 * 28);
+}
+
 #[test]
 fn doubtful_disk_proves_nothing() {
     let two = || Cluster::new("a b c", 3).told("a b", 0, "a b c");
