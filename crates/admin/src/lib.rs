@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 pub mod bucket;
+mod bucket_names;
 pub mod empty;
 mod error;
 pub mod export;

@@ -10,8 +10,9 @@ use dynkv_client::{BucketNames, Client, Error};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
+use crate::bucket_names::with_names;
 use crate::load::{self, BucketsLoad};
 use crate::nodes::{answer_time, member_ids};
 use crate::text;
@@ -22,10 +23,6 @@ const STRAGGLERS_WITHIN: Duration = Duration::from_millis(100);
 
 /// How often the nodes are asked, if some fail between the two questions.
 const ATTEMPTS: usize = 3;
-
-/// A search for the names of buckets passes over deleted keys. It is given up after this time if
-/// the counts have all names.
-const NAMES_WITHIN: Duration = Duration::from_millis(500);
 
 /// How far the numbers of a bucket can be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -307,43 +304,6 @@ pub async fn overview(
     let ((names, usage), load) =
         tokio::try_join!(Box::pin(with_names(client, buckets, timeout)), Box::pin(load))?;
     Ok(Overview { names, usage, load })
-}
-
-async fn with_names(
-    client: &Client,
-    buckets: &[String],
-    timeout: Duration,
-) -> Result<(BucketNames, Usage), Error> {
-    let names_in = |usage: &Usage| {
-        let mut names = BucketNames::default();
-        let with_keys = usage.buckets.iter().filter(|(_, size)| size.keys > 0);
-        names.buckets = with_keys.map(|(name, _)| name.clone()).collect();
-        names.complete = usage.partitions_missing == 0;
-        names
-    };
-    if !buckets.is_empty() {
-        return report(client, buckets).await.map(|usage| (names_in(&usage), usage));
-    }
-    let until = Instant::now() + NAMES_WITHIN;
-    let mut listing = client.list_buckets().timeout(timeout).into_future();
-    let mut counting = Box::pin(report(client, buckets));
-    let usage = tokio::select! {
-        names = &mut listing => return Ok((names?, counting.await?)),
-        usage = &mut counting => usage?,
-    };
-    let has_all = async {
-        sleep_until(until).await;
-        let mut asked = member_ids(&client.view());
-        asked.retain(|node| !usage.unanswered.contains(node));
-        let holdings = client.holdings(&asked, answer_time(client)).await;
-        holdings.has_all_writes(&holdings.buckets(), &asked.into_iter().collect()).objection()
-    };
-    let names = tokio::select! {
-        biased;
-        names = listing => names?,
-        None = has_all, if usage.why_partial().is_none() => names_in(&usage),
-    };
-    Ok((names, usage))
 }
 
 #[cfg(test)]

@@ -76,15 +76,33 @@ impl ListBuckets {
     async fn run(self) -> Result<BucketNames, Error> {
         let until = deadline(&self.inner, self.timeout);
         self.inner.ensure_founded(until).await?;
+        let members =
+            || Vec::from_iter(self.inner.view().membership().members().map(|it| it.member.id));
+        let (mut earlier, mut repetitions) = (BTreeSet::new(), 0);
+        let mut listed = Vec::new();
         loop {
-            if let Some(names) = self.clone().ask_members(until).await? {
+            let (asked, view) = (members(), self.inner.view().digest());
+            let Some((mut names, replies)) = self.clone().ask_members(until).await? else {
+                continue;
+            };
+            names.buckets.extend(earlier);
+            let is_still = |reply: &HoldingReply| reply.is_placed && reply.view == view;
+            if !names.unanswered.is_empty() || replies.values().all(is_still) {
                 return Ok(names);
             }
+            // A new holder may have listed before its copy, and the former one after dropping its
+            // own. Or this client did not know of the new holder. A second listing finds the keys.
+            combine(&self.inner, &replies, self.timeout).await;
+            names.complete = listed == asked && asked == members();
+            if names.complete || repetitions == REPETITIONS_MAX {
+                return Ok(names);
+            }
+            (earlier, listed, repetitions) = (names.buckets, asked, repetitions + 1);
         }
     }
 
     /// `None` if a change of members has spoiled the answers, and `until` leaves time for new ones.
-    async fn ask_members(self, until: Instant) -> Result<Option<BucketNames>, Error> {
+    async fn ask_members(self, until: Instant) -> Result<Option<(BucketNames, Replies)>, Error> {
         let ListBuckets { inner, timeout } = self;
         let view = inner.view();
         let mut asked = JoinSet::new();
@@ -138,7 +156,7 @@ impl ListBuckets {
         if has_news && !names.complete {
             judge(&inner, &mut names, &mut replies, timeout).await;
         }
-        Ok(Some(names))
+        Ok(Some((names, replies)))
     }
 }
 

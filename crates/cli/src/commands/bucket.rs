@@ -242,10 +242,14 @@ impl List {
             for warning in full.chain(usage.why_partial()) {
                 output::note(format_args!("warning: {}", text::printable(&warning)));
             }
-            match self.buckets.is_empty() {
-                true => check_complete(&names).map(|()| Exit::Ok),
-                false => Ok(if names.complete { Exit::Ok } else { Exit::Unknown }),
+            if self.buckets.is_empty() {
+                check_complete(&names)?;
+            } else if !names.complete && usage.why_partial().is_none() {
+                output::note(
+                    "warning: too few replicas answer to tell that a bucket has no keys; see `dyn status`",
+                );
             }
+            Ok(if names.complete { Exit::Ok } else { Exit::Unknown })
         })
     }
 }
@@ -334,10 +338,19 @@ pub(crate) fn check_complete(found: &BucketNames) -> Result<(), CliError> {
     if found.complete {
         return Ok(());
     }
-    let silent = text::join(found.unanswered.iter().map(|(node, _)| node));
+    let why = why_incomplete(found);
     Err(CliError::Unknown(format!(
-        "buckets may be missing, because {silent} did not answer: see `dyn status`, then repeat"
+        "buckets may be missing, because {why}: see `dyn status`, then repeat"
     )))
+}
+
+pub(super) fn why_incomplete(found: &BucketNames) -> String {
+    match found.unanswered.is_empty() {
+        true => "the members are changing".into(),
+        false => {
+            format!("{} did not answer", text::join(found.unanswered.iter().map(|(node, _)| node)))
+        }
+    }
 }
 
 /// Every property with its value, in the order of [`BucketChange::PROPERTIES`].

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynkv_admin::{Survey, problems};
+use dynkv_admin::{Survey, problems, usage};
 use dynkv_proto::{BucketQuorum, Quorum};
 use dynkv_ring::{Change, PartitionId, Position};
 use dynkv_sim::{
@@ -174,5 +174,59 @@ fn region_has_no_lag_before_it_has_its_copies() {
         regions::until_placed(&world).await;
         sleep(Duration::from_secs(3)).await;
         assert!(has_lag(&world) && !is_copying().await);
+    });
+}
+
+/// Node 0 misses the only put of each bucket. Node 2 has the hints for it, and hangs.
+#[test]
+fn replica_that_is_behind_hides_no_bucket() {
+    simulate(async {
+        let (mut world, limit) = (World::new(1, 3), Duration::from_secs(5));
+        world.create_cluster(8, 3, 0).await;
+        let client = world.client(limit).await;
+        let ip = |node: usize| world.hosts[node].address.ip();
+        for (from, to) in [(0, 1), (1, 0), (0, 2), (2, 0)] {
+            world.network.cut(ip(from), ip(to));
+        }
+        for node in [0, 1] {
+            world.network.cut(world.latest_client_ip(), ip(node));
+        }
+        sleep(Duration::from_secs(10)).await;
+        let buckets = Vec::from_iter((0..8).map(|number| format!("b{number}")));
+        for bucket in &buckets {
+            client.put(bucket, "k", "v").pw(2).await.unwrap();
+        }
+        world.set_paused(2, true);
+        world.network.slow_down(ip(1), Duration::from_millis(20));
+        let operator = world.client(limit).await;
+        let with_empty = [&buckets[..], &["empty".into()]].concat();
+        for asked in [&[], &with_empty[..]] {
+            let names = usage::overview(&operator, asked, limit).await.unwrap().names;
+            assert_eq!((names.complete, Vec::from_iter(names.buckets)), (true, buckets.clone()));
+        }
+        world.set_paused(1, true);
+        assert!(!usage::overview(&operator, &buckets, limit).await.unwrap().names.complete);
+    });
+}
+
+#[test]
+fn client_that_has_missed_a_join_lists_all_buckets() {
+    simulate(async {
+        let (mut world, limit) = (World::new(1, 2), Duration::from_secs(5));
+        world.create_cluster(8, 1, 1).await;
+        let (operator, idle) = (world.client(limit).await, world.client(limit).await);
+        for number in 0..20 {
+            idle.put(format!("b{number}"), "k", "v").await.unwrap();
+        }
+        for host in &world.hosts {
+            world.network.cut(world.latest_client_ip(), host.address.ip());
+        }
+        regions::commit(&operator, [Change::Join(world.member(1))]).await;
+        regions::until_placed(&world).await;
+        sleep(Duration::from_secs(60)).await;
+        world.network.clear();
+        assert_eq!(idle.view().membership().members().count(), 1);
+        let names = idle.list_buckets().await.unwrap();
+        assert_eq!((names.complete, names.buckets.len()), (true, 20));
     });
 }

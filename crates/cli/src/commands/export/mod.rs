@@ -235,8 +235,8 @@ impl Run {
             let found = self.client.list_buckets().timeout(self.timeout(0)).await;
             let found = found.map_err(CliError::of("export"))?;
             if !found.complete {
-                let silent = text::join(found.unanswered.iter().map(|(node, _)| node));
-                self.note(format!("buckets may be missing, because {silent} did not answer (an export of named buckets may be complete)"));
+                let why = super::bucket::why_incomplete(&found);
+                self.note(format!("buckets may be missing, because {why} (an export of named buckets may be complete)"));
             }
             buckets = found.buckets;
         }
