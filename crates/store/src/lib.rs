@@ -256,19 +256,19 @@ pub trait Storage: Send + Sync + 'static {
     /// dropped without having run.
     fn submit(&self, durability: Durability, apply: Apply) -> Result<(), StorageError>;
 
-    /// Like [`submit`](Storage::submit), for an operation that will read `key` in
-    /// [`Space::Records`]. A slow disk then reads the keys of all queued operations side by side.
-    /// Operations keep their order, and see the same data as without this.
+    /// Like [`submit`](Storage::submit), for an operation that will read `keys`. A slow disk then
+    /// reads the keys of all queued operations side by side. Operations keep their order, and see
+    /// the same data as without this.
     ///
     /// # Errors
     /// As [`submit`](Storage::submit).
     fn submit_reading(
         &self,
-        key: &Bytes,
+        keys: &[(Space, Bytes)],
         durability: Durability,
         apply: Apply,
     ) -> Result<(), StorageError> {
-        let _ = key;
+        let _ = keys;
         self.submit(durability, apply)
     }
 

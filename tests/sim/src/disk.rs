@@ -4,8 +4,8 @@
 //! written in order, a crash keeps all synced batches and a random number of those that follow.
 
 use std::{
-    cell::Cell,
-    collections::{BTreeMap, VecDeque},
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     fmt,
     ops::{Bound, ControlFlow},
     sync::Arc,
@@ -55,6 +55,9 @@ struct State {
     speed: Speed,
     /// The time for which each read waits; zero for the usual waits.
     reads_wait: Duration,
+    /// The entries that are not cached, and how many of them transactions have read.
+    cold: RefCell<BTreeSet<(Space, Bytes)>>,
+    cold_reads: Cell<usize>,
     is_in_memory: bool,
 }
 
@@ -162,6 +165,8 @@ impl Disk {
             hangs_since: None,
             speed: Speed::USUAL,
             reads_wait: Duration::ZERO,
+            cold: RefCell::default(),
+            cold_reads: Cell::new(0),
             is_in_memory: false,
         })))
     }
@@ -317,6 +322,15 @@ impl Disk {
     pub fn set_reads_wait(&self, wait: Duration) {
         self.state().reads_wait = wait;
     }
+
+    /// Empties the cache of records and hints. Returns how many of them transactions have had to
+    /// read from the disk since the last call, while all other writes waited.
+    pub fn empty_cache(&self) -> usize {
+        let state = self.state();
+        let is_data = |(space, _): &&(Space, Bytes)| matches!(space, Space::Records | Space::Hints);
+        state.cold.replace(state.current.keys().filter(is_data).cloned().collect());
+        state.cold_reads.take()
+    }
 }
 
 fn apply(map: &mut Map, batch: Overlay) {
@@ -364,6 +378,12 @@ impl State {
         (taken >= STALLED_AFTER).then_some(DiskProblem::Stalled { seconds: taken.as_secs() })
     }
 
+    /// Brings an entry into the cache. Returns whether it was cold.
+    fn warm(&self, space: Space, key: &[u8]) -> bool {
+        let mut cold = self.cold.borrow_mut();
+        !cold.is_empty() && cold.remove(&(space, Bytes::copy_from_slice(key)))
+    }
+
     fn try_read(&self) -> Result<(), StorageError> {
         if self.fails(Operation::Read) { Err(failed("a simulated read error")) } else { Ok(()) }
     }
@@ -386,6 +406,7 @@ fn failed(reason: &str) -> StorageError {
 impl Committed for State {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.try_read()?;
+        self.cold_reads.set(self.cold_reads.get() + usize::from(self.warm(space, key)));
         Ok(self.current.get(&(space, Bytes::copy_from_slice(key))).cloned())
     }
 }
@@ -514,7 +535,9 @@ async fn write_batches(storage: std::sync::Weak<SimStorage>, gate: Gate) {
 
 impl Storage for SimStorage {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.state()?.get(space, key)
+        let state = self.state()?;
+        state.warm(space, key);
+        state.get(space, key)
     }
 
     fn is_in_memory(&self) -> bool {
@@ -569,6 +592,18 @@ impl Storage for SimStorage {
         self.queue.lock().push_back((durability, apply));
         self.queued.notify_one();
         Ok(())
+    }
+
+    fn submit_reading(
+        &self,
+        keys: &[(Space, Bytes)],
+        durability: Durability,
+        apply: Apply,
+    ) -> Result<(), StorageError> {
+        for (space, key) in keys {
+            self.state()?.warm(*space, key);
+        }
+        self.submit(durability, apply)
     }
 
     fn problem(&self) -> Option<DiskProblem> {

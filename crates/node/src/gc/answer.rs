@@ -134,6 +134,8 @@ pub(crate) async fn prepare(
         Ok((round, keys))
     });
     let rounds = rounds.collect::<Result<Vec<_>, Refusal>>()?;
+    let keys = rounds.iter().flat_map(|(_, keys)| keys);
+    core.replica.fetch(Vec::from_iter(keys.map(|key| key.at.clone()))).await;
     vote(core, agreement_durability(), move |core, tx| prepare_within(core, tx, &rounds, &epochs))
         .await
 }

@@ -66,6 +66,7 @@ impl Replica {
         for (_, incoming, _) in &records {
             self.check_space(incoming, Purpose::Repair)?;
         }
+        self.fetch(records.iter().map(|(at, ..)| at.clone()).collect()).await;
         let (sender, merged) = oneshot::channel();
         let replica = self.clone();
         let apply: Apply = Box::new(move |tx| {

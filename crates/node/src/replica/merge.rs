@@ -60,7 +60,7 @@ impl Replica {
                 done(result.map(|()| epoch).map_err(MergeError::from));
             })
         });
-        self.storage.submit_reading(&key.record, durability, apply)
+        self.storage.submit_reading(&[(Space::Records, key.record.clone())], durability, apply)
     }
 
     /// Merges `incoming` into the record of `key`, and waits until that is written. Returns the

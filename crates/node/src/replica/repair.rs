@@ -190,7 +190,7 @@ impl Replica {
         record: Bytes,
         done: impl FnOnce(Result<Option<Bytes>, MergeError>) + Send + 'static,
     ) -> Result<(), StorageError> {
-        let replica = self.clone();
+        let (replica, keys) = (self.clone(), [(Space::Records, record.clone())]);
         let apply: Apply = Box::new(move |tx| match work(tx) {
             Ok((state, change)) => Box::new(move |outcome| {
                 match &outcome {
@@ -211,7 +211,7 @@ impl Replica {
                 Box::new(move |_| done(Err(error)))
             }
         });
-        self.storage.submit(Durability::Later, apply)
+        self.storage.submit_reading(&keys, Durability::Later, apply)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     env::Env,
     metrics::Metrics,
     planted::{self, Bug},
-    record::{Key, Record},
+    record::{Key, Record, RecordAt},
     replica::{
         actor::Actors,
         crowded::{Crowded, Joins},
@@ -109,6 +109,23 @@ impl Replica {
         self.metrics.reads_elsewhere.inc();
         let replica = self.clone();
         read_apart(&*self.storage, ReadFor::Request, move || read(&replica)).await?
+    }
+
+    /// Brings records and their index entries into the store's cache, if reads may wait. A
+    /// transaction that reads many records would otherwise delay all writes behind it.
+    pub(crate) async fn fetch(self: &Arc<Self>, records: Vec<RecordAt>) {
+        if records.is_empty() || !self.storage.reads_may_wait() {
+            return;
+        }
+        let replica = self.clone();
+        let read = move || {
+            for at in records {
+                drop(replica.storage.get(Space::Records, &at.record));
+                drop(replica.trees.committed_summary(&at));
+            }
+        };
+        // The transaction meets each error again.
+        drop(read_apart(&*self.storage, ReadFor::Background, read).await);
     }
 
     /// The record of `key`.

@@ -28,7 +28,7 @@ use crate::{
         simpler_rules,
         sizes::{OverQuota, Weight},
         store::Replica,
-        write_copy::StoredChange,
+        write_copy::{StoredChange, keys_of_copy},
         write_error::WriteError,
     },
     storage::{Apply, Done, Durability, Purpose, StorageError, Transaction},
@@ -116,7 +116,7 @@ impl Replica {
         }
         let (version_sender, version) = oneshot::channel();
         let (written_sender, written) = oneshot::channel();
-        let (replica, at) = (self.clone(), key.at());
+        let (replica, at, keys) = (self.clone(), key.at(), keys_of_copy(&key.record, &place));
         let decided = request.operation.is_once().then(Arc::<AtomicBool>::default);
         let decided_here = decided.clone();
         let apply: Apply = Box::new(move |tx| {
@@ -160,7 +160,7 @@ impl Replica {
                 drop(written_sender.send(result));
             })
         });
-        self.storage.submit_reading(&key.record, durability, apply)?;
+        self.storage.submit_reading(&keys, durability, apply)?;
         Ok(PendingWrite { version, written, decided })
     }
 

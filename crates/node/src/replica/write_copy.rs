@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use crate::{
     record::{Incoming, Key, Place, Record, RecordAt, unreadable},
     replica::{
-        hints::{Hint, HintChange, HintError},
+        hints::{Hint, HintChange, HintError, layout::hint_key},
         records::{NewRecord, RecordChange},
         store::Replica,
     },
@@ -49,6 +49,16 @@ impl StoredCopy {
         let record = self.record.as_ref().filter(|_| *place != Place::Home)?;
         let is_stored = self.hint.as_ref().is_some_and(|hint| hint.record.state == record.state);
         (!is_stored).then(|| record.clone())
+    }
+}
+
+/// The entries of the store that [`Replica::find`] reads.
+pub(super) fn keys_of_copy(record_key: &Bytes, place: &Place) -> Vec<(Space, Bytes)> {
+    match place {
+        Place::Home => vec![(Space::Records, record_key.clone())],
+        Place::Fallback(homes) => {
+            homes.iter().map(|home| (Space::Hints, hint_key(record_key, home))).collect()
+        }
     }
 }
 
@@ -156,7 +166,8 @@ impl Replica {
                 done(result.map_err(HintError::from));
             })
         });
-        self.storage.submit(Durability::Disk, apply)
+        let hint = (Space::Hints, hint_key(&key.record, &target));
+        self.storage.submit_reading(&[hint], Durability::Disk, apply)
     }
 
     /// Merges `incoming` into the hint for `target`, and waits until that is on disk.

@@ -369,7 +369,7 @@ impl Storage for FjallStorage {
 
     fn submit_reading(
         &self,
-        key: &Bytes,
+        keys: &[(Space, Bytes)],
         durability: Durability,
         apply: Apply,
     ) -> Result<(), StorageError> {
@@ -378,11 +378,13 @@ impl Storage for FjallStorage {
         }
         let (fetching, fetched) = Fetch::begin();
         self.queue(Submitted::Write(durability, apply, Some(fetched)))?;
-        let (engine, outlook, key) = (self.engine.clone(), self.outlook.clone(), key.clone());
+        let (engine, outlook, keys) = (self.engine.clone(), self.outlook.clone(), keys.to_vec());
         // This only fills the engine's cache. The operation reads for itself, so it can miss no
         // later change, no failed commit and no damage.
         let fetch = move || {
-            drop(outlook.timed(|| with_engine(&engine, |it| it.get(Space::Records, &key))));
+            for (space, key) in keys {
+                drop(outlook.timed(|| with_engine(&engine, |it| it.get(space, &key))));
+            }
             drop(fetching);
         };
         self.reader.read(ReadFor::Request, Box::new(fetch));

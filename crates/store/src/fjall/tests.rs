@@ -316,7 +316,9 @@ fn fetched_record_hides_no_later_change() {
             }
             Box::new(move |done| sender.send(done.and(before)).unwrap())
         });
-        storage.submit_reading(&key, Durability::Memory, apply).unwrap();
+        storage
+            .submit_reading(&[(Space::Records, key.clone())], Durability::Memory, apply)
+            .unwrap();
     }
     (0..199).for_each(|number| assert_eq!(found.recv().unwrap(), Ok(written(number))));
 }

@@ -1,5 +1,7 @@
 //! Disks that are lost, old, copied, slow or damaged.
 
+use std::time::Duration;
+
 use dynkv_sim::{
     buckets::Bucket,
     disk::{DiskErrors, Operation},
@@ -7,7 +9,9 @@ use dynkv_sim::{
     plan::{Fault, Plan},
     plans,
     workload::Action,
+    world::{World, simulate},
 };
+use tokio::time::sleep;
 
 use crate::{assert_none, assert_some, check, check_each, final_values, plain_key, repeat};
 
@@ -171,4 +175,57 @@ fn mistakes_of_operators_lose_nothing() {
             assert_eq!(scenario(seed), Ok(()), "{name}, seed {seed}");
         }
     }
+}
+
+/// Puts, hints, anti-entropy, a copy over old records and garbage collection meet cold entries.
+#[test]
+fn writing_thread_reads_no_cold_record() {
+    simulate(async {
+        let mut world = World::new(1, 4);
+        world.create_cluster(8, 3, 0).await;
+        let client = world.client(Duration::from_secs(5)).await;
+        let change = Bucket::Plain.change(false, Some(0));
+        let bucket = change.bucket.clone();
+        client.propose(change.to_change(), vec![]).await.unwrap();
+        let keys = || (0..40).map(|number| format!("k{number}"));
+        let put_all = async || {
+            for key in keys() {
+                client.put(&bucket, key, "v").await.unwrap();
+            }
+        };
+        let end_step = async |world: &World, step: &str| {
+            sleep(Duration::from_secs(40)).await;
+            let cold: usize = world.hosts.iter().map(|host| host.disk.empty_cache()).sum();
+            assert_eq!(cold, 0, "{step}");
+        };
+        world.hosts.iter().for_each(|host| host.disk.set_reads_wait(Duration::from_millis(1)));
+        put_all().await;
+        end_step(&world, "new keys").await;
+        let old = world.hosts[1].disk.snapshot();
+        put_all().await;
+        end_step(&world, "replacements").await;
+        (0..3).for_each(|node| world.kill(node));
+        for _ in 0..2 {
+            for key in keys() {
+                client.put(&bucket, key, "v").w(1).await.unwrap();
+            }
+            end_step(&world, "hints").await;
+        }
+        (0..3).for_each(|node| world.start(node));
+        end_step(&world, "deliveries").await;
+        world.kill(1);
+        world.hosts[1].disk.restore(&old);
+        world.hosts[1].disk.empty_cache();
+        world.start(1);
+        end_step(&world, "an old disk").await;
+        for key in keys() {
+            let context = client.get(&bucket, key.clone()).await.unwrap().context;
+            client.delete(&bucket, key).context(&context).await.unwrap();
+        }
+        let dropped = |world: &World| world.counters()["tombstones_dropped"];
+        for _ in 0..10 {
+            end_step(&world, "deletes").await;
+        }
+        assert_eq!(dropped(&world), 3 * 40);
+    });
 }
