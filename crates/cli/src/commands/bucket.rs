@@ -246,7 +246,8 @@ impl List {
                 check_complete(&names)?;
             } else if !names.complete && usage.why_partial().is_none() {
                 output::note(
-                    "warning: too few replicas answer to tell that a bucket has no keys; see `dyn status`",
+                    "warning: a bucket with `?` may have keys on nodes that do not answer, or are \
+                     still counting them: see `dyn status`, then repeat",
                 );
             }
             Ok(if names.complete { Exit::Ok } else { Exit::Unknown })
