@@ -156,6 +156,27 @@ fn window_ends_once_and_the_next_begins_empty() {
     }
 }
 
+/// The counter ends at 10,000, which lies between the bounds of the time.
+#[test]
+fn counter_without_the_old_expiry_answers_without_the_old_amounts() {
+    for (earliest_ms, latest_ms, expiry, expected) in [
+        (9_998, 9_999, MapExpiry::Kept, 6),
+        (9_999, 10_000, MapExpiry::Kept, 1),
+        (9_999, 10_000, MapExpiry::Sliding(10_000), 6),
+        // A clock that is far ahead does not end a counter early.
+        (5_000, 9_000_000, MapExpiry::Kept, 6),
+    ] {
+        let mut state = State::default();
+        add(&mut state, Actor(1, 0), ("x", 5), (MapExpiry::Sliding(10_000), 0));
+        let mut change = Change::new(ChangeId::new(0, 0), Delivery::Once).increment("x", 1);
+        let mut facts = Facts::at(earliest_ms);
+        (change.expiry, change.counts, facts.merged) = (expiry, true, Merged::Majority);
+        facts.now = Some(Now { earliest_ms, latest_ms });
+        let receipt = state.write(&Operation::Change(change), &facts, Actor(1, 0)).unwrap();
+        assert_eq!(receipt.quantities, [("x".into(), Some(expected))], "{latest_ms} {expiry:?}");
+    }
+}
+
 #[test]
 fn extreme_amounts_take_further_tallies() {
     let mut state = State::default();

@@ -10,6 +10,7 @@ use crate::{
     write::{
         expired::{self, unexpired},
         lives,
+        map_expiry::counted_at_ms,
         map_limits::{self, Size},
         tallies::{OwnDots, check_reset},
     },
@@ -123,7 +124,7 @@ pub(super) fn apply(
     let receipt = Receipt {
         effect: if is_known { Effect::Repeated } else { Effect::Change },
         dot: Some(dot),
-        quantities: quantities(&state, now_ms, counted, is_known)?,
+        quantities: quantities(&state, counted_at_ms(expires_ms, now), counted, is_known)?,
         tallies: size.counted_tallies(),
         tallies_max: size.tallies_max(facts),
         ..Receipt::default()

@@ -7,6 +7,9 @@ use dynkv_vclock::CausalContext;
 
 use crate::{Actor, FOREVER_MS, Now, State, Version};
 
+/// Bounds of the time that are further apart come from a wrong clock, not from a slow network.
+const DOUBT_MS_MAX: u64 = 1000;
+
 /// What a change says about the lifetime of its map. Times are milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -61,4 +64,15 @@ impl MapExpiry {
 /// Whether an element is alive on all clocks. Otherwise a new element must not share its expiry.
 pub(super) fn is_open(version: &Version, now: Now) -> bool {
     !version.is_expired(now.latest_ms)
+}
+
+/// The time at which the answer to a change counts, if its new elements have this expiry.
+///
+/// Elements that are no longer [open](is_open) pass on no expiry, so a lasting counter may have
+/// begun. Its first answer must leave them out, or its writer would never give it a lifetime.
+pub(super) fn counted_at_ms(expires_ms: Option<u64>, now: Now) -> u64 {
+    match expires_ms {
+        Some(_) => now.earliest_ms,
+        None => now.latest_ms.min(now.earliest_ms.saturating_add(DOUBT_MS_MAX)),
+    }
 }
