@@ -24,7 +24,7 @@ use super::{
 impl Findings {
     /// A verdict without an `objection` is a yes, which a `flaw` refutes. A no must have a flaw,
     /// unless the experiment `is_inconclusive`.
-    fn compare(
+    pub(super) fn compare(
         &mut self,
         verdict: &str,
         objection: Option<String>,
@@ -57,6 +57,7 @@ pub(super) async fn run(case: &Case) -> Findings {
         findings.compare("slow export", objection, flaw, false);
         stage.world.hosts.iter().for_each(|host| host.disk.set_reads_wait(Duration::ZERO));
     }
+    let former_disks = stage.keep_former_disks().await;
     stage.begin_move().await;
     let (operator, stopped) = (stage.operator.clone(), stage.stopped());
     let (removable, restartable) = tokio::join!(
@@ -89,11 +90,12 @@ pub(super) async fn run(case: &Case) -> Findings {
     stage.check_gets(&mut findings).await;
 
     let mut failures = BTreeMap::new();
-    for region in BTreeSet::from([case.region_of(0), case.region_of(3)]) {
+    for region in case.regions() {
         failures.insert(region, stage.failed_request(region).await);
     }
     if case.quorum.is_regional() {
-        let living = (0..stage.world.hosts.len()).filter(|node| stage.world.is_up(*node));
+        let is_living = |node: &usize| stage.up().contains(&stage.world.hosts[*node].id);
+        let living = (0..stage.world.hosts.len()).filter(is_living);
         let failure = living.map(|node| case.region_of(node)).find_map(|it| failures[&it].clone());
         let mut problems = Box::pin(problems::report(&operator)).await.problems.into_iter();
         // A dead region is one problem, which lists the quorums that still work.
@@ -108,6 +110,9 @@ pub(super) async fn run(case: &Case) -> Findings {
         findings.compare("diag", problem.map(|it| it.text), failure, is_blurred(&stage));
     }
     let failure = failures.into_values().flatten().next();
+    if case.returns.is_some() {
+        Box::pin(stage.check_return(former_disks, &mut findings)).await;
+    }
     let wait = stage.waits_after_wiping().await.then(|| "a partition waits".to_owned());
     let of_restart = failure.clone().or(wait.clone().filter(|_| case.layout == Layout::Memory));
     let is_moving = !case.layout.is_settled();
@@ -117,14 +122,14 @@ pub(super) async fn run(case: &Case) -> Findings {
 }
 
 /// The objection of a verdict, and the flaw that the experiment has found.
-type Pair = (Option<String>, Option<String>);
+pub(super) type Pair = (Option<String>, Option<String>);
 
 fn lack(write: Option<&Write>) -> Option<String> {
     write.map(|Write { bucket, key, .. }| format!("it lacks {bucket}/{key}"))
 }
 
 impl Stage<'_> {
-    async fn backup(&self) -> Pair {
+    pub(super) async fn backup(&self) -> Pair {
         let (client, up) = (&self.operator, self.up());
         let before = client.holdings(&up, TIMEOUT).await;
         let mut missing =
@@ -138,7 +143,7 @@ impl Stage<'_> {
         (objection, lack(missing.pop()))
     }
 
-    async fn export(&self) -> Pair {
+    pub(super) async fn export(&self) -> Pair {
         let mut keys = Keys::new(&self.operator, BUCKET, Options::new(TIMEOUT));
         let (mut found, mut objection) = (BTreeSet::new(), None);
         while let Some(step) = keys.next().await {
@@ -154,7 +159,7 @@ impl Stage<'_> {
         (objection, flaw)
     }
 
-    async fn bucket_list(&self) -> Pair {
+    pub(super) async fn bucket_list(&self) -> Pair {
         let overview = usage::overview(&self.operator, &[], TIMEOUT).await;
         let names = overview.expect("a node answers").names;
         let missing = self.writes.iter().find(|it| !names.buckets.contains(&it.bucket));

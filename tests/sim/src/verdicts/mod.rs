@@ -2,17 +2,20 @@
 //!
 //! A [`Case`] cuts some nodes off, often in the middle of a move. A client writes all that these
 //! nodes accept by themselves, and then they stop. The real code of backups, exports, bucket lists,
-//! plans, `removable` and `diag` judges the rest. The experiment refutes a wrong yes by a missing
-//! write or a failed request, and a wrong no by their absence. It shares no rule with that code.
+//! plans, `removable` and `diag` judges the rest, and again when the nodes [`Return`] on other
+//! disks. The experiment refutes a wrong yes by a missing write or a failed request, and a wrong no
+//! by their absence. It shares no rule with that code.
 
 pub(crate) mod audit;
 mod checks;
+mod returns;
 mod stage;
 
 use clap::Args;
 use dynkv_proto::Quorum;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
+pub use self::returns::Return;
 use crate::{
     batch::{cores, in_parallel},
     report::Coverage,
@@ -48,10 +51,21 @@ pub enum Layout {
     Refilling,
     /// A second region joins, and n rises from 3 to 6.
     AddingRegion,
+    /// Three hosts with two nodes each have n = 5. Two hosts join after the nodes have stopped.
+    Spreading,
+    /// A third node joins, and n rises from 1 to 2. It is cut off when it has its partitions, and
+    /// the move ends without it.
+    Doubling,
+    /// Two hosts have joined one that has two nodes, and n has risen from 1 to 3. All nodes restart
+    /// after some have stopped.
+    Grown,
+    /// Two regions have removed each other, and the link is back. Only the first one is judged.
+    Split,
 }
 
 impl Layout {
-    const ALL: [Layout; 13] = {
+    /// All layouts.
+    pub const ALL: [Layout; 17] = {
         use Layout::*;
         [
             Six,
@@ -67,6 +81,10 @@ impl Layout {
             Replacing,
             Refilling,
             AddingRegion,
+            Spreading,
+            Doubling,
+            Grown,
+            Split,
         ]
     };
 
@@ -75,23 +93,27 @@ impl Layout {
         match self {
             Layout::Six | Layout::Shared => (6, 6, 3),
             Layout::Memory | Layout::Leaving => (5, 5, 3),
-            Layout::Regions => (6, 6, 6),
+            Layout::Regions | Layout::Split => (6, 6, 6),
             Layout::SmallRegion | Layout::Falling => (5, 5, 5),
             Layout::Growing => (5, 3, 3),
             Layout::Rising => (3, 1, 1),
             Layout::Joining | Layout::Replacing => (5, 4, 3),
             Layout::Refilling => (4, 4, 3),
             Layout::AddingRegion => (6, 3, 3),
+            Layout::Spreading => (8, 6, 5),
+            Layout::Doubling => (3, 2, 1),
+            Layout::Grown => (4, 2, 1),
         }
     }
 
     fn has_regions(self) -> bool {
-        matches!(self, Layout::Regions | Layout::SmallRegion | Layout::AddingRegion)
+        matches!(self, Layout::Regions | Layout::SmallRegion | Layout::AddingRegion | Layout::Split)
     }
 
     /// Whether all members are up, and nothing moves.
     fn is_settled(self) -> bool {
-        matches!(self, Layout::Six | Layout::Shared | Layout::Regions | Layout::SmallRegion)
+        use Layout::{Grown, Regions, Shared, Six, SmallRegion, Split};
+        matches!(self, Six | Shared | Regions | SmallRegion | Grown | Split)
     }
 
     /// The node that is killed when the move begins.
@@ -121,6 +143,8 @@ pub struct Case {
     pub cut_at_ms: u64,
     /// The indexes of the nodes that are cut off and stopped.
     pub stopped: Vec<usize>,
+    /// The disks on which they start again.
+    pub returns: Option<Return>,
 }
 
 /// The result of a [`Case`].
@@ -144,6 +168,7 @@ impl Case {
             has_slow_reads: false,
             cut_at_ms: 2_000,
             stopped,
+            returns: None,
         }
     }
 
@@ -156,7 +181,9 @@ impl Case {
         let mut up = Vec::from_iter((0..layout.sizes().0).filter(|it| layout.dead() != Some(*it)));
         let stopped = match (layout, random.random_range(0..4)) {
             (Layout::Growing, 0 | 1) => vec![0, 1, 2],
-            (Layout::Shared, 0 | 1) => vec![0, 3],
+            (Layout::Shared, 0 | 1) | (Layout::Spreading, _) => vec![0, 3],
+            (Layout::Doubling, _) => vec![2],
+            (Layout::Split, _) => vec![random.random_range(0..3)],
             (_, 0) if layout.has_regions() => {
                 up.chunks(3).nth(random.random_range(0..2)).unwrap_or_default().into()
             }
@@ -164,10 +191,13 @@ impl Case {
                 (0..=kind % 2).map(|_| up.remove(random.random_range(0..up.len()))).collect()
             }
         };
+        let mut returns = vec![None, Some(Return::Empty), Some(Return::Restored)];
+        returns.extend(layout.is_settled().then_some(Some(Return::Old)));
         Case {
             has_defaults: quorum == Quorum::None || random.random_bool(0.3),
             has_slow_reads: random.random_bool(0.2),
             cut_at_ms: random.random_range(1_500..12_000),
+            returns: returns[random.random_range(0..returns.len())],
             ..Case::new(seed, layout, quorum, &stopped)
         }
     }

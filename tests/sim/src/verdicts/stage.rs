@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::{Case, Layout};
 use crate::{
     copies::Copies,
-    regions::{commit, set_n},
+    regions::{commit, set_n, until_placed},
     world::World,
 };
 
@@ -81,6 +81,12 @@ impl Case {
     pub(super) fn region_of(&self, node: usize) -> Option<&'static str> {
         self.layout.has_regions().then_some(if node < 3 { "east" } else { "west" })
     }
+
+    /// The regions whose clients are judged.
+    pub(super) fn regions(&self) -> BTreeSet<Option<&'static str>> {
+        let last = if self.layout == Layout::Split { 0 } else { 3 };
+        BTreeSet::from([self.region_of(0), self.region_of(last)])
+    }
 }
 
 impl Stage<'_> {
@@ -89,8 +95,8 @@ impl Stage<'_> {
         let (nodes, founders, n) = case.layout.sizes();
         let mut world = World::new(case.seed, nodes as u8);
         match case.layout {
-            Layout::Shared => world.machines = 3,
-            Layout::Growing => world.machines = 1,
+            Layout::Shared | Layout::Spreading => world.machines = 3,
+            Layout::Growing | Layout::Grown => world.machines = 1,
             Layout::Memory => world.hosts.iter().for_each(|host| host.disk.set_in_memory()),
             _ => world.zones = nodes,
         }
@@ -119,8 +125,78 @@ impl Stage<'_> {
                 writes.push(Write { bucket, key, partition, is_hidden: false, is_at_home: true });
             }
         }
-        let copies = Copies::new(&world, nodes, operator.view().ring().clone());
-        Stage { case, operator_at: world.latest_client_ip(), world, operator, copies, writes }
+        let judged = if case.layout == Layout::Split { 3 } else { nodes };
+        let copies = Copies::new(&world, judged, operator.view().ring().clone());
+        let operator_at = world.latest_client_ip();
+        let mut stage = Stage { case, operator_at, world, operator, copies, writes };
+        match case.layout {
+            Layout::Grown => stage.move_to_the_end(Some(3)).await,
+            Layout::Split => stage.split().await,
+            _ => {}
+        }
+        stage
+    }
+
+    fn ip(&self, node: usize) -> IpAddr {
+        self.world.hosts[node].address.ip()
+    }
+
+    fn cut(&self, one: &[IpAddr], other: &[IpAddr]) {
+        for (one, other) in one.iter().flat_map(|one| other.iter().map(move |other| (one, other))) {
+            self.world.network.cut(*one, *other);
+            self.world.network.cut(*other, *one);
+        }
+    }
+
+    /// Cuts the links between the nodes of the case and all other nodes.
+    pub(super) fn cut_stopped_nodes(&self) {
+        let (own, others) = self.sides();
+        self.cut(&own, &others);
+    }
+
+    /// The addresses of the nodes of the case, and those of all other nodes.
+    fn sides(&self) -> (Vec<IpAddr>, Vec<IpAddr>) {
+        let own = Vec::from_iter(self.case.stopped.iter().map(|node| self.ip(*node)));
+        (0..self.world.hosts.len()).map(|node| self.ip(node)).partition(|ip| own.contains(ip))
+    }
+
+    /// The joins of all spare nodes, each on a host of its own.
+    fn joins(&self) -> impl Iterator<Item = Change> {
+        let (nodes, founders, _) = self.case.layout.sizes();
+        let new = |node: usize| self.world.member(node).with_host(format!("new{node}"));
+        (founders..nodes).map(move |node| Change::Join(new(node)))
+    }
+
+    /// Lets the spare nodes join, sets `n`, and waits until the running nodes have moved all data.
+    async fn move_to_the_end(&self, n: Option<u8>) {
+        commit(&self.operator, self.joins().chain(n.map(set_n))).await;
+        sleep(3 * SETTLE).await;
+    }
+
+    /// Lets each region remove the other during a cut. The operator stays in the first one.
+    async fn split(&mut self) {
+        let rival = self.world.client(TIMEOUT).await;
+        let east = [self.ip(0), self.ip(1), self.ip(2), self.operator_at];
+        let west = [self.ip(3), self.ip(4), self.ip(5), self.world.latest_client_ip()];
+        self.cut(&east, &west);
+        sleep(2 * SETTLE).await;
+        for (operator, others) in [(&self.operator, 3..6), (&rival, 0..3)] {
+            let removals = others.map(|node| Change::Remove(self.world.hosts[node].id));
+            commit(operator, [set_n(3)].into_iter().chain(removals)).await;
+        }
+        sleep(2 * SETTLE).await;
+        until_placed(&self.world).await;
+        self.world.network.clear();
+        sleep(SETTLE).await;
+    }
+
+    /// Lets only the partitions of the third node move. Then cuts that node off, and moves the rest.
+    async fn double_without_the_new_node(&self) {
+        self.cut(&[self.ip(0)], &[self.ip(1)]);
+        self.move_to_the_end(Some(2)).await;
+        self.world.network.clear();
+        self.cut_stopped_nodes();
+        sleep(3 * SETTLE).await;
     }
 
     /// Writes keys that no cache has yet, and slows down the reads of their replicas.
@@ -140,8 +216,14 @@ impl Stage<'_> {
 
     /// Begins a slow move, and waits until the time of the cut.
     pub(super) async fn begin_move(&mut self) {
+        match self.case.layout {
+            Layout::Doubling => return self.double_without_the_new_node().await,
+            Layout::Spreading | Layout::Grown | Layout::Split => return,
+            _ => {}
+        }
+        let joins = Vec::from_iter(self.joins()).into_iter();
         let Stage { case, world, operator, .. } = self;
-        let (nodes, founders, _) = case.layout.sizes();
+        let nodes = case.layout.sizes().0;
         case.layout.dead().into_iter().for_each(|node| world.kill(node));
         if case.layout == Layout::Refilling {
             world.kill(nodes - 1);
@@ -153,7 +235,6 @@ impl Stage<'_> {
             operator.limit_transfers(node, Some(VALUE_BYTES as u64)).await.expect("the node runs");
         }
         let new = |node: usize| world.member(node).with_host(format!("new{node}"));
-        let joins = (founders..nodes).map(|node| Change::Join(new(node)));
         let changes = match case.layout {
             Layout::Rising | Layout::AddingRegion => joins.chain([set_n(nodes as u8)]).collect(),
             Layout::Falling => vec![set_n(3)],
@@ -171,18 +252,20 @@ impl Stage<'_> {
 
     /// Cuts the nodes of the case off, writes all that they accept by themselves, and stops them.
     pub(super) async fn write_apart_and_stop(&mut self) {
-        let (case, apart) = (self.case, self.world.client(TIMEOUT).await);
-        let ip = |node: usize| self.world.hosts[node].address.ip();
-        let others = (0..self.world.hosts.len()).filter(|node| !case.stopped.contains(node));
-        for other in others.map(ip).chain([self.operator_at]) {
-            for own in case.stopped.iter().copied().map(ip).chain([self.world.latest_client_ip()]) {
-                self.world.network.cut(own, other);
-                self.world.network.cut(other, own);
-            }
+        let case = self.case;
+        let mut seeds = self.world.addresses();
+        if case.layout == Layout::Split {
+            seeds.truncate(3);
         }
+        let apart = self.world.client_of(seeds, TIMEOUT).await;
+        let (mut own, mut others) = self.sides();
+        own.push(self.world.latest_client_ip());
+        others.push(self.operator_at);
+        self.cut(&own, &others);
         sleep(SETTLE).await;
         let mut puts = Vec::new();
-        let regions = BTreeSet::from([None, case.region_of(0), case.region_of(3)]);
+        let mut regions = case.regions();
+        regions.insert(None);
         for (bucket, region) in regions.into_iter().map(|it| (BUCKET, it)).chain([(LATE, None)]) {
             for partition in partitions() {
                 let key = key_in(&apart, bucket, region.unwrap_or("anywhere"), partition);
@@ -198,7 +281,21 @@ impl Stage<'_> {
         case.stopped.iter().for_each(|node| self.world.kill(*node));
         apart.close().await;
         self.world.network.clear();
+        if case.layout == Layout::Spreading {
+            self.move_to_the_end(None).await;
+        }
+        if case.layout == Layout::Grown {
+            self.restart_all().await;
+        }
         self.operator.refresh().await.expect("a node answers");
+    }
+
+    /// Cuts the power of all running nodes, and starts them again.
+    async fn restart_all(&mut self) {
+        let nodes = Vec::from_iter((0..self.world.hosts.len()).filter(|it| self.world.is_up(*it)));
+        nodes.iter().for_each(|node| self.world.crash(*node));
+        nodes.iter().for_each(|node| self.world.start(*node));
+        sleep(SETTLE).await;
     }
 
     pub(super) fn stopped(&self) -> Vec<NodeId> {
@@ -230,6 +327,7 @@ impl Stage<'_> {
     pub(super) async fn waits_after_wiping(&mut self) -> bool {
         let in_memory = self.case.layout.dead().filter(|_| self.case.layout == Layout::Memory);
         for node in self.case.stopped.iter().copied().chain(in_memory) {
+            self.world.kill(node);
             self.world.hosts[node].disk.wipe();
             self.world.start(node);
         }

@@ -8,7 +8,7 @@ use dynkv_ring::{Change, PartitionId, Position};
 use dynkv_sim::{
     copies::Copies,
     regions::{self, EAST, ROUND_TRIP, WEST},
-    verdicts::{Case, Layout},
+    verdicts::{Case, Layout, Return},
     world::{World, simulate},
 };
 use tokio::time::{sleep, timeout};
@@ -105,7 +105,52 @@ fn slow_disks_hide_no_key() {
 
 #[test]
 fn verdicts_hold_in_each_layout() {
-    (0..13).for_each(|layout| check(|seed| Case::draw(13 * seed + layout), &[]));
+    let count = Layout::ALL.len() as u64;
+    (0..count).for_each(|layout| check(|seed| Case::draw(count * seed + layout), &[]));
+}
+
+fn returning(layout: Layout, stopped: &[usize], disk: Return) -> impl Fn(u64) -> Case {
+    move |seed| Case { returns: Some(disk), ..Case::new(seed, layout, Quorum::None, stopped) }
+}
+
+#[test]
+fn empty_disks_hold_nothing() {
+    let expected = ["backup apart no", "backup after the admission no"];
+    check(returning(Layout::Six, &[0, 1, 2], Return::Empty), &expected);
+}
+
+#[test]
+fn restored_and_old_disks_hold_no_later_write() {
+    check(returning(Layout::Six, &[0, 1], Return::Restored), &["backup apart no"]);
+    check(returning(Layout::Six, &[0, 1], Return::Old), &["backup apart no"]);
+}
+
+#[test]
+fn one_empty_disk_keeps_no_backup_from_being_complete() {
+    let expected = ["backup apart yes", "bucket list apart yes", "backup after the admission yes"];
+    check(returning(Layout::Six, &[0], Return::Empty), &expected);
+}
+
+#[test]
+fn empty_disk_does_not_end_its_side_of_a_split() {
+    check(returning(Layout::Split, &[0], Return::Empty), &["backup after the admission yes"]);
+}
+
+#[test]
+fn host_that_has_written_alone_is_missed_after_the_move() {
+    let expected = ["backup no", "export no", "bucket list no"];
+    check(|seed| Case::new(seed, Layout::Spreading, Quorum::None, &[0, 3]), &expected);
+}
+
+#[test]
+fn node_that_has_missed_the_end_of_a_rise_is_missed() {
+    check(|seed| Case::new(seed, Layout::Doubling, Quorum::None, &[2]), &["backup no"]);
+}
+
+#[test]
+fn grown_cluster_can_spare_its_first_host() {
+    let expected = ["backup yes", "export yes", "bucket list yes"];
+    check(|seed| Case::new(seed, Layout::Grown, Quorum::None, &[0, 1]), &expected);
 }
 
 #[test]
