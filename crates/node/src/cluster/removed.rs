@@ -67,20 +67,24 @@ impl Cluster {
 
     /// Takes the side of the whole `history` of `sender`. Returns `false` instead if its new
     /// removals may come from a removed side: if it has a new entry of a removed node, and the
-    /// sender has not been a member since before that removal.
+    /// sender cannot vouch for that. A sender can if it has been a member since before that removal,
+    /// and its history has not removed it. A member that starts on an empty disk may have taken
+    /// any history, so that of a split is refused from every sender.
     pub(crate) fn take_removals(&self, history: &History, sender: NodeId) -> bool {
         let view = self.view();
         let taken = &mut self.removed.lock().taken;
-        if Removals::fold(history).nodes().is_subset(&taken.nodes()) {
+        let theirs = Removals::fold(history);
+        if theirs.nodes().is_subset(&taken.nodes()) {
             return true;
         }
-        let is_member =
-            view.membership.member(&sender).is_some() && taken.time_of(&sender).is_none();
+        let is_member = view.membership.member(&sender).is_some()
+            && taken.time_of(&sender).is_none()
+            && theirs.time_of(&sender).is_none();
         let joined = view.history.entries().find(|it| is_join_of(it, sender)).map(Entry::time);
         let new = history.entries().filter(|it| !view.history.contains(it));
         let first_removal = new.filter_map(|it| taken.time_of(&it.issuer())).min();
         let is_taken = first_removal.is_none()
-            || is_member && joined < first_removal
+            || is_member && joined < first_removal && Split::check(&view.history, history).is_ok()
             || planted::is(Bug::SplitSidesMerged);
         if is_taken {
             taken.add(history);

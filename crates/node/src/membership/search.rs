@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::{Class, Connection, Expect};
-use dynkv_proto::{Frame, NodeInfo, View as ViewRequest, ViewReply, kinds};
+use dynkv_proto::{Frame, NodeInfo, Removals, View as ViewRequest, ViewReply, kinds};
 use dynkv_ring::History;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{cluster::View, core::Core, membership::service::MembershipChanges};
 
@@ -132,6 +132,10 @@ impl MembershipChanges {
         }
         if let Some(history) = history {
             let history = History::from_bytes(&history).map_err(|error| error.to_string())?;
+            if Removals::fold(&history).time_of(&me.id).is_some() {
+                // After a split, another seed may be on the side that still has this node.
+                sleep(SEED_TIMEOUT).await;
+            }
             if history.founding().is_some() {
                 let learned = self.learn_founding(id, history, nodes).await;
                 learned.map_err(|failure| failure.message)?;
