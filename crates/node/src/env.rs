@@ -2,6 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use tokio::time::Instant;
+
 /// By how many milliseconds the clocks of two hosts may differ. Beyond that, one of them is wrong.
 pub(crate) const CLOCK_ERROR_MS_MAX: u64 = 60_000;
 
@@ -16,6 +18,7 @@ pub(crate) type ClusterTime = dynkv_state::Now;
 pub struct Env {
     wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
     random: Box<dyn Fn() -> u64 + Send + Sync>,
+    uptime_ms: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
 impl Env {
@@ -24,12 +27,29 @@ impl Env {
         wall_ms: impl Fn() -> u64 + Send + Sync + 'static,
         random: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Env {
-        Env { wall_ms: Box::new(wall_ms), random: Box::new(random) }
+        let start = Instant::now();
+        let uptime_ms = Box::new(move || start.elapsed().as_millis() as u64);
+        Env { wall_ms: Box::new(wall_ms), random: Box::new(random), uptime_ms }
     }
 
     /// The host's clock and a generator seeded by the operating system.
     pub fn system() -> Env {
-        Env::new(system_ms, rand::random::<u64>)
+        let env = Env::new(system_ms, rand::random::<u64>);
+        #[cfg(target_os = "linux")]
+        let env = env.with_uptime(boot_ms);
+        env
+    }
+
+    /// Replaces the clock of [`uptime_ms`](Env::uptime_ms).
+    #[cfg(any(target_os = "linux", test))]
+    pub(crate) fn with_uptime(self, uptime_ms: impl Fn() -> u64 + Send + Sync + 'static) -> Env {
+        Env { uptime_ms: Box::new(uptime_ms), ..self }
+    }
+
+    /// Milliseconds since a fixed moment, by a clock that never jumps. Unlike tokio's clock, it
+    /// goes on while a Linux machine is suspended.
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        (self.uptime_ms)()
     }
 
     /// Milliseconds since 1970, by the host's clock.
@@ -59,4 +79,10 @@ impl Env {
 fn system_ms() -> u64 {
     // A clock before 1970 reads as 1970. Hybrid timestamps still increase.
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |elapsed| elapsed.as_millis() as u64)
+}
+
+#[cfg(target_os = "linux")]
+fn boot_ms() -> u64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    time.tv_sec as u64 * 1000 + time.tv_nsec as u64 / 1_000_000
 }

@@ -271,6 +271,7 @@ async fn converse(
         let frame = Frame::new(&GossipRequest { wall_ms: core.env.wall_ms() }, message);
         core.metrics.gossip_sent(frame.wire_len());
         let asked = tokio::time::Instant::now();
+        let asked_ms = core.env.uptime_ms();
         let answer = match over {
             Some(connection) => connection.call(Class::Background, frame, CALL_TIMEOUT).await?,
             None => core.peers.call(other, Class::Background, frame, CALL_TIMEOUT).await?,
@@ -279,7 +280,7 @@ async fn converse(
         core.peers.note_lag(other, asked.elapsed());
         // Only answers are samples: a request may have waited for any time.
         let clocks = &core.peers.clocks;
-        clocks.sample(other, wall_ms, asked, &clocks.machines(&core.cluster));
+        clocks.sample(other, wall_ms, asked_ms, &clocks.machines(&core.cluster));
         if answer.body.is_empty() {
             break;
         }

@@ -43,7 +43,7 @@ use crate::{
 /// speak in the name of a node that is started after it.
 pub(super) struct Tasks {
     core: Arc<Core>,
-    handles: [JoinHandle<()>; 30],
+    handles: [JoinHandle<()>; 31],
 }
 
 impl Drop for Tasks {
@@ -96,7 +96,13 @@ fn load_core(
     let trees = Arc::new(Trees::load(storage.clone(), metrics.clone())?);
     trees.follow(&configurations, &cluster.view());
     Ok(Arc::new(Core {
-        peers: Peers::new(endpoint.clone(), cluster.clone(), gossip.clone(), metrics.clone()),
+        peers: Peers::new(
+            endpoint.clone(),
+            cluster.clone(),
+            gossip.clone(),
+            metrics.clone(),
+            env.clone(),
+        ),
         replica: Replica::new(
             storage,
             hints,

@@ -9,26 +9,24 @@ use std::{
 
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::{
     cluster::Cluster,
-    env::{CLOCK_ERROR_MS_MAX, ClusterTime},
+    env::{CLOCK_ERROR_MS_MAX, ClusterTime, Env},
     notify::ChangeListener,
     planted::{self, Bug},
 };
 
 /// The clocks of the other machines, as last heard.
-#[derive(Debug)]
 pub(crate) struct Clocks {
-    /// Samples refer to this instant, so that a jump of this node's wall clock leaves them valid.
-    start: Instant,
+    /// Samples age with its uptime, so that they outlast a suspend and a jump of the wall clock.
+    env: Arc<Env>,
     samples: Mutex<Samples>,
     /// Valid until the members or their addresses change.
     machines: Mutex<Option<(ChangeListener, Arc<Machines>)>>,
 }
 
-/// Bounds of what the other clocks showed at [`Clocks::start`], in milliseconds since 1970.
+/// Bounds of what the other clocks showed at an uptime of zero, in milliseconds since 1970.
 #[derive(Debug, Default)]
 struct Samples {
     of_machine: BTreeMap<Machine, (u64, u64)>,
@@ -96,13 +94,11 @@ fn shared_part(address: &str) -> Option<&str> {
     (!matches!(host, "127.0.0.1" | "[::1]" | "localhost")).then_some(host)
 }
 
-impl Default for Clocks {
-    fn default() -> Clocks {
-        Clocks { start: Instant::now(), samples: Mutex::default(), machines: Mutex::default() }
-    }
-}
-
 impl Clocks {
+    pub(crate) fn new(env: Arc<Env>) -> Clocks {
+        Clocks { env, samples: Mutex::default(), machines: Mutex::default() }
+    }
+
     /// The present machines of the members.
     pub(crate) fn machines(&self, cluster: &Cluster) -> Arc<Machines> {
         let mut known = self.machines.lock();
@@ -111,14 +107,16 @@ impl Clocks {
         known.get_or_insert_with(find).1.clone()
     }
 
-    /// Notes that the clock of `node` showed `their_ms` between `asked` and now. Keeps only the
-    /// clocks of other machines with members: a seed can lead to this very node.
-    pub(crate) fn sample(&self, node: NodeId, their_ms: u64, asked: Instant, machines: &Machines) {
-        let at_start = |at: Instant| their_ms.saturating_sub(self.since_start_ms(at));
+    /// Notes that the clock of `node` showed `their_ms` between the uptime `asked_ms` and now.
+    /// Keeps only the clocks of other machines with members: a seed can lead to this very node.
+    pub(crate) fn sample(&self, node: NodeId, their_ms: u64, asked_ms: u64, machines: &Machines) {
+        let at_start = |uptime_ms: u64| their_ms.saturating_sub(uptime_ms);
         let others = &machines.others;
         let samples = &mut *self.samples.lock();
         if let Some(machine) = machines.of_member.get(&node) {
-            samples.of_machine.insert(machine.clone(), (at_start(Instant::now()), at_start(asked)));
+            samples
+                .of_machine
+                .insert(machine.clone(), (at_start(self.env.uptime_ms()), at_start(asked_ms)));
         }
         // Both are sorted, so one pass suffices.
         let mut rest = others.iter().peekable();
@@ -136,7 +134,7 @@ impl Clocks {
     /// The medians of this machine's clock and the others. `None` if there are others, and none of
     /// them was heard.
     pub(crate) fn now(&self, own_ms: u64) -> Option<ClusterTime> {
-        let passed_ms = self.since_start_ms(Instant::now());
+        let passed_ms = self.env.uptime_ms();
         // The element at `rank` if the own clock were sorted in.
         let ranked = |sorted: &[u64], rank: usize| {
             let at = |index: usize| Some(sorted.get(index)?.saturating_add(passed_ms));
@@ -154,7 +152,7 @@ impl Clocks {
     /// The latest time that more than half of all machines have reached. Unlike the median, it
     /// counts the machines that were not heard. `None` if these are half or more.
     pub(crate) fn passed_for_majority_ms(&self, own_ms: u64) -> Option<u64> {
-        let passed_ms = self.since_start_ms(Instant::now());
+        let passed_ms = self.env.uptime_ms();
         let samples = self.samples.lock();
         if samples.earliest.is_empty() {
             return samples.is_only_machine.then_some(own_ms);
@@ -172,14 +170,10 @@ impl Clocks {
         bounds.chain(earliest).chain(latest).for_each(|ms| *ms = ms.saturating_sub(lost_ms));
     }
 
-    fn since_start_ms(&self, at: Instant) -> u64 {
-        (at - self.start).as_millis() as u64
-    }
-
     /// By how many milliseconds this clock is ahead of those of most other machines (negative:
     /// behind), if it differs from them by more than [`CLOCK_ERROR_MS_MAX`].
     pub(crate) fn error_ms(&self, own_ms: u64) -> Option<i64> {
-        let own_ms = own_ms.saturating_sub(self.since_start_ms(Instant::now()));
+        let own_ms = own_ms.saturating_sub(self.env.uptime_ms());
         let samples = self.samples.lock();
         let others = samples.earliest.len();
         // More than half of the others are at most, and at least, this far.
@@ -194,6 +188,8 @@ impl Clocks {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
     use super::*;
 
     const NOW: u64 = 10_000_000_000;
@@ -209,11 +205,15 @@ mod tests {
         Machines::new(id(0), &members.collect::<Vec<_>>())
     }
 
+    fn unheard() -> Clocks {
+        Clocks::new(Arc::new(Env::fixed(NOW)))
+    }
+
     /// The clocks of a node that has heard these other machines.
     fn heard(others_ms: &[u64]) -> Clocks {
-        let (clocks, machines) = (Clocks::default(), machines(&[("", ""); 5]));
+        let (clocks, machines) = (unheard(), machines(&[("", ""); 5]));
         for (number, their_ms) in others_ms.iter().enumerate() {
-            clocks.sample(id(number + 1), *their_ms, Instant::now(), &machines);
+            clocks.sample(id(number + 1), *their_ms, clocks.env.uptime_ms(), &machines);
         }
         clocks
     }
@@ -233,14 +233,32 @@ mod tests {
             }
         }
         // A slow answer widens the bounds, and samples age with the monotonic clock.
-        let (clocks, asked) = (Clocks::default(), Instant::now());
+        let clocks = unheard();
         tokio::time::advance(std::time::Duration::from_secs(2)).await;
         for node in [1, 2] {
-            clocks.sample(id(node), NOW, asked, &machines(&[("", ""); 3]));
+            clocks.sample(id(node), NOW, 0, &machines(&[("", ""); 3]));
         }
         tokio::time::advance(std::time::Duration::from_secs(1)).await;
         let expected = ClusterTime { earliest_ms: NOW + 1000, latest_ms: NOW + 3000 };
         assert_eq!(clocks.now(0), Some(expected));
+    }
+
+    #[test]
+    fn samples_age_during_a_suspend() {
+        const SLEEP_MS: u64 = 8 * 3_600_000;
+        let uptime_ms = Arc::new(AtomicU64::new(5));
+        let clock = uptime_ms.clone();
+        let env = Env::fixed(NOW).with_uptime(move || clock.load(Ordering::Relaxed));
+        let clocks = Clocks::new(Arc::new(env));
+        for node in [1, 2] {
+            clocks.sample(id(node), NOW, 5, &machines(&[("", ""); 3]));
+        }
+        uptime_ms.fetch_add(SLEEP_MS, Ordering::Relaxed);
+        let now_ms = NOW + SLEEP_MS;
+        assert_eq!(
+            clocks.now(now_ms),
+            Some(ClusterTime { earliest_ms: now_ms, latest_ms: now_ms })
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -255,9 +273,9 @@ mod tests {
     async fn each_machine_has_one_vote() {
         // The votes of other machines after all members, this node included, were heard.
         let votes = |members: &[(&'static str, &str)]| {
-            let clocks = Clocks::default();
+            let clocks = unheard();
             for number in 0..members.len() {
-                clocks.sample(id(number), NOW, Instant::now(), &machines(members));
+                clocks.sample(id(number), NOW, clocks.env.uptime_ms(), &machines(members));
             }
             assert!(clocks.now(NOW).is_some());
             clocks.samples.lock().earliest.len()
@@ -266,10 +284,10 @@ mod tests {
         assert_eq!(votes(&[("x", "a:1"), ("x", "b:1"), ("", "b:2")]), 0);
         assert_eq!(votes(&[("x", "a:1"), ("y", "a:2")]), 1);
         assert_eq!(votes(&[("", "127.0.0.1:1"), ("", "127.0.0.1:2"), ("", "")]), 2);
-        let clocks = Clocks::default();
+        let clocks = unheard();
         for own in [0, 1] {
             let machines = machines(&[("", "a:1"), ("", "a:2"), ("", "b:1")]);
-            clocks.sample(id(own), NOW, Instant::now(), &machines);
+            clocks.sample(id(own), NOW, clocks.env.uptime_ms(), &machines);
         }
         assert_eq!(clocks.now(NOW), None);
     }

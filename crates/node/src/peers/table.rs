@@ -17,6 +17,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     cluster::{Cluster, NotServing},
+    env::Env,
     metrics::Metrics,
     notify::ChangeNotifier,
     peers::{
@@ -95,6 +96,7 @@ impl Peers {
         cluster: Arc<Cluster>,
         gossip: Arc<GossipState>,
         metrics: Arc<Metrics>,
+        env: Arc<Env>,
     ) -> Peers {
         Peers {
             endpoint,
@@ -107,7 +109,7 @@ impl Peers {
             closed: AtomicBool::new(false),
             trouble: Notify::new(),
             came_up: ChangeNotifier::default(),
-            clocks: Clocks::default(),
+            clocks: Clocks::new(env),
         }
     }
 
