@@ -69,6 +69,8 @@ bugs! {
     DuplicatesUnreported,
     /// A replica with an empty disk counts as proof that a key does not exist.
     EmptyDiskProvesAbsence,
+    /// A fallback stands in for a home replica that is merely slow.
+    FallbackForSlowReplica,
     /// If a partition moves away from a replica during a read, its answer still counts.
     LateReadCounts,
     /// A map never counts as busy, so it fills up with ids while a member is down.

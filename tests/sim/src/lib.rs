@@ -66,7 +66,7 @@ pub mod plan;
 pub mod plan_file;
 pub mod plans;
 pub mod planted;
-mod reads;
+pub mod reads;
 pub mod regions;
 pub mod replicas;
 pub mod report;

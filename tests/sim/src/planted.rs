@@ -266,6 +266,9 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::ReadLeavesWithHint => Some(crate::data::replaced_leader_lets_one_writer_win),
         Bug::NoSealOnReads => Some(crate::seals::sealed_replica_serves_no_read),
         Bug::WriteReadsCache => Some(crate::reads::disk_loses_cached_records),
+        Bug::FallbackForSlowReplica => {
+            Some(|seed| crate::reads::slow_replicas_hide_no_write(seed, Duration::from_secs(1)))
+        }
         Bug::LateReadCounts => Some(crate::reads::partitions_move_during_reads),
         Bug::GenerationsMixed => Some(operators::restore_is_partial),
         Bug::RefilledDespiteHints | Bug::RefilledWithoutSpreading => {

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use dynkv_node::storage::Space;
-use dynkv_proto::FailureCode;
+use dynkv_proto::{BucketDeleteWins, FailureCode};
 use dynkv_ring::Change;
+use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 use crate::{
     checker::Violation,
+    disk::Speed,
     keepers::ensure,
     regions::commit,
     world::{World, simulate},
@@ -109,5 +111,43 @@ pub(crate) fn partitions_move_during_reads(seed: u64) -> Result<(), Violation> {
             ensure(!read.is_ok_and(|it| it.is_absent()), "a get returns the latest write")?;
         }
         Ok(())
+    })
+}
+
+/// Half of the reads of six hosts take `wait`, and two hosts are slow to store writes. No get
+/// returns a session after its logout, and no hint counts for a write.
+///
+/// # Errors
+/// A get misses an acknowledged write, or a request fails.
+pub fn slow_replicas_hide_no_write(seed: u64, wait: Duration) -> Result<(), Violation> {
+    simulate(async {
+        let mut world = World::new(seed, 6);
+        world.create_cluster(16, 3, 0).await;
+        let client = world.client(Duration::from_secs(5)).await;
+        let change = BucketDeleteWins::new("b", true).to_change();
+        client.propose(change, Vec::new()).await.expect("no faults");
+        sleep(Duration::from_secs(5)).await;
+        world.hosts.iter().for_each(|host| host.disk.set_reads_wait(wait));
+        for host in &world.hosts[..2] {
+            host.disk.set_speed(Speed { commit: wait / 4, ..Speed::USUAL });
+        }
+        let session = async |number: u32| {
+            let key = format!("k{number}");
+            sleep(wait / 2 * number).await;
+            let login = client.put("b", key.clone(), "v").await;
+            ensure(login.is_ok(), "a put waits for slow replicas")?;
+            let read = client.get("b", key.clone()).await;
+            ensure(
+                read.as_ref().is_ok_and(|it| !it.is_absent()),
+                "a get returns the latest write",
+            )?;
+            let context = read.expect("just checked").context;
+            let logout = client.delete("b", key.clone()).context(&context).await;
+            ensure(logout.is_ok(), "a delete waits for slow replicas")?;
+            let read = client.get("b", key).await;
+            ensure(read.is_ok_and(|it| it.is_absent()), "a get returns the latest write")
+        };
+        try_join_all((0..100).map(session)).await?;
+        ensure(world.counters()["puts_sloppy"] == 0, "no fallback stands in for a slow replica")
     })
 }

@@ -41,8 +41,16 @@ impl Read<'_> {
             return self.verdict_of_all_writes();
         }
         let verdict = self.quorum.verdict();
-        if verdict != Verdict::Met || self.has_found_value() {
+        if verdict != Verdict::Met {
             return verdict;
+        }
+        let gives_up_proof =
+            || self.context.demand.proof_until.is_some_and(|at| Instant::now() >= at);
+        if let Some(verdict) = self.verdict_of_slow_homes().filter(|_| !gives_up_proof()) {
+            return verdict;
+        }
+        if self.has_found_value() {
+            return Verdict::Met;
         }
         let waits = losses::waits(&self.context.view, &self.context.members);
         if self.is_proven_absent(waits) {
@@ -50,8 +58,9 @@ impl Read<'_> {
         }
         let may_learn = self.quorum.outstanding().next().is_some() && self.unasked.is_empty();
         // A put goes on without the proof, unless its write could get lost with the new disks.
-        let gives_up = |at: Instant| Instant::now() >= at || !may_learn && self.unasked.is_empty();
-        match self.context.demand.proof_until.is_some_and(gives_up) && !waits {
+        let is_hopeless =
+            self.context.demand.proof_until.is_some() && !may_learn && self.unasked.is_empty();
+        match (gives_up_proof() || is_hopeless) && !waits {
             true => Verdict::Met,
             false if may_learn => Verdict::Waiting,
             false => Verdict::Missed,
@@ -72,7 +81,7 @@ impl Read<'_> {
     }
 
     /// An expired value does not count, because a replica that has not answered may have a touch.
-    fn has_found_value(&self) -> bool {
+    pub(super) fn has_found_value(&self) -> bool {
         let state = &self.merged.state;
         // The usual case needs no clock.
         let is_witnessed = self.witnesses() >= self.need.replicas.into();
@@ -95,11 +104,11 @@ impl Read<'_> {
         homes.iter().all(has_had_its_say) && (witnesses > 0 || !self.needs_witness())
     }
 
-    fn is_down(&self, home: &NodeId) -> bool {
+    pub(super) fn is_down(&self, home: &NodeId) -> bool {
         let (peers, context) = (&self.core.peers, self.context);
-        // Another node coordinates only if the single replica was silent. The failure of one node
-        // must not delay a request any further.
-        let is_single = context.members.homes.len() == 1;
+        // Another node coordinates only if the single replica has not answered. The failure of one
+        // node must not delay a put any further, and a put loses nothing by a wrong "absent".
+        let is_single = context.members.homes.len() == 1 && context.demand.proof_until.is_some();
         self.out_of_service.contains(home)
             || context.view.membership.departure(home).is_some()
             || *home != self.core.cluster.me.id && (is_single || peers.is_down(*home))

@@ -30,6 +30,7 @@ mod request;
 mod retry;
 mod scope;
 mod send;
+mod stand_in;
 mod touch;
 mod trace;
 mod write;

@@ -23,13 +23,14 @@ use crate::{
         promises::PromiseRound,
         quorum::{Contact, Need, Quorum, Verdict},
         request::{Context, FOLLOW_PAUSE, failure, fallbacks},
+        stand_in::{FALLBACK_DELAY, LOOK_PERIOD},
     },
     core::Core,
     peers::PeerError,
     placement::losses,
     planted::{self, Bug},
     record::{Incoming, Key, Place},
-    storage::{ReadFor, StorageError},
+    storage::StorageError,
 };
 
 /// Another replica is asked after this multiple of the slowest home replica's usual latency, within
@@ -40,13 +41,6 @@ const HEDGE_MAX: Duration = Duration::from_millis(500);
 
 /// Another replica is asked after this time at the latest, if the first one answers nothing else.
 const SILENT_AFTER: Duration = Duration::from_millis(70);
-
-/// A fallback replaces a late home replica only so much later. It seldom holds the key, so a read
-/// of one fallback and one replica that is far behind would be stale.
-const FALLBACK_DELAY: Duration = Duration::from_millis(70);
-
-/// How often a read that waits only for witnesses looks whether they are down by now.
-const LOOK_PERIOD: Duration = Duration::from_millis(40);
 
 /// Why a read did not meet its quorum.
 pub(super) enum Missed {
@@ -118,6 +112,7 @@ pub(super) struct Read<'a> {
     /// Whether a fallback held a state.
     pub(super) from_fallback: bool,
     answers: Answers<'a>,
+    pub(super) begun: Instant,
     /// Whether another thread reads this node's record, and no other node was asked yet.
     awaits_own: bool,
     pub(super) errors: Vec<String>,
@@ -169,6 +164,7 @@ impl<'a> Read<'a> {
             fallbacks: None,
             from_fallback: false,
             answers: Answers::new(),
+            begun: Instant::now(),
             awaits_own: false,
             errors: Vec::new(),
             held: BTreeMap::new(),
@@ -188,9 +184,10 @@ impl<'a> Read<'a> {
         let own = Contact { node: me, slot, durable: false };
         read.quorum.asked(own);
         if core.replica.get_may_wait(key, None) {
-            core.metrics.reads_elsewhere.inc();
-            read.awaits_own = place == Place::Home && round.is_none();
-            read.read_own_elsewhere(own, place, epoch);
+            match core.replica.check_reads_end() {
+                Ok(()) => read.read_own_elsewhere(own, place, epoch),
+                Err(error) => read.failed(own, error.to_string()),
+            }
         } else {
             let answered = read.read_own(&place);
             context.trace.add(me, || match (&answered, &read.merged.own) {
@@ -255,18 +252,15 @@ impl<'a> Read<'a> {
     /// Lets another thread read this node's copy. The answer arrives like that of a replica.
     fn read_own_elsewhere(&mut self, own: Contact, place: Place, epoch: u64) {
         let (core, conflict) = (self.core, self.conflict);
+        self.awaits_own = place == Place::Home && self.round.is_none();
         let partition = self.key.partition.0;
         let marks = core.replica.stamp(self.key).1;
         let (sender, receiver) = oneshot::channel();
         let (replica, key) = (core.replica.clone(), self.key.clone());
-        core.replica.storage.read_elsewhere(
-            ReadFor::Request,
-            Box::new(move || {
-                let read = replica.get(&key, &place, conflict);
-                // Fails if the request is over.
-                let _ = sender.send(read);
-            }),
-        );
+        core.replica.get_elsewhere(move || {
+            // Fails if the request is over.
+            let _ = sender.send(replica.get(&key, &place, conflict));
+        });
         let answer = async move {
             let read = receiver.await.unwrap_or(Err(StorageError::Closed));
             let answered = read.map_err(|error| error.to_string().into()).map(|copy| {
@@ -281,7 +275,7 @@ impl<'a> Read<'a> {
     }
 
     /// Asks one more home replica, or a fallback in place of one that has failed. If `late` is set,
-    /// also in place of one that has not answered yet. `false`: no node is left to ask.
+    /// also in place of one that is silent or hangs. `false`: no node is left to ask.
     fn ask_next(&mut self, late: bool) -> bool {
         if let Some(home) = self.unasked.pop() {
             self.ask(Contact { node: home, slot: home, durable: false });
@@ -361,7 +355,8 @@ impl<'a> Read<'a> {
             // Boxed, so that the future of a plain get stays small.
             Box::pin(self.ask_after_own()).await;
         }
-        let (begun, late) = (Instant::now(), self.hedge_after());
+        let begun = self.begun;
+        let late = self.hedge_after();
         let (late_at, mut hedge_at) = (begun + late, begun + late.min(SILENT_AFTER));
         let (fallbacks_at, mut may_hedge) = (hedge_at + FALLBACK_DELAY, true);
         loop {
@@ -405,6 +400,11 @@ impl<'a> Read<'a> {
                     if lacks_witnesses {
                         continue;
                     }
+                    let may_stand_in = self.need.homes < self.need.replicas;
+                    if may_stand_in && self.awaits_slow_home() && self.unasked.is_empty() {
+                        hedge_at = Instant::now() + LOOK_PERIOD;
+                        continue;
+                    }
                     let earliest = match self.unasked.is_empty() {
                         true => fallbacks_at.max(late_at),
                         false if self.awaits_silent_node() => begun,
@@ -424,7 +424,7 @@ impl<'a> Read<'a> {
         }
     }
 
-    /// Whether the quorum is met, but cannot prove that the key is absent.
+    /// Whether the quorum is met, but the read needs further home replicas.
     fn lacks_witnesses(&self) -> bool {
         self.context.demand.all_writes.is_none()
             && self.quorum.got().replicas >= self.need.replicas
@@ -533,10 +533,13 @@ impl<'a> Read<'a> {
         }
         let lack = match self.context.demand.all_writes {
             Some(_) => Some("too few home replicas answer to see all writes"),
-            None if self.without_data.is_empty() && self.lacks_witnesses() => {
+            None if !self.without_data.is_empty() || !self.lacks_witnesses() => None,
+            None if self.has_found_value() => {
+                Some("home replicas are slow, and may have a later value than the other nodes")
+            }
+            None => {
                 Some("no value was found, but too few home replicas answer to call the key absent")
             }
-            None => None,
         };
         if let Some(lack) = lack {
             let me = self.core.cluster.me.id;

@@ -35,6 +35,7 @@ use crate::{
         quorum::{Contact, Need, Quorum, Verdict, is_same_epoch},
         request::{Context, fallbacks, share_host, unknown, wait_for_next_members},
         send::NewVersion,
+        stand_in::{LOOK_PERIOD, is_silent_or_hangs},
     },
     core::Core,
     metrics::RequestOutcome,
@@ -45,14 +46,18 @@ use crate::{
     storage::{Durability, StorageError},
 };
 
-/// A fallback replaces a home replica that has not answered after this multiple of the slowest home
-/// replica's usual latency, within the bounds below.
+/// A home replica is late after this multiple of the slowest home replica's usual latency, within
+/// the bounds below. A fallback replaces a late one if it is silent or hangs.
 const LATE_FACTOR: u32 = 4;
 const LATE_MIN: Duration = Duration::from_millis(100);
 const LATE_MAX: Duration = Duration::from_secs(1);
 
 /// A home replica has this much more time for each byte of the state.
 const LATE_PER_BYTE: Duration = Duration::from_nanos(500);
+
+/// A home replica also counts as hanging when a write has only this much time left, or half of its
+/// time. A fallback can then still save the write.
+const FALLBACK_TIME: Duration = Duration::from_millis(250);
 
 /// The timeout of hints that are placed after the answer to the client.
 const HINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -228,6 +233,7 @@ struct Replication<'a> {
     /// Home replicas whose slots this node has tried to fill itself.
     tried_here: Vec<NodeId>,
     errors: Vec<String>,
+    has_asked_sync: bool,
     answered: bool,
 }
 
@@ -266,6 +272,7 @@ impl<'a> Replication<'a> {
             fallbacks: None,
             tried_here: own.into_iter().collect(),
             errors: Vec::new(),
+            has_asked_sync: false,
             answered: false,
         };
         if let Some(slot) = own {
@@ -423,31 +430,36 @@ impl<'a> Replication<'a> {
         self.acks.push(kept.boxed());
     }
 
-    /// Waits until the quorum is met or missed, or the deadline has passed. Replaces late home
-    /// replicas.
+    /// Waits until the quorum is met or missed, or the deadline has passed. Replaces home replicas
+    /// that are silent or hang.
     async fn until_decided(&mut self) -> Need {
-        let late_at =
-            Instant::now() + late_after(self.core, self.context, self.version.stamped.state.len());
-        let mut late = false;
         let (core, context, key) = (self.core, self.context, self.key);
+        let begun = Instant::now();
+        let late_at = begun + late_after(core, context, self.version.stamped.state.len());
+        let mut is_late = false;
         // Boxed, so that the task of a plain put stays small.
         let cut_off = context.is_once.then(|| Box::pin(once::until_cut_off(core, context, key)));
         let mut cut_off = OptionFuture::from(cut_off);
         // One timer is enough: `late_at` comes before the deadline.
-        let mut timer = pin!(tokio::time::sleep_until(late_at));
-        while self.quorum.verdict() == Verdict::Waiting || !late && self.awaits_other_host() {
+        let mut timer = pin!(tokio::time::sleep_until(late_at.min(begun + LOOK_PERIOD)));
+        while self.quorum.verdict() == Verdict::Waiting || !is_late && self.awaits_other_host() {
             tokio::select! {
                 biased;
                 Some(ack) = self.acks.next() => self.take(ack),
                 Some(()) = &mut cut_off => break,
                 () = &mut timer => {
-                    if late {
+                    let now = Instant::now();
+                    if now >= context.deadline {
                         break;
                     }
-                    late = true;
-                    timer.as_mut().reset(context.deadline);
-                    if self.quorum.verdict() == Verdict::Waiting {
-                        self.replace_late();
+                    is_late = now >= late_at;
+                    let next = if is_late { context.deadline } else { late_at };
+                    timer.as_mut().reset(next.min(now + LOOK_PERIOD));
+                    // Also before they are late, so that their silence is known by then.
+                    let gone = self.silent_or_hanging(begun);
+                    if is_late && self.quorum.verdict() == Verdict::Waiting {
+                        self.sync_elsewhere();
+                        gone.into_iter().for_each(|home| self.replace_late(home));
                     }
                 }
             }
@@ -468,26 +480,41 @@ impl<'a> Replication<'a> {
             && self.quorum.outstanding().any(|contact| !has_copy(contact.node))
     }
 
-    fn replace_late(&mut self) {
-        // The own disk may hang. A replica that has the version in memory can be the durable one.
+    /// The own disk may hang. A replica that has the version in memory can be the durable one.
+    fn sync_elsewhere(&mut self) {
+        if self.has_asked_sync || self.quorum.got().durable >= self.need.durable {
+            return;
+        }
         let in_memory = self.quorum.answers().find(|contact| !contact.durable).copied();
-        if let Some(contact) = in_memory.filter(|_| self.quorum.got().durable < self.need.durable) {
+        if let Some(contact) = in_memory {
+            self.has_asked_sync = true;
             self.ask(Contact { durable: true, ..contact }, self.context.time_left());
         }
-        for &home in self.context.members.homes.iter() {
-            let late =
-                !self.quorum.is_filled(&home) && self.quorum.candidate_for(&home) == Some(home);
-            // This node's own copy needs no fallback: no other node would be faster.
-            //
-            // If no fallback is left, a coordinator that is a home replica waits until `home` fails
-            // before it keeps the hint. Such a hint does not count, so it would only add load now.
-            if late
-                && home != self.core.cluster.me.id
-                && !self.ask_fallback(home)
-                && self.place != Place::Home
-            {
-                self.keep_here(home);
-            }
+    }
+
+    /// The home replicas for which a fallback may stand in, and none does yet. This node's own copy
+    /// needs no fallback, because no other node would be faster.
+    fn silent_or_hanging(&self, begun: Instant) -> Vec<NodeId> {
+        let Replication { core, context, quorum, .. } = self;
+        let waited = begun.elapsed();
+        let travel = core.peers.travel_time(context.members.homes.iter().copied());
+        let transfer = LATE_PER_BYTE * self.version.stamped.state.len() as u32;
+        let is_last_chance = context.time_left() <= waited.min(FALLBACK_TIME + travel + transfer);
+        let is_awaited = |home: &NodeId| {
+            *home != core.cluster.me.id
+                && !quorum.is_filled(home)
+                && quorum.candidate_for(home) == Some(*home)
+        };
+        let awaited = context.members.homes.iter().copied().filter(is_awaited);
+        awaited.filter(|home| is_last_chance || is_silent_or_hangs(core, *home, waited)).collect()
+    }
+
+    fn replace_late(&mut self, home: NodeId) {
+        // If no fallback is left, a coordinator that is a home replica waits until `home` fails
+        // before it keeps the hint. Such a hint does not count, so it would only add load now.
+        if !self.ask_fallback(home) && self.place != Place::Home && !self.tried_here.contains(&home)
+        {
+            self.keep_here(home);
         }
     }
 

@@ -37,6 +37,7 @@ impl Peers {
     pub(super) fn answered(&self, peer: &Peer, at: Instant) {
         let at = self.gossip.time_of(at);
         peer.answered_us.store(at.as_micros() as u64, Ordering::Relaxed);
+        peer.is_silent.store(false, Ordering::Relaxed);
         if peer.failing.load(Ordering::Relaxed) {
             peer.failing.store(false, Ordering::Relaxed);
             self.gossip.call_succeeded(peer.id, at);

@@ -10,6 +10,7 @@ pub(crate) mod gossip;
 mod health;
 mod lag;
 mod peer;
+mod silence;
 mod table;
 
 pub(crate) use self::{

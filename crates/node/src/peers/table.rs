@@ -148,6 +148,8 @@ impl Peers {
                 down_since: Mutex::new(None),
                 answered_us: AtomicU64::new(0),
                 failing: AtomicBool::new(false),
+                is_silent: AtomicBool::new(false),
+                is_probed: AtomicBool::new(false),
                 suspected: AtomicBool::new(false),
                 up: AtomicBool::new(false),
             })

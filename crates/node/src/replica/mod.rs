@@ -16,6 +16,7 @@ mod follow;
 mod forwards;
 pub(crate) mod garbage;
 mod get;
+mod hanging;
 pub(crate) mod hints;
 mod list;
 mod list_many;
@@ -38,6 +39,7 @@ mod write_copy;
 mod write_error;
 
 pub(crate) use self::{
+    hanging::HANGS_AFTER,
     list::{PAGE_BYTES, Page},
     list_many::{ListPlace, earlier},
     store::Replica,

@@ -17,7 +17,7 @@ use crate::{
     record::{Incoming, Key, Place, Record},
     replica::{Replica, hints::HintError, marks::MergeError, promises::Claim},
     server::answer::{decode, send},
-    storage::{Durability, Purpose, ReadFor, StorageError},
+    storage::{Durability, Purpose, StorageError},
     tasks,
 };
 
@@ -75,10 +75,11 @@ pub(super) fn replica_get(core: &Arc<Core>, frame: Frame, responder: Responder) 
     if !may_wait {
         return send(responder, read_replica(&core, request, true));
     }
-    core.metrics.reads_elsewhere.inc();
-    let storage = core.replica.storage.clone();
-    let read = move || send(responder, read_replica(&core, request, true));
-    storage.read_elsewhere(ReadFor::Request, Box::new(read));
+    if let Err(error) = core.replica.check_reads_end() {
+        return send::<Failure>(responder, Err(storage_failure(&core, &error)));
+    }
+    let replica = core.replica.clone();
+    replica.get_elsewhere(move || send(responder, read_replica(&core, request, true)));
 }
 
 /// Makes the promises in `stamp`, which another node has made, unless this node has.

@@ -36,10 +36,6 @@ async fn fetch(probe: &Probe, (bucket, key): &(&str, String)) -> Judged<Fetched>
     if probe.row.quorum == Quorum::None && matches!(probe.row.layout, Layout::Near | Layout::Far) {
         get = get.r(3);
     }
-    // A fallback may stand in for a slow replica. That hides no key, but may hide its last write.
-    if probe.row.fault == Fault::ReadsSlow && *bucket != CATALOG {
-        get = get.pr(2);
-    }
     probe.done("a get", get).await
 }
 

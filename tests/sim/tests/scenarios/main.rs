@@ -30,6 +30,7 @@ mod replay;
 mod seeds;
 mod sick;
 mod sizes;
+mod slow;
 mod upgrade;
 mod verdicts;
 mod watch;
