@@ -6,6 +6,8 @@ use std::time::Duration;
 use dynkv_client::{Client, Error, Fetched, List, Quorum};
 use tokio::task::JoinSet;
 
+use crate::nodes::glance_time;
+
 /// How to read a bucket.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -50,6 +52,8 @@ pub struct Keys {
     key_bytes_max: usize,
     is_listed: bool,
     has_gap: bool,
+    /// Whether the quorums that the cluster had before it grew were considered.
+    has_checked_growth: bool,
     /// The rest of the latest page, and whether enough replicas have listed it.
     unread: VecDeque<Vec<u8>>,
     is_page_complete: bool,
@@ -71,6 +75,7 @@ impl Keys {
             key_bytes_max: usize::MAX,
             is_listed: false,
             has_gap: false,
+            has_checked_growth: false,
             unread: VecDeque::new(),
             is_page_complete: true,
             gets: JoinSet::new(),
@@ -98,6 +103,15 @@ impl Keys {
     }
 
     async fn read(&mut self) -> Option<Step> {
+        // First, because a member that catches up later may hand its writes to listed partitions.
+        if !self.has_checked_growth {
+            let limit = glance_time(&self.client);
+            let answer = Box::pin(self.client.rules_out_former_quorums(&self.bucket, limit)).await;
+            self.has_checked_growth = true;
+            if let Some(why) = answer.objection() {
+                return Some(Step::Gap(format!("keys may be missing: {why}")));
+            }
+        }
         loop {
             self.begin_gets();
             if self.is_listed && self.gets.is_empty() {

@@ -200,9 +200,8 @@ pub async fn ask_status(client: &Client, limit: Duration) -> Vec<NodeStatus> {
 
 /// Asks the nodes that serve according to `rows` which disks hold the partitions.
 pub(crate) async fn holdings(client: &Client, rows: &[NodeStatus]) -> Holdings {
-    let serving = rows.iter().flat_map(|row| &row.answer).filter(|status| status.serving);
-    let serving: Vec<NodeId> = serving.map(|status| status.node.id).collect();
-    Box::pin(client.holdings(&serving, answer_time(client))).await
+    let answering = Vec::from_iter(rows.iter().flat_map(|row| &row.answer).map(|it| it.node.id));
+    Box::pin(client.holdings(&answering, answer_time(client))).await
 }
 
 /// Waits until all nodes that answer know the latest change. Returns those that exceed `limit`.

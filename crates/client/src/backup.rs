@@ -1,6 +1,6 @@
 //! Requests for backups: the buckets that contain keys, and snapshots of nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
@@ -59,6 +59,18 @@ pub struct BucketNames {
     pub complete: bool,
     /// The members that did not answer, with the reasons.
     pub unanswered: Vec<(NodeId, Error)>,
+    /// Why the disks of the other members may lack a bucket.
+    pub objection: Option<String>,
+}
+
+/// What the nodes have said of their disks while they listed their buckets.
+type Reports = BTreeMap<NodeId, Report>;
+
+struct Report {
+    /// The reply after the listing. The node counts as filled only if it was so before, too.
+    reply: HoldingReply,
+    /// Whether it has held the same partitions all the time.
+    is_steady: bool,
 }
 
 impl ListBuckets {
@@ -82,18 +94,20 @@ impl ListBuckets {
         let mut listed = Vec::new();
         loop {
             let (asked, view) = (members(), self.inner.view().digest());
-            let Some((mut names, replies)) = self.clone().ask_members(until).await? else {
+            let Some((mut names, reports)) = self.clone().ask_members(until).await? else {
                 continue;
             };
             names.buckets.extend(earlier);
-            let is_still = |reply: &HoldingReply| reply.is_placed && reply.view == view;
-            if !names.unanswered.is_empty() || replies.values().all(is_still) {
+            let is_still =
+                |it: &Report| it.is_steady && it.reply.is_placed && it.reply.view == view;
+            let knew_members = asked == members();
+            let is_decided = !names.complete || !names.unanswered.is_empty();
+            if knew_members && (is_decided || reports.values().all(is_still)) {
                 return Ok(names);
             }
             // A new holder may have listed before its copy, and the former one after dropping its
             // own. Or this client did not know of the new holder. A second listing finds the keys.
-            combine(&self.inner, &replies, self.timeout).await;
-            names.complete = listed == asked && asked == members();
+            names.complete &= knew_members && listed == asked;
             if names.complete || repetitions == REPETITIONS_MAX {
                 return Ok(names);
             }
@@ -102,7 +116,7 @@ impl ListBuckets {
     }
 
     /// `None` if a change of members has spoiled the answers, and `until` leaves time for new ones.
-    async fn ask_members(self, until: Instant) -> Result<Option<(BucketNames, Replies)>, Error> {
+    async fn ask_members(self, until: Instant) -> Result<Option<(BucketNames, Reports)>, Error> {
         let ListBuckets { inner, timeout } = self;
         let view = inner.view();
         let mut asked = JoinSet::new();
@@ -113,7 +127,7 @@ impl ListBuckets {
             asked.spawn_on(answer, &runtime);
         }
         let mut names = BucketNames::default();
-        let mut replies = Replies::new();
+        let mut reports = Reports::new();
         let mut open: Vec<NodeId> = view.membership().members().map(|it| it.member.id).collect();
         let mut has_news = false;
         loop {
@@ -122,9 +136,9 @@ impl ListBuckets {
                 joined = asked.join_next() => joined,
                 () = until_silent(&inner, &open), if has_news => {
                     has_news = false;
-                    judge(&inner, &mut names, &mut replies, timeout).await;
+                    judge(&inner, &mut names, &mut reports, timeout).await;
                     let has_moved = inner.view().digest() != view.digest()
-                        || replies.values().any(|reply| !reply.is_placed);
+                        || reports.values().any(|it| !it.is_steady || !it.reply.is_placed);
                     if !names.complete && has_moved && Instant::now() < until {
                         return Ok(None);
                     } else if !names.complete {
@@ -143,20 +157,19 @@ impl ListBuckets {
             })?;
             open.retain(|other| *other != node);
             match answer {
-                Ok((buckets, reply)) => {
+                Ok((buckets, report)) => {
                     has_news = true;
-                    replies.insert(node, reply);
+                    reports.insert(node, report);
                     names.buckets.extend(buckets);
                 }
                 Err(error) => names.unanswered.push((node, error)),
             }
         }
         names.unanswered.sort_by_key(|(node, _)| *node);
-        names.complete |= names.unanswered.is_empty();
         if has_news && !names.complete {
-            judge(&inner, &mut names, &mut replies, timeout).await;
+            judge(&inner, &mut names, &mut reports, timeout).await;
         }
-        Ok(Some((names, replies)))
+        Ok(Some((names, reports)))
     }
 }
 
@@ -212,38 +225,47 @@ async fn until_silent(inner: &Arc<Inner>, nodes: &[NodeId]) {
 async fn judge(
     inner: &Arc<Inner>,
     names: &mut BucketNames,
-    replies: &mut Replies,
+    reports: &mut Reports,
     timeout: Option<Duration>,
 ) {
-    let listed: BTreeSet<NodeId> = replies.keys().copied().collect();
+    let listed: BTreeSet<NodeId> = reports.keys().copied().collect();
     for repetition in 0..=REPETITIONS_MAX {
-        let holdings = combine(inner, replies, timeout).await;
+        // If all members have listed, it does not matter which partitions each has held.
+        let has_all = inner.view().membership().members().all(|it| listed.contains(&it.member.id));
+        let proofs = reports.iter().filter(|(_, report)| has_all || report.is_steady);
+        let replies: Replies = proofs.map(|(node, report)| (*node, report.reply.clone())).collect();
+        let holdings = combine(inner, &replies, timeout).await;
         let answer = holdings.has_all_writes(&holdings.buckets(), &listed);
         if !matches!(answer, dynkv_proto::Answer::Unknown(_)) || repetition == REPETITIONS_MAX {
-            names.complete = answer.objection().is_none();
+            names.objection = answer.objection();
+            names.complete = names.objection.is_none();
             return;
         }
         sleep(PAUSE).await;
         let asked = Vec::from_iter(listed.iter().map(|node| held_buckets(inner, *node, timeout)));
         for (node, answer) in listed.iter().zip(join_all(asked).await) {
-            let Ok((buckets, reply)) = answer else { return };
+            let Ok((buckets, report)) = answer else { return };
             names.buckets.extend(buckets);
-            replies.insert(*node, reply);
+            reports.insert(*node, report);
         }
     }
 }
 
-/// The buckets of one node, and the partitions that it has held for as long as it listed them.
+/// The buckets of one node, and the state of its disk meanwhile.
 async fn held_buckets(
     inner: &Arc<Inner>,
     node: NodeId,
     timeout: Option<Duration>,
-) -> Result<(BTreeSet<String>, HoldingReply), Error> {
-    let before = reply_of(inner, node, deadline(inner, timeout)).await?;
+) -> Result<(BTreeSet<String>, Report), Error> {
+    let mut before = reply_of(inner, node, deadline(inner, timeout)).await?;
     let names = buckets_of(inner, node, timeout).await?;
-    let after = reply_of(inner, node, deadline(inner, timeout)).await?;
-    // The default reply proves nothing.
-    Ok((names, if after == before { after } else { HoldingReply::default() }))
+    let mut reply = reply_of(inner, node, deadline(inner, timeout)).await?;
+    // That is news of other nodes.
+    before.laggards.clone_from(&reply.laggards);
+    let is_steady = reply == before;
+    reply.is_serving &= before.is_serving;
+    reply.is_refilling |= before.is_refilling;
+    Ok((names, Report { reply, is_steady }))
 }
 
 /// The buckets of which one node stores keys.

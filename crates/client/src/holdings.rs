@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynkv_proto::{FailureCode, Holding, HoldingReply, Holdings, Redundancy, Status, Transfers};
+use dynkv_proto::{
+    Answer, FailureCode, FormerQuorums, Holding, HoldingReply, Holdings, Redundancy, Status,
+    Transfers,
+};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -29,22 +32,48 @@ impl Client {
     /// of the result take its silence into account.
     pub async fn holdings(&self, nodes: &[NodeId], timeout: Duration) -> Holdings {
         let inner = &self.inner;
-        let (mut nodes, mut repetitions) = (nodes.to_vec(), 0);
+        let mut nodes = nodes.to_vec();
+        let mut repetitions = 0;
         loop {
             let until = deadline(inner, Some(timeout));
             let asked = Vec::from_iter(nodes.iter().map(|node| reply_of(inner, *node, until)));
             let answers = nodes.iter().copied().zip(join_all(asked).await);
             let replies: Replies =
                 answers.filter_map(|(node, it)| Some((node, it.ok()?))).collect();
-            nodes = replies.iter().filter(|(_, it)| it.is_serving).map(|(node, _)| *node).collect();
+            nodes = replies.keys().copied().collect();
+            let usable = replies.iter().filter(|(_, reply)| reply.has_usable_disk());
+            let usable = Vec::from_iter(usable.map(|(node, _)| *node));
             let holdings = complete(inner, replies, Some(timeout)).await;
-            let agree = nodes.iter().all(|node| holdings.reply(node).is_some());
+            let agree = usable.iter().all(|node| holdings.has_report_of(node));
             if agree && !holdings.is_changing() || repetitions == REPETITIONS_MAX {
                 return holdings;
             }
             repetitions += 1;
             sleep(PAUSE).await;
         }
+    }
+
+    /// Whether the members that do not answer within `timeout` can have acknowledged no write of
+    /// `bucket` by a [former quorum](dynkv_proto::FormerQuorums). Readers of all writes need this,
+    /// because their coordinators count with the present quorums.
+    pub async fn rules_out_former_quorums(&self, bucket: &str, timeout: Duration) -> Answer {
+        let view = self.view();
+        if FormerQuorums::fold(view.history(), view.membership()).stages() == 0 {
+            return Answer::Yes;
+        }
+        // Usually a node lists only itself as a laggard, and a silent member delays nothing.
+        let until = deadline(&self.inner, Some(timeout));
+        let first = ask_node(&self.inner, &Recipient::AnyNode, until, Read, &Holding::of([])).await;
+        let knows_all = |reply: HoldingReply| {
+            reply.view == view.digest() && reply.laggards.is_some_and(|all| all.len() <= 1)
+        };
+        if first.is_ok_and(knows_all) {
+            return Answer::Yes;
+        }
+        let mut members = Vec::from_iter(view.membership().members().map(|it| it.member.id));
+        let holdings = self.holdings(&members, timeout).await;
+        members.retain(|node| holdings.reply(node).is_none());
+        holdings.rules_out_former_quorums(&[bucket], &members)
     }
 
     /// The nodes that hold a partition now, as far as one node knows. While the partition moves,
@@ -81,8 +110,8 @@ pub(crate) async fn combine(
     replies: &Replies,
     timeout: Option<Duration>,
 ) -> Holdings {
-    let serving = replies.iter().filter(|(_, reply)| reply.is_serving);
-    let histories: BTreeMap<u128, NodeId> = serving.map(|(node, it)| (it.view.0, *node)).collect();
+    let usable = replies.iter().filter(|(_, reply)| reply.has_usable_disk());
+    let histories: BTreeMap<u128, NodeId> = usable.map(|(node, it)| (it.view.0, *node)).collect();
     let until = deadline(inner, timeout);
     for (digest, node) in histories {
         if digest != inner.view().digest().0 {

@@ -87,7 +87,8 @@ export function render(redraw) {
 
 function caption(mark) {
     const { partitions, home_replicas: homes } = cluster.ring;
-    if (mark != null) return `Partition ${mark} is on ${list(homes[mark])}.`;
+    // The ring is only the plan. It does not tell which disks have a partition now.
+    if (mark != null) return `The ring assigns partition ${mark} to ${list(homes[mark])}.`;
     return `${partitions} partitions. The outer band shows their first replicas.`;
 }
 

@@ -147,7 +147,7 @@ pub use gc_batch::{
 pub use health::{Health, HealthReply, Warning, WarningKind};
 pub use hints::{DrainHints, DrainHintsReply, HintEntry, HintTotals, Hints, HintsReply};
 pub use history::{HISTORY_FILL_OF_BUCKETS, history_fill};
-pub use holdings::{Answer, Holding, HoldingReply, Holdings, Placement};
+pub use holdings::{Answer, FormerQuorums, Holding, HoldingReply, Holdings, Placement};
 pub use ids::{Marks, Round, Stamp, TreePosition};
 pub use inspect::{
     Diff, DiffKey, DiffReply, DiffSide, FullInspectKey, FullInspectKeyReply, InspectKey,
@@ -183,7 +183,10 @@ pub use regions::{
     are_regions_ready, has_n_changed,
 };
 pub use removals::{Removals, SAVE_STRANDED, Split};
-pub use replicas::{Fate, majority, quorum_hosts, regions_without_copy, waits_for_disks};
+pub use replicas::{
+    Fate, lacks_majority, majority, most_replicas, quorum_hosts, regions_without_copy,
+    waits_for_disks,
+};
 pub use restore::Restore;
 pub use revocation::{REVOCATION_CHANGE_KIND, Revocation, Revocations};
 pub use runs::{

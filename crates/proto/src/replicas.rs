@@ -68,6 +68,27 @@ pub fn waits_for_disks(
         || regions.split(&homes).iter().any(|it| it.len() > 1 && has_lost_most(it))
 }
 
+/// Whether the `homes` that are up are no majority of all, or of those in `region`. The only replica
+/// of a region is no majority of its own.
+pub fn lacks_majority(
+    regions: &Regions,
+    homes: &[NodeId],
+    region: Option<&str>,
+    is_up: impl Fn(&NodeId) -> bool,
+) -> bool {
+    let lacks =
+        |nodes: &[NodeId]| nodes.iter().filter(|it| is_up(it)).count() < majority(nodes.len());
+    let is_near = |home: &NodeId| region.is_some() && regions.of(home) == region;
+    let near = Vec::from_iter(homes.iter().copied().filter(is_near));
+    lacks(homes) || near.len() > 1 && lacks(&near)
+}
+
+/// The most replicas that a partition can have, unless n has fallen. The ring has fewer while a
+/// leaving node still hands over its partitions.
+pub fn most_replicas(membership: &Membership) -> usize {
+    membership.members().len().min(membership.replicas().into())
+}
+
 /// The nodes that count as one in a quorum. With fewer hosts than replicas, or without the feature
 /// `resilience`, each node counts by itself.
 pub fn quorum_hosts(membership: &Membership, features: &Features) -> Hosts<NodeId> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dynkv_client::proto::{Answer, Holdings, StatusReply, majority};
+use dynkv_client::proto::{Answer, Holdings, StatusReply, lacks_majority};
 use dynkv_client::ring::{NodeId, Plan};
 use serde::Serialize;
 
@@ -26,7 +26,8 @@ pub struct Risk {
     /// Those of which no other home replica answers.
     #[serde(rename = "partitions_without_other_replica")]
     pub alone: u32,
-    /// Those of which no majority of the home replicas is left that answers.
+    /// Those of which no majority of the home replicas is left that answers, in the whole cluster
+    /// or in the node's region.
     #[serde(rename = "partitions_without_majority")]
     pub without_majority: u32,
 }
@@ -75,6 +76,7 @@ impl Risk {
         let up: BTreeSet<NodeId> = answered.iter().map(|status| status.node.id).collect();
         let dropped: Vec<NodeId> = plan.removed_at_once().collect();
         let ring = plan.before().ring();
+        let regions = plan.before().regions();
         let risk = |&node: &NodeId| {
             let own =
                 answered.iter().find(|status| status.node.id == node).map(|status| status.hints);
@@ -103,10 +105,11 @@ impl Risk {
                 if !homes.contains(&node) {
                     continue;
                 }
-                let left = answering.iter().filter(|home| !dropped.contains(home)).count();
+                let is_left = |home: &NodeId| answering.contains(home) && !dropped.contains(home);
                 risk.partitions += 1;
-                risk.alone += u32::from(left == 0);
-                risk.without_majority += u32::from(left < majority(homes.len()));
+                risk.alone += u32::from(!homes.iter().any(is_left));
+                risk.without_majority +=
+                    u32::from(lacks_majority(regions, &homes, regions.of(&node), is_left));
             }
             risk
         };

@@ -18,7 +18,6 @@ use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use dynkv_client::Client;
-use dynkv_client::proto::DEFAULT_BUCKET;
 use dynkv_client::ring::NodeId;
 use serde::Serialize;
 
@@ -135,8 +134,8 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     problems.extend(removed::of_removed(survey));
     problems.extend(of_nodes(view.digest(), view.features(), status, health));
     if view.membership().is_founded() {
-        let w = view.buckets().get(DEFAULT_BUCKET).w.min(view.membership().replicas());
-        problems.extend(nodes::of_writes(status, w.into(), |it| survey.holdings.count_hosts(it)));
+        let quorums = survey.holdings.write_quorums();
+        problems.extend(nodes::of_writes(status, &quorums, |it| survey.holdings.count_hosts(it)));
         problems.extend(data::of_partitions(status, health));
         problems.extend(quorums::of_regions(survey));
         problems.extend(quorums::of_seals(survey));

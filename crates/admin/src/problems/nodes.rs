@@ -205,11 +205,11 @@ pub(super) fn shell_word(text: &str) -> String {
     if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Puts fail if no coordinator finds `w` nodes that can store a value, itself included. `count`
-/// says how many of some nodes count towards a quorum.
+/// Puts fail if no coordinator finds `w` nodes that can store a value, itself included. `quorums`
+/// has the `w` of each bucket. `count` says how many of some nodes count towards a quorum.
 pub(super) fn of_writes(
     rows: &[NodeStatus],
-    w: usize,
+    quorums: &[(&str, usize)],
     count: impl Fn(&[NodeId]) -> usize,
 ) -> Option<Problem> {
     let stores = |status: &StatusReply| status.serving && status.disk_problem.is_empty();
@@ -221,14 +221,22 @@ pub(super) fn of_writes(
         let peers = status.peers.iter().filter(|peer| peer.connected && able.contains(&peer.id));
         count(&Vec::from_iter(peers.map(|peer| peer.id).chain([status.node.id])))
     });
-    let needed = w.min(rows.len());
+    let found = found.max().unwrap_or(0);
+    let failing = Vec::from_iter(quorums.iter().filter(|(_, w)| found < rows.len().min(*w)));
+    let needed = failing.iter().map(|(_, w)| rows.len().min(*w)).min()?;
+    let buckets = match &failing[..] {
+        all if all.len() == quorums.len() => String::new(),
+        [("", _), ..] => " to all buckets with the default w".into(),
+        [(name, _)] => format!(" to bucket {name}"),
+        [(name, _), ..] => format!(" to {} buckets, such as {name},", failing.len()),
+        [] => return None,
+    };
     let counts_hosts = count(&Vec::from_iter(rows.iter().map(|row| row.info.id))) < rows.len();
     let nodes =
         text::count(needed as u64, if counts_hosts { "connected host" } else { "connected node" });
-    let text = format!("writes fail: they need {nodes} with a working disk");
+    let text = format!("writes{buckets} fail: they need {nodes} with a working disk");
     let help = "solve the problems of the nodes below";
-    (found.max().unwrap_or(0) < needed)
-        .then(|| Problem::of(Severity::Critical, "writes", None, text, help))
+    Some(Problem::of(Severity::Critical, "writes", None, text, help))
 }
 
 fn renewal(node: NodeId) -> String {
@@ -342,10 +350,14 @@ mod tests {
             (vec![n1(true), row("n2", full)], true),
             (vec![silent("n1"), silent("n2")], true),
         ] {
-            assert_eq!(of_writes(&rows, 2, <[_]>::len).is_some(), fail, "{rows:?}");
+            assert_eq!(of_writes(&rows, &[("", 2)], <[_]>::len).is_some(), fail, "{rows:?}");
         }
-        let on_one_host = of_writes(&[n1(true), silent("n2")], 2, |_| 1).unwrap();
+        let on_one_host = of_writes(&[n1(true), silent("n2")], &[("", 2)], |_| 1).unwrap();
         assert!(on_one_host.text.contains("2 connected hosts"), "{on_one_host}");
+        let text =
+            |quorums| of_writes(&[n1(false), silent("n2")], quorums, <[_]>::len).unwrap().text;
+        assert!(text(&[("", 1), ("b", 2)]).starts_with("writes to bucket b fail"));
+        assert!(text(&[("", 2), ("b", 1)]).starts_with("writes to all buckets with the default w"));
     }
 
     #[test]

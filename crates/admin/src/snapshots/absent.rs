@@ -1,4 +1,4 @@
-//! Decides whether a backup without some members has every acknowledged write.
+//! Decides whether a backup has every acknowledged write.
 
 use std::collections::BTreeSet;
 

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //!
-//! - A backup is complete only if its files show one moment, and its absent members cannot have
-//!   acknowledged a write by themselves.
+//! - A backup is complete only if its files show one moment, and [`Holdings`] says that their disks
+//!   have all writes. Until that answer, its manifest calls it incomplete.
 //! - A complete backup is deleted only after a newer complete one is verified and synced, and only
 //!   if no member had a disk that lacked its data. Otherwise it may have the last copies.
 //! - Only files that a backup has written are deleted. Before it takes a snapshot, a backup notes
@@ -46,6 +46,9 @@ const ATTEMPTS: usize = 3;
 
 /// A node that has not paused its writes by then is late. The others still pause at that time.
 const FREEZE_WITHIN: Duration = Duration::from_millis(600);
+
+/// Why a backup is incomplete until its disks are judged. No run continues such a backup.
+const UNJUDGED: &str = "it was interrupted before its disks were checked";
 
 /// The number of incomplete backups that stay beside the complete ones.
 const INCOMPLETE_KEPT: usize = 2;
@@ -90,9 +93,12 @@ enum Kind {
     Incomplete,
 }
 
+fn why_incomplete(folder: &Folder) -> Option<&str> {
+    folder.manifest.absent.as_ref()?.incomplete.as_deref()
+}
+
 fn kind_of(folder: &Folder) -> Kind {
-    let why = folder.manifest.absent.as_ref().and_then(|absence| absence.incomplete.as_ref());
-    if why.is_some() { Kind::Incomplete } else { Kind::Complete }
+    if why_incomplete(folder).is_some() { Kind::Incomplete } else { Kind::Complete }
 }
 
 fn refused(why: impl std::fmt::Display) -> AdminError {
@@ -120,6 +126,14 @@ async fn check_disks(
         ));
     }
     Ok(rows)
+}
+
+/// The members that answer, but serve no requests, each with the reason. Their disks may be empty.
+async fn not_serving(client: &Client, members: &[NodeId]) -> Vec<(NodeId, String)> {
+    let limit = answer_time(client);
+    let rows = ask_each(client, members, |node| client.status(node).timeout(limit)).await;
+    let idle = rows.iter().filter_map(NodeAnswer::answered).filter(|(_, status)| !status.serving);
+    idle.map(|(node, _)| (node, "does not serve".into())).collect()
 }
 
 /// Why a disk may lack its data, if one may.
@@ -177,12 +191,17 @@ pub async fn back_up(
         let old = text::join(&listed.too_old);
         return Err(refused(format_args!("of {old}: {TOO_OLD}. `dyn export` works meanwhile")));
     }
-    let silent = listed.silent();
+    let mut silent = listed.silent();
     members.retain(|member| silent.iter().all(|(node, _)| node != member));
     if members.is_empty() {
         return Err(refused(format_args!("no member answers ({}): see `dyn diag`", list(&silent))));
     }
     let disks = check_disks(client, &members).await?;
+    silent.extend(not_serving(client, &members).await);
+    members.retain(|member| silent.iter().all(|(node, _)| node != member));
+    if members.is_empty() {
+        return Err(refused(format_args!("no member serves ({}): see `dyn diag`", list(&silent))));
+    }
     let destination = Destination::lock(client, dir)?;
     let mut run = Run {
         client,
@@ -254,11 +273,12 @@ impl Run<'_> {
             let is_named = name == Some(&folder.manifest.name);
             let is_recent = name.is_none() && rotates(&folder) && folder.idle() < RESUMED_WITHIN;
             let is_held = folder.manifest.sources().iter().all(|node| holders.contains(node));
+            let is_judged = why_incomplete(&folder) != Some(UNJUDGED);
             if folder.is_finished {
                 if !holders.is_empty() && folder.looks_intact() {
                     self.free(&folder).await;
                 }
-            } else if (is_named || is_recent) && is_held && resumed.is_none() {
+            } else if (is_named || is_recent) && is_held && is_judged && resumed.is_none() {
                 resumed = Some(folder);
             } else if is_named || name.is_none() && rotates(&folder) {
                 self.discard(&folder).await;
@@ -293,11 +313,12 @@ impl Run<'_> {
                 )));
             }
             let mut folder = self.destination.create(&name, Some(origin))?;
+            folder.note(Some(Absence { nodes: Vec::new(), incomplete: Some(UNJUDGED.into()) }))?;
             let taken = Box::pin(self.take(&name, set)).await;
             if let Ok(taken) = &taken
                 && is_usable(&taken.rows, &taken.late, attempt == ATTEMPTS)
             {
-                self.note_absent(&mut folder, taken).await?;
+                self.judge(&mut folder, taken).await?;
                 return self
                     .fetch(folder)
                     .await?
@@ -339,8 +360,9 @@ impl Run<'_> {
         Ok(Taken { rows, late, before, after })
     }
 
-    /// Notes in the folder which members have no file of the common moment, if any.
-    async fn note_absent(
+    /// Notes in the folder which members have no file of the common moment, and whether the files
+    /// of the others have all writes.
+    async fn judge(
         &mut self,
         folder: &mut Folder,
         Taken { rows, late, before, after }: &Taken,
@@ -354,9 +376,6 @@ impl Run<'_> {
         for node in all.filter(|node| !self.members.contains(node)) {
             absent.entry(node).or_insert_with(|| "has just joined, or has no known address".into());
         }
-        if absent.is_empty() {
-            return Ok(());
-        }
         let sources = self.members.iter().copied().filter(|it| !absent.contains_key(it)).collect();
         let incomplete = match Coverage::of(self.client, &sources, before, after).await {
             Coverage::All => None,
@@ -367,11 +386,14 @@ impl Run<'_> {
             }
             Coverage::Partial(why) => Some(why),
         };
+        if absent.is_empty() && incomplete.is_none() {
+            return folder.note(None);
+        }
         let nodes = absent.into_iter().map(|(node, reason)| {
             let host = view.membership().member(&node).map(|state| state.member.host.clone());
             AbsentNode { node, host: host.unwrap_or_default(), reason }
         });
-        folder.note(Absence { nodes: nodes.collect(), incomplete })
+        folder.note(Some(Absence { nodes: nodes.collect(), incomplete }))
     }
 
     /// Fetches the snapshot, and deletes it on the nodes. If it can never become a backup, discards

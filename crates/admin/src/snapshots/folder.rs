@@ -183,8 +183,9 @@ impl Folder {
     }
 
     /// Notes the absent members, so that a later run can continue the fetch without them.
-    pub(super) fn note(&mut self, absence: Absence) -> Result<(), AdminError> {
-        (self.manifest.dynkv_backup, self.manifest.absent) = (FORMAT, Some(absence));
+    pub(super) fn note(&mut self, absence: Option<Absence>) -> Result<(), AdminError> {
+        self.manifest.dynkv_backup = if absence.is_some() { FORMAT } else { 1 };
+        self.manifest.absent = absence;
         self.write(UNFINISHED).map_err(unusable(&self.path))
     }
 

@@ -42,7 +42,7 @@ pub struct Manifest {
     pub backup: Option<Origin>,
     /// The files of each node.
     pub nodes: Vec<Part>,
-    /// Present if a backup has left out members. The files of the others show one moment.
+    /// Present if a backup has left out members, or is incomplete. Its files show one moment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub absent: Option<Absence>,
 }
@@ -231,7 +231,11 @@ impl Manifest {
         self.why_not_one_set().or_else(|| {
             let why = self.absent.as_ref()?.incomplete.as_ref()?;
             let nodes = text::join(self.absent_nodes().iter().map(|it| it.node));
-            Some(format!("it lacks {nodes}, and {why}"))
+            Some(if nodes.is_empty() {
+                why.clone()
+            } else {
+                format!("it lacks {nodes}, and {why}")
+            })
         })
     }
 

@@ -346,12 +346,10 @@ pub(crate) fn check_complete(found: &BucketNames) -> Result<(), CliError> {
 }
 
 pub(super) fn why_incomplete(found: &BucketNames) -> String {
-    match found.unanswered.is_empty() {
-        true => "the members are changing".into(),
-        false => {
-            format!("{} did not answer", text::join(found.unanswered.iter().map(|(node, _)| node)))
-        }
+    if found.unanswered.is_empty() {
+        return found.objection.clone().unwrap_or_else(|| "the members are changing".into());
     }
+    format!("{} did not answer", text::join(found.unanswered.iter().map(|(node, _)| node)))
 }
 
 /// Every property with its value, in the order of [`BucketChange::PROPERTIES`].

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_proto::{ContextToken, CursorToken, FailureCode, Quorum, majority};
+use dynkv_proto::{ContextToken, CursorToken, FailureCode, Quorum, majority, most_replicas};
 use dynkv_ring::{NodeId, PartitionId, Position};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -449,7 +449,7 @@ fn read(scope: &Scope, key: Bytes, listed: Option<Need>) -> BoxFuture<'static, R
         Need::AllWrites => get(inner.clone()).all_writes(),
         Need::Majority if view.has_n_changed() => get(inner.with_quorum(Quorum::Majority)).r(1),
         Need::Majority => {
-            let majority = majority(view.ring().homes(PartitionId(0)).len()) as u8;
+            let majority = majority(most_replicas(view.membership())) as u8;
             get(inner.clone()).r(majority).pr(majority)
         }
     };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use dynkv_proto::{CursorToken, Digest, FailureCode, majority};
+use dynkv_proto::{CursorToken, Digest, FailureCode, majority, most_replicas};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -492,7 +492,7 @@ impl Sources {
             }
         }
         for count in counts.iter_mut().filter(|count| count.replicas == 0) {
-            count.replicas = view.ring().homes(PartitionId(0)).len();
+            count.replicas = most_replicas(view.membership());
         }
         let is_sick =
             |it: &&Source| it.failures > 0 || it.offer.as_ref().is_none_or(|it| it.is_isolated);

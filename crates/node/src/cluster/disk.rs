@@ -6,7 +6,7 @@ use crate::storage::{Space, Storage, StorageError, Transaction, write_durably};
 
 /// The key of the id of the admitted disk. The entry is on the disk itself, so a wiped disk does
 /// not count as admitted, even under the same id.
-const ADMITTED: Bytes = Bytes::from_static(b"admitted");
+pub(crate) const ADMITTED: Bytes = Bytes::from_static(b"admitted");
 
 /// The key of the mark of an old copy. The next start sets such a disk aside.
 const OLD: Bytes = Bytes::from_static(b"old-disk");

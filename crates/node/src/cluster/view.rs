@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use dynkv_proto::{
-    Buckets, Digest, Failure, FailureCode, Features, Recoveries, are_keepers_limited,
-    are_regions_ready, has_n_changed,
+    Buckets, Digest, Failure, FailureCode, Features, FormerQuorums, Recoveries,
+    are_keepers_limited, are_regions_ready, has_n_changed,
 };
 use dynkv_ring::{Departure, History, Layout, Membership, NodeId, most_hosts};
 
@@ -19,6 +19,7 @@ pub(crate) struct View {
     pub(crate) buckets: Buckets,
     pub(crate) features: Features,
     pub(crate) hosts: Hosts,
+    pub(crate) former_quorums: FormerQuorums,
     pub(crate) recoveries: Recoveries,
     /// The nodes that were removed or replaced.
     pub(crate) removed: BTreeSet<NodeId>,
@@ -83,6 +84,7 @@ impl View {
             removed: removed.map(|(node, _)| node).collect(),
             are_keepers_limited: are_keepers_limited(&membership),
             has_n_changed: has_n_changed(&membership),
+            former_quorums: FormerQuorums::fold(&history, &membership),
             history,
             membership,
             buckets,

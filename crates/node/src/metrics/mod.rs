@@ -180,7 +180,7 @@ metrics! {
     gossip_bytes: Counter = Counter::default(), "Bytes of the gossip messages sent";
     serving: Gauge = Gauge::default(), "1 if the node serves requests, and 0 otherwise";
     members: Gauge = Gauge::default(), "Members of the cluster";
-    partitions_without_majority: Gauge = Gauge::default(), "Partitions of which this node reaches at most half of the replicas";
+    partitions_without_majority: Gauge = Gauge::default(), "Partitions of which this node reaches at most half of the replicas, or of those in its region if a bucket has a regional quorum";
     peers_up: Gauge = Gauge::default(), "Other members that this node considers up";
     dials_waiting: Gauge = Gauge::default(), "Peers that this node has yet to dial, because it runs only a few handshakes at once";
     peers_throttled: Gauge = Gauge::default(), "Far peers whose connection has small windows; if this lasts, this node or the peer has too little memory for large ones";

@@ -7,6 +7,7 @@
 //! `refill` is the part of the node with the new disk, and `duties` that of each member.
 
 mod duties;
+mod laggards;
 mod refill;
 mod regions;
 
@@ -20,6 +21,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use self::duties::Duties;
+pub(crate) use self::laggards::Laggards;
 use crate::{
     anti_entropy::AntiEntropy,
     cluster::disk::is_refilling,

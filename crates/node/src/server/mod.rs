@@ -41,7 +41,7 @@ use crate::{
     membership::{MembershipChanges, features},
     placement::exchange,
     reconfig::Reconfiguration,
-    redundancy::RedundancyWatch,
+    redundancy::{Laggards, RedundancyWatch},
     snapshots::SnapshotService,
     space::{DiskReport, bucket_sizes},
     transfers::Transfers,
@@ -63,6 +63,7 @@ pub(crate) struct Server {
     pub(crate) admission: Arc<Admission>,
     pub(crate) reconfig: Arc<Reconfiguration>,
     pub(crate) redundancy: Arc<RedundancyWatch>,
+    pub(crate) laggards: Arc<Laggards>,
     pub(crate) disk_report: Arc<DiskReport>,
     pub(crate) snapshots: Arc<SnapshotService>,
     pub(crate) watches: Arc<Watches>,
@@ -195,9 +196,9 @@ impl Server {
                 }
                 Ok(bare(status))
             }),
-            HOLDING, Connect => {
-                inline(frame, responder, |request| Ok(bare(status::holding(core, &request))));
-            },
+            HOLDING, Connect => inline(frame, responder, |request| {
+                Ok(bare(status::holding(core, &self.laggards, &request)))
+            }),
             EXPIRING, Connect => inline(frame, responder, |request: proto::Expiring| {
                 let list = core.peers.revocations().expiring();
                 list.add(request.used);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dynkv_net::{PeerName, RequestBytes};
 use dynkv_proto::{
-    Digest, HealthReply, Holding, HoldingReply, StatusReply, ViewReply, Warning, majority,
+    Digest, HealthReply, Holding, HoldingReply, StatusReply, ViewReply, Warning, lacks_majority,
     regions_without_copy,
 };
 use dynkv_ring::{NodeId, PartitionId};
@@ -18,6 +18,7 @@ use crate::{
     metrics::{CredentialLabels, RegionLabel},
     peers::expiry_s,
     placement::{all_placed, is_up, losses},
+    redundancy::Laggards,
     space::set_size_metrics,
 };
 
@@ -65,7 +66,7 @@ pub(super) fn status(core: &Core, started: Instant, gc_paused: String) -> Status
 }
 
 /// The state of this node's disk, and the replicas of some partitions.
-pub(super) fn holding(core: &Core, request: &Holding) -> HoldingReply {
+pub(super) fn holding(core: &Core, laggards: &Laggards, request: &Holding) -> HoldingReply {
     let (view, storage) = (core.cluster.view(), &*core.replica.storage);
     // Before the mark of a refill, which a new disk gets just before it begins to serve.
     let is_serving = core.cluster.serving(&view).is_ok();
@@ -76,6 +77,10 @@ pub(super) fn holding(core: &Core, request: &Holding) -> HoldingReply {
     (reply.view, reply.is_serving, reply.is_placed) = (view.digest, is_serving, all_placed(core));
     (reply.is_refilling, reply.is_in_memory) =
         (is_refilling(storage), Some(storage.is_in_memory()));
+    reply.is_restored = core.cluster.is_admitted()
+        && core.cluster.awaits_most_hosts()
+        && core.cluster.refused().is_none();
+    reply.laggards = Some(laggards.list(&view));
     reply
 }
 
@@ -164,16 +169,20 @@ fn set_region_lags(core: &Core, view: &View) {
     }
 }
 
-/// The number of partitions of which this node reaches no majority of the replicas.
+/// The number of partitions of which this node reaches no majority of the replicas. If a bucket has
+/// a regional quorum, the majority in this node's region is needed, too.
 fn without_majority(core: &Core, view: &View) -> i64 {
     let members = view.membership.members().map(|state| state.member.id);
     let up: BTreeSet<NodeId> = members.filter(|member| is_up(core, member)).collect();
     if up.len() == view.membership.members().count() {
         return 0;
     }
-    let lacks_majority = |partition: &PartitionId| {
+    let regions = view.membership.regions();
+    let is_regional = view.buckets.quorums().any(|(_, quorum)| quorum.is_regional());
+    let region = regions.of(&core.cluster.me.id).filter(|_| is_regional);
+    let is_short = |partition: &PartitionId| {
         let homes = &core.configurations.members(*partition).homes;
-        homes.iter().filter(|home| up.contains(home)).count() < majority(homes.len())
+        lacks_majority(regions, homes, region, |home| up.contains(home))
     };
-    view.membership.partitions().ids().filter(lacks_majority).count() as i64
+    view.membership.partitions().ids().filter(is_short).count() as i64
 }

@@ -22,7 +22,12 @@ use dynkv_proto::{Answer, Buckets, Digest, Holdings, Marks, Round, State};
 use dynkv_ring::{History, Membership, NodeId};
 
 use crate::{
-    cluster::{HISTORY, configurations::Configurations, merge_piece},
+    cluster::{
+        HISTORY,
+        configurations::Configurations,
+        disk::{ADMITTED, REFILLING},
+        merge_piece,
+    },
     record::{Record, parse_record_key, partition_of},
     replica::{
         hints::layout::{HINTS, Hint, record_key_of},
@@ -48,6 +53,8 @@ struct NodeFile {
     marks: BTreeMap<u32, Marks>,
     /// The stored configurations, by partition.
     cells: BTreeMap<u32, Bytes>,
+    /// Whether the disk was admitted, and not being refilled.
+    is_filled: bool,
     input: BufReader<File>,
     /// The offset of the next byte of `input`.
     offset: u64,
@@ -84,6 +91,8 @@ impl MergedSnapshots {
         let offset = input.stream_position()?;
         let (mut history, mut marks) = (self.history.clone(), BTreeMap::new());
         let mut cells = BTreeMap::new();
+        let mut is_admitted = false;
+        let mut is_refilling = false;
         let (mut runs, mut previous, mut end) = (Vec::<Run>::new(), Bytes::new(), offset);
         while let Some((space, key, value)) = reader.next()? {
             let start = end;
@@ -98,6 +107,10 @@ impl MergedSnapshots {
                 previous = record;
             } else if space == Space::Meta && key.starts_with(&HISTORY) {
                 merge_piece(&mut history, &value).map_err(io::Error::other)?;
+            } else if space == Space::Meta && key == ADMITTED {
+                is_admitted = true;
+            } else if space == Space::Meta && key == REFILLING {
+                is_refilling = true;
             } else if let (Space::Meta, Some(at)) = (space, key.strip_prefix(CONFIGURATIONS)) {
                 cells.insert(partition_of(at), value);
             } else if let (Space::Meta, Some(partition)) = (space, key.strip_prefix(MARKS)) {
@@ -114,6 +127,7 @@ impl MergedSnapshots {
             node: reader.header.identity.node,
             marks,
             cells,
+            is_filled: is_admitted && !is_refilling,
             input,
             offset,
         });
@@ -129,13 +143,28 @@ impl MergedSnapshots {
     /// backups complete.
     pub fn gap_of_move(&self) -> Option<String> {
         let (holdings, sources) = self.holdings();
-        // As in a backup, the default quorum need not count beside named ones.
-        let skipped = usize::from(self.buckets()?.quorums().next().is_some());
         let is_moving = holdings.iter().any(|(_, placement)| !placement.is_planned);
-        match holdings.has_all_writes(&holdings.buckets()[skipped..], &sources) {
+        match self.judge(&holdings, &sources)? {
             Answer::No(why) if is_moving => Some(format!("it was taken during a move, and {why}")),
             _ => None,
         }
+    }
+
+    /// Why the files may lack writes because some disks were new. Releases before 0.1.6 have called
+    /// such backups complete.
+    pub fn gap_of_new_disks(&self) -> Option<String> {
+        let new = self.files.iter().filter(|file| !file.is_filled).map(|file| file.node.as_str());
+        let new = Some(Vec::from_iter(new).join(", ")).filter(|new| !new.is_empty())?;
+        let (holdings, sources) = self.holdings();
+        self.judge(&holdings, &sources)?.objection()?;
+        Some(format!("the disks of {new} were new, and lacked their data"))
+    }
+
+    /// `None` if no file knows the founding of the cluster.
+    fn judge(&self, holdings: &Holdings, sources: &BTreeSet<NodeId>) -> Option<Answer> {
+        // As in a backup, the default quorum need not count beside named ones.
+        let skipped = usize::from(self.buckets()?.quorums().next().is_some());
+        Some(holdings.has_all_writes(&holdings.buckets()[skipped..], sources))
     }
 
     /// Whether the members without a file could have begun a bucket by themselves.
@@ -151,7 +180,9 @@ impl MergedSnapshots {
             let mut reply =
                 Configurations::report_stored(self.history.founding()?, node, &file.cells)?;
             reply.view = Digest(u128::from_be_bytes(self.history.digest()));
-            reply.is_serving = true;
+            reply.is_serving = file.is_filled;
+            // Only the running cluster could tell these, and the manifest has its verdict.
+            reply.laggards = Some(Vec::new());
             Some((node, reply))
         };
         let replies = BTreeMap::from_iter(self.files.iter().filter_map(reply));

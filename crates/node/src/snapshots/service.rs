@@ -199,7 +199,9 @@ impl SnapshotService {
         let frozen = frozen.is_some_and(|frozen| !frozen.is_over());
         let cluster = core.cluster.view();
         let has_all = cluster.membership.members().all(|it| request.frozen.contains(&it.member.id));
-        let set_size = if frozen && has_all { request.frozen.len() as u32 } else { 0 };
+        // A disk that is not admitted lacks the data of its node.
+        let is_part = frozen && core.cluster.is_admitted();
+        let set_size = if is_part && has_all { request.frozen.len() as u32 } else { 0 };
         let header = Header { time_ms, identity, set: request.set, set_size };
         let reply = CreateSnapshotReply { frozen, path: absolute(&path) };
         let service = self.clone();

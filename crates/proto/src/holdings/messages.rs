@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use dynkv_ring::NodeId;
+
 use crate::{Configuration, Digest, Holder, PartitionSet, array::message};
 
 message! {
@@ -41,6 +43,12 @@ message! {
         disks: Vec<Holder>,
         /// Each partition with its epoch, and its replicas as indexes into `disks`.
         partitions: Vec<(u32, u64, Vec<u32>)>,
+        /// Whether its disk comes from a restore of the whole cluster, and waits for most hosts.
+        is_restored: bool = false,
+        /// The members that it has not seen outgrow all [former quorums](crate::FormerQuorums),
+        /// each with the number of stages that it has passed. A node does not watch itself. `None`
+        /// before 0.1.6.
+        laggards: Option<Vec<(NodeId, u32)>> = None,
     }
 }
 
@@ -58,6 +66,11 @@ impl HoldingReply {
             reply.partitions.push((partition, epoch, members.into_iter().map(index).collect()));
         }
         reply
+    }
+
+    /// Whether the node serves, or has all its data and only waits for other restored hosts.
+    pub fn has_usable_disk(&self) -> bool {
+        self.is_serving || self.is_restored
     }
 
     /// The configurations, except for malformed ones.

@@ -2,6 +2,7 @@
 //!
 //! The ring says only where partitions should be. `docs/protocols/verdicts.md` has the rules.
 
+mod former;
 mod messages;
 #[cfg(test)]
 mod tests;
@@ -13,10 +14,13 @@ use dynkv_quorum::Hosts;
 use dynkv_ring::{History, Membership, NodeId, PartitionId};
 
 pub use self::{
+    former::FormerQuorums,
     messages::{Holding, HoldingReply},
     verdicts::Answer,
 };
-use crate::{Buckets, Configuration, Digest, Fate, Features, Holder, Recoveries, quorum_hosts};
+use crate::{
+    Buckets, Configuration, Digest, Fate, Features, Holder, Recoveries, most_replicas, quorum_hosts,
+};
 
 /// Some nodes, by the node that stands for their host in a quorum.
 type ByHost = BTreeMap<NodeId, Vec<NodeId>>;
@@ -32,8 +36,11 @@ pub struct Holdings {
     buckets: Buckets,
     recoveries: Recoveries,
     hosts: Hosts<NodeId>,
-    /// The replies that count: those of serving members with this history.
+    former: FormerQuorums,
+    /// The replies that count: those of members with this history that serve, or were restored.
     replies: BTreeMap<NodeId, HoldingReply>,
+    /// The nodes that have answered, but whose disks are not admitted or must not be used.
+    unusable: BTreeSet<NodeId>,
     /// By partition; `None` if no reply tells its replicas.
     placements: Vec<Option<Placement>>,
 }
@@ -71,8 +78,10 @@ impl Holdings {
         mut replies: BTreeMap<NodeId, HoldingReply>,
     ) -> Holdings {
         let view = Digest(u128::from_be_bytes(history.digest()));
+        let unusable = replies.iter().filter(|(_, reply)| !reply.has_usable_disk());
+        let unusable = unusable.map(|(node, _)| *node).collect();
         replies.retain(|node, reply| {
-            reply.is_serving && reply.view == view && membership.member(node).is_some()
+            reply.has_usable_disk() && reply.view == view && membership.member(node).is_some()
         });
         let mut told: BTreeMap<u32, Vec<(NodeId, Configuration)>> = BTreeMap::new();
         for (node, reply) in &replies {
@@ -87,8 +96,10 @@ impl Holdings {
             buckets: Buckets::fold(&membership),
             recoveries: Recoveries::fold(history),
             hosts: quorum_hosts(&membership, &Features::fold(&membership)),
+            former: FormerQuorums::fold(history, &membership),
             membership,
             replies,
+            unusable,
             placements: Vec::new(),
         };
         let place = |partition: PartitionId| {
@@ -158,7 +169,20 @@ impl Holdings {
 
     /// The reply of a member, if it serves and has the same history.
     pub fn reply(&self, node: &NodeId) -> Option<&HoldingReply> {
-        self.replies.get(node)
+        self.replies.get(node).filter(|reply| reply.is_serving)
+    }
+
+    /// Whether the reply of a member tells which partitions its disk holds.
+    pub fn has_report_of(&self, node: &NodeId) -> bool {
+        self.replies.contains_key(node)
+    }
+
+    /// Each [bucket](Holdings::buckets) with the number of hosts that its writes need.
+    pub fn write_quorums(&self) -> Vec<(&str, usize)> {
+        let sizes = self.iter().map(|(_, placement)| placement.holders.len());
+        let replicas = sizes.max().unwrap_or(most_replicas(&self.membership));
+        let needed = |bucket| (bucket, replicas.min(self.buckets.get(bucket).w.into()));
+        self.buckets().into_iter().map(needed).collect()
     }
 
     /// Whether a partition was getting its next replicas while the nodes were asked. The answers

@@ -2,7 +2,7 @@ use dynkv_quorum::{Contact, Counting};
 use dynkv_ring::{Change, Entry, Founding, FoundingId, Layout, Member, PartitionCount};
 
 use super::*;
-use crate::{BucketQuorum, Feature, FeatureChange, Quorum};
+use crate::{BucketQuorum, Feature, FeatureChange, Quorum, lacks_majority};
 
 fn ids<T: FromIterator<NodeId>>(names: &str) -> T {
     names.split_whitespace().map(|name| name.parse().unwrap()).collect()
@@ -38,6 +38,20 @@ impl Cluster {
             history.insert(Entry::new(time, issuer, change).unwrap()).unwrap();
         }
         Cluster { history, replies: BTreeMap::new() }
+    }
+
+    /// A further node joins. All members have announced their disks.
+    fn joined(mut self, name: &str) -> Cluster {
+        let new: NodeId = name.parse().unwrap();
+        let members =
+            Vec::from_iter(Membership::fold(&self.history).members().map(|it| it.member.id));
+        let disks = members.into_iter().chain([new]).map(|node| Change::Disk { node, disk: 9 });
+        let join = Change::Join(Member::new(new).with_host(name).with_zone(name));
+        for change in [join].into_iter().chain(disks) {
+            let time = self.history.latest_time().unwrap() + 1;
+            self.history.insert(Entry::new(time, new, change).unwrap()).unwrap();
+        }
+        self
     }
 
     /// These nodes say that `holders` have all partitions.
@@ -89,10 +103,62 @@ fn present_holders_count_and_planned_ones_do_not() {
 
 /// With only the hosts a and b, the two nodes of b could acknowledge a write alone.
 #[test]
-fn host_counts_once_only_after_the_move() {
-    let grown = || Cluster::new("a1 a2 b1 b2 c", 3);
-    assert_eq!(grown().told("a1 a2 c", 0, "a1 a2 b1").has_all(""), "unknown");
-    assert_eq!(grown().told("a1 a2 c", 1, "b1 a1 c").has_all(""), "yes");
+fn host_counts_once_only_after_it_has_caught_up() {
+    let grown = || Cluster::new("a1 a2 b1 b2", 3).joined("c").told("a1 a2 c", 1, "b1 a1 c");
+    let with_laggards = |names: &'static str| {
+        let laggards = Vec::from_iter(ids::<Vec<_>>(names).into_iter().map(|node| (node, 0)));
+        grown().with("c", |it| it.laggards = Some(laggards.clone())).has_all("")
+    };
+    assert_eq!(grown().has_all(""), "unknown");
+    assert_eq!(with_laggards("b1 b2 c"), "unknown");
+    assert_eq!(with_laggards("a1 a2 c"), "yes");
+}
+
+#[test]
+fn laggard_counts_with_the_stages_that_it_has_missed() {
+    let has_all = |passed| {
+        let grown = Cluster::new("a", 3).joined("b").joined("c").told("a b", 2, "a b c");
+        grown.with("a", |it| it.laggards = Some(vec![(ids::<Vec<_>>("c")[0], passed)])).has_all("")
+    };
+    assert_eq!([0, 1].map(has_all), ["unknown", "yes"]);
+}
+
+#[test]
+fn answer_of_every_member_is_no_proof() {
+    let all = || Cluster::new("a b c", 3).told("a b c", 0, "a b c");
+    assert_eq!(all().has_all(""), "yes");
+    assert_eq!(all().with("a", |it| it.is_serving = false).has_all(""), "yes");
+    assert_eq!(all().with("a b", |it| it.is_serving = false).has_all(""), "unknown");
+    assert_eq!(all().with("a b", |it| it.is_refilling = true).has_all(""), "unknown");
+    assert_eq!(word(&all().holdings().is_at_rest()), "no");
+    let placed = || all().with("a b c", |it| it.is_placed = true);
+    assert_eq!(word(&placed().holdings().is_at_rest()), "yes");
+    assert_eq!(word(&placed().with("a", |it| it.is_serving = false).holdings().is_at_rest()), "no");
+}
+
+#[test]
+fn restored_disk_is_a_copy_and_an_empty_one_is_not() {
+    const ALL: &str = "a b c x y z";
+    let keeps = |is_restored| {
+        let waiting = Cluster::new(ALL, 6).told("a b c", 0, ALL).with("a b c", |it| {
+            it.is_serving = false;
+            it.is_restored = is_restored;
+        });
+        word(&waiting.holdings().keeps_a_copy(&ids("x y z")))
+    };
+    assert_eq!([true, false].map(keeps), ["yes", "unknown"]);
+    let one_left =
+        Cluster::new("a b", 2).told("a b", 0, "a b").with("b", |it| it.is_serving = false);
+    assert_eq!(word(&one_left.holdings().keeps_a_copy(&ids("a"))), "unknown");
+}
+
+#[test]
+fn region_needs_a_majority_of_its_own() {
+    let membership = Membership::fold(&Cluster::new("a b c x y", 5).history);
+    let homes: Vec<NodeId> = ids("a b c x y");
+    let up: Vec<NodeId> = ids("a b c x");
+    let lacks = |region| lacks_majority(membership.regions(), &homes, region, |it| up.contains(it));
+    assert_eq!([None, Some("eu"), Some("us")].map(lacks), [false, false, true]);
 }
 
 /// A watch knows only its sources, and not the other holders.
@@ -201,8 +267,7 @@ fn absent_nodes_hide_a_write_only_as_a_quorum() {
             let answer = holdings.has_all_writes(&[""], &ids(&subset(!bits)));
             let case = format!("{holders} without {}", subset(bits));
             assert_eq!(word(&answer) == "no", may_write, "{case}");
-            let is_crowded = holdings.count_hosts(&homes) < homes.len();
-            assert!(word(&answer) != "unknown" || is_crowded, "{case}");
+            assert_ne!(word(&answer), "unknown", "{case}");
         }
     }
 }

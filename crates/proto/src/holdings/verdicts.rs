@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, fmt};
 
 use dynkv_quorum::Groups;
-use dynkv_ring::{Layout, NodeId, PartitionId};
+use dynkv_ring::{NodeId, PartitionId};
 
-use super::{ByHost, Holdings, Placement};
-use crate::{Fate, Holder, Quorum, are_keepers_limited, waits_for_disks};
+use super::{ByHost, Holdings, Placement, former::Counting};
+use crate::{Fate, Holder, Quorum, are_keepers_limited, most_replicas, waits_for_disks};
 
 /// The answer to a question about copies. Only a yes may count as complete, or delete anything.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,36 +55,24 @@ impl Holdings {
     /// [buckets](Holdings::buckets) that any member has.
     ///
     /// They do if the other disks cannot form a write quorum. Those include fallbacks, lost disks,
-    /// and disks that are being refilled.
+    /// and the disks of asked nodes that do not serve or are being refilled.
     pub fn has_all_writes(&self, buckets: &[&str], asked: &BTreeSet<NodeId>) -> Answer {
         let members = self.membership.members().map(|state| state.member.id);
         let (present, absent): (Vec<_>, Vec<_>) = members.partition(|it| asked.contains(it));
-        if absent.is_empty() {
+        let doubtful = Vec::from_iter(present.into_iter().filter(|it| self.doubt(it).is_some()));
+        if absent.is_empty() && doubtful.is_empty() {
+            // No other disk exists, wherever the partitions are.
             return Answer::Yes;
         }
-        let (rules, ring, sizes) = (self.rules(buckets), self.membership.ring(), self.sizes());
-        // While a partition gains replicas, an absent node may cap `w` at their former number.
-        let w = |rule: &Rule<'_>, Placement { holders, .. }: &Placement| {
-            let is_growing = holders.len() < ring.homes(PartitionId(0)).len();
-            let former = sizes.iter().rfind(|n| is_growing && **n <= holders.len());
-            rule.w.min(former.copied().unwrap_or(holders.len()))
-        };
-        let hidden =
-            |placement: &Placement, hosts: &ByHost, is_out: &dyn Fn(&NodeId) -> bool, more| {
-                let homes = placement.homes();
-                let out = Vec::from_iter(homes.iter().copied().filter(is_out));
-                let count = self.count(&homes, &out, hosts) + more;
-                // `pw` does not help: former replicas count as fallbacks here.
-                rules.iter().find(|rule| {
-                    count >= w(rule, placement)
-                        && rule.named.may_write(self.membership.regions(), &homes, &out)
-                })
-            };
-        let (hosts, is_absent) = (self.by_host(&absent), |home: &NodeId| !asked.contains(home));
-        let answer = self.judge(|partition, placement| {
-            let rule = hidden(placement, &hosts, &is_absent, 0)?;
+        let rules = self.rules(buckets);
+        let hosts = self.by_host(&absent);
+        let by_absent = self.judge(|partition, placement| {
+            let replicas = self.replicas_counted(placement);
+            let out = homes_where(placement, |home| !asked.contains(home));
+            let count = self.count(&placement.homes(), &out, &hosts);
+            let rule = self.met_rule(&rules, placement, &out, (count, replicas))?;
             let quorum = match rule.named {
-                Quorum::None => format!("w={}", w(rule, placement)),
+                Quorum::None => format!("w={}", rule.w.min(replicas)),
                 named => format!("the quorum {named}"),
             };
             let moving = if placement.is_planned { "" } else { ", which is moving," };
@@ -92,53 +80,105 @@ impl Holdings {
                 "a write with {quorum} to {rule} in partition {partition}{moving} may be only on the absent nodes"
             ))
         });
-        if answer != Answer::Yes {
-            return answer;
+        if matches!(by_absent, Answer::No(_)) {
+            return by_absent;
         }
-        let crowded = self.iter().find(|(_, placement)| {
-            let more = self.counted_singly(placement, &hosts);
-            more > 0 && hidden(placement, &hosts, &is_absent, more).is_some()
-        });
-        if let Some((partition, _)) = crowded {
-            return Answer::Unknown(format!(
-                "partition {partition} is still moving to separate hosts, and may have a write that is only on the nodes of an absent host"
-            ));
-        }
-        let doubtful = Vec::from_iter(present.into_iter().filter(|it| self.doubt(it).is_some()));
-        let hosts = self.by_host(absent.iter().chain(&doubtful));
+        let others = [&absent[..], &doubtful].concat();
+        let hosts = self.by_host(&others);
         let unproven = self.iter().find(|(_, placement)| {
-            let counts = |it: &NodeId| asked.contains(it) && placement.confirmed.contains(it);
-            hidden(placement, &hosts, &|home| !counts(home) || doubtful.contains(home), 0).is_some()
+            let counts = |it: &NodeId| placement.confirmed.contains(it) && !others.contains(it);
+            let out = homes_where(placement, |home| !counts(home));
+            let count = self.count(&placement.homes(), &out, &hosts);
+            let replicas = self.replicas_counted(placement);
+            self.met_rule(&rules, placement, &out, (count, replicas)).is_some()
         });
-        unproven.map_or(Answer::Yes, |(partition, _)| {
+        if let Some((partition, _)) = unproven {
             let doubt = doubtful.iter().find_map(|node| self.doubt(node));
-            Answer::Unknown(doubt.unwrap_or_else(|| uncertain(partition)))
+            return Answer::Unknown(doubt.unwrap_or_else(|| uncertain(partition)));
+        }
+        match by_absent {
+            Answer::Yes => self.rules_out_former_quorums(buckets, &others),
+            unknown => unknown,
+        }
+    }
+
+    /// Whether the `absent` members can have acknowledged no write of these buckets by a
+    /// [former quorum](crate::FormerQuorums), which they may not have outgrown.
+    pub fn rules_out_former_quorums(&self, buckets: &[&str], absent: &[NodeId]) -> Answer {
+        let lagging = absent.iter().filter_map(|node| Some((*node, self.former_counting(node)?)));
+        let lagging = Vec::from_iter(lagging);
+        let Some(replicas) = lagging.iter().map(|(_, former)| former.replicas).min() else {
+            return Answer::Yes;
+        };
+        let singly = lagging.iter().filter(|(_, former)| former.counts_nodes).map(|(node, _)| node);
+        let further: usize = self.by_host(singly).values().map(|nodes| nodes.len() - 1).sum();
+        let rules = self.rules(buckets);
+        let hosts = self.by_host(absent);
+        let rule = self.iter().find_map(|(_, placement)| {
+            let out = homes_where(placement, |home| absent.contains(home));
+            let count = self.count(&placement.homes(), &out, &hosts) + further;
+            self.met_rule(&rules, placement, &out, (count.min(absent.len()), replicas))
+        });
+        rule.map_or(Answer::Yes, |rule| {
+            let nodes = names(lagging.iter().map(|(node, _)| node));
+            Answer::Unknown(format!(
+                "{nodes} may have acknowledged a write to {rule} alone: the cluster once had fewer hosts or replicas, and no member has seen {nodes} catch up since"
+            ))
         })
     }
 
-    /// The further acknowledgements that these `nodes` could give while the cluster had fewer hosts
-    /// than replicas. A partition from that time has several holders on a host until it moves.
-    fn counted_singly(&self, placement: &Placement, nodes: &ByHost) -> usize {
-        let hosts = self.by_host(&placement.homes());
-        if placement.is_planned || hosts.len() == placement.holders.len() {
-            return 0;
-        }
-        hosts.keys().filter_map(|host| nodes.get(host)).map(|here| here.len() - 1).sum()
+    /// The most lenient counting that a member may still use, if it is not the present one.
+    fn former_counting(&self, node: &NodeId) -> Option<Counting> {
+        // A node acknowledges nothing before the history names its disk.
+        self.membership.member(node)?.disk?;
+        let passed = self.replies.values().filter_map(|reply| {
+            let laggard = reply.laggards.as_ref()?.iter().find(|(id, _)| id == node);
+            Some(laggard.map_or(u32::MAX, |(_, passed)| *passed))
+        });
+        self.former.after(passed.max().unwrap_or(0))
     }
 
-    /// The numbers of replicas that the cluster has had, the latest last.
-    fn sizes(&self) -> Vec<usize> {
-        let first = self.membership.founding().map(|it| it.members.len().min(it.replicas.into()));
-        let later = self.membership.other_entries().iter().filter_map(|entry| {
-            let Layout::Replicas(n) = Layout::of(entry.change())? else { return None };
-            Some(n.into())
-        });
-        first.into_iter().chain(later).collect()
+    /// The number at which coordinators cap `w`. While a partition gains replicas, an absent node
+    /// may still use their former number.
+    fn replicas_counted(&self, Placement { holders, is_planned, .. }: &Placement) -> usize {
+        let is_growing = !is_planned && holders.len() < most_replicas(&self.membership);
+        self.former.replicas_up_to(holders.len()).filter(|_| is_growing).unwrap_or(holders.len())
+    }
+
+    /// A rule that `count` acknowledgements meet, among them those of the home replicas `out`, if
+    /// `w` is capped at `replicas`. `pw` does not help, because former replicas count as fallbacks.
+    fn met_rule<'a>(
+        &self,
+        rules: &'a [Rule<'a>],
+        placement: &Placement,
+        out: &[NodeId],
+        (count, replicas): (usize, usize),
+    ) -> Option<&'a Rule<'a>> {
+        let homes = placement.homes();
+        rules.iter().find(|rule| {
+            count >= rule.w.min(replicas).max(1)
+                && rule.named.may_write(self.membership.regions(), &homes, out)
+        })
+    }
+
+    /// Whether all members have their data, and no partition moves. Each acknowledged write is then
+    /// on a home replica, or in a hint.
+    pub fn is_at_rest(&self) -> Answer {
+        let members = || self.membership.members().map(|state| &state.member.id);
+        let is_silent = |it: &&NodeId| !self.has_report_of(it) && !self.unusable.contains(it);
+        let silent = names(members().filter(is_silent));
+        if !silent.is_empty() {
+            return Answer::Unknown(format!("{silent} did not answer"));
+        }
+        if self.replies.values().any(|reply| !reply.is_placed) {
+            return Answer::No("partitions are moving (see `dyn transfers`)".into());
+        }
+        members().find_map(|node| self.doubt(node)).map_or(Answer::Yes, Answer::No)
     }
 
     /// Why the disk of a member may lack writes that this member has acknowledged.
     fn doubt(&self, node: &NodeId) -> Option<String> {
-        match self.replies.get(node) {
+        match self.reply(node) {
             None => Some(format!("{node} does not serve, or has another history")),
             Some(reply) => {
                 reply.is_refilling.then(|| format!("the disk of {node} is being refilled"))
@@ -231,6 +271,16 @@ impl Holdings {
                 count += 1;
                 last.extend(going.iter().map(|holder| holder.node));
             }
+            let is_empty = |it: &&Holder| self.unusable.contains(&it.node);
+            let is_gone = |it: &&Holder| is_empty(it) || self.fate(it) == Fate::Missing;
+            if let Some(Holder { node, .. }) = staying.iter().copied().find(is_empty)
+                && !going.is_empty()
+                && staying.iter().all(is_gone)
+            {
+                answer = Answer::Unknown(format!(
+                    "{node} does not serve, and may lack its copy of partition {partition}"
+                ));
+            }
             let may_go = !going.is_empty()
                 || self.membership.ring().homes(partition).iter().any(|it| lost.contains(it));
             if may_go && !is_current && confirmed.iter().all(|node| lost.contains(node)) {
@@ -304,6 +354,10 @@ impl Holdings {
             names(group)
         ))
     }
+}
+
+fn homes_where(placement: &Placement, is_out: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
+    placement.homes().into_iter().filter(is_out).collect()
 }
 
 fn uncertain(partition: PartitionId) -> String {

@@ -68,6 +68,7 @@ pub(super) async fn run(case: &Case) -> Findings {
 
     // Seals, lost disks and a node that takes no hints prevent writes that were possible before.
     let holders = stage.holders();
+    let has_hidden = stage.writes.iter().any(|write| write.is_hidden);
     let is_blurred = |stage: &Stage<'_>| {
         use Layout::{Leaving, Memory, Refilling, Replacing};
         matches!(case.layout, Memory | Leaving | Replacing | Refilling)
@@ -82,10 +83,11 @@ pub(super) async fn run(case: &Case) -> Findings {
         // A plan cannot know whether silent holders have finished a move.
         let is_unknown = objection.as_ref().is_some_and(|why| why.contains("cannot tell"));
         let is_excused = is_unknown && !case.layout.is_settled() && case.stopped.len() > 1;
-        findings.compare(verdict, objection, flaw, is_excused || is_blurred(&stage));
+        // An export need not have the writes of fallbacks, but it may say that it lacks them.
+        let is_alone = has_hidden && objection.as_ref().is_some_and(|why| why.contains("alone"));
+        findings.compare(verdict, objection, flaw, is_excused || is_alone || is_blurred(&stage));
     }
     let (objection, flaw) = Box::pin(stage.bucket_list()).await;
-    let has_hidden = stage.writes.iter().any(|write| write.is_hidden);
     findings.compare("bucket list", objection, flaw, has_hidden || is_blurred(&stage));
     stage.check_gets(&mut findings).await;
 

@@ -6,7 +6,7 @@ use dynkv_node::storage::Space;
 use tokio::time::sleep;
 
 use super::{
-    Findings,
+    Findings, Layout,
     stage::{SETTLE, Stage},
 };
 use crate::{disk::Snapshot, regions::until_placed};
@@ -50,6 +50,9 @@ impl Stage<'_> {
         let members = self.up();
         let mut former = former.into_iter();
         self.cut_stopped_nodes();
+        if self.case.layout == Layout::Split {
+            self.cut_from_own_side();
+        }
         for node in self.case.stopped.clone() {
             let disk = &self.world.hosts[node].disk;
             match former.next() {

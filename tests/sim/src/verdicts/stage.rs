@@ -154,6 +154,14 @@ impl Stage<'_> {
         self.cut(&own, &others);
     }
 
+    /// Lets the nodes of the case reach only the other side of the split.
+    pub(super) fn cut_from_own_side(&self) {
+        self.world.network.clear();
+        let (own, mut others) = self.sides();
+        others.truncate(3 - own.len());
+        self.cut(&own, &others);
+    }
+
     /// The addresses of the nodes of the case, and those of all other nodes.
     fn sides(&self) -> (Vec<IpAddr>, Vec<IpAddr>) {
         let own = Vec::from_iter(self.case.stopped.iter().map(|node| self.ip(*node)));

@@ -19,7 +19,7 @@ use crate::first_seeds;
 fn check(case: impl Fn(u64) -> Case, expected: &[&str]) {
     for seed in first_seeds(3) {
         let findings = case(seed).run();
-        assert_eq!(findings.wrong, [""; 0], "seed {seed}");
+        assert_eq!(findings.wrong, [""; 0], "{:?}", case(seed));
         for answer in expected {
             assert!(findings.answers.iter().any(|it| it == answer), "no {answer}: {findings:?}");
         }

@@ -75,8 +75,8 @@ impl Backup {
             };
             problems.extend(file.problem.or_else(add).map(|why| format!("{} {why}", file.path)));
         }
-        if problems.is_empty() && manifest.absent.is_some() {
-            let gap = files.gap_of_move();
+        if problems.is_empty() {
+            let gap = files.gap_of_new_disks().or_else(|| files.gap_of_move());
             if gap.is_none() && files.may_lack_buckets() {
                 output::note(format_args!("warning: {}", Coverage::CAVEAT));
             }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use dynkv_admin::snapshots::{Coverage, Manifest, Progress, VerifyReport, verify, verify_on_nodes};
+use dynkv_admin::snapshots::{Coverage, Progress, VerifyReport, verify, verify_on_nodes};
 use dynkv_client::ring::NodeId;
 use dynkv_node::MergedSnapshots;
 use serde_json::json;
@@ -79,16 +79,18 @@ impl Verify {
         }
     }
 
-    /// Reads the files of a "complete" backup with absent members again, for their configurations.
+    /// Reads the files of a "complete" backup again, for the state of their disks.
     fn gap(&self, report: &VerifyReport) -> Option<String> {
         report.whole_cluster.filter(|is_whole| *is_whole)?;
-        Manifest::read(&self.path).ok()?.absent?;
         let mut files = MergedSnapshots::default();
         match report.files.iter().try_for_each(|file| files.add(&self.path.join(&file.path))) {
             Ok(()) => files
-                .gap_of_move()
+                .gap_of_new_disks()
+                .or_else(|| files.gap_of_move())
                 .or_else(|| files.may_lack_buckets().then(|| Coverage::CAVEAT.into())),
-            Err(error) => Some(format!("its files do not tell whether partitions moved ({error})")),
+            Err(error) => {
+                Some(format!("its files do not tell whether they have all writes ({error})"))
+            }
         }
     }
 

@@ -1,0 +1,105 @@
+//! The smaller quorums that a cluster has outgrown.
+//!
+//! A member that has missed the growth still counts with them. It may also keep writes that it has
+//! acknowledged alone. So they apply to each member until another one has seen it catch up.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dynkv_ring::{Change, History, Layout, Member, Membership, NodeId};
+
+/// What made a quorum at one time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Counting {
+    /// The number of replicas, at which coordinators cap `w`.
+    pub(super) replicas: usize,
+    /// Whether the nodes of one host counted singly, because there were fewer hosts than replicas.
+    pub(super) counts_nodes: bool,
+}
+
+/// The stages of a cluster after which its quorums became larger, the oldest first.
+#[derive(Clone, Debug, Default)]
+pub struct FormerQuorums(Vec<Counting>);
+
+/// The nodes on the ring at one point of the history.
+#[derive(Default)]
+struct Replay<'a> {
+    n: usize,
+    /// The host of each node; empty if the node has a host of its own.
+    hosts: BTreeMap<NodeId, &'a str>,
+}
+
+impl<'a> Replay<'a> {
+    /// Returns whether the change concerns the quorums.
+    fn apply(&mut self, change: &'a Change) -> bool {
+        match change {
+            Change::Create(founding) => {
+                self.n = founding.replicas.into();
+                founding.members.iter().for_each(|member| self.add(member));
+            }
+            Change::Join(member) => self.add(member),
+            Change::Leave(node) | Change::Remove(node) => drop(self.hosts.remove(node)),
+            Change::Replace { old, new } => {
+                self.hosts.remove(old);
+                self.add(new);
+            }
+            Change::Place { node, host, .. } => {
+                self.hosts.entry(*node).and_modify(|known| *known = host);
+            }
+            other => match Layout::of(other) {
+                Some(Layout::Replicas(n)) => self.n = n.into(),
+                _ => return false,
+            },
+        }
+        true
+    }
+
+    fn add(&mut self, member: &'a Member) {
+        self.hosts.insert(member.id, &member.host);
+    }
+
+    fn counting(&self) -> Counting {
+        let mut seen = BTreeSet::new();
+        let distinct = self.hosts.values().filter(|host| host.is_empty() || seen.insert(**host));
+        let replicas = self.n.min(self.hosts.len());
+        let hosts = distinct.take(self.n).count();
+        Counting { replicas, counts_nodes: hosts < self.n && hosts < self.hosts.len() }
+    }
+}
+
+impl FormerQuorums {
+    /// Finds the stages. `membership` must be the fold of `history`.
+    pub fn fold(history: &History, membership: &Membership) -> FormerQuorums {
+        let ignored = BTreeSet::from_iter(membership.ignored().iter().map(|it| &it.entry));
+        let mut replay = Replay::default();
+        let mut stages = Vec::new();
+        let mut latest: Option<Counting> = None;
+        for entry in history.entries().filter(|entry| !ignored.contains(entry)) {
+            if !replay.apply(entry.change()) {
+                continue;
+            }
+            let now = replay.counting();
+            stages.extend(latest.replace(now).filter(|before| {
+                before.replicas < now.replicas || before.counts_nodes && !now.counts_nodes
+            }));
+        }
+        FormerQuorums(stages)
+    }
+
+    /// The number of stages.
+    pub fn stages(&self) -> u32 {
+        self.0.len() as u32
+    }
+
+    /// The most lenient counting of a member that has left only the first `passed` stages behind.
+    pub(super) fn after(&self, passed: u32) -> Option<Counting> {
+        self.0.iter().copied().skip(passed as usize).reduce(|one, other| Counting {
+            replicas: one.replicas.min(other.replicas),
+            counts_nodes: one.counts_nodes || other.counts_nodes,
+        })
+    }
+
+    /// The number of replicas in the latest stage that had at most `replicas`.
+    pub(super) fn replicas_up_to(&self, replicas: usize) -> Option<usize> {
+        self.0.iter().map(|stage| stage.replicas).rfind(|former| *former <= replicas)
+    }
+}
