@@ -45,6 +45,12 @@ impl Client {
     pub async fn learn_time(&self) {
         self.inner.learn_time().await;
     }
+
+    /// For simulations: acts as if the clocks of this machine had stood still for this long.
+    #[doc(hidden)]
+    pub fn lose_time(&self, lost_ms: u64) {
+        self.inner.lose_time(lost_ms);
+    }
 }
 
 impl Inner {

@@ -37,6 +37,7 @@ mod holdings;
 mod hosts;
 mod inner;
 mod key;
+mod late;
 mod list;
 mod list_many;
 mod list_page;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 
-use dynkv_proto::{AttemptTimes, ContextToken, Digest, FailureCode, Feature, parse_dot};
+use dynkv_proto::{ContextToken, Digest, FailureCode, Feature, parse_dot};
 use tokio::time::Instant;
 
 use crate::inner::deadline;
@@ -70,22 +70,6 @@ pub enum ReplaceError {
     },
 }
 
-impl Client {
-    /// For a gateway: checks that the caller has not given up an attempt with these `times`.
-    ///
-    /// # Errors
-    /// [`FailureCode::Late`] if its deadline has certainly passed.
-    pub fn check_attempt(&self, times: Option<AttemptTimes>) -> Result<(), Error> {
-        let deadline_ms = times.and_then(|times| times.deadline_ms);
-        let Some(late_ms) = deadline_ms.and_then(|ms| self.time_ms()?.checked_sub(ms)) else {
-            return Ok(());
-        };
-        let message =
-            format!("the Attempt-Deadline passed {late_ms} ms ago, so nothing was changed");
-        Err(Error::refused(FailureCode::Late, message))
-    }
-}
-
 impl Put {
     /// Reads the key first, and replaces all values that it finds. Set other options before this.
     pub fn replacing(self) -> Replace {
@@ -138,7 +122,8 @@ impl Replace {
         let mut may_read_again = self.takes_context();
         loop {
             let current = self.get(&client).timeout(left()).await.map_err(ReplaceError::Read)?;
-            client.check_attempt(self.write.times).map_err(|error| failed(error, None))?;
+            let in_time = client.check_attempt_after(self.write.times, &current).await;
+            in_time.map_err(|error| failed(error, None))?;
             let mut write = self.plan(&current)?;
             write.timeout = Some(left());
             let (context, if_tag) = (write.context.clone(), write.if_tag);

@@ -63,6 +63,20 @@ impl Inner {
         (sample.asked_at, sample.is_doubted) = (None, true);
     }
 
+    /// Advances the estimate to a time that has just passed, if it is behind.
+    pub(crate) fn note_passed(&self, passed_ms: u64) {
+        let now = Instant::now();
+        if self.time_ms_at(now).is_some_and(|estimate_ms| estimate_ms < passed_ms) {
+            self.time.lock().told = Some((passed_ms, now));
+        }
+    }
+
+    pub(crate) fn lose_time(&self, lost_ms: u64) {
+        if let Some((told_ms, _)) = &mut self.time.lock().told {
+            *told_ms = told_ms.saturating_sub(lost_ms);
+        }
+    }
+
     /// Waits for a node's answer only if the time is not known.
     pub(crate) async fn learn_time(&self) {
         let is_known = self.time_ms_at(Instant::now()).is_some();

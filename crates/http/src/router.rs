@@ -235,9 +235,10 @@ async fn guard<F: Future<Output = Response<Body>>>(
     }
     // A late emptying, too, could undo what its caller has done since. Writes of keys have their
     // own check, which knows whether they are repetitions.
-    if operation == Operation::Other && !request.method().is_safe() {
-        let in_time = || Ok(gateway.client.check_attempt(late::times(request.headers())?)?);
-        checked = checked.and_then(|by| in_time().map(|()| by));
+    if operation == Operation::Other && !request.method().is_safe() && checked.is_ok() {
+        let times = late::times(request.headers());
+        let in_time = async { Ok(gateway.client.confirm_attempt(times?).await?) };
+        checked = in_time.await.and(checked);
     }
     let mut audit = match &checked {
         Ok(Some(by)) if is_administrative(&request, operation, by) => {

@@ -5,14 +5,15 @@
 //! lists and reads *all* home replicas, and is complete only if no partition has moved.
 
 mod hints;
+mod lease;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use dynkv_client::proto::{
-    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
-    BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketQuorum, BucketQuota, BucketTtl,
-    FailureCode, Feature, FeatureDisabled, check_bucket_name,
+    AttemptTimes, BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND,
+    BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketQuorum, BucketQuota,
+    BucketTtl, FailureCode, Feature, FeatureDisabled, check_bucket_name,
 };
 use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
@@ -21,11 +22,11 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 
+use self::lease::Lease;
 use crate::error::AdminError;
 use crate::nodes::{
     ANSWER_WITHIN, NodeAnswer, answer_time, ask_each, check_founded, late_after_change, member_ids,
 };
-use crate::{text, transfers};
 
 /// A run stops after this many consecutive failures: the cause is the cluster, not the keys.
 const FAILURES_IN_A_ROW_MAX: u32 = 50;
@@ -44,6 +45,9 @@ pub struct Emptying {
     pub concurrency: usize,
     /// The time limit of each request. Default: 30 s.
     pub timeout: Duration,
+    /// For a gateway: when its caller gives up waiting for the first sign of progress, which the
+    /// gateway then sends each second. The run stops if it stands still for about so long.
+    pub times: Option<AttemptTimes>,
 }
 
 /// How far a run has come.
@@ -76,7 +80,7 @@ impl Emptying {
     /// For all keys of `bucket`.
     pub fn new(bucket: impl Into<String>) -> Emptying {
         let (bucket, timeout) = (bucket.into(), Duration::from_secs(30));
-        Emptying { bucket, prefix: Vec::new(), drops: false, concurrency: 16, timeout }
+        Emptying { bucket, prefix: Vec::new(), drops: false, concurrency: 16, timeout, times: None }
     }
 
     /// Checks the request, and deletes nothing. The client must be a writer of all buckets, because
@@ -116,15 +120,37 @@ impl Emptying {
     pub async fn run(
         &self,
         client: &Client,
-        report: impl FnMut(&Progress),
+        mut report: impl FnMut(&Progress),
     ) -> Result<Emptied, AdminError> {
         self.check(client).await?;
+        let lease = Lease::new(self.times);
+        let begun_ms = lease.check(client).await.map_err(self.refused())?;
+        let mut progress = Progress::default();
+        let report = |latest: &Progress| {
+            progress.clone_from(latest);
+            report(latest);
+        };
+        tokio::select! {
+            biased;
+            () = lease.until_ended(client, begun_ms) => {}
+            emptied = self.run_under(&lease, client, report) => return emptied,
+        }
+        let reason = Some("the run has stood still beyond the deadline of its caller".into());
+        Ok(Emptied { complete: false, progress, dropped: false, reason })
+    }
+
+    async fn run_under(
+        &self,
+        lease: &Lease,
+        client: &Client,
+        report: impl FnMut(&Progress),
+    ) -> Result<Emptied, AdminError> {
         let before = client.view();
         let mut reason = match why_moving(client).await {
             None => self.wait_for_hints(client).await,
             reason => reason,
         };
-        let progress = self.delete_all(client, &mut reason, report).await?;
+        let progress = self.delete_all(client, lease, &mut reason, report).await?;
         if reason.is_none() {
             reason = why_moving(client).await;
         }
@@ -136,7 +162,7 @@ impl Emptying {
             };
         }
         if reason.is_none() && self.drops {
-            let reset = self.reset(client).await.err();
+            let reset = self.reset(client, lease).await.err();
             reason =
                 reset.map(|error| format!("the bucket may still have its properties: {error}"));
         }
@@ -174,6 +200,7 @@ impl Emptying {
     async fn delete_all(
         &self,
         client: &Client,
+        lease: &Lease,
         reason: &mut Option<String>,
         mut report: impl FnMut(&Progress),
     ) -> Result<Progress, AdminError> {
@@ -185,7 +212,7 @@ impl Emptying {
             while deletes.len() < self.concurrency.max(1)
                 && let Some(key) = keys.pop_front()
             {
-                deletes.push(self.delete(client, key, reason.is_none()));
+                deletes.push(self.delete(client, lease, key, reason.is_none()));
             }
             let problem = tokio::select! {
                 Some(deleted) = deletes.next() => {
@@ -226,18 +253,26 @@ impl Emptying {
     }
 
     /// Returns whether the key had a value.
-    async fn delete(&self, client: &Client, key: Vec<u8>, asks_all: bool) -> Result<bool, Error> {
+    async fn delete(
+        &self,
+        client: &Client,
+        lease: &Lease,
+        key: Vec<u8>,
+        asks_all: bool,
+    ) -> Result<bool, Error> {
         let get = client.get(&self.bucket, key.clone()).timeout(self.timeout);
         let read = if asks_all { get.all_but(0) } else { get }.await?;
         if read.is_absent() {
             return Ok(false);
         }
+        lease.check_after(client, &read).await?;
         client.delete(&self.bucket, key).context(&read.context).timeout(self.timeout).await?;
         Ok(true)
     }
 
     /// Adds no entry to the history that would change nothing: its size is limited.
-    async fn reset(&self, client: &Client) -> Result<(), Error> {
+    async fn reset(&self, client: &Client, lease: &Lease) -> Result<(), Error> {
+        lease.check(client).await?;
         let view = client.view();
         if view.buckets().ttl_ms(&self.bucket).is_some() {
             let change = BucketTtl { bucket: self.bucket.clone(), ttl_ms: None };
@@ -273,14 +308,8 @@ fn is_forbidden(error: &Error) -> bool {
 
 /// Why a node that is no home replica may have the only copy of a put.
 async fn why_moving(client: &Client) -> Option<String> {
-    let rows = transfers::ask(client, &member_ids(&client.view())).await;
-    let silent = text::join(rows.iter().filter(|row| row.answer.is_err()).map(|row| row.node));
-    if !silent.is_empty() {
-        return Some(format!("{silent} did not answer"));
-    }
-    let mut replies = rows.iter().flat_map(|row| &row.answer);
-    let moves = replies.any(|it| it.misplaced || it.to_receive > 0 || it.to_give_up > 0);
-    moves.then(|| "partitions are moving (see `dyn transfers`)".into())
+    let members = member_ids(&client.view());
+    Box::pin(client.holdings(&members, answer_time(client))).await.is_at_rest().objection()
 }
 
 /// The number of entries in the history that are not about buckets. Entries are never removed.

@@ -176,8 +176,10 @@ impl store_server::Store for Store {
         request: Request<EmptyBucketRequest>,
     ) -> Result<Response<Self::EmptyBucketStream>, Status> {
         let (caller, deadline) = (caller(&request), deadline(request.metadata().as_ref()));
+        let times = late::times(request.metadata().as_ref())?;
         let EmptyBucketRequest { bucket, confirm, prefix, drop } = request.into_inner();
         let mut emptying = Emptying::new(bucket);
+        emptying.times = times;
         (emptying.prefix, emptying.drops) = (prefix.into(), drop);
         let steps = empty::steps(&self.gateway, &caller, emptying, confirm.as_bytes()).await?;
         let message = |step| {

@@ -20,6 +20,7 @@ use crate::address::Query;
 use crate::gateway::Inner;
 use crate::json::merged;
 use crate::kv::list::NDJSON;
+use crate::late;
 use crate::limits::read_body;
 use crate::problem::Problem;
 
@@ -88,7 +89,9 @@ pub(crate) async fn empty(
     }
     let query = Query::parse(&request.uri, &["confirm", "prefix", "drop", "timeout"])?;
     let confirm = query.bytes("confirm").unwrap_or_default();
-    let lines = steps(gateway, caller, parse(bucket, &query)?, confirm).await?.map(|step| {
+    let mut emptying = parse(bucket, &query)?;
+    emptying.times = late::times(&request.headers)?;
+    let lines = steps(gateway, caller, emptying, confirm).await?.map(|step| {
         let line = match step {
             Step::Running(progress) => json!(progress),
             Step::Ended(Ok(emptied)) => json!(emptied),

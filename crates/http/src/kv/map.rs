@@ -205,6 +205,7 @@ impl Change {
             ..ReadOptions::default()
         };
         let fetched = read(client, &self.address, reading).await.map_err(Problem::before_write)?;
+        client.check_attempt_after(self.options.times, &fetched).await?;
         self.context = Some(fetched.map()?.context);
         self.options.timeout = Some(limit.saturating_sub(begun.elapsed()));
         Ok(())

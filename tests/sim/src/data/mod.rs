@@ -16,6 +16,7 @@ mod lifetimes;
 mod logout;
 mod mixed;
 mod once;
+mod removals;
 mod replaced;
 mod rivals;
 mod sizes;
@@ -51,6 +52,10 @@ pub use self::{
         carts_are_changed_beyond_a_cut, changes_follow_longer_lives,
         expired_copy_meets_touched_one, expired_values_have_their_own_limit,
         lifetimes_follow_a_change_without_ttl, writes_follow_missed_touches,
+    },
+    removals::{
+        Removal, emptying_goes_on_after_a_pause, removal_arrives_after_a_pause,
+        slow_emptying_outlasts_its_deadline,
     },
     replaced::replaced_leader_lets_one_writer_win,
     rivals::{

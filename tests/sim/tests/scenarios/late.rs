@@ -45,3 +45,20 @@ fn stopped_clock_lets_no_late_attempt_pass() {
     (0..3).try_for_each(data::attempts_arrive_after_a_pause).unwrap();
     data::touch_arrives_after_a_pause(1).unwrap();
 }
+
+#[test]
+fn stopped_clock_lets_no_late_removal_pass() {
+    use data::Removal::{Delete, Drop, Emptying, Field, Put};
+    for removal in [Put, Delete, Field, Emptying, Drop] {
+        for seed in 0..2 {
+            let verdict = data::removal_arrives_after_a_pause(seed, removal);
+            assert!(verdict.is_ok(), "{removal:?}, seed {seed}: {verdict:?}");
+        }
+    }
+}
+
+#[test]
+fn pause_ends_an_emptying_but_slowness_does_not() {
+    data::emptying_goes_on_after_a_pause(1).unwrap();
+    data::slow_emptying_outlasts_its_deadline(1).unwrap();
+}

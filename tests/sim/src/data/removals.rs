@@ -1,0 +1,175 @@
+//! Each request that removes what it has read, delivered after a pause with stopped clocks.
+
+use std::{cell::Cell, time::Duration};
+
+use dynkv_admin::empty::Emptying;
+use dynkv_client::Client;
+use dynkv_proto::{AttemptTimes, BucketTtl, PutId};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    checker::Violation,
+    data::stage::{Stage, expect},
+    world::simulate,
+};
+
+const NO_LATE_ATTEMPT: &str = "a late attempt undoes no later write";
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The caller waits this long for an answer, or for progress.
+const PATIENCE_MS: u64 = 2_500;
+
+/// Longer than the replicas remember the id of a write.
+const PAUSE: Duration = Duration::from_secs(200);
+
+const KEYS: usize = 200;
+
+/// A request of a gateway's caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    /// A put without a context.
+    Put,
+    /// A delete without a context.
+    Delete,
+    /// A removal from a map without a context, or the reset of a counter.
+    Field,
+    /// The emptying of a bucket.
+    Emptying,
+    /// An emptying that also resets the properties.
+    Drop,
+}
+
+impl Removal {
+    /// Does what a gateway does for the request.
+    async fn carry_out(self, gateway: &Client, times: AttemptTimes) {
+        match self {
+            Removal::Put => {
+                let put = gateway.put("b", "k0", "late").put_id(PutId(1));
+                drop(put.attempt_times(times).replacing().await);
+            }
+            Removal::Delete => {
+                let delete = gateway.delete("b", "k0").put_id(PutId(1));
+                drop(delete.attempt_times(times).replacing().await);
+            }
+            Removal::Field => {
+                let read = gateway.get("b", "map").await.expect("no faults");
+                if gateway.check_attempt_after(Some(times), &read).await.is_ok() {
+                    let context = read.map().expect("a map").context;
+                    drop(gateway.change("b", "map").context(&context).remove("n").await);
+                }
+            }
+            Removal::Emptying | Removal::Drop => {
+                let mut emptying = Emptying::new("b");
+                emptying.drops = self == Removal::Drop;
+                emptying.times = Some(times);
+                drop(emptying.run(gateway, |_| {}).await);
+            }
+        }
+    }
+}
+
+/// The times of an attempt that is sent now.
+async fn times_of(gateway: &Client) -> AttemptTimes {
+    gateway.learn_time().await;
+    let now_ms = gateway.time_ms().expect("the clocks agree");
+    AttemptTimes::new(now_ms + 100, Some(now_ms + PATIENCE_MS))
+}
+
+async fn write_all(client: &Client, value: &'static str) {
+    for key in 0..KEYS {
+        client.put("b", format!("k{key}"), value).w(3).await.expect("no faults");
+    }
+    client.change("b", "map").increment("n", 1).w(3).await.expect("no faults");
+}
+
+async fn check_all(client: &Client) -> Result<(), Violation> {
+    let mut kept = 0;
+    for key in (0..KEYS).map(|key| format!("k{key}")).chain(["map".into()]) {
+        let read = client.get("b", key).r(3).await.expect("no faults");
+        kept += usize::from(read.siblings.iter().any(|it| it.value != "late"));
+    }
+    expect(NO_LATE_ATTEMPT, format!("{kept} keys"), &format!("{} keys", KEYS + 1))
+}
+
+/// The machine of node 0 and of the gateway wakes with the time of `paused_at`.
+fn wake(stage: &Stage, paused_at: Instant) {
+    let lost_ms = paused_at.elapsed().as_millis() as u64;
+    stage.world.stop_clocks(0, lost_ms);
+    stage.clients[0].lose_time(lost_ms);
+}
+
+/// A request waits in a paused machine, while its caller writes all keys and sets a ttl.
+///
+/// # Errors
+/// The request undoes some of that.
+pub fn removal_arrives_after_a_pause(seed: u64, removal: Removal) -> Result<(), Violation> {
+    simulate(async {
+        let stage = Stage::new(seed, []).await;
+        let [gateway, other] = [0, 1].map(|at| stage.clients[at].clone());
+        let times = times_of(&gateway).await;
+        let paused_at = Instant::now();
+        sleep(3 * SECOND).await;
+        write_all(&other, "later").await;
+        let ttl = BucketTtl { bucket: "b".into(), ttl_ms: Some(3_600_000) };
+        other.propose(ttl.to_change(), Vec::new()).await.expect("no faults");
+        sleep(if seed.is_multiple_of(2) { PAUSE } else { SECOND }).await;
+        gateway.refresh().await.expect("no faults");
+        gateway.learn_time().await;
+        sleep(SECOND / 10).await;
+        wake(&stage, paused_at);
+        removal.carry_out(&gateway, times).await;
+        let view = other.refresh().await.expect("no faults");
+        expect(NO_LATE_ATTEMPT, format!("{:?}", view.buckets().ttl_ms("b")), "Some(3600000)")?;
+        check_all(&other).await
+    })
+}
+
+/// An emptying has begun when its machine pauses. Its caller repeats it, and writes all keys.
+///
+/// # Errors
+/// The first emptying deletes some of them.
+pub fn emptying_goes_on_after_a_pause(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let stage = Stage::new(seed, []).await;
+        let [gateway, other] = [0, 1].map(|at| stage.clients[at].clone());
+        write_all(&other, "first").await;
+        let mut emptying = Emptying::new("b");
+        emptying.times = Some(times_of(&gateway).await);
+        let deleted = Cell::new(0);
+        let mut first = Box::pin(emptying.run(&gateway, |it| deleted.set(it.deleted)));
+        while deleted.get() == 0 {
+            let step = tokio::time::timeout(Duration::from_millis(1), &mut first).await;
+            assert!(step.is_err(), "the emptying has ended before the pause");
+        }
+        let paused_at = Instant::now();
+        sleep(3 * SECOND).await;
+        let again = Emptying::new("b").run(&other, |_| {}).await.expect("no faults");
+        assert!(again.complete, "{again:?}");
+        write_all(&other, "later").await;
+        wake(&stage, paused_at);
+        let is_complete = first.await.is_ok_and(|emptied| emptied.complete);
+        expect(NO_LATE_ATTEMPT, format!("complete: {is_complete}"), "complete: false")?;
+        check_all(&other).await
+    })
+}
+
+/// An emptying takes many times as long as its caller waits for progress.
+///
+/// # Errors
+/// It is stopped.
+pub fn slow_emptying_outlasts_its_deadline(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let stage = Stage::new(seed, []).await;
+        let gateway = &stage.clients[0];
+        write_all(gateway, "first").await;
+        stage.world.hosts.iter().for_each(|host| host.disk.set_reads_wait(SECOND / 10));
+        let mut emptying = Emptying::new("b");
+        emptying.concurrency = 1;
+        emptying.times = Some(times_of(gateway).await);
+        let begun = Instant::now();
+        let emptied = emptying.run(gateway, |_| {}).await.expect("no faults");
+        assert!(begun.elapsed() > 3 * Duration::from_millis(PATIENCE_MS), "{:?}", begun.elapsed());
+        expect("a timely emptying ends", format!("{:?}", emptied.reason), "None")
+    })
+}
