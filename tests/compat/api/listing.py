@@ -1,18 +1,23 @@
 """Turns rustdoc's JSON into facts that a program can rely on, one line each.
 
-A compatible addition only adds facts. Private modules and names of parameters appear in none.
+A compatible addition only adds facts. Our private modules and names of parameters appear in none.
+
+A fact names each type and trait with its modules, so that two items of one name never share a fact.
 
 An item keeps its facts when it moves to another of our crates and its old crate re-exports it.
 The old crate still lists all of it, and signatures still name it after the old crate.
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from copy import copy
 from functools import cached_property
 from typing import Any
 
 Json = Any
+# The crate, the modules and the name of an item where it is defined.
+ItemPath = tuple[str, ...]
 
 IMPLEMENTS = " implements "
 # Traits that programs cannot name, or that change with private fields and the compiler.
@@ -24,6 +29,26 @@ UNLISTED = {
     "UnwindSafe",
     "RefUnwindSafe",
 }
+STANDARD_CRATES = ("core", "alloc", "std")
+# The items of the standard library that facts name without a module, by their modules.
+WELL_KNOWN = {
+    "boxed": {"Box"},
+    "clone": {"Clone"},
+    "cmp": {"Eq", "Ord", "PartialEq", "PartialOrd"},
+    "convert": {"AsRef", "From", "Into", "TryFrom"},
+    "default": {"Default"},
+    "fmt": {"Debug", "Display"},
+    "hash": {"Hash"},
+    "iter": {"IntoIterator", "Iterator"},
+    "marker": {"Copy", "Send", "Sized", "Sync", "Unpin"},
+    "ops": {"Drop", "Fn", "FnMut", "FnOnce"},
+    "option": {"Option"},
+    "result": {"Result"},
+    "string": {"String"},
+    "vec": {"Vec"},
+}
+# The modules of the standard library whose submodules repeat names, such as `Iter` and `Sender`.
+NESTED = {"collections", "os", "sync"}
 
 
 def tagged(value: Json) -> tuple[str, Json]:
@@ -34,6 +59,27 @@ def tagged(value: Json) -> tuple[str, Json]:
 def angled(parts: Iterable[str]) -> str:
     text = ", ".join(parts)
     return text and f"<{text}>"
+
+
+def standard_name(path: ItemPath) -> str:
+    """The name of an item of the standard library.
+
+    It leaves out submodules where it can, because they change with the compiler.
+    """
+    _, module, *submodules, name = path
+    if name in WELL_KNOWN.get(module, ()):
+        return name
+    return "::".join(["std", module, *(submodules if module in NESTED else []), name])
+
+
+def nearest(path: ItemPath, names: list[str]) -> str:
+    """The public name that is nearest to an item's definition. A further re-export rarely is."""
+
+    def distance(name: str) -> tuple[bool, int, str]:
+        *modules, last = name.split("::")
+        return last != path[-1], len(set(modules) ^ set(path[1:-1])), name
+
+    return min(names, key=distance)
 
 
 class Crate:
@@ -47,6 +93,8 @@ class Crate:
         self.ours = ours
         # The crate whose listing gets the facts. It differs for a re-exported item.
         self.listed = self
+        # The item that each name in this crate's listing stands for.
+        self.meanings: dict[str, ItemPath] = {}
 
     def facts(self) -> set[str]:
         facts: set[str] = set()
@@ -86,22 +134,38 @@ class Crate:
         return None
 
     @cached_property
-    def moved(self) -> dict[tuple[str, ...], str]:
-        """The names under which this crate re-exports items of our other crates, by their paths."""
-        return {
-            tuple(known["path"]): name.split("::")[-1]
-            for name, owner, item in self.exports("", self.root)
-            if owner is not self and (known := owner.paths.get(str(item["id"])))
-        }
+    def public_names(self) -> dict[ItemPath, str]:
+        """One name for each item of our crates that this crate exports or re-exports."""
+        names: dict[ItemPath, list[str]] = defaultdict(list)
+        for name, owner, item in self.exports("", self.root):
+            if known := owner.paths.get(str(item["id"])):
+                names[tuple(known["path"])].append(name)
+        return {path: nearest(path, found) for path, found in names.items()}
 
-    def origin(self, path: tuple[str, ...]) -> tuple[str, str]:
-        """An item's crate and name, as this crate knew them before the item moved."""
+    def name_of(self, path: ItemPath) -> str:
+        """The name of a type or trait in this crate's listing, as it was before the item moved."""
+        if path[0] in STANDARD_CRATES:
+            return standard_name(path)
+        if path[0] not in self.ours:
+            return "::".join(path)
+        if path in self.public_names:
+            return self.public_names[path]
         known = [self.ours[name] for name in sorted(self.dependencies & self.ours.keys())]
-        # Items move downwards, so the highest crate that re-exports an item had it first.
-        for crate in [self, *sorted(known, key=lambda crate: -len(crate.dependencies))]:
-            if path in crate.moved:
-                return crate.name, crate.moved[path]
-        return path[0], path[-1]
+        # Items move downwards, so the highest crate that exports an item had it first.
+        for crate in sorted(known, key=lambda crate: -len(crate.dependencies)):
+            if path in crate.public_names:
+                return f"{crate.name}::{crate.public_names[path]}"
+        # No program can name this item. An example is the trait that seals another.
+        return f"{path[0]}::_::{path[-1]}"
+
+    def unique_name_of(self, path: ItemPath) -> str:
+        """Like `name_of`, but fails if the listing has the same name for another item."""
+        name = self.name_of(path)
+        other = self.meanings.setdefault(name, path)
+        if other != path:
+            both = f"{'::'.join(path)} and {'::'.join(other)}"
+            raise ValueError(f"{both} are both {name}; teach {__file__} to tell them apart")
+        return name
 
     def item(self, name: str, item: Json) -> Iterator[str]:
         kind, inner = tagged(item["inner"])
@@ -183,7 +247,8 @@ class Crate:
                 context = f" in impl{generics} {subject}" if "<" in subject else ""
                 for fact in self.members(name, members):
                     yield re.sub(r"\bSelf\b", subject, fact) + context
-            elif (trait := self.path(impl["trait"])) not in UNLISTED:
+            elif impl["trait"]["path"].split("::")[-1] not in UNLISTED:
+                trait = self.path(impl["trait"])
                 for member in sorted(members, key=lambda member: member["name"]):
                     if assigned := member["inner"].get("assoc_type"):
                         trait += f" with {member['name']} = {self.type(assigned['type'])}"
@@ -231,13 +296,8 @@ class Crate:
 
     def path(self, path: Json) -> str:
         known = self.paths.get(str(path["id"]))
-        parts = known["path"] if known else [self.listed.name, *path["path"].split("::")]
-        crate, name = self.listed.origin(tuple(parts))
-        if crate in ("core", "alloc", "std"):
-            name = f"{parts[1]}::{name}" if parts[1] == "io" or name == "Error" else name
-        elif crate != self.listed.name:
-            name = f"{crate}::{name}"
-        return name + self.arguments(path["args"])
+        parts = known["path"] if known else [self.name, *path["path"].split("::")]
+        return self.listed.unique_name_of(tuple(parts)) + self.arguments(path["args"])
 
     def arguments(self, arguments: Json) -> str:
         if not arguments:
@@ -280,6 +340,7 @@ class Crate:
             case "function_pointer":
                 return "fn" + self.signature(inner["sig"])
             case "qualified_path":
-                return f"{self.type(inner['self_type'])}::{inner['name']}"
+                trait = f" as {self.path(inner['trait'])}" if inner["trait"] else ""
+                return f"<{self.type(inner['self_type'])}{trait}>::{inner['name']}"
             case _:
                 raise ValueError(f"a signature has a {kind}; teach {__file__} to list it")
