@@ -46,6 +46,7 @@ mod partitions;
 mod playground;
 mod proxy;
 mod quorums;
+mod redis_client;
 mod refusals;
 mod regions;
 mod releases;

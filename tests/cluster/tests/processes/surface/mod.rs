@@ -4,4 +4,5 @@ mod cluster;
 mod declared;
 mod dev;
 mod facts;
+mod redis;
 mod shell;
