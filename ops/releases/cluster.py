@@ -17,11 +17,14 @@ COMMITS = {
     "0.1.2": "564d461",
     "0.1.3": "830bb09",
     "0.1.4": "be465a4",
+    "0.1.5": "58adac9",
 }
 # These lack expiry, conditions, maps and revocations, and their stores have the old layout.
 EARLY = ("0.1.0", "0.1.1")
 # These lack counters, touches, quotas, backup folders and hosts with several nodes.
 WITHOUT_COUNTERS = (*EARLY, "0.1.2")
+# These lack sums of tallies and the Redis port.
+WITHOUT_REDIS = (*WITHOUT_COUNTERS, "0.1.3", "0.1.4")
 NODES = ["n1", "n2", "n3", "n4", "n5"]
 PARTITIONS = 64
 REPLICAS = 3
@@ -82,6 +85,10 @@ class Cluster:
         self.folder = folder
         self.nodes = Nodes(dyn, folder, "--data-dir data-{node}", host, keeps_logs=True)
         self.gateways = dict.fromkeys(names, f"{host}:0") if http else {}
+        has_redis = release not in WITHOUT_REDIS
+        self.redis_ports = dict.fromkeys(names, f"{host}:0") if has_redis else {}
+        #: The processes that `settle` has seen serving, and that `stop` has not signalled since.
+        self.serving: set[str] = set()
         self.run("cert ca --cluster shop --dir ca --days 36500")
         self.node_counts = dict.fromkeys(names, 1)
         for node in names:
@@ -116,9 +123,12 @@ class Cluster:
     def start(self, node: str, dyn: Path, more: str = "") -> None:
         """Starts a node, at the addresses of its last run."""
         http = f"--http {self.gateways[node]}" if self.gateways else ""
-        self.nodes.start(node, f"{http} {more}", self.node_counts[node], dyn)
+        redis = f"--redis {self.redis_ports[node]}" if self.redis_ports else ""
+        self.nodes.start(node, f"{http} {redis} {more}", self.node_counts[node], dyn)
         if self.gateways:
             self.gateways[node] = self.nodes.event(node, "http")["http"]
+        if self.redis_ports:
+            self.redis_ports[node] = self.nodes.event(node, "redis")["redis"]
 
     def create(self, nodes: list[str]) -> None:
         """Starts these nodes, and founds the cluster."""
@@ -130,11 +140,13 @@ class Cluster:
         """Waits until all nodes serve, nothing moves and no hint waits."""
         for node in self.nodes.processes:
             self.nodes.events(node, "serving", self.node_counts[node])
+            self.serving.add(node)
         wait("transfers", lambda: self.run("transfers", dyn, (0, 5)).startswith("nothing moves"))
         wait("hints", lambda: self.run("hints list", dyn, (0, 5)).startswith("no hints"))
 
     def stop(self, name: str) -> None:
         """Stops a process gracefully."""
+        self.serving.discard(name)
         self.nodes.stop(name)
 
     def close(self) -> None:

@@ -10,9 +10,20 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from cluster import COMMITS, EARLY, NODES, WITHOUT_COUNTERS, Cluster, build, checkout, wait
+from cluster import (
+    COMMITS,
+    EARLY,
+    NODES,
+    WITHOUT_COUNTERS,
+    WITHOUT_REDIS,
+    Cluster,
+    build,
+    checkout,
+    wait,
+)
 from features import check_keepers
 from nodes import ROOT
+from port import Port
 
 # The stores remember their addresses. No test listens on this one.
 HOST = "127.0.0.77"
@@ -91,6 +102,32 @@ def write_sums(cluster: Cluster) -> list[str]:
     return keys
 
 
+def write_redis(cluster: Cluster, name: str) -> list[str]:
+    """Writes strings, hashes and counters through the Redis port. Returns their keys."""
+    port = Port(cluster)
+    life_s = 90 * 365 * 86_400
+    for commands in [
+        ["SET {0}:string Käse"],
+        ["SET {0}:expiring soon EX {1}"],
+        ["SET {0}:touched touched EX 3600", "EXPIRE {0}:touched {1}"],
+        ["SET {0}:number 40", "INCRBY {0}:number 2"],
+        ["SET {0}:ranked first", "SET {0}:ranked winner XX"],
+        ["SET {0}:deleted gone", "DEL {0}:deleted"],
+        ["SET {0}:moved renamed", "RENAME {0}:moved {0}:renamed"],
+        ["MULTI", "INCRBY {0}:counter 5", "EXPIRE {0}:counter {1}", "EXEC", "DECR {0}:counter"],
+        ["MULTI", "HSET {0}:hash user alice old 1 visits 1", "EXPIRE {0}:hash {1}", "EXEC"],
+        ["HINCRBY {0}:hash visits 2", "HDEL {0}:hash old"],
+        ["SELECT 3", "SET {0}:string third"],
+    ]:
+        port.run(*(command.format(name, life_s) for command in commands))
+    # A later sibling with a lower rank, as a conditional write leaves it across a cut.
+    rank = int(cluster.get(f"redis/{name}:ranked -r 3")["siblings"][0]["meta"]["redis-rank"])
+    cluster.run(f"put redis/{name}:ranked loser --blind --meta redis-rank={rank - 1} -w 3")
+    strings = ["string", "expiring", "touched", "number", "ranked", "deleted", "moved", "renamed"]
+    keys = [f"redis/{name}:{key}" for key in [*strings, "counter", "hash"]]
+    return [*keys, f"redis-3/{name}:string"]
+
+
 def is_hollow(cluster: Cluster, key: str) -> bool:
     """Whether all running nodes have freed the value of a key, in records and in hints."""
     located = json.loads(cluster.run(f"ring locate {key} --versions --json", codes=(0, 5)))
@@ -135,6 +172,7 @@ def fill(cluster: Cluster) -> None:
 
     is_recent = cluster.release not in EARLY
     has_counters = cluster.release not in WITHOUT_COUNTERS
+    has_redis = cluster.release not in WITHOUT_REDIS
     cluster.create(NODES[:4])
     if is_recent:
         recover(cluster)
@@ -145,8 +183,12 @@ def fill(cluster: Cluster) -> None:
     cluster.run("bucket set times conflict=lww")
     # A century, so that the tombstones stay.
     cluster.run("bucket set plain siblings_max=7 dw=2 grace_ms=3153600000000")
-    sums = write_sums(cluster) if cluster.release == CHECKOUT else []
+    sums = write_sums(cluster) if has_redis else []
     keys = write(cluster, "first", 120) + sums
+    if has_redis:
+        for bucket in "redis", "redis-3":
+            cluster.run(f"bucket set {bucket} delete_wins=true w=3 grace_ms=3153600000000")
+        keys += write_redis(cluster, "first")
     if is_recent:
         revoke(cluster)
         cluster.run("bucket set sessions ttl=36500d")
@@ -188,6 +230,8 @@ def fill(cluster: Cluster) -> None:
     if has_counters:
         keys += write_counters(cluster, "hinted")
         wait("hollow versions", lambda: is_hollow(cluster, "plain/expired-hinted"))
+    if has_redis:
+        keys += write_redis(cluster, "hinted")
     for key in sums[1:]:
         cluster.run(f"counter add {key} 1 -w 3")
     save("keys.json", json.dumps([cluster.get(key) for key in keys]))

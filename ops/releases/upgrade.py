@@ -20,6 +20,7 @@ from buckets import Bucket, of_dyn, of_python
 from cluster import COMMITS, EARLY, NODES, REPLICAS, Cluster, build, checkout, expect, wait
 from features import use_features
 from nodes import ROOT
+from port import of_redis
 
 # The writes of each client before the next step.
 WRITES_PER_STEP = 20
@@ -92,6 +93,9 @@ def one_by_one(cluster: Cluster, new: Path) -> list[Writer]:
         Writer("new-dyn", of_dyn(cluster, new)),
         Writer("old-python", of_python(cluster)),
     ]
+    if cluster.redis_ports:
+        cluster.run("bucket set redis delete_wins=true pr=2 pw=2")
+        writers.append(Writer("redis", of_redis(cluster)))
     steps = [("n1", new), ("n2", new), ("n2", old), *((node, new) for node in cluster.names[1:])]
     with load(writers) as step:
         for node, dyn in steps:

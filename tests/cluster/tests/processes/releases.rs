@@ -13,9 +13,9 @@ use dynkv_tests::{
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
-use crate::{DYN, fleet::Fleet, survival::runtime};
+use crate::{DYN, fleet::Fleet, redis_client::RedisClient, survival::runtime};
 
-const RELEASES: [&str; 5] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"];
+const RELEASES: [&str; 6] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5"];
 
 /// The fixtures that a checkout has written between two releases.
 const FORMATS: [&str; 6] = ["format-2", "format-3", "format-4", "format-5", "format-6", "format-7"];
@@ -29,6 +29,7 @@ fn format_of(fixture: &str) -> u64 {
         "0.1.2" => 4,
         "0.1.3" => 5,
         "0.1.4" => 6,
+        "0.1.5" => 7,
         _ => fixture.strip_prefix("format-").expect("the format of a release").parse().unwrap(),
     }
 }
@@ -36,6 +37,11 @@ fn format_of(fixture: &str) -> u64 {
 /// Whether a fixture has a quota, a backup folder, and second nodes on the hosts n1 and n5.
 fn has_hosts(fixture: &str) -> bool {
     format_of(fixture) >= 5 && fixture != "format-5"
+}
+
+/// Whether a fixture has keys that were written through the Redis port.
+fn has_redis(fixture: &str) -> bool {
+    format_of(fixture) >= 7 && fixture != "format-7"
 }
 
 /// The releases that have snapshots, exports and tokens.
@@ -166,6 +172,64 @@ fn use_counters(fleet: &Fleet, name: &str) {
     }
 }
 
+/// Checks that a counter with a sum of tallies has the value 5, counts on, and can be reset.
+fn use_sum(fleet: &Fleet, key: &str) {
+    assert_eq!(fleet.run(&["counter", "get", key]).ok(), "5\n");
+    assert_eq!(fleet.run(&["counter", "add", key, "1"]).ok(), "6\n");
+    runtime().block_on(eventually("the tallies are joined", async || {
+        (report(fleet, &["get", key])["siblings"].as_array()?.len() == 3).then_some(())
+    }));
+    fleet.run(&["counter", "reset", key]).ok();
+    assert_eq!(fleet.run(&["counter", "get", key]).ok(), "0\n");
+}
+
+/// Reads and changes the keys that the release has written through its Redis port.
+fn use_redis(fleet: &Fleet, names: &[&str]) {
+    let ca = fleet.text("ca");
+    let certs = fleet.text("gateway");
+    fleet
+        .run(&["cert", "node", "gateway", "--ca", &ca, "--out", &certs, "--host", "127.0.0.1"])
+        .ok();
+    let mut gateway = command(DYN, fleet.dir.path());
+    gateway.args(["gateway", "--json", "--http", "127.0.0.1:0", "--redis", "127.0.0.1:0"]);
+    gateway.arg("--cluster").arg(fleet.cluster_file());
+    gateway.arg("--http-certificate").arg(fleet.path("gateway/gateway.pem"));
+    gateway.arg("--http-key").arg(fleet.path("gateway/gateway.key"));
+    let mut gateway = Process::start(&mut gateway);
+    let listening: Value = serde_json::from_str(&gateway.wait_for("listening")).unwrap();
+    let address = listening["redis"].as_str().unwrap();
+    let mut client = RedisClient::tls(address, &fleet.path("ca/ca.pem"));
+    let token = fleet.run(&["cert", "token", "redis", "--role", "writer", "--ca", &ca]).ok();
+    assert_eq!(client.run(&format!("AUTH {}", token.trim())), "+OK");
+
+    for name in names {
+        for key in ["expiring", "touched", "counter", "hash"] {
+            let reply = client.run(&format!("TTL {name}:{key}"));
+            let left_s: i64 = reply.trim_start_matches(':').parse().expect(&reply);
+            assert!(left_s > 86_400, "{name}:{key} has {left_s} s");
+        }
+        for (command, reply) in [
+            ("MGET @string @expiring @touched", r#"["Käse" "soon" "touched"]"#),
+            ("TTL @string", ":-1"),
+            ("EXISTS @deleted @moved", ":0"),
+            ("GET @renamed", r#""renamed""#),
+            // The other sibling is later, but has a lower rank.
+            ("GET @ranked", r#""winner""#),
+            ("HGETALL @hash", r#"["user" "alice" "visits" "3"]"#),
+            ("HINCRBY @hash visits 1", ":4"),
+            ("INCR @number", ":43"),
+            ("INCR @counter", ":5"),
+            ("SET @deleted again NX", "+OK"),
+            ("SELECT 3", "+OK"),
+            ("GET @string", r#""third""#),
+            ("SELECT 0", "+OK"),
+        ] {
+            let command = command.replace('@', &format!("{name}:"));
+            assert_eq!(client.run(&command), reply, "{command}");
+        }
+    }
+}
+
 /// Checks that `dyn diag` finds the hollow versions that wait for n2.
 fn check_hollow_versions(fleet: &Fleet) {
     runtime().block_on(eventually("hollow versions wait for n2", async || {
@@ -273,13 +337,12 @@ fn data_directories_open_whole(fixtures: &[&str]) {
             fleet.run(&["put", &ended, "late", "--context", &context]).ok();
             fleet.run(&["get", &ended]).fails(1, "does not exist");
         }
-        for key in ["views/joined", "views/joining"].into_iter().filter(|_| format >= 7) {
-            assert_eq!(fleet.run(&["counter", "add", key, "1"]).ok(), "6\n");
-            runtime().block_on(eventually("the tallies are joined", async || {
-                (report(&fleet, &["get", key])["siblings"].as_array()?.len() == 3).then_some(())
-            }));
-            fleet.run(&["counter", "reset", key]).ok();
-            assert_eq!(fleet.run(&["counter", "get", key]).ok(), "0\n");
+        if format >= 7 {
+            use_sum(&fleet, "views/joined");
+            use_sum(&fleet, "views/joining");
+        }
+        if has_redis(release) {
+            use_redis(&fleet, &["first", "hinted"]);
         }
 
         let cart = all.iter().find(|key| key["bucket"] == "carts").unwrap();
@@ -456,6 +519,12 @@ fn restore_snapshots(release: &str) {
         check_hosts(&fleet);
         check_quota(&fleet);
     }
+    if format_of(release) >= 7 {
+        use_sum(&fleet, "views/joined");
+    }
+    if has_redis(release) {
+        use_redis(&fleet, &["first"]);
+    }
 
     let identity = ClusterFile::load(fleet.cluster_file()).unwrap().identity().unwrap();
     let token = fs::read_to_string(fleet.path("token")).unwrap();
@@ -482,6 +551,9 @@ fn export_is_imported() {
         }
         if has_hosts(release) {
             check_quota(&fleet);
+        }
+        if has_redis(release) {
+            use_redis(&fleet, &["first"]);
         }
     }
 }
