@@ -35,7 +35,8 @@ use crate::{json, output, text};
 pub(crate) struct Get {
     #[command(flatten)]
     keys: Keys,
-    /// Write the value to this file instead of stdout. An existing file keeps its mode and owner
+    /// Write the value to this file instead of stdout. An existing file keeps its owner, mode and
+    /// ACL
     #[arg(short, long, value_name = "FILE", conflicts_with = "json")]
     output: Option<PathBuf>,
     /// Also let the key live at least this long from now, like `dyn touch`: give a time such as

@@ -80,6 +80,42 @@ fn files_keys_and_values_stay_what_they_are() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+#[ignore = "`.ci/run clusters`"]
+fn get_writes_where_the_shell_can() {
+    use crate::namespaces::{self, Isolation};
+    if !namespaces::run_isolated("shell::get_writes_where_the_shell_can", Isolation::FileSystems) {
+        return;
+    }
+    let fleet = Fleet::start();
+    sh(&fleet, "dyn put b/k v; head -c 200000 /dev/zero | dyn put b/large -");
+    // Without its capabilities, root is bound by the rights of its own files.
+    let get = "setpriv --bounding-set -all --inh-caps -all dyn get b/k -o";
+    let cases = [
+        ("echo old > a; touch b; mount --bind a b; dyn get b/k -o b; umount b; cat a".into(), "v"),
+        (format!("mkdir c; echo old > c/f; chmod 500 c; {get} c/f; chmod 700 c; cat c/f"), "v"),
+        (format!("mkdir -m 300 d; {get} d/f; chmod 700 d; cat d/f"), "v"),
+        (
+            "mkdir e; mount -t tmpfs -o size=64k tmpfs e; echo old > e/f
+            dyn get b/large -o e/f || cat e/f
+            cat /dev/zero > e/rest || dyn get b/k -o e/f; cat e/f; umount e"
+                .into(),
+            "old\nv",
+        ),
+        (
+            "touch g h; chmod 644 g; mount --bind g h
+            dyn cert client a --role reader --ca ca --seed 127.0.0.1:1 --out h --force
+            umount h; stat -c %a g"
+                .into(),
+            "h\n600\n",
+        ),
+    ];
+    for (script, expected) in cases {
+        assert_eq!(sh(&fleet, &script), expected, "{script}");
+    }
+}
+
+#[test]
 fn views_name_dead_nodes_and_the_last_node_takes_writes() {
     let mut fleet = Fleet::start();
     sh(&fleet, "dyn put b/k old -w 3; dyn put b/gone v -w 3; dyn map assign b/m f old -w 3");
