@@ -50,7 +50,8 @@ struct Checked {
 /// `dyn import products.csv --bucket products --key sku`. Each row becomes a JSON object, unless
 /// --value names a column. The output of `etcdctl get -w json` needs only the bucket. Such a file
 /// is checked first, and nothing is written if a row is ambiguous or a key is repeated. If the path
-/// is a folder and --key is given, the rows of all its files are imported.
+/// is a folder and --key is given, the rows of all its files are imported. Without --key, nothing
+/// is imported: the command proposes options, and shows what each plausible reading would store.
 ///
 /// Any other file is one that `dyn export` has written, or has one entry per line: {"key": ...,
 /// "value": ...}, with "key_hex" or "value_base64" for binary data, and perhaps "bucket", and "ttl"

@@ -90,15 +90,19 @@ pub(crate) fn run(items: Items, as_json: bool) -> Result<Exit, CliError> {
 /// The rows of the table for an entry.
 fn cells(Entry { address, versions, .. }: &Entry) -> impl Iterator<Item = [String; 3]> {
     versions.iter().map(move |version| {
-        let expires = match version.lifetime {
-            Lifetime::Unlimited => "never".into(),
-            Lifetime::ForMs(ms) => format!("in {}", text::ttl(Some(ms))),
-            Lifetime::UntilMs(ms) => text::utc(ms),
-            _ => "as the bucket".into(),
-        };
+        let expires = expires(version.lifetime);
         let field = version.element.as_ref().map(|it| text::printable(&it.field) + "=");
         [address.to_string(), expires, field.unwrap_or_default() + &shown(&version.value)]
     })
+}
+
+pub(super) fn expires(lifetime: Lifetime) -> String {
+    match lifetime {
+        Lifetime::Unlimited => "never".into(),
+        Lifetime::ForMs(ms) => format!("in {}", text::ttl(Some(ms))),
+        Lifetime::UntilMs(ms) => text::utc(ms),
+        _ => "as the bucket".into(),
+    }
 }
 
 /// Not an [`output::table`], which would hide repeated spaces in keys and values.
@@ -111,7 +115,7 @@ fn table(mut rows: Vec<[String; 3]>) -> String {
     rows.iter().map(line).collect()
 }
 
-fn shown(value: &[u8]) -> String {
+pub(super) fn shown(value: &[u8]) -> String {
     let Ok(text) = str::from_utf8(value) else { return show_key(value) };
     let start: String = text.chars().take(VALUE_CHARS_MAX).collect();
     text::printable(&start) + if start.len() < text.len() { "..." } else { "" }

@@ -332,9 +332,9 @@ fn other_formats_are_named() {
         (b"// today\n{\"k\":1}", "JSON below a comment"),
         (b"$ion_1_0 {Item:{}}", "DYNAMODB_JSON"),
         (b"dynkv snapshot 1\n", "dyn export --from"),
-        (b"Title\n\nItem no;price\n1;2,50\n", "'Item no', 'price': name the bucket and the key"),
-        (b"Item no\tprice\n1\t2\n", "`dyn import in --bucket BUCKET --key 'Item no' --dry-run`"),
-        (b"name;price, EUR\na;1,50\n", "the columns 'name', 'price, EUR'"),
+        (b"Title\n\nid;price\n1;2,50\n", "'id', 'price': name the bucket and the key"),
+        (b"I D\tprice\n1\t2\n", "`dyn import in --bucket BUCKET --key 'I D' --dry-run`"),
+        (b"id;price, EUR\na;1,50\n", "begins with 'id', 'price, EUR'"),
         (b"/app/a\n1\n", "needs `-w json`"),
         (br#"[{"key":"a","value":1}]"#, "--key key --value value"),
         (ETCD.as_bytes(), "an export of etcd: name the bucket"),
@@ -454,24 +454,147 @@ fn pipes_and_folders_of_dynamodb_are_read_whole() {
     assert_eq!((above.code, above.stderr), (lacking.code, lacking.stderr));
 }
 
+/// The options of each reading that is proposed and does not fail, with the lines below it.
+fn readings(file: &str) -> Vec<(String, String)> {
+    let ran = import(file, "");
+    assert!(ran.code == Some(2) && ran.stdout.is_empty(), "{ran:?}");
+    let commands = ran.stderr.split("`dyn import in --bucket BUCKET ").skip(1);
+    let parts = commands.map(|text| text.split_once(" --dry-run`").unwrap());
+    let working = parts.filter(|(_, below)| !below.contains("fails: "));
+    working.map(|(options, below)| (options.into(), below.into())).collect()
+}
+
+/// Checks that exactly these options are proposed, and that each shows the row beside it.
+#[track_caller]
+fn check_readings(file: &str, expected: &[(&str, &str)]) {
+    let found = readings(file);
+    assert_eq!(found.len(), expected.len(), "{found:#?}");
+    for ((options, below), (expected_options, row)) in found.iter().zip(expected) {
+        assert!(options == expected_options && below.contains(row), "{row} in {found:#?}");
+    }
+}
+
+/// As univocity-parsers 2.9.1 writes it with the settings of DSBulk.
+const DSBULK: &str = r#"key,value
+0,C:\temp\new
+1,"C:\\a,b\\new"
+2,"{\"a\":\"x\"}"
+3,end\
+4,"a,end\\"
+5,\\host\s
+"#;
+
 #[test]
-fn proposed_command_reads_the_file_as_it_is_meant() {
-    let proposed = |file: &str| {
-        let told = import(file, "").stderr;
-        let options = told.split("--bucket BUCKET").nth(1).unwrap_or_else(|| panic!("{told}"));
-        first(file, options.split("--dry-run").next().unwrap())
+fn dsbulk_escapes_only_inside_quotes() {
+    let values = |file: &str, dialect: &str| {
+        let entries = first(file, &format!("--key key --value value {dialect}"));
+        Value::from_iter(entries.as_array().unwrap().iter().map(|entry| entry["value"].clone()))
     };
-    let id = "5b6962dd-3f90-4c93-8f61-eabfa4a803e2";
-    let row = format!(r#"{{"c1":"{id}","c2":"7","c3":"15"}}"#);
-    assert_eq!(proposed(&format!("{id},7,15\nx,8,16\n"))[0], object(id, &row));
-    let quoted = proposed("1,\"say \\\"hi\\\", then go\"\n");
-    assert_eq!(quoted[0], object("1", r#"{"c1":"1","c2":"say \"hi\", then go"}"#));
-    assert_eq!(proposed(r#"[{"key":"port","flags":0,"value":"ODA4MA=="}]"#)[0]["value"], "8080");
-    let sale = proposed(r#"[{"key":"sale","value":"2.50","expires_ms":4102444800000}]"#);
-    assert_eq!(
-        sale,
-        json!([{"key": "sale", "value": "2.50", "expires_ms": 4_102_444_800_000_u64}])
+    let written = [r"C:\temp\new", r"C:\a,b\new", r#"{"a":"x"}"#, r"end\", r"a,end\", r"\\host\s"];
+    assert_eq!(values(DSBULK, "--dsbulk"), json!(written));
+    assert_eq!(values("key,value\n1,\"C:\\a,b\"", "--dsbulk"), json!([r"C:\a,b"]));
+    assert_eq!(values("key,value\n1,a\\,b\\\\", "--backslash"), json!([r"a,b\"]));
+}
+
+#[test]
+fn each_meaning_of_a_backslash_is_shown() {
+    check_readings(
+        "key,value\n1,\"say \\\"hi\\\"\"\n2,C:\\temp\\new\n",
+        &[
+            ("--key key --value value --dsbulk", r"line 3: key '2', value C:\temp\new"),
+            ("--key key --value value --backslash", "line 3: key '2', value C:tempnew"),
+        ],
     );
-    let item = proposed(r#"{"Item":{"pk":{"S":"a"},"sk":{"S":" "}}}"#);
-    assert!(item[0]["key"].as_str().unwrap().ends_with(' '), "{item}");
+    // cqlsh escapes a quote without quoting the cell. The first such cell may come late.
+    let rows: String = (0..1500).map(|key| format!("{key},-\n")).collect();
+    check_readings(
+        &format!("key,value\n{rows}z,{}\n", r#"{\"a\":\"x\"}"#),
+        &[
+            ("--key key --value value", r#"line 1502: key 'z', value {\"a\":\"x\"}"#),
+            ("--key key --value value --dsbulk", r#"line 1502: key 'z', value {\"a\":\"x\"}"#),
+            ("--key key --value value --backslash", r#"line 1502: key 'z', value {"a":"x"}"#),
+        ],
+    );
+}
+
+#[test]
+fn first_line_may_be_a_header_or_a_row() {
+    check_readings(
+        "al,Bonn\nbo,Rome\n",
+        &[
+            ("--key al", r#"line 2: key 'bo', value {"al":"bo","Bonn":"Rome"}"#),
+            ("--columns c1,c2 --key c1", r#"line 1: key 'al', value {"c1":"al","c2":"Bonn"}"#),
+        ],
+    );
+    let quoted = readings("1,\"say \\\"hi\\\", then go\"\n");
+    let (_, below) =
+        quoted.iter().find(|it| it.0 == "--columns c1,c2 --key c1 --backslash").unwrap();
+    assert!(below.contains(r#"{"c1":"1","c2":"say \"hi\", then go"}"#), "{below}");
+    check_readings("id,name\n1,Al\n", &[("--key id", "")]);
+}
+
+#[test]
+fn lifetimes_and_encodings_are_left_to_the_user() {
+    check_readings(
+        r#"[{"key":"port","flags":0,"value":"ODA4MA=="}]"#,
+        &[
+            ("--key key --value value --base64", "value 8080"),
+            ("--key key --value value", "value ODA4MA=="),
+            ("--key key", r#"value {"key":"port","#),
+        ],
+    );
+    check_readings(
+        r#"[{"key":"a","value":"1"},{"key":"sale","value":"2.50","expiresAt":4102444800000}]"#,
+        &[
+            ("--key key --value value --expires-column expiresAt", "'sale', expires 2100-01-01"),
+            ("--key key --value value", "key 'sale', value 2.50"),
+            ("--key key", "stores the whole row"),
+        ],
+    );
+    check_readings(
+        "id,cache_ttl,bottles\n1,60,2\n",
+        &[("--key id --ttl-column cache_ttl", "expires in 1m"), ("--key id", "key '1', value")],
+    );
+    let item = r#"{"Item":{"pk":{"S":"a"},"sk":{"S":" "}}}"#;
+    check_readings(item, &[("--key pk --key sk", "")]);
+    assert_eq!(first(item, "--key pk --key sk")[0]["key"], "a/ ");
+}
+
+#[test]
+fn folder_of_consul_has_an_empty_value() {
+    let answer =
+        r#"[{"Key":"app/","Flags":0,"Value":null},{"Key":"app/n","Flags":0,"Value":"Ng=="}]"#;
+    let options = "--key Key --value Value --base64";
+    assert_eq!(readings(answer)[0].0, options);
+    assert_eq!(first(answer, options), json!([{"key": "app/"}, {"key": "app/n", "value": "6"}]));
+    import(answer, "--bucket b --key Key --value Value").fails(2, "the value 'Value' is null");
+}
+
+#[test]
+fn text_that_is_no_table_gets_no_proposal() {
+    for (file, message) in [
+        ("HSET u:1 name Al\nHSET u:2 name Bo\n", "but a list of commands"),
+        ("hset u:1 name \"Al, A\"\nhset u:2 name \"Bo, B\"\n", "but a list of commands"),
+        ("INSERT INTO t VALUES (1,'a');\nINSERT INTO t VALUES (2,'b');\n", "a list of commands"),
+        ("HOST=a\nPORT=1\n", "'HOST=a' has no comma"),
+        ("Dear Al, hello\nwell, yes, no\nso, long\nbye\n", "or a faulty one"),
+    ] {
+        let ran = import(file, "");
+        ran.fails(2, "it is no table");
+        ran.fails(2, message);
+    }
+    assert_eq!(readings("Set name,price\nCastle,1\n").len(), 2);
+    let options = "--delimiter = --columns k,v --key k --value v";
+    assert_eq!(first("SET a=1\n", options), json!([{"key": "SET a", "value": "1"}]));
+}
+
+#[test]
+fn pipe_gets_the_proposal_of_its_file() {
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("in"), DSBULK).unwrap();
+    let mut shell = command("sh", home.path());
+    shell.current_dir(home.path()).args(["-c", "cat in | \"$0\" import -", DYN]);
+    let piped = process::run(&mut shell).stderr;
+    let piped = piped.replace("import -", "import in").replace("standard input", "in");
+    assert_eq!(piped, import(DSBULK, "").stderr);
 }

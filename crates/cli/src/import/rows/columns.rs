@@ -94,14 +94,17 @@ impl Columns {
         }
         let (value, is_json) = match &self.options.value {
             None => (row.to_json().into_bytes(), true),
+            // The HTTP API of Consul writes an empty value, such as that of a folder, as null.
+            Some(name) if self.options.base64 && is_null(row, name)? => (Vec::new(), false),
             Some(name) => {
                 let fix = "give it one, or leave out --value to store whole objects";
                 let cell = required(row, name, "value", fix)?;
                 let not_base64 =
                     |_| format!("the value {} is not Base64: leave out --base64", shown(name));
-                match self.options.base64 {
-                    true => (BASE64.decode(cell.bytes()).map_err(not_base64)?, false),
-                    false => (cell.bytes().to_vec(), cell.is_nested()),
+                if self.options.base64 {
+                    (BASE64.decode(cell.bytes()).map_err(not_base64)?, false)
+                } else {
+                    (cell.bytes().to_vec(), cell.is_nested())
                 }
             }
         };
@@ -275,7 +278,7 @@ impl Columns {
 }
 
 /// The text inside one of the [`WRAPPERS`], or else the cell itself.
-fn unwrapped(cell: &Cell) -> Cow<'_, Cell> {
+pub(super) fn unwrapped(cell: &Cell) -> Cow<'_, Cell> {
     if let Cell::Json(json) = cell
         && json.starts_with("{\"$")
         && parts(json).count() == 2
@@ -304,6 +307,10 @@ fn has_joined_rows(row: &Row, delimiter: u8) -> bool {
     let is_row = |line: &[u8]| line.split(|byte| *byte == delimiter).count() == row.cells.len();
     let lines = || text.split(is_break).filter(|line| !line.is_empty());
     lines().nth(1).is_some() && lines().all(is_row)
+}
+
+fn is_null(row: &Row, name: &str) -> Result<bool, String> {
+    Ok(row.find(name)?.is_some_and(|(_, cell)| cell.is_null()))
 }
 
 /// The cell with the `role` of key or value.

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::fs::{File, Metadata};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -13,6 +13,8 @@ use walkdir::WalkDir;
 
 use super::decode::Reader;
 use super::dynamodb::is_manifest;
+use super::file::RowFile;
+use super::options::RowOptions;
 use super::row::invalid;
 use crate::import::packed::{Counted, unpacked};
 
@@ -27,8 +29,14 @@ pub(super) enum Input {
         name: Option<String>,
         stamp: Stamp,
     },
-    /// A pipe is copied to a temporary file while it is read for the first time.
-    Pipe { unread: Mutex<Option<Reader>>, copy: File },
+    Pipe(Arc<Mutex<Spool>>),
+}
+
+/// A pipe, and a temporary file with the bytes that it has yielded so far.
+pub(super) struct Spool {
+    /// `None` after its end.
+    pipe: Option<Reader>,
+    copy: File,
 }
 
 /// The length of a file, and the time of its last change.
@@ -45,7 +53,7 @@ impl Input {
 
     pub(super) fn pipe(pipe: Reader) -> io::Result<Input> {
         let copy = tempfile::tempfile().map_err(temporary)?;
-        Ok(Input::Pipe { unread: Mutex::new(Some(pipe)), copy })
+        Ok(Input::Pipe(Arc::new(Mutex::new(Spool { pipe: Some(pipe), copy }))))
     }
 
     /// The files below `root`, except hidden ones and the manifests of a DynamoDB export. Also
@@ -76,23 +84,21 @@ impl Input {
     pub(super) fn open(&self, count: &Arc<AtomicU64>) -> io::Result<Reader> {
         let file: Reader = match self {
             Input::File { path, stamp, .. } => Box::new(Unchanged(File::open(path)?, *stamp)),
-            Input::Pipe { unread, copy } => {
-                let mut copy = copy.try_clone()?;
-                copy.rewind()?;
-                match unread.lock().take() {
-                    Some(pipe) => Box::new(Tee { pipe, copy }),
-                    None => Box::new(copy),
-                }
-            }
+            Input::Pipe(spool) => Box::new(Replay { spool: spool.clone(), position: 0 }),
         };
         unpacked(Counted(file, count.clone()))
+    }
+
+    /// Opens the file for a look at its rows, which does not count as progress.
+    pub(super) fn rows(&self, options: &RowOptions) -> io::Result<Option<RowFile>> {
+        RowFile::open(self.open(&Arc::default())?, options)
     }
 
     /// Its size so far.
     pub(super) fn bytes(&self) -> u64 {
         let metadata = match self {
             Input::File { path, .. } => path.metadata(),
-            Input::Pipe { copy, .. } => copy.metadata(),
+            Input::Pipe(spool) => spool.lock().copy.metadata(),
         };
         metadata.map_or(0, |metadata| metadata.len())
     }
@@ -122,15 +128,28 @@ impl Read for Unchanged {
     }
 }
 
-struct Tee {
-    pipe: Reader,
-    copy: File,
+/// Reads a pipe from its beginning, however far other readers have come.
+struct Replay {
+    spool: Arc<Mutex<Spool>>,
+    position: u64,
 }
 
-impl Read for Tee {
+impl Read for Replay {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.pipe.read(buffer)?;
-        self.copy.write_all(&buffer[..read]).map_err(temporary)?;
+        let spool = &mut *self.spool.lock();
+        spool.copy.seek(SeekFrom::Start(self.position)).map_err(temporary)?;
+        let mut read = spool.copy.read(buffer).map_err(temporary)?;
+        if read == 0
+            && !buffer.is_empty()
+            && let Some(pipe) = &mut spool.pipe
+        {
+            read = pipe.read(buffer)?;
+            spool.copy.write_all(&buffer[..read]).map_err(temporary)?;
+            if read == 0 {
+                spool.pipe = None;
+            }
+        }
+        self.position += read as u64;
         Ok(read)
     }
 }

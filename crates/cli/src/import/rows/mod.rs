@@ -20,6 +20,7 @@ mod repeats;
 mod row;
 mod scanner;
 mod table;
+mod trial;
 
 use std::io;
 use std::path::Path;
@@ -33,13 +34,11 @@ use self::decode::Reader;
 pub(crate) use self::dynamodb::Manifests;
 use self::file::{Format, RowFile};
 use self::input::{CHANGED, Input, temporary};
-use self::options::RowOptions;
+use self::options::{RowOptions, for_shell};
 use self::pages::Pages;
-use self::proposal::Proposal;
 use self::repeats::{Found, Repeats};
 use self::row::{Place, invalid, shown};
 use super::{Entry, Item, ItemError, Items, Target, Version};
-use crate::text::printable;
 
 /// A source of rows, and the user's instructions for it.
 pub(crate) struct Rows {
@@ -88,7 +87,9 @@ impl Rows {
 
     /// Reads all rows. Returns remarks for the user, or the first ambiguity as an error.
     pub(crate) fn check(self: &Arc<Rows>, bar: &ProgressBar) -> io::Result<Vec<String>> {
-        let (mut pass, mut repeats) = (Pass::new(self), Repeats::new());
+        self.check_options()?;
+        let mut pass = Pass::new(self, &self.options);
+        let mut repeats = Repeats::new();
         while let Some(keyed) = pass.next()? {
             repeats.add(&keyed.key, pass.rows).map_err(temporary)?;
             bar.set_position(pass.read_bytes.load(Ordering::Relaxed));
@@ -114,7 +115,8 @@ impl Rows {
 
     /// The error for two rows with one key. Only their numbers are known, so they are read again.
     fn repeated(self: &Arc<Rows>, earlier: u64, later: u64, all: u64) -> io::Result<io::Error> {
-        let (mut pass, mut first) = (Pass::new(self), String::new());
+        let mut pass = Pass::new(self, &self.options);
+        let mut first = String::new();
         while let Some(Keyed { place, key, .. }) = pass.next()? {
             if pass.rows == earlier {
                 first = pass.named(place);
@@ -139,7 +141,7 @@ impl Rows {
 
     /// The entries, in the same order each time.
     pub(crate) fn items(self: &Arc<Rows>, target: Target) -> Items {
-        let mut pass = Some(Pass::new(self));
+        let mut pass = Some(Pass::new(self, &self.options));
         Box::new(std::iter::from_fn(move || {
             let current = pass.as_mut()?;
             let next = current.next();
@@ -163,29 +165,29 @@ impl Rows {
         }))
     }
 
-    /// The error for a file that lacks options. It shows the command to type.
-    fn needs_options(&self, file: RowFile) -> io::Result<io::Error> {
-        if !self.options.key.is_empty() {
-            return Ok(invalid("name the bucket for its rows: add --bucket BUCKET"));
+    /// Fails if the bucket or the key is missing, and says what to type.
+    fn check_options(self: &Arc<Rows>) -> io::Result<()> {
+        if self.bucket.is_some() && !self.options.key.is_empty() {
+            return Ok(());
         }
-        let Proposal { what, options, remarks } = Proposal::of(file, &self.options)?;
-        let needed = if options.is_empty() { "the bucket" } else { "the bucket and the key" };
-        let remarks = String::from_iter(remarks.iter().map(|remark| format!("; {remark}")));
-        let options: String = options.iter().map(|word| format!(" {}", for_shell(word))).collect();
-        let bucket = for_shell(self.bucket.as_deref().unwrap_or("BUCKET"));
-        Ok(invalid(format!(
-            "it is {what}: name {needed}, for example `{} --bucket {bucket}{options} --dry-run`{remarks}",
-            self.command
-        )))
-    }
-}
-
-/// `word` as one argument in a shell.
-fn for_shell(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "_-./,".contains(letter);
-    match word.chars().all(is_plain) {
-        true => word.into(),
-        false => format!("'{}'", printable(word).replace('\'', "'\\''")),
+        for input in &self.inputs {
+            let named = |error: io::Error| io::Error::new(error.kind(), input.named(error));
+            let Some(file) = input.rows(&self.options).map_err(named)? else { continue };
+            let problem = if !self.options.key.is_empty() {
+                "name the bucket for its rows: add --bucket BUCKET".into()
+            } else if file.format != Format::Etcd {
+                proposal::propose(self, input, file).map_err(named)?
+            } else if self.bucket.is_none() {
+                format!(
+                    "it is an export of etcd: name the bucket, for example `{} --bucket BUCKET --dry-run`",
+                    self.command
+                )
+            } else {
+                continue;
+            };
+            return Err(named(invalid(problem)));
+        }
+        Ok(())
     }
 }
 
@@ -199,6 +201,7 @@ struct Keyed {
 /// One reading of all files.
 struct Pass {
     source: Arc<Rows>,
+    options: RowOptions,
     /// The index of the current input.
     at: usize,
     file: Option<RowFile>,
@@ -213,11 +216,12 @@ struct Pass {
 }
 
 impl Pass {
-    fn new(source: &Arc<Rows>) -> Pass {
-        let mut columns = Columns::new(source.options.clone());
+    fn new(source: &Arc<Rows>, options: &RowOptions) -> Pass {
+        let mut columns = Columns::new(options.clone());
         columns.has_exact_lifetime = source.has_exact_lifetime.load(Ordering::Relaxed);
         Pass {
             source: source.clone(),
+            options: options.clone(),
             at: 0,
             file: None,
             columns,
@@ -261,12 +265,8 @@ impl Pass {
     }
 
     fn open(&mut self) -> io::Result<Option<RowFile>> {
-        let Rows { inputs, options, bucket, .. } = &*self.source;
-        let reader = inputs[self.at].open(&self.read_bytes)?;
-        let Some(file) = RowFile::open(reader, options)? else { return Ok(None) };
-        if bucket.is_none() || options.key.is_empty() && file.format != Format::Etcd {
-            return Err(self.source.needs_options(file)?);
-        }
+        let reader = self.source.inputs[self.at].open(&self.read_bytes)?;
+        let Some(file) = RowFile::open(reader, &self.options)? else { return Ok(None) };
         self.has_content = true;
         if let (None, Some(header)) = (&self.title, file.header_below_title()) {
             let remark = format!("the header is in {header}, and the lines above it are skipped");

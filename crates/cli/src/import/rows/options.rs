@@ -5,6 +5,8 @@ use dynkv_client::proto::Lifetime;
 use dynkv_client::typed::parse_ttl;
 use encoding_rs::Encoding;
 
+use crate::text::printable;
+
 /// How to read a file of rows. A column is also a member of a JSON object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "CSV, TSV, JSON, and exports of DynamoDB and etcd")]
@@ -40,13 +42,17 @@ pub(crate) struct RowOptions {
     /// Read quotes in cells as ordinary characters
     #[arg(long)]
     pub(crate) no_quotes: bool,
-    /// A backslash makes the next character of a cell an ordinary one, as in the CSV of Cassandra
+    /// A backslash makes the next character of any cell an ordinary one, as in the CSV of
+    /// Cassandra's cqlsh
     #[arg(long)]
     pub(crate) backslash: bool,
+    /// A backslash escapes a quote or a backslash, but only inside quotes, as in the CSV of DSBulk
+    #[arg(long, conflicts_with_all = ["backslash", "no_quotes"])]
+    pub(crate) dsbulk: bool,
     /// The names of all columns of a table that has no header
     #[arg(long = "columns", value_name = "NAME,NAME", value_delimiter = ',')]
     pub(crate) header: Vec<String>,
-    /// The column of --value is in Base64, as in an export of Consul
+    /// The column of --value is in Base64, as in an export of Consul; null is an empty value
     #[arg(long, requires = "value")]
     pub(crate) base64: bool,
 }
@@ -71,6 +77,44 @@ impl RowOptions {
     /// All columns that the options name.
     pub(super) fn columns(&self) -> impl Iterator<Item = &String> {
         self.key.iter().chain(&self.value).chain(self.lifetime_column())
+    }
+
+    /// The options that a proposal can contain, as they are typed in a shell.
+    pub(super) fn typed(&self) -> String {
+        let header = (!self.header.is_empty()).then(|| self.header.join(","));
+        let keys = self.key.iter().map(|key| ("--key", Some(key.clone())));
+        let named = [("--columns", header)].into_iter().chain(keys).chain([
+            ("--value", self.value.clone()),
+            ("--ttl-column", self.ttl_column.clone()),
+            ("--expires-column", self.expires_column.clone()),
+            ("--encoding", self.encoding.map(|encoding| encoding.name().into())),
+            ("--delimiter", self.delimiter.map(|byte| char::from(byte).into())),
+        ]);
+        let mut words = Vec::new();
+        for (option, value) in named {
+            let Some(value) = value else { continue };
+            // As a word of its own, such a value would be taken for an option.
+            let joint = if value.starts_with('-') { '=' } else { ' ' };
+            words.push(format!("{option}{joint}{}", for_shell(&value)));
+        }
+        let flags = [
+            ("--base64", self.base64),
+            ("--no-quotes", self.no_quotes),
+            ("--backslash", self.backslash),
+            ("--dsbulk", self.dsbulk),
+        ];
+        words.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_string()));
+        words.join(" ")
+    }
+}
+
+/// `word` as one argument in a shell.
+pub(super) fn for_shell(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_alphanumeric() || "_-./,".contains(letter);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.into()
+    } else {
+        format!("'{}'", printable(word).replace('\'', "'\\''"))
     }
 }
 

@@ -1,120 +1,295 @@
-//! Guesses the options that a file of rows needs, and says what the guess leaves open.
+//! Proposes the options for a file of rows.
+//!
+//! A wrong guess would damage data without an error. So this module never chooses between
+//! plausible readings: it shows what each of them would store, and the user chooses.
 
-use std::io;
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, BufReader, Read};
+use std::sync::Arc;
 
+use data_encoding::BASE64;
+
+use super::columns::unwrapped;
+use super::decode::Text;
 use super::file::{Format, RowFile};
-use super::options::RowOptions;
-use super::row::{Row, is_like, listed, shown};
+use super::input::Input;
+use super::options::{RowOptions, for_shell};
+use super::row::{Cell, is_like, letters, listed, shown};
+use super::{Rows, lifetime, trial};
+use crate::output;
+use crate::text::printable;
 
-/// So many objects are searched for members that the first one lacks, such as an expiry.
-const OBJECTS_MAX: usize = 1000;
+/// So many rows of a table are searched for an example of each column.
+const TABLE_ROWS_MAX: usize = 1000;
 
-/// Limit for the names that are collected from them.
+/// Limit for the names that are collected from JSON objects.
 const NAMES_MAX: usize = 1000;
 
-/// Names of columns that hold the moment of an expiry.
-const EXPIRIES: [&str; 6] =
-    ["expires_ms", "expires", "expires_at", "expire_at", "expiry", "expiration"];
+/// Limit for the columns that are tried as the lifetime.
+const LIFETIMES_MAX: usize = 3;
 
-/// What a file is, and the options for it.
-#[derive(Default)]
-pub(super) struct Proposal {
-    pub(super) what: String,
-    pub(super) options: Vec<String>,
-    pub(super) remarks: Vec<String>,
+/// So many lines show whether a file consists of commands.
+const COMMAND_LINES: usize = 20;
+
+/// The words with which lines begin that load data into Redis or an SQL database.
+const COMMANDS: &str = "set setex psetex setnx mset hset hmset hsetnx sadd zadd lpush rpush xadd \
+    geoadd pfadd json.set restore expire pexpire expireat pexpireat del select insert";
+
+/// One way to import the file.
+#[derive(Clone)]
+struct Reading {
+    options: RowOptions,
+    /// What these options assume or leave out.
+    remarks: Vec<String>,
 }
 
-impl Proposal {
-    /// Keeps the options that the user has `given`.
-    pub(super) fn of(mut file: RowFile, given: &RowOptions) -> io::Result<Proposal> {
-        let mut names: Vec<String> = match file.table() {
-            Some(table) => table.names().map(String::from).collect(),
-            None => file.next()?.iter().flat_map(Row::names).map(String::from).collect(),
-        };
-        let mut all = Proposal { what: describe(file.format, &names), ..Proposal::default() };
-        if file.format == Format::Etcd {
-            return Ok(all);
-        }
-        if let Some(table) = file.table() {
-            let has_data =
-                table.has_header && names.iter().any(|it| is_data(it)) && key_in(&names).is_none();
-            if has_data {
-                all.what = format!(
-                    "a table that seems to have no header, because it begins with {}",
-                    listed(names.iter().map(String::as_str))
-                );
-                all.remarks.push(
-                    "if that is a header, leave out --columns, and name its column in --key".into(),
-                );
-                names = (1..=table.width()).map(|at| format!("c{at}")).collect();
-            } else if table.has_header
-                && (key_in(&names).is_none() || names.iter().any(|it| is_data(it)))
-            {
-                all.remarks
-                    .push("if the file has no header, name its columns with --columns".into());
-            }
-            all.add("--columns", (has_data || !table.has_header).then(|| names.join(",")));
-            all.options.extend(table.has_backslashes.then(|| "--backslash".into()));
+impl Reading {
+    fn with(&self, remark: impl Into<String>, change: impl FnOnce(&mut RowOptions)) -> Reading {
+        let mut changed = self.clone();
+        change(&mut changed.options);
+        changed.remarks.push(remark.into());
+        changed
+    }
+}
+
+/// The message for a source whose key is not named. If it has several readings, prints them first.
+pub(super) fn propose(source: &Arc<Rows>, input: &Input, file: RowFile) -> io::Result<String> {
+    let given = &source.options;
+    let is_table = file.table().is_some();
+    let sample = Sample::of(file);
+    if is_table && let Some(problem) = no_table(input, given, &sample.names)? {
+        return Ok(format!("it is no table, {problem}"));
+    }
+    let what = sample.describe();
+    let plain = Reading { options: given.clone(), remarks: Vec::new() };
+    let readings =
+        if is_table { of_table(source, input, &plain)? } else { sample.readings(&plain) };
+    let trials = trial::run(source, readings.iter().map(|reading| &reading.options));
+    let bucket = for_shell(source.bucket.as_deref().unwrap_or("BUCKET"));
+    let command = |reading: &Reading| {
+        format!("`{} --bucket {bucket} {} --dry-run`", source.command, reading.options.typed())
+    };
+    let mut tried: Vec<_> = readings.iter().zip(trials).collect();
+    tried.sort_by_key(|(_, trial)| trial.refusal.is_some());
+    let Some((first, best)) = tried.first() else { return Ok("it has no rows".into()) };
+    if let Some(refusal) = &best.refusal {
+        let options = first.options.typed();
+        return Ok(if is_table {
+            format!("it is no table, or a faulty one: as {what}, `{options}` fails: {refusal}")
         } else {
-            for row in std::iter::from_fn(|| file.next().ok()?).take(OBJECTS_MAX) {
-                for name in row.names() {
-                    if names.len() < NAMES_MAX && !names.iter().any(|it| it == name) {
-                        names.push(name.into());
-                    }
+            format!("it is {what}: name the bucket and the key; `{options}` fails: {refusal}")
+        });
+    }
+    if tried.len() == 1 {
+        let command = command(first);
+        return Ok(format!("it is {what}: name the bucket and the key, for example {command}"));
+    }
+    for (reading, trial) in &tried {
+        let mut lines = vec![command(reading)];
+        lines.extend(reading.remarks.iter().cloned());
+        match &trial.refusal {
+            Some(refusal) => lines.push(format!("fails: {refusal}")),
+            None => lines.extend(trial.examples.iter().cloned()),
+        }
+        let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();
+        output::note(lines.join("\n    ") + "\n");
+    }
+    Ok(format!(
+        "it is {what}: name the bucket and the key; it has {} readings, so choose the command above that stores what you mean",
+        tried.len()
+    ))
+}
+
+fn text_of(input: &Input, options: &RowOptions) -> io::Result<Text> {
+    Text::open(input.open(&Arc::default())?, options.encoding)
+}
+
+/// Why a text is no table, and what to do. The user can overrule that by naming its layout.
+fn no_table(input: &Input, given: &RowOptions, names: &[String]) -> io::Result<Option<String>> {
+    if given.delimiter.is_some() || !given.header.is_empty() || key_in(names).is_some() {
+        return Ok(None);
+    }
+    let head = text_of(input, given)?.head;
+    let lines = head.lines().map_while(Result::ok).filter(|line| !line.trim().is_empty());
+    let lines: Vec<String> = lines.take(COMMAND_LINES).collect();
+    let is_command = |line: &&String| {
+        let word = line.split_once(' ').map_or("", |(word, _)| word);
+        COMMANDS.split(' ').any(|command| command.eq_ignore_ascii_case(word))
+    };
+    if lines.iter().filter(is_command).count() * 2 > lines.len() {
+        return Ok(Some(
+            "but a list of commands for Redis or an SQL database: run them there, and export the data as docs/import.md describes; if it is a table, name its --delimiter".into(),
+        ));
+    }
+    let [only] = names else { return Ok(None) };
+    let of_etcd =
+        if only.starts_with('/') { "; the output of `etcdctl get` needs `-w json`" } else { "" };
+    Ok(Some(format!(
+        "because {} has no comma, semicolon, tab or | between names: convert it to CSV or JSON, or name its --delimiter; for a list of keys, name its header in --key, or add `--columns key --key key` if it has none{of_etcd}",
+        shown(only)
+    )))
+}
+
+/// The readings of a table: in each dialect, with and without a header.
+fn of_table(source: &Rows, input: &Input, plain: &Reading) -> io::Result<Vec<Reading>> {
+    let mut readings = Vec::new();
+    for dialect in dialects(source, plain) {
+        let Some(file) = input.rows(&dialect.options)? else { continue };
+        let Some(table) = file.table() else { continue };
+        let numbered: Vec<String> = (1..=table.width()).map(|at| format!("c{at}")).collect();
+        let is_named = !table.has_header || dialect.options.columns().next().is_some();
+        let sample = Sample::of(file);
+        let is_word = |name: &String| !name.starts_with(|it: char| it.is_ascii_digit());
+        if is_named || key_in(&sample.names).is_some() && sample.names.iter().all(is_word) {
+            readings.extend(sample.readings(&dialect));
+            continue;
+        }
+        readings.extend(sample.readings(&dialect.with("the file has a header", |_| {})));
+        readings.push(dialect.with("the file has no header", |options| {
+            options.key = numbered.iter().take(1).cloned().collect();
+            options.header = numbered;
+        }));
+    }
+    Ok(readings)
+}
+
+/// The meanings that a backslash can have in a table.
+fn dialects(source: &Rows, plain: &Reading) -> Vec<Reading> {
+    let given = &plain.options;
+    // The trials or the import report a text that cannot be read.
+    let has_backslash = |input: &Input| {
+        text_of(input, given).is_ok_and(|text| {
+            BufReader::new(text.into_reader()).bytes().map_while(Result::ok).any(|it| it == b'\\')
+        })
+    };
+    if given.backslash || given.dsbulk || !source.inputs.iter().any(has_backslash) {
+        return vec![plain.clone()];
+    }
+    let mut all = vec![plain.with("a backslash is text, as in a spreadsheet", |_| {})];
+    if !given.no_quotes {
+        all.push(plain.with("DSBulk has written the file", |options| options.dsbulk = true));
+    }
+    let cqlsh = "cqlsh has written the file; its own escapes, such as \\\\ and \\n, may remain";
+    all.push(plain.with(cqlsh, |options| options.backslash = true));
+    all
+}
+
+/// The columns of a file.
+struct Sample {
+    format: Format,
+    names: Vec<String>,
+    /// The start of the first cell of each column that is not empty.
+    examples: BTreeMap<String, String>,
+}
+
+impl Sample {
+    /// Limit for an example. It is a multiple of four, so that Base64 stays valid.
+    const EXAMPLE_CHARS_MAX: usize = 64;
+
+    /// Stops at a faulty row, which the trials report.
+    fn of(mut file: RowFile) -> Sample {
+        let names = file.table().iter().flat_map(|table| table.names()).map(String::from).collect();
+        let mut sample = Sample { format: file.format, names, examples: BTreeMap::new() };
+        // Any object can have a member that the others lack, such as an expiry.
+        let rows_max = if file.table().is_some() { TABLE_ROWS_MAX } else { usize::MAX };
+        for row in std::iter::from_fn(|| file.next().ok()?).take(rows_max) {
+            for (name, cell) in &row.cells {
+                sample.add(name, &unwrapped(cell));
+            }
+        }
+        sample
+    }
+
+    fn add(&mut self, name: &str, cell: &Cell) {
+        if name.is_empty() || self.examples.contains_key(name) {
+            return;
+        }
+        if !self.names.iter().any(|it| it == name) {
+            if self.names.len() >= NAMES_MAX {
+                return;
+            }
+            self.names.push(name.into());
+        }
+        if !cell.is_null() && !cell.bytes().is_empty() {
+            let text = String::from_utf8_lossy(cell.bytes());
+            self.examples.insert(name.into(), text.chars().take(Self::EXAMPLE_CHARS_MAX).collect());
+        }
+    }
+
+    fn named(&self, usual: &str) -> Option<&String> {
+        self.names.iter().find(|name| is_like(name, usual))
+    }
+
+    /// The column `usual` of a file that has pairs of keys and values.
+    fn of_pairs(&self, usual: &str) -> Option<&String> {
+        self.named("key").or(self.named("pk")).and(self.named(usual))
+    }
+
+    /// Adds a key to `base`, and each plausible lifetime and value.
+    fn readings(&self, base: &Reading) -> Vec<Reading> {
+        let mut keyed = base.clone();
+        let key = key_in(&self.names).or(self.names.first());
+        keyed.options.key.push(key.map_or("COLUMN", String::as_str).into());
+        keyed.options.key.extend(self.of_pairs("sk").cloned());
+        self.lifetimes(&keyed).iter().flat_map(|reading| self.values(reading)).collect()
+    }
+
+    /// Such a column may also be ordinary data, like the expiry of a credit card.
+    fn lifetimes(&self, base: &Reading) -> Vec<Reading> {
+        let names = self.names.iter().filter(|name| is_lifetime(name)).take(LIFETIMES_MAX);
+        let mut all = Vec::new();
+        for name in names.filter(|_| base.options.lifetime_column().is_none()) {
+            let example = self.examples.get(name).map_or("", |text| text.trim());
+            let is_moment = self.format == Format::DynamoDb
+                || lifetime::expiry(example).is_ok()
+                || has(name, "expir") && lifetime::duration(example, name).is_err();
+            all.push(base.with(format!("the keys expire as {} says", shown(name)), |options| {
+                if is_moment {
+                    options.expires_column = Some(name.clone());
+                } else {
+                    options.ttl_column = Some(name.clone());
                 }
-            }
+            }));
         }
-        all.choose_columns(file.format, &names, given);
-        all.add("--encoding", given.encoding.map(encoding_rs::Encoding::name));
-        all.add("--delimiter", given.delimiter.map(char::from));
-        all.options.extend(given.no_quotes.then(|| "--no-quotes".into()));
-        Ok(all)
+        if all.is_empty() {
+            return vec![base.clone()];
+        }
+        all.push(base.with("the keys get the ttl of the bucket, if it has one", |_| {}));
+        all
     }
 
-    fn add(&mut self, option: &str, value: Option<impl Into<String>>) {
-        self.options.extend(value.into_iter().flat_map(|value| [option.into(), value.into()]));
+    fn values(&self, base: &Reading) -> Vec<Reading> {
+        let given = &base.options;
+        let value =
+            given.value.as_ref().or(self.of_pairs("value")).or(self.of_pairs("value_base64"));
+        let Some(value) = value.filter(|_| !given.base64) else { return vec![base.clone()] };
+        let mut alone = base.clone();
+        alone.options.value = Some(value.clone());
+        let is_unused = |name: &&String| !alone.options.columns().any(|it| is_like(it, name));
+        let unused: Vec<&str> = self.names.iter().filter(is_unused).map(String::as_str).collect();
+        let mut whole = None;
+        if !unused.is_empty() && given.value.is_none() {
+            alone.remarks.push(format!("leaves out {}", listed(unused.into_iter())));
+            whole = Some(base.with("stores the whole row", |_| {}));
+        }
+        let example = self.named(value).and_then(|name| self.examples.get(name));
+        let may_be_base64 = example.is_some_and(|text| BASE64.decode(text.as_bytes()).is_ok())
+            || self.names.iter().any(|name| has(name, "base64") || has(name, "encod"));
+        let decoded = may_be_base64.then(|| {
+            alone.with("the values are Base64, as in Consul", |options| options.base64 = true)
+        });
+        [decoded, Some(alone), whole].into_iter().flatten().collect()
     }
 
-    fn choose_columns(&mut self, format: Format, names: &[String], given: &RowOptions) {
-        let named = |usual: &str| names.iter().find(|name| is_like(name, usual));
-        let of_pairs = |usual: &str| named("key").or(named("pk")).and(named(usual));
-        let keys = [key_in(names).or(names.first()), of_pairs("sk")];
-        self.add("--key", Some(keys[0].map_or("COLUMN", String::as_str)));
-        self.add("--key", keys[1]);
-        let value = given.value.as_ref().or(of_pairs("value")).or(of_pairs("value_base64"));
-        self.add("--value", value);
-        let is_consul = format == Format::Json && value.and(of_pairs("flags")).is_some();
-        if is_consul || given.base64 || value.is_some() && value == named("value_base64") {
-            self.options.push("--base64".into());
-        }
-        if is_consul {
-            self.remarks
-                .push("it looks like an export of Consul, whose values are in Base64".into());
-        }
-        let of_ttl = if format == Format::DynamoDb { "--expires-column" } else { "--ttl-column" };
-        let lifetimes = [
-            ("--ttl-column", given.ttl_column.as_ref()),
-            ("--expires-column", given.expires_column.as_ref()),
-            ("--expires-column", EXPIRIES.into_iter().find_map(named)),
-            (of_ttl, named("ttl")),
-        ];
-        let (option, lifetime) =
-            lifetimes.into_iter().find(|it| it.1.is_some()).unwrap_or_default();
-        // In a whole row, such a column may be ordinary data, like the expiry of a credit card.
-        match lifetime.filter(|_| value.is_none() && given.lifetime_column().is_none()) {
-            Some(name) => {
-                self.remarks.push(format!("to let the keys expire, add {option} {}", shown(name)));
-            }
-            None => self.add(option, lifetime),
-        }
-        let used = [keys[0], keys[1], value, lifetime];
-        let is_unused = |name: &&String| !used.iter().flatten().any(|it| is_like(it, name));
-        let unused = Vec::from_iter(names.iter().filter(is_unused).map(String::as_str));
-        if value.is_some() && !unused.is_empty() {
-            let unused = listed(unused.into_iter());
-            self.remarks.push(format!(
-                "this leaves out {unused}, and without --value the whole row is stored"
-            ));
+    fn describe(&self) -> String {
+        let all = listed(self.names.iter().map(String::as_str));
+        match self.format {
+            Format::Table(b'\t') => format!("a TSV file that begins with {all}"),
+            Format::Table(_) => format!("a CSV file that begins with {all}"),
+            Format::Json | Format::Etcd => format!("JSON with the members {all}"),
+            Format::DynamoDb => format!(
+                "an export of DynamoDB with the attributes {all} (a sort key needs a second --key)"
+            ),
         }
     }
 }
@@ -123,28 +298,14 @@ fn key_in(names: &[String]) -> Option<&String> {
     ["key", "pk", "id"].into_iter().find_map(|usual| names.iter().find(|it| is_like(it, usual)))
 }
 
-/// Whether a cell is a number, a date, a UUID or an e-mail address, as names hardly are.
-fn is_data(cell: &str) -> bool {
-    let is_made_of = |is_digit: fn(&char) -> bool| {
-        cell.chars().all(|it| is_digit(&it) || "-+.:/ TZ".contains(it))
-    };
-    cell.contains(|it: char| it.is_ascii_digit()) && is_made_of(char::is_ascii_digit)
-        || cell.len() >= 24 && is_made_of(char::is_ascii_hexdigit)
-        || cell.split_once('@').is_some_and(|(user, host)| !user.is_empty() && host.contains('.'))
+/// Whether the name of a column contains `part`, whatever its letter case and separators.
+fn has(name: &str, part: &str) -> bool {
+    letters(name).collect::<String>().contains(part)
 }
 
-fn describe(format: Format, names: &[String]) -> String {
-    let all = listed(names.iter().map(String::as_str));
-    match format {
-        Format::Etcd => "an export of etcd".into(),
-        Format::Table(_) if matches!(names, [only] if only.starts_with('/')) => format!(
-            "a CSV file with the column {all} (the output of `etcdctl get` needs `-w json`)"
-        ),
-        Format::Table(b'\t') => format!("a TSV file with the columns {all}"),
-        Format::Table(_) => format!("a CSV file with the columns {all}"),
-        Format::Json => format!("JSON, and its first object has the members {all}"),
-        Format::DynamoDb => format!(
-            "an export of DynamoDB, and its first item has the attributes {all} (a sort key needs a second --key)"
-        ),
-    }
+fn is_lifetime(name: &str) -> bool {
+    // Not `bottle` or `settled`.
+    let is_ttl = has(name, "ttl") && !has(name, "ttle");
+    let parts = ["expir", "lifetime", "timetolive", "validuntil", "maxage"];
+    is_ttl || is_like(name, "exp") || parts.iter().any(|part| has(name, part))
 }

@@ -30,7 +30,7 @@ impl Record {
     fn check_quotes(&self) -> io::Result<()> {
         let Some((at, fault)) = self.fault else { return Ok(()) };
         Err(self.place.error(format_args!(
-            "cell {} {fault}; or use --no-quotes if the quotes belong to the text, or --backslash if a backslash marks those that do",
+            "cell {} {fault}; or use --no-quotes if the quotes belong to the text, or --backslash (cqlsh) or --dsbulk if a backslash marks those that do",
             at + 1
         )))
     }
@@ -69,14 +69,23 @@ pub(super) struct Records<R> {
     text: R,
     delimiter: u8,
     has_quotes: bool,
-    has_backslashes: bool,
+    /// Whether a backslash escapes any character in any cell.
+    escapes_all: bool,
+    /// Whether a backslash escapes a quote or a backslash inside quotes.
+    escapes_in_quotes: bool,
     lines: LineCount,
 }
 
 impl<R: BufRead> Records<R> {
     pub(super) fn new(text: R, delimiter: u8, options: &RowOptions) -> Records<R> {
-        let (has_quotes, has_backslashes) = (!options.no_quotes, options.backslash);
-        Records { text, delimiter, has_quotes, has_backslashes, lines: LineCount::default() }
+        Records {
+            text,
+            delimiter,
+            has_quotes: !options.no_quotes,
+            escapes_all: options.backslash,
+            escapes_in_quotes: options.dsbulk,
+            lines: LineCount::default(),
+        }
     }
 
     /// The next row that is not empty. A title is read without `checks_quotes`.
@@ -105,8 +114,14 @@ impl<R: BufRead> Records<R> {
                 let byte = buffer[used];
                 used += 1;
                 match (quote, byte) {
-                    _ if take(&mut is_escaped) => cell.push(byte),
-                    (Quote::None | Quote::Open, b'\\') if self.has_backslashes => is_escaped = true,
+                    _ if take(&mut is_escaped) => {
+                        if self.escapes_in_quotes && !matches!(byte, b'"' | b'\\') {
+                            cell.push(b'\\');
+                        }
+                        cell.push(byte);
+                    }
+                    (Quote::None | Quote::Open, b'\\') if self.escapes_all => is_escaped = true,
+                    (Quote::Open, b'\\') if self.escapes_in_quotes => is_escaped = true,
                     (Quote::Open, b'"') => quote = Quote::Closed,
                     (Quote::Open, _) => cell.push(byte),
                     (_, b'\r' | b'\n') => has_ended = true,

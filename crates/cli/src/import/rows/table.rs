@@ -27,7 +27,6 @@ pub(super) struct Table {
     pub(super) has_title: bool,
     /// Whether the names come from the file, and not from `--columns`.
     pub(super) has_header: bool,
-    pub(super) has_backslashes: bool,
     /// Whether a space follows each delimiter, and belongs to it.
     is_spaced: bool,
     /// The number of cells in the first row.
@@ -42,10 +41,6 @@ impl Table {
         let declared = declared_delimiter(&text.head);
         let named = options.delimiter.or(declared).map(|delimiter| vec![delimiter]);
         let skipped = usize::from(declared.is_some());
-        // Without a key, the table is only read to propose the options.
-        let needs_backslash = options.key.is_empty() && escapes_quotes(&text.head, options);
-        let options =
-            &RowOptions { backslash: options.backslash || needs_backslash, ..options.clone() };
         let layouts = named.unwrap_or(DELIMITERS.into()).into_iter().map(|delimiter| {
             let mut records = Records::new(&text.head[..], delimiter, options);
             let rows = std::iter::from_fn(|| Some(records.next(false).ok()??.cells));
@@ -76,7 +71,8 @@ impl Table {
             title.extend(records.next(false)?);
         }
         let header = match &options.header[..] {
-            [] => records.next(true)?.map(|it| (it.place, it.cells)),
+            // Without a key, the table is only opened for a proposal, which tries each dialect.
+            [] => records.next(!options.key.is_empty())?.map(|it| (it.place, it.cells)),
             names => Some((Place::line(1), names.to_vec())),
         };
         let Some((header_place, names)) = header else { return Ok(None) };
@@ -87,7 +83,6 @@ impl Table {
             header_place,
             has_title: title_rows > 0,
             has_header: options.header.is_empty(),
-            has_backslashes: options.backslash,
             is_spaced,
             first_cells: None,
             keys: options.key.clone(),
@@ -288,16 +283,6 @@ impl Layout {
             && later_cells.all(|cell| has_space(cell) || needs_quotes(cell));
         Some(Layout { delimiter, title_rows, is_spaced, fit })
     }
-}
-
-/// Whether more of the first rows have correct quotes if a backslash escapes them.
-fn escapes_quotes(head: &[u8], options: &RowOptions) -> bool {
-    let correct = |backslash| {
-        let options = RowOptions { backslash, ..options.clone() };
-        let mut records = Records::new(head, options.delimiter.unwrap_or(b','), &options);
-        std::iter::from_fn(|| records.next(true).ok()?).count()
-    };
-    head.windows(2).any(|pair| pair == b"\\\"") && correct(true) > correct(false)
 }
 
 fn has_keys(row: &[String], keys: &[String]) -> bool {
