@@ -288,7 +288,10 @@ mod tests {
             let flags = rustix::fs::XattrFlags::empty();
             if let Err(error) = rustix::fs::setxattr(folder.path().join(holder), name, acl, flags) {
                 assert_eq!(error, rustix::io::Errno::NOTSUP);
-                return;
+                assert!(std::env::var_os("CI").is_none(), "CI must not skip this test: no ACLs");
+                // The test harness would hide what `eprintln!` prints.
+                let line = b"SKIPPED: file_neither_loses_nor_gains_an_acl: no ACLs here\n";
+                return io::stderr().write_all(line).unwrap();
             }
             let rights = || (attributes(&path).unwrap(), path.metadata().unwrap().permissions());
             let before = rights();
