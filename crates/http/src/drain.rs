@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use futures_util::StreamExt;
-use hyper::body::{Frame, Incoming, SizeHint};
+use hyper::body::{Frame, SizeHint};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
@@ -17,8 +17,8 @@ use crate::activity::Activity;
 use crate::limits::{BODY_TIME, DISCARD_PAUSE};
 
 /// A body whose rest is read and discarded when it is dropped.
-pub(crate) fn drained(body: Incoming, activity: Activity) -> Body {
-    Body::new(Drained(Body::new(body), activity))
+pub(crate) fn drained(body: Body, activity: Activity) -> Body {
+    Body::new(Drained(body, activity))
 }
 
 struct Drained(Body, Activity);

@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::BoxError;
 use axum::body::Body;
 use axum::http::{Request, Response, StatusCode};
 use dynkv_client::net::https::{self, TokenVerifier};
@@ -339,12 +340,11 @@ async fn serve_requests(
         Box::pin(async move { Ok::<_, Infallible>(routes.answer(request).await) })
     };
     let crashes = gateway.0.metrics.crashes.clone();
-    let ended = match is_http2 {
-        true => http2::serve(crashes, service_fn(answer), stream, place).await,
-        false => {
-            let service = service_fn(|request: Request<Incoming>| answer(request.map(Body::new)));
-            serve_http1(service, stream, keeps_alive, place).await
-        }
+    let ended = if is_http2 {
+        http2::serve(crashes, service_fn(answer), stream, place).await.map_err(BoxError::from)
+    } else {
+        let service = service_fn(|request: Request<Incoming>| answer(request.map(Body::new)));
+        serve_http1(service, stream, keeps_alive, place).await.map_err(BoxError::from)
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "an HTTP connection ended early");

@@ -2,15 +2,17 @@
 //!
 //! h2 reads all that the socket has before it passes on a request, and closes the connection if too
 //! many of those requests are cancelled already. After a pause of this process, the socket has one
-//! for each deadline that the client has missed, so no fixed limit would be enough.
+//! for each deadline that the client has missed, so no fixed limit would be enough. Rounds also
+//! limit the frames that h2 holds before they move to their [inboxes](crate::inbox).
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Instant;
 
 /// The bytes after which a round reads no more.
 const ROUND_BYTES: usize = 16 * 1024;
@@ -20,18 +22,39 @@ const ROUND_BYTES: usize = 16 * 1024;
 pub(crate) const CANCELLED_MAX: usize = 4096;
 
 /// Counts the bytes of a round, which is one poll of the connection.
-#[derive(Clone, Default)]
-pub(crate) struct Round(Arc<AtomicUsize>);
+#[derive(Clone)]
+pub(crate) struct Round(Arc<Mutex<Reads>>);
+
+struct Reads {
+    round_bytes: usize,
+    latest_at: Instant,
+}
 
 impl Round {
-    /// Polls a connection. hyper accepts all requests that were read before it returns.
-    pub(crate) fn poll<F: Future>(
-        &self,
-        connection: Pin<&mut F>,
-        cx: &mut Context<'_>,
-    ) -> Poll<F::Output> {
-        self.0.store(0, Ordering::Relaxed);
-        connection.poll(cx)
+    pub(crate) fn new() -> Round {
+        Round(Arc::new(Mutex::new(Reads { round_bytes: 0, latest_at: Instant::now() })))
+    }
+
+    /// Begins the next round. All requests of the previous one must have been accepted.
+    pub(crate) fn begin(&self) {
+        self.0.lock().round_bytes = 0;
+    }
+
+    /// When the latest bytes were read, in any round.
+    pub(crate) fn read_at(&self) -> Instant {
+        self.0.lock().latest_at
+    }
+
+    fn is_full(&self) -> bool {
+        self.0.lock().round_bytes >= ROUND_BYTES
+    }
+
+    fn count(&self, bytes: usize) {
+        if bytes > 0 {
+            let mut reads = self.0.lock();
+            reads.round_bytes += bytes;
+            reads.latest_at = Instant::now();
+        }
     }
 }
 
@@ -47,13 +70,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for Paced<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.round.0.load(Ordering::Relaxed) >= ROUND_BYTES {
+        if self.round.is_full() {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         let before = buffer.filled().len();
         let poll = Pin::new(&mut self.stream).poll_read(cx, buffer);
-        self.round.0.fetch_add(buffer.filled().len() - before, Ordering::Relaxed);
+        self.round.count(buffer.filled().len() - before);
         poll
     }
 }
