@@ -19,7 +19,7 @@ use dynkv_client::{Client, ClusterFile, ClusterFileError, ConnectError, Context,
 
 use crate::support::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_living_seed_is_enough() {
     let cluster = FakeCluster::founded(3).await;
     let mut file = cluster.file();
@@ -47,7 +47,7 @@ async fn one_living_seed_is_enough() {
     assert!(matches!(Client::connect(&file).await.unwrap_err(), ConnectError::NoSeeds { .. }));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unfit_certificate_is_refused_with_the_reason() {
     let cluster = FakeCluster::founded(1).await;
     let now = SystemTime::now();
@@ -106,7 +106,7 @@ fn take_proposals(cluster: &FakeCluster, n: usize) {
     });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn client_founds_a_cluster() {
     let cluster = FakeCluster::unfounded(3).await;
     let client = cluster.client().await;
@@ -145,7 +145,7 @@ async fn client_founds_a_cluster() {
     assert!(client.view().membership().is_founded());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn next_request_notices_a_founding() {
     let cluster = FakeCluster::unfounded(3).await;
     let options = Options { refresh_interval: Duration::from_secs(3600), ..options() };
@@ -171,7 +171,7 @@ async fn next_request_notices_a_founding() {
     assert_eq!(error.code(), Some(FailureCode::UnknownKind), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn refused_change_fails_at_once() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -192,7 +192,7 @@ async fn refused_change_fails_at_once() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn change_is_proposed_once() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -220,7 +220,7 @@ async fn change_is_proposed_once() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn answer_with_newer_view_causes_refresh() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -238,7 +238,7 @@ async fn answer_with_newer_view_causes_refresh() {
     assert_eq!(client.view().membership().member(&node(1)).unwrap().member.weight, 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn repeated_stale_digest_causes_one_refresh() {
     let cluster = FakeCluster::founded(1).await;
     let client = cluster.client().await;
@@ -247,7 +247,7 @@ async fn repeated_stale_digest_causes_one_refresh() {
         let get: Get = frame.message().ok()?;
         Some(Reaction::Answer(found(&get, Digest(1), &[])))
     });
-    let started = std::time::Instant::now();
+    let started = tokio::time::Instant::now();
     for _ in 0..100 {
         client.get("b", "k").await.unwrap();
     }
@@ -257,7 +257,7 @@ async fn repeated_stale_digest_causes_one_refresh() {
     assert!(asked <= most, "{asked} refreshes for one stale digest");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn concurrent_refreshes_are_combined() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -273,7 +273,7 @@ async fn concurrent_refreshes_are_combined() {
     assert_eq!(cluster.with(|shared| shared.views) - before, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn view_is_refreshed_until_client_is_dropped() {
     let cluster = FakeCluster::founded(1).await;
     let options = Options { refresh_interval: Duration::from_millis(20), ..options() };
@@ -286,7 +286,7 @@ async fn view_is_refreshed_until_client_is_dropped() {
     until(|| cluster.endpoints[&node(1)].open_connections() == 0).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn close_ends_all_connections() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -309,7 +309,7 @@ fn damage(cluster: &FakeCluster, n: usize) {
     });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn damaged_value_is_never_returned() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -342,7 +342,7 @@ async fn damaged_value_is_never_returned() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn answer_with_wrong_length_is_damaged() {
     let cluster = FakeCluster::founded(1).await;
     let client = cluster.client().await;
@@ -360,7 +360,7 @@ async fn answer_with_wrong_length_is_damaged() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn invalid_request_is_not_sent() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -385,7 +385,7 @@ async fn invalid_request_is_not_sent() {
     assert!(cluster.with(|shared| shared.log.is_empty()), "something was sent");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn list_returns_all_pages_of_all_partitions() {
     let cluster = FakeCluster::founded(4).await;
     let client = cluster.client().await;
@@ -442,7 +442,7 @@ async fn list_returns_all_pages_of_all_partitions() {
     assert_eq!((incomplete_pages, list.is_complete()), (2, false));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn list_continues_after_a_failed_partition() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -473,7 +473,7 @@ async fn list_continues_after_a_failed_partition() {
     assert_eq!((good, bad, list.is_complete()), (15, 1, false));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn status_and_metrics_come_from_the_named_node() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -525,7 +525,7 @@ async fn status_and_metrics_come_from_the_named_node() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn hints_are_listed_and_drained_at_the_named_node() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -574,7 +574,7 @@ async fn hints_are_listed_and_drained_at_the_named_node() {
     assert!(!cluster.asked(kinds::HINTS).contains(&node(3)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn other_founding_is_refused_by_name() {
     let cluster = FakeCluster::unfounded(2).await;
     let [ours, theirs] = [cluster.founding().id, FoundingId::new(99)];
@@ -593,7 +593,7 @@ async fn other_founding_is_refused_by_name() {
     assert!(parts.iter().all(|part| refused.to_string().contains(*part)), "{refused}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn founded_seed_is_preferred() {
     let cluster = FakeCluster::founded(2).await;
     let nothing = ViewReply { view: digest(&History::new()), history: None, nodes: Vec::new() };

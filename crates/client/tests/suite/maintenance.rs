@@ -23,7 +23,7 @@ fn asked<M: Message>(cluster: &FakeCluster) -> Vec<M> {
     requests.iter().map(|(_, frame)| frame.message().unwrap()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn request_reaches_the_named_node_with_its_options() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -122,7 +122,7 @@ async fn request_reaches_the_named_node_with_its_options() {
     assert_eq!(asked::<Verify>(&cluster), [Verify { rate_bytes: Some(77) }]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn failed_diff_is_not_retried() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::future::IntoFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_client::proto::{
@@ -12,10 +12,11 @@ use dynkv_client::proto::{
 };
 use dynkv_client::ring::{Change, Layout, Member, NodeId};
 use dynkv_client::{Client, Context, Error, Options};
+use tokio::time::Instant;
 
 use crate::support::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn requests_go_to_home_replicas() {
     let cluster = FakeCluster::founded(5).await;
     let client = cluster.client().await;
@@ -34,7 +35,7 @@ async fn requests_go_to_home_replicas() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn put_goes_to_the_fastest_replica_of_the_read() {
     let cluster = FakeCluster::founded(5).await;
     let client = cluster.client().await;
@@ -54,7 +55,7 @@ async fn put_goes_to_the_fastest_replica_of_the_read() {
     assert!(homes.contains(&cluster.asked(kinds::PUT)[0]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn near_replica_is_asked_first_and_leads() {
     let cluster = FakeCluster::founded(3).await;
     let zone = |id: NodeId| Change::Place { node: id, zone: id.to_string(), host: String::new() };
@@ -101,7 +102,7 @@ fn forward(cluster: &FakeCluster, id: NodeId, coordinator: NodeId) {
     });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn coordinator_is_asked_instead_of_forwarding_homes() {
     let mut cluster = FakeCluster::founded(5).await;
     let client = cluster.client().await;
@@ -166,7 +167,7 @@ fn trace(cluster: &FakeCluster) -> String {
     words.join(" ")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn puts_are_retried_only_where_safe() {
     use FailureCode::*;
     type Case = (&'static str, usize, fn() -> Reaction, &'static str, Result<(), Outcome>);
@@ -201,7 +202,7 @@ async fn puts_are_retried_only_where_safe() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn put_ids_are_unique_unless_given() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -223,7 +224,7 @@ async fn put_ids_are_unique_unless_given() {
     ));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn deadline_is_kept_and_sent_to_nodes() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -255,7 +256,7 @@ async fn deadline_is_kept_and_sent_to_nodes() {
     assert_eq!(error.code(), Some(FailureCode::Timeout));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_avoid_a_failing_node() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -276,7 +277,7 @@ async fn reads_avoid_a_failing_node() {
     assert!(bad <= 2, "the failing node was asked {bad} times");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn other_nodes_are_asked_when_all_homes_are_down() {
     let mut cluster = FakeCluster::founded(5).await;
     let client = cluster.client().await;
@@ -293,7 +294,7 @@ async fn other_nodes_are_asked_when_all_homes_are_down() {
     assert!(!homes.contains(cluster.asked(kinds::GET).last().unwrap()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn former_home_leads_to_the_new_one() {
     let mut cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -315,7 +316,7 @@ async fn former_home_leads_to_the_new_one() {
     assert_eq!(client.view().digest(), cluster.with(|shared| shared.digest()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn requests_share_connections() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -331,7 +332,7 @@ async fn requests_share_connections() {
     until(|| cluster.endpoints.values().all(|endpoint| endpoint.open_connections() <= 1)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn restarted_node_is_found_after_refresh() {
     let mut cluster = FakeCluster::founded(1).await;
     // A seed that stays up, so that the view can be refreshed. It is not a member.
@@ -345,7 +346,7 @@ async fn restarted_node_is_found_after_refresh() {
     assert_eq!(cluster.asked(kinds::GET), [node(1), node(1)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn moved_node_is_found_without_explicit_refresh() {
     let mut cluster = FakeCluster::founded(3).await;
     let options = Options { refresh_interval: Duration::from_secs(3600), ..options() };
@@ -369,7 +370,7 @@ async fn moved_node_is_found_without_explicit_refresh() {
     within(Duration::from_secs(20), found).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lost_node_causes_few_refreshes() {
     let mut cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;
@@ -386,7 +387,7 @@ async fn lost_node_causes_few_refreshes() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn request_works_in_another_runtime() {
     let cluster = FakeCluster::founded(3).await;
     let client = cluster.client().await;

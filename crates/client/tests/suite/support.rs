@@ -1,4 +1,6 @@
 //! Fake nodes for tests: real endpoints on loopback with scripted answers and no storage.
+//!
+//! Tests start with a paused clock, which a [`FakeCluster`] advances.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -62,7 +64,7 @@ pub(crate) struct FakeCluster {
     pub(crate) ca: CertificateAuthority,
     pub(crate) shared: Arc<Mutex<Shared>>,
     pub(crate) endpoints: BTreeMap<NodeId, Endpoint>,
-    serving: Vec<JoinHandle<()>>,
+    tasks: Vec<JoinHandle<()>>,
 }
 
 impl FakeCluster {
@@ -86,7 +88,7 @@ impl FakeCluster {
             ca: CertificateAuthority::create(CLUSTER).unwrap(),
             shared: Arc::new(Mutex::new(shared)),
             endpoints: BTreeMap::new(),
-            serving: Vec::new(),
+            tasks: vec![tokio::spawn(tick())],
         };
         for n in 1..=n {
             cluster.start(node(n));
@@ -131,7 +133,7 @@ impl FakeCluster {
             }
         };
         let serving = endpoint.clone();
-        self.serving.push(tokio::spawn(async move { serving.serve(Arc::new(handler)).await }));
+        self.tasks.push(tokio::spawn(async move { serving.serve(Arc::new(handler)).await }));
         self.endpoints.insert(id, endpoint);
     }
 
@@ -223,9 +225,21 @@ impl FakeCluster {
 
 impl Drop for FakeCluster {
     fn drop(&mut self) {
-        for serving in &self.serving {
-            serving.abort();
+        for task in &self.tasks {
+            task.abort();
         }
+    }
+}
+
+/// Advances the paused clock of a test by a millisecond at a time, between the turns of its tasks.
+///
+/// A long computation or a wait for a processor then counts as one millisecond, and the clock never
+/// runs ahead of the real one. Without this task, tokio would jump to the next timer while a
+/// datagram is on its way. It does not do so while a blocking task runs.
+async fn tick() {
+    const TICK: Duration = Duration::from_millis(1);
+    while tokio::task::spawn_blocking(|| std::thread::sleep(TICK)).await.is_ok() {
+        tokio::time::advance(TICK).await;
     }
 }
 
@@ -344,7 +358,7 @@ pub(crate) fn perhaps(code: FailureCode) -> Frame {
 pub(crate) async fn until(mut condition: impl FnMut() -> bool) {
     let waiting = async {
         while !condition() {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
     within(Duration::from_secs(10), waiting).await;

@@ -32,7 +32,7 @@ fn begin(connection: &Connection) -> tokio::task::JoinHandle<Result<Frame, CallE
     tokio::spawn(async move { connection.call(Class::Foreground, request("x"), LONG).await })
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_gets_the_same_memory_and_the_callers_name() {
     let handler = |peer: &Arc<PeerName>, frame: Frame, responder: Responder| {
         assert_eq!(**peer, client_name(Role::Writer));
@@ -48,13 +48,13 @@ async fn node_gets_the_same_memory_and_the_callers_name() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn other_connections_are_not_direct() {
     let (_node, _client, connection) = Cluster::new().pair(echo).await;
     assert!(!connection.is_direct());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn limits_of_the_node_hold() {
     let (handler, mut requests) = to_test();
     let (_node, _client, connection) =
@@ -65,7 +65,7 @@ async fn limits_of_the_node_hold() {
     assert_eq!(failure(&second).code, FailureCode::Overloaded);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closing_node_answers_what_it_has_taken() {
     let (handler, mut requests) = to_test();
     let (node, _client, connection) = pair(Options::default(), handler).await;
@@ -81,7 +81,7 @@ async fn closing_node_answers_what_it_has_taken() {
     assert!(begin(&connection).await.unwrap().unwrap_err().is_not_sent());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closing_node_refuses_later_calls_as_not_sent() {
     let (handler, mut requests) = to_test();
     let (node, _client, connection) = pair(Options::default(), handler).await;
@@ -97,11 +97,10 @@ async fn closing_node_refuses_later_calls_as_not_sent() {
     tokio::join!(node.endpoint.close(), later);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_is_not_silent_while_uploads_wait() {
     let (handler, mut requests) = to_test();
     let (_node, _client, connection) = pair(Options::default(), handler).await;
-    tokio::time::pause();
     let upload = || connection.call(Class::Foreground, request(vec![0; 3 << 19]), LONG);
     let watched = async {
         let _held = requests.recv().await.unwrap();
@@ -116,7 +115,7 @@ async fn node_is_not_silent_while_uploads_wait() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn taken_request_of_a_lost_node_is_unknown() {
     let (handler, mut requests) = to_test();
     let (node, _client, connection) = pair(Options::default(), handler).await;
@@ -126,10 +125,11 @@ async fn taken_request_of_a_lost_node_is_unknown() {
     assert!(matches!(call.await.unwrap(), Err(CallError::Lost { .. })));
 }
 
-/// The handler of the first request blocks the node's thread, as a hanging disk would.
+/// The handler of the first request blocks the node's thread, as a hanging disk would. The clock
+/// is not paused, because both runtimes must agree on the deadline of a request.
 #[tokio::test]
 async fn blocked_node_is_silent_and_gets_no_late_request() {
-    let cluster = Arc::new(Cluster::new());
+    let cluster = Arc::new(Cluster::without_ticks());
     let (release, released) = std::sync::mpsc::channel::<()>();
     let released = std::sync::Mutex::new(released);
     let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();

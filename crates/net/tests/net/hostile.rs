@@ -49,7 +49,7 @@ fn frame_head(length: u32, header_length: u32) -> Vec<u8> {
     wire
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn invalid_frame_closes_connection_with_a_reason() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options { frame_bytes_max: 1 << 20, ..Options::default() }, echo);
@@ -79,7 +79,7 @@ async fn invalid_frame_closes_connection_with_a_reason() {
     assert!(good.call(Class::Foreground, request("x"), LONG).await.is_ok());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn too_long_header_is_refused() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options::default(), echo);
@@ -100,8 +100,8 @@ proptest! {
         length in prop_oneof![any::<u32>(), 16..100u32],
         rest in prop::collection::vec(any::<u8>(), 0..3000),
     ) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_all().start_paused(true).build().unwrap().block_on(async {
             let cluster = Cluster::new();
             let node = cluster.node("n1", Options::default(), echo);
             let good = cluster.client(Options::default()).connect(node.addr(), Expect::AnyNode).await.unwrap();
@@ -116,7 +116,7 @@ proptest! {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_stops_reading_if_answers_are_not_read() {
     const REQUESTS: usize = 400;
     const ANSWER_BYTES: usize = 50_000;
@@ -183,7 +183,7 @@ async fn invalid_node(
     (client.connect(addr, Expect::AnyNode).await, running)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn invalid_answer_closes_the_connection() {
     let cluster = Cluster::new();
     let mut oversize = BytesMut::new();
@@ -199,7 +199,7 @@ async fn invalid_answer_closes_the_connection() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unexpected_answers_are_ignored() {
     let cluster = Cluster::new();
     let mut answers = BytesMut::new();
@@ -216,7 +216,7 @@ async fn unexpected_answers_are_ignored() {
     assert!(!connection.is_closed());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_that_confuses_the_streams_is_refused() {
     for lanes in [[1, 0, 2], [0, 1, 7]] {
         let (result, _running) = invalid_node(&Cluster::new(), lanes, Bytes::new()).await;
@@ -224,7 +224,7 @@ async fn node_that_confuses_the_streams_is_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn request_behind_a_stalled_one_is_not_sent() {
     let cluster = Cluster::new();
     let (connection, _running) = invalid_node(&cluster, [0, 1, 2], Bytes::new()).await;

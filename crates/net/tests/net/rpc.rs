@@ -19,7 +19,7 @@ async fn ask(connection: &Connection, body: impl Into<Bytes>) -> Result<Frame, C
     connection.call(Class::Foreground, request(body), LONG).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn call_is_answered_in_both_classes() {
     let handler = |peer: &Arc<PeerName>, frame: Frame, responder: Responder| {
         let answer =
@@ -34,11 +34,11 @@ async fn call_is_answered_in_both_classes() {
     }
     assert_eq!(**connection.peer(), node_name("n1"));
     assert_eq!(connection.remote_address(), node.addr());
-    assert!(connection.rtt() > Duration::ZERO && !connection.is_closed());
+    assert!(!connection.is_closed());
     assert_eq!((client.open_connections(), node.endpoint.open_connections()), (1, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn connection_closes_with_its_last_clone() {
     let (_node, client, connection) = Cluster::new().pair(echo).await;
     let second = connection.clone();
@@ -49,7 +49,7 @@ async fn connection_closes_with_its_last_clone() {
     assert_eq!(client.open_connections(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_of_many_calls_gets_its_own_answer() {
     // The node answers a hundred requests at a time, in reverse order.
     let (handler, mut requests) = to_test();
@@ -81,7 +81,7 @@ async fn each_of_many_calls_gets_its_own_answer() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn large_frame_does_not_block_small_ones() {
     let (_node, _client, connection) = Cluster::new().pair(echo).await;
     let body = Bytes::from((0..10 << 20).map(|i: u32| (i ^ (i >> 9)) as u8).collect::<Vec<_>>());
@@ -95,7 +95,7 @@ async fn large_frame_does_not_block_small_ones() {
     assert!(large.unwrap().body == body);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn too_long_frame_is_not_sent() {
     let cluster = Cluster::new();
     let options = Options { frame_bytes_max: 10_000, ..Options::default() };
@@ -113,7 +113,7 @@ async fn too_long_frame_is_not_sent() {
     assert_eq!(ask(&connection, vec![0; 500]).await.unwrap().body.len(), 5000);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn timeout_after_sending_is_unknown() {
     let (handler, mut requests) = to_test();
     let (_node, _client, connection) = Cluster::new().pair(handler).await;
@@ -127,7 +127,7 @@ async fn timeout_after_sending_is_unknown() {
     assert_eq!(&received.unwrap().0.body[..], b"y");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn late_answer_to_a_dropped_call_is_ignored() {
     let cluster = Cluster::new();
     let (handler, mut requests) = to_test();
@@ -153,7 +153,7 @@ async fn late_answer_to_a_dropped_call_is_ignored() {
     assert_eq!(&answer.unwrap().body[..], b"the last");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn call_dropped_while_queued_is_not_sent() {
     let (handler, mut requests) = to_test();
     let (_node, _client, connection) = Cluster::new().pair(handler).await;
@@ -169,7 +169,7 @@ async fn call_dropped_while_queued_is_not_sent() {
     assert_eq!(&answer.unwrap().body[..], b"sent");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn dropped_responder_answers_with_a_failure() {
     let (_node, _client, connection) = Cluster::new()
         .pair(|_: &Arc<PeerName>, _: Frame, responder: Responder| drop(responder))
@@ -178,7 +178,7 @@ async fn dropped_responder_answers_with_a_failure() {
     assert_eq!((answer.code, answer.outcome), (FailureCode::NoAnswer, Outcome::Unknown));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn panicking_handler_closes_only_its_connection() {
     let cluster = Cluster::new();
     let node = cluster.node(
@@ -201,7 +201,7 @@ async fn panicking_handler_closes_only_its_connection() {
     assert!(ask(&other, "fine").await.is_ok());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn both_sides_limit_requests_in_flight() {
     let cluster = Cluster::new();
     let (handler, mut requests) = to_test();
@@ -241,7 +241,7 @@ async fn both_sides_limit_requests_in_flight() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_reader_loses_no_answers() {
     let cluster = Cluster::new();
     let options = Options { queue_bytes_max: 100_000, ..Options::default() };
@@ -259,7 +259,7 @@ async fn slow_reader_loses_no_answers() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closing_node_sends_pending_answers() {
     let (handler, mut requests) = to_test();
     let (node, _client, connection) = Cluster::new().pair(handler).await;
@@ -279,7 +279,7 @@ async fn closing_node_sends_pending_answers() {
     assert!(matches!(error, CallError::Closed { .. }) && error.is_not_sent(), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unanswered_call_to_a_closing_node_is_unknown() {
     let cluster = Cluster::new();
     let (handler, mut requests) = to_test();
@@ -300,7 +300,7 @@ async fn unanswered_call_to_a_closing_node_is_unknown() {
     assert!(error.is_not_sent(), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closing_a_connection_fails_its_calls() {
     let (handler, mut requests) = to_test();
     let (_node, _client, connection) = Cluster::new().pair(handler).await;
@@ -313,7 +313,7 @@ async fn closing_a_connection_fails_its_calls() {
     assert!(connection.is_closed());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closed_endpoint_cannot_connect() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options::default(), echo);
@@ -323,7 +323,7 @@ async fn closed_endpoint_cannot_connect() {
     assert_eq!(error, ConnectError::EndpointClosed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unreachable_node_is_reported_in_time() {
     let client = Cluster::new().client(Options { connect_timeout_ms: 100, ..Options::default() });
     // This socket keeps the port but never answers.
@@ -336,7 +336,7 @@ async fn unreachable_node_is_reported_in_time() {
     assert_eq!(error, ConnectError::Address { addr: nowhere });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bind_errors_name_the_problem() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options::default(), echo);
@@ -358,12 +358,12 @@ async fn bind_errors_name_the_problem() {
 
 #[test]
 fn binding_needs_a_runtime() {
-    let cluster = Cluster::new();
+    let cluster = Cluster::without_ticks();
     let identity = cluster.identity(&client_name(Role::Reader));
     assert!(matches!(Endpoint::client(identity, Options::default()), Err(BindError::NoRuntime)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn full_node_refuses_connections() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options { connections_max: 2, ..Options::default() }, echo);
@@ -376,7 +376,7 @@ async fn full_node_refuses_connections() {
     assert!(ask(&first, "x").await.is_ok() && ask(&second, "x").await.is_ok());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closed_endpoint_frees_its_port() {
     let identity = Cluster::new().identity(&node_name("n1"));
     let any = "127.0.0.1:0".parse().unwrap();
@@ -396,7 +396,7 @@ async fn closed_endpoint_frees_its_port() {
     timeout(LONG, connecting).await.unwrap().unwrap().unwrap_err();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn request_beyond_the_byte_budget_is_refused() {
     let cluster = Cluster::new();
     let options = Options { request_bytes_max: 1 << 20, ..Options::default() };
@@ -413,7 +413,7 @@ async fn request_beyond_the_byte_budget_is_refused() {
     assert_eq!(node.endpoint.request_bytes().refused, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn new_connections_learn_the_founding() {
     let cluster = Cluster::new();
     let (node, client, early) = cluster.pair(echo).await;
@@ -425,7 +425,7 @@ async fn new_connections_learn_the_founding() {
     assert!(late.call(Class::Background, request("x"), LONG).await.is_ok());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn large_answers_wait_for_their_turn() {
     let cluster = Cluster::new();
     let options = Options { request_bytes_max: 4 << 20, ..Options::default() };

@@ -82,7 +82,7 @@ fn past() -> Validity {
     Validity::between(now - Duration::from_secs(7200), now - Duration::from_secs(3600))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn peer_without_valid_certificate_gets_no_data() {
     let cluster = Cluster::new();
     let client = client_name(Role::Admin);
@@ -99,7 +99,7 @@ async fn peer_without_valid_certificate_gets_no_data() {
     assert_eq!(alert_to_client(&cluster, Some(&server_only)).await, 43, "unsupported_certificate");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn peer_without_name_of_this_cluster_gets_no_data() {
     let cluster = Cluster::new();
     for uris in [
@@ -130,7 +130,7 @@ async fn peer_without_name_of_this_cluster_gets_no_data() {
     assert_eq!(class, [0]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn client_accepts_only_the_expected_node() {
     let cluster = Cluster::new();
     let any = Expect::AnyNode;
@@ -163,7 +163,7 @@ async fn client_accepts_only_the_expected_node() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn client_certificate_cannot_act_as_a_node() {
     let cluster = Cluster::new();
     let name = client_name(Role::Admin);
@@ -177,7 +177,7 @@ async fn client_certificate_cannot_act_as_a_node() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn refused_client_learns_the_reason() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options::default(), echo);
@@ -191,7 +191,7 @@ async fn refused_client_learns_the_reason() {
     assert_eq!(error, ConnectError::Refused { addr: node.addr(), refusal: Refusal::Foreign });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn other_protocol_is_detected() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options::default(), echo);
@@ -211,7 +211,7 @@ async fn other_protocol_is_detected() {
     assert!(matches!(error, ConnectError::Protocol { .. }), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nodes_serve_each_other() {
     let cluster = Cluster::new();
     let one = cluster.node("n1", Options::default(), echo);
@@ -224,7 +224,7 @@ async fn nodes_serve_each_other() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn new_ca_replaces_the_old_one_without_a_restart() {
     let (old, new) = (Cluster::new(), Cluster::new());
     let both = format!("{}{}", old.ca.cert_pem(), new.ca.cert_pem());
@@ -255,7 +255,7 @@ async fn new_ca_replaces_the_old_one_without_a_restart() {
     assert!(open.call(Class::Background, request("x"), LONG).await.is_ok());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn identity_of_another_node_is_refused() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options::default(), echo);
@@ -264,7 +264,7 @@ async fn identity_of_another_node_is_refused() {
     assert_eq!(node.endpoint.identity().name(), &node_name("n1"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn caller_of_another_version_learns_both_versions() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options::default(), echo);
@@ -287,7 +287,7 @@ async fn caller_of_another_version_learns_both_versions() {
 }
 
 /// Peers of other releases rely on these bytes.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn streams_begin_as_released() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options::default(), echo);

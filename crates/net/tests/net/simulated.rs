@@ -213,6 +213,8 @@ async fn call_takes_one_round_trip() {
         (Duration::from_millis(9990)..Duration::from_millis(10_200)).contains(&taken),
         "{taken:?}"
     );
+    let rtt = world.connection.rtt();
+    assert!((100..110).contains(&rtt.as_millis()), "{rtt:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -265,7 +267,7 @@ async fn rare_pings_keep_a_connection_open() {
 
 #[tokio::test(start_paused = true)]
 async fn connection_to_restarted_node_ends_at_once() {
-    let cluster = Cluster::new();
+    let cluster = Cluster::without_ticks();
     let network = Network::new(Duration::from_millis(1), 0);
     let identity = cluster.identity(&node_name("n1"));
     let start = || {
@@ -287,8 +289,12 @@ async fn connection_to_restarted_node_ends_at_once() {
 #[tokio::test(start_paused = true)]
 async fn connect_fails_exactly_at_its_timeout() {
     let network = Network::new(Duration::from_millis(1), 0);
-    let client =
-        network.endpoint(&Cluster::new(), &client_name(Role::Reader), addr(2), Options::default());
+    let client = network.endpoint(
+        &Cluster::without_ticks(),
+        &client_name(Role::Reader),
+        addr(2),
+        Options::default(),
+    );
     let begun = Instant::now();
     let error = client.connect(addr(9), Expect::AnyNode).await.unwrap_err();
     assert_eq!(error, ConnectError::Unreachable { addr: addr(9), timeout_ms: 2000 });
@@ -338,7 +344,7 @@ async fn distance_ignores_a_stall() {
 
 #[tokio::test(start_paused = true)]
 async fn wide_connections_are_limited_and_for_nodes_only() {
-    let (cluster, network) = (Cluster::new(), Network::new(Duration::from_millis(40), 0));
+    let (cluster, network) = (Cluster::without_ticks(), Network::new(Duration::from_millis(40), 0));
     let room_for_one = Options { request_bytes_max: 23 << 20, ..Options::default() };
     let open = |name, host| network.endpoint(&cluster, &name, addr(host), room_for_one.clone());
     let _node = Node::serving(open(node_name("n1"), 1), echo);

@@ -34,7 +34,14 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// A cluster for real sockets. It advances the paused clock of the test.
     pub(crate) fn new() -> Cluster {
+        tokio::spawn(tick());
+        Cluster::without_ticks()
+    }
+
+    /// A cluster for the real clock, or for a simulated network, where the clock may jump.
+    pub(crate) fn without_ticks() -> Cluster {
         Cluster { ca: CertificateAuthority::create(CLUSTER).unwrap() }
     }
 
@@ -92,6 +99,18 @@ impl Cluster {
         let connection =
             client.connect(node.addr(), Expect::Node("n1".parse().unwrap())).await.unwrap();
         (node, client, connection)
+    }
+}
+
+/// Advances the paused clock of a test by a millisecond at a time, between the turns of its tasks.
+///
+/// A long computation or a wait for a processor then counts as one millisecond, and the clock never
+/// runs ahead of the real one. Without this task, tokio would jump to the next timer while a
+/// datagram is on its way. It does not do so while a blocking task runs.
+async fn tick() {
+    const TICK: Duration = Duration::from_millis(1);
+    while tokio::task::spawn_blocking(|| std::thread::sleep(TICK)).await.is_ok() {
+        tokio::time::advance(TICK).await;
     }
 }
 
