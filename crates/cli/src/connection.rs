@@ -106,21 +106,26 @@ pub(crate) fn block_on<T>(
 
 #[cfg(test)]
 mod tests {
-    use std::thread;
-    use std::time::Instant;
+    use std::sync::mpsc;
+
+    use tokio::sync::oneshot;
 
     use super::*;
 
     #[test]
     fn command_ends_while_a_name_is_looked_up() {
-        const LOOKUP: Duration = Duration::from_secs(20);
-        let begun = Instant::now();
+        let (answer, answered) = mpsc::channel();
+        let (begin, begun) = oneshot::channel();
         let ended = block_on(async {
             // The runtime looks up names on such threads.
-            drop(tokio::task::spawn_blocking(|| thread::sleep(LOOKUP)));
-            tokio::task::yield_now().await;
+            drop(tokio::task::spawn_blocking(move || {
+                begin.send(()).unwrap();
+                answered.recv_timeout(Duration::from_secs(20))
+            }));
+            begun.await.unwrap();
             Ok(())
         });
-        assert!(ended.is_ok() && begun.elapsed() < LOOKUP / 2);
+        assert!(ended.is_ok());
+        answer.send(()).expect("the lookup still waits for its answer");
     }
 }

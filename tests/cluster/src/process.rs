@@ -157,6 +157,27 @@ pub fn run(command: &mut Command) -> CommandOutput {
     }
 }
 
+/// Repeats a command of `dyn` while its short `--timeout` passes before a node has answered.
+///
+/// # Panics
+/// After [`WAIT_MAX`].
+pub fn until_answered(mut run: impl FnMut() -> CommandOutput) -> CommandOutput {
+    const NO_CONNECTION: i32 = 6;
+    let give_up = Instant::now() + WAIT_MAX;
+    loop {
+        let output = run();
+        let says = |text| output.stderr.contains(text);
+        // With another exit code, "no answer" is what a node says about its peers.
+        let is_unanswered = says("allow a longer timeout")
+            || says("no node can be reached")
+            || (output.code == Some(NO_CONNECTION) && says("no answer"));
+        if !is_unanswered {
+            return output;
+        }
+        assert!(Instant::now() < give_up, "no node has answered within {WAIT_MAX:?}: {output:?}");
+    }
+}
+
 impl fmt::Debug for CommandOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let stdout = String::from_utf8_lossy(&self.stdout);

@@ -231,7 +231,10 @@ mod tests {
         assert_eq!(health.watch(|| health.problem()), None);
         health.opened = Instant::now() - Duration::from_secs(9);
         health.call_began.store(1, Ordering::Relaxed);
-        assert_eq!(health.refuses_all(), Some(DiskProblem::Stalled { seconds: 9 }));
+        let Some(DiskProblem::Stalled { seconds }) = health.refuses_all() else {
+            panic!("the write does not count as stalled");
+        };
+        assert!((9..=health.opened.elapsed().as_secs()).contains(&seconds), "{seconds}");
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! Revoked and expired credentials: their connections and streams end, and no node accepts them.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    net::SocketAddr,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use bytes::Bytes;
 use dynkv_client::{Client, Error};
@@ -16,6 +19,7 @@ use dynkv_tests::{
     wait::{WAIT_MAX, eventually, in_time},
 };
 use http_body_util::BodyExt;
+use hyper::{Response, body::Incoming};
 
 use crate::{
     http_access::{Shown, connect, send, start_with},
@@ -26,7 +30,7 @@ fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-/// Long enough for a handshake on a busy machine.
+/// A validity that ends during a test.
 fn short() -> Validity {
     let now = SystemTime::now();
     Validity::between(now - Duration::from_secs(60), now + Duration::from_secs(3))
@@ -98,6 +102,24 @@ async fn revocation_needs_its_feature_and_an_admin() {
     assert_refused(writer.propose(change(), vec![]).await, FailureCode::Forbidden);
 }
 
+/// Opens the stream of events and a gRPC watch. `None` if the gateway refuses one of them.
+async fn open_streams(
+    cluster: &Cluster,
+    at: SocketAddr,
+    shown: &Shown,
+) -> Option<(Http2, Response<Incoming>, Response<Incoming>)> {
+    let stream = connect(cluster, at, shown, "h2").await?;
+    let mut connection = Http2::new(stream, "localhost").await.ok()?;
+    let authorization = shown.authorization();
+    let mut headers: Vec<_> = authorization.iter().map(|it| ("authorization", &**it)).collect();
+    let events = connection.send("GET", "/v1/events", &headers, "").await.ok()?;
+    headers.push(("content-type", "application/grpc"));
+    let request = frame(&GetRequest { key: "k".into(), ..Default::default() });
+    let watch = connection.send("POST", "/dynkv.v1.Store/Watch", &headers, request).await.ok()?;
+    let is_open = events.status() == 200 && !watch.headers().contains_key("grpc-status");
+    is_open.then_some((connection, events, watch))
+}
+
 #[tokio::test]
 async fn streams_end_with_their_credentials() {
     let cluster = Cluster::start(3).await;
@@ -105,45 +127,47 @@ async fn streams_end_with_their_credentials() {
     let (at, ca) = (start_with(&cluster, options).await, cluster.ca());
     let admin = cluster.client(Role::Admin).await;
     let name = |name| PeerName::client(CLUSTER, name, Role::Reader).unwrap();
-    let expiring = endpoint(cluster.identity_for(&name("brief"), short()));
     let n1 = cluster.node(id("n1")).local_addr();
-    let over_quic = expiring.connect(n1, Expect::AnyNode).await.unwrap();
+    // On a busy machine a credential may expire before its streams are open. Another one follows.
+    let (_endpoint, over_quic) = eventually("a brief certificate connects", async || {
+        let expiring = endpoint(cluster.identity_for(&name("brief"), short()));
+        let connection = expiring.connect(n1, Expect::AnyNode).await.ok()?;
+        Some((expiring, connection))
+    })
+    .await;
     let lost = ca.token(&name("kept"), Validity::days(1)).unwrap();
-    let cases = [
-        (Shown::Token(ca.token(&name("brief"), short()).unwrap()), "expired"),
-        (Shown::Certificate(ca.issue(&name("brief"), short()).unwrap()), "expired"),
-        (Shown::Token(ca.token(&name("gone"), Validity::days(1)).unwrap()), "revoked"),
-        (Shown::Certificate(ca.issue(&name("gone"), Validity::days(1)).unwrap()), "revoked"),
-        (Shown::Token(lost.clone()), "revoked"),
+    let cases: [(&dyn Fn() -> Shown, &str); 5] = [
+        (&|| Shown::Token(ca.token(&name("brief"), short()).unwrap()), "expired"),
+        (&|| Shown::Certificate(ca.issue(&name("brief"), short()).unwrap()), "expired"),
+        (&|| Shown::Token(ca.token(&name("gone"), Validity::days(1)).unwrap()), "revoked"),
+        (&|| Shown::Certificate(ca.issue(&name("gone"), Validity::days(1)).unwrap()), "revoked"),
+        (&|| Shown::Token(lost.clone()), "revoked"),
     ];
     let mut streams = Vec::new();
-    for (shown, _) in &cases {
-        let stream = connect(&cluster, at, shown, "h2").await.unwrap();
-        let mut connection = Http2::new(stream, "localhost").await.unwrap();
-        let authorization = shown.authorization();
-        let mut headers: Vec<_> = authorization.iter().map(|it| ("authorization", &**it)).collect();
-        let events = connection.send("GET", "/v1/events", &headers, "").await.unwrap();
-        headers.push(("content-type", "application/grpc"));
-        let request = frame(&GetRequest { key: "k".into(), ..Default::default() });
-        let watch = connection.send("POST", "/dynkv.v1.Store/Watch", &headers, request).await;
-        streams.push((connection, events, watch.unwrap()));
+    for (issue, reason) in cases {
+        let opened = eventually("the streams are open", async || {
+            let shown = issue();
+            let opened = open_streams(&cluster, at, &shown).await;
+            assert!(opened.is_some() || reason == "expired", "a valid credential is refused");
+            Some((shown, reason, opened?))
+        });
+        streams.push(opened.await);
     }
     let serial = Credential::read_all(&lost).unwrap()[0].serial().to_owned();
     let by_name = Revocation::Client { name: "gone".into(), until_s: now_s() };
     for revocation in [by_name, Revocation::Serial(serial)] {
         admin.propose(revocation.to_change(), vec![]).await.unwrap();
     }
-    for ((shown, reason), (_connection, events, watch)) in cases.iter().zip(streams) {
-        assert_eq!(events.status(), 200);
+    for (shown, reason, (_connection, events, watch)) in streams {
         assert!(in_time("the events end", events.into_body().collect()).await.is_err());
         let watched = in_time("the watch ends", watch.into_body().collect()).await.unwrap();
         let trailers = watched.trailers().unwrap();
         assert_eq!(trailers["grpc-status"], "16");
         assert!(trailers["grpc-message"].to_str().unwrap().contains(reason), "{trailers:?}");
         // An expired certificate fails in the handshake already.
-        match send(&cluster, at, shown, "GET", "/v1/kv/b/k", "").await {
+        match send(&cluster, at, &shown, "GET", "/v1/kv/b/k", "").await {
             Some(answer) => assert!(answer.status == 401 && answer.text().contains(reason)),
-            None => assert!(matches!(shown, Shown::Certificate(_)) && *reason == "expired"),
+            None => assert!(matches!(shown, Shown::Certificate(_)) && reason == "expired"),
         }
     }
     assert!(in_time("QUIC ends", over_quic.closed()).await.contains("expired"));

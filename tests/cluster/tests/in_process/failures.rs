@@ -12,7 +12,8 @@ use dynkv_tests::{
 };
 
 use crate::support::{
-    assert_refused, counter, give_version, read, sorted_values, values, wait_until_background_runs,
+    assert_nodes_refuse, counter, give_version, read, sorted_values, values,
+    wait_until_background_runs,
 };
 
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -63,12 +64,10 @@ async fn requests_succeed_with_one_of_three_nodes_down() {
         })
         .await;
     }
-    assert_refused(client.get("b", "a").r(3).timeout(SHORT).await, FailureCode::Quorum);
+    assert_nodes_refuse(|| client.get("b", "a").r(3).timeout(SHORT), FailureCode::Quorum).await;
     for _ in 0..3 {
-        assert_refused(
-            client.put("b", "never", "v").w(3).timeout(SHORT).await,
-            FailureCode::Quorum,
-        );
+        let put = || client.put("b", "never", "v").w(3).timeout(SHORT);
+        assert_nodes_refuse(put, FailureCode::Quorum).await;
     }
     assert!(client.get("b", "never").await.unwrap().is_absent());
 }

@@ -15,7 +15,9 @@ use dynkv_tests::{
     wait::eventually,
 };
 
-use crate::support::{assert_refused, read, sorted_values, wait_until_background_runs};
+use crate::support::{
+    assert_nodes_refuse, assert_refused, read, sorted_values, wait_until_background_runs,
+};
 
 /// For requests that the client library would repeat until their timeout.
 const SHORT: Duration = Duration::from_millis(500);
@@ -219,9 +221,9 @@ async fn fallbacks_serve_while_all_homes_are_down() {
         assert_eq!(fetched.value().unwrap(), "second", "{key}");
     }
     // Only two nodes are left.
-    assert_refused(client.put("b", "k", "x").w(3).timeout(SHORT).await, FailureCode::Quorum);
-    let error =
-        assert_refused(client.put("b", "k", "x").pw(1).timeout(SHORT).await, FailureCode::Quorum);
+    let short_put = || client.put("b", "k", "x").timeout(SHORT);
+    assert_nodes_refuse(|| short_put().w(3), FailureCode::Quorum).await;
+    let error = assert_nodes_refuse(|| short_put().pw(1), FailureCode::Quorum).await;
     assert!(error.to_string().contains("0 of the 1 home replicas"), "{error}");
     for &home in &homes {
         eventually("every home's are kept", async || {

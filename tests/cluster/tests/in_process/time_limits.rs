@@ -13,6 +13,7 @@ use dynkv_ring::{Change, Entry, History};
 use dynkv_tests::{
     cluster::{CLUSTER, Cluster, id, loopback},
     http::{request, start_gateway},
+    wait::eventually,
 };
 
 /// Starts a fake node whose gets take `read_time`, and which refuses each put as `refuse` says.
@@ -71,12 +72,11 @@ async fn read_and_write_share_one_time_limit() {
         assert_eq!(answer.status, 403, "{}", answer.text());
         limits_ms.try_iter().next().unwrap()
     };
-    // An attempt gets a part of the time that is left. A busy machine only leaves less, so the
-    // best of several writes without a read shows the part of 29.5 s.
-    let mut without_read = 0;
-    for _ in 0..5 {
-        without_read = without_read.max(limit_ms("blind&timeout=29500ms").await);
-    }
     let after_read = limit_ms("timeout=30s").await;
-    assert!(after_read < without_read, "{after_read} ms, {without_read} ms");
+    // An attempt gets a part of the time that is left. A busy machine only leaves less, so no write
+    // without a read gets more than the part of 29.5 s.
+    eventually(&format!("a write of 29.5 s gets more than {after_read} ms"), async || {
+        (limit_ms("blind&timeout=29500ms").await > after_read).then_some(())
+    })
+    .await;
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_client::{Client, Trace};
 use dynkv_net::Role;
+use dynkv_proto::FailureCode;
 use dynkv_ring::NodeId;
 use dynkv_tests::{
     cluster::{Cluster, id},
@@ -51,9 +52,13 @@ async fn trace_names_the_coordinator_and_what_each_replica_did() {
     assert!(has(&trace, Some(n3), "cannot be reached"), "{trace:?}");
     assert!(trace.steps().iter().any(|step| step.text.contains("hint for n3")), "{trace:?}");
     // The steps of a failed request say what failed.
-    let trace = Trace::default();
-    let strict = client.get("b", "k").r(3).pr(3).timeout(Duration::from_millis(500));
-    strict.trace(&trace).await.expect_err("one replica is missing");
+    let trace = eventually("a node refuses the get in time", async || {
+        let trace = Trace::default();
+        let strict = client.get("b", "k").r(3).pr(3).timeout(Duration::from_millis(500));
+        let error = strict.trace(&trace).await.expect_err("one replica is missing");
+        (error.code() == Some(FailureCode::Quorum)).then_some(trace)
+    })
+    .await;
     assert!(has(&trace, Some(n3), "cannot be reached"), "{trace:?}");
     assert!(has(&trace, None, "has no result from"), "{trace:?}");
 }

@@ -12,7 +12,7 @@ use dynkv_net::{
 };
 use dynkv_tests::{
     files::copy_folder,
-    process::{CommandOutput, Process, command, run},
+    process::{CommandOutput, Process, command, run, until_answered},
     wait::{POLL_INTERVAL, WAIT_MAX},
 };
 use serde_json::Value;
@@ -214,7 +214,8 @@ fn bad_input_is_explained_in_one_line() {
     let other = home.path("other.toml");
     let with = |file: &ClusterFile| {
         file.save(&other).unwrap();
-        home.run(&["get", "b/k", "--timeout", "2s", "--cluster", other.to_str().unwrap()])
+        let other = other.to_str().unwrap();
+        until_answered(|| home.run(&["get", "b/k", "--timeout", "2s", "--cluster", other]))
     };
     assert_eq!(with(&file).stdout, b"kept");
     with(&ClusterFile { cluster: "prod".into(), ..file.clone() }).fails(2, "names cluster 'prod'");

@@ -73,8 +73,25 @@ assert last.end.complete and last.deleted == 1, last
 ";
     let watch = include_str!("../../../../docs/watch.md").split("```python\n").nth(1).unwrap();
     let watch = watch.split("```").next().unwrap();
-    let example =
-        block("python") + data + counters + watch + large_siblings + more_counting + refusals;
+    // On a busy machine, the one call with a deadline may have to be repeated.
+    let hurried = "store.Get(dynkv.GetRequest(**alice), timeout=1)";
+    let repeating = "
+def in_time(call):
+    while True:
+        try:
+            return call()
+        except grpc.RpcError as error:
+            assert error.code().name in ('DEADLINE_EXCEEDED', 'UNAVAILABLE'), error
+";
+    let first = block("python").replace(hurried, &format!("in_time(lambda: {hurried})"));
+    let example = repeating.to_owned()
+        + &first
+        + data
+        + counters
+        + watch
+        + large_siblings
+        + more_counting
+        + refusals;
     std::fs::write(home.path().join("example.py"), example).unwrap();
     let printed = run(command("python3", home.path()).current_dir(&home).arg("example.py")).ok();
     assert_eq!(printed, "eggs, milk\n2\nalice 3 1\nb'front' [b'open']\n");
@@ -102,6 +119,11 @@ fn documented_answers_are_real() {
 
     let document = include_str!("../../../../docs/watch.md").replace("localhost:7480", http);
     // A watch does not end, and curl notices only at the next event that its reader has left.
-    let prepare = format!("dyn() {{ {DYN:?} \"$@\"; }}; curl() {{ command curl -s -m 3 \"$@\"; }}");
+    // So the reader ends curl when it has its lines.
+    let prepare = format!(
+        r#"dyn() {{ {DYN:?} "$@"; }}
+        curl() {{ sh -c 'echo $$ > curl.pid; exec curl -s "$@"' curl "$@"; }}
+        head() {{ command head "$@"; kill "$(cat curl.pid)"; }}"#
+    );
     check_examples(&document, home.path(), &prepare);
 }

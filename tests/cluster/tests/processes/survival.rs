@@ -1,18 +1,16 @@
 //! Processes that are killed or hang: acknowledged writes survive.
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use dynkv_client::{Client, ClusterFile};
 use dynkv_tests::{
     process::{Process, command},
-    wait::{WAIT_MAX, eventually, in_time},
+    wait::{WAIT_MAX, eventually},
 };
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
@@ -76,36 +74,34 @@ fn acknowledged_puts_survive_the_crash_of_all_nodes() {
     let acknowledged = runtime.block_on(async {
         let client =
             Client::connect(&ClusterFile::load(fleet.cluster_file()).unwrap()).await.unwrap();
-        let count = Arc::new(AtomicUsize::new(0));
+        let acknowledged = Arc::new(Mutex::new(Vec::new()));
         let mut writers = JoinSet::new();
         for writer in 0..8 {
-            let (client, count) = (client.clone(), count.clone());
+            let client = client.clone();
+            let acknowledged = acknowledged.clone();
             writers.spawn(async move {
-                let mut acknowledged = Vec::new();
                 for number in 0.. {
                     let key = format!("{writer}.{number}");
-                    let put = client
-                        .put("b", key.clone(), key.clone())
-                        .dw(1)
-                        .timeout(Duration::from_millis(500));
-                    // The first put that fails has met the killed nodes.
+                    let put = client.put("b", key.clone(), key.clone()).dw(1).timeout(WAIT_MAX);
                     if put.await.is_err() {
                         break;
                     }
-                    acknowledged.push(key);
-                    count.fetch_add(1, Ordering::Relaxed);
+                    acknowledged.lock().push(key);
                 }
-                acknowledged
             });
         }
         eventually("enough is acknowledged", async || {
-            (count.load(Ordering::Relaxed) >= ACKNOWLEDGED).then_some(())
+            (acknowledged.lock().len() >= ACKNOWLEDGED).then_some(())
         })
         .await;
         for node in 0..3 {
             fleet.kill(node);
         }
-        in_time("the writers notice", writers.join_all()).await.concat()
+        // The last acknowledgements may still wait in the client's socket, ahead of this failure.
+        let after = client.get("b", "k").timeout(Duration::from_millis(500)).await;
+        after.expect_err("all nodes are killed");
+        writers.shutdown().await;
+        std::mem::take(&mut *acknowledged.lock())
     });
     assert!(acknowledged.len() >= ACKNOWLEDGED);
 

@@ -2,7 +2,8 @@
 //!
 //! A client gets a step as JSON: `op`, `bucket`, `key`, `arguments`, and the step's options. Its
 //! answer has one of `error`, `number`, `values` and `fields`, or none of them. The answer to a
-//! read also has `ttl_ms`, `context`, `tag` and `concurrent_delete`, as far as they apply.
+//! read also has `ttl_ms`, `context`, `tag` and `concurrent_delete`, as far as they apply. The
+//! `error` is `unknown` if the step may have been carried out.
 
 mod command;
 mod gateway;
@@ -17,7 +18,7 @@ use dynkv_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{DYN, load::connect, survival::runtime};
+use crate::{DYN, hosts::until, load::connect, survival::runtime};
 
 const BUCKETS: [(&str, &str); 2] = [
     ("daily", r#"{"ttl":"1d"}"#),
@@ -55,23 +56,50 @@ fn operations_mean_the_same_in_all_clients() {
 
 /// Runs the list through one client. Returns the steps that have another result.
 fn compare(client: &str, mut run: impl FnMut(&Value) -> Value) -> Vec<String> {
-    let (mut wrong, mut address, mut read) = (Vec::new(), None, Value::Null);
-    let lines = (1..).zip(include_str!("operations.txt").lines());
-    for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
-        if let Some(head) = line.strip_prefix("@ ") {
-            let (bucket, lacking) = head.split_once(" without ").unwrap_or((head, ""));
-            let is_offered = !lacking.split(' ').any(|name| name == client);
-            let key = format!("{client}-{number}");
-            address = is_offered.then(|| json!({"bucket": bucket, "key": key}));
+    let lines: Vec<(usize, &str)> = (1..)
+        .zip(include_str!("operations.txt").lines())
+        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+        .collect();
+    let mut wrong = Vec::new();
+    for section in lines.chunk_by(|_, (_, next)| !next.starts_with("@ ")) {
+        let (number, head) = section[0];
+        let head = head.strip_prefix("@ ").expect("the list begins with a bucket");
+        let (bucket, lacking) = head.split_once(" without ").unwrap_or((head, ""));
+        if lacking.split(' ').any(|name| name == client) {
             continue;
         }
-        let Some(address) = &address else { continue };
+        // On a busy machine, a node may be silent for so long that a client calls a write unknown.
+        // That write must not be repeated, so the section begins again with another key.
+        let mut attempt = 0;
+        until(&format!("{client} knows all outcomes after line {number}"), || {
+            attempt += 1;
+            let address = json!({"bucket": bucket, "key": format!("{client}-{number}-{attempt}")});
+            run_section(client, &section[1..], &address, &mut run, &mut wrong)
+        });
+    }
+    wrong
+}
+
+/// Runs the steps of one key, and adds those with another result to `wrong`. Returns false at the
+/// first unknown outcome.
+fn run_section(
+    client: &str,
+    lines: &[(usize, &str)],
+    address: &Value,
+    run: &mut impl FnMut(&Value) -> Value,
+    wrong: &mut Vec<String>,
+) -> bool {
+    let mut read = Value::Null;
+    for (number, line) in lines {
         let (words, expected) = line.split_once(" -> ").expect("a step and its result");
         let step = parse(words.trim_start_matches("until "), address.clone(), &read);
         let (mut answer, give_up) = (run(&step), Instant::now() + WAIT_MAX);
         while words.starts_with("until ") && show(&answer) != expected && Instant::now() < give_up {
             thread::sleep(POLL_INTERVAL);
             answer = run(&step);
+        }
+        if answer["error"] == "unknown" {
+            return false;
         }
         if show(&answer) != expected {
             wrong.push(format!("line {number}, {line}: {client} says {}", show(&answer)));
@@ -80,7 +108,7 @@ fn compare(client: &str, mut run: impl FnMut(&Value) -> Value) -> Vec<String> {
             read = answer;
         }
     }
-    wrong
+    true
 }
 
 /// Adds the words of a line to `step`. `read` is the answer to the latest read.
