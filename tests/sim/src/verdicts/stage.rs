@@ -209,7 +209,7 @@ impl Stage<'_> {
 
     /// Writes keys that no cache has yet, and slows down the reads of their replicas.
     pub(super) async fn add_cold_keys(&mut self) {
-        let (partition, n) = (PartitionId(0), self.case.layout.sizes().2);
+        let (partition, n) = (PartitionId(0), self.operator.view().membership().replicas());
         for _ in 0..COLD_KEYS {
             let key =
                 key_in(&self.operator, BUCKET, &format!("cold{}", self.writes.len()), partition);

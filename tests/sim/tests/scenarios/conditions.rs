@@ -5,6 +5,8 @@ use dynkv_sim::{
     disk::Sickness,
 };
 
+use crate::first_seeds;
+
 /// Returns the number of unknown outcomes. With `--nocapture`, prints the longest waits.
 fn outlast(faults: &[LeaderFault]) -> usize {
     let runs = faults.iter().flat_map(|fault| crate::first_seeds(2).map(|seed| (seed, *fault)));
@@ -49,22 +51,22 @@ fn restarting_leader_delays_no_write() {
 
 #[test]
 fn overtaken_leader_is_not_acknowledged() {
-    (0..2).try_for_each(data::overtaken_leader_continues).unwrap();
+    first_seeds(2).try_for_each(data::overtaken_leader_continues).unwrap();
 }
 
 #[test]
 fn deletes_of_a_full_leader_keep_the_order() {
-    (0..2).try_for_each(data::full_leader_deletes).unwrap();
+    first_seeds(2).try_for_each(data::full_leader_deletes).unwrap();
 }
 
 #[test]
 fn retry_needs_only_possible_writers() {
-    (0..2).try_for_each(data::retry_needs_only_possible_writers).unwrap();
+    first_seeds(2).try_for_each(data::retry_needs_only_possible_writers).unwrap();
 }
 
 #[test]
 fn failed_condition_stays_certain() {
-    (0..2).try_for_each(data::failed_condition_stays_certain).unwrap();
+    first_seeds(2).try_for_each(data::failed_condition_stays_certain).unwrap();
 }
 
 #[test]
@@ -85,7 +87,7 @@ fn first_home_leads_without_the_feature() {
 
 #[test]
 fn one_writer_wins_while_promises_are_enabled() {
-    (0..2).try_for_each(data::write_outlasts_the_enabling_of_promises).unwrap();
+    first_seeds(2).try_for_each(data::write_outlasts_the_enabling_of_promises).unwrap();
 }
 
 #[test]

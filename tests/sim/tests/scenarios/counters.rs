@@ -17,7 +17,7 @@ use dynkv_sim::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::{assert_some, check_seeds};
+use crate::{assert_some, check_seeds, seeds_of};
 
 const BUCKET: &str = "carts";
 const KEY: &str = "alice";
@@ -147,7 +147,7 @@ fn reset_takes_what_it_has_read() {
 
 #[test]
 fn tally_ends_with_its_process_or_round() {
-    (1..4).try_for_each(data::tally_ends_with_its_process).unwrap();
+    seeds_of(1..4).try_for_each(data::tally_ends_with_its_process).unwrap();
     data::tally_ends_with_its_round(1).unwrap();
 }
 

@@ -12,7 +12,7 @@ use dynkv_sim::{
     },
 };
 
-use crate::{assert_none, assert_some, check_seeds};
+use crate::{assert_none, assert_some, check_seeds, first_seeds};
 
 #[test]
 fn clock_that_is_a_year_off_destroys_nothing() {
@@ -46,12 +46,12 @@ fn cluster_recovers_after_all_clocks_were_ahead() {
 
 #[test]
 fn change_touches_only_its_fields() {
-    (0..3).try_for_each(data::change_touches_only_its_fields).unwrap();
+    first_seeds(3).try_for_each(data::change_touches_only_its_fields).unwrap();
 }
 
 #[test]
 fn delete_wins_for_ever() {
-    (0..2).try_for_each(data::delete_wins_for_ever).unwrap();
+    first_seeds(2).try_for_each(data::delete_wins_for_ever).unwrap();
 }
 
 #[test]

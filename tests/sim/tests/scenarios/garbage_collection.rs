@@ -11,7 +11,9 @@ use dynkv_sim::{
 };
 use std::time::Duration;
 
-use crate::{assert_none, assert_some, check, check_each, final_values, plain_key, repeat};
+use crate::{
+    assert_none, assert_some, check, check_each, final_values, first_seeds, plain_key, repeat,
+};
 
 const DROPPED: &str = "nodes: tombstones_dropped";
 const COMPACTED: &str = "nodes: contexts_compacted";
@@ -175,7 +177,7 @@ fn empty_disk_is_admitted_during_collection() {
 /// A member that knows of a membership change must refuse rounds of nodes that do not.
 #[test]
 fn rounds_of_another_history_are_refused() {
-    for seed in 0..3 {
+    for seed in first_seeds(3) {
         assert_eq!(gc_rounds::check_foreign_rounds(seed), Ok(()));
     }
 }

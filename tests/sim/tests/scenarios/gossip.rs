@@ -6,6 +6,8 @@ use dynkv_client::{Client, proto::BucketChange};
 use dynkv_sim::world::{World, simulate};
 use tokio::time::{Instant, sleep};
 
+use crate::first_seeds;
+
 async fn founded(seed: u64, nodes: u8) -> (World, Client) {
     let mut world = World::new(seed, nodes);
     world.create_cluster(8, 3, 0).await;
@@ -33,7 +35,7 @@ async fn until(world: &World, client: &Client, from: usize, to: usize, up: bool)
 
 #[test]
 fn one_way_cut_is_noticed_by_both_nodes() {
-    for seed in 0..8 {
+    for seed in first_seeds(8) {
         simulate(async {
             let (world, client) = founded(seed, 3).await;
             let [one, two] = [0, 1].map(|index: usize| world.hosts[index].address.ip());
@@ -60,7 +62,7 @@ fn one_way_cut_is_noticed_by_both_nodes() {
 
 #[test]
 fn views_merge_after_a_split() {
-    for seed in 0..4 {
+    for seed in first_seeds(4) {
         simulate(async {
             let (world, client) = founded(seed, 4).await;
             let address = |index: usize| world.hosts[index].address.ip();

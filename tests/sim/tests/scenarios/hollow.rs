@@ -2,8 +2,10 @@
 
 use dynkv_sim::{data, founding::Scenario};
 
+use crate::seeds_of;
+
 fn passes(scenario: Scenario, seeds: u64) {
-    for seed in 0..seeds {
+    for seed in seeds_of(0..seeds) {
         if let Err(violation) = scenario(seed) {
             panic!("seed {seed}: {violation}");
         }

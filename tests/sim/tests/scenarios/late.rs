@@ -2,19 +2,21 @@
 
 use dynkv_sim::data;
 
+use crate::first_seeds;
+
 #[test]
 fn attempt_after_its_deadline_is_refused() {
-    (0..2).try_for_each(data::attempts_arrive_after_their_deadline).unwrap();
+    first_seeds(2).try_for_each(data::attempts_arrive_after_their_deadline).unwrap();
 }
 
 #[test]
 fn replicas_remember_an_early_repetition() {
-    (0..2).try_for_each(data::attempts_arrive_after_an_early_repetition).unwrap();
+    first_seeds(2).try_for_each(data::attempts_arrive_after_an_early_repetition).unwrap();
 }
 
 #[test]
 fn winner_outlasts_a_forgotten_ballot() {
-    (0..2).try_for_each(data::promise_is_lost_between_ballots).unwrap();
+    first_seeds(2).try_for_each(data::promise_is_lost_between_ballots).unwrap();
 }
 
 #[test]
@@ -31,7 +33,7 @@ fn map_expires_as_a_whole() {
 
 #[test]
 fn write_keeps_what_it_could_not_read() {
-    (0..2).try_for_each(data::writes_follow_missed_touches).unwrap();
+    first_seeds(2).try_for_each(data::writes_follow_missed_touches).unwrap();
     data::expired_values_have_their_own_limit(1).unwrap();
 }
 
@@ -42,7 +44,7 @@ fn expired_copy_hides_no_live_one() {
 
 #[test]
 fn stopped_clock_lets_no_late_attempt_pass() {
-    (0..3).try_for_each(data::attempts_arrive_after_a_pause).unwrap();
+    first_seeds(3).try_for_each(data::attempts_arrive_after_a_pause).unwrap();
     data::touch_arrives_after_a_pause(1).unwrap();
 }
 
@@ -50,7 +52,7 @@ fn stopped_clock_lets_no_late_attempt_pass() {
 fn stopped_clock_lets_no_late_removal_pass() {
     use data::Removal::{Delete, Drop, Emptying, Field, Put};
     for removal in [Put, Delete, Field, Emptying, Drop] {
-        for seed in 0..2 {
+        for seed in first_seeds(2) {
             let verdict = data::removal_arrives_after_a_pause(seed, removal);
             assert!(verdict.is_ok(), "{removal:?}, seed {seed}: {verdict:?}");
         }

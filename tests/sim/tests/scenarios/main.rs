@@ -47,9 +47,14 @@ use dynkv_sim::{
 
 const SEEDS: usize = 8;
 
-/// The first `count` seeds if `DYNKV_FULL` is set, as in `.ci/run long`. Otherwise only the first.
+/// All of `seeds` if `DYNKV_FULL` is set, as in `.ci/run long`. Otherwise only the first.
+fn seeds_of(seeds: std::ops::Range<u64>) -> std::ops::Range<u64> {
+    if std::env::var_os("DYNKV_FULL").is_some() { seeds } else { seeds.start..seeds.start + 1 }
+}
+
+/// The [`seeds_of`] the first `count` numbers.
 fn first_seeds(count: usize) -> std::ops::Range<u64> {
-    0..if std::env::var_os("DYNKV_FULL").is_some() { count as u64 } else { 1 }
+    seeds_of(0..count as u64)
 }
 
 /// Runs the plans of the [`first_seeds`]. Returns the coverage of all runs together.

@@ -8,6 +8,8 @@ use dynkv_sim::{
     run::{run, run_plan},
 };
 
+use crate::first_seeds;
+
 /// Runs a plan for each of `seeds`.
 fn check(seeds: &[u64], plan: impl Fn(u64) -> Plan + Sync) -> Batch {
     let batch = run_all(seeds.len(), cores(), |at| plan(seeds[at]));
@@ -83,7 +85,7 @@ fn same_seed_gives_the_same_run() {
 
 #[test]
 fn every_request_succeeds_without_faults() {
-    for seed in 0..5 {
+    for seed in first_seeds(5) {
         let mut plan = Plan::draw_with(seed, &[]);
         // In this bucket a put is refused if it adds too many siblings.
         plan.keys.retain(|key| key.bucket != Bucket::One);

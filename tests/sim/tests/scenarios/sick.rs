@@ -12,14 +12,16 @@ use dynkv_sim::{
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use crate::first_seeds;
+
 #[test]
 fn withdrawn_change_is_not_written() {
-    (0..3).for_each(|seed| data::withdrawn_change_is_not_written(seed).unwrap());
+    first_seeds(3).for_each(|seed| data::withdrawn_change_is_not_written(seed).unwrap());
 }
 
 #[test]
 fn cut_leaves_one_change_unknown() {
-    (0..3).for_each(|seed| data::cut_leaves_one_change_unknown(seed).unwrap());
+    first_seeds(3).for_each(|seed| data::cut_leaves_one_change_unknown(seed).unwrap());
 }
 
 #[test]

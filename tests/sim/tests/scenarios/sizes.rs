@@ -2,11 +2,11 @@
 
 use dynkv_sim::{data, plan::Plan};
 
-use crate::{assert_some, check};
+use crate::{assert_some, check, first_seeds};
 
 #[test]
 fn sizes_outlast_faults() {
-    for seed in 0..3 {
+    for seed in first_seeds(3) {
         data::sizes_outlast_faults(seed).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }
 }
@@ -19,7 +19,7 @@ fn sizes_match_a_recount_after_random_faults() {
 
 #[test]
 fn quota_refuses_only_growth() {
-    for seed in 0..3 {
+    for seed in first_seeds(3) {
         let ended = data::quota_refuses_only_growth(seed);
         ended.unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }

@@ -6,12 +6,12 @@ use dynkv_sim::{
     watcher::{SCENARIOS, old_client, sick_member},
 };
 
-use crate::{assert_some, check, plain_key};
+use crate::{assert_some, check, plain_key, seeds_of};
 
 #[test]
 fn each_scenario_keeps_the_copy_equal() {
     for (name, scenario) in SCENARIOS {
-        for seed in 1..3 {
+        for seed in seeds_of(1..3) {
             if let Err(violation) = scenario(seed) {
                 panic!("{name}, seed {seed}: {violation}");
             }
@@ -20,7 +20,7 @@ fn each_scenario_keeps_the_copy_equal() {
 }
 
 fn passes(seeds: std::ops::Range<u64>, scenario: dynkv_sim::founding::Scenario) {
-    for seed in seeds {
+    for seed in seeds_of(seeds) {
         if let Err(violation) = scenario(seed) {
             panic!("seed {seed}: {violation}");
         }
