@@ -69,6 +69,7 @@ pub(super) async fn run(case: &Case) -> Findings {
     // Seals, lost disks and a node that takes no hints prevent writes that were possible before.
     let holders = stage.holders();
     let has_hidden = stage.writes.iter().any(|write| write.is_hidden);
+    let may_lag = has_hidden || stage.has_just_moved;
     let is_blurred = |stage: &Stage<'_>| {
         use Layout::{Leaving, Memory, Refilling, Replacing};
         matches!(case.layout, Memory | Leaving | Replacing | Refilling)
@@ -84,11 +85,12 @@ pub(super) async fn run(case: &Case) -> Findings {
         let is_unknown = objection.as_ref().is_some_and(|why| why.contains("cannot tell"));
         let is_excused = is_unknown && !case.layout.is_settled() && case.stopped.len() > 1;
         // An export need not have the writes of fallbacks, but it may say that it lacks them.
-        let is_alone = has_hidden && objection.as_ref().is_some_and(|why| why.contains("alone"));
+        // Just after a move, nobody can know that the stopped nodes have caught up.
+        let is_alone = may_lag && objection.as_ref().is_some_and(|why| why.contains("alone"));
         findings.compare(verdict, objection, flaw, is_excused || is_alone || is_blurred(&stage));
     }
     let (objection, flaw) = Box::pin(stage.bucket_list()).await;
-    findings.compare("bucket list", objection, flaw, has_hidden || is_blurred(&stage));
+    findings.compare("bucket list", objection, flaw, may_lag || is_blurred(&stage));
     stage.check_gets(&mut findings).await;
 
     let mut failures = BTreeMap::new();

@@ -27,6 +27,9 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// After this time, nodes and clients have noticed a fault.
 pub(super) const SETTLE: Duration = Duration::from_secs(7);
 
+/// The time in which members see that the others have caught up with a move.
+const VOUCHING: Duration = Duration::from_secs(1);
+
 const PARTITIONS: u32 = 8;
 
 /// A node copies one value of this size in a second.
@@ -54,6 +57,9 @@ pub(super) struct Stage<'a> {
     operator_at: IpAddr,
     pub(super) copies: Copies,
     pub(super) writes: Vec<Write>,
+    /// Whether a partition has moved so shortly before the cut that no member may have seen the
+    /// others catch up.
+    pub(super) has_just_moved: bool,
 }
 
 pub(super) fn partitions() -> impl Iterator<Item = PartitionId> {
@@ -128,7 +134,8 @@ impl Stage<'_> {
         let judged = if case.layout == Layout::Split { 3 } else { nodes };
         let copies = Copies::new(&world, judged, operator.view().ring().clone());
         let operator_at = world.latest_client_ip();
-        let mut stage = Stage { case, operator_at, world, operator, copies, writes };
+        let mut stage =
+            Stage { case, operator_at, world, operator, copies, writes, has_just_moved: false };
         match case.layout {
             Layout::Grown => stage.move_to_the_end(Some(3)).await,
             Layout::Split => stage.split().await,
@@ -255,7 +262,12 @@ impl Stage<'_> {
         }
         // A fall of n copies next to nothing.
         let haste = if case.layout == Layout::Falling { 200 } else { 1 };
-        sleep(Duration::from_millis(case.cut_at_ms / haste)).await;
+        let cut_at = Duration::from_millis(case.cut_at_ms / haste);
+        sleep(cut_at.saturating_sub(VOUCHING)).await;
+        let holders = self.holders();
+        sleep(cut_at.min(VOUCHING)).await;
+        let is_at_rest = !partitions().any(|partition| self.copies.is_changing(partition));
+        self.has_just_moved = is_at_rest && self.holders() != holders;
     }
 
     /// Cuts the nodes of the case off, writes all that they accept by themselves, and stops them.
