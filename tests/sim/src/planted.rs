@@ -117,10 +117,10 @@ fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
         Bug::HintRemovedThoughChanged => Some(97),
         Bug::NodeCountsTwice => Some(225),
-        Bug::AcceptedIgnored => Some(63),
+        Bug::AcceptedIgnored => Some(60),
         Bug::SealTimesOut => Some(86),
-        Bug::SealForgotten => Some(51),
-        Bug::DecidedAfterOne => Some(23),
+        Bug::SealForgotten => Some(47),
+        Bug::DecidedAfterOne => Some(93),
         Bug::RetryWithoutLookup => Some(115),
         Bug::HintToOneSuccessor => Some(63),
         Bug::AdoptedBeforeDecided => Some(27),
@@ -130,7 +130,8 @@ fn known_seed(bug: Bug) -> Option<u64> {
         Bug::GcKeylessDespiteHints => Some(77),
         Bug::DuplicatesUnreported => Some(9),
         Bug::ReadOneFewer => Some(11),
-        Bug::SlotCountsTwice | Bug::ReadFromUnsealed => Some(13),
+        Bug::SlotCountsTwice => Some(13),
+        Bug::ReadFromUnsealed => Some(19),
         _ => None,
     }
 }
