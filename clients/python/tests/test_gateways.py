@@ -1,6 +1,7 @@
 """Which gateway gets an attempt, and with which moments, in both clients."""
 
 import itertools
+import time
 import unittest
 from unittest import mock
 
@@ -71,6 +72,13 @@ class Blocking(unittest.TestCase):
         gateway.time_ms = 10**9
         self.assertRaises(dynkv.RequestError, bucket.empty, confirm="b")
         self.assertGreater(int(gateway.requests[-1][2]["Attempt-Deadline"]), 10**9)
+
+    def test_call_outlasts_an_emptying_whose_connection_is_cut(self):
+        gateway, begun = self.gateway(None, None), time.monotonic()
+        bucket = self.connect(gateway.url, timeout_s=0.3)
+        self.assertRaises(dynkv.RequestError, bucket.empty, confirm="b")
+        self.assertGreaterEqual(time.monotonic() - begun, 0.29)
+        self.assertLessEqual(len(gateway.requests), 1)
 
     def test_gateway_that_refuses_a_batch_is_kept(self):
         bucket = self.bucket(self.gateway(None, NEAR), self.gateway(refusal(400, "no"), FAR))

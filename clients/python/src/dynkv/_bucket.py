@@ -412,7 +412,8 @@ class Bucket(Generic[T]):
         if confirm != self.name:
             raise ValueError(f"nothing was deleted: to empty it, pass confirm={self.name!r}")
         parameters = {"confirm": confirm, "prefix": prefix, "drop": drop or None}
-        request = Request("DELETE", f"/v1/buckets/{self._quoted}", parameters, is_write=True)
+        path = f"/v1/buckets/{self._quoted}"
+        request = Request("DELETE", path, parameters, is_write=True, is_leased=True)
         line: dict[str, Any] = {}
         async with contextlib.aclosing(self._transport.lines(request)) as lines:
             async for line in lines:

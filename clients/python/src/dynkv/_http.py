@@ -60,6 +60,7 @@ class Request:
         waits_s: float = 0.0,
         is_write: bool = False,
         is_once: bool = False,
+        is_leased: bool = False,
     ) -> None:
         self.method = method
         self.path = path
@@ -77,6 +78,8 @@ class Request:
         self.is_write = is_write or is_once or put_id is not None
         #: A change without an id: it is never sent again once it may have arrived.
         self.is_once = is_once
+        #: Only its deadline stops an attempt, so the call outlasts each one that is unanswered.
+        self.is_leased = is_leased
         #: How long each attempt stays the only one, if the store needs to know.
         self.repeat_after_s = None if put_id is None else REPEAT_AFTER_S
         #: It has a condition, whose leader waits for all regions.
@@ -210,6 +213,8 @@ class Transport:
                 async for line in rest:
                     yield line
             except OSError as error:
+                if request.is_leased and not isinstance(error, TimeoutError):
+                    await self.runtime.sleep(attempt_s)
                 outcome = "unknown" if request.is_write else "not_done"
                 raise _no_answer(gateway, error, request, outcome) from error
 
@@ -329,7 +334,7 @@ class Transport:
         request.times = lambda size: self._clock.headers(
             repeat_after, now + timeout_s * (2 if size > _SENT_AT_ONCE_BYTES else 1)
         )
-        return repeat_after
+        return now + timeout_s if request.is_leased else repeat_after
 
     def close(self) -> None:
         for gateway in self._gateways:

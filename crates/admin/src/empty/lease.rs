@@ -26,9 +26,10 @@ impl Lease {
         Lease(times.and_then(|times| times.deadline_ms).map(AtomicU64::new))
     }
 
-    fn times(&self) -> Option<AttemptTimes> {
+    /// The times of a request under this lease. The caller repeats nothing before its end.
+    pub(super) fn times(&self) -> Option<AttemptTimes> {
         let until_ms = self.0.as_ref()?.load(Ordering::Relaxed);
-        Some(AttemptTimes::new(0, Some(until_ms)))
+        Some(AttemptTimes::new(until_ms, Some(until_ms)))
     }
 
     /// Checks that the lease lasts, by the clocks of other machines. Returns their time.

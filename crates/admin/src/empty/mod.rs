@@ -266,7 +266,12 @@ impl Emptying {
             return Ok(false);
         }
         lease.check_after(client, &read).await?;
-        client.delete(&self.bucket, key).context(&read.context).timeout(self.timeout).await?;
+        let mut delete = client.delete(&self.bucket, key).context(&read.context);
+        // In an `lww` bucket, the delete takes its timestamp only at its coordinator.
+        if let Some(times) = lease.times() {
+            delete = delete.attempt_times(times);
+        }
+        delete.timeout(self.timeout).await?;
         Ok(true)
     }
 

@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{AttemptTimes, Failure, FailureCode, FindRepetition, FindRepetitionReply, Frame};
+use dynkv_proto::{
+    AttemptTimes, Clock, Failure, FailureCode, FindRepetition, FindRepetitionReply, Frame,
+    FullClockReply,
+};
 use dynkv_quorum::Groups;
 use dynkv_ring::NodeId;
 use dynkv_vclock::HybridTime;
@@ -49,6 +52,11 @@ pub(super) async fn check_not_late(
         if new.operation.put_id().is_none() && met_ms < plausible_ms {
             now.earliest_ms = now.earliest_ms.max(met_ms);
         }
+        // Either this machine was paused, or the clock of that write was ahead.
+        if (now.earliest_ms..=met_ms).contains(&deadline_ms) {
+            let told_ms = Box::pin(time_elsewhere(core, context)).await;
+            now.earliest_ms = now.earliest_ms.max(told_ms.unwrap_or(0));
+        }
         let left = Duration::from_millis(deadline_ms.saturating_sub(now.earliest_ms));
         if left.is_zero() {
             core.metrics.puts_refused_late.inc();
@@ -84,6 +92,27 @@ pub(super) async fn check_not_late(
         return Err(refusal(core, context, &WriteError::Superseded));
     }
     Ok(false)
+}
+
+/// A time that has passed, by the first home replica on another host that tells one.
+async fn time_elsewhere(core: &Core, context: &Context) -> Option<u64> {
+    let host_of = |node: NodeId| context.view.hosts.of(node);
+    let homes = context.members.homes.iter().copied();
+    let others = homes.filter(|home| host_of(*home) != host_of(core.cluster.me.id));
+    let frame = Frame::new(&Clock { partition: 0 }, Bytes::new());
+    let timeout = context.time_left() / LOOKUP_FRACTION;
+    let ask = |home| {
+        core.peers.call_with(home, Class::Foreground, frame.clone(), timeout, Patience::Suspicious)
+    };
+    let reachable = others.filter(|home| core.peers.is_reachable(*home));
+    let mut answers: FuturesUnordered<_> = reachable.map(ask).collect();
+    while let Some(answer) = answers.next().await {
+        let reply = answer.ok().and_then(|frame| frame.message::<FullClockReply>().ok());
+        if let Some(passed_ms) = reply.and_then(|reply| reply.passed_ms) {
+            return Some(passed_ms);
+        }
+    }
+    None
 }
 
 /// Asks the home replicas, until one remembers a repetition or the `needed` ones rule it out.

@@ -46,6 +46,10 @@ const SLOW: (u64, Duration) = (16, Duration::from_micros(350));
 /// About so many reads count as the latest ones. Each slow one adds this weight.
 const LATEST: u64 = 256;
 
+/// A read that takes this long on the serving thread makes the node look silent to its peers. So
+/// one such read makes the disk slow, for about the next 700 reads.
+const STALL: Duration = Duration::from_millis(50);
+
 /// Background work has its own threads, because it may read thousands of entries at once.
 const BACKGROUND_THREADS: usize = 2;
 
@@ -275,7 +279,10 @@ impl Outlook {
     /// Two threads may overwrite each other's note, which hardly changes the average.
     pub(super) fn note_latency(&self, took: Duration) {
         let before = self.slow_weight.load(Ordering::Relaxed);
-        let after = before - before / LATEST + if took > SLOW.1 { LATEST } else { 0 };
+        let after = match took >= STALL {
+            true => LATEST * LATEST,
+            false => before - before / LATEST + if took > SLOW.1 { LATEST } else { 0 },
+        };
         if after != before {
             self.slow_weight.store(after, Ordering::Relaxed);
         }
@@ -330,6 +337,16 @@ mod tests {
         for (one_in, is_slow) in [(50, false), (4, true), (50, false)] {
             (0..1000).for_each(|at| outlook.note_latency(WAITED * u32::from(at % one_in == 0)));
             assert_eq!(outlook.is_disk_slow(), is_slow, "one in {one_in}");
+        }
+    }
+
+    #[test]
+    fn rare_stalls_keep_the_disk_slow() {
+        let outlook = Outlook::new(FjallOptions::default());
+        outlook.note_latency(STALL);
+        for (reads, is_slow) in [(700, true), (100, false)] {
+            (0..reads).for_each(|_| outlook.note_latency(Duration::ZERO));
+            assert_eq!(outlook.is_disk_slow(), is_slow);
         }
     }
 

@@ -4,7 +4,7 @@ use std::{cell::Cell, time::Duration};
 
 use dynkv_admin::empty::Emptying;
 use dynkv_client::Client;
-use dynkv_proto::{AttemptTimes, BucketTtl, PutId};
+use dynkv_proto::{AttemptTimes, BucketChange, BucketTtl, PutId};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -80,7 +80,10 @@ async fn write_all(client: &Client, value: &'static str) {
     for key in 0..KEYS {
         client.put("b", format!("k{key}"), value).w(3).await.expect("no faults");
     }
-    client.change("b", "map").increment("n", 1).w(3).await.expect("no faults");
+    // An `lww` bucket has no maps.
+    if client.change("b", "map").increment("n", 1).w(3).await.is_err() {
+        client.put("b", "map", value).w(3).await.expect("no faults");
+    }
 }
 
 async fn check_all(client: &Client) -> Result<(), Violation> {
@@ -129,9 +132,11 @@ pub fn removal_arrives_after_a_pause(seed: u64, removal: Removal) -> Result<(), 
 ///
 /// # Errors
 /// The first emptying deletes some of them.
-pub fn emptying_goes_on_after_a_pause(seed: u64) -> Result<(), Violation> {
+pub fn emptying_goes_on_after_a_pause(seed: u64, conflict: &str) -> Result<(), Violation> {
     simulate(async {
-        let stage = Stage::new(seed, []).await;
+        let mut change = BucketChange::new("b");
+        change.set("conflict", conflict).expect("a good property");
+        let stage = Stage::new(seed, [change.to_change()]).await;
         let [gateway, other] = [0, 1].map(|at| stage.clients[at].clone());
         write_all(&other, "first").await;
         let mut emptying = Emptying::new("b");

@@ -61,6 +61,8 @@ fn stopped_clock_lets_no_late_removal_pass() {
 
 #[test]
 fn pause_ends_an_emptying_but_slowness_does_not() {
-    data::emptying_goes_on_after_a_pause(1).unwrap();
+    for conflict in ["siblings", "lww"] {
+        (0..4).try_for_each(|seed| data::emptying_goes_on_after_a_pause(seed, conflict)).unwrap();
+    }
     data::slow_emptying_outlasts_its_deadline(1).unwrap();
 }

@@ -144,8 +144,8 @@ fn of_table(source: &Rows, input: &Input, plain: &Reading) -> io::Result<Vec<Rea
             readings.extend(sample.readings(&dialect));
             continue;
         }
-        readings.extend(sample.readings(&dialect.with("the file has a header", |_| {})));
-        readings.push(dialect.with("the file has no header", |options| {
+        readings.extend(sample.readings(&dialect.with("if the file has a header", |_| {})));
+        readings.push(dialect.with("if the file has no header", |options| {
             options.key = numbered.iter().take(1).cloned().collect();
             options.header = numbered;
         }));
@@ -165,11 +165,11 @@ fn dialects(source: &Rows, plain: &Reading) -> Vec<Reading> {
     if given.backslash || given.dsbulk || !source.inputs.iter().any(has_backslash) {
         return vec![plain.clone()];
     }
-    let mut all = vec![plain.with("a backslash is text, as in a spreadsheet", |_| {})];
+    let mut all = vec![plain.with("if a backslash is text, as in a spreadsheet", |_| {})];
     if !given.no_quotes {
-        all.push(plain.with("DSBulk has written the file", |options| options.dsbulk = true));
+        all.push(plain.with("if DSBulk has written the file", |options| options.dsbulk = true));
     }
-    let cqlsh = "cqlsh has written the file; its own escapes, such as \\\\ and \\n, may remain";
+    let cqlsh = "if cqlsh has written the file; its own escapes, such as \\\\ and \\n, may remain";
     all.push(plain.with(cqlsh, |options| options.backslash = true));
     all
 }
@@ -276,7 +276,7 @@ impl Sample {
         let may_be_base64 = example.is_some_and(|text| BASE64.decode(text.as_bytes()).is_ok())
             || self.names.iter().any(|name| has(name, "base64") || has(name, "encod"));
         let decoded = may_be_base64.then(|| {
-            alone.with("the values are Base64, as in Consul", |options| options.base64 = true)
+            alone.with("if the values are Base64, as in Consul", |options| options.base64 = true)
         });
         [decoded, Some(alone), whole].into_iter().flatten().collect()
     }
