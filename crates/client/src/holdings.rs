@@ -53,9 +53,9 @@ impl Client {
         }
     }
 
-    /// Whether the members that do not answer within `timeout` can have acknowledged no write of
-    /// `bucket` by a [former quorum](dynkv_proto::FormerQuorums). Readers of all writes need this,
-    /// because their coordinators count with the present quorums.
+    /// Whether the members that do not answer within `timeout`, or have missed the end of a move,
+    /// can have acknowledged no write of `bucket` by a [former quorum](dynkv_proto::FormerQuorums).
+    /// Readers of all writes need this, because their coordinators count with the present quorums.
     pub async fn rules_out_former_quorums(&self, bucket: &str, timeout: Duration) -> Answer {
         let view = self.view();
         if FormerQuorums::fold(view.history(), view.membership()).stages() == 0 {
@@ -72,7 +72,9 @@ impl Client {
         }
         let mut members = Vec::from_iter(view.membership().members().map(|it| it.member.id));
         let holdings = self.holdings(&members, timeout).await;
-        members.retain(|node| holdings.reply(node).is_none());
+        let has_move_ended = holdings.iter().all(|(_, placement)| placement.is_planned);
+        members
+            .retain(|node| holdings.reply(node).is_none_or(|it| has_move_ended && !it.is_placed));
         holdings.rules_out_former_quorums(&[bucket], &members)
     }
 

@@ -92,7 +92,7 @@ impl Client {
         let holdings = self.holdings(&answering, timeout).await;
         let mut losses =
             if nodes.is_empty() { members.chunks(1) } else { nodes.chunks(nodes.len()) };
-        reasons.extend(losses.find_map(|lost| {
+        reasons.extend(losses.clone().find_map(|lost| {
             match holdings.survives(&lost.iter().copied().collect()) {
                 // While a partition moves, the advice is to wait.
                 Answer::No(why) if holdings.iter().all(|(_, it)| it.is_planned) => Some(format!(
@@ -115,7 +115,14 @@ impl Client {
             };
             reasons.extend(of_node.iter().map(|reason| format!("{node}: {reason}")));
         }
-        if reasons.is_empty() { self.missing_connections(&members, timeout).await } else { reasons }
+        if reasons.is_empty() {
+            reasons = self.missing_connections(&members, timeout).await;
+        }
+        // Without any other obstacle, this one ends by itself.
+        if reasons.is_empty() && losses.any(|lost| holdings.awaits_voucher(lost)) {
+            reasons.push("the members have yet to see each other finish the latest move".into());
+        }
+        reasons
     }
 
     /// Which of `members` do not reach each other. A restarted node may answer this client long

@@ -35,6 +35,8 @@ pub async fn plan(
     let rows = ask_status(client, ANSWER_WITHIN).await;
     let holdings = holdings(client, &rows).await;
     let loss = check_copies(&plan, &changes.accept_loss, &holdings)?;
+    let dropped = Vec::from_iter(plan.removed_at_once());
+    let alone = holdings.rules_out_former_quorums(&holdings.buckets(), &dropped).objection();
     let risks = Risk::all(&plan, &rows, Some(&holdings));
     let sizes = Sizes::ask(client, &rows).await;
     let unknown = changes.newcomers().filter(|new| new.address.is_none()).map(|new| new.node);
@@ -42,6 +44,7 @@ pub async fn plan(
     let mut report =
         PlanReport::of(client.cluster(), (plan, risks), changes, &rows, &sizes, rate, unknown);
     report.warnings.extend(loss);
+    report.warnings.extend(alone.map(|why| format!("this plan may lose writes, because {why}")));
     Ok(report)
 }
 

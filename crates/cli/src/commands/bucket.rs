@@ -341,15 +341,18 @@ pub(crate) fn check_complete(found: &BucketNames) -> Result<(), CliError> {
     }
     let why = why_incomplete(found);
     Err(CliError::Unknown(format!(
-        "buckets may be missing, because {why}: see `dyn status`, then repeat"
+        "buckets may be missing, because {why}: see `dyn diag`, and repeat this when these nodes have their data"
     )))
 }
 
 pub(super) fn why_incomplete(found: &BucketNames) -> String {
-    if found.unanswered.is_empty() {
-        return found.objection.clone().unwrap_or_else(|| "the members are changing".into());
+    let silent = text::join(found.unanswered.iter().map(|(node, _)| node));
+    match (found.unanswered.is_empty(), &found.objection) {
+        (true, None) => "the members are changing".into(),
+        (true, Some(why)) => why.clone(),
+        (false, None) => format!("{silent} did not answer"),
+        (false, Some(why)) => format!("{silent} did not answer, and {why}"),
     }
-    format!("{} did not answer", text::join(found.unanswered.iter().map(|(node, _)| node)))
 }
 
 /// Every property with its value, in the order of [`BucketChange::PROPERTIES`].

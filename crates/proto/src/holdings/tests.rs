@@ -115,6 +115,18 @@ fn host_counts_once_only_after_it_has_caught_up() {
 }
 
 #[test]
+fn only_a_node_that_can_be_vouched_for_is_awaited() {
+    let is_awaited = |vouching: &str, passed: u32| {
+        let c = ids::<Vec<_>>("c");
+        let grown = Cluster::new("a", 3).joined("b").joined("c").told("a b c", 2, "a b c");
+        let grown = grown.with(vouching, |it| it.laggards = Some(vec![(c[0], passed)]));
+        grown.holdings().awaits_voucher(&c)
+    };
+    assert!(is_awaited("a c", 0));
+    assert!(!is_awaited("a c", 1) && !is_awaited("a b", 0) && !is_awaited("c", 0));
+}
+
+#[test]
 fn laggard_counts_with_the_stages_that_it_has_missed() {
     let has_all = |passed| {
         let grown = Cluster::new("a", 3).joined("b").joined("c").told("a b", 2, "a b c");

@@ -121,10 +121,20 @@ impl Holdings {
         });
         rule.map_or(Answer::Yes, |rule| {
             let nodes = names(lagging.iter().map(|(node, _)| node));
+            let them = if lagging.len() == 1 { "it" } else { "them" };
             Answer::Unknown(format!(
-                "{nodes} may have acknowledged a write to {rule} alone: the cluster once had fewer hosts or replicas, and no member has seen {nodes} catch up since"
+                "{nodes} may have acknowledged a write to {rule} alone: the cluster once had fewer hosts or replicas, and no member has seen {them} catch up since"
             ))
         })
+    }
+
+    /// Whether a backup without these members would be incomplete only until another member has
+    /// seen them catch up. Nodes before 0.1.6 are left out, because they vouch for nobody.
+    pub fn awaits_voucher(&self, nodes: &[NodeId]) -> bool {
+        let vouches = |node: &NodeId| self.reply(node).is_some_and(|it| it.laggards.is_some());
+        nodes.iter().all(vouches)
+            && self.replies.keys().any(|other| !nodes.contains(other) && vouches(other))
+            && self.rules_out_former_quorums(&self.buckets(), nodes) != Answer::Yes
     }
 
     /// The most lenient counting that a member may still use, if it is not the present one.

@@ -1,9 +1,9 @@
-//! What an operator is told while a cluster grows from one host to three, and that host is down.
+//! What an operator is told while the only host with some data is down, or has an empty disk.
 
 use std::fs;
 
 use dynkv_client::{Client, ClusterFile};
-use dynkv_tests::wait::eventually;
+use dynkv_tests::{process::Process, wait::eventually};
 use serde_json::Value;
 
 use crate::hosts::{Shop, until, wait_for};
@@ -91,4 +91,33 @@ fn old_host_is_needed_until_its_data_has_moved() {
     assert_eq!(shop.json(&format!("snapshot verify {folder} --json"))["warnings"][0], Value::Null);
     assert_eq!(shop.run(&format!("export --from {folder}")).ok().matches("\"big").count(), 20);
     shop.check_keys();
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+#[cfg(target_os = "linux")]
+fn hosts_without_their_volumes_hold_nothing() {
+    let shop = Shop::new();
+    let steps = shop.init(&[1, 2, 3, 4, 5], "--cores 2").ok();
+    let mut hosts = [1, 2, 3, 4, 5].map(|number| shop.start(number, ""));
+    hosts.iter_mut().for_each(|host| wait_for(host, "listens", 1));
+    shop.create(&steps);
+    let (backup, dir) = ("snapshot backup --to backups --keep 1 --json", shop.dir.path());
+    let good = shop.json(backup)["folder"].as_str().unwrap().to_owned();
+
+    hosts[2..].iter_mut().for_each(Process::kill);
+    let mut empty = [3, 4, 5].map(|number| {
+        fs::remove_dir_all(dir.join(format!("data{number}"))).unwrap();
+        shop.start(number, "")
+    });
+    empty.iter_mut().for_each(|host| wait_for(host, "listens", 1));
+    // The first round comes before the admission of the new disks, unless the machine is slow.
+    for _ in 0..2 {
+        let told = shop.run(backup);
+        assert!(matches!(told.code, Some(3 | 5)) && dir.join(&good).exists(), "{told:?}");
+        assert_eq!(shop.run("bucket list").code, Some(5));
+        until("partitions wait for their disks", || {
+            String::from_utf8_lossy(&shop.run("diag").stdout).contains("accept-loss")
+        });
+    }
 }

@@ -40,9 +40,9 @@ pub(super) struct Verify {
 
 impl Verify {
     pub(super) fn run(self) -> Result<Exit, CliError> {
-        let report = with_progress(|progress| self.read(progress))?;
+        let mut report = with_progress(|progress| self.read(progress))?;
         let shown = text::one_line(&self.path.to_string_lossy());
-        let gap = self.gap(&report);
+        let gap = self.gap(&mut report);
         if self.json {
             let mut answer = json!(report);
             answer["warnings"] = json!(gap.as_slice());
@@ -79,19 +79,20 @@ impl Verify {
         }
     }
 
-    /// Reads the files of a "complete" backup again, for the state of their disks.
-    fn gap(&self, report: &VerifyReport) -> Option<String> {
+    /// Reads the files of a "complete" backup again, for the state of their disks. Corrects the
+    /// report if they were empty, and returns a warning if they may lack keys for another reason.
+    fn gap(&self, report: &mut VerifyReport) -> Option<String> {
         report.whole_cluster.filter(|is_whole| *is_whole)?;
         let mut files = MergedSnapshots::default();
-        match report.files.iter().try_for_each(|file| files.add(&self.path.join(&file.path))) {
-            Ok(()) => files
-                .gap_of_new_disks()
-                .or_else(|| files.gap_of_move())
-                .or_else(|| files.may_lack_buckets().then(|| Coverage::CAVEAT.into())),
-            Err(error) => {
-                Some(format!("its files do not tell whether they have all writes ({error})"))
-            }
+        let read = report.files.iter().try_for_each(|file| files.add(&self.path.join(&file.path)));
+        if let Err(error) = read {
+            return Some(format!("its files do not tell whether they have all writes ({error})"));
         }
+        if let Some(why) = files.gap_of_new_disks() {
+            (report.whole_cluster, report.not_whole) = (Some(false), Some(why));
+            return None;
+        }
+        files.gap_of_move().or_else(|| files.may_lack_buckets().then(|| Coverage::CAVEAT.into()))
     }
 
     fn read(&self, progress: &Progress) -> Result<VerifyReport, CliError> {
