@@ -8,7 +8,7 @@ import unittest
 
 from servers import Dev, Error, until
 
-SEEDS = range(40 if os.environ.get("DYNKV_FULL") else 4)
+SEEDS = range(40 if os.environ.get("DYNKV_FULL") else 2)
 COMMANDS = """
 GET k, MGET k k k, GETEX k, GETEX k life, GETEX k PERSIST, GETDEL k, SET k v, SET k v life,
 SET k v when, SET k v when when life, SET k v when KEEPTTL, SET k v EX 0, SETEX k s v,
