@@ -98,20 +98,23 @@ impl ListBuckets {
                 continue;
             };
             names.buckets.extend(earlier);
-            let is_still =
-                |it: &Report| it.is_steady && it.reply.is_placed && it.reply.view == view;
-            let knew_members = asked == members();
-            let is_decided = !names.complete || !names.unanswered.is_empty();
-            if knew_members && (is_decided || reports.values().all(is_still)) {
+            let (knew_members, has_all) = (asked == members(), names.unanswered.is_empty());
+            let is_decided = are_still(&self.inner, &reports, view) || names.complete && !has_all;
+            if knew_members && is_decided {
                 return Ok(names);
             }
             // A new holder may have listed before its copy, and the former one after dropping its
             // own. Or this client did not know of the new holder. A second listing finds the keys.
             names.complete &= knew_members && listed == asked;
-            if names.complete || repetitions == REPETITIONS_MAX {
+            let is_late = !has_all && Instant::now() >= until;
+            if names.complete || is_late || repetitions == REPETITIONS_MAX {
                 return Ok(names);
             }
-            (earlier, listed, repetitions) = (names.buckets, asked, repetitions + 1);
+            if names.objection.is_some() {
+                sleep(PAUSE).await;
+            }
+            (earlier, repetitions) = (names.buckets, repetitions + 1);
+            listed = if has_all { asked } else { Vec::new() };
         }
     }
 
@@ -136,9 +139,8 @@ impl ListBuckets {
                 joined = asked.join_next() => joined,
                 () = until_silent(&inner, &open), if has_news => {
                     has_news = false;
-                    judge(&inner, &mut names, &mut reports, timeout).await;
-                    let has_moved = inner.view().digest() != view.digest()
-                        || reports.values().any(|it| !it.is_steady || !it.reply.is_placed);
+                    judge(&inner, &mut names, &reports, timeout).await;
+                    let has_moved = !are_still(&inner, &reports, view.digest());
                     if !names.complete && has_moved && Instant::now() < until {
                         return Ok(None);
                     } else if !names.complete {
@@ -167,7 +169,7 @@ impl ListBuckets {
         }
         names.unanswered.sort_by_key(|(node, _)| *node);
         if has_news && !names.complete {
-            judge(&inner, &mut names, &mut reports, timeout).await;
+            judge(&inner, &mut names, &reports, timeout).await;
         }
         Ok(Some((names, reports)))
     }
@@ -220,35 +222,27 @@ async fn until_silent(inner: &Arc<Inner>, nodes: &[NodeId]) {
     }
 }
 
-/// Decides whether the nodes that have replied have every acknowledged write. While that is
-/// unknown, they list their buckets again.
+/// Whether no partition has moved while the nodes listed, and all have had the history `view`.
+fn are_still(inner: &Inner, reports: &Reports, view: Digest) -> bool {
+    let is_still = |it: &Report| it.is_steady && it.reply.is_placed && it.reply.view == view;
+    inner.view().digest() == view && reports.values().all(is_still)
+}
+
+/// Decides whether the nodes that have replied have every acknowledged write.
 async fn judge(
     inner: &Arc<Inner>,
     names: &mut BucketNames,
-    reports: &mut Reports,
+    reports: &Reports,
     timeout: Option<Duration>,
 ) {
     let listed: BTreeSet<NodeId> = reports.keys().copied().collect();
-    for repetition in 0..=REPETITIONS_MAX {
-        // If all members have listed, it does not matter which partitions each has held.
-        let has_all = inner.view().membership().members().all(|it| listed.contains(&it.member.id));
-        let proofs = reports.iter().filter(|(_, report)| has_all || report.is_steady);
-        let replies: Replies = proofs.map(|(node, report)| (*node, report.reply.clone())).collect();
-        let holdings = combine(inner, &replies, timeout).await;
-        let answer = holdings.has_all_writes(&holdings.buckets(), &listed);
-        if !matches!(answer, dynkv_proto::Answer::Unknown(_)) || repetition == REPETITIONS_MAX {
-            names.objection = answer.objection();
-            names.complete = names.objection.is_none();
-            return;
-        }
-        sleep(PAUSE).await;
-        let asked = Vec::from_iter(listed.iter().map(|node| held_buckets(inner, *node, timeout)));
-        for (node, answer) in listed.iter().zip(join_all(asked).await) {
-            let Ok((buckets, report)) = answer else { return };
-            names.buckets.extend(buckets);
-            reports.insert(*node, report);
-        }
-    }
+    // If all members have listed, it does not matter which partitions each has held.
+    let has_all = inner.view().membership().members().all(|it| listed.contains(&it.member.id));
+    let proofs = reports.iter().filter(|(_, report)| has_all || report.is_steady);
+    let replies: Replies = proofs.map(|(node, report)| (*node, report.reply.clone())).collect();
+    let holdings = combine(inner, &replies, timeout).await;
+    names.objection = holdings.has_all_writes(&holdings.buckets(), &listed).objection();
+    names.complete = names.objection.is_none();
 }
 
 /// The buckets of one node, and the state of its disk meanwhile.

@@ -57,7 +57,7 @@ pub(super) async fn export(probe: &Probe) -> Judged {
         let found = probe.client().list_buckets().await.map_err(|error| error.to_string())?;
         probe.waited("the list of buckets", sent, BUCKETS_MAX)?;
         let has_all = found.complete && found.buckets.contains(CATALOG);
-        probe.same("the list of buckets is complete", has_all, true)?;
+        probe.same(&format!("the list of buckets is complete in {found:?}"), has_all, true)?;
         list_catalog(probe).await?;
         for (key, is_kept) in (number * 5..number * 5 + 5).map(some_item) {
             check(probe, &(CATALOG, key.clone()), is_kept.then_some(&key)).await?;
