@@ -68,7 +68,7 @@ impl Client {
     }
 
     /// Asks all members for the time, and corrects the estimate if it is behind. Returns as soon as
-    /// two hosts have told it, or the only one, because the clocks of one host may have stood still.
+    /// two hosts have told it, or the only one. The clocks of one host may have stood still.
     async fn confirm_time(&self) -> Option<u64> {
         let view = self.view();
         let members = || view.membership().members().map(|state| &state.member);

@@ -68,8 +68,8 @@ pub fn waits_for_disks(
         || regions.split(&homes).iter().any(|it| it.len() > 1 && has_lost_most(it))
 }
 
-/// Whether the `homes` that are up are no majority of all, or of those in `region`. The only replica
-/// of a region is no majority of its own.
+/// Whether the `homes` that are up are no majority of all, or of those in `region`. The only
+/// replica of a region is no majority of its own.
 pub fn lacks_majority(
     regions: &Regions,
     homes: &[NodeId],

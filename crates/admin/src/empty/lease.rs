@@ -18,7 +18,7 @@ const PROGRESS_MS: u64 = 1000;
 /// How often the lease is prolonged.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// The moment until which the caller waits, in the time of the cluster. `None` if it has named none.
+/// The moment until which the caller waits, in the time of the cluster, if it has named one.
 pub(super) struct Lease(Option<AtomicU64>);
 
 impl Lease {

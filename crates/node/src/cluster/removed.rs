@@ -67,9 +67,9 @@ impl Cluster {
 
     /// Takes the side of the whole `history` of `sender`. Returns `false` instead if its new
     /// removals may come from a removed side: if it has a new entry of a removed node, and the
-    /// sender cannot vouch for that. A sender can if it has been a member since before that removal,
-    /// and its history has not removed it. A member that starts on an empty disk may have taken
-    /// any history, so that of a split is refused from every sender.
+    /// sender cannot vouch for that. A sender can if it has been a member since before that
+    /// removal, and its history has not removed it. A member that starts on an empty disk may have
+    /// taken any history, so that of a split is refused from every sender.
     pub(crate) fn take_removals(&self, history: &History, sender: NodeId) -> bool {
         let view = self.view();
         let taken = &mut self.removed.lock().taken;

@@ -129,7 +129,7 @@ impl Holdings {
     }
 
     /// Whether a backup without these members would be incomplete only until another member has
-    /// seen them catch up. Nodes before 0.1.6 are left out, because they vouch for nobody.
+    /// seen them catch up. Nodes before 0.1.6 are left out, because they do not vouch.
     pub fn awaits_voucher(&self, nodes: &[NodeId]) -> bool {
         let vouches = |node: &NodeId| self.reply(node).is_some_and(|it| it.laggards.is_some());
         nodes.iter().all(vouches)

@@ -211,6 +211,11 @@ async fn only_replica_is_missed_until_n_has_risen() {
     assert!(!admin.list_buckets().timeout(BRIEF).await.unwrap().complete);
     cluster.restart(id("n3")).await;
     eventually("n has risen", async || (!admin.is_n_changing().await).then_some(())).await;
+    // Until then, n3 may still count with n = 1.
+    eventually("n3 is removable", async || {
+        admin.removal_obstacles(&[id("n3")], BRIEF).await.is_empty().then_some(())
+    })
+    .await;
     cluster.stop(id("n3")).await;
     eventually("two nodes suffice", async || {
         admin.list_buckets().await.unwrap().complete.then_some(())

@@ -346,7 +346,15 @@ fn messages_keep_their_numbers_and_bytes() {
     let members = vec![Holder { node: id("n1"), disk: 3 }];
     let mut held = HoldingReply::new([Configuration { partition: 1, epoch: 2, members }]);
     (held.is_serving, held.is_in_memory, held.sealed) = (true, Some(true), (1..2).collect());
-    message(&mut pins, "HoldingReply", held);
+    // Release 0.1.5 lacks the last two fields.
+    let mut released = held.to_header();
+    assert_eq!(released.split_off(released.len() - 2), [0xf4, 0xf6]);
+    released[0] -= 2;
+    assert_eq!(HoldingReply::from_header(&released).as_ref(), Ok(&held));
+    let released = data_encoding::HEXLOWER.encode(&released);
+    pins.text("HoldingReply", format!("{} {released}", HoldingReply::KIND));
+    (held.is_restored, held.laggards) = (true, Some(vec![(id("n2"), 4)]));
+    message(&mut pins, "HoldingReply with laggards", held);
     let (mut used, mut told, mut listed) =
         (ExpiringCredential::default(), Expiring::default(), ExpiringReply::default());
     (used.expiry_s, used.issued_s, used.name, used.is_token) = (2, 1, "a".into(), true);

@@ -85,7 +85,7 @@ pub(super) async fn run(case: &Case) -> Findings {
         let is_unknown = objection.as_ref().is_some_and(|why| why.contains("cannot tell"));
         let is_excused = is_unknown && !case.layout.is_settled() && case.stopped.len() > 1;
         // An export need not have the writes of fallbacks, but it may say that it lacks them.
-        // Just after a move, nobody can know that the stopped nodes have caught up.
+        // Just after a move, no member can know that the stopped nodes have caught up.
         let is_alone = may_lag && objection.as_ref().is_some_and(|why| why.contains("alone"));
         findings.compare(verdict, objection, flaw, is_excused || is_alone || is_blurred(&stage));
     }

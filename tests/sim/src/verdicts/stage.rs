@@ -205,7 +205,7 @@ impl Stage<'_> {
         sleep(SETTLE).await;
     }
 
-    /// Lets only the partitions of the third node move. Then cuts that node off, and moves the rest.
+    /// Lets only the partitions of the third node move. Then cuts it off, and moves the rest.
     async fn double_without_the_new_node(&self) {
         self.cut(&[self.ip(0)], &[self.ip(1)]);
         self.move_to_the_end(Some(2)).await;
