@@ -98,7 +98,8 @@ impl ListBuckets {
                 continue;
             };
             names.buckets.extend(earlier);
-            let (knew_members, has_all) = (asked == members(), names.unanswered.is_empty());
+            let knew_members = asked == members();
+            let has_all = names.unanswered.is_empty();
             let is_decided = are_still(&self.inner, &reports, view) || names.complete && !has_all;
             if knew_members && is_decided {
                 return Ok(names);
@@ -106,8 +107,14 @@ impl ListBuckets {
             // A new holder may have listed before its copy, and the former one after dropping its
             // own. Or this client did not know of the new holder. A second listing finds the keys.
             names.complete &= knew_members && listed == asked;
-            let is_late = !has_all && Instant::now() >= until;
-            if names.complete || is_late || repetitions == REPETITIONS_MAX {
+            let has_time = Instant::now() < until;
+            // While partitions move, only the time limits the repetitions.
+            let may_repeat = if repetitions < REPETITIONS_MAX {
+                has_time || has_all
+            } else {
+                has_time && reports.values().any(|report| !report.is_steady)
+            };
+            if names.complete || !may_repeat {
                 return Ok(names);
             }
             if names.objection.is_some() {

@@ -70,12 +70,9 @@ impl Client {
         if first.is_ok_and(knows_all) {
             return Answer::Yes;
         }
-        let mut members = Vec::from_iter(view.membership().members().map(|it| it.member.id));
+        let members = Vec::from_iter(view.membership().members().map(|it| it.member.id));
         let holdings = self.holdings(&members, timeout).await;
-        let has_move_ended = holdings.iter().all(|(_, placement)| placement.is_planned);
-        members
-            .retain(|node| holdings.reply(node).is_none_or(|it| has_move_ended && !it.is_placed));
-        holdings.rules_out_former_quorums(&[bucket], &members)
+        holdings.rules_out_former_quorums(&[bucket], &holdings.out_of_touch())
     }
 
     /// The nodes that hold a partition now, as far as one node knows. While the partition moves,

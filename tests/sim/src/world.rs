@@ -8,7 +8,7 @@ use std::{
         atomic::{AtomicI64, Ordering},
     },
     task::Poll,
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use dynkv_client::Client;
@@ -35,6 +35,11 @@ const CLUSTER: &str = "sim";
 
 /// Time when the simulation begins, in milliseconds since 1970.
 const EPOCH_MS: u64 = 1_700_000_000_000;
+
+const DAY_S: u64 = 24 * 60 * 60;
+
+/// All certificates count as issued before this moment, in seconds since 1970.
+pub(crate) const ISSUED_BEFORE_S: u64 = EPOCH_MS / 1000 - DAY_S;
 
 /// The right time of a simulation.
 #[derive(Clone, Copy, Debug)]
@@ -102,8 +107,6 @@ pub struct World {
     random: StdRng,
     start: Instant,
     clients: u8,
-    /// The serial number of the newest client's certificate.
-    pub latest_serial: String,
     moves: u8,
 }
 
@@ -152,7 +155,6 @@ impl World {
             random,
             start,
             clients: 0,
-            latest_serial: String::new(),
             moves: 0,
         }
     }
@@ -505,13 +507,17 @@ impl World {
         self.hosts.iter().map(|host| host.address.to_string()).collect()
     }
 
+    /// The name in the certificate of the newest client.
+    pub fn latest_client_name(&self) -> String {
+        format!("c{}", self.clients)
+    }
+
     /// Connects a client with these seeds.
     pub async fn client_of(&mut self, seeds: Vec<String>, timeout: Duration) -> Client {
         self.clients += 1;
-        let name = PeerName::client(CLUSTER, &format!("c{}", self.clients), Role::Admin)
+        let name = PeerName::client(CLUSTER, &self.latest_client_name(), Role::Admin)
             .expect("a good name");
         let identity = identity(&self.authority, &name);
-        self.latest_serial = identity.credential().serial().into();
         let seed = self.random.random::<u64>();
         let options = Options { quic_seed: Some(seed), ..Options::default() };
         let socket = self.network.bind(SocketAddr::new(self.latest_client_ip(), 9000));
@@ -566,7 +572,10 @@ fn poll_once<T>(future: impl Future<Output = T>) -> Option<T> {
 }
 
 fn identity(authority: &CertificateAuthority, name: &PeerName) -> Identity {
-    let issued = authority.issue(name, Validity::default()).expect("a good name");
+    // TLS checks certificates by the real clock, and revocations go by the simulated one.
+    let not_before = UNIX_EPOCH + Duration::from_secs(ISSUED_BEFORE_S - DAY_S);
+    let validity = Validity::between(not_before, Validity::default().not_after());
+    let issued = authority.issue(name, validity).expect("a good name");
     Identity::from_pem(authority.cert_pem(), &issued.cert_pem, &issued.key_pem)
         .expect("just issued")
 }

@@ -23,7 +23,8 @@ use crate::{
         read::{Missed, Read},
         replicate::{Claims, late_after},
         request::{
-            Context, cluster_time, effective_properties, failure, unknown, wait_for_next_members,
+            Context, cluster_time, effective_properties, failure, follow_members, unknown,
+            wait_for_next_members,
         },
         retry::{Earlier, find_earlier_attempts, refusal},
         write::{Written, acknowledge, overloaded, write_locally},
@@ -110,6 +111,8 @@ impl Leader<'_> {
             return answer.failed(&failure(&self.context.view, FailureCode::Quorum, message));
         }
         answer.hold(lock);
+        // The write before it may have waited for a move. A ballot for the former replicas is vain.
+        follow_members(core, &mut self.context, self.write.key.partition);
         let Some(permit) = write_queue.enter(self.write.bytes, self.context.deadline).await else {
             return answer.failed(&overloaded(core, &self.context));
         };

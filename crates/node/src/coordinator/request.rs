@@ -191,13 +191,21 @@ pub(super) async fn wait_for_next_members(
             break;
         }
     }
+    context.sealed = sealed;
+    follow_members(core, context, partition);
+    Instant::now() < context.deadline
+}
+
+/// Lets a request that has waited go on with the present members of its partition.
+pub(super) fn follow_members(core: &Core, context: &mut Context, partition: PartitionId) {
     let before = std::mem::replace(&mut context.members, core.configurations.members(partition));
-    context.sealed = if before.epoch == context.members.epoch { sealed } else { Vec::new() };
+    if before.epoch != context.members.epoch {
+        context.sealed.clear();
+    }
     // The next members may have joined since the request began, and their regions count.
     if context.demand.local {
         context.view = core.cluster.view();
     }
-    Instant::now() < context.deadline
 }
 
 /// A refusal, with the digest of the view.

@@ -172,6 +172,18 @@ impl Holdings {
         self.replies.get(node).filter(|reply| reply.is_serving)
     }
 
+    /// The members that the others may not reach: those without a [reply](Holdings::reply), and
+    /// those that have missed the end of a move.
+    pub fn out_of_touch(&self) -> Vec<NodeId> {
+        let has_move_ended = self.iter().all(|(_, placement)| placement.is_planned);
+        let is_outdated = |told: Configuration| {
+            self.of(PartitionId(told.partition)).is_some_and(|now| now.epoch > Some(told.epoch))
+        };
+        let lags = |reply: &HoldingReply| has_move_ended && reply.configurations().any(is_outdated);
+        let members = self.membership.members().map(|state| state.member.id);
+        members.filter(|node| self.reply(node).is_none_or(lags)).collect()
+    }
+
     /// Whether the reply of a member tells which partitions its disk holds.
     pub fn has_report_of(&self, node: &NodeId) -> bool {
         self.replies.contains_key(node)

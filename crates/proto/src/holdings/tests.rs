@@ -126,6 +126,15 @@ fn only_a_node_that_can_be_vouched_for_is_awaited() {
     assert!(!is_awaited("a c", 1) && !is_awaited("a b", 0) && !is_awaited("c", 0));
 }
 
+/// No reply says that its node is placed, because each may still have a partition to hand over.
+#[test]
+fn member_with_former_replicas_is_out_of_touch() {
+    let grown = || Cluster::new("a", 3).joined("b").joined("c").told("a b", 2, "a b c");
+    assert_eq!(grown().holdings().out_of_touch(), ids::<Vec<_>>("c"));
+    assert_eq!(grown().told("c", 0, "a").holdings().out_of_touch(), ids::<Vec<_>>("c"));
+    assert_eq!(grown().told("c", 2, "a b c").holdings().out_of_touch(), []);
+}
+
 #[test]
 fn laggard_counts_with_the_stages_that_it_has_missed() {
     let has_all = |passed| {

@@ -279,10 +279,8 @@ impl Outlook {
     /// Two threads may overwrite each other's note, which hardly changes the average.
     pub(super) fn note_latency(&self, took: Duration) {
         let before = self.slow_weight.load(Ordering::Relaxed);
-        let after = match took >= STALL {
-            true => LATEST * LATEST,
-            false => before - before / LATEST + if took > SLOW.1 { LATEST } else { 0 },
-        };
+        let added = if took > SLOW.1 { LATEST } else { 0 };
+        let after = if took >= STALL { LATEST * LATEST } else { before - before / LATEST + added };
         if after != before {
             self.slow_weight.store(after, Ordering::Relaxed);
         }

@@ -238,6 +238,10 @@ async fn write_after_its_deadline_changes_nothing() {
     let refused = grpc.call::<WriteReply>("/dynkv.v1.Store/Touch", &late, &delete).await;
     assert_eq!(refused.text("dynkv-code"), "late");
     assert!(refused.text("dynkv-time").parse::<u64>().is_ok());
+    // An emptying has its confirmation in the field of the key.
+    let empty = DeleteRequest { key: "b".into(), ..delete };
+    let refused = grpc.call::<WriteReply>("/dynkv.v1.Store/EmptyBucket", &late, &empty).await;
+    assert_eq!(refused.text("dynkv-code"), "late");
     for wrong in ["5s", "5000", "1798348720", "1798348720000000"] {
         assert_eq!(store.send("PUT", "k", &[("attempt-deadline", wrong)], "x").await.status, 400);
     }

@@ -5,6 +5,7 @@ use std::{cell::Cell, time::Duration};
 use dynkv_admin::empty::Emptying;
 use dynkv_client::Client;
 use dynkv_proto::{AttemptTimes, BucketChange, BucketTtl, PutId};
+use dynkv_ring::Change;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -38,6 +39,10 @@ pub enum Removal {
     Emptying,
     /// An emptying that also resets the properties.
     Drop,
+    /// A change of a bucket's properties.
+    Properties,
+    /// The leave of a member.
+    Leave,
 }
 
 impl Removal {
@@ -65,7 +70,22 @@ impl Removal {
                 emptying.times = Some(times);
                 drop(emptying.run(gateway, |_| {}).await);
             }
+            Removal::Properties => {
+                let ttl = BucketTtl { bucket: "b".into(), ttl_ms: Some(1) };
+                propose(gateway, times, ttl.to_change()).await;
+            }
+            Removal::Leave => {
+                let view = gateway.view();
+                let last = view.membership().members().last().expect("a founded cluster");
+                propose(gateway, times, Change::Leave(last.member.id)).await;
+            }
         }
+    }
+}
+
+async fn propose(gateway: &Client, times: AttemptTimes, change: Change) {
+    if gateway.confirm_attempt(Some(times)).await.is_ok() {
+        gateway.propose(change, Vec::new()).await.expect("no faults");
     }
 }
 
@@ -120,9 +140,16 @@ pub fn removal_arrives_after_a_pause(seed: u64, removal: Removal) -> Result<(), 
         gateway.refresh().await.expect("no faults");
         gateway.learn_time().await;
         sleep(SECOND / 10).await;
+        let entries = gateway.view().history().len();
         wake(&stage, paused_at);
         removal.carry_out(&gateway, times).await;
+        sleep(2 * SECOND).await;
         let view = other.refresh().await.expect("no faults");
+        expect(
+            NO_LATE_ATTEMPT,
+            format!("{} changes", view.history().len() - entries),
+            "0 changes",
+        )?;
         expect(NO_LATE_ATTEMPT, format!("{:?}", view.buckets().ttl_ms("b")), "Some(3600000)")?;
         check_all(&other).await
     })

@@ -12,7 +12,12 @@ use super::{
     requests::{check, list_catalog},
     row::{CATALOG, some_item},
 };
-use crate::{buckets::Bucket, disk::Disk, keepers, world::World};
+use crate::{
+    buckets::Bucket,
+    disk::Disk,
+    keepers,
+    world::{ISSUED_BEFORE_S, World},
+};
 
 /// The longest wait for a proposal. A node needs 2 s to be sure that its disk hangs.
 const PROPOSAL_MAX: Duration = Duration::from_millis(2_500);
@@ -38,8 +43,8 @@ pub(super) struct Site {
     well: Vec<(NodeId, Disk)>,
     /// The node that is no member yet.
     spare: (Member, NodeInfo),
-    /// The serial numbers of the clients of the column for revocations.
-    pub(super) serials: Vec<String>,
+    /// The names of the clients of the column for revocations.
+    pub(super) victims: Vec<String>,
 }
 
 impl Site {
@@ -47,7 +52,7 @@ impl Site {
         let spare = world.hosts.len() - 1;
         let info = world.node(spare).expect("all nodes run").info().clone();
         let well = well.iter().map(|node| (world.hosts[*node].id, world.hosts[*node].disk.clone()));
-        Site { well: well.collect(), spare: (world.member(spare), info), serials: Vec::new() }
+        Site { well: well.collect(), spare: (world.member(spare), info), victims: Vec::new() }
     }
 }
 
@@ -129,11 +134,13 @@ pub(super) async fn bucket(probe: &Probe) -> Judged {
 }
 
 pub(super) async fn revoke(probe: &Probe, site: &Site) -> Judged {
-    let victims = probe.clients.iter().zip(&site.serials).skip(1);
-    for ((victim, serial), after_ms) in victims.zip([300, 6_000, 18_000]) {
+    let victims = probe.clients.iter().zip(&site.victims).skip(1);
+    for ((victim, name), after_ms) in victims.zip([300, 6_000, 18_000]) {
         sleep_until(probe.onset + Duration::from_millis(after_ms)).await;
         probe.done("a get", victim.get(CATALOG, "key")).await?;
-        propose(probe, Revocation::Serial(serial.clone()).to_change(), Vec::new()).await?;
+        // Serial numbers are random. In the history, one would make each run different.
+        let revocation = Revocation::Client { name: name.clone(), until_s: ISSUED_BEFORE_S };
+        propose(probe, revocation.to_change(), Vec::new()).await?;
         sleep(SPREAD_MAX).await;
         // A host that is cut off cannot learn of the revocation, so other hosts must take part.
         let read = victim.get(CATALOG, "key").pr(2).timeout(Duration::from_secs(2)).await;

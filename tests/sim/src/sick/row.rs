@@ -224,7 +224,7 @@ impl Row {
                 own.push(locate(world.client(TIMEOUT).await));
                 parties.clients.push(world.latest_client_ip());
                 if *operation == Operation::Revoke {
-                    site.serials.push(world.latest_serial.clone());
+                    site.victims.push(world.latest_client_name());
                 }
             }
             clients.push(own);

@@ -50,8 +50,8 @@ fn stopped_clock_lets_no_late_attempt_pass() {
 
 #[test]
 fn stopped_clock_lets_no_late_removal_pass() {
-    use data::Removal::{Delete, Drop, Emptying, Field, Put};
-    for removal in [Put, Delete, Field, Emptying, Drop] {
+    use data::Removal::{Delete, Drop, Emptying, Field, Leave, Properties, Put};
+    for removal in [Put, Delete, Field, Emptying, Drop, Properties, Leave] {
         for seed in first_seeds(2) {
             let verdict = data::removal_arrives_after_a_pause(seed, removal);
             assert!(verdict.is_ok(), "{removal:?}, seed {seed}: {verdict:?}");
