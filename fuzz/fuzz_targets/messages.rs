@@ -31,6 +31,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     RepairStatus RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList ReplicaListReply
     BucketSizes BucketSizesReply
     Redundancy RedundancyReply DiskUse DiskUseReply Holding HoldingReply Expiring ExpiringReply
+    Compact CompactReply
     Refill GcOffer GcOfferReply Enrol EnrolReply RollCall RollCallReply KeeperList KeeperListReply
     GcAskKeeper GcAskKeeperReply
     BucketLoad BucketLoadReply KeyLoad KeyLoadReply

@@ -280,6 +280,27 @@ groups:
             `dyn status` names the member. Start it, or remove it with `dyn cluster plan --remove
             NODE`.
 
+      # The value is the time until the disk is full, and at most a year. Garbage that waits for a
+      # member is reported at once if a disk would fill within six hours.
+      - alert: DynkvGarbageOverdue
+        expr: >-
+          (max by (job, cause) (dynkv_gc_overdue_seconds > 1800
+          or dynkv_gc_overdue_seconds{cause="member"} > 0 and on (job)
+          predict_linear(dynkv_disk_live_bytes[15m], 6 * 3600)
+          > dynkv_disk_live_bytes + dynkv_disk_free_bytes) * 0)
+          + on (job) group_left clamp_max(min by (job)
+          (dynkv_disk_free_bytes / clamp_min(deriv(dynkv_disk_live_bytes[15m]), 0.001)), 365 * 86400)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            Deleted and expired keys of {{ $labels.job }} are not collected (cause: {{ $labels.cause
+            }})
+          description: >-
+            {{ if lt $value 31536000.0 }}At this rate, a disk is full in {{ $value |
+            humanizeDuration }}.{{ else }}No disk fills at this rate.{{ end }} `dyn diag` explains
+            the cause. See "Garbage is overdue" in docs/troubleshooting.md.
+
       # The metric is 0 until the first backup. The target label `backups` changes that: with
       # "required" the alert also fires before the first backup, and with "none" it never fires.
       # A time far in the future comes from wrong clocks, and must not silence the alert.

@@ -9,6 +9,7 @@ use dynkv_client::proto::{
 };
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error, metric_samples};
+use tokio::time::timeout;
 
 use crate::nodes::{
     NodeAnswer, NodeStatus, Question, Round, answer_time, ask_each, glance_time, holdings,
@@ -48,6 +49,8 @@ pub struct Survey {
     pub(crate) silent_seeds: Vec<String>,
     /// The buckets with keys, if a diagnosis has found that the default quorums do not overlap.
     pub(crate) buckets: BTreeSet<String>,
+    /// The sizes of all buckets. Only a diagnosis asks for them.
+    pub(crate) sizes: Option<Usage>,
 }
 
 impl Survey {
@@ -110,6 +113,7 @@ impl Survey {
             expiring: Vec::new(),
             silent_seeds: Vec::new(),
             buckets: BTreeSet::new(),
+            sizes: None,
         }
     }
 
@@ -125,9 +129,15 @@ impl Survey {
             may_miss_puts(view.buckets(), "", view.ring()).then_some(())?;
             Some(client.list_buckets().timeout(limit).await.ok()?.buckets)
         };
-        let (survey, expiring, silent_seeds, buckets) =
-            tokio::join!(Box::pin(Survey::take(client)), expiring, silent_seeds(client), buckets);
-        Survey { expiring, silent_seeds, buckets: buckets.unwrap_or_default(), ..survey }
+        let sizes = Box::pin(async { timeout(limit, usage::report(client, &[])).await.ok()?.ok() });
+        let (survey, expiring, silent_seeds, buckets, sizes) = tokio::join!(
+            Box::pin(Survey::take(client)),
+            expiring,
+            silent_seeds(client),
+            buckets,
+            sizes
+        );
+        Survey { expiring, silent_seeds, buckets: buckets.unwrap_or_default(), sizes, ..survey }
     }
 }
 

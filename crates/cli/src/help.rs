@@ -8,7 +8,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Data", &["put", "get", "delete", "ls", "touch", "map", "counter", "watch", "bucket"]),
     ("Backup and import", &["snapshot", "export", "import"]),
     ("Inspection", &["diag", "status", "ring", "top", "metrics"]),
-    ("Replication", &["hints", "merkle", "repair", "verify", "transfers"]),
+    ("Replication", &["hints", "merkle", "repair", "verify", "compact", "transfers"]),
     ("Setup", &["dev", "cluster", "cert", "node", "gateway"]),
     ("Other", &["bench", "completions", "man"]),
 ];

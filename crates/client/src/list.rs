@@ -327,13 +327,14 @@ impl List {
     }
 
     fn take(&mut self, part: Part, reply: ListReply) -> Page {
-        if let Some(next) = reply.next {
+        let through = reply.next.map(|next| next.0);
+        if through.is_some() {
             // The partition is finished before another one begins, so the queue does not grow.
-            let rest = Part { after: Some(next.0), ..part };
+            let rest = Part { after: through.clone(), ..part };
             self.waiting.get_or_insert_default().push_front(Step::One(rest));
         }
         let keys = reply.keys.into_iter().map(|key| key.0).collect();
-        Page { partition: part.partition, keys, complete: reply.complete }
+        Page { partition: part.partition, keys, complete: reply.complete, through }
     }
 }
 

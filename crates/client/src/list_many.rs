@@ -76,8 +76,9 @@ fn is_complete(reply: &ListManyReply) -> bool {
 pub(crate) fn ordered_steps(reply: ListManyReply, page_keys: u32) -> Vec<Step> {
     let (partition, complete) = (PartitionId(0), is_complete(&reply));
     let keys = reply.keys.into_iter().map(|key| key.0).collect();
-    let mut steps = ready(Page { partition, keys, complete }, page_keys);
-    steps.extend(reply.through.map(|(_, key)| Step::Many(Part { partition, after: Some(key.0) })));
+    let through = reply.through.map(|(_, key)| key.0);
+    let mut steps = ready(Page { partition, keys, complete, through: through.clone() }, page_keys);
+    steps.extend(through.map(|key| Step::Many(Part { partition, after: Some(key) })));
     steps
 }
 
@@ -100,7 +101,9 @@ pub(crate) fn partition_steps(
             let after = list.after.clone().filter(|_| partition.0 == list.partition);
             steps.push(Step::One(Part { partition, after: after.map(|key| key.0) }));
         } else {
-            steps.extend(ready(Page { partition, keys, complete: true }, page_keys));
+            let through = reply.through.as_ref().filter(|(last, _)| *last == partition.0);
+            let through = through.map(|(_, key)| key.0.clone());
+            steps.extend(ready(Page { partition, keys, complete: true, through }, page_keys));
         }
     }
     let is_dense = reply.through.is_some()
@@ -124,7 +127,11 @@ fn ready(page: Page, page_keys: u32) -> Vec<Step> {
     if page.keys.len() <= page_keys as usize {
         return vec![Step::Ready(page)];
     }
-    let Page { partition, keys, complete } = page;
-    let pages = keys.chunks(page_keys as usize);
-    pages.map(|keys| Step::Ready(Page { partition, keys: keys.to_vec(), complete })).collect()
+    let Page { partition, keys, complete, through } = page;
+    let pages = keys.chunks(page_keys as usize).map(|part| {
+        let is_last = part.last() == keys.last();
+        let through = if is_last { through.clone() } else { part.last().cloned() };
+        Step::Ready(Page { partition, keys: part.to_vec(), complete, through })
+    });
+    pages.collect()
 }

@@ -44,6 +44,10 @@ pub struct Page {
     /// Whether enough home replicas answered to include every write that `w` home replicas had
     /// acknowledged. Writes that are only kept as hints can be missing.
     pub complete: bool,
+    /// The key after which the next page begins, for [`List::after`](crate::List::after). It may be
+    /// a deleted key, so even an empty page shows progress. `None` if the page ends its partition,
+    /// or an ordered list.
+    pub through: Option<Bytes>,
 }
 
 /// A step of a listing.

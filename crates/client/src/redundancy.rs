@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dynkv_proto::{
-    Answer, DiskUse, DiskUseReply, Holder, RecoveryChange, Redundancy, RedundancyReply, WarningKind,
+    Answer, Compact, CompactReply, DiskUse, DiskUseReply, Holder, RecoveryChange, Redundancy,
+    RedundancyReply, WarningKind,
 };
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
@@ -43,6 +44,23 @@ impl Client {
     pub async fn disk_use(&self, node: NodeId, timeout: Duration) -> Result<DiskUseReply, Error> {
         let (to, until) = (Recipient::Node(node), deadline(&self.inner, Some(timeout)));
         ask_node(&self.inner, &to, until, RetryPolicy::Read, &DiskUse::default()).await
+    }
+
+    /// Has a node rewrite its files without deleted and overwritten values. With the `number` of an
+    /// earlier reply, asks how far that run has come. Needs an admin.
+    ///
+    /// # Errors
+    /// [`Error`] if the node does not answer within `timeout`, or is older than 0.1.6.
+    pub async fn compact(
+        &self,
+        node: NodeId,
+        number: Option<u64>,
+        timeout: Duration,
+    ) -> Result<CompactReply, Error> {
+        let (to, until) = (Recipient::Node(node), deadline(&self.inner, Some(timeout)));
+        let mut request = Compact::default();
+        request.number = number;
+        ask_node(&self.inner, &to, until, RetryPolicy::Read, &request).await
     }
 
     /// Why an orchestrator must still wait for a node: it does not serve, or its disk is new and

@@ -3,9 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Digest, FailureCode, Frame, View, ViewReply};
+use dynkv_proto::{Digest, FailureCode, Frame, PackedHistory, View, ViewReply};
 use dynkv_ring::NodeId;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout, timeout_at};
 
@@ -90,7 +89,7 @@ impl Inner {
             attempts.begin();
             let answered = async {
                 let connection = self.connect(&view, node, &routing, limit).await?;
-                let request = Frame::new(&View { view: view.digest() }, Bytes::new());
+                let request = Frame::new(&View { view: view.digest() }, PackedHistory::ACCEPTED);
                 let limit = limit + connection.distance();
                 self.ask(connection, node, &routing, limit, request).await
             };
@@ -118,7 +117,7 @@ impl Inner {
     pub(crate) async fn ask_seed(&self, seed: &str, limit: Duration) -> Result<(), String> {
         let asked = async {
             let (_, connection) = self.pool.connection_at(seed).await?;
-            let request = Frame::new(&View { view: self.view().digest() }, Bytes::new());
+            let request = Frame::new(&View { view: self.view().digest() }, PackedHistory::ACCEPTED);
             let frame = connection
                 .call(Class::Foreground, request, limit)
                 .await
@@ -132,7 +131,13 @@ impl Inner {
 
     /// Merges the view in an answer into ours.
     fn merge_view(&self, frame: &Frame) -> Result<(), AttemptError> {
-        let reply: ViewReply = read_reply(frame)?;
+        let mut reply: ViewReply = read_reply(frame)?;
+        if !frame.body.is_empty() {
+            let history = PackedHistory(frame.body.clone()).unpack().map_err(|error| {
+                AttemptError::NoAnswer(format!("its history cannot be unpacked ({error})"))
+            })?;
+            reply.history = Some(history.into());
+        }
         let merged = self.update_view(|view| view.merged(reply));
         merged.map_err(|error| AttemptError::NoAnswer(error.to_string()))?;
         self.refreshed.fetch_add(1, Ordering::AcqRel);

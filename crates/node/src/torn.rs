@@ -27,6 +27,13 @@ fn files(store: &Path, extension: &str) -> Vec<PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|it| it == extension)).collect()
 }
 
+/// All files in which the store has kept batches behind a tear, whatever its cause.
+pub(crate) fn all_files(store: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(store).into_iter().flatten().flatten();
+    let torn = entries.filter(|entry| entry.file_name().to_string_lossy().contains(".torn-"));
+    torn.map(|entry| entry.path()).collect()
+}
+
 /// Begins a refill if the store has such batches that no earlier start has noticed.
 pub(crate) async fn note(
     store: &Path,

@@ -1,8 +1,8 @@
-//! Messages about the data that a node keeps because a member is absent.
+//! Messages about the data that a node keeps because a member is absent, or garbage is overdue.
 
 use dynkv_ring::NodeId;
 
-use crate::array::message;
+use crate::array::{array, message};
 
 message! {
     /// Asks a node what it keeps because members are absent. Nodes before 0.1.3 refuse it.
@@ -14,7 +14,7 @@ message! {
 }
 
 message! {
-    /// The data that a node keeps for absent members. All numbers are zero while none is absent.
+    /// The data that a node keeps for absent members. The counts are zero while none is absent.
     #[derive(Default)]
     DISK_USE_REPLY, DiskUseReply {
         /// The members that the node cannot reach.
@@ -29,8 +29,66 @@ message! {
         hollow_versions: u64,
         /// The free bytes of the disk; `None` if the store has no limit.
         free_bytes: Option<u64>,
-        /// By how many bytes a second the data has grown in the last minutes of the absence.
-        /// `None` until the node has measured that.
+        /// By how many bytes a second the data has grown in the last minutes, or since a member is
+        /// absent. `None` until the node has measured that.
         growth_bytes_per_s: Option<u64>,
+        /// The oldest garbage whose time has come; `None` if there is none, and before 0.1.6.
+        overdue: Option<Overdue> = None,
+    }
+}
+
+array! {
+    /// The oldest garbage that a node has found in its latest searches.
+    pub Overdue {
+        /// How long ago it could have been removed.
+        overdue_ms: u64,
+        /// The cause, as an index into [`OverdueCause::ALL`].
+        cause_code: u8,
+    }
+}
+
+impl Overdue {
+    /// Garbage that is overdue by this time.
+    pub fn new(overdue_ms: u64, cause: OverdueCause) -> Overdue {
+        Overdue { overdue_ms, cause_code: cause as u8 }
+    }
+
+    /// Why the garbage is still there; `None` if only a newer version knows the cause.
+    pub fn cause(&self) -> Option<OverdueCause> {
+        OverdueCause::ALL.get(usize::from(self.cause_code)).copied()
+    }
+}
+
+/// Why garbage is overdue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OverdueCause {
+    /// Rounds succeed, but have not come to it yet.
+    #[default]
+    Backlog,
+    /// Rounds wait for a member that is down, is being refilled, or has partitions to hand over.
+    Member,
+    /// A member refuses the rounds, or does not answer them.
+    Refusal,
+    /// The replicas have different states of the keys.
+    Difference,
+    /// The clock of a member is behind, so that values have not expired for all members.
+    Clock,
+}
+
+impl OverdueCause {
+    /// All causes, in the order of their codes.
+    pub const ALL: &[OverdueCause] =
+        &[Self::Backlog, Self::Member, Self::Refusal, Self::Difference, Self::Clock];
+
+    /// The cause in one word, for metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Backlog => "backlog",
+            Self::Member => "member",
+            Self::Refusal => "refusal",
+            Self::Difference => "difference",
+            Self::Clock => "clock",
+        }
     }
 }

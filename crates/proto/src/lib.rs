@@ -45,6 +45,7 @@ mod array;
 mod attempt;
 mod backup;
 mod bucket;
+mod compact;
 mod compat;
 mod condition;
 mod context;
@@ -75,6 +76,7 @@ mod list_many;
 mod load;
 mod map;
 mod messages;
+mod packed;
 mod purpose;
 mod reconfig;
 mod recovery;
@@ -99,6 +101,7 @@ pub use bucket::{
     BUCKET_BYTES_MAX, BUCKET_CHANGE_KIND, BucketChange, BucketProperties, Buckets, DEFAULT_BUCKET,
     KEY_BYTES_MAX, VALUE_BYTES_MAX, check_bucket_name,
 };
+pub use compact::{Compact, CompactReply};
 #[doc(hidden)]
 pub use compat::*;
 pub use condition::{
@@ -112,7 +115,7 @@ pub use data::{
     GcDropBefore, PutWith,
 };
 pub use delete_wins::{BUCKET_DELETE_WINS_KIND, BucketDeleteWins};
-pub use disk_use::{DiskUse, DiskUseReply};
+pub use disk_use::{DiskUse, DiskUseReply, Overdue, OverdueCause};
 pub use dynkv_state::{
     Actor, Blob, BucketError, ChangeId, ChangeIdError, Conflict, Content, DecodeError, Delivery,
     Digest, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, FOREVER_MS, Field, Lives, Merge, PutId,
@@ -168,6 +171,7 @@ pub use messages::{
     PutLookupReply, PutOutcome, PutReply, ReplicaGet, ReplicaGetReply, ReplicaList,
     ReplicaListReply, ReplicaPut, ReplicaPutReply, Status, StatusReply, View, ViewReply,
 };
+pub use packed::PackedHistory;
 pub use purpose::ReadPurpose;
 pub use reconfig::{
     Accepted, Configuration, Holder, ReconfigAccept, ReconfigAcceptReply, ReconfigExchange,

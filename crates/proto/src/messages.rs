@@ -198,7 +198,8 @@ message! {
     exhaustive VIEW_REPLY, ViewReply {
         /// The digest of the history.
         view: Digest,
-        /// The history (`dynkv_ring::History::to_bytes`); `None` if the caller has the same one.
+        /// The history (`dynkv_ring::History::to_bytes`); `None` if the caller has the same one,
+        /// or if the body has it as a [`PackedHistory`](crate::PackedHistory).
         history: Option<Blob>,
         /// The addresses of the nodes.
         nodes: Vec<NodeInfo>,

@@ -1,11 +1,12 @@
 //! The commands that list a bucket: `SCAN`, `KEYS` and `FLUSHDB`.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_client::List;
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::command::{Keyed, Scan};
 use crate::glob;
@@ -18,6 +19,12 @@ use crate::store::time_left;
 const PAGE_KEYS_MIN: i64 = 100;
 const PAGE_KEYS_MAX: i64 = 1000;
 
+/// After this time, a page ends with the keys that it has, which may be none behind deleted keys.
+const PAGE_TIME: Duration = Duration::from_millis(250);
+
+/// The buckets whose unfinished `FLUSHDB` is remembered. Beyond that, another one is forgotten.
+const FLUSHES_MAX: usize = 1024;
+
 /// The memory for cursors. Beyond it, the oldest ones are forgotten.
 const CURSOR_BYTES_MAX: usize = 4 * 1024 * 1024;
 
@@ -27,6 +34,8 @@ pub(crate) struct Cursors {
     places: HashMap<u64, (String, Bytes)>,
     oldest_first: VecDeque<u64>,
     bytes: usize,
+    /// For each bucket, the key at which a `FLUSHDB` has stopped.
+    flushes: BTreeMap<String, Bytes>,
 }
 
 impl Cursors {
@@ -44,10 +53,41 @@ impl Cursors {
         cursor
     }
 
+    fn note_flush(&mut self, bucket: &str, last: Option<&Bytes>) {
+        self.flushes.remove(bucket);
+        let Some(last) = last else { return };
+        if self.flushes.len() == FLUSHES_MAX {
+            self.flushes.pop_first();
+        }
+        self.flushes.insert(bucket.into(), Bytes::copy_from_slice(last));
+    }
+
     fn last_key(&self, cursor: u64, bucket: &str) -> Result<Bytes, Reply> {
         let place = self.places.get(&cursor).filter(|(of, _)| of == bucket);
         let text = "invalid cursor: it is too old, or from another gateway. Begin again with 0";
         place.map(|(_, key)| key.clone()).ok_or_else(|| error(text))
+    }
+}
+
+/// A way through all keys that begins after any key, and goes on at the first one after the last.
+struct Circle {
+    start: Option<Bytes>,
+    has_wrapped: bool,
+}
+
+impl Circle {
+    fn beginning_after(start: Option<Bytes>) -> Circle {
+        Circle { has_wrapped: start.is_none(), start }
+    }
+
+    /// Takes the end of the next page; `None` is the end of the bucket.
+    fn is_closed_by(&mut self, last: Option<&Bytes>) -> bool {
+        match last {
+            None => std::mem::replace(&mut self.has_wrapped, true),
+            Some(last) => {
+                self.has_wrapped && self.start.as_ref().is_some_and(|start| last >= start)
+            }
+        }
     }
 }
 
@@ -62,23 +102,24 @@ impl Keyspace<'_> {
         let mut list = after.into_iter().fold(list.page_keys(count as u32), List::after);
         let incomplete =
             || Reply::Error(TRY_AGAIN, "too few replicas list their keys: see `dyn status`".into());
-        let mut keys = Vec::new();
+        let (mut keys, mut last) = (Vec::new(), None);
+        let until = Instant::now() + PAGE_TIME;
         let fill = async {
-            while keys.len() < count {
-                match list.next().await.transpose()? {
-                    Some(page) if page.complete => keys.extend(page.keys),
-                    None if list.is_complete() => return Ok(true),
-                    _ => return Err(incomplete()),
+            loop {
+                let page = list.next().await.transpose()?.filter(|page| page.complete);
+                let page = page.ok_or_else(incomplete)?;
+                keys.extend(page.keys);
+                last = page.through;
+                if last.is_none() || keys.len() >= count || Instant::now() >= until {
+                    return Ok(());
                 }
             }
-            Ok(false)
         };
-        let has_ended = match timeout(left, fill).await {
-            Ok(filled) => filled?,
-            Err(_) if keys.is_empty() => return Err(incomplete()),
-            Err(_) => false,
-        };
-        let last = keys.last().filter(|_| !has_ended).cloned();
+        let filled = timeout(left, fill).await.unwrap_or_else(|_| Err(incomplete()));
+        // The next call continues after the complete pages, and meets the error if it lasts.
+        if last.is_none() {
+            filled?;
+        }
         Ok((glob::Matcher::default().matching(pattern, keys)?, last))
     }
 
@@ -116,32 +157,55 @@ impl Keyspace<'_> {
         }
     }
 
-    pub(crate) async fn flush(&self) -> Result<Reply, Reply> {
-        let (mut deleted, mut after) = (0, None);
-        let flushed: Result<Reply, Reply> = async {
+    /// Goes once round the bucket, from the key at which the last call has stopped. So each call
+    /// makes progress, and only a call that has seen all keys itself answers `OK`.
+    pub(crate) async fn flush(&self, cursors: &Mutex<Cursors>) -> Result<Reply, Reply> {
+        let start = cursors.lock().flushes.get(self.bucket).cloned();
+        let mut circle = Circle::beginning_after(start.clone());
+        let (mut deleted, mut after) = (0, start);
+        let flushed: Result<(), Reply> = async {
             loop {
-                let (keys, last) = self.page(b"*", after.take(), PAGE_KEYS_MAX).await?;
+                let page = self.page(b"*", after.take(), PAGE_KEYS_MAX).await;
+                let (keys, last) = page
+                    .map_err(|error| time_left(self.allowance.deadline).err().unwrap_or(error))?;
                 self.run_one(Keyed::each(&keys, Operation::Discard, |_| OK)).await?;
-                (deleted, after) = (deleted + keys.len(), last);
-                if after.is_none() {
-                    return Ok(OK);
+                deleted += keys.len();
+                if circle.is_closed_by(last.as_ref()) {
+                    return Ok(());
                 }
+                cursors.lock().note_flush(self.bucket, last.as_ref());
+                after = last;
             }
         }
         .await;
-        flushed.map_err(|error| match deleted {
-            0 => error,
-            _ => error.after(format!(
-                "FLUSHDB has stopped after {deleted} keys (`dyn bucket empty {}` has no time limit)",
+        match flushed {
+            Ok(()) => {
+                cursors.lock().note_flush(self.bucket, None);
+                Ok(OK)
+            }
+            Err(error) if deleted == 0 => Err(error),
+            Err(error) => Err(error.after(format!(
+                "FLUSHDB has stopped after {deleted} keys, and continues if you repeat it (`dyn bucket empty {}` has no time limit)",
                 self.bucket
-            )),
-        })
+            ))),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// `$` is the end of the bucket.
+    #[test]
+    fn continued_flush_ends_only_after_all_keys() {
+        for (start, ends) in [("$", "c m $"), ("m", "t $ c m"), ("m", "$ l n"), ("m", "$ c $")] {
+            let key = |text: &'static str| (text != "$").then(|| Bytes::from(text));
+            let mut circle = Circle::beginning_after(key(start));
+            let closed = ends.split(' ').position(|end| circle.is_closed_by(key(end).as_ref()));
+            assert_eq!(closed, Some(ends.len() / 2), "{start}: {ends}");
+        }
+    }
 
     #[test]
     fn cursors_are_bounded_and_bound_to_their_bucket() {

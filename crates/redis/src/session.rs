@@ -262,7 +262,7 @@ impl Session {
             Command::Rename(from, to) => open().await?.rename(&from, &to).await,
             Command::Scan(scan) => open().await?.scan(&self.port.cursors, scan).await,
             Command::Keys(pattern) => open().await?.keys(&pattern).await,
-            Command::Flush => open().await?.flush().await,
+            Command::Flush => open().await?.flush(&self.port.cursors).await,
             Command::Select(database) => {
                 (self.bucket, self.database) = (bucket_of(&self.user, database)?, database);
                 Ok(OK)

@@ -166,6 +166,20 @@ pub struct StorageStats {
     pub free_bytes: u64,
 }
 
+/// How far a run of [`Storage::rewrite`] has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rewrite {
+    /// The number of the run.
+    pub number: u64,
+    /// The bytes of the old files that are deleted.
+    pub done_bytes: u64,
+    /// The bytes of all old files. Zero while the run waits for its turn.
+    pub total_bytes: u64,
+    /// `None` until the run has ended. An error says why old values may be left.
+    pub outcome: Option<Result<(), String>>,
+}
+
 /// The size of a store's journals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -246,6 +260,42 @@ pub trait Storage: Send + Sync + 'static {
         self.scan(space, prefix, from, &mut |key, _| visit(&key))
     }
 
+    /// Like [`scan`](Storage::scan), but ends before the key `before`, unless that is empty. A
+    /// store then need not step over the deleted keys after it.
+    ///
+    /// # Errors
+    /// As [`scan`](Storage::scan).
+    fn scan_before(
+        &self,
+        space: Space,
+        prefix: &[u8],
+        from: &[u8],
+        before: &[u8],
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StorageError> {
+        self.scan(space, prefix, from, &mut |key, value| {
+            if !before.is_empty() && *key >= *before {
+                return std::ops::ControlFlow::Break(());
+            }
+            visit(key, value)
+        })
+    }
+
+    /// Like [`scan_before`](Storage::scan_before), but need not read the values.
+    ///
+    /// # Errors
+    /// As [`scan`](Storage::scan).
+    fn scan_keys_before(
+        &self,
+        space: Space,
+        prefix: &[u8],
+        from: &[u8],
+        before: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> std::ops::ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        self.scan_before(space, prefix, from, before, &mut |key, _| visit(&key))
+    }
+
     /// Queues one operation. Never blocks, because the thread that serves requests calls it.
     ///
     /// If the operation writes an empty key, or exceeds [`KEY_BYTES_MAX`] or [`VALUE_BYTES_MAX`],
@@ -319,6 +369,15 @@ pub trait Storage: Send + Sync + 'static {
     fn freeze(&self, limit: Duration, began: oneshot::Sender<Frozen>) -> Result<(), StorageError> {
         let _ = (limit, began);
         Err(StorageError::Failed { reason: "this store is not on a disk".into() })
+    }
+
+    /// Has all files written anew in the background, without the values that are deleted or
+    /// overwritten by now. With the number of an earlier call, tells how far that run has come. An
+    /// unknown number, such as one from before a restart, requests a new run.
+    fn rewrite(&self, number: Option<u64>) -> Rewrite {
+        let has_no_files = self.is_in_memory().then_some(());
+        let outcome = has_no_files.ok_or_else(|| "this store cannot rewrite its files".into());
+        Rewrite { number: number.unwrap_or(1), outcome: Some(outcome), ..Rewrite::default() }
     }
 
     /// Approximate sizes.

@@ -216,9 +216,33 @@ fn reads_accept_any_length(storage: &dyn Storage) {
     }
 }
 
+fn scans_end_before_their_bound(storage: &dyn Storage) {
+    ["a", "b1", "b2", "b3", "c"].into_iter().for_each(|at| put(storage, at, ""));
+    let long = format!("b2{}", "x".repeat(KEY_BYTES_MAX));
+    for (prefix, from, before, expected) in [
+        ("", "", "", "a b1 b2 b3 c"),
+        ("", "b", "b3", "b1 b2"),
+        ("b", "", "d", "b1 b2 b3"),
+        ("b", "", &long, "b1 b2"),
+        ("b", "b2", "b2", ""),
+        ("b", "", "a", ""),
+        ("b", "c", "d", ""),
+    ] {
+        let (mut keys, [prefix, from, before]) =
+            (Vec::new(), [prefix, from, before].map(str::as_bytes));
+        let mut visit = |key: &[u8]| {
+            keys.push(String::from_utf8_lossy(key).into_owned());
+            ControlFlow::Continue(())
+        };
+        storage.scan_keys_before(Space::Records, prefix, from, before, &mut visit).unwrap();
+        assert_eq!(keys.join(" "), expected);
+    }
+}
+
 fn check(make: impl Fn() -> Arc<dyn Storage>) {
     reads_return_latest_write(&*make());
     scans_are_ordered_within_prefix(&*make());
+    scans_end_before_their_bound(&*make());
     operations_see_earlier_ones(&make());
     done_runs_before_next_operation(&make());
     invalid_length_fails_only_its_operation(&*make());

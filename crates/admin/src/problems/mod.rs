@@ -7,6 +7,7 @@ mod access;
 mod backups;
 mod data;
 mod disks;
+mod garbage;
 mod nodes;
 mod quorums;
 mod regions;
@@ -149,6 +150,8 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
         problems.extend(settings::of_history(view.history()));
     }
     problems.extend(survey.quotas.iter().flat_map(settings::of_quotas));
+    problems.extend(garbage::of_overdue(&survey.disk_use));
+    problems.extend(survey.sizes.iter().flat_map(|it| garbage::of_tombstones(view.buckets(), it)));
     problems.extend(data::of_hints(hints));
     problems.extend(data::of_losses(transfers));
     // While a node copies, one problem stands for its copy and its refill.

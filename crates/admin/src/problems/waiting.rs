@@ -11,7 +11,7 @@ use crate::text;
 
 reports! {
     /// The data that one node keeps until the absent members return.
-    pub struct Waiting, fn of(node: NodeId, reply: &DiskUseReply) {
+    pub struct Waiting, pub(super) fn of(node: NodeId, reply: &DiskUseReply) {
         /// The node that keeps it.
         node: NodeId = node,
         /// The members that it cannot reach.
@@ -48,6 +48,22 @@ impl Waiting {
     pub fn is_empty(&self) -> bool {
         [self.hints, self.tombstones, self.hollow_versions] == [0; 3]
     }
+
+    /// How fast the node's data grows, and when its disk will be full.
+    pub(super) fn forecast(&self) -> String {
+        const DAY_S: u64 = 86_400;
+        let growth = match self.growth_bytes_per_s {
+            None => return "the growth of its data is not measured yet".into(),
+            Some(0) => return "its data does not grow".into(),
+            Some(bytes) => format!("its data grows by {} a second", text::bytes(bytes)),
+        };
+        let time = match self.full_in_s {
+            Some(seconds) if seconds >= 7 * DAY_S => format!("{} days", seconds / DAY_S),
+            Some(seconds) => text::duration(seconds * 1000),
+            None => return growth,
+        };
+        format!("{growth}, which fills its disk in {time}")
+    }
 }
 
 impl fmt::Display for Waiting {
@@ -61,23 +77,8 @@ impl fmt::Display for Waiting {
         ];
         let kept = text::join(amounts.iter().filter(|it| it.0 > 0).map(|it| &it.1));
         let kept = if self.is_empty() { "nothing" } else { &kept };
-        write!(f, "{} misses {}, and keeps {kept}; ", self.node, text::join(&self.absent))?;
-        let rate = match self.growth_bytes_per_s {
-            None => return f.write_str("the growth of its data is not measured yet"),
-            Some(0) => return f.write_str("its data does not grow"),
-            Some(bytes) => text::bytes(bytes),
-        };
-        write!(f, "its data grows by {rate} a second")?;
-        const DAY_S: u64 = 86_400;
-        match self.full_in_s {
-            Some(seconds) if seconds >= 7 * DAY_S => {
-                write!(f, ", which fills its disk in {} days", seconds / DAY_S)
-            }
-            Some(seconds) => {
-                write!(f, ", which fills its disk in {}", text::duration(seconds * 1000))
-            }
-            None => Ok(()),
-        }
+        let (absent, forecast) = (text::join(&self.absent), self.forecast());
+        write!(f, "{} misses {absent}, and keeps {kept}; {forecast}", self.node)
     }
 }
 

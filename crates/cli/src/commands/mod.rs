@@ -5,6 +5,7 @@ pub(crate) mod bucket;
 pub(crate) mod cert;
 mod cert_client;
 pub(crate) mod cluster;
+pub(crate) mod compact;
 pub(crate) mod completions;
 pub(crate) mod counter;
 pub(crate) mod delete;

@@ -83,6 +83,8 @@ impl log::Log for EngineLog {
         match record.level() {
             _ if !self.enabled(record.metadata()) => {}
             log::Level::Error => tracing::error!(target: "dynkv_node::engine", "{}", record.args()),
+            // After a flush, the engine tries to move tables that a merge of the store has taken.
+            _ if record.args().to_string().contains("contained hidden tables") => {}
             _ => tracing::warn!(target: "dynkv_node::engine", "{}", record.args()),
         }
     }

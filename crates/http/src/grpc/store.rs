@@ -217,7 +217,7 @@ impl store_server::Store for Store {
             list = list.ordered().from(from).before(before);
         }
         let pieces = pieces(list, (limit > 0).then_some(limit)).await?;
-        let message = move |Piece { keys, end }| {
+        let message = move |Piece { keys, through, end }| {
             let end = end.map(|End { is_complete, keys, has_more, error }| ListEnd {
                 complete: is_complete,
                 keys,
@@ -225,7 +225,7 @@ impl store_server::Store for Store {
                 ordered,
                 error: error.map(Into::into),
             });
-            Ok(ListReply { keys, end })
+            Ok(ListReply { keys, end, through: through.unwrap_or_default() })
         };
         Ok(Response::new(Box::pin(pieces.map(message))))
     }

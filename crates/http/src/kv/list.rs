@@ -1,6 +1,7 @@
 //! Lists the keys of a bucket; `GET /v1/kv/BUCKET` answers with lines of JSON.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Response;
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use dynkv_client::{Error, List};
 use futures_util::{Stream, StreamExt, stream};
 use serde_json::{Map, Value, json};
+use tokio::time::Instant;
 
 use crate::address::Query;
 use crate::gateway::Inner;
@@ -23,6 +25,10 @@ const PAGE_KEYS: u32 = 1000;
 /// Keys are sent in pieces of about this length.
 const PIECE_BYTES: usize = 16 * 1024;
 
+/// After this time, a piece is sent with the keys that it has. Behind deleted keys it may have none,
+/// and then keeps the caller from taking the gateway for silent.
+const PIECE_TIME: Duration = Duration::from_millis(500);
+
 /// The type of lines of JSON.
 pub(crate) const NDJSON: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 
@@ -30,6 +36,8 @@ pub(crate) const NDJSON: HeaderValue = HeaderValue::from_static("application/x-n
 #[derive(Debug, Default)]
 pub(crate) struct Piece {
     pub(crate) keys: Vec<Bytes>,
+    /// The key after which the list goes on; `None` if that is not known, or a key may be missing.
+    pub(crate) through: Option<Bytes>,
     /// Only in the last piece.
     pub(crate) end: Option<End>,
 }
@@ -85,10 +93,17 @@ impl Listing {
             return None;
         }
         let (mut piece, mut bytes) = (Piece::default(), 0);
-        while bytes < PIECE_BYTES && !self.is_ended {
+        let until = Instant::now() + PIECE_TIME;
+        // While nothing but errors has arrived, the whole request may still fail.
+        let is_due = |listing: &Listing| {
+            Instant::now() >= until && (listing.keys > 0 || listing.first_error.is_none())
+        };
+        while bytes < PIECE_BYTES && !self.is_ended && !is_due(self) {
             match self.list.next().await {
                 Some(Ok(page)) => {
                     self.is_complete &= page.complete;
+                    let through = page.through.or_else(|| page.keys.last().cloned());
+                    piece.through = through.or(piece.through);
                     for key in page.keys {
                         if self.left == 0 {
                             break;
@@ -106,6 +121,7 @@ impl Listing {
             }
             self.is_ended |= self.left == 0;
         }
+        piece.through.take_if(|_| self.is_ended || !self.is_complete);
         if self.is_ended {
             piece.end = Some(End {
                 is_complete: self.is_complete,
@@ -169,6 +185,10 @@ fn lines(piece: &Piece) -> Bytes {
             end["error"] = error.to_json();
         }
         lines.push_str(&format!("{end}\n"));
+    }
+    if lines.is_empty() {
+        // JSON may begin with spaces, whereas an empty line would break some readers.
+        lines.push(' ');
     }
     lines.into()
 }

@@ -1,9 +1,9 @@
 //! The membership history and what follows from it.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::OnceLock};
 
 use dynkv_proto::{
-    Buckets, Digest, Failure, FailureCode, Features, FormerQuorums, Recoveries,
+    Buckets, Digest, Failure, FailureCode, Features, FormerQuorums, PackedHistory, Recoveries,
     are_keepers_limited, are_regions_ready, has_n_changed,
 };
 use dynkv_ring::{Departure, History, Layout, Membership, NodeId, most_hosts};
@@ -15,6 +15,8 @@ use super::Hosts;
 #[derive(Debug)]
 pub(crate) struct View {
     pub(crate) history: History,
+    /// The history for clients, once one has asked for it.
+    pub(crate) packed: OnceLock<PackedHistory>,
     pub(crate) membership: Membership,
     pub(crate) buckets: Buckets,
     pub(crate) features: Features,
@@ -62,6 +64,11 @@ impl View {
         Err(Failure { view: self.digest, ..Failure::not_done(code, message) })
     }
 
+    /// Whether packing the history saves a datagram or more.
+    pub(crate) fn is_long(&self) -> bool {
+        self.history.len() >= 64
+    }
+
     pub(crate) fn is_large(&self) -> bool {
         self.membership.members().len() >= View::LARGE_FROM
     }
@@ -85,6 +92,7 @@ impl View {
             are_keepers_limited: are_keepers_limited(&membership),
             has_n_changed: has_n_changed(&membership),
             former_quorums: FormerQuorums::fold(&history, &membership),
+            packed: OnceLock::new(),
             history,
             membership,
             buckets,

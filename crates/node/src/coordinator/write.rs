@@ -47,8 +47,10 @@ pub(super) async fn coordinate(
         let permit = write_queue.enter(write.bytes, context.deadline).await;
         let permit = permit.ok_or_else(|| overloaded(core, &context))?;
         let (now, is_conditional) = (core.now(), new.operation.if_tag().is_some());
-        // A clock that is ahead must not let this write beat later ones.
-        new.wall_ms = core.env.wall_ms().min(now.map_or(u64::MAX, |now| now.latest_ms));
+        // A clock that is ahead must not let this write beat later ones. One that is behind must
+        // not shorten the grace period of a tombstone.
+        let own_ms = core.env.wall_ms();
+        new.wall_ms = now.map_or(own_ms, |now| own_ms.min(now.latest_ms).max(now.earliest_ms));
         if is_conditional && planted::is(Bug::ConditionWithoutRead) {
             new.note_read(false);
         } else if let Some(read) = new.operation.always_reads() {

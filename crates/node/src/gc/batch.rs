@@ -1,6 +1,9 @@
 //! Gathers the keys of several partitions, so that their rounds share messages and syncs.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use dynkv_proto::{Feature, GcKey};
 use tokio::time::{Instant, sleep};
@@ -12,6 +15,8 @@ use crate::{
     gc::{
         answer::{KEYS_MAX, PIECES_MAX},
         candidates::{BYTES_MAX, Walk},
+        overdue::Delays,
+        urgency::Urgency,
     },
     storage::StorageError,
 };
@@ -23,6 +28,9 @@ const PAGE_PAUSE_FACTOR: u32 = 20;
 
 /// How long a batch waits for more keys.
 const GATHER_MAX: Duration = Duration::from_secs(5);
+
+/// A partition whose garbage was more overdue is searched again soon, to see whether it has gone.
+const RECHECKED_FROM_MS: u64 = 15 * 60 * 1000;
 
 /// A batch costs every member three messages. So it has one piece of keys for so many members.
 const MEMBERS_PER_PIECE: usize = 8;
@@ -57,7 +65,10 @@ pub(super) struct Limits {
 
 impl Limits {
     pub(super) fn of(core: &Core, view: &View) -> Limits {
-        let piece = core.background.piece(KEYS_MAX);
+        Limits::with_piece(view, core.background.piece(KEYS_MAX))
+    }
+
+    fn with_piece(view: &View, piece: usize) -> Limits {
         if !view.features.is_enabled(Feature::Resilience) {
             return Limits { keys_of_round: piece, keys: piece, rounds: 1 };
         }
@@ -92,22 +103,46 @@ struct Source {
 }
 
 /// The partitions that a pass has yet to finish.
-pub(super) struct Batches {
+pub(super) struct Batches<'a> {
     sources: VecDeque<Source>,
+    /// The partitions with a round in progress. Another round would make it fail.
+    busy: BTreeSet<u32>,
+    delays: &'a Delays,
     /// The number of partitions whose index cannot be read.
     pub(super) unreadable: usize,
+    /// The time for which the pass has read pages without a backlog.
+    pub(super) reading: Duration,
 }
 
-impl Batches {
-    pub(super) fn new(walks: impl Iterator<Item = Walk>) -> Batches {
+impl<'a> Batches<'a> {
+    pub(super) fn new(walks: impl Iterator<Item = Walk>, delays: &'a Delays) -> Batches<'a> {
         let sources = walks.map(|walk| Source { walk, found: Vec::new(), is_read: false });
-        Batches { sources: sources.collect(), unreadable: 0 }
+        Batches {
+            sources: sources.collect(),
+            busy: BTreeSet::new(),
+            delays,
+            unreadable: 0,
+            reading: Duration::ZERO,
+        }
     }
 
-    /// The next batch, which may be empty. `None` at the end of the pass.
-    pub(super) async fn next(&mut self, core: &Core, view: &View) -> Option<Batch> {
-        self.sources.front()?;
-        let limits = Limits::of(core, view);
+    /// Whether a partition is unfinished, and has no round in progress.
+    pub(super) fn has_next(&self) -> bool {
+        self.first_free().is_some()
+    }
+
+    fn first_free(&self) -> Option<usize> {
+        self.sources.iter().position(|source| !self.busy.contains(&source.walk.partition()))
+    }
+
+    /// Notes that the rounds of these partitions have ended.
+    pub(super) fn release(&mut self, partitions: &[u32]) {
+        partitions.iter().for_each(|partition| _ = self.busy.remove(partition));
+    }
+
+    /// The next batch, which may be empty. Its partitions get no other until they are released.
+    pub(super) async fn next(&mut self, core: &Core, view: &View, urgency: Urgency) -> Batch {
+        let limits = Limits::with_piece(view, core.background.piece(KEYS_MAX).max(urgency.keys));
         let (mut room, mut bytes) = (limits.keys, 0);
         let (mut batch, mut unfinished) = (Batch::default(), Vec::new());
         let until = Instant::now() + GATHER_MAX;
@@ -115,20 +150,30 @@ impl Batches {
             && bytes < BYTES_MAX
             && batch.rounds.len() < limits.rounds
             && Instant::now() < until
-            && let Some(mut source) = self.sources.pop_front()
+            && let Some(mut source) = self.first_free().and_then(|at| self.sources.remove(at))
         {
             let partition = source.walk.partition();
-            match source.take(core, view, room.min(limits.keys_of_round), until).await {
+            let max = room.min(limits.keys_of_round);
+            let taken = source.take(core, view, max, until, urgency.hurries).await;
+            self.reading += std::mem::take(&mut source.walk.reading);
+            self.delays.note(partition, source.walk.overdue_ms, source.is_read);
+            if source.walk.overdue_ms > RECHECKED_FROM_MS {
+                core.replica.records.ending.note(partition, 1);
+            }
+            match taken {
                 Ok(keys) if keys.is_empty() => {}
                 Ok(keys) => {
                     room -= keys.len();
                     bytes += name_bytes(&keys);
                     batch.is_backlog |= source.walk.is_backlog();
                     batch.rounds.push((partition, keys));
+                    self.busy.insert(partition);
                 }
                 Err(error) => {
                     tracing::warn!(partition, %error, "the digest index cannot be read: no garbage is collected in this partition");
                     self.unreadable += 1;
+                    // Each pass counts it, also one that searches only for expired keys.
+                    core.replica.records.ending.note(partition, 1);
                     continue;
                 }
             }
@@ -138,7 +183,7 @@ impl Batches {
         }
         // They come first, so that only a few partitions keep keys in memory.
         unfinished.into_iter().rev().for_each(|source| self.sources.push_front(source));
-        Some(batch)
+        batch
     }
 
     /// Leaves the rest of a partition to the next pass.
@@ -155,6 +200,7 @@ impl Source {
         view: &View,
         max: usize,
         until: Instant,
+        hurries: bool,
     ) -> Result<Vec<GcKey>, StorageError> {
         while !self.is_read
             && self.found.len() < max
@@ -163,7 +209,7 @@ impl Source {
         {
             let _permit = permit(core, self.walk.is_backlog()).await;
             let began = Instant::now();
-            let (keys, more) = self.walk.page(core, view).await?;
+            let (keys, more) = self.walk.page(core, view, hurries).await?;
             self.found.extend(keys);
             self.is_read = !more;
             if more && !self.walk.is_backlog() {
@@ -174,7 +220,7 @@ impl Source {
     }
 }
 
-/// A backlog does not wait: expired values must go at the rate at which clients write them.
+/// A backlog does not wait: garbage must go at the rate at which clients make it.
 pub(super) async fn permit(core: &Core, is_backlog: bool) -> Option<Permit<'_>> {
     match is_backlog {
         true => Some(core.background.permit_now(Work::GarbageCollection)),

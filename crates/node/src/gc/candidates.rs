@@ -1,9 +1,10 @@
 //! Finds keys with garbage in the digest index, and reads hardly any records.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use dynkv_merkle::Span;
 use dynkv_proto::{GcKey, TreePosition};
+use tokio::time::Instant;
 
 use crate::{
     background::Work,
@@ -23,7 +24,7 @@ use crate::{
 /// Index entries read at once.
 const PAGE: usize = 512;
 
-/// A page has a backlog if more than this fraction (one eighth) of it has expired.
+/// A page has a backlog if more than this fraction (one eighth) of it is due.
 const BACKLOG_FRACTION: usize = 8;
 
 /// A page or a batch takes no more keys once their names have this many bytes.
@@ -35,6 +36,10 @@ pub(super) struct Walk {
     next: u128,
     last: u128,
     is_backlog: bool,
+    /// How overdue the oldest garbage is that the walk has found.
+    pub(super) overdue_ms: u64,
+    /// The time for which it has read pages without a backlog.
+    pub(super) reading: Duration,
 }
 
 impl Walk {
@@ -42,15 +47,22 @@ impl Walk {
     pub(super) fn new(view: &View, partition: u32) -> Option<Walk> {
         let bits = view.membership.partitions().bits() as u8;
         let span = Span::new(bits, partition)?;
-        Some(Walk { partition, next: span.first(), last: span.last(), is_backlog: false })
+        Some(Walk {
+            partition,
+            next: span.first(),
+            last: span.last(),
+            is_backlog: false,
+            overdue_ms: 0,
+            reading: Duration::ZERO,
+        })
     }
 
     pub(super) fn partition(&self) -> u32 {
         self.partition
     }
 
-    /// Whether much of the last page had expired. Clients then write such values faster than the
-    /// share of background work removes them.
+    /// Whether much of the last page had expired, or was due in a pass that hurries. Clients then
+    /// make garbage faster than the share of background work removes it.
     pub(super) fn is_backlog(&self) -> bool {
         self.is_backlog
     }
@@ -61,22 +73,29 @@ impl Walk {
         &mut self,
         core: &Core,
         view: &View,
+        hurries: bool,
     ) -> Result<(Vec<GcKey>, bool), StorageError> {
         let (first, last) = (TreePosition(self.next), TreePosition(self.last));
         let read = move |replica: &Arc<Replica>| {
+            let begun = Instant::now();
             let (mut page, complete) = index::page(&*replica.storage, first, last, PAGE)?;
             for entry in page.iter_mut().filter(|entry| is_deleted_map(replica, entry)) {
                 // It waits for the grace period, because imports rely on its tombstone.
                 let garbage = &mut entry.summary.garbage;
                 (garbage.first_cutoff_ms, garbage.last_cutoff_ms) = (0, 0);
             }
-            Ok::<_, StorageError>((page, complete))
+            Ok::<_, StorageError>((page, complete, begun.elapsed()))
         };
-        let (page, complete) = core.read_apart(Work::GarbageCollection, read).await??;
+        let (page, complete, took) = core.read_apart(Work::GarbageCollection, read).await??;
         let (now, cutoff_ms) = (core.now(), expected_cutoff_ms(core));
         let has_expired =
             |entry: &&Indexed| (1..=cutoff_ms).contains(&entry.summary.garbage.last_cutoff_ms);
-        self.is_backlog = page.iter().filter(has_expired).count() > page.len() / BACKLOG_FRACTION;
+        let dense = page.len() / BACKLOG_FRACTION;
+        self.is_backlog = page.iter().filter(has_expired).count() > dense;
+        // Also those that are due, because their round may fail.
+        let ends_ms = page.iter().map(|entry| entry.summary.garbage.last_cutoff_ms);
+        let first_end_ms = ends_ms.filter(|ms| *ms > 0).min().unwrap_or(0);
+        core.replica.records.ending.note(self.partition, first_end_ms);
         let (mut keys, mut bytes) = (Vec::new(), 0);
         let mut more = !complete;
         for Indexed { place, summary, record } in page {
@@ -92,12 +111,28 @@ impl Walk {
             }
             let Some((bucket, key)) = parse_record_key(&record) else { continue };
             if is_cut_off || is_due(view, &bucket, summary.garbage, now) {
+                let overdue_ms = overdue_ms(view, &bucket, summary.garbage, now);
+                self.overdue_ms = self.overdue_ms.max(overdue_ms);
                 bytes += bucket.len() + key.len();
                 keys.push(GcKey { bucket, key: key.into(), digest: summary.digest });
             }
         }
+        self.is_backlog |= hurries && keys.len() > dense;
+        if !self.is_backlog {
+            self.reading += took;
+        }
         Ok((keys, more && self.next <= self.last))
     }
+}
+
+/// For how long a round could have removed some of this garbage.
+fn overdue_ms(view: &View, bucket: &str, garbage: Garbage, now: Option<ClusterTime>) -> u64 {
+    let after = |since_ms: u64, wait_ms: u64| match (since_ms, now) {
+        (1.., Some(now)) => now.earliest_ms.saturating_sub(since_ms.saturating_add(wait_ms)),
+        _ => 0,
+    };
+    after(garbage.since_ms, view.buckets.get(bucket).grace_ms)
+        .max(after(garbage.first_cutoff_ms, CUTOFF_MARGIN_MS))
 }
 
 /// Whether a record has only tombstones, and ids of changes.

@@ -1,20 +1,23 @@
 //! The issuer's part in garbage collection rounds. The first home replica of a partition issues its
-//! rounds, one at a time. This only avoids duplicate work: rounds of several issuers are safe.
+//! rounds, one at a time, and those of different partitions overlap. A single issuer only avoids
+//! duplicate work: rounds of several issuers are safe.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
-use dynkv_proto::GcKey;
+use dynkv_proto::{GcKey, Overdue};
 use dynkv_ring::{NodeId, PartitionId};
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     cluster::View,
     core::Core,
     gc::{
-        batch::{Batches, permit, round_size},
+        batch::{Batch, Batches, permit, round_size},
         candidates::{Walk, expected_cutoff_ms, is_due},
         rounds::collect,
         service::GarbageCollector,
+        urgency::Debt,
     },
     placement::{
         all_placed, is_up,
@@ -23,10 +26,7 @@ use crate::{
     },
     planted::{self, Bug},
     record::{Key, parse_record_key},
-    replica::{
-        garbage::{CUTOFF_MARGIN_MS, Garbage},
-        trees::index::RecordSummary,
-    },
+    replica::{garbage::Garbage, trees::index::RecordSummary},
     storage::StorageError,
 };
 
@@ -34,6 +34,13 @@ use crate::{
 /// the shortest grace period.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 const PERIOD_MAX: Duration = Duration::from_secs(600);
+
+/// In between, the partitions with expired keys are searched at this interval.
+const PERIOD_OF_EXPIRIES: Duration = Duration::from_secs(15);
+
+/// After a pass, the node rests this many times as long as it has searched, up to [`PERIOD_MAX`]. A
+/// little garbage in each partition must not keep a large node busy.
+const REST_FACTOR: u32 = 50;
 
 /// The period is at least this long for each member, so that a larger cluster runs fewer and fuller
 /// batches.
@@ -47,16 +54,46 @@ impl GarbageCollector {
     /// Collects garbage until the node stops.
     pub(crate) async fn run(self: Arc<Self>) {
         let core = &self.core;
+        core.replica.records.ending.turn_on();
+        let mut changes = core.cluster.subscribe();
+        // When the latest pass over all partitions has ended.
+        let mut searched_all_at: Option<Instant> = None;
         loop {
-            let mut changes = core.cluster.subscribe();
-            let period = self.pass().await;
-            let begun = Instant::now();
-            let mut next = begun + period;
-            // A shorter grace period takes effect at once.
-            while timeout_at(next, changes.changed()).await.is_ok() {
-                next = next.min(begun + period_of(&core.cluster.view()));
+            let view = core.cluster.view();
+            if core.cluster.serving(&view).is_err() {
+                sleep(PERIOD_MIN).await;
+                continue;
             }
+            let searches_all = searched_all_at.is_none_or(|at| at.elapsed() >= period_of(&view));
+            let reading = self.pass(&view, &self.partitions(&view, searches_all)).await;
+            let ended_at = Instant::now();
+            let all_at = searched_all_at.filter(|_| !searches_all).unwrap_or(ended_at);
+            searched_all_at = Some(all_at);
+            let next = || {
+                let due = all_at + period_of(&core.cluster.view());
+                let rest = (reading * REST_FACTOR).min(PERIOD_MAX);
+                due.min(ended_at + PERIOD_OF_EXPIRIES).max(ended_at + rest)
+            };
+            // A shorter grace period takes effect at once.
+            while timeout_at(next(), changes.changed()).await.is_ok() {}
         }
+    }
+
+    /// The partitions that this node issues rounds for: all, or only those with expired keys.
+    fn partitions(&self, view: &View, searches_all: bool) -> Vec<u32> {
+        let core = &self.core;
+        let is_issued = |partition: &u32| {
+            let members = core.configurations.members(PartitionId(*partition));
+            members.homes.first() == Some(&core.cluster.me.id)
+        };
+        let mut partitions = core.replica.records.ending.take_due(expected_cutoff_ms(core));
+        if searches_all {
+            partitions = (0..view.membership.partitions().get()).filter(is_issued).collect();
+            self.delays.retain(&partitions);
+            self.paused.lock().retain(is_issued);
+        }
+        partitions.retain(is_issued);
+        partitions
     }
 
     /// Collects the old changes of maps that cannot wait for the next pass, until the node stops.
@@ -76,39 +113,68 @@ impl GarbageCollector {
         }
     }
 
-    /// Collects the garbage of all partitions that this node issues rounds for. Returns the time
-    /// until the next pass.
-    async fn pass(&self) -> Duration {
+    /// Collects the garbage of these sorted partitions. Returns the time for which it has searched.
+    async fn pass(&self, view: &View, partitions: &[u32]) -> Duration {
         let core = &self.core;
-        let view = core.cluster.view();
-        if core.cluster.serving(&view).is_err() {
-            return PERIOD_MIN;
-        }
         self.drain_pool().await;
-        let issued = view.membership.partitions().ids().filter(|partition| {
-            core.configurations.members(*partition).homes.first() == Some(&core.cluster.me.id)
-        });
-        let mut batches =
-            Batches::new(issued.filter_map(|partition| Walk::new(&view, partition.0)));
+        let walks = partitions.iter().filter_map(|partition| Walk::new(view, *partition));
+        let mut batches = Batches::new(walks, &self.delays);
+        let mut debt = Debt::new(core);
+        let mut running = FuturesUnordered::<_>::new();
         let mut paused = Vec::new();
-        while let Some(mut batch) = batches.next(core, &view).await {
-            if batch.rounds.is_empty() {
-                continue;
+        loop {
+            let urgency = debt.update(core, view);
+            let mut ended: Vec<u32> = Vec::new();
+            if running.len() < urgency.batches && batches.has_next() {
+                let mut batch = {
+                    let mut gather = pin!(async {
+                        let batch = batches.next(core, view, urgency).await;
+                        if !batch.rounds.is_empty() {
+                            drop(permit(core, batch.is_backlog).await);
+                        }
+                        batch
+                    });
+                    loop {
+                        tokio::select! {
+                            biased;
+                            Some(partitions) = running.next() => ended.extend::<Vec<u32>>(partitions),
+                            batch = &mut gather => break batch,
+                        }
+                    }
+                };
+                let all_wait = disk_that_may_return(core, view).is_some();
+                let waits =
+                    |(it, _): &mut (u32, _)| all_wait || absent(core, view, &[*it]).is_some();
+                for (partition, _) in batch.rounds.extract_if(.., waits) {
+                    paused.push(partition);
+                    batches.skip(partition);
+                }
+                running.push(self.run_batch(view, batch));
+            } else {
+                let Some(partitions) = running.next().await else { break };
+                ended = partitions;
             }
-            let _permit = permit(core, batch.is_backlog).await;
-            let all_wait = disk_that_may_return(core, &view).is_some();
-            let waits = |(it, _): &mut (u32, _)| all_wait || absent(core, &view, &[*it]).is_some();
-            for (partition, _) in batch.rounds.extract_if(.., waits) {
-                paused.push(partition);
-                batches.skip(partition);
-            }
-            if !batch.rounds.is_empty() && !self.offer(&view, &batch).await {
-                collect(core, &view, batch.rounds).await;
-            }
+            batches.release(&ended);
         }
-        core.metrics.gc_paused.set((paused.len() + batches.unreadable) as i64);
-        *self.paused.lock() = paused;
-        period_of(&view)
+        let mut all_paused = self.paused.lock();
+        all_paused.retain(|partition| partitions.binary_search(partition).is_err());
+        all_paused.extend(paused);
+        core.metrics.gc_paused.set((all_paused.len() + batches.unreadable) as i64);
+        batches.reading
+    }
+
+    /// Runs a batch, or leaves it to the pool. Returns its partitions.
+    async fn run_batch(&self, view: &View, batch: Batch) -> Vec<u32> {
+        let partitions = Vec::from_iter(batch.rounds.iter().map(|(partition, _)| *partition));
+        if !partitions.is_empty() && !self.offer(view, &batch).await {
+            self.delays.note_cause(collect(&self.core, view, batch.rounds).await);
+        }
+        partitions
+    }
+
+    /// The oldest garbage whose time had come when this node last searched.
+    pub(crate) fn overdue(&self) -> Option<Overdue> {
+        self.delays.longest(!self.paused().is_empty())
     }
 
     /// Why the garbage of some partitions cannot be collected now. Empty if all can.
@@ -161,9 +227,7 @@ impl GarbageCollector {
 fn period_of(view: &View) -> Duration {
     let graces = view.buckets.iter().map(|(_, properties)| properties.grace_ms);
     let grace_ms = graces.chain([view.buckets.get("").grace_ms]).min().unwrap_or(u64::MAX);
-    // Expired values wait for a pass at most as long as they have lived, or as the margin.
-    let ttls_ms = view.buckets.ttls_ms().map(|(_, ttl_ms)| ttl_ms.max(CUTOFF_MARGIN_MS));
-    let period = Duration::from_millis(ttls_ms.fold(grace_ms / 16, u64::min));
+    let period = Duration::from_millis(grace_ms / 16);
     let of_members = PERIOD_PER_MEMBER * round_size(view) as u32;
     period.max(of_members).clamp(PERIOD_MIN, PERIOD_MAX)
 }

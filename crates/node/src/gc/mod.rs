@@ -5,7 +5,8 @@
 //!
 //! `issue` decides when to collect. `candidates` finds keys with garbage, `batch` gathers them, and
 //! `pool` joins the small batches of several nodes. `rounds` runs rounds for them through `member`,
-//! and `answer` is a member's part in a round.
+//! and `answer` is a member's part in a round. `urgency` lets a pass keep up with the writers, and
+//! `overdue` tells operators if it does not.
 //! `replica::marks` stores what a member has promised, agreed to and seen decided,
 //! `replica::garbage` removes garbage from a state, and `admission` admits new disks.
 //!
@@ -27,6 +28,7 @@ mod candidates;
 mod issue;
 mod joins;
 mod member;
+mod overdue;
 mod pool;
 mod rounds;
 mod service;
@@ -37,5 +39,6 @@ mod tally_tests;
 mod tests;
 #[cfg(test)]
 mod timed_tests;
+mod urgency;
 
 pub(crate) use self::service::GarbageCollector;

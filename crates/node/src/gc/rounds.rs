@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dynkv_proto::{Feature, GcDecide, GcDrop, GcKey, GcPrepare, Round};
+use dynkv_proto::{Feature, GcDecide, GcDrop, GcKey, GcPrepare, OverdueCause, Round};
 use dynkv_ring::{NodeId, PartitionId};
 use dynkv_state::JoinStep;
 use futures_util::future::join_all;
@@ -13,7 +13,11 @@ use futures_util::future::join_all;
 use crate::{
     cluster::{View, configurations::Members},
     core::Core,
-    gc::member::{Member, Votes},
+    env::CLOCK_ERROR_MS_MAX,
+    gc::{
+        candidates::expected_cutoff_ms,
+        member::{Member, Votes},
+    },
     metrics::{Abandoned, AbandonedLabel},
     placement::wanted::wanted,
     planted::{self, Bug},
@@ -31,6 +35,7 @@ struct Attempt {
     decided: Round,
     /// The keys to which no member has objected. Empty if the round is abandoned.
     keys: Vec<GcKey>,
+    abandoned: Option<Abandoned>,
 }
 
 struct Rounds<'a> {
@@ -42,8 +47,13 @@ struct Rounds<'a> {
     cutoff_ms: u64,
 }
 
-/// Collects the garbage of these keys, in one round for each partition.
-pub(super) async fn collect(core: &Arc<Core>, view: &View, batch: Vec<(u32, Vec<GcKey>)>) {
+/// Collects the garbage of these keys, in one round for each partition. Returns why garbage may be
+/// left.
+pub(super) async fn collect(
+    core: &Arc<Core>,
+    view: &View,
+    batch: Vec<(u32, Vec<GcKey>)>,
+) -> OverdueCause {
     core.metrics.gc_batches.inc();
     core.metrics.gc_rounds.inc_by(batch.len() as u64);
     let attempts =
@@ -51,14 +61,17 @@ pub(super) async fn collect(core: &Arc<Core>, view: &View, batch: Vec<(u32, Vec<
             let members = core.configurations.members(PartitionId(partition));
             let (epoch, keepers) = (members.epoch, keepers_to_ask(core, view, partition, &members));
             let round = Round(0, core.env.random());
-            Attempt { partition, epoch, keepers, round, decided: Round::default(), keys }
+            let decided = Round::default();
+            Attempt { partition, epoch, keepers, round, decided, keys, abandoned: None }
         });
     let attempts: Vec<Attempt> = attempts.collect();
     let asked: BTreeSet<NodeId> = attempts.iter().flat_map(|it| &it.keepers).copied().collect();
     let members = asked.into_iter().map(|id| Member::new(core, view, id)).collect();
     let mut rounds = Rounds { core, view, members, attempts, cutoff_ms: 0 };
+    let expected_ms = expected_cutoff_ms(core);
+    let mut has_refusal = false;
     if must_agree() {
-        rounds.ask().await;
+        has_refusal = rounds.ask().await;
         rounds.prepare().await;
         if must_decide() {
             rounds.decide().await;
@@ -66,6 +79,15 @@ pub(super) async fn collect(core: &Arc<Core>, view: &View, batch: Vec<(u32, Vec<
     }
     core.metrics.gc_decided.inc_by(rounds.open().count() as u64);
     rounds.drop_everywhere().await;
+    match rounds.attempts.iter().find_map(|attempt| attempt.abandoned) {
+        Some(Abandoned::Differs) => OverdueCause::Difference,
+        Some(_) => OverdueCause::Refusal,
+        None if has_refusal => OverdueCause::Refusal,
+        None if (1..expected_ms.saturating_sub(CLOCK_ERROR_MS_MAX)).contains(&rounds.cutoff_ms) => {
+            OverdueCause::Clock
+        }
+        None => OverdueCause::Backlog,
+    }
 }
 
 /// All keepers, not only home replicas.
@@ -94,8 +116,8 @@ impl Rounds<'_> {
     /// Chooses the cutoff, and for each round a number above all promises.
     ///
     /// The marks of all members are compared before any of them agrees. This reveals old disks,
-    /// also that of this node.
-    async fn ask(&mut self) {
+    /// also that of this node. Returns whether a member has refused a round, or has not answered.
+    async fn ask(&mut self) -> bool {
         let kept = |member: &Member<'_>| {
             self.open_at(member.id).map(|it| (it.partition, it.epoch)).collect()
         };
@@ -135,6 +157,7 @@ impl Rounds<'_> {
                 attempt.round.0 = attempt.round.0.max(marks.promise.0.saturating_add(1));
             }
         }
+        let has_refusal = self.attempts.iter().any(|attempt| attempt.abandoned.is_some());
         self.attempts.retain(|attempt| !attempt.keys.is_empty());
         if self.view.features.is_enabled(Feature::Data) {
             self.cutoff_ms = slowest_ms.saturating_sub(CUTOFF_MARGIN_MS);
@@ -142,6 +165,7 @@ impl Rounds<'_> {
                 attempt.round.0 = attempt.round.0.max(Round::counter_at(self.cutoff_ms));
             }
         }
+        has_refusal
     }
 
     /// Asks all members at once. Until the last one has promised, the others refuse its states.
@@ -224,6 +248,7 @@ impl Attempt {
     fn abandon(&mut self, core: &Core, reason: Abandoned) {
         core.metrics.gc_abandoned.get_or_create(&AbandonedLabel { reason }).inc();
         self.keys.clear();
+        self.abandoned = Some(reason);
     }
 }
 

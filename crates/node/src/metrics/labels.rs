@@ -91,6 +91,12 @@ pub(crate) struct AbandonedLabel {
     pub(crate) reason: Abandoned,
 }
 
+/// Labels of [`Metrics::gc_overdue_seconds`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub(crate) struct CauseLabel {
+    pub(crate) cause: &'static str,
+}
+
 /// A kind of background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelValue)]
 pub(crate) enum Work {

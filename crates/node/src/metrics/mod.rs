@@ -25,8 +25,8 @@ mod unusual_keys;
 
 pub(crate) use self::{
     labels::{
-        Abandoned, AbandonedLabel, BUCKET_LABELS_MAX, BucketLabel, CredentialLabels, Operation,
-        OperationLabel, RegionLabel, RequestLabels, RequestOutcome, Work, WorkLabel,
+        Abandoned, AbandonedLabel, BUCKET_LABELS_MAX, BucketLabel, CauseLabel, CredentialLabels,
+        Operation, OperationLabel, RegionLabel, RequestLabels, RequestOutcome, Work, WorkLabel,
     },
     load::{Load, Usage},
     unusual_keys::UnusualKeys,
@@ -136,6 +136,7 @@ metrics! {
     gc_votes: Counter = Counter::default(), "Agreements and decisions of garbage collection that this node has written to disk";
     gc_abandoned: Family<AbandonedLabel, Counter> = Family::default(), "Rounds of garbage collection that were abandoned, by reason";
     gc_paused: Gauge = Gauge::default(), "Partitions without garbage collection because they wait for a keeper";
+    gc_overdue_seconds: Family<CauseLabel, Gauge> = Family::default(), "For how long the oldest garbage could have been removed when this node last searched for it, with the cause: backlog, member, refusal, difference or clock";
     partitions_kept: Gauge = Gauge::default(), "Partitions that this node may hold as a keeper; 0 while every member may hold all";
     tombstones_dropped: Counter = Counter::default(), "Deleted keys whose last record or hint was removed here";
     expired_bytes_freed: Counter = Counter::default(), "Bytes of expired values that this node has freed by itself, in records and hints";

@@ -135,18 +135,19 @@ fn subsystems(core: Arc<Core>, seeds: &[String]) -> Server {
     let transfers = Arc::new(Transfers::new(core.clone()));
     let anti_entropy = Arc::new(AntiEntropy::new(core.clone(), transfers.clone()));
     let reconfig = Reconfiguration::new(core.clone(), transfers.clone(), anti_entropy.clone());
+    let gc = Arc::new(GarbageCollector::new(core.clone()));
     Server {
         coordinator: Coordinator::new(core.clone()),
         hints: Arc::new(HintDelivery::new(core.clone())),
         trees: Arc::new(TreeUpkeep::new(core.clone())),
-        gc: Arc::new(GarbageCollector::new(core.clone())),
         admission: Arc::new(Admission::new(core.clone(), membership.clone())),
         redundancy: Arc::new(RedundancyWatch::new(core.clone(), anti_entropy.clone())),
         laggards: Arc::new(Laggards::load(core.clone())),
         reconfig: Arc::new(reconfig),
-        disk_report: Arc::new(DiskReport::new(core.clone())),
+        disk_report: Arc::new(DiskReport::new(core.clone(), gc.clone())),
         snapshots: Arc::new(SnapshotService::new(core.clone())),
         watches: Arc::new(Watches::new(core.clone())),
+        gc,
         gossip,
         membership,
         transfers,

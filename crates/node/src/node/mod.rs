@@ -241,7 +241,7 @@ impl Node {
 
     /// The metrics as OpenMetrics text, as `dyn metrics` shows them.
     pub fn metrics(&self) -> String {
-        server::metrics(&self.server.core, &self.server.anti_entropy)
+        server::metrics(&self.server.core, &self.server.anti_entropy, &self.server.gc)
     }
 
     /// Replaces the certificate, the key and the CA for all connections made from now on.

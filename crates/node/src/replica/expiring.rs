@@ -1,7 +1,7 @@
-//! Remembers which parts of the store have values whose bytes can be freed, and from when.
+//! Remembers which parts of the store have expiring values, and from when they are due.
 //!
 //! Invariant: a part with such a value is noted with a time that is not after the value's expiry,
-//! unless a pass has taken the part. That pass frees the value, or notes the part again.
+//! unless a pass has taken the part. That pass deals with the value, or notes the part again.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 /// The earliest expiry in each part: a partition, or a range of the queue of hints.
 pub(crate) struct Expiring<P> {
-    /// Whether the feature `resilience` is enabled. Nothing is noted before.
+    /// Whether a task takes the notes. Nothing is noted before.
     is_on: AtomicBool,
     earliest_ms: Mutex<BTreeMap<P, u64>>,
 }
@@ -31,7 +31,7 @@ impl<P: Ord + Copy> Expiring<P> {
         self.is_on.load(Ordering::SeqCst)
     }
 
-    /// Notes that bytes in `part` may be freed from `at_ms` on. 0 stands for no such bytes.
+    /// Notes that a value in `part` is due from `at_ms` on. 0 stands for no such value.
     pub(crate) fn note(&self, part: P, at_ms: u64) {
         if at_ms > 0 && self.is_on() {
             let mut earliest_ms = self.earliest_ms.lock();

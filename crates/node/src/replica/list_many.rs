@@ -3,7 +3,9 @@
 //! The keys are found first, without their values, so a partition without such keys costs one seek.
 //! Then only the records of the page are read. Other requests run between the pieces of both steps.
 //!
-//! A page has every record of its partitions up to `through`, whichever limit has cut it short.
+//! Where most records are dead, the search of an ordered page reads the values, and passes over
+//! the dead records. A page has every live record of its partitions up to `through`, whichever
+//! limit has cut it short.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,11 +14,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use dynkv_proto::{Blob, ListMany, ListedKey, ReplicaListMany, ReplicaListManyReply, Stamp};
+use dynkv_proto::{
+    Blob, BucketSize, ListMany, ListedKey, ReplicaListMany, ReplicaListManyReply, Stamp,
+};
 use dynkv_ring::PartitionId;
 
 use crate::{
-    record::{bucket_prefix, record_key},
+    record::{Record, bucket_prefix, record_key},
     replica::{
         list::{PAGE_BYTES, bound, list_entry},
         store::Replica,
@@ -30,6 +34,15 @@ const PIECE_PARTITIONS: usize = 32;
 /// The records read in one piece, and the bytes after which it ends earlier.
 const PIECE_RECORDS: usize = 64;
 const PIECE_BYTES: usize = 256 * 1024;
+
+/// A page passes over this many dead records for each key of its limit. Each partition has an equal
+/// share of them, within these bounds. A piece ends after the upper bound, too.
+const DEAD_PER_KEY: usize = 64;
+const DEAD_MIN: usize = 32;
+const DEAD_MAX: usize = 512;
+
+/// A search reads values only if the live ones have at most this size for each record.
+const SEARCHED_BYTES_MAX: u64 = 2048;
 
 /// The place of a key in a listing: its [group](ListMany::group), and the key.
 pub(crate) type ListPlace = (u32, Blob);
@@ -46,6 +59,8 @@ struct Scan {
     limit: usize,
     /// The most keys taken from one partition.
     quota: usize,
+    /// The most dead records passed over in one partition.
+    dead_quota: usize,
     unsearched: VecDeque<u32>,
     /// The first keys found, with their partitions.
     unread: BTreeMap<ListPlace, u32>,
@@ -90,11 +105,13 @@ impl Scan {
         // standard deviations more than the mean. If one does, the page is shorter.
         let mean = limit.div_ceil(partitions.len().max(1));
         let quota = if request.ordered { mean + 3 * mean.isqrt() + 3 } else { usize::MAX };
+        let dead_quota = (DEAD_PER_KEY * limit / partitions.len().max(1)).clamp(DEAD_MIN, DEAD_MAX);
         Scan {
             request,
             now_ms,
             limit,
             quota,
+            dead_quota,
             unsearched: partitions,
             unread: BTreeMap::new(),
             through: None,
@@ -113,46 +130,74 @@ impl Scan {
         if self.unsearched.is_empty() {
             return self.read(replica);
         }
+        let mut dead = 0;
         for _ in 0..PIECE_PARTITIONS {
             let Some(partition) = self.unsearched.pop_front() else { break };
             match &self.through {
                 Some((last, _)) if *last < self.request.group(partition) => self.unsearched.clear(),
-                _ => self.search(replica, partition)?,
+                _ => dead += self.search(replica, partition)?,
+            }
+            if dead >= DEAD_MAX {
+                break;
             }
         }
         Ok(())
     }
 
-    fn search(&mut self, replica: &Replica, partition: u32) -> Result<(), StorageError> {
-        let Scan { request, unread, through, .. } = self;
+    /// Finds the first keys of a partition. Returns the number of dead records that it has passed.
+    fn search(&mut self, replica: &Replica, partition: u32) -> Result<usize, StorageError> {
+        let Scan { request, unread, through, now_ms, .. } = self;
         let (list, group) = (&request.list, request.group(partition));
         let after = list.after.as_ref().filter(|_| group == request.group(list.partition));
         let head = bucket_prefix(PartitionId(partition), &list.bucket);
         let whole = |tail: &[u8]| [&head[..], bound(tail)].concat();
         let from = whole(after.map_or(&request.from, |after| after.max(&request.from)));
-        let (mut taken, mut last) = (0, None);
-        replica.storage.scan_keys(Space::Records, &whole(&list.prefix), &from, &mut |stored| {
+        let after_page = through.as_ref().filter(|(last, _)| *last == group);
+        let after_page = after_page.map(|(_, key)| [&head[..], key, &[0]].concat());
+        let ends = after_page.into_iter().chain(request.before.as_ref().map(|key| whole(key)));
+        let before = ends.min().unwrap_or_default();
+        let (mut taken, mut dead, mut last) = (0, 0, None);
+        let mut visit = |stored: &[u8], is_dead: bool| {
             let place = (group, Blob::from(Bytes::copy_from_slice(&stored[head.len()..])));
             if after == Some(&place.1) {
                 return ControlFlow::Continue(());
             }
-            if request.before.as_ref().is_some_and(|before| place.1 >= *before)
-                || through.as_ref().is_some_and(|through| place > *through)
-            {
+            if through.as_ref().is_some_and(|through| place > *through) {
                 return ControlFlow::Break(());
             }
-            if taken == self.quota {
+            if taken == self.quota || dead == self.dead_quota {
                 *through = last.take();
                 return ControlFlow::Break(());
             }
-            (taken, last) = (taken + 1, Some(place.clone()));
+            last = Some(place.clone());
+            if is_dead {
+                dead += 1;
+                return ControlFlow::Continue(());
+            }
+            taken += 1;
             unread.insert(place, partition);
             if unread.len() > self.limit {
                 unread.pop_last();
                 *through = earlier(through.take(), unread.keys().next_back().cloned());
             }
             ControlFlow::Continue(())
-        })
+        };
+        let (storage, prefix) = (&replica.storage, whole(&list.prefix));
+        let size = || replica.records.sizes.of(partition, &list.bucket, *now_ms);
+        if request.ordered && is_mostly_dead(&size()) {
+            storage.scan_before(
+                Space::Records,
+                &prefix,
+                &from,
+                &before,
+                &mut |stored, value| visit(&stored, is_dead(value, *now_ms)),
+            )?;
+        } else {
+            storage.scan_keys_before(Space::Records, &prefix, &from, &before, &mut |stored| {
+                visit(stored, false)
+            })?;
+        }
+        Ok(dead)
     }
 
     fn read(&mut self, replica: &Replica) -> Result<(), StorageError> {
@@ -184,4 +229,16 @@ impl Scan {
         }
         Ok(())
     }
+}
+
+/// Whether a search is cheaper if it reads the values. This decides nothing about its result.
+fn is_mostly_dead(size: &BucketSize) -> bool {
+    let has_more_dead = size.tombstones > size.keys || size.expired_bytes > size.bytes;
+    has_more_dead && size.bytes <= SEARCHED_BYTES_MAX * (size.keys + size.tombstones)
+}
+
+/// Whether a record can be read, and has no value that a reader would get.
+fn is_dead(value: Bytes, now_ms: u64) -> bool {
+    let state = Record::decode(value).and_then(|record| record.decode_state());
+    state.is_ok_and(|state| state.visible_at(now_ms).next().is_none())
 }

@@ -6,7 +6,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, AtomicUsize, Ordering},
+    atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 
 use bytes::Bytes;
@@ -38,6 +38,10 @@ pub(crate) struct Records {
     pub(crate) changes: Changes,
     /// The partitions with expiring values.
     pub(crate) expiring: Expiring<u32>,
+    /// The partitions with records that expire as a whole, for garbage collection.
+    pub(crate) ending: Expiring<u32>,
+    /// The number of records that were deleted, or were created with a lifetime.
+    doomed: AtomicU64,
     pub(crate) sizes: Sizes,
     pub(crate) cache: Cache,
     /// The number of changes whose outcome is not known yet.
@@ -109,6 +113,8 @@ impl Records {
             trees,
             changes: Changes::new(metrics),
             expiring: Expiring::new(),
+            ending: Expiring::new(),
+            doomed: AtomicU64::new(0),
             sizes: Sizes::new(),
             cache: Cache::new(),
             under_way: AtomicUsize::new(0),
@@ -132,6 +138,9 @@ impl Records {
         // The tree still counts a record that the disk has lost. The sizes may, too.
         let lost = if old.is_none() { self.trees.indexed(tx, at).ok().flatten() } else { None };
         let change = self.put_digest(tx, at, old.or(lost), summary);
+        if new.garbage.leaves_nothing || old.is_none() && new.garbage.last_cutoff_ms > 0 {
+            self.doomed.fetch_add(1, Ordering::Relaxed);
+        }
         tx.put(Space::Records, at.record.clone(), new.record.encode());
         self.sizes.change(
             &at.record,
@@ -139,6 +148,11 @@ impl Records {
             &new.weight,
         );
         Ok(change)
+    }
+
+    /// About how many records this run has written that garbage collection will have to remove.
+    pub(crate) fn doomed(&self) -> u64 {
+        self.doomed.load(Ordering::Relaxed)
     }
 
     /// Writes only the index entry of a record, in place of one with the digest `old`. For
@@ -263,6 +277,7 @@ impl Records {
         // Until the feature is enabled, 0.1.2 must be able to read the entry.
         let summary = if self.expiring.is_on() { summary } else { summary.coarse() };
         self.expiring.note(partition_of(&at.record), summary.garbage.freeable_ms);
+        self.ending.note(partition_of(&at.record), summary.garbage.last_cutoff_ms);
         tx.put(Space::Digests, index_key(place, &at.record), index_value(summary));
     }
 

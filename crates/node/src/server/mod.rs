@@ -3,6 +3,7 @@
 mod access;
 mod answer;
 mod audit;
+mod compact;
 mod inspect_key;
 mod replica;
 mod resizing;
@@ -181,9 +182,13 @@ impl Server {
             }),
 
             VIEW, Connect => {
-                inline(frame, responder, |request: View| {
-                    Ok(bare(status::view(core, request.view)))
-                });
+                if frame.body == proto::PackedHistory::ACCEPTED && core.cluster.view().is_long() {
+                    spawned(core, frame, responder, status::packed_view);
+                } else {
+                    inline(frame, responder, |request: View| {
+                        Ok(bare(status::view(core, request.view)))
+                    });
+                }
             },
             STATUS, Connect => inline(frame, responder, |Status { reserved }| {
                 let mut status = status::status(core, self.started, self.gc.paused());
@@ -226,7 +231,7 @@ impl Server {
                 Ok(bare(core.load.of_keys(&access::readable(peer, request.buckets)?)))
             }),
             METRICS, Inspect => inline(frame, responder, |_: Metrics| {
-                Ok(bare(MetricsReply { text: metrics(core, &self.anti_entropy) }))
+                Ok(bare(MetricsReply { text: metrics(core, &self.anti_entropy, &self.gc) }))
             }),
             BUCKET_SIZES, Connect => inline(frame, responder, |request: proto::BucketSizes| {
                 if request.buckets.is_empty() {
@@ -255,6 +260,9 @@ impl Server {
             TREES, Inspect => inline(frame, responder, |request| self.trees.list(&request)),
             VERIFY, Administer => inline(frame, responder, |request: Verify| {
                 Ok(bare(self.trees.start_verification(request.rate_bytes)?))
+            }),
+            COMPACT, Administer => inline(frame, responder, |request: proto::Compact| {
+                Ok(bare(compact::compact(core, &request)))
             }),
             VERIFY_STATUS, Inspect => inline(frame, responder, |_: VerifyStatus| {
                 Ok(bare(self.trees.verification_status()))

@@ -1,32 +1,60 @@
 //! Reports the state of this node and its view of the cluster.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
+use bytes::Bytes;
 use dynkv_net::{PeerName, RequestBytes};
 use dynkv_proto::{
-    Digest, HealthReply, Holding, HoldingReply, StatusReply, ViewReply, Warning, lacks_majority,
-    regions_without_copy,
+    Digest, Failure, HealthReply, Holding, HoldingReply, Overdue, OverdueCause, PackedHistory,
+    StatusReply, ViewReply, Warning, lacks_majority, regions_without_copy,
 };
 use dynkv_ring::{NodeId, PartitionId};
-use tokio::time::Instant;
+use tokio::{task::spawn_blocking, time::Instant};
 
 use crate::{
     anti_entropy::AntiEntropy,
     cluster::{View, disk::is_refilling},
     core::Core,
+    gc::GarbageCollector,
     gossip::others,
-    metrics::{CredentialLabels, RegionLabel},
+    metrics::{CauseLabel, CredentialLabels, RegionLabel},
     peers::expiry_s,
     placement::{all_placed, is_up, losses},
     redundancy::Laggards,
     space::set_size_metrics,
 };
 
+/// A history with more entries takes milliseconds to pack, so another thread does that.
+const PACKED_AT_ONCE_MAX: usize = 2000;
+
 /// The view and the addresses by which a client finds the home replicas of a key.
 pub(super) fn view(core: &Core, known: Digest) -> ViewReply {
     let view = core.cluster.view();
     let history = (view.digest != known).then(|| view.history.to_bytes().into());
     ViewReply { view: view.digest, history, nodes: core.cluster.addresses.all() }
+}
+
+/// Like [`view`], with the history in the body. It is packed only once.
+pub(super) async fn packed_view(
+    core: Arc<Core>,
+    request: dynkv_proto::View,
+) -> Result<(ViewReply, Bytes), Failure> {
+    let known = core.cluster.view();
+    let pack = {
+        let known = known.clone();
+        move || known.packed.get_or_init(|| PackedHistory::new(&known.history.to_bytes())).clone()
+    };
+    let packed = match known.packed.get() {
+        _ if known.digest == request.view => None,
+        Some(packed) => Some(packed.clone()),
+        // Not on the threads of the store: a client must get its view while the disk hangs.
+        None if known.history.len() > PACKED_AT_ONCE_MAX => spawn_blocking(pack).await.ok(),
+        None => Some(pack()),
+    };
+    let Some(PackedHistory(body)) = packed else {
+        return Ok((view(&core, request.view), Bytes::new()));
+    };
+    Ok((ViewReply { view: known.digest, history: None, nodes: core.cluster.addresses.all() }, body))
 }
 
 /// The status of this node. `gc_paused`: why garbage collection has paused.
@@ -101,7 +129,7 @@ pub(super) fn key_warnings(core: &Core) -> Vec<Warning> {
 }
 
 /// The node's metrics as OpenMetrics text.
-pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy) -> String {
+pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy, gc: &GarbageCollector) -> String {
     let (view, metrics) = (core.cluster.view(), &core.metrics);
     set_size_metrics(core);
     set_region_lags(core, &view);
@@ -109,6 +137,11 @@ pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy) -> String {
     let outdated = core.outdated_seeds.lock().len() + usize::from(core.https_warning().is_some());
     metrics.outdated_addresses.set(outdated as i64);
     core.load.publish();
+    let overdue = gc.overdue();
+    let cause = overdue.as_ref().and_then(Overdue::cause).unwrap_or(OverdueCause::Backlog);
+    let overdue_s = overdue.map_or(0, |it| it.overdue_ms / 1000) as i64;
+    metrics.gc_overdue_seconds.clear();
+    metrics.gc_overdue_seconds.get_or_create(&CauseLabel { cause: cause.name() }).set(overdue_s);
     metrics.history_entries.set(view.history.len() as i64);
     metrics.history_fill.set(dynkv_proto::history_fill(&view.history));
     metrics.serving.set(core.cluster.serving(&view).is_ok().into());

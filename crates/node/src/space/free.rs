@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_merkle::Span;
 use dynkv_proto::{Feature, TreePosition};
-use dynkv_ring::{NodeId, Position};
+use dynkv_ring::{NodeId, PartitionId, Position};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep},
@@ -20,7 +20,7 @@ use crate::{
     core::Core,
     placement::is_up,
     planted::{self, Bug},
-    record::{Record, RecordAt, parse_record_key},
+    record::{Record, RecordAt, parse_record_key, partition_of},
     replica::{
         Replica,
         garbage::{CUTOFF_MARGIN_MS, garbage_in},
@@ -335,10 +335,37 @@ fn free_hint(
     let Some(hint) = hints.get(tx, record_key, &target)? else { return Ok(0) };
     let mut state = hint.record.decode_state()?;
     let freed = state.free_expired(cutoff_ms);
+    let has_ended = (1..=cutoff_ms).contains(&garbage_in(&state).last_cutoff_ms);
+    if has_ended && repeats_record(replica, tx, record_key, &hint.record, target)? {
+        changes.push(hints.remove(tx, record_key, target, &hint));
+        return Ok(freed);
+    }
     if freed > 0 {
         let record = Record { state: state.encode(), local_actor: hint.record.local_actor };
         changes.push(hints.shorten(tx, record_key, target, &hint, record));
     }
     hints.expiring.note(QueueRange::of(target, hint.sequence), state.first_freeable_ms());
     Ok(freed)
+}
+
+/// Whether this node and `target` are home replicas, and its own record has the state of `hint`.
+///
+/// Such a hint was no acknowledgement of its own, and anti-entropy delivers the record. The hint of
+/// a fallback must stay, because its expired version may be the only one that replaces a value.
+fn repeats_record(
+    replica: &Replica,
+    tx: &Transaction<'_>,
+    record_key: &Bytes,
+    hint: &Record,
+    target: NodeId,
+) -> Result<bool, StorageError> {
+    let partition = partition_of(record_key);
+    let members = replica.configurations.members(PartitionId(partition));
+    if !members.homes.contains(&target) || !replica.configurations.holds(partition) {
+        return Ok(false);
+    }
+    let stored =
+        tx.get(Space::Records, record_key).and_then(|it| it.map(Record::decode).transpose());
+    let Some(record) = readable(stored)?.flatten() else { return Ok(false) };
+    Ok(record.digest() == Ok(hint.digest()?))
 }

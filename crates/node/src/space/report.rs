@@ -10,12 +10,12 @@ use tokio::time::{Instant, sleep};
 use crate::{
     background::Work,
     core::Core,
+    gc::GarbageCollector,
     placement::is_up,
     replica::{Replica, trees::index},
 };
 
-/// How often the size of the data is noted while a member is absent, and how many notes are kept:
-/// those of ten minutes.
+/// How often the size of the data is noted, and how many notes are kept: those of ten minutes.
 const PERIOD: Duration = Duration::from_secs(15);
 const SIZES_MAX: usize = 40;
 
@@ -25,22 +25,25 @@ const SAMPLE: usize = 4096;
 /// Answers [`dynkv_proto::DiskUse`].
 pub(crate) struct DiskReport {
     core: Arc<Core>,
-    /// The live bytes of the store since a member has been absent, the oldest first.
+    /// The live bytes of the store, the oldest first.
     sizes: Mutex<VecDeque<(Instant, u64)>>,
+    gc: Arc<GarbageCollector>,
 }
 
 impl DiskReport {
-    pub(crate) fn new(core: Arc<Core>) -> DiskReport {
-        DiskReport { core, sizes: Mutex::default() }
+    pub(crate) fn new(core: Arc<Core>, gc: Arc<GarbageCollector>) -> DiskReport {
+        DiskReport { core, sizes: Mutex::default(), gc }
     }
 
     /// Measures the growth until the node stops.
     pub(crate) async fn run(self: Arc<Self>) {
+        let mut had_all = true;
         loop {
             sleep(PERIOD).await;
-            if self.absent().is_empty() {
+            // The data grows at another rate while a member is absent.
+            let has_all = self.absent().is_empty();
+            if std::mem::replace(&mut had_all, has_all) != has_all {
                 self.sizes.lock().clear();
-                continue;
             }
             let size = (Instant::now(), self.core.replica.storage.stats().live_bytes);
             let mut sizes = self.sizes.lock();
@@ -60,6 +63,12 @@ impl DiskReport {
     pub(crate) async fn reply(&self) -> Result<DiskUseReply, Failure> {
         let (mut reply, replica) = (DiskUseReply::default(), &self.core.replica);
         reply.absent = self.absent();
+        reply.overdue = self.gc.overdue();
+        let stats = replica.storage.stats();
+        reply.free_bytes = Some(stats.free_bytes).filter(|bytes| *bytes < u64::MAX);
+        let oldest = self.sizes.lock().front().copied().filter(|(at, _)| at.elapsed() >= PERIOD);
+        reply.growth_bytes_per_s = oldest
+            .map(|(at, bytes)| stats.live_bytes.saturating_sub(bytes) / at.elapsed().as_secs());
         if reply.absent.is_empty() {
             return Ok(reply);
         }
@@ -78,7 +87,6 @@ impl DiskReport {
                     Failure::not_done(FailureCode::Storage, message)
                 },
             )?;
-        let stats = replica.storage.stats();
         let records = replica.trees.records().unwrap_or(stats.records);
         let scaled = |count: u64| match is_all {
             true => count,
@@ -87,10 +95,6 @@ impl DiskReport {
         let garbage = || sample.iter().map(|entry| entry.summary.garbage);
         reply.tombstones = scaled(garbage().filter(|it| it.leaves_nothing).count() as u64);
         reply.hollow_versions = scaled(garbage().map(|it| u64::from(it.hollow)).sum());
-        reply.free_bytes = Some(stats.free_bytes).filter(|bytes| *bytes < u64::MAX);
-        let oldest = self.sizes.lock().front().copied().filter(|(at, _)| at.elapsed() >= PERIOD);
-        reply.growth_bytes_per_s = oldest
-            .map(|(at, bytes)| stats.live_bytes.saturating_sub(bytes) / at.elapsed().as_secs());
         Ok(reply)
     }
 }

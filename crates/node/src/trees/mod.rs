@@ -1,6 +1,7 @@
 //! Upkeep of the Merkle trees, and verification of all stored data.
 
 mod admin;
+mod bookmark;
 mod scrub;
 mod service;
 mod upkeep;

@@ -82,6 +82,29 @@ pub(super) enum Step {
 }
 
 impl Walk {
+    /// The phase and the partition. It has no key, which would outlast the erasure of its record.
+    pub(super) fn to_bytes(&self) -> Bytes {
+        match &self.at {
+            Position::Records(None) => Bytes::new(),
+            Position::Records(Some(done)) => {
+                [&[0], &(*done as u16).to_be_bytes()[..]].concat().into()
+            }
+            Position::Index(from) => [&[1], from.get(..2).unwrap_or_default()].concat().into(),
+            Position::Hints(_) => Bytes::from_static(&[2]),
+        }
+    }
+
+    /// Unknown bytes stand for the beginning.
+    pub(super) fn from_bytes(bytes: &[u8]) -> Walk {
+        let at = match *bytes {
+            [0, high, low] => Position::Records(Some(u16::from_be_bytes([high, low]).into())),
+            [1, ref partition @ ..] => Position::Index(Bytes::copy_from_slice(partition)),
+            [2] => Position::Hints(Bytes::new()),
+            _ => Position::default(),
+        };
+        Walk { at }
+    }
+
     pub(super) fn phase(&self) -> VerifyPhase {
         match self.at {
             Position::Records(_) => VerifyPhase::Records,

@@ -11,6 +11,7 @@ use crate::{
     core::Core,
     replica::{Replica, hints::check::Checked, trees::build::Progress},
     trees::{
+        bookmark::Bookmark,
         scrub::{Observer, RETRY_PAUSE, Step, Walk},
         service::TreeUpkeep,
         verify::Verifier,
@@ -35,7 +36,7 @@ impl TreeUpkeep {
         let core = &self.core;
         let trees = &core.replica.trees;
         let mut changes = core.configurations.subscribe();
-        let mut walk = Walk::default();
+        let (mut bookmark, mut walk) = Bookmark::load(&*core.replica.storage);
         let mut ordered: Option<Verifier> = None;
         let mut check_at = Instant::now() + CHECK_PERIOD;
         loop {
@@ -51,7 +52,7 @@ impl TreeUpkeep {
                 };
                 next = verifier.advance(&self, Instant::now() + CHECK_PERIOD).await;
             } else if Instant::now() >= check_at {
-                check_some(core, &mut walk).await;
+                check_some(core, &mut walk, &mut bookmark).await;
                 check_at = Instant::now() + CHECK_PERIOD;
                 next = check_at;
             }
@@ -65,13 +66,20 @@ impl TreeUpkeep {
 }
 
 /// Continues the scrub by as much as one period allows.
-async fn check_some(core: &Core, walk: &mut Walk) {
+async fn check_some(core: &Core, walk: &mut Walk, bookmark: &mut Bookmark) {
+    let storage = &*core.replica.storage;
     let mut budget = CHECKED;
     for _ in 0..PIECES_CHECKED {
-        match walk.advance(core, budget, &mut LogObserver).await {
-            Step::Advanced(seen) if seen < budget => budget -= seen,
-            _ => return,
+        let seen = match walk.advance(core, budget, &mut LogObserver).await {
+            Step::Advanced(seen) => seen,
+            Step::Blocked => return,
+            Step::Finished => return bookmark.rewind(storage).await,
+        };
+        bookmark.advance(storage, walk, seen).await;
+        if seen >= budget {
+            return;
         }
+        budget -= seen;
     }
 }
 

@@ -90,6 +90,28 @@ pub(super) fn keys_from(from: &[u8]) -> (Bound<UserKey>, Bound<UserKey>) {
     (start, Bound::Unbounded)
 }
 
+/// The keys with `prefix`, from `from` on, and before `before` unless that is empty. `None` if there
+/// can be none. With an end, the engine skips other files, and the delete markers after it.
+pub(super) fn keys_between(
+    prefix: &[u8],
+    from: &[u8],
+    before: &[u8],
+) -> Option<(Bound<UserKey>, Bound<UserKey>)> {
+    let from = prefix.max(from);
+    let is_bounded = !before.is_empty();
+    if prefix.len() > KEY_BYTES_MAX || !from.starts_with(prefix) || is_bounded && before <= from {
+        return None;
+    }
+    let end = if !is_bounded || !before.starts_with(prefix) {
+        fjall::util::prefix_to_range(prefix).1
+    } else if before.len() > KEY_BYTES_MAX {
+        Bound::Included(before[..KEY_BYTES_MAX].into())
+    } else {
+        Bound::Excluded(before.into())
+    };
+    Some((keys_from(from).0, end))
+}
+
 pub(super) fn name_of(space: Space) -> &'static str {
     match space {
         Space::Records => "records",

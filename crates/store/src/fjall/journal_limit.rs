@@ -69,6 +69,12 @@ impl Files {
     }
 }
 
+/// The numbers of the journals in a directory.
+pub(super) fn journals(directory: &Path) -> Vec<u64> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter_map(|entry| journal_number(&entry.file_name())).collect()
+}
+
 /// Makes the engine delete its oldest journal, if all have more than `bytes` together.
 ///
 /// A compaction may drop a marker before the other key spaces are flushed. The journal then stays

@@ -4,11 +4,107 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::{prelude::*, rngs::StdRng};
 
-use super::{merges::LAST, reclaim::Store, tests::open_with, *};
+use super::{merges::LAST, tests::open_with, *};
 use crate::write_durably;
 
+fn store_of(storage: &FjallStorage) -> Arc<Store> {
+    let levels = storage.levels.upgrade().unwrap();
+    Store::new(levels, storage.live.clone(), storage.markers.clone(), Arc::default())
+}
+
 fn sweep(storage: &FjallStorage) {
-    Store::new(storage.levels.upgrade().unwrap(), storage.live.clone()).sweep().unwrap();
+    store_of(storage).sweep().unwrap();
+}
+
+/// Repeats `step` until it returns something, for at most two minutes.
+fn eventually<T>(mut step: impl FnMut() -> Option<T>) -> T {
+    let attempts = (0..6_000).map(|_| {
+        std::thread::sleep(Duration::from_millis(20));
+        step()
+    });
+    attempts.flatten().next().expect("it has not happened in two minutes")
+}
+
+fn files_with(directory: &Path, text: &[u8]) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let find = |path: PathBuf| {
+        if path.is_dir() {
+            return files_with(&path, text);
+        }
+        let mut bytes = std::fs::read(&path).unwrap_or_default();
+        // Journals end in many zeros.
+        while bytes.ends_with(&[0; 4096]) {
+            bytes.truncate(bytes.len() - 4096);
+        }
+        Vec::from_iter(bytes.windows(text.len()).any(|it| it == text).then_some(path))
+    };
+    paths.flat_map(find).collect()
+}
+
+#[tokio::test]
+async fn rewrite_leaves_no_deleted_value_in_any_file() {
+    for has_blobs in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        if !has_blobs {
+            FjallStorage::create_without_blobs(dir.path());
+        }
+        let storage = open_with(dir.path(), 1 << 20);
+        let mut random = StdRng::seed_from_u64(1);
+        let is_secret = |key: &u8| key.is_multiple_of(25);
+        for key in 0..=255 {
+            let mut value = vec![0; if key % 2 == 0 { 100 } else { 5_000 }];
+            random.fill_bytes(&mut value);
+            value.extend(if is_secret(&key) { b"secret" } else { b"public" });
+            let write = |space| (space, vec![key].into(), Some(Bytes::from(value.clone())));
+            let writes = [Space::Records, Space::Hints].map(write);
+            write_durably(&storage, writes.into()).await.unwrap();
+            match key {
+                100 => sweep(&storage),
+                200 => storage.flush(Space::Records),
+                _ => {}
+            }
+        }
+        let earlier = storage.view().unwrap();
+        for key in (0..=255).filter(is_secret) {
+            let writes = [Space::Records, Space::Hints].map(|it| (it, vec![key].into(), None));
+            write_durably(&storage, writes.into()).await.unwrap();
+        }
+        let kept = records(&*storage.view().unwrap());
+        assert!(files_with(dir.path(), b"secret").len() >= 3);
+
+        let number = storage.rewrite(None).number;
+        eventually(|| (!dir.path().join("0.jnl").exists()).then_some(()));
+        assert_eq!(storage.rewrite(Some(number)).outcome, None, "the view keeps the old values");
+        drop(earlier);
+        assert_eq!(eventually(|| storage.rewrite(Some(number)).outcome), Ok(()));
+        assert_eq!(files_with(dir.path(), b"secret"), [] as [PathBuf; 0]);
+        let done = storage.rewrite(Some(number));
+        assert!(done.total_bytes > 0 && done.done_bytes == done.total_bytes, "{done:?}");
+        drop(storage);
+        assert_eq!(records(&*open_with(dir.path(), 1 << 20).view().unwrap()), kept);
+    }
+}
+
+#[tokio::test]
+async fn scans_make_the_markers_go_also_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut storage = open_with(dir.path(), 32 << 20);
+    for restarts in [false, true] {
+        for value in [Some(Bytes::from("job")), None] {
+            let write = |key: u32| (Space::Records, key.to_string().into(), value.clone());
+            write_durably(&storage, (0..3_000).map(write).collect()).await.unwrap();
+        }
+        storage.put(b'z', b"live").await.unwrap();
+        if restarts {
+            drop(storage);
+            storage = open_with(dir.path(), 32 << 20);
+        }
+        assert!(storage.stats().records > 3_000);
+        eventually(|| {
+            storage.scan_keys(Space::Records, &[], &[], &mut |_| ControlFlow::Break(())).unwrap();
+            (storage.stats().records == 1).then_some(())
+        });
+    }
 }
 
 fn records(view: &dyn View) -> BTreeMap<Bytes, Bytes> {
@@ -76,7 +172,7 @@ async fn concurrent_merges_and_restarts_change_no_value() {
     for _ in 0..4 {
         let storage = open_with(dir.path(), 30_000);
         let levels = storage.levels.upgrade().unwrap();
-        let store = Store::new(levels.clone(), storage.live.clone());
+        let store = store_of(&storage);
         let mut threads = Vec::new();
         let mut earlier = (storage.view().unwrap(), model.clone());
         for step in 0..60 {

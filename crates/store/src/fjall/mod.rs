@@ -14,6 +14,7 @@ mod journal_limit;
 mod journal_tests;
 mod layout;
 mod live;
+mod markers;
 mod memtables;
 mod merge_hook;
 #[cfg(test)]
@@ -25,6 +26,7 @@ mod queue;
 mod reader;
 mod reclaim;
 mod remains;
+mod rewrite;
 mod synced;
 mod testing;
 #[cfg(test)]
@@ -54,22 +56,25 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
 use crate::{
-    Apply, Committed, DiskProblem, Durability, Frozen, JournalStats, KEY_BYTES_MAX, Purpose,
-    ReadFor, Space, Storage, StorageError, StorageStats, View, Visit,
+    Apply, Committed, DiskProblem, Durability, Frozen, JournalStats, Purpose, ReadFor, Rewrite,
+    Space, Storage, StorageError, StorageStats, View, Visit,
     fjall::{
         engine::{
-            Engine, cannot_open, failed, io_failed, is_current, join, keys_from, name_of,
-            occupied_bytes, spawn,
+            Engine, cannot_open, failed, io_failed, is_current, join, keys_between, keys_from,
+            name_of, occupied_bytes, spawn,
         },
         health::Health,
         journal_limit::JournalSize,
         live::LiveBytes,
+        markers::Markers,
         memtables::Memtables,
         merge_hook::Hooks,
         merges::Levels,
         monitor::Monitor,
         queue::{Fetch, Submitted},
         reader::{Outlook, Reader},
+        reclaim::Store,
+        rewrite::Rewrites,
         synced::Synced,
         writer::Writer,
     },
@@ -97,6 +102,8 @@ pub struct FjallStorage {
     closing: AtomicBool,
     health: Arc<Health>,
     live: Arc<LiveBytes>,
+    markers: Arc<Markers>,
+    rewrites: Arc<Rewrites>,
     journals: Arc<JournalSize>,
     #[cfg(test)]
     levels: std::sync::Weak<Levels>,
@@ -130,23 +137,28 @@ impl FjallStorage {
         let (queue, submitted) = sync_channel(QUEUE_MAX);
         let health = Arc::new(Health::new());
         let live = Arc::new(LiveBytes::load(&engine)?);
+        let markers = Arc::new(Markers::load(&engine));
         let directory = directory.to_owned();
         let outlook = Arc::new(Outlook::new(options.clone()));
         let memtables = Memtables::new(options.clone());
         let writer = {
             let (engine, directory) = (engine.clone(), directory.clone());
             let (health, live, outlook) = (health.clone(), live.clone(), outlook.clone());
+            let markers = markers.clone();
             spawn("dynkv-storage", move || {
                 let (engine, directory) = (&engine, &*directory);
                 let (health, live, outlook) = (&*health, &*live, &*outlook);
-                let writer = Writer { engine, directory, health, live, outlook, synced, memtables };
-                writer.run(&submitted);
+                let markers = &*markers;
+                Writer { engine, directory, health, live, markers, outlook, synced, memtables }
+                    .run(&submitted);
             })?
         };
         let levels =
             Levels::new(engine.clone(), directory.clone(), health.clone(), outlook.clone());
         let journals = JournalSize::new(&directory, options.journal_bytes_max);
-        let monitor = Monitor::start(&levels, &live, &journals, options)?;
+        let rewrites = Arc::new(Rewrites::default());
+        let store = Store::new(levels.clone(), live.clone(), markers.clone(), rewrites.clone());
+        let monitor = Monitor::start(store, &journals, options)?;
         let reader = Reader::start(&outlook)?;
         Ok(FjallStorage {
             directory,
@@ -159,6 +171,8 @@ impl FjallStorage {
             closing: AtomicBool::new(false),
             health,
             live,
+            markers,
+            rewrites,
             journals,
             #[cfg(test)]
             levels: Arc::downgrade(&levels),
@@ -205,6 +219,25 @@ impl FjallStorage {
                 self.health.set_failed(DiskProblem::Failed { reason, can_reopen: false });
             }
         }
+    }
+
+    /// Calls `visit` for the entries that [`keys_between`] selects, until it breaks.
+    fn scan_entries(
+        &self,
+        space: Space,
+        [prefix, from, before]: [&[u8]; 3],
+        mut visit: impl FnMut(fjall::Guard) -> fjall::Result<ControlFlow<()>>,
+    ) -> Result<(), StorageError> {
+        self.with_engine(|engine| {
+            let Some(keys) = keys_between(prefix, from, before) else { return Ok(()) };
+            for entry in self.markers.timed(space, engine.keyspace(space).range(keys)) {
+                if visit(entry).map_err(failed)?.is_break() {
+                    break;
+                }
+            }
+            Ok(())
+        })
+        .inspect_err(|error| self.note_failed_read(space, error))
     }
 
     fn with_engine<T>(
@@ -323,19 +356,7 @@ impl Storage for FjallStorage {
         from: &[u8],
         visit: &mut Visit<'_>,
     ) -> Result<(), StorageError> {
-        self.with_engine(|engine| {
-            for entry in engine.keyspace(space).range(keys_from(prefix.max(from))) {
-                let (key, value) = entry.into_inner().map_err(failed)?;
-                if !key.starts_with(prefix)
-                    || visit(Bytes::from_owner(key), Bytes::from_owner(value))
-                        == ControlFlow::Break(())
-                {
-                    break;
-                }
-            }
-            Ok(())
-        })
-        .inspect_err(|error| self.note_failed_read(space, error))
+        self.scan_before(space, prefix, from, &[], visit)
     }
 
     fn scan_keys(
@@ -345,22 +366,32 @@ impl Storage for FjallStorage {
         from: &[u8],
         visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        let from = prefix.max(from);
-        if prefix.len() > KEY_BYTES_MAX || !from.starts_with(prefix) {
-            return Ok(());
-        }
-        let (start, _) = keys_from(from);
-        // With an end, the engine skips other files, and the deleted keys after the prefix.
-        let (_, end) = fjall::util::prefix_to_range(prefix);
-        self.with_engine(|engine| {
-            for entry in engine.keyspace(space).range((start, end)) {
-                if visit(&entry.key().map_err(failed)?).is_break() {
-                    break;
-                }
-            }
-            Ok(())
+        self.scan_keys_before(space, prefix, from, &[], visit)
+    }
+
+    fn scan_before(
+        &self,
+        space: Space,
+        prefix: &[u8],
+        from: &[u8],
+        before: &[u8],
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StorageError> {
+        self.scan_entries(space, [prefix, from, before], |entry| {
+            let (key, value) = entry.into_inner()?;
+            Ok(visit(Bytes::from_owner(key), Bytes::from_owner(value)))
         })
-        .inspect_err(|error| self.note_failed_read(space, error))
+    }
+
+    fn scan_keys_before(
+        &self,
+        space: Space,
+        prefix: &[u8],
+        from: &[u8],
+        before: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        self.scan_entries(space, [prefix, from, before], |entry| Ok(visit(&entry.key()?)))
     }
 
     fn submit(&self, durability: Durability, apply: Apply) -> Result<(), StorageError> {
@@ -422,6 +453,10 @@ impl Storage for FjallStorage {
 
     fn has_spare_space(&self) -> bool {
         self.health.has_spare_space(&self.directory)
+    }
+
+    fn rewrite(&self, number: Option<u64>) -> Rewrite {
+        self.rewrites.request(number)
     }
 
     fn stats(&self) -> StorageStats {

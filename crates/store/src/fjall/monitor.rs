@@ -21,7 +21,6 @@ use crate::{
         engine::{Engine, spawn},
         health::{Health, test_write},
         journal_limit::{JournalLimit, JournalSize},
-        live::LiveBytes,
         memtables::Memtables,
         merges::{Levels, Merges},
         options::FjallOptions,
@@ -46,12 +45,12 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn start(
-        levels: &Arc<Levels>,
-        live: &Arc<LiveBytes>,
+        store: Arc<Store>,
         journals: &Arc<JournalSize>,
         options: &FjallOptions,
     ) -> Result<Monitor, StorageError> {
-        let Levels { engine, directory, health, .. } = &**levels;
+        let levels = store.levels.clone();
+        let Levels { engine, directory, health, .. } = &*levels;
         health.measure(directory, unflushed_bytes(engine), engine.hints.disk_space());
         let (stop, stopped) = channel();
         let mut observer = Observer {
@@ -62,7 +61,7 @@ impl Monitor {
             test_at: None,
         };
         let directory = directory.to_owned();
-        let mut reclaimer = Reclaimer::new(Store::new(levels.clone(), live.clone()));
+        let mut reclaimer = Reclaimer::new(store);
         let (mut merges, mut in_use) = (Merges::new(levels.clone()), InUse::default());
         let mut journal_limit = JournalLimit::new(levels.clone(), journals.clone());
         let memtables = Memtables::new(options.clone());

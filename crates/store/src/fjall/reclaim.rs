@@ -1,7 +1,8 @@
 //! Returns the space of deleted and overwritten values.
 //!
 //! A sweep merges all levels, which shows how much of each blob file is stale. Then it copies the
-//! live values out of the stalest files, a part of the store at a time.
+//! live values out of the stalest files, a part of the store at a time. The same thread removes
+//! [markers](super::markers) and [rewrites](super::rewrite) the store, one job at a time.
 
 use std::{
     collections::BTreeSet,
@@ -16,6 +17,7 @@ use std::{
 
 use fjall::{AbstractTree, Keyspace};
 use lsm_tree::blob_tree::FragmentationMap;
+use parking_lot::Mutex;
 
 use crate::{
     Purpose, Space,
@@ -24,7 +26,9 @@ use crate::{
         journal_limit::{ONE_JOURNAL_BYTES, release_oldest},
         layout::LARGE,
         live::LiveBytes,
+        markers::Markers,
         merges::{LAST, Levels},
+        rewrite::Rewrites,
     },
 };
 
@@ -51,7 +55,15 @@ const PASSES: u64 = 6;
 const FILE_BYTES_MAX: u64 = 16 * 1024 * MIB;
 
 /// How long to wait until memtables are written to files.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The pause after markers were removed: so many times as long as that took, and at least the
+/// minimum.
+const MARKERS_PAUSE_FACTOR: u32 = 20;
+const MARKERS_PAUSE_MIN: Duration = Duration::from_secs(2);
+
+/// Where the engine compacts by itself, markers are removed only from key spaces up to this size.
+const MARKERS_FILE_BYTES_MAX: u64 = 64 * MIB;
 
 pub(super) struct Reclaimer {
     store: Arc<Store>,
@@ -64,8 +76,12 @@ pub(super) struct Reclaimer {
 
 /// What a sweep needs, on the monitor's thread and on its own.
 pub(super) struct Store {
-    levels: Arc<Levels>,
+    pub(super) levels: Arc<Levels>,
     live: Arc<LiveBytes>,
+    markers: Arc<Markers>,
+    pub(super) rewrites: Arc<Rewrites>,
+    /// When markers may be removed again.
+    markers_at: Mutex<Instant>,
     /// What the latest sweep could not remove, such as the current journal.
     left_bytes: AtomicU64,
 }
@@ -81,39 +97,64 @@ impl Reclaimer {
         }
     }
 
-    /// Starts a sweep if it is worth its writes. Does nothing while one is running.
+    /// Starts the job that is due, if any. Does nothing while one is running.
     pub(super) fn reclaim_if_useful(&mut self) {
-        let is_running = self.running.as_ref().is_some_and(|running| !running.is_finished());
-        if Instant::now() < self.next || is_running {
+        if self.running.as_ref().is_some_and(|running| !running.is_finished()) {
             return;
+        }
+        if self.store.rewrites.is_requested() {
+            self.start(|store| {
+                store.rewrite();
+                Ok(())
+            });
+        } else if self.is_sweep_due() {
+            self.start(Store::sweep);
+        } else if let spaces @ [_, ..] = &self.store.with_costly_markers()[..] {
+            let spaces = spaces.to_vec();
+            self.start(move |store| store.remove_markers(&spaces));
+        }
+    }
+
+    fn is_sweep_due(&mut self) -> bool {
+        if Instant::now() < self.next {
+            return false;
         }
         self.next = Instant::now() + PERIOD;
         let live = self.store.live.get();
         let has_shrunk = live == self.live_bytes && live < self.peak_bytes;
-        (self.live_bytes, self.peak_bytes) = (live, live.max(self.peak_bytes));
-        if !self.store.is_worth_sweeping(has_shrunk) {
-            return;
-        }
-        self.peak_bytes = live;
+        let is_due = self.store.is_worth_sweeping(has_shrunk);
+        self.live_bytes = live;
+        self.peak_bytes = if is_due { live } else { live.max(self.peak_bytes) };
+        is_due
+    }
+
+    /// Runs a job on a thread of its own, because the disk must be observed meanwhile.
+    fn start(&mut self, job: impl FnOnce(&Store) -> fjall::Result<()> + Send + 'static) {
         let store = self.store.clone();
-        // On a thread of its own, because the disk must be observed meanwhile.
         self.running = spawn("dynkv-compact", move || {
-            if let Err(error) = store.sweep() {
+            if let Err(error) = job(&store) {
                 tracing::warn!(target: LOG_TARGET, ?error, "the space of deleted values was not returned");
             }
         })
         .ok();
     }
 
-    /// Waits for a sweep in progress.
+    /// Waits for a job in progress.
     pub(super) fn stop(self) {
         self.running.into_iter().for_each(join);
     }
 }
 
 impl Store {
-    pub(super) fn new(levels: Arc<Levels>, live: Arc<LiveBytes>) -> Arc<Store> {
-        Arc::new(Store { levels, live, left_bytes: AtomicU64::new(0) })
+    pub(super) fn new(
+        levels: Arc<Levels>,
+        live: Arc<LiveBytes>,
+        markers: Arc<Markers>,
+        rewrites: Arc<Rewrites>,
+    ) -> Arc<Store> {
+        let markers_at = Mutex::new(Instant::now());
+        let left_bytes = AtomicU64::new(0);
+        Arc::new(Store { levels, live, markers, rewrites, markers_at, left_bytes })
     }
 
     fn is_full(&self) -> bool {
@@ -144,29 +185,81 @@ impl Store {
             && health.refuses_all().is_none()
     }
 
+    /// The key spaces whose markers are to be removed now.
+    fn with_costly_markers(&self) -> Vec<Space> {
+        let Levels { engine, health, .. } = &*self.levels;
+        let may_run = Instant::now() >= *self.markers_at.lock() && health.refuses_all().is_none();
+        let is_due = |space: &Space| {
+            self.markers.are_worth_a_merge(engine, *space)
+                && (self.has_own_merges(*space)
+                    || engine.keyspace(*space).disk_space() <= MARKERS_FILE_BYTES_MAX)
+        };
+        Space::ALL.into_iter().filter(|space| may_run && is_due(space)).collect()
+    }
+
+    fn remove_markers(&self, spaces: &[Space]) -> fjall::Result<()> {
+        let (begun, engine) = (Instant::now(), &self.levels.engine);
+        let merge = || {
+            self.flush(spaces)?;
+            spaces.iter().try_for_each(|space| self.merge_levels(*space, |_| false).map(drop))?;
+            engine.release_old_versions()
+        };
+        let merged = merge();
+        let pause = (begun.elapsed() * MARKERS_PAUSE_FACTOR).max(MARKERS_PAUSE_MIN);
+        *self.markers_at.lock() = Instant::now() + pause;
+        merged
+    }
+
+    /// Writes the memtables to files, before a merge of all levels.
+    fn flush(&self, spaces: &[Space]) -> fjall::Result<()> {
+        let engine = &self.levels.engine;
+        spaces.iter().for_each(|space| self.markers.forget(*space));
+        engine.release_old_versions()?;
+        spaces.iter().try_for_each(|space| engine.seal(engine.keyspace(*space)))?;
+        self.levels.wait_for_flushes(spaces, FLUSH_TIMEOUT);
+        Ok(())
+    }
+
+    /// Whether [`merges`](super::merges) compacts the key space, and not the engine.
+    fn has_own_merges(&self, space: Space) -> bool {
+        self.levels.engine.has_blobs() && LARGE.contains(&space)
+    }
+
+    /// Merges all levels into the last one, and skips the empty ones unless they are `forced`.
+    /// Returns whether there was room for that.
+    pub(super) fn merge_levels(
+        &self,
+        space: Space,
+        forced: impl Fn(usize) -> bool,
+    ) -> fjall::Result<bool> {
+        let levels = &self.levels;
+        if !self.has_own_merges(space) {
+            let fits = self.can_compact(space);
+            if fits {
+                levels.engine.keyspace(space).major_compact()?;
+            }
+            return Ok(fits);
+        }
+        let mut has_all = true;
+        for level in (0..LAST).filter(|level| forced(*level) || levels.bytes(space, *level) > 0) {
+            has_all &= levels.sink(space, level, BTreeSet::new(), |all| all.min(self.live.get()));
+        }
+        Ok(has_all)
+    }
+
     pub(super) fn sweep(&self) -> fjall::Result<()> {
         let (levels, engine) = (&self.levels, &self.levels.engine);
         let replaced = self.live.replaced();
         // Memtables become files, so that the engine can delete their journals.
-        engine.release_old_versions()?;
-        engine.keyspaces().try_for_each(|keyspace| engine.seal(keyspace))?;
-        levels.wait_for_flushes(&Space::ALL, FLUSH_TIMEOUT);
+        self.flush(&Space::ALL)?;
         release_oldest(levels, ONE_JOURNAL_BYTES)?;
-        for space in LARGE.into_iter().take_while(|_| !levels.has_ended()) {
-            if engine.has_blobs() {
-                for level in (0..LAST).filter(|level| levels.bytes(space, *level) > 0) {
-                    levels.sink(space, level, BTreeSet::new(), |all| all.min(self.live.get()));
-                }
-            } else if self.can_compact(space) {
-                engine.keyspace(space).major_compact()?;
-            }
+        for space in LARGE {
+            self.merge_levels(space, |_| false)?;
         }
         if engine.has_blobs() {
-            self.rewrite_blobs()?;
+            self.rewrite_blobs(if self.is_full() { STALE_PERCENT_IF_FULL } else { STALE_PERCENT })?;
         }
-        if self.can_compact(Space::Meta) {
-            engine.meta.major_compact()?;
-        }
+        self.merge_levels(Space::Meta, |_| false)?;
         // Last, because they may need the room that the records have given back.
         if self.can_compact(Space::Hints) && self.has_stale_hints() {
             engine.hints.major_compact()?;
@@ -193,9 +286,11 @@ impl Store {
         self.live.take_stale_hints(if are_delivered { 0 } else { file_bytes * STALE_PERCENT / 100 })
     }
 
-    fn rewrite_blobs(&self) -> fjall::Result<()> {
+    /// Empties the blob files of which at least `percent` are stale. Returns whether there was room
+    /// for all of them.
+    pub(super) fn rewrite_blobs(&self, percent: u64) -> fjall::Result<bool> {
         let levels = &self.levels;
-        let mut stale = self.stale_files();
+        let mut stale = self.stale_files(percent);
         // Only a later merge drops the files that a merge has emptied.
         while levels.sink(Space::Records, 0, BTreeSet::new(), |all| all) && !stale.is_empty() {
             levels.engine.release_old_versions()?;
@@ -210,23 +305,25 @@ impl Store {
                 emptied.insert(file.number);
                 bytes += file.live_bytes;
             }
-            if emptied.is_empty()
-                || !levels.sink(Space::Records, LAST - 1, emptied, |all| all + bytes)
-            {
+            if emptied.is_empty() {
                 break;
             }
+            if !levels.sink(Space::Records, LAST - 1, emptied, |all| all + bytes) {
+                return Ok(false);
+            }
         }
-        Ok(())
+        Ok(stale.is_empty())
     }
 
-    /// The blob files that are worth rewriting, the stalest last.
-    fn stale_files(&self) -> Vec<StaleFile> {
-        let least = if self.is_full() { STALE_PERCENT_IF_FULL } else { STALE_PERCENT };
+    /// The blob files of which at least `least` percent are stale, the stalest last.
+    fn stale_files(&self, least: u64) -> Vec<StaleFile> {
         let version = self.levels.engine.records.tree.current_version();
         let files = version.blob_files.iter().filter_map(|file| {
             // The engine reports stale bytes only as the sum over a map of files.
             let mut stale = FragmentationMap::default();
-            stale.insert(file.id(), *version.gc_stats().get(&file.id())?);
+            if let Some(entry) = version.gc_stats().get(&file.id()) {
+                stale.insert(file.id(), *entry);
+            }
             let (stale, bytes) = (stale.stale_bytes(), fs::metadata(file.path()).ok()?.len());
             let (percent, live_bytes) = (stale * 100 / bytes.max(1), bytes.saturating_sub(stale));
             (percent >= least).then_some(StaleFile { percent, number: file.id(), live_bytes })

@@ -17,6 +17,7 @@ use crate::{
         engine::Engine,
         health::Health,
         live::{Lengths, LiveBytes},
+        markers::Markers,
         memtables::Memtables,
         queue::{Queue, Submitted},
         reader::Outlook,
@@ -41,6 +42,7 @@ pub(super) struct Writer<'a> {
     pub(super) directory: &'a Path,
     pub(super) health: &'a Health,
     pub(super) live: &'a LiveBytes,
+    pub(super) markers: &'a Markers,
     pub(super) outlook: &'a Outlook,
     pub(super) synced: RefCell<Synced>,
     pub(super) memtables: Memtables,
@@ -117,6 +119,7 @@ impl Writer<'_> {
     /// Commits a batch, with the new number of live bytes.
     fn commit(&self, mut overlay: Overlay, read: &Lengths<'_>) -> Result<(), StorageError> {
         let live = self.live.after(&mut overlay, read);
+        self.markers.add(&overlay);
         let length = |((_, key), value): (&(Space, Bytes), &Option<Bytes>)| {
             key.len() + value.as_ref().map_or(0, Bytes::len)
         };

@@ -341,7 +341,21 @@ fn messages_keep_their_numbers_and_bytes() {
     let mut kept = DiskUseReply::default();
     (kept.absent, kept.hints, kept.hint_bytes, kept.tombstones) = (vec![id("n1")], 1, 2, 3);
     (kept.hollow_versions, kept.free_bytes, kept.growth_bytes_per_s) = (4, Some(5), Some(6));
-    message(&mut pins, "DiskUseReply", kept);
+    // Release 0.1.5 lacks the last field.
+    let mut released = kept.to_header();
+    assert_eq!(released.pop(), Some(0xf6));
+    released[0] -= 1;
+    assert_eq!(DiskUseReply::from_header(&released).as_ref(), Ok(&kept));
+    let released = data_encoding::HEXLOWER.encode(&released);
+    pins.text("DiskUseReply", format!("{} {released}", DiskUseReply::KIND));
+    kept.overdue = Some(Overdue::new(7, OverdueCause::Clock));
+    message(&mut pins, "DiskUseReply with overdue garbage", kept);
+    let (mut compact, mut compacted) = (Compact::default(), CompactReply::default());
+    compact.number = Some(1);
+    (compacted.number, compacted.done_bytes, compacted.total_bytes) = (1, 2, 3);
+    (compacted.failure, compacted.kept_files) = (Some("a".into()), vec!["b".into()]);
+    message(&mut pins, "Compact", compact);
+    message(&mut pins, "CompactReply", compacted);
     message(&mut pins, "Holding", Holding::of([1]));
     let members = vec![Holder { node: id("n1"), disk: 3 }];
     let mut held = HoldingReply::new([Configuration { partition: 1, epoch: 2, members }]);

@@ -4,6 +4,7 @@
 //! client has read. Each increment of a field is another power of two, so the amount of a tally
 //! tells which increments it contains, and each of them is checked like an element.
 
+pub mod aging;
 mod check;
 mod draw;
 mod fields;

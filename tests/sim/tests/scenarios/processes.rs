@@ -91,7 +91,7 @@ fn crashing_coordinators_lose_no_put() {
 }
 
 /// In an `lww` bucket, a put replaces a version whose timestamp is from the future. Only the time
-/// of the cluster can be there, so the clock in the middle is ahead in every second run.
+/// of the cluster can be there, so in every second run, two clocks are ahead and then corrected.
 #[test]
 fn clocks_90_s_apart_keep_the_last_write() {
     let key = Key::shared(Bucket::Lww, "k0");
@@ -100,11 +100,14 @@ fn clocks_90_s_apart_keep_the_last_write() {
         let plan = Plan::quiet(seed, 3, 20_000)
             .session(repeat(30, 300, Action::ReadModifyWrite, &key))
             .session(repeat(30, 310, Action::BlindPut, &key))
-            .fault(1_000, 18_000, Fault::Clock(ahead, 45_000))
             .fault(1_000, 18_000, Fault::Clock(behind, -45_000));
         let plan = match seed % 2 {
-            0 => plan.fault(1_000, 18_000, Fault::Clock((behind + 1) % 3, 45_000)),
-            _ => plan,
+            0 => plan.fault(1_000, 4_000, Fault::Clock(ahead, 90_000)).fault(
+                1_000,
+                4_000,
+                Fault::Clock((behind + 1) % 3, 90_000),
+            ),
+            _ => plan.fault(1_000, 18_000, Fault::Clock(ahead, 45_000)),
         };
         (0..3).fold(plan, |plan, turn| {
             plan.fault(2_000 + 5_000 * turn, 2_000, Fault::Split(vec![ahead]))

@@ -510,6 +510,10 @@ pub struct ListReply {
     /// Only in the last message.
     #[prost(message, optional, tag = "2")]
     pub end: ::core::option::Option<ListEnd>,
+    /// If not empty, a list with this `after` continues behind this message. The key may be a deleted
+    /// one, so a message without keys shows progress, too.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub through: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListEnd {

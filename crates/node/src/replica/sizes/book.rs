@@ -208,6 +208,16 @@ impl Sizes {
         self.wake.notify_one();
     }
 
+    /// The size of a bucket in a partition, as far as it is counted.
+    pub(crate) fn of(&self, partition: u32, bucket: &str, now_ms: u64) -> BucketSize {
+        let (book, mut size) = (self.book.lock(), BucketSize::default());
+        let counts = book.partitions.get(&partition).map(|it| &it.buckets);
+        if let Some(count) = counts.and_then(|counts| counts.get(bucket.as_bytes())) {
+            count.add_to(&mut size, now_ms);
+        }
+        size
+    }
+
     /// The partitions that are counted.
     pub(crate) fn counted(&self) -> BTreeSet<u32> {
         self.book.lock().counted().map(|(id, _)| id).collect()

@@ -147,31 +147,40 @@ pub(crate) fn page(
     max: usize,
 ) -> Result<(Vec<Indexed>, bool), StorageError> {
     let (mut found, mut places, mut complete, mut failed) = (Vec::<Indexed>::new(), 0, true, None);
-    storage.scan(Space::Digests, &[], &first.0.to_be_bytes(), &mut |key, value| {
-        let entry = key.first_chunk::<PLACE_BYTES>().ok_or_else(damaged).and_then(|place| {
-            let place = TreePosition(u128::from_be_bytes(*place));
-            Ok(Indexed { place, summary: parse_value(&value)?, record: key.slice(PLACE_BYTES..) })
-        });
-        let entry = match entry {
-            Ok(entry) => entry,
-            Err(error) => {
-                failed = Some(error);
-                return ControlFlow::Break(());
+    let before = last.0.checked_add(1).map(u128::to_be_bytes);
+    let before = before.as_ref().map_or(&[][..], |before| before);
+    storage.scan_before(
+        Space::Digests,
+        &[],
+        &first.0.to_be_bytes(),
+        before,
+        &mut |key, value| {
+            let entry = key.first_chunk::<PLACE_BYTES>().ok_or_else(damaged).and_then(|place| {
+                let place = TreePosition(u128::from_be_bytes(*place));
+                Ok(Indexed {
+                    place,
+                    summary: parse_value(&value)?,
+                    record: key.slice(PLACE_BYTES..),
+                })
+            });
+            let entry = match entry {
+                Ok(entry) => entry,
+                Err(error) => {
+                    failed = Some(error);
+                    return ControlFlow::Break(());
+                }
+            };
+            if found.last().is_none_or(|before| before.place != entry.place) {
+                if places == max {
+                    complete = false;
+                    return ControlFlow::Break(());
+                }
+                places += 1;
             }
-        };
-        if entry.place > last {
-            return ControlFlow::Break(());
-        }
-        if found.last().is_none_or(|before| before.place != entry.place) {
-            if places == max {
-                complete = false;
-                return ControlFlow::Break(());
-            }
-            places += 1;
-        }
-        found.push(entry);
-        ControlFlow::Continue(())
-    })?;
+            found.push(entry);
+            ControlFlow::Continue(())
+        },
+    )?;
     match failed {
         Some(error) => Err(error),
         None => Ok((found, complete)),
