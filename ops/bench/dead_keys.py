@@ -220,7 +220,7 @@ def read_all(folder: Path) -> bytes:
 
 
 def erase(nodes: Nodes) -> Iterator[str]:
-    """300 of 30,000 values are deleted and collected, and then `dyn compact` runs beside clients."""
+    """300 of 30,000 values are deleted and collected. Then `dyn compact` runs beside clients."""
     site = site_of(nodes)
     marks = [f"{'secret' if it % 100 == 0 else 'public'}-{it:05}" for it in range(30_000)]
     keys = [{"bucket": "b", "key": mark} for mark in marks]

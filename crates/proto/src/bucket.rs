@@ -60,8 +60,9 @@ pub struct BucketProperties {
     /// 100.
     pub siblings_max: u32,
     /// How long a key must be unchanged before its tombstone and its old context entries are
-    /// removed, in milliseconds. Safety does not depend on this time. A longer time only saves
-    /// attempts at garbage collection that cannot succeed. Default: one day.
+    /// removed, in milliseconds. No replica brings a deleted value back, whatever this time is. Two
+    /// minutes outlast the repetitions of a write, and suit sessions, caches and queues.
+    /// Default: one day.
     pub grace_ms: u64,
     /// Whether puts need a context, so that no client writes without having read. Default: no.
     pub require_context: bool,

@@ -69,8 +69,9 @@ impl Compact {
             let answers = follow(&client, check_refused("compact", first)?).await;
             remnants.extend(other_files(&client, &answers).await);
             if self.json {
-                let nodes = Vec::from_iter(answers.iter().map(|it| {
-                    json!({"node": it.node, "done": why_undone(it).is_none(), "error": why_undone(it)})
+                let nodes = Vec::from_iter(answers.iter().map(|row| {
+                    let error = why_undone(row);
+                    json!({"node": row.node, "done": error.is_none(), "error": error})
                 }));
                 output::json(&json!({"nodes": nodes, "may_hold_old_data": remnants}))?;
             } else {

@@ -25,8 +25,8 @@ const PAGE_KEYS: u32 = 1000;
 /// Keys are sent in pieces of about this length.
 const PIECE_BYTES: usize = 16 * 1024;
 
-/// After this time, a piece is sent with the keys that it has. Behind deleted keys it may have none,
-/// and then keeps the caller from taking the gateway for silent.
+/// After this time, a piece is sent with the keys that it has. Behind deleted keys it may have
+/// none, and then keeps the caller from taking the gateway for silent.
 const PIECE_TIME: Duration = Duration::from_millis(500);
 
 /// The type of lines of JSON.

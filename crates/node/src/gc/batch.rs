@@ -140,7 +140,8 @@ impl<'a> Batches<'a> {
         partitions.iter().for_each(|partition| _ = self.busy.remove(partition));
     }
 
-    /// The next batch, which may be empty. Its partitions get no other until they are released.
+    /// The next batch, once it may run. It may be empty. Its partitions get no other batch until
+    /// they are released.
     pub(super) async fn next(&mut self, core: &Core, view: &View, urgency: Urgency) -> Batch {
         let limits = Limits::with_piece(view, core.background.piece(KEYS_MAX).max(urgency.keys));
         let (mut room, mut bytes) = (limits.keys, 0);
@@ -183,6 +184,10 @@ impl<'a> Batches<'a> {
         }
         // They come first, so that only a few partitions keep keys in memory.
         unfinished.into_iter().rev().for_each(|source| self.sources.push_front(source));
+        if !batch.rounds.is_empty() {
+            // The permit is not kept, because the rounds mostly wait for the network.
+            drop(permit(core, batch.is_backlog).await);
+        }
         batch
     }
 

@@ -13,7 +13,7 @@ use crate::{
     cluster::View,
     core::Core,
     gc::{
-        batch::{Batch, Batches, permit, round_size},
+        batch::{Batch, Batches, round_size},
         candidates::{Walk, expected_cutoff_ms, is_due},
         rounds::collect,
         service::GarbageCollector,
@@ -120,28 +120,14 @@ impl GarbageCollector {
         let walks = partitions.iter().filter_map(|partition| Walk::new(view, *partition));
         let mut batches = Batches::new(walks, &self.delays);
         let mut debt = Debt::new(core);
-        let mut running = FuturesUnordered::<_>::new();
+        let mut running = FuturesUnordered::new();
         let mut paused = Vec::new();
         loop {
             let urgency = debt.update(core, view);
-            let mut ended: Vec<u32> = Vec::new();
+            let mut ended = Vec::new();
             if running.len() < urgency.batches && batches.has_next() {
-                let mut batch = {
-                    let mut gather = pin!(async {
-                        let batch = batches.next(core, view, urgency).await;
-                        if !batch.rounds.is_empty() {
-                            drop(permit(core, batch.is_backlog).await);
-                        }
-                        batch
-                    });
-                    loop {
-                        tokio::select! {
-                            biased;
-                            Some(partitions) = running.next() => ended.extend::<Vec<u32>>(partitions),
-                            batch = &mut gather => break batch,
-                        }
-                    }
-                };
+                let gather = batches.next(core, view, urgency);
+                let mut batch = beside(gather, &mut running, &mut ended).await;
                 let all_wait = disk_that_may_return(core, view).is_some();
                 let waits =
                     |(it, _): &mut (u32, _)| all_wait || absent(core, view, &[*it]).is_some();
@@ -221,6 +207,22 @@ impl GarbageCollector {
             collect(core, view, vec![(key.partition.0, vec![asked])]).await;
         }
         Ok(())
+    }
+}
+
+/// Waits for the next batch, while the `running` ones go on. Adds the partitions of those that end.
+async fn beside(
+    gather: impl Future<Output = Batch>,
+    running: &mut FuturesUnordered<impl Future<Output = Vec<u32>>>,
+    ended: &mut Vec<u32>,
+) -> Batch {
+    let mut gather = pin!(gather);
+    loop {
+        tokio::select! {
+            biased;
+            Some(partitions) = running.next() => ended.extend(partitions),
+            batch = &mut gather => return batch,
+        }
     }
 }
 

@@ -132,7 +132,7 @@ fn member_with_former_replicas_is_out_of_touch() {
     let grown = || Cluster::new("a", 3).joined("b").joined("c").told("a b", 2, "a b c");
     assert_eq!(grown().holdings().out_of_touch(), ids::<Vec<_>>("c"));
     assert_eq!(grown().told("c", 0, "a").holdings().out_of_touch(), ids::<Vec<_>>("c"));
-    assert_eq!(grown().told("c", 2, "a b c").holdings().out_of_touch(), []);
+    assert_eq!(grown().told("c", 2, "a b c").holdings().out_of_touch(), ids::<Vec<_>>(""));
 }
 
 #[test]

@@ -90,8 +90,8 @@ pub(super) fn keys_from(from: &[u8]) -> (Bound<UserKey>, Bound<UserKey>) {
     (start, Bound::Unbounded)
 }
 
-/// The keys with `prefix`, from `from` on, and before `before` unless that is empty. `None` if there
-/// can be none. With an end, the engine skips other files, and the delete markers after it.
+/// The keys with `prefix`, from `from` on, and before `before` unless that is empty. `None` if
+/// there can be none. With an end, the engine skips other files, and the delete markers after it.
 pub(super) fn keys_between(
     prefix: &[u8],
     from: &[u8],
