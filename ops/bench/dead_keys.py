@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -133,11 +134,11 @@ def flush(nodes: Nodes) -> Iterator[str]:
     site = site_of(nodes)
     site.dyn("bucket set b delete_wins=true")
     fill(site, "b", 500_000)
-    port, deleted = Port(nodes), []
-    while (reply := port.call("FLUSHDB")) != "OK" and len(deleted) < 200:
-        deleted.append(int(reply.split()[5]) if "stopped after" in reply else 0)
-    left = site.buckets()["b"]["keys"]
-    yield f"FLUSHDB ends with {reply} and {left} keys, after calls that delete {deleted}"
+    port, left = Port(nodes), [500_000]
+    while (reply := port.call("FLUSHDB")) != "OK" and len(left) < 200:
+        left.append(site.buckets()["b"]["keys"])
+    left.append(site.buckets()["b"]["keys"])
+    yield f"FLUSHDB ends with {reply}; its calls delete {[a - b for a, b in pairwise(left)]}"
     fill(site, "b", 1_000_000)
     empty(site, "b")
     port = Port(nodes)

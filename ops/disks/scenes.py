@@ -5,6 +5,7 @@ import os
 import random
 import shutil
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
@@ -165,4 +166,28 @@ def load(machines: Machines, is_short: bool) -> str:
     return f"cuts: {rounds}, keys: {len(machines.acknowledged)}"
 
 
-SCENES = {scene.__name__: scene for scene in (method, first, errors, recovery, backup, load)}
+def compact(machines: Machines, is_short: bool) -> str:
+    """The power fails while a node rewrites its files, soon after it has begun a new journal."""
+    machines.found(1)
+    store, rounds = machines.folder / "n1/data/store", 2 if is_short else 12
+    for number in range(rounds):
+        for size in LOAD_SIZES * 5:
+            machines.write(size)
+        known = set(store.glob("*.jnl"))
+        machines.spawn("compact", "compact --cluster admin.toml")
+        give_up = time.monotonic() + 60
+        while set(store.glob("*.jnl")) <= known:
+            if time.monotonic() > give_up:
+                raise RuntimeError("the node has begun no new journal")
+            machines.write()
+        for _ in range(number * number):
+            machines.write()
+        machines.power_off(MODES[number % 2])
+        machines.boot()
+        machines.check()
+    machines.run("compact")
+    machines.check()
+    return f"cuts: {rounds}, keys: {len(machines.acknowledged)}"
+
+
+SCENES = {it.__name__: it for it in (method, first, errors, recovery, backup, load, compact)}

@@ -284,18 +284,19 @@ groups:
       # member is reported at once if a disk would fill within six hours.
       - alert: DynkvGarbageOverdue
         expr: >-
-          (max by (job, cause) (dynkv_gc_overdue_seconds > 1800
+          (max by (job) (dynkv_gc_overdue_seconds > 1800
           or dynkv_gc_overdue_seconds{cause="member"} > 0 and on (job)
           predict_linear(dynkv_disk_live_bytes[15m], 6 * 3600)
           > dynkv_disk_live_bytes + dynkv_disk_free_bytes) * 0)
-          + on (job) group_left clamp_max(min by (job)
-          (dynkv_disk_free_bytes / clamp_min(deriv(dynkv_disk_live_bytes[15m]), 0.001)), 365 * 86400)
+          + clamp_max(min by (job) (dynkv_disk_free_bytes
+          / clamp_min(deriv(dynkv_disk_live_bytes[15m]), 0.001)), 365 * 86400)
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: >-
-            Deleted and expired keys of {{ $labels.job }} are not collected (cause: {{ $labels.cause
-            }})
+            Deleted and expired keys of {{ $labels.job }} are not collected (cause:
+            {{ with printf "topk(1, dynkv_gc_overdue_seconds{job=%q})" $labels.job | query }}{{
+            . | first | label "cause" }}{{ end }})
           description: >-
             {{ if lt $value 31536000.0 }}At this rate, a disk is full in {{ $value |
             humanizeDuration }}.{{ else }}No disk fills at this rate.{{ end }} `dyn diag` explains

@@ -72,26 +72,31 @@ tests:
   - name: overdue garbage names its cause, and the time until a disk is full
     interval: 1m
     input_series:
-      - { series: 'dynkv_gc_overdue_seconds{job="late", node="n1", cause="clock"}', values: 1900x20 }
+      # A change of the cause does not delay the alert.
+      - series: 'dynkv_gc_overdue_seconds{job="late", node="n1", cause="backlog"}'
+        values: 1900x18 stale
+      - series: 'dynkv_gc_overdue_seconds{job="late", node="n1", cause="clock"}'
+        values: _x19 1900 1900
       - { series: 'dynkv_disk_live_bytes{job="late", node="n1"}', values: 5x20 }
       - { series: 'dynkv_disk_free_bytes{job="late", node="n1"}', values: 1e9x20 }
       - { series: 'dynkv_gc_overdue_seconds{job="fills", node="n1", cause="member"}', values: 9x20 }
       - { series: 'dynkv_disk_live_bytes{job="fills", node="n2"}', values: 0+60000x20 }
       - { series: 'dynkv_disk_free_bytes{job="fills", node="n2"}', values: 7200000x20 }
-      - { series: 'dynkv_gc_overdue_seconds{job="well", node="n1", cause="backlog"}', values: 600x20 }
+      - series: 'dynkv_gc_overdue_seconds{job="well", node="n1", cause="backlog"}'
+        values: 600x20
       - { series: 'dynkv_disk_live_bytes{job="well", node="n1"}', values: 0+60000x20 }
       - { series: 'dynkv_disk_free_bytes{job="well", node="n1"}', values: 7200000x20 }
     alert_rule_test:
       - eval_time: 20m
         alertname: DynkvGarbageOverdue
         exp_alerts:
-          - exp_labels: { job: late, cause: clock, severity: warning }
+          - exp_labels: { job: late, severity: warning }
             exp_annotations:
               summary: "Deleted and expired keys of late are not collected (cause: clock)"
               description: >-
                 No disk fills at this rate. `dyn diag` explains the cause. See "Garbage is overdue"
                 in docs/troubleshooting.md.
-          - exp_labels: { job: fills, cause: member, severity: warning }
+          - exp_labels: { job: fills, severity: warning }
             exp_annotations:
               summary: "Deleted and expired keys of fills are not collected (cause: member)"
               description: >-

@@ -12,7 +12,7 @@ use crate::command::{Keyed, Scan};
 use crate::glob;
 use crate::keyspace::Keyspace;
 use crate::operation::{Operation, Read};
-use crate::reply::{OK, Reply, TRY_AGAIN, WORD_BYTES, bulk, error};
+use crate::reply::{OK, Reply, TRY_AGAIN, UNKNOWN, WORD_BYTES, bulk, error};
 use crate::store::time_left;
 
 /// The bounds for the `COUNT` of `SCAN`. Each page asks all nodes, so small ones are wasteful.
@@ -162,14 +162,15 @@ impl Keyspace<'_> {
     pub(crate) async fn flush(&self, cursors: &Mutex<Cursors>) -> Result<Reply, Reply> {
         let start = cursors.lock().flushes.get(self.bucket).cloned();
         let mut circle = Circle::beginning_after(start.clone());
-        let (mut deleted, mut after) = (0, start);
+        let mut after = start;
+        let mut has_deleted = false;
         let flushed: Result<(), Reply> = async {
             loop {
-                let page = self.page(b"*", after.take(), PAGE_KEYS_MAX).await;
-                let (keys, last) = page
-                    .map_err(|error| time_left(self.allowance.deadline).err().unwrap_or(error))?;
-                self.run_one(Keyed::each(&keys, Operation::Discard, |_| OK)).await?;
-                deleted += keys.len();
+                let (keys, last) = self.page(b"*", after.take(), PAGE_KEYS_MAX).await?;
+                let deleted = self.run_one(Keyed::each(&keys, Operation::Discard, |_| OK)).await;
+                has_deleted |=
+                    !keys.is_empty() && deleted.as_ref().err().is_none_or(Reply::may_be_done);
+                deleted?;
                 if circle.is_closed_by(last.as_ref()) {
                     return Ok(());
                 }
@@ -183,11 +184,16 @@ impl Keyspace<'_> {
                 cursors.lock().note_flush(self.bucket, None);
                 Ok(OK)
             }
-            Err(error) if deleted == 0 => Err(error),
-            Err(error) => Err(error.after(format!(
-                "FLUSHDB has stopped after {deleted} keys, and continues if you repeat it (`dyn bucket empty {}` has no time limit)",
-                self.bucket
-            ))),
+            Err(error) if time_left(self.allowance.deadline).is_ok() => {
+                Err(if has_deleted { error.after("FLUSHDB has deleted some keys") } else { error })
+            }
+            Err(_) => Err(Reply::Error(
+                if has_deleted { UNKNOWN } else { TRY_AGAIN },
+                format!(
+                    "FLUSHDB ran out of time: repeat it at this gateway, and it continues. `dyn bucket empty {}` has no time limit",
+                    self.bucket
+                ),
+            )),
         }
     }
 }

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use dynkv_vclock::Siblings;
 
-use crate::{DecodeError, State, Version};
+use crate::{DecodeError, Lives, State, Version};
 
 impl State {
     /// Frees the bytes of the values that have expired at `cutoff_ms`, and returns how many.
@@ -30,6 +30,18 @@ impl State {
     /// The first time at which bytes may be freed; 0 if there is none.
     pub fn first_freeable_ms(&self) -> u64 {
         self.siblings().values().filter_map(Version::freeable_at_ms).min().unwrap_or(0)
+    }
+
+    /// Whether all versions are hollow, and have replaced or deleted nothing. A replica that lacks
+    /// such a state shows the same values with it and without it, unless the last write wins.
+    pub fn tells_nothing(&self) -> bool {
+        let context = self.context();
+        let counters = context.vector().filter(|(actor, _)| !Lives::is_entry(actor));
+        let in_vector = counters.map(|(_, counter)| counter).fold(0, u64::saturating_add);
+        let dots = in_vector.saturating_add(context.isolated().count() as u64);
+        dots == self.siblings().len() as u64
+            && Lives::of(context).ended == 0
+            && self.siblings().values().all(Version::is_hollow)
     }
 
     /// One bit for each version, the lowest first, which is set if the version is hollow. Empty if
@@ -72,7 +84,7 @@ mod tests {
     use dynkv_vclock::CausalContext;
 
     use super::*;
-    use crate::{Blob, ChangeId, Conflict, Element};
+    use crate::{Actor, Blob, ChangeId, Conflict, Element};
 
     /// Nine values, an empty one and an increment, which all expire at 10.
     fn map() -> State {
@@ -102,6 +114,19 @@ mod tests {
         assert_eq!(State::decode(state.encode()).as_ref(), Ok(&state));
         assert!(state.is_intact() && state.clash(&map()).is_none());
         assert_eq!(state.visible_at(0).count(), 2);
+    }
+
+    #[test]
+    fn only_a_first_write_can_tell_nothing() {
+        let milk = map().siblings().values().next().unwrap().clone();
+        let mut state = State::default();
+        let mut put = |actor| {
+            let context = state.context().clone();
+            state.put(Actor(actor, 1), &context, milk.clone(), Conflict::Siblings).unwrap();
+            [9, 10].map(|cutoff_ms| freed(state.clone(), cutoff_ms).tells_nothing())
+        };
+        assert_eq!([put(1), put(1), put(2)], [[false, true], [false; 2], [false; 2]]);
+        assert!(!freed(map(), 10).tells_nothing());
     }
 
     #[test]

@@ -15,7 +15,7 @@ const OVERDUE_MS_MAX: u64 = 30 * 60 * 1000;
 const FULL_SOON_S: u64 = 6 * 60 * 60;
 
 /// The shortest grace period that outlasts the repetitions of a write.
-const SHORT_GRACE_MS: u64 = 2 * 60 * 1000;
+pub const SHORT_GRACE_MS: u64 = 2 * 60 * 1000;
 
 /// About the bytes of a record without its key and its value, and those of a tombstone.
 const RECORD_BYTES: u64 = 200;
@@ -47,7 +47,7 @@ pub(super) fn of_overdue(rows: &[NodeAnswer<DiskUseReply>]) -> Option<Problem> {
         ),
         Some(OverdueCause::Difference) => (
             "the replicas of these keys differ",
-            "`dyn repair` makes them equal, and `dyn hints list` shows hints that wait",
+            "`dyn repair start` makes them equal, and `dyn hints list` shows hints that wait",
         ),
         Some(OverdueCause::Clock) => {
             ("the clock of a member is behind", "correct the clock that `dyn status` names")
@@ -80,7 +80,10 @@ pub(super) fn of_tombstones(buckets: &Buckets, usage: &Usage) -> Vec<Problem> {
             text::count(size.keys, "live key"),
             text::duration(buckets.get(name).grace_ms)
         );
-        let help = "for sessions, a cache or a queue: `dyn bucket set BUCKET grace_ms=2m`. \"Short-lived keys\" in docs/data.md says what that gives up";
+        // Other names would need quotes in a shell.
+        let is_plain = name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it));
+        let name = if is_plain && !name.starts_with('-') { name } else { "BUCKET" };
+        let help = format!("for sessions, a cache or a queue: `dyn bucket set {name} grace_ms=2m`. \"Short-lived keys\" in docs/data.md says what that gives up");
         Problem::of(Advice, "tombstones", None, text, help)
     });
     advice.collect()

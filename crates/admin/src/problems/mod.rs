@@ -24,6 +24,7 @@ use serde::Serialize;
 
 pub(crate) use self::access::silent_seeds;
 pub use self::data::{hint_store, of_copies};
+pub use self::garbage::SHORT_GRACE_MS;
 pub use self::nodes::of_nodes;
 pub(crate) use self::settings::may_miss_puts;
 pub use self::settings::of_zones;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use dynkv_admin::bucket::BucketSettings;
+use dynkv_admin::problems::SHORT_GRACE_MS;
 use dynkv_admin::text::quota;
 use dynkv_admin::usage::{self, Accuracy, Overview, overview};
 use dynkv_client::proto::{BucketChange, BucketProperties, Buckets, Lifetime, check_bucket_name};
@@ -180,6 +181,14 @@ impl Set {
             settings.apply(&client).await.map_err(CliError::of(what))?;
             wait_until_known(&client).await;
             let exit = print(&self.bucket, client.view().buckets(), self.json)?;
+            let grace_ms = client.view().buckets().get(&self.bucket).grace_ms;
+            if grace_ms < SHORT_GRACE_MS
+                && self.properties.iter().any(|it| it.starts_with("grace_ms="))
+            {
+                output::note(format_args!(
+                    "warning: the grace period is {grace_ms} ms: with less than 2m, a repeated put can bring back a deleted value"
+                ));
+            }
             if settings.quota_bytes.flatten().is_some() {
                 note_use_of_quota(&client, &self.bucket).await;
             }

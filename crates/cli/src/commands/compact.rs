@@ -5,17 +5,18 @@ use std::time::Duration;
 use clap::Args;
 use dynkv_admin::{snapshots, usage};
 use dynkv_client::Client;
-use dynkv_client::proto::CompactReply;
+use dynkv_client::proto::{CompactReply, FailureCode};
 use dynkv_client::ring::NodeId;
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use crate::commands::repair::repair_for;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{NodeAnswer, answer_time, check_refused, member_ids, selected_host, short_row};
+use crate::nodes::{NodeAnswer, answer_time, member_ids, selected_host, short_row};
 use crate::{output, text};
 
 const POLL_PERIOD: Duration = Duration::from_millis(500);
@@ -29,9 +30,10 @@ const NOTE_PERIOD: Duration = Duration::from_secs(10);
 /// Rewrite the files of nodes, so that deleted values are gone from their disks
 ///
 /// Nodes return the space of deleted and overwritten values by themselves, but only where that is
-/// worth the work. This command replaces all their tables, blob files and journals. The nodes keep
-/// serving, and go on after Ctrl-C. The output names what may still hold old data, such as hints
-/// and snapshots. Needs an admin's certificate. The exit code is 5 if a node has not finished.
+/// worth the work. This command first repairs them, so that each has all deletes. Then it replaces
+/// all their tables, blob files and journals. The nodes keep serving, and finish the present step
+/// after Ctrl-C. The output names what may still hold old data, such as hints and snapshots. Needs
+/// an admin's certificate. The exit code is 5 if a node or a repair has not finished.
 #[derive(Debug, Args)]
 pub(crate) struct Compact {
     /// The node or host [default: all nodes, at the same time]
@@ -63,15 +65,23 @@ impl Compact {
         block_on(async {
             let client = self.connection.client().await?;
             let nodes = selected_host(&client.view(), self.node)?;
-            // First, because data that goes during the runs may stay in the new files.
+            // A replica that has missed a delete would copy the value into its new files.
+            let unrepaired = repair_for("compact", &client, &nodes).await?;
+            // Before the runs, because data that goes during them may stay in the new files.
             let mut remnants = waiting_data(&client).await;
+            remnants.extend(unrepaired.iter().map(|why| Remnant {
+                kind: "replicas",
+                text: format!("replicas that have missed a delete ({why})"),
+            }));
             let first = join_all(nodes.iter().map(|node| ask(&client, *node, None))).await;
-            let answers = follow(&client, check_refused("compact", first)?).await;
+            let answers = follow(&client, first).await;
             remnants.extend(other_files(&client, &answers).await);
             if self.json {
                 let nodes = Vec::from_iter(answers.iter().map(|row| {
                     let error = why_undone(row);
-                    json!({"node": row.node, "done": error.is_none(), "error": error})
+                    let bytes = row.answer.as_ref().ok().map(|reply| reply.done_bytes);
+                    let done = error.is_none();
+                    json!({"node": row.node, "done": done, "replaced_bytes": bytes, "error": error})
                 }));
                 output::json(&json!({"nodes": nodes, "may_hold_old_data": remnants}))?;
             } else {
@@ -83,9 +93,10 @@ impl Compact {
             }
             let undone = answers.iter().filter(|answer| why_undone(answer).is_some());
             let undone = text::join(undone.map(|answer| answer.node));
-            if undone.is_empty() {
+            if undone.is_empty() && unrepaired.is_none() {
                 return Ok(Exit::Ok);
             }
+            let undone = if undone.is_empty() { "unrepaired replicas" } else { &undone };
             Err(CliError::Unknown(format!(
                 "the files of {undone} may still hold deleted values: see `dyn diag`, then repeat"
             )))
@@ -150,6 +161,9 @@ fn table(answers: &[NodeAnswer<CompactReply>]) -> String {
             let note = reply.failure.clone().unwrap_or_default();
             [row.node.to_string(), state.into(), text::bytes(reply.done_bytes), note]
         }
+        Err(error) if error.code() == Some(FailureCode::UnknownKind) => {
+            short_row(row.node, "too old", "upgrade it to 0.1.6 or later".into())
+        }
         Err(error) => short_row(row.node, "no answer", error.to_string()),
     };
     output::table(["node", "state", "replaced", "note"], &[2], answers.iter().map(row).collect())
@@ -169,7 +183,7 @@ async fn waiting_data(client: &Client) -> Vec<Remnant> {
                     add(
                         "tombstones",
                         format!(
-                            "{count} of bucket '{name}': each keeps its key for {grace}, or longer while a member is down"
+                            "{count} of bucket '{name}': each keeps its key for the grace period of {grace}; repeat this command after that"
                         ),
                     );
                 }
@@ -178,7 +192,7 @@ async fn waiting_data(client: &Client) -> Vec<Remnant> {
                     add(
                         "expired",
                         format!(
-                            "{bytes} of bucket '{name}' that have expired, and wait for garbage collection"
+                            "expired keys and values of bucket '{name}' ({bytes}): repeat this command in two minutes, with all members up"
                         ),
                     );
                 }
@@ -196,7 +210,7 @@ async fn waiting_data(client: &Client) -> Vec<Remnant> {
             Ok(hints) => add(
                 "hints",
                 format!(
-                    "{} on {}, and the replicas that have missed these writes: see `dyn hints list`",
+                    "{} on {}, and the replicas that have missed these writes: repeat this command after `dyn hints drain`",
                     text::count(hints, "hint"),
                     row.node
                 ),

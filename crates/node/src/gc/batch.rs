@@ -15,7 +15,7 @@ use crate::{
     gc::{
         answer::{KEYS_MAX, PIECES_MAX},
         candidates::{BYTES_MAX, Walk},
-        overdue::Delays,
+        overdue::{Delays, USUAL_MS_MAX},
         urgency::Urgency,
     },
     storage::StorageError,
@@ -28,9 +28,6 @@ const PAGE_PAUSE_FACTOR: u32 = 20;
 
 /// How long a batch waits for more keys.
 const GATHER_MAX: Duration = Duration::from_secs(5);
-
-/// A partition whose garbage was more overdue is searched again soon, to see whether it has gone.
-const RECHECKED_FROM_MS: u64 = 15 * 60 * 1000;
 
 /// A batch costs every member three messages. So it has one piece of keys for so many members.
 const MEMBERS_PER_PIECE: usize = 8;
@@ -155,10 +152,13 @@ impl<'a> Batches<'a> {
         {
             let partition = source.walk.partition();
             let max = room.min(limits.keys_of_round);
-            let taken = source.take(core, view, max, until, urgency.hurries).await;
+            source.walk.hurries = urgency.hurries;
+            source.walk.clock_lag_ms = self.delays.clock_lag_ms();
+            let taken = source.take(core, view, max, until).await;
             self.reading += std::mem::take(&mut source.walk.reading);
             self.delays.note(partition, source.walk.overdue_ms, source.is_read);
-            if source.walk.overdue_ms > RECHECKED_FROM_MS {
+            if source.walk.overdue_ms > USUAL_MS_MAX {
+                // It is searched again soon, to see whether that garbage has gone.
                 core.replica.records.ending.note(partition, 1);
             }
             match taken {
@@ -205,7 +205,6 @@ impl Source {
         view: &View,
         max: usize,
         until: Instant,
-        hurries: bool,
     ) -> Result<Vec<GcKey>, StorageError> {
         while !self.is_read
             && self.found.len() < max
@@ -214,7 +213,7 @@ impl Source {
         {
             let _permit = permit(core, self.walk.is_backlog()).await;
             let began = Instant::now();
-            let (keys, more) = self.walk.page(core, view, hurries).await?;
+            let (keys, more) = self.walk.page(core, view).await?;
             self.found.extend(keys);
             self.is_read = !more;
             if more && !self.walk.is_backlog() {

@@ -36,6 +36,10 @@ pub(super) struct Walk {
     next: u128,
     last: u128,
     is_backlog: bool,
+    /// See [`Urgency::hurries`](super::urgency::Urgency::hurries).
+    pub(super) hurries: bool,
+    /// Keys that have expired within this time are left out, because no round would remove them.
+    pub(super) clock_lag_ms: u64,
     /// How overdue the oldest garbage is that the walk has found.
     pub(super) overdue_ms: u64,
     /// The time for which it has read pages without a backlog.
@@ -52,6 +56,8 @@ impl Walk {
             next: span.first(),
             last: span.last(),
             is_backlog: false,
+            hurries: false,
+            clock_lag_ms: 0,
             overdue_ms: 0,
             reading: Duration::ZERO,
         })
@@ -73,7 +79,6 @@ impl Walk {
         &mut self,
         core: &Core,
         view: &View,
-        hurries: bool,
     ) -> Result<(Vec<GcKey>, bool), StorageError> {
         let (first, last) = (TreePosition(self.next), TreePosition(self.last));
         let read = move |replica: &Arc<Replica>| {
@@ -87,7 +92,8 @@ impl Walk {
             Ok::<_, StorageError>((page, complete, begun.elapsed()))
         };
         let (page, complete, took) = core.read_apart(Work::GarbageCollection, read).await??;
-        let (now, cutoff_ms) = (core.now(), expected_cutoff_ms(core));
+        let (now, expected_ms) = (core.now(), expected_cutoff_ms(core));
+        let cutoff_ms = expected_ms.saturating_sub(self.clock_lag_ms);
         let has_expired =
             |entry: &&Indexed| (1..=cutoff_ms).contains(&entry.summary.garbage.last_cutoff_ms);
         let dense = page.len() / BACKLOG_FRACTION;
@@ -105,19 +111,18 @@ impl Walk {
             }
             self.next = place.0.saturating_add(1);
             // Most records have no garbage, and their keys need not be parsed.
-            let is_cut_off = (1..=cutoff_ms).contains(&summary.garbage.first_cutoff_ms);
-            if summary.garbage.since_ms == 0 && !is_cut_off {
+            let is_cut_off = |at_ms| (1..=at_ms).contains(&summary.garbage.first_cutoff_ms);
+            if summary.garbage.since_ms == 0 && !is_cut_off(expected_ms) {
                 continue;
             }
             let Some((bucket, key)) = parse_record_key(&record) else { continue };
-            if is_cut_off || is_due(view, &bucket, summary.garbage, now) {
-                let overdue_ms = overdue_ms(view, &bucket, summary.garbage, now);
-                self.overdue_ms = self.overdue_ms.max(overdue_ms);
+            self.overdue_ms = self.overdue_ms.max(overdue_ms(view, &bucket, summary.garbage, now));
+            if is_cut_off(cutoff_ms) || is_due(view, &bucket, summary.garbage, now) {
                 bytes += bucket.len() + key.len();
                 keys.push(GcKey { bucket, key: key.into(), digest: summary.digest });
             }
         }
-        self.is_backlog |= hurries && keys.len() > dense;
+        self.is_backlog |= self.hurries && keys.len() > dense;
         if !self.is_backlog {
             self.reading += took;
         }

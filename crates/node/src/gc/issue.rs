@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
-use dynkv_proto::{GcKey, Overdue};
+use dynkv_proto::{GcKey, Overdue, OverdueCause};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -15,6 +15,7 @@ use crate::{
     gc::{
         batch::{Batch, Batches, round_size},
         candidates::{Walk, expected_cutoff_ms, is_due},
+        overdue::USUAL_MS_MAX,
         rounds::collect,
         service::GarbageCollector,
         urgency::Debt,
@@ -117,6 +118,10 @@ impl GarbageCollector {
     async fn pass(&self, view: &View, partitions: &[u32]) -> Duration {
         let core = &self.core;
         self.drain_pool().await;
+        if !partitions.is_empty() {
+            // The first batch shows whether a clock is still behind.
+            self.delays.set_clock_lag_ms(0);
+        }
         let walks = partitions.iter().filter_map(|partition| Walk::new(view, *partition));
         let mut batches = Batches::new(walks, &self.delays);
         let mut debt = Debt::new(core);
@@ -152,15 +157,21 @@ impl GarbageCollector {
     /// Runs a batch, or leaves it to the pool. Returns its partitions.
     async fn run_batch(&self, view: &View, batch: Batch) -> Vec<u32> {
         let partitions = Vec::from_iter(batch.rounds.iter().map(|(partition, _)| *partition));
-        if !partitions.is_empty() && !self.offer(view, &batch).await {
-            self.delays.note_cause(collect(&self.core, view, batch.rounds).await);
+        // The pool would not tell this node why its garbage is overdue.
+        let may_pool = self.delays.longest().is_none_or(|it| it.overdue_ms <= USUAL_MS_MAX);
+        if !(partitions.is_empty() || may_pool && self.offer(view, &batch).await) {
+            self.delays.note_outcome(collect(&self.core, view, batch.rounds).await);
         }
         partitions
     }
 
     /// The oldest garbage whose time had come when this node last searched.
     pub(crate) fn overdue(&self) -> Option<Overdue> {
-        self.delays.longest(!self.paused().is_empty())
+        let longest = self.delays.longest()?;
+        if self.paused().is_empty() {
+            return Some(longest);
+        }
+        Some(Overdue::new(longest.overdue_ms, OverdueCause::Member))
     }
 
     /// Why the garbage of some partitions cannot be collected now. Empty if all can.

@@ -69,7 +69,7 @@ impl GarbageCollector {
             && let Some(_permit) = permit(core, false).await
             && missing(core, &core.cluster.view(), &[first]).is_none()
         {
-            self.delays.note_cause(collect(core, &core.cluster.view(), batch.rounds).await);
+            self.delays.note_outcome(collect(core, &core.cluster.view(), batch.rounds).await);
         }
     }
 }

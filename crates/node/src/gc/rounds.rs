@@ -35,7 +35,15 @@ struct Attempt {
     decided: Round,
     /// The keys to which no member has objected. Empty if the round is abandoned.
     keys: Vec<GcKey>,
-    abandoned: Option<Abandoned>,
+    /// Why it leaves some or all of its keys.
+    hindrance: Option<OverdueCause>,
+}
+
+/// Why a batch has left garbage.
+pub(super) struct Outcome {
+    pub(super) hindered: Vec<(u32, OverdueCause)>,
+    /// By how much a wrong clock has held the cutoff back; 0 if none has.
+    pub(super) clock_lag_ms: u64,
 }
 
 struct Rounds<'a> {
@@ -47,13 +55,12 @@ struct Rounds<'a> {
     cutoff_ms: u64,
 }
 
-/// Collects the garbage of these keys, in one round for each partition. Returns why garbage may be
-/// left.
+/// Collects the garbage of these keys, in one round for each partition.
 pub(super) async fn collect(
     core: &Arc<Core>,
     view: &View,
     batch: Vec<(u32, Vec<GcKey>)>,
-) -> OverdueCause {
+) -> Outcome {
     core.metrics.gc_batches.inc();
     core.metrics.gc_rounds.inc_by(batch.len() as u64);
     let attempts =
@@ -62,16 +69,18 @@ pub(super) async fn collect(
             let (epoch, keepers) = (members.epoch, keepers_to_ask(core, view, partition, &members));
             let round = Round(0, core.env.random());
             let decided = Round::default();
-            Attempt { partition, epoch, keepers, round, decided, keys, abandoned: None }
+            Attempt { partition, epoch, keepers, round, decided, keys, hindrance: None }
         });
     let attempts: Vec<Attempt> = attempts.collect();
     let asked: BTreeSet<NodeId> = attempts.iter().flat_map(|it| &it.keepers).copied().collect();
     let members = asked.into_iter().map(|id| Member::new(core, view, id)).collect();
     let mut rounds = Rounds { core, view, members, attempts, cutoff_ms: 0 };
     let expected_ms = expected_cutoff_ms(core);
-    let mut has_refusal = false;
+    let mut hindered = Vec::new();
     if must_agree() {
-        has_refusal = rounds.ask().await;
+        rounds.ask().await;
+        hindered.extend(rounds.hindered());
+        rounds.attempts.retain(|attempt| !attempt.keys.is_empty());
         rounds.prepare().await;
         if must_decide() {
             rounds.decide().await;
@@ -79,15 +88,10 @@ pub(super) async fn collect(
     }
     core.metrics.gc_decided.inc_by(rounds.open().count() as u64);
     rounds.drop_everywhere().await;
-    match rounds.attempts.iter().find_map(|attempt| attempt.abandoned) {
-        Some(Abandoned::Differs) => OverdueCause::Difference,
-        Some(_) => OverdueCause::Refusal,
-        None if has_refusal => OverdueCause::Refusal,
-        None if (1..expected_ms.saturating_sub(CLOCK_ERROR_MS_MAX)).contains(&rounds.cutoff_ms) => {
-            OverdueCause::Clock
-        }
-        None => OverdueCause::Backlog,
-    }
+    hindered.extend(rounds.hindered());
+    let lag_ms = expected_ms.saturating_sub(rounds.cutoff_ms);
+    let is_behind = rounds.cutoff_ms > 0 && lag_ms > CLOCK_ERROR_MS_MAX;
+    Outcome { hindered, clock_lag_ms: if is_behind { lag_ms } else { 0 } }
 }
 
 /// All keepers, not only home replicas.
@@ -108,6 +112,10 @@ impl Rounds<'_> {
         self.attempts.iter().filter(|attempt| !attempt.keys.is_empty())
     }
 
+    fn hindered(&self) -> impl Iterator<Item = (u32, OverdueCause)> {
+        self.attempts.iter().filter_map(|attempt| Some((attempt.partition, attempt.hindrance?)))
+    }
+
     /// The open rounds that need the agreement of `member`.
     fn open_at(&self, member: NodeId) -> impl Iterator<Item = &Attempt> {
         self.open().filter(move |attempt| attempt.keepers.contains(&member))
@@ -116,8 +124,8 @@ impl Rounds<'_> {
     /// Chooses the cutoff, and for each round a number above all promises.
     ///
     /// The marks of all members are compared before any of them agrees. This reveals old disks,
-    /// also that of this node. Returns whether a member has refused a round, or has not answered.
-    async fn ask(&mut self) -> bool {
+    /// also that of this node.
+    async fn ask(&mut self) {
         let kept = |member: &Member<'_>| {
             self.open_at(member.id).map(|it| (it.partition, it.epoch)).collect()
         };
@@ -157,15 +165,12 @@ impl Rounds<'_> {
                 attempt.round.0 = attempt.round.0.max(marks.promise.0.saturating_add(1));
             }
         }
-        let has_refusal = self.attempts.iter().any(|attempt| attempt.abandoned.is_some());
-        self.attempts.retain(|attempt| !attempt.keys.is_empty());
         if self.view.features.is_enabled(Feature::Data) {
             self.cutoff_ms = slowest_ms.saturating_sub(CUTOFF_MARGIN_MS);
             for attempt in &mut self.attempts {
                 attempt.round.0 = attempt.round.0.max(Round::counter_at(self.cutoff_ms));
             }
         }
-        has_refusal
     }
 
     /// Asks all members at once. Until the last one has promised, the others refuse its states.
@@ -240,6 +245,9 @@ impl Attempt {
         for vote in votes {
             differing.extend(vote?);
         }
+        if !differing.is_empty() {
+            self.hindrance = Some(OverdueCause::Difference);
+        }
         let keys = (0..).zip(std::mem::take(&mut self.keys));
         self.keys = keys.filter(|(at, _)| !differing.contains(at)).map(|(_, key)| key).collect();
         if self.keys.is_empty() { Err(Abandoned::Differs) } else { Ok(()) }
@@ -248,7 +256,7 @@ impl Attempt {
     fn abandon(&mut self, core: &Core, reason: Abandoned) {
         core.metrics.gc_abandoned.get_or_create(&AbandonedLabel { reason }).inc();
         self.keys.clear();
-        self.abandoned = Some(reason);
+        self.hindrance.get_or_insert(OverdueCause::Refusal);
     }
 }
 

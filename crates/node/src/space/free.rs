@@ -8,8 +8,8 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_merkle::Span;
-use dynkv_proto::{Feature, TreePosition};
-use dynkv_ring::{NodeId, PartitionId, Position};
+use dynkv_proto::{Conflict, Feature, TreePosition};
+use dynkv_ring::{NodeId, Position};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep},
@@ -17,10 +17,11 @@ use tokio::{
 
 use crate::{
     background::{Permit, Work},
+    cluster::View,
     core::Core,
     placement::is_up,
     planted::{self, Bug},
-    record::{Record, RecordAt, parse_record_key, partition_of},
+    record::{Record, RecordAt, parse_record_key},
     replica::{
         Replica,
         garbage::{CUTOFF_MARGIN_MS, garbage_in},
@@ -249,6 +250,7 @@ impl Pass<'_> {
         }
         let (sender, written) = oneshot::channel();
         let (replica, cutoff_ms) = (self.core.replica.clone(), self.cutoff_ms);
+        let view = self.core.cluster.view();
         let apply: Apply = Box::new(move |tx| {
             let (mut freed, mut changes, mut outcome) = (0, Vec::new(), Ok(()));
             let mut records = Vec::new();
@@ -256,7 +258,7 @@ impl Pass<'_> {
                 let bytes = match due {
                     Due::Record(at) => free_record(&replica, tx, &at, cutoff_ms, &mut records),
                     Due::Hint(target, key) => {
-                        free_hint(&replica, tx, (target, &key), cutoff_ms, &mut changes)
+                        free_hint(&replica, &view, tx, (target, &key), cutoff_ms, &mut changes)
                     }
                 };
                 keep(&mut outcome, readable(bytes).map(|bytes| freed += bytes.unwrap_or(0)));
@@ -324,8 +326,10 @@ fn free_record(
     Ok(freed)
 }
 
+/// Like [`free_record`]. Removes a hint that has nothing left to tell its target.
 fn free_hint(
     replica: &Replica,
+    view: &View,
     tx: &mut Transaction<'_>,
     (target, record_key): (NodeId, &Bytes),
     cutoff_ms: u64,
@@ -335,8 +339,9 @@ fn free_hint(
     let Some(hint) = hints.get(tx, record_key, &target)? else { return Ok(0) };
     let mut state = hint.record.decode_state()?;
     let freed = state.free_expired(cutoff_ms);
-    let has_ended = (1..=cutoff_ms).contains(&garbage_in(&state).last_cutoff_ms);
-    if has_ended && repeats_record(replica, tx, record_key, &hint.record, target)? {
+    let is_lww = |(bucket, _): (String, _)| view.buckets.get(&bucket).conflict == Conflict::Lww;
+    // In an lww bucket, a version also replaces the concurrent ones that it has not met yet.
+    if state.tells_nothing() && !parse_record_key(record_key).is_none_or(is_lww) {
         changes.push(hints.remove(tx, record_key, target, &hint));
         return Ok(freed);
     }
@@ -346,26 +351,4 @@ fn free_hint(
     }
     hints.expiring.note(QueueRange::of(target, hint.sequence), state.first_freeable_ms());
     Ok(freed)
-}
-
-/// Whether this node and `target` are home replicas, and its own record has the state of `hint`.
-///
-/// Such a hint was no acknowledgement of its own, and anti-entropy delivers the record. The hint of
-/// a fallback must stay, because its expired version may be the only one that replaces a value.
-fn repeats_record(
-    replica: &Replica,
-    tx: &Transaction<'_>,
-    record_key: &Bytes,
-    hint: &Record,
-    target: NodeId,
-) -> Result<bool, StorageError> {
-    let partition = partition_of(record_key);
-    let members = replica.configurations.members(PartitionId(partition));
-    if !members.homes.contains(&target) || !replica.configurations.holds(partition) {
-        return Ok(false);
-    }
-    let stored =
-        tx.get(Space::Records, record_key).and_then(|it| it.map(Record::decode).transpose());
-    let Some(record) = readable(stored)?.flatten() else { return Ok(false) };
-    Ok(record.digest() == Ok(hint.digest()?))
 }

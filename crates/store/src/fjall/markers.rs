@@ -82,6 +82,11 @@ impl Markers {
         self.of(space).lost_ns.load(Relaxed) >= MERGE_NS + entries * MERGE_ENTRY_NS
     }
 
+    /// Counts the markers that a merge has not removed.
+    pub(super) fn note_left(&self, space: Space, markers: u64) {
+        self.of(space).count.fetch_max(markers, Relaxed);
+    }
+
     /// To be called before the flush with which a merge of all levels begins.
     pub(super) fn forget(&self, space: Space) {
         self.of(space).count.store(0, Relaxed);

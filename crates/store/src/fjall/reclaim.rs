@@ -201,7 +201,7 @@ impl Store {
         let (begun, engine) = (Instant::now(), &self.levels.engine);
         let merge = || {
             self.flush(spaces)?;
-            spaces.iter().try_for_each(|space| self.merge_levels(*space, |_| false).map(drop))?;
+            spaces.iter().try_for_each(|space| self.merge_levels(*space, false).map(drop))?;
             engine.release_old_versions()
         };
         let merged = merge();
@@ -225,26 +225,27 @@ impl Store {
         self.levels.engine.has_blobs() && LARGE.contains(&space)
     }
 
-    /// Merges all levels into the last one, and skips the empty ones unless they are `forced`.
-    /// Returns whether there was room for that.
-    pub(super) fn merge_levels(
-        &self,
-        space: Space,
-        forced: impl Fn(usize) -> bool,
-    ) -> fjall::Result<bool> {
-        let levels = &self.levels;
-        if !self.has_own_merges(space) {
-            let fits = self.can_compact(space);
-            if fits {
-                levels.engine.keyspace(space).major_compact()?;
+    /// Merges all levels into the last one. If `is_forced`, it rewrites that level even if nothing
+    /// would change. Returns whether there was room for all merges.
+    pub(super) fn merge_levels(&self, space: Space, is_forced: bool) -> fjall::Result<bool> {
+        let (levels, keyspace) = (&self.levels, self.levels.engine.keyspace(space));
+        let mut has_room = true;
+        if self.has_own_merges(space) {
+            // The engine can move a flushed table into the last level, together with its markers.
+            let is_forced = is_forced || keyspace.tree.tombstone_count() > 0;
+            for level in 0..LAST {
+                if levels.bytes(space, level) > 0 || is_forced && level == LAST - 1 {
+                    let writes = |all: u64| all.min(self.live.get());
+                    has_room &= levels.sink(space, level, BTreeSet::new(), writes);
+                }
             }
-            return Ok(fits);
+        } else if self.can_compact(space) {
+            keyspace.major_compact()?;
+        } else {
+            has_room = false;
         }
-        let mut has_all = true;
-        for level in (0..LAST).filter(|level| forced(*level) || levels.bytes(space, *level) > 0) {
-            has_all &= levels.sink(space, level, BTreeSet::new(), |all| all.min(self.live.get()));
-        }
-        Ok(has_all)
+        self.markers.note_left(space, keyspace.tree.tombstone_count());
+        Ok(has_room)
     }
 
     pub(super) fn sweep(&self) -> fjall::Result<()> {
@@ -254,12 +255,12 @@ impl Store {
         self.flush(&Space::ALL)?;
         release_oldest(levels, ONE_JOURNAL_BYTES)?;
         for space in LARGE {
-            self.merge_levels(space, |_| false)?;
+            self.merge_levels(space, false)?;
         }
         if engine.has_blobs() {
             self.rewrite_blobs(if self.is_full() { STALE_PERCENT_IF_FULL } else { STALE_PERCENT })?;
         }
-        self.merge_levels(Space::Meta, |_| false)?;
+        self.merge_levels(Space::Meta, false)?;
         // Last, because they may need the room that the records have given back.
         if self.can_compact(Space::Hints) && self.has_stale_hints() {
             engine.hints.major_compact()?;

@@ -18,7 +18,7 @@ use crate::{
     fjall::{
         engine::{CLOCK_KEY, Engine, file_bytes, reason},
         journal_limit::{ONE_JOURNAL_BYTES, journals, release_oldest},
-        merges::{LAST, Levels},
+        merges::Levels,
         reclaim::{FLUSH_TIMEOUT, Store},
         synced::journal_path,
     },
@@ -109,7 +109,7 @@ impl Store {
         // Later files get only the values that the merges keep, or that clients have written since.
         let mut old = files_of(engine)?;
         for space in Space::ALL {
-            if !self.merge_levels(space, |level| level == LAST - 1)? {
+            if !self.merge_levels(space, true)? {
                 return Err(self.lacks_room());
             }
         }

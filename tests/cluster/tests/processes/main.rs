@@ -9,6 +9,7 @@ mod browser_streams;
 mod busy;
 mod certificates;
 mod clients;
+mod compact;
 mod console;
 mod counters;
 mod data;

@@ -178,9 +178,9 @@ pub fn overdue_during_a_fault(seed: u64, is_down: bool) -> [(String, u64); 2] {
     })
 }
 
-/// A replica misses the expiring values that replace its own. Returns the hints that the others
-/// keep for it after the expiry, and the keys that it shows a minute after its return.
-pub fn replica_misses_expired_values(seed: u64, nodes: u8) -> (u64, usize) {
+/// A replica misses 50 expiring values that replace its own, and 50 new keys. Returns the keys of
+/// each kind that hints name after the expiry, and the old values that it has after its return.
+pub fn replica_misses_expired_values(seed: u64, nodes: u8) -> ([usize; 2], usize) {
     simulate(async {
         let mut world = World::new(seed, nodes);
         world.create_cluster(8, 3, 0).await;
@@ -193,8 +193,13 @@ pub fn replica_misses_expired_values(seed: u64, nodes: u8) -> (u64, usize) {
             client.put("b", key, "new").ttl(SECOND).replacing().await.expect("a quorum is up");
         };
         for_each(0..50, replace).await;
+        for_each(100..150, replace).await;
         sleep(100 * SECOND).await;
-        let hints = world.gauges("hints").iter().map(|(_, hints)| hints).sum();
+        let hints = world.hosts.iter().flat_map(|host| host.disk.content(Space::Hints, b"h"));
+        let hints =
+            Vec::from_iter(hints.map(|(key, _)| String::from_utf8_lossy(&key).into_owned()));
+        let hints =
+            ["k0000", "k0001"].map(|kind| hints.iter().filter(|it| it.contains(kind)).count());
         world.start(2);
         sleep(60 * SECOND).await;
         let stored = world.hosts[2].disk.content(Space::Records, &[]);

@@ -39,11 +39,12 @@ fn metric_names_the_cause_of_overdue_garbage() {
 }
 
 #[test]
-fn only_a_home_replica_drops_its_hollow_hints() {
+fn hollow_hint_stays_only_if_it_replaces_a_value() {
     for seed in first_seeds(4) {
-        assert_eq!(aging::replica_misses_expired_values(seed, 3), (0, 0));
-        let (on_fallbacks, old_values) = aging::replica_misses_expired_values(seed, 5);
-        assert!(on_fallbacks > 10 && old_values == 0, "{on_fallbacks} {old_values}");
+        assert_eq!(aging::replica_misses_expired_values(seed, 3), ([50, 0], 0));
+        let ([replacing, new], old_values) = aging::replica_misses_expired_values(seed, 5);
+        assert!(replacing > 10, "{replacing}");
+        assert_eq!((new, old_values), (0, 0));
     }
 }
 

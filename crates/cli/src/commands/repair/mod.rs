@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use dynkv_admin::repairs::{RepairAnswer, RepairsReport, Run, ask_repairs};
 use dynkv_client::proto::RepairRun;
 
+pub(crate) use self::start::repair_for;
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;

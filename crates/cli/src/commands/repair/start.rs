@@ -151,6 +151,27 @@ async fn follow(client: &Client, nodes: &[NodeId]) -> Vec<RepairAnswer> {
     }
 }
 
+/// Repairs all partitions of these nodes, as a step of `command`. Returns why that is incomplete.
+pub(crate) async fn repair_for(
+    command: &str,
+    client: &Client,
+    nodes: &[NodeId],
+) -> Result<Option<String>, CliError> {
+    let start = || ask_each(client, nodes, |node| client.repair(node).timeout(answer_time(client)));
+    let mut started = check_refused(command, start().await)?;
+    // An earlier repair may have passed a key before its delete.
+    let earlier = started.iter().filter_map(NodeAnswer::answered).filter(|(_, it)| !it.started);
+    let earlier = Vec::from_iter(earlier.map(|(node, _)| node));
+    if !earlier.is_empty() {
+        follow(client, &earlier).await;
+        started = start().await;
+    }
+    let running = Vec::from_iter(started.iter().filter_map(NodeAnswer::answered).map(|it| it.0));
+    let ended = follow(client, &running).await;
+    let unstarted = check_answered(&started, "not have started a repair").err();
+    Ok(unstarted.or_else(|| problem(&ended)).map(|error| error.to_string()))
+}
+
 /// The error, unless all repairs are complete.
 fn problem(rows: &[RepairAnswer]) -> Option<CliError> {
     let mut problems = Vec::new();
