@@ -90,9 +90,10 @@ def full_load(nodes: Nodes) -> Iterator[str]:
     def churn(client: int) -> int:
         count = 0
         while time.monotonic() < end:
-            keys = [{"bucket": "b", "key": f"{client}-{count + it}"} for it in range(500)]
+            names = (f"{client}-{count + it}" for it in range(500))
+            keys: list[dict[str, object]] = [{"bucket": "b", "key": name} for name in names]
             puts = [it | {"op": "put", "value": "v", "blind": True} for it in keys]
-            batch(site, [*puts, *({**it, "op": "delete"} for it in keys)])
+            batch(site, puts + [{**it, "op": "delete"} for it in keys])
             count += len(keys)
         return count
 

@@ -2,9 +2,7 @@
 
 use std::{fs, path::Path};
 
-use dynkv_tests::process::until_answered;
-
-use crate::{data::run, fleet::Fleet};
+use crate::{data::run, fleet::Fleet, hosts::until};
 
 /// Whether a file below `path` has the text. The journals of these tests are nearly empty.
 fn has(path: &Path, text: &str) -> bool {
@@ -29,10 +27,15 @@ fn replica_that_has_missed_the_delete_is_erased_too() {
     // Their hint for the third node is usually not written yet.
     (0..2).for_each(|node| fleet.kill(node));
     (0..3).for_each(|node| fleet.restart(node));
-    until_answered(|| run(&fleet, "get users/bob -r 3 --pr 3")).ok();
     assert_eq!(holders(&fleet, "SECRET"), 3);
 
-    let told = until_answered(|| run(&fleet, "compact")).ok();
+    let mut told = String::new();
+    // It ends with code 5 until the nodes have found each other.
+    until("all nodes are compacted", || {
+        let output = run(&fleet, "compact");
+        told = String::from_utf8_lossy(output.stdout.as_ref()).into_owned();
+        output.code == Some(0)
+    });
     assert!(told.contains("1 tombstone of bucket 'users'"), "{told}");
     assert_eq!([holders(&fleet, "SECRET"), holders(&fleet, "PUBLIC")], [0, 3]);
 
