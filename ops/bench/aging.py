@@ -87,7 +87,7 @@ class Load:
         self.connection.request(method, path, body, {"Authorization": f"Bearer {self.site.token}"})
         response = self.connection.getresponse()
         answer = response.read()
-        if response.status >= 400 and response.status != 404 or b'"error"' in answer:
+        if response.status >= 400 and response.status != 404 or b'"error":' in answer:
             raise RuntimeError(f"{method} {path}: {answer[:2000]!r}")
         return answer
 

@@ -45,12 +45,18 @@ def batch(site: Site, lines: list[dict[str, object]]) -> None:
         load.send("POST", "/v1/batch", "".join(json.dumps(it) + "\n" for it in lines[at:][:500]))
 
 
-def collect_all(site: Site, bucket: str, left: int) -> float:
-    """Ends the grace period. Returns the seconds from the first removal until `left` remain."""
-    before = site.records()
+def collect_all(site: Site, bucket: str, keys: int) -> float:
+    """Ends the grace period. Returns the seconds from the first removal until `keys` have gone."""
+    load = Load(site, 1, 0)
+
+    def removed() -> int:
+        lines = load.send("GET", "/metrics").decode().splitlines()
+        return next(int(it.split()[-1]) for it in lines if it.startswith("dynkv_tombstones_drop"))
+
+    before = removed()
     site.dyn(f"bucket set {bucket} grace_ms=0")
-    until(lambda: site.records() < before, WAIT_S)
-    seconds = until(lambda: site.records() <= left, WAIT_S)
+    until(lambda: removed() > before, WAIT_S)
+    seconds = until(lambda: removed() >= before + keys, WAIT_S)
     if seconds is None:
         raise RuntimeError(f"{site.records()} records are left")
     return seconds
@@ -73,7 +79,7 @@ def collection(site: Site) -> Iterator[str]:
         with ThreadPoolExecutor(1) as pool:
             during = pool.submit(mixed, site, f"--rate {rate} --seconds 12")
             time.sleep(1)
-            seconds = collect_all(site, f"dead{keys}", 2000)
+            seconds = collect_all(site, f"dead{keys}", keys)
         tails = [it["latency_us"]["put"]["p99"] / 1000 for it in (before, during.result())]
         yield (
             f"beside {rate} requests a second, {keys / seconds:.0f} keys a second go;"
@@ -178,7 +184,7 @@ def queue(nodes: Nodes) -> Iterator[str]:
     fill(site, "b", 40_000)
     site.dyn("bucket empty b --confirm b --prefix user --concurrency 256")
     yield f"with the tombstones: {statistics.median(costs_ms()):.1f} ms"
-    collect_all(site, "b", 1)
+    collect_all(site, "b", 40_000)
     costs = costs_ms()
     yield f"collected: {costs[0]:.1f} ms at first, {statistics.median(costs):.1f} ms as a median"
 
@@ -229,7 +235,7 @@ def erase(nodes: Nodes) -> Iterator[str]:
     values = (it["key"] + os.urandom(at // 100 % 2 * 500 + 50).hex() for at, it in enumerate(keys))
     batch(site, [{**it, "op": "put", "value": value} for it, value in zip(keys, values)])
     batch(site, [{**it, "op": "delete"} for it in keys[::100]])
-    collect_all(site, "b", len(keys) - 300)
+    collect_all(site, "b", 300)
     fill(site, "live", 2000)
 
     def found() -> list[int]:

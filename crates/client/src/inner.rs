@@ -62,6 +62,8 @@ pub(crate) struct Shared {
     updating: Mutex<()>,
     /// Held during a refresh: there is one at a time.
     pub(crate) refreshing: tokio::sync::Mutex<()>,
+    /// Held while a seed sends its view, so that the other seeds need not send the history, too.
+    pub(crate) asking_seed: tokio::sync::Mutex<()>,
     /// Counts successful refreshes.
     pub(crate) refreshed: AtomicU64,
     /// The digest that last caused a refresh, and when.
@@ -102,6 +104,7 @@ impl Inner {
             view: RwLock::new(Arc::new(ClusterView::new())),
             updating: Mutex::default(),
             refreshing: tokio::sync::Mutex::default(),
+            asking_seed: tokio::sync::Mutex::default(),
             refreshed: AtomicU64::new(0),
             refresh_cause: Mutex::default(),
             health: Mutex::default(),

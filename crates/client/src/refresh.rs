@@ -117,6 +117,8 @@ impl Inner {
     pub(crate) async fn ask_seed(&self, seed: &str, limit: Duration) -> Result<(), String> {
         let asked = async {
             let (_, connection) = self.pool.connection_at(seed).await?;
+            // A seed that falls silent holds the others up only briefly.
+            let _turn = timeout(VIEW_TIMEOUT_FIRST.min(limit / 4), self.asking_seed.lock()).await;
             let request = Frame::new(&View { view: self.view().digest() }, PackedHistory::ACCEPTED);
             let frame = connection
                 .call(Class::Foreground, request, limit)

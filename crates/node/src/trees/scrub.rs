@@ -265,16 +265,29 @@ fn verify_record(
         // The read has noted a damaged record for repair.
         Err(StorageError::Damaged { .. } | StorageError::Newer { .. }) => Ok((0, false)),
         Ok(None) => {
-            // If the index entry is gone as well, the record was deleted meanwhile. Otherwise it is
-            // missing.
-            let gone = replica.trees.committed_summary(&key.at())?.is_some();
-            if gone {
+            let is_missing = is_missing(replica, key, indexed)?;
+            if is_missing {
                 replica.damaged.note(&key.record);
             }
-            Ok((0, !gone))
+            Ok((0, !is_missing))
         }
         Err(error) => Err(error),
     }
+}
+
+/// Whether a record that a get has not found is lost, and was not collected meanwhile.
+///
+/// A get can see half of a batch: the record is gone, and its index entry is not yet. A scan sees
+/// only whole batches. So if a scan lacks the record, too, a collection has also removed the entry.
+fn is_missing(replica: &Replica, key: &Key, indexed: RecordSummary) -> Result<bool, StorageError> {
+    let (record, mut is_stored) = (&key.record, false);
+    let next = [&record[..], &[0]].concat();
+    replica.storage.scan_keys_before(Space::Records, record, record, &next, &mut |_| {
+        is_stored = true;
+        ControlFlow::Break(())
+    })?;
+    let entry = replica.trees.committed_summary(&key.at())?;
+    Ok(!is_stored && entry.is_some_and(|entry| entry.digest == indexed.digest))
 }
 
 /// Records that were listed and looked up in the index.
