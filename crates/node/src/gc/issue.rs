@@ -131,7 +131,13 @@ impl GarbageCollector {
             let urgency = debt.update(core, view);
             let mut ended = Vec::new();
             if running.len() < urgency.batches && batches.has_next() {
-                let gather = batches.next(core, view, urgency);
+                let gap = if running.is_empty() { Duration::ZERO } else { urgency.gap() };
+                let gather = async {
+                    if !gap.is_zero() {
+                        sleep(gap).await;
+                    }
+                    batches.next(core, view, urgency).await
+                };
                 let mut batch = beside(gather, &mut running, &mut ended).await;
                 let all_wait = disk_that_may_return(core, view).is_some();
                 let waits =

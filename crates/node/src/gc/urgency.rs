@@ -13,6 +13,10 @@ const BATCHES_MAX: usize = 16;
 /// A further batch overlaps for each such time in the round trip to the farthest member.
 const TRAVEL_PER_BATCH: Duration = Duration::from_millis(15);
 
+/// Overlapping batches begin this far apart, so that members do not get them as one burst. A batch
+/// takes four round trips, so this is about the time of a batch divided by their number.
+const GAP: Duration = Duration::from_millis(50);
+
 /// A pass hurries from this debt on, and runs one more batch for each multiple of it.
 const DEBT_PER_BATCH: usize = 1024;
 
@@ -52,6 +56,11 @@ impl Debt {
 }
 
 impl Urgency {
+    /// The pause before a batch that overlaps with others.
+    pub(super) fn gap(self) -> Duration {
+        if self.hurries { Duration::ZERO } else { GAP }
+    }
+
     /// Larger rounds come last, because a member's writes wait while it checks a round.
     fn of(debt: usize, travel: Duration) -> Urgency {
         let for_distance = travel.div_duration_f64(TRAVEL_PER_BATCH) as usize;
