@@ -540,6 +540,7 @@ impl<'a> Replication<'a> {
                 self.quorum.failed(contact);
                 self.errors
                     .push(format!("{}: another conditional write came between", contact.node));
+                self.stop_waiting_for_failing_nodes();
             }
             Ok(epoch) if is_same_epoch(epoch, self.context.members.epoch) => {
                 self.quorum.answered(contact);
@@ -553,6 +554,16 @@ impl<'a> Replication<'a> {
                     self.replace(contact.slot);
                 }
             }
+        }
+    }
+
+    /// The next attempt of an overtaken write ends sooner than a second wait for a node that has
+    /// just failed to answer. If that node answers in time after all, its answer still counts.
+    fn stop_waiting_for_failing_nodes(&mut self) {
+        let awaited = self.quorum.outstanding().copied();
+        let failing: Vec<_> = awaited.filter(|it| self.core.peers.is_failing(it.node)).collect();
+        for contact in failing {
+            self.quorum.failed(contact);
         }
     }
 
