@@ -26,7 +26,10 @@ fn replica_that_has_missed_the_delete_is_erased_too() {
     run(&fleet, "delete users/alice --dw 2").ok();
     // Their hint for the third node is usually not written yet.
     (0..2).for_each(|node| fleet.kill(node));
-    (0..3).for_each(|node| fleet.restart(node));
+    for node in 0..3 {
+        let address = fleet.address(node).to_owned();
+        fleet.start_node_with(node, &address, &[]);
+    }
     assert_eq!(holders(&fleet, "SECRET"), 3);
 
     let mut told = String::new();
