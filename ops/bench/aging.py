@@ -33,6 +33,8 @@ NEW_KEYS = {"sessions": 20, "cache": 20, "queue": 10}
 IDLE_S = 30
 GONE_WITHIN_S = 300
 GOAL = 1.5
+#: As the manual advises. Without a limit, the caches of a node take many minutes to fill.
+MEMORY_BYTES = 512 * 1024 * 1024
 
 Row = dict[str, float]
 
@@ -87,8 +89,9 @@ class Load:
         self.connection.request(method, path, body, {"Authorization": f"Bearer {self.site.token}"})
         response = self.connection.getresponse()
         answer = response.read()
-        if response.status >= 400 and response.status != 404 or b'"error":' in answer:
-            raise RuntimeError(f"{method} {path}: {answer[:2000]!r}")
+        errors = [line for line in answer.splitlines() if b'"error":' in line]
+        if response.status != 404 and (response.status >= 400 or errors):
+            raise RuntimeError(f"{method} {path}: {errors[0] if errors else answer!r}")
         return answer
 
     def keys(self, bucket: str, tick: int) -> list[str]:
@@ -253,7 +256,7 @@ def main() -> None:
         with two_regions(args.dyn, limit_s) as site:
             measure(site, args)
     else:
-        with cluster(args.dyn, 3, HTTP) as nodes:
+        with cluster(args.dyn, 3, f"{HTTP} --memory-bytes {MEMORY_BYTES}") as nodes:
             measure(site_of(nodes), args)
 
 
