@@ -90,7 +90,8 @@ class Load:
         response = self.connection.getresponse()
         answer = response.read()
         errors = [line for line in answer.splitlines() if b'"error":' in line]
-        if response.status != 404 and (response.status >= 400 or errors):
+        errors = [line for line in errors if b'"code":"absent"' not in line]
+        if errors or response.status >= 400 and response.status != 404:
             raise RuntimeError(f"{method} {path}: {errors[0] if errors else answer!r}")
         return answer
 
