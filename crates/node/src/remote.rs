@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Conflict, FailureCode, Frame, Marks, PromisedPut, ReplicaGet, ReplicaGetReply, ReplicaPut,
-    ReplicaPutReply, Stamp,
+    Conflict, FailureCode, Frame, FullReplicaPut, Marks, PromisedPut, ReplacedState, ReplicaGet,
+    ReplicaGetReply, ReplicaPut, ReplicaPutReply, Stamp,
 };
 use dynkv_ring::NodeId;
 use thiserror::Error;
@@ -44,6 +44,14 @@ pub(crate) enum Source {
 pub(crate) struct StampedState {
     pub(crate) state: Bytes,
     pub(crate) marks: Marks,
+    /// What a new state has replaced, if the receiver may gain from knowing it.
+    pub(crate) replaced: Option<Box<ReplacedState>>,
+}
+
+impl StampedState {
+    pub(crate) fn new(state: Bytes, marks: Marks) -> StampedState {
+        StampedState { state, marks, replaced: None }
+    }
 }
 
 /// How to send a state.
@@ -91,7 +99,7 @@ pub(crate) fn read_local(
             core.replica.hints.read(&key.record, target)?.map(|hint| hint.record)
         }
     };
-    Ok(record.map(|record| StampedState { state: record.state, marks }))
+    Ok(record.map(|record| StampedState::new(record.state, marks)))
 }
 
 /// Sends `stamped` to `to`. If it is refused as too old, reads `source` again and sends that.
@@ -131,9 +139,14 @@ pub(crate) async fn send_claiming(
             hint_for: options.hint_for,
         };
         let (frame, patience) = match claim.as_deref().cloned() {
+            None if stamped.replaced.is_some() => {
+                let replaced = stamped.replaced.as_deref().cloned();
+                let request = FullReplicaPut::replacing(request, replaced);
+                (Frame::new(&request, stamped.state.clone()), Patience::Full)
+            }
             None => (Frame::new(&request, stamped.state.clone()), Patience::Full),
             Some(claim) if claim.is_unpromised() => {
-                let request = dynkv_proto::FullReplicaPut::unpromised(request);
+                let request = FullReplicaPut::unpromised(request);
                 (Frame::new(&request, stamped.state.clone()), Patience::Full)
             }
             // A leader that is cut off must say so soon, because its client asks no other node.

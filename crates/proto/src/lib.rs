@@ -82,6 +82,7 @@ mod reconfig;
 mod recovery;
 mod regions;
 mod removals;
+mod replaced;
 mod replicas;
 mod restore;
 mod revocation;
@@ -187,6 +188,7 @@ pub use regions::{
     are_regions_ready, has_n_changed,
 };
 pub use removals::{Removals, SAVE_STRANDED, Split};
+pub use replaced::ReplacedState;
 pub use replicas::{
     Fate, lacks_majority, majority, most_replicas, quorum_hosts, regions_without_copy,
     waits_for_disks,

@@ -227,6 +227,13 @@ pub trait Storage: Send + Sync + 'static {
         false
     }
 
+    /// Whether a value of this length in [`Space::Records`] is slow to read at the moment, while
+    /// [its length](Transaction::value_length) and the entries of [`Space::Digests`] are not.
+    fn is_index_quicker(&self, value_bytes: usize) -> bool {
+        let _ = value_bytes;
+        false
+    }
+
     /// Runs a function that reads, on a thread that may wait. Drops it if the store is closed.
     fn read_elsewhere(&self, what_for: ReadFor, read: Box<dyn FnOnce() + Send>) {
         let _ = what_for;
@@ -432,6 +439,14 @@ pub trait Committed {
     /// # Errors
     /// As [`Storage::get`].
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
+
+    /// The length of the committed value of `key`. A store may know it without reading the value.
+    ///
+    /// # Errors
+    /// As [`Storage::get`].
+    fn value_length(&self, space: Space, key: &[u8]) -> Result<Option<u64>, StorageError> {
+        Ok(self.get(space, key)?.map(|value| value.len() as u64))
+    }
 }
 
 /// The committed data with the writes of the open batch on top.
@@ -486,6 +501,17 @@ impl<'a> Transaction<'a> {
         match self.overlay.get(&(space, key.clone())) {
             Some(written) => Ok(written.clone()),
             None => self.committed.get(space, key),
+        }
+    }
+
+    /// The length of the value that [`get`](Transaction::get) would return. It may cost less.
+    ///
+    /// # Errors
+    /// As [`Storage::get`].
+    pub fn value_length(&self, space: Space, key: &Bytes) -> Result<Option<u64>, StorageError> {
+        match self.overlay.get(&(space, key.clone())) {
+            Some(written) => Ok(written.as_ref().map(|value| value.len() as u64)),
+            None => self.committed.value_length(space, key),
         }
     }
 

@@ -548,6 +548,11 @@ impl Storage for SimStorage {
         self.read_wait().is_some()
     }
 
+    /// Half of all values, so that replicas replace records both with and without reading them.
+    fn is_index_quicker(&self, value_bytes: usize) -> bool {
+        value_bytes.is_multiple_of(2) && self.disk.state().reads_wait.is_zero()
+    }
+
     fn read_elsewhere(&self, _: ReadFor, read: Box<dyn FnOnce() + Send>) {
         let wait = self.read_wait().unwrap_or_default();
         let read = async move {

@@ -105,7 +105,7 @@ pub(super) async fn store_read(
     let again = |reason: String| failure(&view, FailureCode::Stale, format!("{reason}: try again"));
     let marks =
         merged.marks().ok_or_else(|| again("garbage collection overtook the read".into()))?;
-    let incoming = Incoming { bytes: merged.state.encode(), state: merged.state, marks };
+    let incoming = Incoming::new(merged.state.encode(), merged.state, marks);
     forget_older(context, &incoming);
     if is_stored {
         depend_on(core, context, incoming);

@@ -264,8 +264,7 @@ impl<'a> Read<'a> {
         let answer = async move {
             let read = receiver.await.unwrap_or(Err(StorageError::Closed));
             let answered = read.map_err(|error| error.to_string().into()).map(|copy| {
-                let incoming =
-                    copy.map(|own| Incoming { bytes: own.bytes, state: own.state, marks });
+                let incoming = copy.map(|own| Incoming::new(own.bytes, own.state, marks));
                 let epoch = core.configurations.epoch_after_read(partition, epoch);
                 (ReplicaAnswer::State(incoming), marks, epoch)
             });

@@ -66,8 +66,7 @@ impl Read<'_> {
         for home in behind {
             self.core.metrics.read_repairs.inc();
             if home == me {
-                let incoming =
-                    Incoming { bytes: encoded.clone(), state: self.merged.state.clone(), marks };
+                let incoming = Incoming::new(encoded.clone(), self.merged.state.clone(), marks);
                 own_behind = matches!(
                     self.core
                         .replica
@@ -82,7 +81,7 @@ impl Read<'_> {
                     Err(MergeError::Behind(_))
                 );
             } else {
-                let held = StampedState { state: encoded.clone(), marks };
+                let held = StampedState::new(encoded.clone(), marks);
                 repairs.push(remote::send(self.core, home, self.key, &source, held, options));
             }
         }

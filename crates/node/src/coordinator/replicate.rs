@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     Actor, Ballot, BucketProperties, Digest, Failure, FailureCode, Frame, PromisedPut, Stamp,
@@ -42,7 +41,7 @@ use crate::{
     planted::{self, Bug},
     record::{Key, Place},
     remote::{SendOptions, Source, StampedState},
-    replica::promises::Claim,
+    replica::{WrittenVersion, promises::Claim},
     storage::{Durability, StorageError},
 };
 
@@ -104,7 +103,8 @@ impl LocalVersion {
     /// A version whose local write will report its `outcome`.
     pub(super) fn new(
         core: &Core,
-        (state, stamp, dot): (Bytes, Stamp, Dot<Actor>),
+        version: &WrittenVersion,
+        dot: Dot<Actor>,
         place: Place,
         outcome: oneshot::Receiver<Result<(), StorageError>>,
     ) -> LocalVersion {
@@ -117,8 +117,10 @@ impl LocalVersion {
                 homes.first().copied().unwrap_or(me)
             }
         };
-        let own = OwnCopy::Pending { slot, epoch: stamp.0, outcome };
-        let stamped = StampedState { state, marks: stamp.1 };
+        let Stamp(epoch, marks) = version.stamp;
+        let own = OwnCopy::Pending { slot, epoch, outcome };
+        let replaced = version.replaced.clone();
+        let stamped = StampedState { state: version.state.clone(), marks, replaced };
         LocalVersion { stamped, dot, place, own, claims: None }
     }
 }

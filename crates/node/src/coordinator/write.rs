@@ -182,7 +182,8 @@ pub(super) async fn acknowledge(
         core.metrics.puts_possible_duplicate.inc();
     }
     core.unusual_keys.note_tallies(&key.bucket, &key.key, &version.receipt);
-    let to_send = version.receipt.dot.map(|dot| (version.state.clone(), version.stamp, dot));
+    let local =
+        version.receipt.dot.map(|dot| LocalVersion::new(core, &version, dot, place, outcome));
     let reply = PendingReply {
         kind: *reply,
         version,
@@ -194,14 +195,14 @@ pub(super) async fn acknowledge(
         view: context.view.digest,
         trace: context.trace.clone(),
     };
-    let Some(to_send) = to_send else {
+    let Some(local) = local else {
         let read = Need { replicas: quorum.r, homes: quorum.pr, durable: 0 };
         let mut read = context.quorum(read, false).need();
         read.homes = read.homes.max(context.homes_read);
         read.replicas = read.replicas.max(read.homes);
         return answer.end(RequestOutcome::Done, reply.frame(read));
     };
-    let local = LocalVersion { claims, ..LocalVersion::new(core, to_send, place, outcome) };
+    let local = LocalVersion { claims, ..local };
     let reply = |got| {
         on_quorum();
         reply.frame(got)

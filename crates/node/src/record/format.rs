@@ -107,6 +107,11 @@ impl Record {
         out.freeze()
     }
 
+    /// The length of the state in a stored record of this length.
+    pub(crate) fn state_length(stored_bytes: u64) -> Option<u64> {
+        stored_bytes.checked_sub(STATE_AT as u64)
+    }
+
     /// Decodes stored bytes without copying the state.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! States received from other nodes.
 
 use bytes::Bytes;
-use dynkv_proto::{Actor, DecodeError, Digest, Marks, PutId, State};
+use dynkv_proto::{Actor, DecodeError, Digest, Marks, PutId, ReplacedState, State};
 use dynkv_vclock::Dot;
 
 /// A received state, decoded and verified.
@@ -11,6 +11,8 @@ pub(crate) struct Incoming {
     pub(crate) state: State,
     /// The sender's garbage collection marks, taken before it read the state from its store.
     pub(crate) marks: Marks,
+    /// What the state has replaced on the sender, if the sender has told.
+    pub(crate) replaced: Option<Box<ReplacedState>>,
 }
 
 impl Incoming {
@@ -23,7 +25,12 @@ impl Incoming {
         if !state.is_intact() {
             return Err(DecodeError::Body { reason: "a value fails its checksum".into() });
         }
-        Ok(Incoming { bytes, state, marks })
+        Ok(Incoming::new(bytes, state, marks))
+    }
+
+    /// `state` must be the verified content of `bytes`.
+    pub(crate) fn new(bytes: Bytes, state: State, marks: Marks) -> Incoming {
+        Incoming { bytes, state, marks, replaced: None }
     }
 
     /// The digest of the state.

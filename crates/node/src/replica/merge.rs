@@ -33,6 +33,8 @@ impl Replica {
     ) -> Result<(), StorageError> {
         let space = self.check_space(&incoming, purpose);
         let (replica, at, partition) = (self.clone(), key.at(), key.partition.0);
+        let to_read = [(Space::Records, key.record.clone())];
+        let to_read = if self.may_skip_read(&incoming).is_some() { &[][..] } else { &to_read };
         let apply: Apply = Box::new(move |tx| {
             let new_puts: Vec<_> = incoming.puts().collect();
             // Taken within the transaction: a read after the seal must see all writes that were
@@ -60,7 +62,7 @@ impl Replica {
                 done(result.map(|()| epoch).map_err(MergeError::from));
             })
         });
-        self.storage.submit_reading(&[(Space::Records, key.record.clone())], durability, apply)
+        self.storage.submit_reading(to_read, durability, apply)
     }
 
     /// Merges `incoming` into the record of `key`, and waits until that is written. Returns the
@@ -92,6 +94,12 @@ impl Replica {
     ) -> Result<Option<RecordChange>, MergeError> {
         self.check_partition_held(&at.record)?;
         self.check_marks(&at.record, &incoming)?;
+        if let Some(replaced) = self.may_skip_read(&incoming)
+            && let Some(new) = self.in_place_of(tx, at, replaced, &incoming)
+        {
+            space?;
+            return Ok(Some(self.records.put(tx, at, Some(replaced.digest), &new)?));
+        }
         let before = tx.get(Space::Records, &at.record)?.map(Record::decode).transpose()?;
         let state_before = before.as_ref().map(|record| record.state.clone());
         let Some(new) = self.merged(&at.record, before, incoming, conflict)? else {

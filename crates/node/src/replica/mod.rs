@@ -34,6 +34,7 @@ mod simpler_rules;
 pub(crate) mod sizes;
 mod store;
 pub(crate) mod trees;
+mod unread;
 mod write;
 mod write_copy;
 mod write_error;

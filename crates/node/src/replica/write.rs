@@ -7,7 +7,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use dynkv_proto::{Actor, AttemptTimes, Conflict, Stamp, State};
+use dynkv_proto::{Actor, AttemptTimes, Conflict, ReplacedState, Stamp, State};
 use dynkv_state::{
     Applied, Decision, Effect, Facts, JoinStep, Merged, Operation, Receipt, Writer,
     forgettable_changes,
@@ -89,6 +89,8 @@ pub(crate) struct WrittenVersion {
     /// The epoch and the marks, taken before the state was read.
     pub(crate) stamp: Stamp,
     pub(crate) receipt: Receipt,
+    /// The state that it has replaced, if other replicas may gain from knowing it.
+    pub(crate) replaced: Option<Box<ReplacedState>>,
 }
 
 /// The two results of a write: the new version as soon as it is known, and later the outcome of the
@@ -190,6 +192,7 @@ impl Replica {
             found.record = merged.map(|merged| merged.record).or(found.record);
         }
         let (state, receipt, record) = self.next_record(at, found.record.as_ref(), request)?;
+        let replaced = found.record.as_ref().and_then(|old| self.describe_replaced(old, &state));
         self.metrics.lww_discarded.inc_by(receipt.discarded as u64);
         match receipt.effect {
             Effect::Version => _ = self.metrics.versions_written.inc(),
@@ -211,7 +214,7 @@ impl Replica {
             Some(new) => self.write_copy(tx, at, place, found, new)?,
             None => None,
         };
-        Ok((WrittenVersion { state, stamp, receipt }, kept))
+        Ok((WrittenVersion { state, stamp, receipt, replaced: replaced.map(Box::new) }, kept))
     }
 
     /// Decides and applies a write. Returns the encoded state, and the record if it has changed.

@@ -145,8 +145,9 @@ pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) 
     let class = responder.class();
     let prepared = decode::<FullReplicaPut>(&frame).and_then(|request| {
         let (key, _, conflict) = key(core, request.bucket, request.key.0)?;
-        let incoming = Incoming::verify(frame.body, request.stamp.1)
+        let mut incoming = Incoming::verify(frame.body, request.stamp.1)
             .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
+        incoming.replaced = request.replaced.map(Box::new);
         let durability = if request.durable { Durability::Disk } else { Durability::Memory };
         let hint_for = request.hint_for.filter(|target| *target != core.cluster.me.id);
         Ok((key, conflict, incoming, durability, hint_for, request.is_unpromised))

@@ -79,6 +79,13 @@ impl Committed for Engine {
         }
         Ok(self.keyspace(space).get(key).map_err(failed)?.map(Bytes::from_owner))
     }
+
+    fn value_length(&self, space: Space, key: &[u8]) -> Result<Option<u64>, StorageError> {
+        if key.len() > KEY_BYTES_MAX {
+            return Ok(None);
+        }
+        Ok(self.keyspace(space).size_of(key).map_err(failed)?.map(u64::from))
+    }
 }
 
 /// The keys from `from` on. The engine panics at a bound that is longer than any key.

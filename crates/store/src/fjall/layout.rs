@@ -14,7 +14,7 @@ use crate::{Space, fjall::options::FjallOptions};
 pub(super) const LARGE: [Space; 2] = [Space::Records, Space::Digests];
 
 /// Records of this size go to blob files, so that merges move only their keys.
-const BLOB_BYTES_MIN: u32 = 512;
+pub(super) const BLOB_BYTES_MIN: u32 = 512;
 
 /// `has_blobs`: whether the store has this layout. An older release may have begun to create it.
 pub(super) fn of(space: Space, options: &FjallOptions, has_blobs: bool) -> KeyspaceCreateOptions {

@@ -129,7 +129,13 @@ impl<'a> Lengths<'a> {
         if let Some(length) = self.read.borrow()[space as usize].get(key) {
             return *length;
         }
-        self.engine.keyspace(space).size_of(key).ok().flatten().map(u64::from)
+        self.engine.value_length(space, key).ok().flatten()
+    }
+
+    fn note_length(&self, space: Space, key: &[u8], length: Option<u64>) {
+        if is_counted(space) {
+            self.read.borrow_mut()[space as usize].insert(key.into(), length);
+        }
     }
 }
 
@@ -137,11 +143,16 @@ impl Committed for Lengths<'_> {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         let begun = Instant::now();
         let value = self.engine.get(space, key)?;
-        self.outlook.note_latency(begun.elapsed());
-        if is_counted(space) {
-            let length = value.as_ref().map(|value| value.len() as u64);
-            self.read.borrow_mut()[space as usize].insert(key.into(), length);
-        }
+        self.outlook.note_latency(space, begun.elapsed());
+        self.note_length(space, key, value.as_ref().map(|value| value.len() as u64));
         Ok(value)
+    }
+
+    fn value_length(&self, space: Space, key: &[u8]) -> Result<Option<u64>, StorageError> {
+        let begun = Instant::now();
+        let length = self.engine.value_length(space, key)?;
+        self.outlook.note_lookup(begun.elapsed());
+        self.note_length(space, key, length);
+        Ok(length)
     }
 }

@@ -323,13 +323,19 @@ impl Drop for FjallStorage {
 
 impl Storage for FjallStorage {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let read = self.outlook.timed(|| self.with_engine(|engine| engine.get(space, key)));
+        let read = self.outlook.timed(space, || self.with_engine(|engine| engine.get(space, key)));
         read.inspect_err(|error| self.note_failed_read(space, error))
     }
 
     fn reads_may_wait(&self) -> bool {
         let merges = |engine: &Engine| Ok(engine.database.active_compactions() > 0);
         self.outlook.is_bad() || self.with_engine(merges).unwrap_or_default()
+    }
+
+    fn is_index_quicker(&self, value_bytes: usize) -> bool {
+        value_bytes >= layout::BLOB_BYTES_MIN as usize
+            && self.outlook.are_only_values_slow()
+            && self.has_blobs()
     }
 
     fn read_elsewhere(&self, what_for: ReadFor, read: Box<dyn FnOnce() + Send>) {
@@ -404,7 +410,7 @@ impl Storage for FjallStorage {
         durability: Durability,
         apply: Apply,
     ) -> Result<(), StorageError> {
-        if !self.outlook.is_disk_slow() {
+        if keys.is_empty() || !self.outlook.is_disk_slow() {
             return self.submit(durability, apply);
         }
         let (fetching, fetched) = Fetch::begin();
@@ -414,7 +420,7 @@ impl Storage for FjallStorage {
         // later change, no failed commit and no damage.
         let fetch = move || {
             for (space, key) in keys {
-                drop(outlook.timed(|| with_engine(&engine, |it| it.get(space, &key))));
+                drop(outlook.timed(space, || with_engine(&engine, |it| it.get(space, &key))));
             }
             drop(fetching);
         };

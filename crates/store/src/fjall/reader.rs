@@ -182,6 +182,29 @@ impl Reader {
     }
 }
 
+/// The decaying weight of slow reads. It is the square of [`LATEST`] if all are slow.
+#[derive(Default)]
+struct SlowWeight(AtomicU64);
+
+impl SlowWeight {
+    /// The weight above which reads count as slow.
+    const LIMIT: u64 = LATEST * LATEST / SLOW.0;
+
+    fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Two threads may overwrite each other's note, which hardly changes the average.
+    fn note(&self, took: Duration) {
+        let before = self.get();
+        let added = if took > SLOW.1 { LATEST } else { 0 };
+        let after = if took >= STALL { LATEST * LATEST } else { before - before / LATEST + added };
+        if after != before {
+            self.0.store(after, Ordering::Relaxed);
+        }
+    }
+}
+
 /// Foresees whether reads have to wait.
 pub(super) struct Outlook {
     options: FjallOptions,
@@ -194,8 +217,9 @@ pub(super) struct Outlook {
     reads: AtomicU64,
     disk_bytes: AtomicU64,
     reads_use_disk: AtomicBool,
-    /// The decaying weight of slow reads. It is the square of [`LATEST`] if all are slow.
-    slow_weight: AtomicU64,
+    slow_reads: SlowWeight,
+    /// The same for lookups: reads that need only tables, and no blob file.
+    slow_lookups: SlowWeight,
     /// When each of the first threads began its read, in milliseconds after `created`; or [`IDLE`].
     reading_since_ms: [AtomicU64; THREADS],
 }
@@ -212,7 +236,8 @@ impl Outlook {
             reads: AtomicU64::new(0),
             disk_bytes: AtomicU64::new(0),
             reads_use_disk: AtomicBool::new(false),
-            slow_weight: AtomicU64::new(0),
+            slow_reads: SlowWeight::default(),
+            slow_lookups: SlowWeight::default(),
             reading_since_ms: [const { AtomicU64::new(IDLE) }; THREADS],
         }
     }
@@ -268,34 +293,40 @@ impl Outlook {
 
     /// Whether reads gain from running side by side.
     pub(super) fn is_disk_slow(&self) -> bool {
-        self.slow_weight.load(Ordering::Relaxed) > LATEST * LATEST / SLOW.0
+        self.slow_reads.get() > SlowWeight::LIMIT
     }
 
     /// It is far from slow, so that threads do not come and go all the time.
     fn is_disk_fast(&self) -> bool {
-        self.slow_weight.load(Ordering::Relaxed) < LATEST * LATEST / SLOW.0 / 4
+        self.slow_reads.get() < SlowWeight::LIMIT / 4
     }
 
-    /// Two threads may overwrite each other's note, which hardly changes the average.
-    pub(super) fn note_latency(&self, took: Duration) {
-        let before = self.slow_weight.load(Ordering::Relaxed);
-        let added = if took > SLOW.1 { LATEST } else { 0 };
-        let after = if took >= STALL { LATEST * LATEST } else { before - before / LATEST + added };
-        if after != before {
-            self.slow_weight.store(after, Ordering::Relaxed);
+    /// Whether the disk is slow, but the tables are in memory.
+    pub(super) fn are_only_values_slow(&self) -> bool {
+        self.is_disk_slow() && self.slow_lookups.get() <= SlowWeight::LIMIT
+    }
+
+    pub(super) fn note_latency(&self, space: Space, took: Duration) {
+        self.slow_reads.note(took);
+        if space == Space::Digests {
+            self.note_lookup(took);
         }
     }
 
+    pub(super) fn note_lookup(&self, took: Duration) {
+        self.slow_lookups.note(took);
+    }
+
     /// Runs a read outside the writing thread, and notes how long it took.
-    pub(super) fn timed<T>(&self, read: impl FnOnce() -> T) -> T {
+    pub(super) fn timed<T>(&self, space: Space, read: impl FnOnce() -> T) -> T {
         let begun = Instant::now();
         let result = read();
-        self.note_read(begun.elapsed());
+        self.note_read(space, begun.elapsed());
         result
     }
 
-    fn note_read(&self, took: Duration) {
-        self.note_latency(took);
+    fn note_read(&self, space: Space, took: Duration) {
+        self.note_latency(space, took);
         self.reads.fetch_add(1, Ordering::Relaxed);
         if took > WAITED {
             self.expect_waits(AFTERMATH_MAX.min(took * 10));
@@ -333,7 +364,9 @@ mod tests {
     fn disk_is_slow_while_many_reads_are() {
         let outlook = Outlook::new(FjallOptions::default());
         for (one_in, is_slow) in [(50, false), (4, true), (50, false)] {
-            (0..1000).for_each(|at| outlook.note_latency(WAITED * u32::from(at % one_in == 0)));
+            (0..1000).for_each(|at| {
+                outlook.note_latency(Space::Records, WAITED * u32::from(at % one_in == 0));
+            });
             assert_eq!(outlook.is_disk_slow(), is_slow, "one in {one_in}");
         }
     }
@@ -341,10 +374,20 @@ mod tests {
     #[test]
     fn rare_stalls_keep_the_disk_slow() {
         let outlook = Outlook::new(FjallOptions::default());
-        outlook.note_latency(STALL);
+        outlook.note_latency(Space::Records, STALL);
         for (reads, is_slow) in [(700, true), (100, false)] {
-            (0..reads).for_each(|_| outlook.note_latency(Duration::ZERO));
+            (0..reads).for_each(|_| outlook.note_latency(Space::Records, Duration::ZERO));
             assert_eq!(outlook.is_disk_slow(), is_slow);
+        }
+    }
+
+    #[test]
+    fn index_is_no_help_once_it_is_slow_too() {
+        let outlook = Outlook::new(FjallOptions::default());
+        assert!(!outlook.are_only_values_slow());
+        for (space, is_help) in [(Space::Records, true), (Space::Digests, false)] {
+            (0..LATEST).for_each(|_| outlook.note_latency(space, WAITED));
+            assert_eq!(outlook.are_only_values_slow(), is_help);
         }
     }
 
@@ -352,7 +395,7 @@ mod tests {
     #[test]
     fn further_threads_run_while_the_disk_is_slow() {
         let outlook = Arc::new(Outlook::new(FjallOptions::default()));
-        (0..LATEST).for_each(|_| outlook.note_latency(WAITED));
+        (0..LATEST).for_each(|_| outlook.note_latency(Space::Records, WAITED));
         let reader = Reader::start(&outlook).unwrap();
         let (all, (done, ended)) =
             (Arc::new(std::sync::Barrier::new(20)), std::sync::mpsc::channel());
@@ -361,7 +404,7 @@ mod tests {
             reader.read(ReadFor::Request, Box::new(move || drop(done.send(all.wait()))));
         }
         assert!(ended.recv_timeout(Duration::from_secs(60)).is_ok());
-        (0..10 * LATEST).for_each(|_| outlook.note_latency(Duration::ZERO));
+        (0..10 * LATEST).for_each(|_| outlook.note_latency(Space::Records, Duration::ZERO));
         assert!((0..60_000).any(|_| {
             reader.read(ReadFor::Request, Box::new(|| {}));
             std::thread::sleep(WAITED);
@@ -377,7 +420,7 @@ mod tests {
         let (outlook, mut bytes) = (Outlook::new(FjallOptions::default()), 0);
         for (reads, pages, moves) in [(64, 4, false), (64, 32, true), (64, 0, false), (9, 9, false)]
         {
-            (0..reads).for_each(|_| outlook.note_read(Duration::ZERO));
+            (0..reads).for_each(|_| outlook.note_read(Space::Records, Duration::ZERO));
             bytes += pages * 4096;
             outlook.note_disk(bytes);
             assert_eq!(outlook.is_bad(), moves, "{pages} pages for {reads} reads");

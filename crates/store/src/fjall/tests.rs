@@ -306,7 +306,7 @@ fn fetched_record_hides_no_later_change() {
     let (sender, found) = std::sync::mpsc::channel();
     let written = |number: u8| (!number.is_multiple_of(5)).then(|| Bytes::from(vec![number; 600]));
     for number in 1..200 {
-        (0..100).for_each(|_| storage.outlook.note_latency(Duration::from_secs(1)));
+        (0..100).for_each(|_| storage.outlook.note_latency(Space::Records, Duration::from_secs(1)));
         let (sender, at) = (sender.clone(), key.clone());
         let apply: Apply = Box::new(move |tx| {
             let before = tx.get(Space::Records, &at);

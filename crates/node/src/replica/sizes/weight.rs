@@ -51,6 +51,17 @@ impl Weight {
         weight
     }
 
+    /// The weight of a record with one value.
+    pub(crate) fn of_single(bytes: u64, expires_ms: u64) -> Weight {
+        Weight { last: Some(Part { expires_ms, bytes }), ..Weight::default() }
+    }
+
+    /// The bytes and the expiry from which [`of_single`](Weight::of_single) makes this weight.
+    pub(crate) fn single(&self) -> Option<(u64, u64)> {
+        let Part { bytes, expires_ms } = self.last?;
+        (*self == Weight::of_single(bytes, expires_ms)).then_some((bytes, expires_ms))
+    }
+
     /// Each part, with the number of keys that expire with it. The last one includes the key.
     pub(super) fn parts(&self, key_bytes: u64) -> impl Iterator<Item = (Part, u64)> {
         let last = self.last.map(|last| (Part { bytes: last.bytes + key_bytes, ..last }, 1));
