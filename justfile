@@ -1,4 +1,5 @@
 # Daily commands. `just` is optional: CONTRIBUTING.md shows the plain ones.
+# docs/internals/testing.md describes the levels of tests.
 
 _default:
     @{{ just_executable() }} --list --unsorted
@@ -9,7 +10,7 @@ check:
     cargo clippy --workspace --all-targets --all-features --locked -- -D warnings
     cargo test --locked --all-features -p dynkv-vclock -p dynkv-ring -p dynkv-gossip -p dynkv-merkle -p dynkv-quorum -p dynkv-state -p dynkv-proto
 
-# Tests of the first level (docs/testing.md) with NAME in their names; `-p PACKAGE` builds less
+# Tests of the first level with NAME in their names; `-p PACKAGE` builds less
 test NAME *PACKAGE="--workspace":
     cargo test --locked {{ PACKAGE }} {{ NAME }}
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Repeats four measurements of the Dynamo paper, and draws them into docs/evaluation/.
+"""Repeats four measurements of the Dynamo paper, and draws them into docs/internals/evaluation/.
 
 Needs Linux and matplotlib.
 """
@@ -41,8 +41,8 @@ def draw(name: str, labels: tuple[str, str], ticks: list[str], series: Series, b
     axes.set_xticks(places, ticks)
     axes.set(xlabel=labels[0], ylabel=labels[1])
     figure.legend(loc="outside upper center", ncols=len(series), frameon=False)
-    (ROOT / "docs/evaluation").mkdir(exist_ok=True)
-    figure.savefig(ROOT / f"docs/evaluation/{name}.svg", metadata={"Date": None})
+    (ROOT / "docs/internals/evaluation").mkdir(exist_ok=True)
+    figure.savefig(ROOT / f"docs/internals/evaluation/{name}.svg", metadata={"Date": None})
 
 
 def in_ms(windows: dict[str, list[Any]]) -> Series:

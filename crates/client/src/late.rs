@@ -1,4 +1,5 @@
-//! The checks with which a gateway stops a late attempt (`docs/protocols/late-attempts.md`).
+//! The checks with which a gateway stops a late attempt
+//! (`docs/internals/protocols/late-attempts.md`).
 //!
 //! Invariant: no check that lets an attempt remove data rests on this machine's clocks alone. A
 //! pause can stop them, and the estimate of the time is then behind.

@@ -1,4 +1,4 @@
-//! The named quorum and the region of a client (`docs/protocols/regions.md`).
+//! The named quorum and the region of a client (`docs/internals/protocols/regions.md`).
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

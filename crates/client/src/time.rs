@@ -1,4 +1,5 @@
-//! The time of the cluster for the deadlines of attempts (`docs/protocols/late-attempts.md`).
+//! The time of the cluster for the deadlines of attempts
+//! (`docs/internals/protocols/late-attempts.md`).
 //!
 //! Invariant: the estimate is never ahead, because it counts from the arrival of a node's answer.
 

@@ -12,8 +12,8 @@
 //! A disk that was restored from a snapshot has a new id. It keeps its data, unless a round was
 //! decided since the snapshot. So does a store that returns after its node has used another one.
 //!
-//! See `docs/protocols/garbage-collection.md`. In a large cluster, an admitted disk must also enrol
-//! for each partition: see `keepers`.
+//! See `docs/internals/protocols/garbage-collection.md`. In a large cluster, an admitted disk must
+//! also enrol for each partition: see `keepers`.
 
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The messages that stop late attempts of a write (`docs/protocols/late-attempts.md`).
+//! The messages that stop late attempts of a write (`docs/internals/protocols/late-attempts.md`).
 
 use crate::{
     Digest, FullGetReply, Get, Lifetime, Put, PutId, PutReply, PutWith,

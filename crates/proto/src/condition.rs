@@ -1,4 +1,5 @@
-//! The messages with which replicas order conditional writes (`docs/protocols/conditions.md`).
+//! The messages with which replicas order conditional writes
+//! (`docs/internals/protocols/conditions.md`).
 
 use dynkv_ring::NodeId;
 use dynkv_vclock::{CausalContext, HybridTime};

@@ -1,4 +1,4 @@
-//! Buckets in which a delete wins. `docs/protocols/delete-wins.md` has the rules.
+//! Buckets in which a delete wins. `docs/internals/protocols/delete-wins.md` has the rules.
 
 use dynkv_ring::Change;
 

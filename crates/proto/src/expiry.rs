@@ -1,4 +1,4 @@
-//! The lifetimes of values. `docs/protocols/expiry.md` has the rules.
+//! The lifetimes of values. `docs/internals/protocols/expiry.md` has the rules.
 
 use dynkv_ring::Change;
 use dynkv_vclock::HybridTime;

@@ -1,6 +1,6 @@
 //! Messages that found a cluster at most once.
 //!
-//! docs/protocols/founding.md explains the protocol.
+//! docs/internals/protocols/founding.md explains the protocol.
 
 use dynkv_ring::{FoundingId, Member, PartitionCount};
 

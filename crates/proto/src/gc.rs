@@ -1,6 +1,6 @@
 //! Messages of garbage collection: rounds, marks, and the admission of new disks.
 //!
-//! docs/protocols/garbage-collection.md explains the protocol.
+//! docs/internals/protocols/garbage-collection.md explains the protocol.
 
 use dynkv_ring::NodeId;
 

@@ -1,4 +1,5 @@
-//! Messages about the nodes that may hold a partition. `docs/protocols/keepers.md` has the rules.
+//! Messages about the nodes that may hold a partition. `docs/internals/protocols/keepers.md` has
+//! the rules.
 
 use dynkv_ring::{Change, Entry, Membership, NodeId};
 

@@ -1,6 +1,6 @@
 //! The listing of many partitions with one request to each node.
 //!
-//! See `docs/protocols/listing.md`.
+//! See `docs/internals/protocols/listing.md`.
 
 use crate::{Blob, Digest, List, ListedKey, PartitionSet, array::message};
 

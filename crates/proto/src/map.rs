@@ -1,4 +1,4 @@
-//! What the reader of a map has seen. `docs/protocols/maps.md` has the rules.
+//! What the reader of a map has seen. `docs/internals/protocols/maps.md` has the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 

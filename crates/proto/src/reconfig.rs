@@ -1,6 +1,7 @@
 //! Messages of reconfiguration: how the replicas of a partition agree on the next ones.
 //!
-//! docs/protocols/reconfiguration.md explains the protocol. Steps 2 to 5 are single-decree Paxos.
+//! docs/internals/protocols/reconfiguration.md explains the protocol. Steps 2 to 5 are
+//! single-decree Paxos.
 
 use dynkv_ring::NodeId;
 

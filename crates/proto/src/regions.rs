@@ -1,4 +1,4 @@
-//! Named quorums, regions and changes of n. `docs/protocols/regions.md` has the rules.
+//! Named quorums, regions and changes of n. `docs/internals/protocols/regions.md` has the rules.
 
 use std::{fmt, str::FromStr};
 

@@ -1,4 +1,5 @@
-//! Writes all versions of an exported key at once. `docs/protocols/maps.md` has the rules.
+//! Writes all versions of an exported key at once. `docs/internals/protocols/maps.md` has the
+//! rules.
 
 use bytes::Bytes;
 use dynkv_vclock::{CausalContext, Dot, HybridTime, Siblings};

@@ -1,6 +1,6 @@
 //! The messages with which a client follows the changes of a bucket, and its cursor.
 //!
-//! See `docs/protocols/watch.md`.
+//! See `docs/internals/protocols/watch.md`.
 
 use dynkv_ring::NodeId;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! Hollow versions: expired values without their bytes. `docs/protocols/expiry.md` has the rules.
+//! Hollow versions: expired values without their bytes. `docs/internals/protocols/expiry.md` has
+//! the rules.
 //!
 //! A version has the same header whether it is hollow or not, so replicas that have freed different
 //! values still have equal digests. An encoded state marks its hollow versions after the header.

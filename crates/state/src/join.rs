@@ -1,4 +1,4 @@
-//! Joins the old tallies of a field into one (`docs/protocols/counters.md`).
+//! Joins the old tallies of a field into one (`docs/internals/protocols/counters.md`).
 //!
 //! An increment writes two further tallies that cancel each other: the *sum* of some *sources*, and
 //! its *offset*. When all replicas have both, they remove the offset together with the sources.

@@ -1,4 +1,4 @@
-//! Keys for which a delete wins. `docs/protocols/delete-wins.md` has the rules.
+//! Keys for which a delete wins. `docs/internals/protocols/delete-wins.md` has the rules.
 //!
 //! A key has one *life* after another, and each value names the life that its writer has read. A
 //! delete ends a life, and a merge drops the values of ended lives.

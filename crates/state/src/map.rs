@@ -1,4 +1,4 @@
-//! Maps and sets that replicas merge. `docs/protocols/maps.md` has the rules.
+//! Maps and sets that replicas merge. `docs/internals/protocols/maps.md` has the rules.
 //!
 //! An element of a map is a sibling whose dot the client has named. So two coordinators of one
 //! change write the same version, and the ordinary merge of states is the merge of maps.

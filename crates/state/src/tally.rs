@@ -2,7 +2,7 @@
 //!
 //! A *tally* is an actor with which one coordinator counts one field in one direction. Each unit is
 //! a dot, and one element spans them: the amount 4 under `t:14` stands for the units 11 to 14.
-//! `docs/protocols/counters.md` has the rules.
+//! `docs/internals/protocols/counters.md` has the rules.
 
 use dynkv_vclock::{CausalContext, Dot, Siblings};
 

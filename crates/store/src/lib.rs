@@ -52,13 +52,13 @@ pub const VALUE_BYTES_MAX: usize = 2_000_000_000;
 /// A separate key space. There are few, because each costs memory and files even when it is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Space {
-    /// The records of keys (`docs/storage.md` draws them).
+    /// The records of keys (`docs/internals/storage.md` draws them).
     Records,
     /// What the node knows about itself and the cluster.
     Meta,
-    /// Hints and their queue (`docs/storage.md`).
+    /// Hints and their queue (`docs/internals/storage.md`).
     Hints,
-    /// The digest of each record's state, ordered by ring position (`docs/storage.md`).
+    /// The digest of each record's state, ordered by ring position (`docs/internals/storage.md`).
     Digests,
 }
 

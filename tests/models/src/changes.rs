@@ -1,8 +1,9 @@
 //! One change of a map on its way: from a library through gateways and forwarders to coordinators.
 //!
-//! The rules are in `docs/protocols/counters.md`. A request that takes no further step stands for a
-//! process that has failed, or for a lost message. The attempts that it has sent go on. Answers
-//! arrive at once: a late one is like a late step, and a lost success is like an unknown outcome.
+//! The rules are in `docs/internals/protocols/counters.md`. A request that takes no further step
+//! stands for a process that has failed, or for a lost message. The attempts that it has sent go
+//! on. Answers arrive at once: a late one is like a late step, and a lost success is like an
+//! unknown outcome.
 
 use crate::engine::{Coverage, Model, Violation};
 

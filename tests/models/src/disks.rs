@@ -1,7 +1,8 @@
 //! Disks that are missing, return, are given up, or are replaced in turn.
 //!
 //! One partition has three home replicas and a fallback. A change of its replicas is one step here;
-//! [`reconfig`](crate::reconfig) has the messages. The rules are in `docs/protocols/lost-disks.md`.
+//! [`reconfig`](crate::reconfig) has the messages. The rules are in
+//! `docs/internals/protocols/lost-disks.md`.
 
 use crate::engine::{Coverage, Model, Violation};
 

@@ -1,4 +1,4 @@
-//! Races in `docs/protocols/keepers.md` that are too narrow for faults to hit.
+//! Races in `docs/internals/protocols/keepers.md` that are too narrow for faults to hit.
 //!
 //! Each scenario sends the messages of a node itself, and checks one rule directly.
 

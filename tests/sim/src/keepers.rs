@@ -1,4 +1,4 @@
-//! The interleavings that break simpler rules of `docs/protocols/keepers.md`.
+//! The interleavings that break simpler rules of `docs/internals/protocols/keepers.md`.
 //!
 //! All keys of a scenario are in one partition. Each scenario returns the broken promise.
 

@@ -8,7 +8,7 @@ use dynkv_ring::{NodeId, PartitionId};
 
 use crate::{disk::Disk, history::Key, world::World};
 
-/// Offset of the state in a record, and of the record in a hint (`docs/storage.md`).
+/// Offset of the state in a record, and of the record in a hint (`docs/internals/storage.md`).
 const STATE_AT: usize = 25;
 const RECORD_AT: usize = 24;
 

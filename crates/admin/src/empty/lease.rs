@@ -3,7 +3,7 @@
 //! Invariant: a key is deleted only if it was read before the caller could have given up. The
 //! caller waits until its deadline, and then about as long for each further sign of progress. So
 //! the lease begins with the deadline, and only a time that other machines confirm prolongs it.
-//! This machine's clocks may have stood still. See `docs/protocols/late-attempts.md`.
+//! This machine's clocks may have stood still. See `docs/internals/protocols/late-attempts.md`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

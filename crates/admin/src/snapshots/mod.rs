@@ -1,8 +1,8 @@
 //! Snapshots, stores that were set aside, and backups in folders of this machine.
 //!
-//! `docs/backup.md` describes the folders, and `docs/protocols/snapshots.md` the invariants. The
-//! functions that use a folder wait for its disk now and then, so give them a runtime on which no
-//! urgent task runs.
+//! `docs/backup.md` describes the folders, and `docs/internals/protocols/snapshots.md` the
+//! invariants. The functions that use a folder wait for its disk now and then, so give them a
+//! runtime on which no urgent task runs.
 
 mod absent;
 mod backup;

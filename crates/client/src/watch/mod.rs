@@ -1,4 +1,4 @@
-//! Watching the keys of a bucket. See `docs/protocols/watch.md`.
+//! Watching the keys of a bucket. See `docs/internals/protocols/watch.md`.
 //!
 //! `sources` follows the logs of all replicas, `listing` names the existing keys, and `keys`
 //! decides which state of a key the consumer gets.

@@ -1,7 +1,7 @@
 //! What a node promises and accepts until its cluster is founded.
 //!
-//! docs/protocols/founding.md explains the protocol. Everything here is on disk before it is
-//! answered, and never expires.
+//! docs/internals/protocols/founding.md explains the protocol. Everything here is on disk before it
+//! is answered, and never expires.
 
 use bytes::Bytes;
 use dynkv_proto::{Blob, Failure, FailureCode, NodeInfo, Round};

@@ -1,6 +1,6 @@
 //! Keeps removed nodes out, and remembers those that have run since their removal.
 //!
-//! See `docs/protocols/removed-nodes.md`.
+//! See `docs/internals/protocols/removed-nodes.md`.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -5,7 +5,7 @@
 //! although a slow replica has the key.
 //!
 //! Invariant: "does not exist" needs *witnesses*, which are home replicas that have answered with
-//! their data, unless the other home replicas are down. See `docs/protocols/verdicts.md`.
+//! their data, unless the other home replicas are down. See `docs/internals/protocols/verdicts.md`.
 
 use std::collections::BTreeSet;
 

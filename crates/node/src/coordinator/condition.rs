@@ -1,4 +1,4 @@
-//! Which node leads a conditional write (`docs/protocols/conditions.md`).
+//! Which node leads a conditional write (`docs/internals/protocols/conditions.md`).
 //!
 //! The first home replica that is up leads. With the feature `resilience`, that is only a
 //! preference: any home replica may [lead](super::lead) under promises. Without it, nodes that

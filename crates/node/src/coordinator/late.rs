@@ -1,4 +1,5 @@
-//! Stops an attempt that a repetition may have overtaken (`docs/protocols/late-attempts.md`).
+//! Stops an attempt that a repetition may have overtaken
+//! (`docs/internals/protocols/late-attempts.md`).
 //!
 //! Invariant: everything that gives a write its meaning is read before this check passes: its
 //! context, the time for its timestamp or life, and the state against which its condition holds.

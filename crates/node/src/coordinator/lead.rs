@@ -1,4 +1,5 @@
-//! Leads a conditional write under the promises of a majority (`docs/protocols/conditions.md`).
+//! Leads a conditional write under the promises of a majority
+//! (`docs/internals/protocols/conditions.md`).
 //!
 //! Any home replica that can write may lead, so no node has to decide whether another has failed.
 //! The leader collects promises and states, checks the condition in the transaction that writes,

@@ -1,7 +1,7 @@
 //! Which home replicas a request needs, by its named quorum and its client's region.
 //!
 //! Invariant: every quorum follows from the replicas of the epoch at which it is counted, and never
-//! from the n of the history (`docs/protocols/regions.md`).
+//! from the n of the history (`docs/internals/protocols/regions.md`).
 
 use std::{borrow::Cow, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Rounds that join the old tallies of maps (`docs/protocols/counters.md`).
+//! Rounds that join the old tallies of maps (`docs/internals/protocols/counters.md`).
 //!
 //! Such a round names a key with the digest of its next step. The copies of a busy counter
 //! are hardly ever equal, but their steps are.

@@ -1,5 +1,5 @@
 //! Garbage collection: removes tombstones and old context entries once all members agree that no
-//! older version exists. `docs/protocols/garbage-collection.md` has the argument, and the
+//! older version exists. `docs/internals/protocols/garbage-collection.md` has the argument, and the
 //! interleavings that break simpler rules. In a large cluster, the members of a round are only the
 //! keepers of its partition.
 //!

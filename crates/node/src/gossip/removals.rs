@@ -1,6 +1,6 @@
 //! Fetches histories that remove nodes, and looks whether removed nodes still run.
 //!
-//! See `docs/protocols/removed-nodes.md`.
+//! See `docs/internals/protocols/removed-nodes.md`.
 
 use std::{error::Error, time::Duration};
 

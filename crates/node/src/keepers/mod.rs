@@ -1,7 +1,8 @@
 //! Limits the nodes that may hold a partition, so that garbage collection need not ask all members.
 //!
-//! `docs/protocols/keepers.md` has the rules. `enrol` makes this node a keeper and ends that,
-//! `roll_call` shortens the lists of its partitions, and `succeed` takes lists along in a move.
+//! `docs/internals/protocols/keepers.md` has the rules. `enrol` makes this node a keeper and ends
+//! that, `roll_call` shortens the lists of its partitions, and `succeed` takes lists along in a
+//! move.
 //!
 //! Invariant: each majority of a partition's replicas has a list that is open or names a given
 //! keeper.

@@ -1,6 +1,6 @@
 //! One attempt after the other to found a cluster, until it is founded or another node refuses.
 //!
-//! docs/protocols/founding.md explains the protocol.
+//! docs/internals/protocols/founding.md explains the protocol.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,6 +1,6 @@
 //! Enables features of the protocol, once all members know them.
 //!
-//! `docs/protocols/membership.md` has the reasons.
+//! `docs/internals/protocols/membership.md` has the reasons.
 
 use dynkv_proto::{
     FEATURE_CHANGE_KIND, Failure, FailureCode, Feature, FeatureChange, FeatureDisabled,

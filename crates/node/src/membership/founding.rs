@@ -1,4 +1,5 @@
-//! Answers to the nodes that found a cluster. docs/protocols/founding.md explains the protocol.
+//! Answers to the nodes that found a cluster. docs/internals/protocols/founding.md explains the
+//! protocol.
 
 use dynkv_proto::{
     Failure, FailureCode, FoundingAccept, FoundingAcceptReply, FoundingPrepare,

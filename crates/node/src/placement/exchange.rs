@@ -22,7 +22,7 @@ pub(crate) async fn adopt(core: &Core, configurations: Vec<Configuration>) {
 }
 
 /// Adopts the configuration that this node has proposed and that was decided under `ballot`. Other
-/// nodes may learn of it only after that: see `docs/protocols/reconfiguration.md`.
+/// nodes may learn of it only after that: see `docs/internals/protocols/reconfiguration.md`.
 pub(crate) async fn adopt_own(core: &Core, decided: Configuration, ballot: Round) -> bool {
     match core.configurations.adopt_own(decided.clone(), ballot).await {
         Ok(true) => {

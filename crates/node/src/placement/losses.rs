@@ -2,7 +2,7 @@
 //!
 //! Invariant: while a majority of a partition's disks is missing, the partition keeps its replicas,
 //! until enough disks have returned or an operator has given them up. See
-//! `docs/protocols/lost-disks.md`.
+//! `docs/internals/protocols/lost-disks.md`.
 
 pub(crate) use dynkv_proto::Fate;
 use dynkv_proto::{Holder, waits_for_disks};

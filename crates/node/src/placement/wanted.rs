@@ -1,4 +1,4 @@
-//! The nodes that a partition wants as its keepers (`docs/protocols/keepers.md`).
+//! The nodes that a partition wants as its keepers (`docs/internals/protocols/keepers.md`).
 
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 //!
 //! Each partition has a sequence of configurations, numbered by epochs. The members of one agree on
 //! the next. The ring tells where data should be ([`target`]), the configuration where it is.
-//! docs/protocols/reconfiguration.md explains why this is safe.
+//! docs/internals/protocols/reconfiguration.md explains why this is safe.
 //!
 //! `change` proposes the next configuration and `answer` votes on it; `copy` prepares this node to
 //! become a member, `bulk` makes that fast, and `hand_over` gives up partitions that it should not

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a member has passed a stage only if it can no longer acknowledge a write with the
 //! quorums of that stage, and has handed on the writes that it has acknowledged so. A lost note
-//! only makes verdicts more cautious. See `docs/protocols/verdicts.md`.
+//! only makes verdicts more cautious. See `docs/internals/protocols/verdicts.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -2,7 +2,7 @@
 //!
 //! Invariant: when a refill ends, each write that the lost disk held is on all home replicas, if
 //! any other disk had it. To copy the partitions is not enough: the other copy may be a hint, and
-//! the lost one may have been. See `docs/protocols/lost-disks.md`.
+//! the lost one may have been. See `docs/internals/protocols/lost-disks.md`.
 //!
 //! `refill` is the part of the node with the new disk, and `duties` that of each member.
 

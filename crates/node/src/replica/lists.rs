@@ -1,4 +1,4 @@
-//! The nodes that may be keepers of this node's partitions (`docs/protocols/keepers.md`).
+//! The nodes that may be keepers of this node's partitions (`docs/internals/protocols/keepers.md`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

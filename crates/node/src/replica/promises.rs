@@ -1,4 +1,5 @@
-//! The promises of a replica to the leaders of conditional writes (`docs/protocols/conditions.md`).
+//! The promises of a replica to the leaders of conditional writes
+//! (`docs/internals/protocols/conditions.md`).
 //!
 //! Invariant: if a replica acknowledges two conditional writes of a key, the leader of the second
 //! one had merged the first one before it checked its condition.

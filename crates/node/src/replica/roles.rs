@@ -1,4 +1,4 @@
-//! The partitions of which this node is a keeper (`docs/protocols/keepers.md`).
+//! The partitions of which this node is a keeper (`docs/internals/protocols/keepers.md`).
 //!
 //! Invariant: the node acts as a keeper only while its disk says so, and denies being one only
 //! while its disk does not. In between, its role is [`Role::Changing`].

@@ -1,6 +1,6 @@
 //! Opens the store of a node, and rebuilds it from its readable entries if it is damaged.
 //!
-//! Two invariants, for which `docs/storage.md` has the argument:
+//! Two invariants, for which `docs/internals/storage.md` has the argument:
 //!
 //! - A store keeps its disk id only if it has every synced write.
 //! - Its marks are not newer than any of its records and hints.

@@ -1,6 +1,6 @@
 //! Hands out snapshots and stores that were set aside, and deletes them.
 //!
-//! Two invariants, for which `docs/protocols/snapshots.md` has the argument:
+//! Two invariants, for which `docs/internals/protocols/snapshots.md` has the argument:
 //!
 //! - All pieces that are read under one ticket belong to the same snapshot or store.
 //! - A store is deleted only after a client has received all its pieces and has confirmed its copy.

@@ -4,7 +4,7 @@
 //! `docs/usage.md` has the rules.
 //!
 //! `free` drops the bytes of expired values without asking other nodes, and `report` tells
-//! operators how much must stay. `docs/protocols/expiry.md` has the rules.
+//! operators how much must stay. `docs/internals/protocols/expiry.md` has the rules.
 
 mod count;
 mod free;

@@ -1,6 +1,6 @@
 //! Answers the clients that watch a bucket, from this node's own records.
 //!
-//! See `docs/protocols/watch.md`.
+//! See `docs/internals/protocols/watch.md`.
 
 mod expiries;
 mod saved;

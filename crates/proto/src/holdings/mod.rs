@@ -1,6 +1,7 @@
 //! Which disks hold each partition now, and whether some of them are enough.
 //!
-//! The ring says only where partitions should be. `docs/protocols/verdicts.md` has the rules.
+//! The ring says only where partitions should be. `docs/internals/protocols/verdicts.md` has the
+//! rules.
 
 mod former;
 mod messages;

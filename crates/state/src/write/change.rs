@@ -1,4 +1,4 @@
-//! The rules of changes of maps, and of restores (`docs/protocols/maps.md`).
+//! The rules of changes of maps, and of restores (`docs/internals/protocols/maps.md`).
 
 use std::{borrow::Cow, collections::BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Gives a write its life, in buckets where a delete wins (`docs/protocols/delete-wins.md`).
+//! Gives a write its life, in buckets where a delete wins
+//! (`docs/internals/protocols/delete-wins.md`).
 //!
 //! Invariant: a delete ends only the lives that it has read, and a value of an ended life never
 //! returns, also after garbage collection has forgotten the delete. A life that begins after a

@@ -1,4 +1,4 @@
-//! Decides when the elements of a map expire (`docs/protocols/counters.md`).
+//! Decides when the elements of a map expire (`docs/internals/protocols/counters.md`).
 //!
 //! Invariant: a map expires as a whole. No change shortens a life, so new elements never get an
 //! earlier expiry than the live ones.

@@ -1,4 +1,4 @@
-//! The rules of puts and deletes (`docs/protocols/versions.md`).
+//! The rules of puts and deletes (`docs/internals/protocols/versions.md`).
 
 use std::borrow::Cow;
 

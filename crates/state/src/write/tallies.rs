@@ -1,4 +1,4 @@
-//! Writes a change under the coordinator's own dots (`docs/protocols/counters.md`).
+//! Writes a change under the coordinator's own dots (`docs/internals/protocols/counters.md`).
 //!
 //! Invariant: a unit of a tally is used once. The tallies of a record belong to the family of its
 //! local actor. They are not used again after a restart, or once a round has forgotten one of them.

@@ -1,7 +1,8 @@
 //! The context that the answer to a put contains.
 //!
 //! Invariant: it covers the put's own versions, and otherwise only versions that are replaced in
-//! the state which the put brings to its quorum. `docs/protocols/versions.md` has the argument.
+//! the state which the put brings to its quorum. `docs/internals/protocols/versions.md` has the
+//! argument.
 
 use dynkv_vclock::{CausalContext, Dot};
 

@@ -200,7 +200,7 @@ async fn trees_survive_a_stop_and_are_rebuilt_after_a_crash() {
     assert_eq!(counter(&cluster, node, "tree_drifts"), 0);
 }
 
-/// Offset of the header in a record (`docs/storage.md`).
+/// Offset of the header in a record (`docs/internals/storage.md`).
 const HEADER_AT: usize = 25 + 4;
 
 enum Damage {

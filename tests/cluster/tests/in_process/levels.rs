@@ -1,4 +1,5 @@
-//! The levels of checks in `docs/testing.md`: the first is cheap to build, and no test is left out.
+//! The levels of checks in `docs/internals/testing.md`: the first is cheap to build, and no test is
+//! left out.
 
 use std::{collections::BTreeSet, fs, process::Command};
 

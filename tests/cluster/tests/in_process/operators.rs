@@ -295,7 +295,7 @@ async fn verification_finds_and_heals_damage() {
     let named =
         |name: &'static str| move |at: &[u8]| at.ends_with(format!("\u{1}b{name}").as_bytes());
     change(&cluster, n2, Space::Records, named("value"), flip_last).await;
-    // A byte in the header of the state (`docs/storage.md`).
+    // A byte in the header of the state (`docs/internals/storage.md`).
     let flip_header = |bytes: &mut [u8]| {
         bytes[25 + 4 + 9] ^= 1;
         true

@@ -1,7 +1,7 @@
 //! Founding a cluster at most once: attempts that need every participant.
 //!
 //! Each message is an atomic step of its receiver. It may arrive late, again, out of order, or
-//! never. The rules and the reasons are in `docs/protocols/founding.md`.
+//! never. The rules and the reasons are in `docs/internals/protocols/founding.md`.
 
 mod bug;
 mod show;

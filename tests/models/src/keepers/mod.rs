@@ -22,7 +22,7 @@ pub const STAYS_DELETED: &str = "no deleted value returns";
 pub const GOOD_DISK: &str = "no good disk is set aside";
 const PROGRESS: &str = "a round succeeds without the unwanted members";
 
-/// A simpler rule. Most are rows of the table in `docs/protocols/keepers.md`.
+/// A simpler rule. Most are rows of the table in `docs/internals/protocols/keepers.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Bug {

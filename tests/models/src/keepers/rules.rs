@@ -1,4 +1,4 @@
-//! What the nodes do. The numbers are those of the rules in `docs/protocols/keepers.md`.
+//! What the nodes do. The numbers are those of the rules in `docs/internals/protocols/keepers.md`.
 
 use super::{
     Bug::{self, *},

@@ -1,7 +1,7 @@
 //! Regions and changes of n: one write and one move, for all small pairs of configurations.
 //!
 //! The parent model shows that an epoch has one successor, so the vote is a single step here. The
-//! numbers of rules are those of `docs/protocols/regions.md`.
+//! numbers of rules are those of `docs/internals/protocols/regions.md`.
 
 use crate::engine::{Coverage, Model, Violation};
 

@@ -1,4 +1,4 @@
-//! An operator gives up a region, rightly or not (`docs/protocols/removed-nodes.md`).
+//! An operator gives up a region, rightly or not (`docs/internals/protocols/removed-nodes.md`).
 
 use std::{net::IpAddr, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The interleavings that break simpler rules of `docs/protocols/regions.md`.
+//! The interleavings that break simpler rules of `docs/internals/protocols/regions.md`.
 //!
 //! In each, some nodes get a put, and others a get. Either may fail, but a get must not miss an
 //! acknowledged put. Each scenario returns the broken promise.

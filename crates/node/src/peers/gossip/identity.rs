@@ -1,7 +1,7 @@
 //! Decides which process continues if several run as the same node.
 //!
-//! `docs/protocols/membership.md` explains why this is safe. A run is one process from start to
-//! end.
+//! `docs/internals/protocols/membership.md` explains why this is safe. A run is one process from
+//! start to end.
 
 use std::time::Duration;
 

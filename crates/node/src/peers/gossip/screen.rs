@@ -1,6 +1,6 @@
 //! Takes out of a gossip message all that could mix the two sides of a split cluster.
 //!
-//! See `docs/protocols/removed-nodes.md`.
+//! See `docs/internals/protocols/removed-nodes.md`.
 
 use dynkv_gossip::GrowSet;
 use dynkv_proto::Removals;
