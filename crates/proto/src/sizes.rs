@@ -1,4 +1,4 @@
-//! The sizes of buckets, and their quotas. `docs/usage.md` has the rules.
+//! The sizes of buckets, and their quotas. `docs/operations.md` has the rules.
 
 use dynkv_ring::{Change, NodeId};
 

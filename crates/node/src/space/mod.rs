@@ -1,7 +1,7 @@
 //! The disk space of a node: what buckets take of it, and what waits for an absent member.
 //!
 //! `count` and `sizes` find and report the sizes of buckets, and `quota` follows their quotas.
-//! `docs/usage.md` has the rules.
+//! `docs/operations.md` and `docs/reference/counting.md` have the rules.
 //!
 //! `free` drops the bytes of expired values without asking other nodes, and `report` tells
 //! operators how much must stay. `docs/internals/protocols/expiry.md` has the rules.

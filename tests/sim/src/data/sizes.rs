@@ -20,7 +20,7 @@ const SETTLE: Duration = Duration::from_secs(12);
 /// The keys, bytes, tombstones and expired bytes of each bucket.
 type Sizes = BTreeMap<String, [u64; 4]>;
 
-/// The bytes of a version as `docs/usage.md` defines them.
+/// The bytes of a version as `docs/operations.md` defines them.
 fn bytes_of(version: &Version) -> usize {
     let meta = version.meta.iter().filter(|(name, _)| !name.starts_with('\0'));
     let value = if version.is_increment() { 8 } else { version.value.len() };
