@@ -136,7 +136,7 @@ impl Restore {
                 "has the files of {nodes}: name one of these nodes, or its host, with --node"
             ))));
         }
-        let advice = "use another backup, or see \"If a file is missing\" in docs/backup.md";
+        let advice = "use another backup, or see \"If a file is missing\" in docs/rare-restores.md";
         if let Some(why) = manifest.why_not_whole().filter(|_| self.whole_cluster) {
             return Err(CliError::Refused(because(format!(
                 "does not have the whole cluster ({why}): {advice}"
