@@ -29,7 +29,8 @@ NODES = ["n1", "n2", "n3", "n4", "n5"]
 PARTITIONS = 64
 REPLICAS = 3
 WAIT_S = 120
-# `dyn` of 0.1.1 can end with this code while a seed stops, and must be repeated: docs/upgrading.md.
+# `dyn` of 0.1.1 can end with this code while a seed stops, and must be repeated:
+# docs/upgrading-old-releases.md.
 UNREACHABLE = 6
 ATTEMPTS_MAX = 5
 # The exit codes of a get that has an answer: a value, none, siblings.
