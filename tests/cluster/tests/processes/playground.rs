@@ -59,7 +59,7 @@ fn paused_node_goes_on() {
     home.run(&["dev", "pause", "n2"]).fails(3, "paused already");
     home.run(&["put", "carts/alice", "new"]).ok();
     assert!(home.run(&["dev", "start", "n2"]).ok().contains("n2 goes on\nit has all"));
-    assert!(home.run(&["dev", "stop", "n2", "--graceful"]).ok().contains("stopped in order"));
+    assert!(home.run(&["dev", "stop", "n2", "--graceful"]).ok().contains("stopped gracefully"));
     home.run(&["dev", "start", "n2"]).ok();
     // A paused node can crash, and does not prevent an end in order.
     home.run(&["dev", "pause", "n1"]).ok();

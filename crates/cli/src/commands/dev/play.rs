@@ -89,7 +89,10 @@ fn effect(action: &Action, before: &State, after: &State) -> Effect {
     let complete = |node: NodeId| Rest::Complete(vec![node]);
     match action {
         Action::Stop { node, graceful } => Effect {
-            done: format!("{node} has {}", if *graceful { "stopped in order" } else { "crashed" }),
+            done: format!(
+                "{node} has {}",
+                if *graceful { "stopped gracefully" } else { "crashed" }
+            ),
             rest: Some((
                 Rest::Noticed,
                 NOTICED,
