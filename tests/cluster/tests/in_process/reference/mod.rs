@@ -1,4 +1,4 @@
-//! Generates the pages in `docs/reference` from the code, and checks that they are current.
+//! Generates five pages in `docs/reference` from the code, and checks that they are current.
 
 mod buckets;
 mod commands;
