@@ -20,7 +20,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     GcPrepareReply Get GetReply Gossip GossipReply Hints HintsReply InspectKey InspectKeyReply
     ChangeMap Clock ClockReply FullGetReply GcClock GcClockReply GcDropBefore PutWith
     FullInspectKeyReply ListAll Restore
-    FullPutWith FullTouch FullReplicaPut FindRepetition FindRepetitionReply
+    FullPutWith FullTouch FullReplicaPut ReplacingPut FindRepetition FindRepetitionReply
     ListMany ListManyReply ReplicaListMany ReplicaListManyReply
     Health HealthReply Progress ProgressReply
     WatchPoll WatchPollReply WatchStart WatchStartReply

@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Conflict, FailureCode, Frame, FullReplicaPut, Marks, PromisedPut, ReplacedState, ReplicaGet,
-    ReplicaGetReply, ReplicaPut, ReplicaPutReply, Stamp,
+    Conflict, FailureCode, Frame, FullReplicaPut, Marks, PromisedPut, ReplacedState, ReplacingPut,
+    ReplicaGet, ReplicaGetReply, ReplicaPut, ReplicaPutReply, Stamp,
 };
 use dynkv_ring::NodeId;
 use thiserror::Error;
@@ -141,7 +141,7 @@ pub(crate) async fn send_claiming(
         let (frame, patience) = match claim.as_deref().cloned() {
             None if stamped.replaced.is_some() => {
                 let replaced = stamped.replaced.as_deref().cloned();
-                let request = FullReplicaPut::replacing(request, replaced);
+                let request = ReplacingPut::new(request, replaced);
                 (Frame::new(&request, stamped.state.clone()), Patience::Full)
             }
             None => (Frame::new(&request, stamped.state.clone()), Patience::Full),

@@ -5,8 +5,8 @@ use dynkv_ring::NodeId;
 use dynkv_vclock::{CausalContext, HybridTime};
 
 use crate::{
-    Actor, Blob, Digest, PutLookupReply, PutOutcome, ReplacedState, ReplicaGet, ReplicaGetReply,
-    ReplicaPut, ReplicaPutReply, Stamp, array::message,
+    Actor, Blob, Digest, PutLookupReply, PutOutcome, ReplicaGet, ReplicaGetReply, ReplicaPut,
+    ReplicaPutReply, Stamp, array::message,
 };
 
 /// One try of a leader to write a key. Its time becomes the timestamp of the new version.
@@ -98,21 +98,13 @@ message! {
         /// Whether this is a conditional write of a leader that knows no promises yet. A replica
         /// that has given a promise answers with the epoch [`PromisedPut::OVERTAKEN`].
         is_unpromised: bool = false,
-        /// What the state has replaced on the sender, if a replica may gain from knowing it.
-        replaced: Option<ReplacedState> = None,
     }
 }
 
 impl FullReplicaPut {
     /// The request for a conditional write without promises.
-    pub fn unpromised(put: ReplicaPut) -> Self {
-        FullReplicaPut { is_unpromised: true, ..FullReplicaPut::replacing(put, None) }
-    }
-
-    /// The request for a state that has replaced another one.
-    pub fn replacing(put: ReplicaPut, replaced: Option<ReplacedState>) -> Self {
-        let ReplicaPut { bucket, key, stamp, durable, hint_for } = put;
-        FullReplicaPut { bucket, key, stamp, durable, hint_for, is_unpromised: false, replaced }
+    pub fn unpromised(ReplicaPut { bucket, key, stamp, durable, hint_for }: ReplicaPut) -> Self {
+        FullReplicaPut { bucket, key, stamp, durable, hint_for, is_unpromised: true }
     }
 }
 

@@ -188,7 +188,7 @@ pub use regions::{
     are_regions_ready, has_n_changed,
 };
 pub use removals::{Removals, SAVE_STRANDED, Split};
-pub use replaced::ReplacedState;
+pub use replaced::{ReplacedState, ReplacingPut};
 pub use replicas::{
     Fate, lacks_majority, majority, most_replicas, quorum_hosts, regions_without_copy,
     waits_for_disks,

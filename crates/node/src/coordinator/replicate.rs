@@ -560,12 +560,13 @@ impl<'a> Replication<'a> {
     }
 
     /// The next attempt of an overtaken write ends sooner than a second wait for a node that has
-    /// just failed to answer. If that node answers in time after all, its answer still counts.
+    /// just failed to answer.
     fn stop_waiting_for_failing_nodes(&mut self) {
         let awaited = self.quorum.outstanding().copied();
         let failing: Vec<_> = awaited.filter(|it| self.core.peers.is_failing(it.node)).collect();
         for contact in failing {
             self.quorum.failed(contact);
+            self.errors.push(format!("{}: no answer in time", contact.node));
         }
     }
 

@@ -25,7 +25,7 @@ impl Replica {
     pub(crate) fn submit_merge(
         self: &Arc<Self>,
         key: &Key,
-        incoming: Incoming,
+        mut incoming: Incoming,
         conflict: Conflict,
         durability: Durability,
         purpose: Purpose,
@@ -34,7 +34,12 @@ impl Replica {
         let space = self.check_space(&incoming, purpose);
         let (replica, at, partition) = (self.clone(), key.at(), key.partition.0);
         let to_read = [(Space::Records, key.record.clone())];
-        let to_read = if self.may_skip_read(&incoming).is_some() { &[][..] } else { &to_read };
+        let to_read = if self.may_skip_read(&incoming) {
+            &[][..]
+        } else {
+            incoming.replaced = None;
+            &to_read
+        };
         let apply: Apply = Box::new(move |tx| {
             let new_puts: Vec<_> = incoming.puts().collect();
             // Taken within the transaction: a read after the seal must see all writes that were
@@ -94,7 +99,7 @@ impl Replica {
     ) -> Result<Option<RecordChange>, MergeError> {
         self.check_partition_held(&at.record)?;
         self.check_marks(&at.record, &incoming)?;
-        if let Some(replaced) = self.may_skip_read(&incoming)
+        if let Some(replaced) = &incoming.replaced
             && let Some(new) = self.in_place_of(tx, at, replaced, &incoming)
         {
             space?;

@@ -26,6 +26,7 @@ use crate::{
         put_ids::PutIds,
         records::Records,
         trees::Trees,
+        unread::SkipPause,
     },
     storage::{ReadFor, Space, Storage, StorageError, read_apart},
 };
@@ -45,6 +46,7 @@ pub(crate) struct Replica {
     pub(crate) forwards: Forwards,
     pub(crate) env: Arc<Env>,
     pub(super) waiting_reads: WaitingReads,
+    pub(super) skip_pause: SkipPause,
     pub(super) actors: Actors,
     pub(super) clock: Mutex<HybridClock>,
     pub(super) put_ids: Mutex<PutIds>,
@@ -74,6 +76,7 @@ impl Replica {
             promises: Promises::new(),
             forwards: Forwards::new(),
             waiting_reads: WaitingReads::default(),
+            skip_pause: SkipPause::default(),
             actors: Actors::new(env.clone()),
             clock: Mutex::new(HybridClock::new()),
             put_ids: Mutex::new(PutIds::new(Instant::now())),

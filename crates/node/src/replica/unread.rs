@@ -8,6 +8,8 @@
 //! read if the replica has received a further version meanwhile. Then its index has another digest,
 //! which is why the index is compared within the transaction.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use bytes::Bytes;
 use dynkv_proto::{ReplacedState, State};
 
@@ -16,6 +18,26 @@ use crate::{
     replica::{records::NewRecord, sizes::Weight, store::Replica},
     storage::{Space, Transaction},
 };
+
+/// After a record was not the described one, so many further writes read theirs as usual.
+const PAUSE_WRITES: u32 = 64;
+
+/// The writes until the next try. A vain try reads the record without a fetch, which delays all
+/// queued writes. After an outage, most tries would be vain.
+#[derive(Default)]
+pub(super) struct SkipPause(AtomicU32);
+
+impl SkipPause {
+    fn begin(&self) {
+        self.0.store(PAUSE_WRITES, Ordering::Relaxed);
+    }
+
+    /// Counts a write. Returns whether it belongs to a pause.
+    fn counts_down(&self) -> bool {
+        let count = |left: u32| left.checked_sub(1);
+        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count).is_ok()
+    }
+}
 
 impl Replica {
     /// Describes `old`, the coordinator's record, if `new` replaces its only value and a read of
@@ -34,16 +56,16 @@ impl Replica {
         Some(ReplacedState::new(old.digest().ok()?, state_bytes, value_bytes, expires_ms))
     }
 
-    /// The state that `incoming` replaces, if it is worth trying to leave the record unread.
+    /// Whether it is worth trying to leave the record unread that `incoming` replaces.
     ///
     /// Only the record names the actor with which this node writes the key. That actor is of no use
     /// unless it is from this run, and the new state's context then has it, too.
-    pub(super) fn may_skip_read<'a>(&self, incoming: &'a Incoming) -> Option<&'a ReplacedState> {
-        let replaced = incoming.replaced.as_deref()?;
+    pub(super) fn may_skip_read(&self, incoming: &Incoming) -> bool {
+        let Some(replaced) = &incoming.replaced else { return false };
         let incarnation = self.incarnation();
-        let has_written = incoming.state.context().actors().any(|actor| actor.0 == incarnation);
-        let is_quicker = self.storage.is_index_quicker(replaced.state_bytes.try_into().ok()?);
-        (is_quicker && !has_written).then_some(replaced)
+        !incoming.state.context().actors().any(|actor| actor.0 == incarnation)
+            && self.storage.is_index_quicker(replaced.state_bytes as usize)
+            && !self.skip_pause.counts_down()
     }
 
     /// The record for `incoming`, if the stored one has the state `replaced`.
@@ -54,16 +76,31 @@ impl Replica {
         replaced: &ReplacedState,
         incoming: &Incoming,
     ) -> Option<NewRecord> {
-        let has_digest = self.trees.indexed(tx, at).ok()? == Some(replaced.digest);
-        // The digest stays if the value's bytes were freed, or the disk has lost the record.
-        let length = tx.value_length(Space::Records, &at.record).ok()??;
-        let is_same = has_digest && Record::state_length(length) == Some(replaced.state_bytes);
-        if !is_same || self.damaged.contains(&at.record) {
+        if self.has_state(tx, at, replaced) != Some(true) {
+            self.skip_pause.begin();
             return None;
         }
         let record = Record { local_actor: None, state: incoming.bytes.clone() };
         let weight = Weight::of_single(replaced.value_bytes, replaced.expires_ms);
         Some(NewRecord::new(record, &incoming.state, Some(weight)))
+    }
+
+    /// The digest alone cannot tell, because it stays if the value's bytes were freed, and if the
+    /// disk has lost or damaged the record.
+    fn has_state(
+        &self,
+        tx: &Transaction<'_>,
+        at: &RecordAt,
+        state: &ReplacedState,
+    ) -> Option<bool> {
+        let summary = self.trees.summary(tx, at).ok()??;
+        let stored_bytes = tx.value_length(Space::Records, &at.record).ok()??;
+        Some(
+            summary.digest == state.digest
+                && summary.garbage.hollow == 0
+                && Record::state_length(stored_bytes)? == state.state_bytes
+                && !self.damaged.contains(&at.record),
+        )
     }
 }
 
@@ -99,13 +136,16 @@ mod tests {
         merge(&replica, &key(1), old).unwrap();
         meanwhile(&replica);
         let (sender, answer) = mpsc::channel();
-        let storage = replica.storage.clone();
+        let within = replica.clone();
         let apply: Apply = Box::new(move |tx| {
-            sender.send(replica.in_place_of(tx, &key(1).at(), &replaced, &new)).unwrap();
+            sender.send(within.in_place_of(tx, &key(1).at(), &replaced, &new)).unwrap();
             Box::new(drop)
         });
-        storage.submit(Durability::Memory, apply).unwrap();
-        answer.recv().unwrap().is_some()
+        replica.storage.submit(Durability::Memory, apply).unwrap();
+        let has_skipped = answer.recv().unwrap().is_some();
+        let paused = (0..1000).filter(|_| replica.skip_pause.counts_down()).count();
+        assert_eq!(paused as u32, if has_skipped { 0 } else { PAUSE_WRITES });
+        has_skipped
     }
 
     #[test]

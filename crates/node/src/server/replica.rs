@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_net::{Class, Responder};
 use dynkv_proto::{
-    Conflict, Failure, FailureCode, Frame, FullPutLookupReply, FullReplicaPut, ListBuckets,
-    ListBucketsReply, Promise, PromiseReply, PromisedPut, PutLookup, ReplicaGet, ReplicaGetReply,
+    Conflict, Failure, FailureCode, Frame, FullPutLookupReply, ListBuckets, ListBucketsReply,
+    Promise, PromiseReply, PromisedPut, PutLookup, ReplacingPut, ReplicaGet, ReplicaGetReply,
     ReplicaList, ReplicaListMany, ReplicaListManyReply, ReplicaListReply, ReplicaPutReply, Stamp,
 };
 use dynkv_ring::{PartitionId, Position};
@@ -143,7 +143,7 @@ fn read_replica(
 pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) {
     core.metrics.replica_writes.inc();
     let class = responder.class();
-    let prepared = decode::<FullReplicaPut>(&frame).and_then(|request| {
+    let prepared = decode::<ReplacingPut>(&frame).and_then(|request| {
         let (key, _, conflict) = key(core, request.bucket, request.key.0)?;
         let mut incoming = Incoming::verify(frame.body, request.stamp.1)
             .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;

@@ -468,8 +468,8 @@ fn messages_keep_their_numbers_and_bytes() {
     message(&mut pins, "FullPutWith", FullPutWith::new(Sample::sample(full), Some(times)));
     message(&mut pins, "FullReplicaPut", FullReplicaPut::unpromised(Sample::sample(full)));
     let replaced = Some(ReplacedState::new(Digest(1), 2, 3, 4));
-    let put = FullReplicaPut::replacing(Sample::sample(&mut Source::default()), replaced);
-    message(&mut pins, "FullReplicaPut replacing", put);
+    let put = ReplacingPut::new(Sample::sample(&mut Source::default()), replaced);
+    message(&mut pins, "ReplacingPut", put);
     let mut touch = FullTouch::new(Sample::sample(full), Lifetime::ForMs(1));
     touch.deadline_ms = Some(2);
     message(&mut pins, "FullTouch", touch);
