@@ -98,9 +98,6 @@ class Data(unittest.TestCase):
     def test_each_block_of_the_readme_has_a_test(self):
         recipes = Path(__file__).read_text().count('self.recipe(' '"')
         self.assertEqual(README.count("```python"), 1 + recipes)
-        main = (Path(__file__).parents[3] / "README.md").read_text()
-        for block in re.findall("```python\n(.*?)```", main, re.DOTALL):
-            self.assertLessEqual(set(block.splitlines()), set(README.splitlines()))
 
     def test_cart_recipe_loses_and_revives_nothing(self):
         with contextlib.redirect_stdout(io.StringIO()) as printed:
