@@ -4,12 +4,13 @@ use std::io::{self, BufRead, BufWriter, Read, Write};
 use std::thread;
 
 use clap::Args;
+use dynkv_client::proto::check_bucket_name;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::address::{Address, show_key};
+use crate::address::{Address, AddressError, key_cell, show_key};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::{json, output, text};
@@ -36,6 +37,13 @@ pub(crate) struct Keys {
     /// With --stdin: each key ends with a zero byte, as after `dyn ls -0`
     #[arg(short = '0', long, requires = "stdin", conflicts_with = "keys")]
     null: bool,
+    /// All keys are in this bucket, and are written without it, as `dyn ls BUCKET` prints them. A
+    /// slash is then a part of the key
+    #[arg(long, value_name = "BUCKET")]
+    bucket: Option<String>,
+    /// Only print each key as BUCKET/KEY, whether or not it exists. The cluster is not contacted
+    #[arg(long)]
+    dry_run: bool,
     /// The key is written in hexadecimal
     #[arg(long)]
     key_hex: bool,
@@ -90,15 +98,18 @@ impl Keys {
     /// The key if exactly one is named. Otherwise refuses the options that are `given` of those for
     /// a single key.
     pub(crate) fn only(&self, given: &[(&str, bool)]) -> Result<Option<Address>, CliError> {
+        let bucket = self.bucket.as_deref();
+        bucket.map(check_bucket_name).transpose()?;
         match (&self.keys[..], given.iter().find(|(_, is_given)| *is_given)) {
-            ([key], _) => Ok(Some(Address::parse(key, self.key_hex)?)),
+            ([key], _) => Ok(Some(address(bucket, key.as_bytes(), self.key_hex)?)),
             (_, Some((name, _))) => {
                 Err(CliError::Usage(format!("{name} is for a single key: name exactly one")))
             }
+            _ if bucket.is_some() => Ok(None),
             // A forgotten quote or slash must not name other keys.
             (keys, None) => keys.iter().find(|key| !key.contains('/')).map_or(Ok(None), |bare| {
                 Err(CliError::Usage(format!(
-                    "'{}' has no bucket: write each of several keys as BUCKET/KEY, and quote a key with spaces",
+                    "'{}' has no bucket: write each of several keys as BUCKET/KEY or add --bucket, and quote a key with spaces",
                     show_key(bare.as_bytes())
                 )))
             }),
@@ -108,6 +119,24 @@ impl Keys {
     /// Whether keys are written in hexadecimal.
     pub(crate) fn is_hex(&self) -> bool {
         self.key_hex
+    }
+
+    /// Whether the command must call [`preview`](Keys::preview) in place of its work.
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
+    /// Prints the address of each key.
+    pub(crate) async fn preview(&self, as_json: bool) -> Result<Exit, CliError> {
+        let show = |address: Address| {
+            let line = if as_json {
+                json::of_key(&address.bucket, &address.key, json!({})).to_string()
+            } else {
+                first_column(&address, self.key_hex)
+            };
+            std::future::ready(Ok(Outcome::new(Exit::Ok, line + "\n")))
+        };
+        self.run(("named", false), as_json, show).await
     }
 
     /// Runs `work` for each key, and prints the outcomes in the order of the keys. `done` says what
@@ -155,6 +184,9 @@ impl Keys {
             Ok(()) => {}
         }
         match tally.exit() {
+            _ if self.dry_run => {
+                output::note(format_args!("dry run, nothing was changed: {}", tally.summary(done)));
+            }
             Exit::Ok => output::confirm(tally.summary(done)),
             _ => output::note(tally.summary(done)),
         }
@@ -164,15 +196,31 @@ impl Keys {
     /// All keys. A wrong argument fails before the first key is tried.
     fn read(&self) -> Result<mpsc::Receiver<Result<Address, CliError>>, CliError> {
         let Keys { stdin, null, key_hex, .. } = *self;
-        let named = self.keys.iter().map(|key| Address::parse(key, key_hex));
+        let bucket = self.bucket.clone();
+        let named = self.keys.iter().map(|key| address(bucket.as_deref(), key.as_bytes(), key_hex));
         let named: Vec<Address> = named.collect::<Result<_, _>>()?;
         let (sender, receiver) = mpsc::channel(16 * AT_ONCE);
         thread::spawn(move || {
-            let piped = stdin.then(|| addresses(io::stdin().lock(), null, key_hex));
+            let piped =
+                stdin.then(|| addresses(io::stdin().lock(), bucket.as_deref(), null, key_hex));
             let mut all = named.into_iter().map(Ok).chain(piped.into_iter().flatten());
             all.all(|address| sender.blocking_send(address).is_ok())
         });
         Ok(receiver)
+    }
+}
+
+/// `BUCKET/KEY` at the start of a line of output.
+pub(crate) fn first_column(Address { bucket, key }: &Address, is_hex: bool) -> String {
+    let key = if is_hex { key_cell(key, true) } else { text::escaped(key) };
+    format!("{bucket}/{key}")
+}
+
+/// Reads a key of `bucket`, whose name must be valid. Without a bucket, reads `BUCKET/KEY`.
+fn address(bucket: Option<&str>, text: &[u8], is_hex: bool) -> Result<Address, AddressError> {
+    match bucket {
+        Some(bucket) => Address::from_bytes(&[bucket.as_bytes(), b"/", text].concat(), is_hex),
+        None => Address::from_bytes(text, is_hex),
     }
 }
 
@@ -191,6 +239,7 @@ async fn outcome_of(
 /// The addresses in `input`. It ends after an error that leaves the start of the next line unknown.
 fn addresses(
     mut input: impl BufRead,
+    bucket: Option<&str>,
     is_null: bool,
     is_hex: bool,
 ) -> impl Iterator<Item = Result<Address, CliError>> {
@@ -206,7 +255,10 @@ fn addresses(
             let line = line.strip_prefix(mark.as_bytes()).unwrap_or(&line);
             let problem = match read {
                 Err(error) => format!("it cannot be read ({error})"),
-                _ if line.trim_ascii().is_empty() => continue,
+                // A bare key may consist of spaces.
+                _ if line.is_empty() || bucket.is_none() && line.trim_ascii().is_empty() => {
+                    continue;
+                }
                 _ if line.contains(&0) => {
                     has_ended = true;
                     "it has a zero byte, and the rest was not read: after `dyn ls -0` add -0, and save a file as UTF-8".into()
@@ -217,15 +269,15 @@ fn addresses(
                 _ if is_null && has_ended && line.ends_with(b"\n") => {
                     "it ends with a line break instead of a zero byte: leave out -0".into()
                 }
-                _ if !line.contains(&b'/') => {
+                _ if bucket.is_none() && !line.contains(&b'/') => {
                     // The start of a further bare key could be taken for a bucket.
                     has_ended = true;
                     format!(
-                        "'{}' has no bucket, and the rest was not read: list keys with `dyn ls BUCKET/`",
+                        "'{}' has no bucket, and the rest was not read: list keys with `dyn ls BUCKET/`, or add --bucket",
                         show_key(line)
                     )
                 }
-                _ => match Address::from_bytes(line, is_hex) {
+                _ => match address(bucket, line, is_hex) {
                     Ok(address) => return Some(Ok(address)),
                     Err(error) => error.to_string(),
                 },
@@ -316,9 +368,16 @@ mod tests {
             ("b/1\nb/2\n", true, "?"),
             (&long, false, "?"),
         ] {
-            let read = addresses(input.as_bytes(), is_null, false);
+            let read = addresses(input.as_bytes(), None, is_null, false);
             let read = Vec::from_iter(read.map(|it| it.map_or("?".into(), |it| it.to_string())));
             assert_eq!(read.join("|"), expected);
         }
+    }
+
+    #[test]
+    fn bare_keys_stay_in_their_bucket() {
+        let read = addresses(&b"users/1\nbare\n\n \n/\n"[..], Some("b"), false, false);
+        let read = Vec::from_iter(read.map(|it| it.unwrap().to_string()));
+        assert_eq!(read, ["b/users/1", "b/bare", "b/ ", "b//"]);
     }
 }

@@ -57,7 +57,11 @@ impl Delete {
             ("--if-tag", self.if_tag.is_some()),
             ("--trace", trace.is_some()),
         ];
-        let Some(address) = self.keys.only(&of_one)? else { return block_on(self.run_many()) };
+        let only = self.keys.only(&of_one)?;
+        if self.keys.is_dry_run() {
+            return block_on(self.keys.preview(self.json));
+        }
+        let Some(address) = only else { return block_on(self.run_many()) };
         let given: Option<Context> = self.context.as_deref().map(str::parse).transpose()?;
         let ended = block_on(async {
             let client = self.connection.client().await?;

@@ -8,7 +8,7 @@ use clap::Args;
 use dynkv_client::proto::Lifetime;
 use dynkv_client::{Client, Fetched, Sibling};
 
-use crate::address::{Address, key_cell};
+use crate::address::Address;
 use crate::commands::touch;
 use crate::connection::block_on;
 use crate::error::CliError;
@@ -16,7 +16,7 @@ use crate::exit::Exit;
 use crate::expiry::{self, time_left};
 use crate::fields;
 use crate::files::{self, Access};
-use crate::keys::{Keys, Outcome};
+use crate::keys::{Keys, Outcome, first_column};
 use crate::quorum::{DataConnection, ReadQuorum};
 use crate::trace::{self, TraceOption};
 use crate::{json, output, text};
@@ -72,7 +72,11 @@ impl Get {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         let trace = self.trace.start();
         let of_one = [("--output", self.output.is_some()), ("--trace", trace.is_some())];
-        let Some(address) = self.keys.only(&of_one)? else { return block_on(self.run_many()) };
+        let only = self.keys.only(&of_one)?;
+        if self.keys.is_dry_run() {
+            return block_on(self.keys.preview(self.json));
+        }
+        let Some(address) = only else { return block_on(self.run_many()) };
         let fetched = block_on(async {
             let mut get = self.request(&self.connection.client().await?, &address);
             if let Some(trace) = &trace {
@@ -162,8 +166,8 @@ fn outcome(address: &Address, fetched: &Fetched, as_json: bool, is_hex: bool) ->
     if as_json {
         return Outcome::new(exit, format!("{}\n", json::fetched(address, fetched)));
     }
-    let key = if is_hex { key_cell(&address.key, true) } else { text::escaped(&address.key) };
-    let line = |value: &str| format!("{}/{key}\t{value}\n", address.bucket);
+    let key = first_column(address, is_hex);
+    let line = |value: &str| format!("{key}\t{value}\n");
     match (fields, fetched.value()) {
         (Some(fields), _) => Outcome::new(exit, fields::lines(&fields).lines().map(line).collect()),
         (_, Some(value)) => Outcome::new(exit, line(&text::escaped(value))),

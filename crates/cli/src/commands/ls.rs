@@ -1,5 +1,6 @@
 //! `dyn ls`
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 
 use clap::Args;
@@ -8,7 +9,7 @@ use dynkv_client::List;
 use dynkv_client::proto::{DEFAULT_BUCKET, check_bucket_name};
 use serde_json::{Map, Value};
 
-use crate::address::key_cell;
+use crate::address::{Address, key_cell, show_key};
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -23,7 +24,7 @@ use crate::{json, output, text};
 #[derive(Debug, Args)]
 pub(crate) struct Ls {
     /// BUCKET for its bare keys. BUCKET/ or BUCKET/PREFIX for keys with their bucket, as `get` and
-    /// `delete` need them
+    /// `delete` need them without --bucket
     #[arg(default_value = DEFAULT_BUCKET)]
     bucket: String,
     /// Only keys that begin with this text
@@ -61,6 +62,27 @@ pub(crate) struct Ls {
     connection: DataConnection,
 }
 
+/// How another command could take a bare key for other keys.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Risk {
+    Slash,
+    LineBreak,
+}
+
+impl Risk {
+    fn warning(self, bucket: &str, key: &[u8]) -> String {
+        let key = show_key(key);
+        match self {
+            Risk::Slash => format!(
+                "warning: other commands take '{key}' for BUCKET/KEY: list with `dyn ls {bucket}/`, or give `get` and `delete` --bucket {bucket}"
+            ),
+            Risk::LineBreak => format!(
+                "warning: other commands take '{key}' for other keys, because of its line break: list with `dyn ls -0 {bucket}/`"
+            ),
+        }
+    }
+}
+
 impl Ls {
     pub(crate) fn run(mut self) -> Result<Exit, CliError> {
         if let Some((bucket, prefix)) = self.bucket.clone().split_once('/') {
@@ -78,7 +100,8 @@ impl Ls {
             let mut list = self.select(client.list(&self.bucket))?;
             let (limit, mut is_whole, mut last) = (self.limit.unwrap_or(u64::MAX), true, None);
             let (mut pages, mut keys, mut failed) = (0u64, 0u64, 0u64);
-            let (mut first_error, mut left_out, mut misleads) = (None, 0, false);
+            let (mut first_error, mut left_out) = (None, 0);
+            let mut warned = BTreeSet::new();
             while keys < limit
                 && let Some(page) = list.next().await
             {
@@ -91,7 +114,12 @@ impl Ls {
                         // One write for a whole page: one for each key would take most of the time.
                         let mut lines = Vec::new();
                         for key in &page.keys {
-                            misleads |= is_raw && !self.has_slash && key.contains(&b'/');
+                            // Before the key, because a closed pipe ends the command.
+                            if let Some(risk) = self.risk(key, is_raw)
+                                && warned.insert(risk)
+                            {
+                                output::note(risk.warning(&self.bucket, key));
+                            }
                             match is_raw && self.breaks_line(key) {
                                 true => left_out += 1,
                                 false => lines.extend(self.line(key, is_raw)),
@@ -107,12 +135,6 @@ impl Ls {
                 }
             }
             let what = format!("ls {}", self.bucket);
-            if misleads {
-                output::note(format_args!(
-                    "other commands take the start of a key with a slash for its bucket: `dyn ls {}/` prints what they need",
-                    self.bucket
-                ));
-            }
             match first_error {
                 None if left_out > 0 => Err(CliError::Unknown(format!(
                     "{what}: incomplete, without {} that would look like several: add {}",
@@ -191,6 +213,16 @@ impl Ls {
     fn breaks_line(&self, key: &[u8]) -> bool {
         let ends = |byte: &u8| *byte == 0 || !self.null && b"\n\r".contains(byte);
         self.has_slash && key.iter().any(ends)
+    }
+
+    fn risk(&self, key: &[u8], is_raw: bool) -> Option<Risk> {
+        if self.has_slash || self.json || self.key_hex {
+            None
+        } else if is_raw && key.iter().any(|byte| b"\n\r".contains(byte)) {
+            Some(Risk::LineBreak)
+        } else {
+            (key.contains(&b'/') && Address::from_bytes(key, false).is_ok()).then_some(Risk::Slash)
+        }
     }
 
     /// A raw key keeps its control characters.

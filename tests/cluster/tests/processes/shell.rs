@@ -80,6 +80,33 @@ fn files_keys_and_values_stay_what_they_are() {
 }
 
 #[test]
+fn many_keys_stay_in_their_bucket() {
+    let fleet = Fleet::start();
+    sh(&fleet, "dyn put cache/users/1 a; dyn put cache/bare b; dyn put users/1 c");
+    let listed = run(&fleet, "ls cache");
+    assert!(listed.stderr.starts_with("warning: other commands take 'users/1' for"), "{listed:?}");
+    let cases = [
+        ("dyn ls cache/ 2>&1 > keys", "complete: 2 keys\n"),
+        ("dyn get --bucket cache users/1", "a"),
+        ("dyn get --bucket cache users/1 bare", "cache/users/1\ta\ncache/bare\tb\n"),
+        ("dyn delete --bucket cache/users 1 || echo $?", "2\n"),
+        ("dyn delete --bucket '' users/1 cache/bare || echo $?", "2\n"),
+        ("dyn delete --dry-run users/1", "users/1\n"),
+        ("DYN_CLUSTER=none dyn get --dry-run --json k", "{\"bucket\":\"default\",\"key\":\"k\"}\n"),
+        ("echo bare | dyn delete --stdin --dry-run || echo $?", "2\n"),
+        (
+            "dyn ls cache --ordered | dyn delete --stdin --bucket cache --dry-run",
+            "cache/bare\ncache/users/1\n",
+        ),
+        ("dyn ls cache | dyn delete --stdin --bucket cache; dyn ls cache; dyn get users/1", "c"),
+        ("dyn put 'lines/a\nb' v; dyn ls lines 2>&1 > keys | grep -c 'its line break'", "1\n"),
+    ];
+    for (script, expected) in cases {
+        assert_eq!(sh(&fleet, script), expected, "{script}");
+    }
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 #[ignore = "`.ci/run clusters`"]
 fn get_writes_where_the_shell_can() {
