@@ -108,8 +108,14 @@ impl Delete {
         let delete = |address: Address| {
             let write = with_quorum!(client.delete(&address.bucket, address.key.clone()), quorum);
             async move {
-                let (stored, count) =
-                    replace(write.replacing(), read_quorum, "delete", &address).await?;
+                let deleted = replace(write.replacing(), read_quorum, "delete", &address).await;
+                let (stored, count) = deleted.map_err(|error| match error {
+                    // Without "nothing was deleted", which does not hold for the other keys.
+                    CliError::NotFound(_) => {
+                        CliError::NotFound(format!("{address} does not exist"))
+                    }
+                    other => other,
+                })?;
                 let line = as_json.then(|| format!("{}\n", json::stored(&address, &stored, count)));
                 Ok(Outcome::new(Exit::Ok, line.unwrap_or_default()))
             }

@@ -28,9 +28,11 @@ use crate::{json, output, text};
 /// exit code is 1. Stderr tells when a value expires, and if it was deleted at the same time as it
 /// was written. A map or a set is printed as by `dyn map get`.
 ///
-/// With several keys or --stdin, each line has a key, a tab and the value, with the escapes of
-/// `printf %b` for control characters. Stderr names the other keys. The exit code is 5 if only some
-/// have failed.
+/// With several keys or --stdin, each line begins with BUCKET/KEY and a tab. The value follows,
+/// with the escapes of `printf %b` for control characters. A map, a set or a counter has a line for
+/// each field instead, which continues as in `dyn map get`: with the field's name and, unless its
+/// value is empty, a third column. Stderr names the keys that are absent, have siblings or have
+/// failed, but tells no expiries. The exit code is 5 if only some keys have failed.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
     #[command(flatten)]

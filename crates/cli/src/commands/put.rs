@@ -155,8 +155,9 @@ pub(crate) async fn replace(
                 if let Error::NotDone { message, .. } = &mut source {
                     *message = message.replace("read with a smaller -r", "use a smaller -w and -r");
                 }
-                let what =
-                    format!("{address}: nothing was changed, because reading the key failed");
+                let what = format!(
+                    "{address}: nothing was changed in this key, because reading it failed"
+                );
                 CliError::Request { what, source }
             }
             ReplaceError::Absent(_) => {

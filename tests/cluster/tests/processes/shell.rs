@@ -99,6 +99,10 @@ fn many_keys_stay_in_their_bucket() {
             "cache/bare\ncache/users/1\n",
         ),
         ("dyn ls cache | dyn delete --stdin --bucket cache; dyn ls cache; dyn get users/1", "c"),
+        (
+            "dyn delete users/1 users/2 2>&1 || echo $?",
+            "dyn: users/2 does not exist\n1 key deleted, 1 not found\n1\n",
+        ),
         ("dyn put 'lines/a\nb' v; dyn ls lines 2>&1 > keys | grep -c 'its line break'", "1\n"),
     ];
     for (script, expected) in cases {
