@@ -105,6 +105,26 @@ impl Command {
     }
 }
 
+/// Commands that users know from other programs, each with the command that `dyn` has for it.
+/// Clap suggests by spelling, which leads from `set` to `cert`.
+const MEANT: [(&[&str], &str); 15] = [
+    (&["set"], "put"),
+    (&["del", "remove", "rm"], "delete"),
+    (&["keys", "list", "scan"], "ls"),
+    (&["incr", "counter incr", "counter increment"], "counter add"),
+    (&["backup"], "snapshot backup"),
+    (&["restore"], "snapshot restore"),
+    (&["buckets"], "bucket list"),
+    (&["map put", "map set"], "map assign"),
+    (&["map delete", "map rm"], "map remove"),
+    (&["counter remove", "counter rm"], "counter delete"),
+    (&["bucket create"], "bucket set"),
+    (&["bucket delete", "bucket remove", "bucket rm"], "bucket drop"),
+    (&["snapshot remove", "snapshot rm"], "snapshot delete"),
+    (&["cluster status", "node status"], "status"),
+    (&["dev kill"], "dev stop"),
+];
+
 /// Reads a command line. The connection options may also stand before the command.
 pub(crate) fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let root = crate::command();
@@ -116,6 +136,11 @@ pub(crate) fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let (mut command, mut end) = (&root, first);
     while let Some(below) = command.find_subcommand(&*word(end)) {
         (command, end) = (below, end + 1);
+    }
+    let typed = Vec::from_iter((first..=end).map(word)).join(" ");
+    if let Some((_, meant)) = MEANT.iter().find(|(others, _)| others.contains(&typed.as_str())) {
+        let message = format!("unrecognized subcommand '{typed}' (did you mean `dyn {meant}`?)");
+        return Err(clap::Error::raw(ErrorKind::InvalidSubcommand, message));
     }
     // Other commands give these names other meanings.
     if command.get_arguments().any(|it| it.get_help_heading() == Some("Connection")) {
@@ -180,6 +205,19 @@ mod tests {
     }
 
     #[test]
+    fn suggestions_exist_and_hide_no_command() {
+        let root = crate::command();
+        let find = |path: &str| path.split(' ').try_fold(&root, clap::Command::find_subcommand);
+        for (others, meant) in MEANT {
+            assert!(find(meant).is_some(), "{meant}");
+            for other in others {
+                let parent = other.rsplit_once(' ').map_or(Some(&root), |it| find(it.0)).unwrap();
+                assert!(find(other).is_none() && parent.get_positionals().count() == 0, "{other}");
+            }
+        }
+    }
+
+    #[test]
     fn usage_errors_are_one_helpful_line() {
         for (line, expected) in [
             ("dyn put k", "<VALUE>"),
@@ -189,6 +227,11 @@ mod tests {
             ("dyn --cluster f cert ca --dir d", "--cluster"),
             ("dyn --cluster", "--cluster"),
             ("dyn delet k", "'delete'"),
+            ("dyn set k v", "'set' (did you mean `dyn put`?): see"),
+            ("dyn --cluster f rm k", "`dyn delete`"),
+            ("dyn keys", "`dyn ls`"),
+            ("dyn backup --help", "`dyn snapshot backup`"),
+            ("dyn map set k f v", "`dyn map assign`"),
             ("dyn get k --jsn", "'--json'"),
             ("dyn get k --timeout never", "500ms"),
             ("dyn node start --listen localhost:7401", "127.0.0.1:7401"),

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
+use std::time::Duration;
 
 use clap::Args;
 use data_encoding::HEXLOWER_PERMISSIVE;
-use dynkv_client::List;
 use dynkv_client::proto::{DEFAULT_BUCKET, check_bucket_name};
+use dynkv_client::{Client, List};
 use serde_json::{Map, Value};
+use tokio::time::timeout;
 
 use crate::address::{Address, key_cell, show_key};
 use crate::connection::block_on;
@@ -15,6 +17,9 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::quorum::DataConnection;
 use crate::{json, output, text};
+
+/// How long an empty list waits for the names of other buckets.
+const BUCKETS_WITHIN: Duration = Duration::from_secs(2);
 
 /// List the keys of a bucket
 ///
@@ -148,6 +153,9 @@ impl Ls {
                     Ok(Exit::Ok)
                 }
                 None if list.is_complete() => {
+                    if keys == 0 && self.may_mean_another_bucket() {
+                        self.name_other_buckets(&client).await;
+                    }
                     output::note(format_args!("complete: {}", text::count(keys, "key")));
                     Ok(Exit::Ok)
                 }
@@ -167,6 +175,27 @@ impl Ls {
                 ))),
             }
         })
+    }
+
+    /// Whether an empty list suggests a forgotten or mistyped bucket. A script that names its
+    /// bucket is spared the search for others.
+    fn may_mean_another_bucket(&self) -> bool {
+        let has_range = self.from.is_some() || self.before.is_some() || self.after.is_some();
+        let is_whole = self.prefix.is_empty() && !has_range;
+        is_whole && (self.bucket == DEFAULT_BUCKET || io::stderr().is_terminal())
+    }
+
+    async fn name_other_buckets(&self, client: &Client) {
+        let search = client.list_buckets().timeout(BUCKETS_WITHIN / 2);
+        let names = timeout(BUCKETS_WITHIN, search).await.ok().and_then(Result::ok);
+        let names = names.unwrap_or_default();
+        let others = names.buckets.iter().filter(|name| **name != self.bucket);
+        let advice = match text::some(others.map(|name| text::printable(name))) {
+            others if !others.is_empty() => format!("try `dyn ls BUCKET/` with one of: {others}"),
+            _ if names.complete => return,
+            _ => "`dyn bucket list` shows the other buckets".into(),
+        };
+        output::note(format_args!("bucket '{}' has no keys; {advice}", self.bucket));
     }
 
     fn is_ordered(&self) -> bool {

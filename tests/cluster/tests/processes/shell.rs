@@ -111,6 +111,16 @@ fn many_keys_stay_in_their_bucket() {
 }
 
 #[test]
+fn bare_ls_names_the_buckets_with_keys() {
+    let fleet = Fleet::start();
+    sh(&fleet, "dyn put carts/alice a -w 3; dyn put users/1 b -w 3");
+    let advice = "bucket 'default' has no keys; try `dyn ls BUCKET/` with one of: carts, users";
+    until("ls names them", || run(&fleet, "ls").stderr == format!("{advice}\ncomplete: 0 keys\n"));
+    assert_eq!(sh(&fleet, "dyn ls"), "");
+    assert_eq!(sh(&fleet, "dyn ls --prefix a 2>&1"), "complete: 0 keys\n");
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 #[ignore = "`.ci/run clusters`"]
 fn get_writes_where_the_shell_can() {
