@@ -13,7 +13,7 @@ use crate::{output, text};
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct MapLifetime {
     /// Let the whole key live at least this long after the change, for example 30m. With the word
-    /// `none`, the data that this change adds never expires [default: the bucket's]
+    /// `none`, the whole key loses its expiry, also its older fields [default: the bucket's]
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<Lifetime>,
     /// Let the key expire this long after its first change; later changes do not prolong it. The

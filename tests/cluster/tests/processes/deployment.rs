@@ -52,6 +52,26 @@ fn init_writes_hosts_once_and_adds_later_ones() {
 }
 
 #[test]
+fn init_says_what_existing_hosts_do_not_get() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = "shop db1.test,cores=4 --data-dir data";
+    init(dir.path(), first).ok();
+    assert!(!init(dir.path(), first).stderr.contains("warning"));
+    let other = init(dir.path(), "shop db1.test,host=rack --data-dir /srv --http-port 443");
+    assert!(other.stderr.contains("node.toml keeps its own data_dir, http, host"), "{other:?}");
+
+    let second = "shop db2.test --alias All.test";
+    let added = init(dir.path(), second);
+    let advice = Vec::from_iter(added.stderr.lines().filter_map(|it| it.strip_prefix("  dyn ")));
+    assert!(added.code == Some(0) && advice.len() == 1, "{added:?}");
+    run(command(DYN, dir.path()).current_dir(dir.path()).args(advice[0].split(' '))).ok();
+    let certificates = fs::read_to_string(dir.path().join("shop/db1/db1.pem")).unwrap();
+    assert_eq!(hosts_of(&certificates).unwrap().join(" ").to_lowercase(), "db1.test all.test");
+    assert_eq!(certificates.matches("BEGIN CERTIFICATE").count(), 2);
+    assert!(!init(dir.path(), second).stderr.contains("warning"));
+}
+
+#[test]
 fn init_gives_a_new_address_an_unused_id() {
     let dir = tempfile::tempdir().unwrap();
     let check = |hosts: &str, expected: &str| {

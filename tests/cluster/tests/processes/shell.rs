@@ -66,6 +66,10 @@ fn files_keys_and_values_stay_what_they_are() {
             "-@f@@--json",
         ),
         ("dyn map assign --literal -- b/m f @f; dyn get b/m b/k", "b/m\tf\t@f\nb/k\t--json\n"),
+        (
+            "dyn map add b/s old --ttl 1h; dyn map add b/s new --ttl none; dyn map get b/s 2>&1",
+            "new\nold\n",
+        ),
         ("dyn put cache/users/1 a; dyn put users/1 b; dyn ls cache/us", "cache/users/1\n"),
         ("dyn put cache/users/12 c; dyn export cache --key users/1 | grep -c users/", "1\n"),
         ("dyn put 'cache/x\nusers/1' d; dyn ls cache/x || echo $?", "5\n"),

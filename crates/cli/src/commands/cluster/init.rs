@@ -21,7 +21,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
 use crate::output;
-use crate::text::printable;
+use crate::text::{join, printable};
 use crate::typed::place_parser;
 
 /// The admin's cluster file. It is written last, so hosts that come after it are added ones.
@@ -34,7 +34,8 @@ const CA_FOLDER: &str = "ca";
 /// file, and DIR/ca the certificate authority: keep that off the hosts. No host is contacted.
 ///
 /// It is safe to repeat the command. Repeat it with another host to get the folder of a host that
-/// joins the cluster, or with more cores to add nodes to the folder of a host.
+/// joins the cluster, or with more cores to add nodes to the folder of a host. An existing host
+/// keeps its other settings, and stderr names those that differ from the options.
 #[derive(Debug, Args)]
 pub(super) struct Init {
     /// The cluster's name: 1 to 32 of a-z, 0-9, '.', '_' and '-'
@@ -51,7 +52,7 @@ pub(super) struct Init {
     #[arg(long, value_name = "DIR", value_parser = place_parser())]
     out: Option<PathBuf>,
     /// A further name at which HTTPS clients reach the hosts, such as that of a load balancer; may
-    /// be repeated
+    /// be repeated. Hosts that DIR has already do not get it: stderr says how to add it to them
     #[arg(long, value_name = "HOST")]
     alias: Vec<String>,
     /// The port (UDP) for nodes and `dyn`. Further nodes of a host take the following ports
@@ -129,11 +130,13 @@ impl Init {
         // Nothing is written until all hosts are accepted.
         check_ids(&out, &hosts)?;
         let (mut planned, mut groups) = (Vec::new(), Groups::default());
+        let mut warnings = Vec::new();
         for host in &mut hosts {
             let folder = out.join(host.first.member.id.as_str());
             let configuration = folder.join("node.toml");
             let group = if configuration.exists() {
                 let file = check_unchanged(&configuration, &host.first)?;
+                warnings.extend(self.kept_settings(&configuration, &file, host));
                 let added = grow(&ca, host, &folder)?;
                 host.cores = host.cores.or(file.cores);
                 let has_grown = !added.is_empty();
@@ -175,7 +178,56 @@ impl Init {
             output::note(format_args!("{} has all of these hosts already", out.display()));
         }
         output::line(self.steps(&out, &groups))?;
+        warnings.into_iter().chain(self.missing_aliases(&out)).for_each(output::note);
         Ok(Exit::Ok)
+    }
+
+    /// A warning if the configuration `file` at `path` differs from the options.
+    fn kept_settings(&self, path: &Path, file: &NodeFile, host: &HostSpec) -> Option<String> {
+        // Loading resolves a relative path against the folder of the file.
+        let data_dir = path.with_file_name("").join(&self.data_dir);
+        let settings = [
+            ("data_dir", file.data_dir == Some(data_dir)),
+            ("http", file.http.map(|it| it.port()) == Some(self.http_port)),
+            ("host", file.host.as_deref().unwrap_or_default() == host.first.member.host),
+        ];
+        let kept = join(settings.iter().filter(|(_, is_same)| !is_same).map(|it| it.0));
+        let path = quoted(&path.to_string_lossy());
+        (!kept.is_empty()).then(|| {
+            format!("warning: {path} keeps its own {kept}: only new hosts get these options")
+        })
+    }
+
+    /// A warning if hosts in `out` lack an alias, with a command for each of them.
+    fn missing_aliases(&self, out: &Path) -> Option<String> {
+        let path = |name: &str| quoted(&out.join(name).to_string_lossy());
+        let command = |id: String| {
+            let certificate = fs::read_to_string(out.join(&id).join(format!("{id}.pem"))).ok()?;
+            let mut names = hosts_of(&certificate).ok()?;
+            let count = names.len();
+            for alias in &self.alias {
+                let alias = alias.parse().map_or(alias.clone(), |ip: IpAddr| ip.to_string());
+                if !names.iter().any(|name| name.eq_ignore_ascii_case(&alias)) {
+                    names.push(alias);
+                }
+            }
+            let hosts = String::from_iter(names.iter().map(|it| format!(" --host {}", quoted(it))));
+            (names.len() > count).then(|| {
+                format!(
+                    "\n  dyn cert node {} --ca {} --out {} --force{hosts}",
+                    quoted(&id),
+                    path(CA_FOLDER),
+                    path(&id)
+                )
+            })
+        };
+        let commands = String::from_iter(written_hosts(out).into_keys().filter_map(command));
+        (!commands.is_empty()).then(|| {
+            format!(
+                "warning: existing hosts do not get --alias. Issue their certificates again, and \
+                 copy their folders to them:{commands}"
+            )
+        })
     }
 
     fn certificates(
