@@ -24,6 +24,7 @@ fn add(
 }
 
 fn main() -> Result<(), PutError> {
+    // Fixed actors suit only replicas that never restart: see the example `wiped_disk`.
     let mut x = Siblings::new();
     add(&mut x, "x", "milk")?;
     let mut y = x.clone();

@@ -1,4 +1,4 @@
-//! A replica loses its disk and counts its writes from 1 again. A neighbour notices it.
+//! A replica loses its disk. Its next write survives only if it continues as a new actor.
 //!
 //! `cargo run -p dynkv-vclock --example wiped_disk`
 
@@ -6,29 +6,21 @@ use dynkv_vclock::{CausalContext, PutError, Siblings};
 
 fn main() -> Result<(), PutError> {
     let nothing = CausalContext::new();
+    let old_actor: u64 = rand::random();
     let mut x = Siblings::new();
-    x.put("x", &nothing, "milk")?;
-    let mut y = x.clone();
+    let first = x.put(old_actor, &nothing, "milk")?;
+    x.put(old_actor, &first.context, "milk, bread")?;
+    let neighbour = x;
 
-    // The disk of x is replaced. Its next write gets the dot x:1 a second time.
-    let mut x = Siblings::new();
-    x.put("x", &nothing, "eggs")?;
-
-    // Merging would leave both replicas as they are, for ever. So check first.
-    let Some(dot) = y.clash(&x) else { unreachable!("x has used a dot twice") };
-    println!("{dot} names two values: {:?} and {:?}", y.get(&dot), x.get(&dot));
-
-    // Both values are still there. The replica y writes them again under dots of its own, and
-    // merges the old dot as replaced.
-    let eggs = *x.get(&dot).expect("the clash is about this value");
-    let milk = *y.get(&dot).expect("the clash is about this value");
-    let clashed = CausalContext::from_iter([dot]);
-    y.put("y", &clashed, milk)?;
-    y.put("y", &nothing, eggs)?;
-
-    // From now on x has to write under a new name.
-    x.merge(y.clone());
-    assert_eq!(x, y);
-    println!("after the repair: {:?}", x.values().collect::<Vec<_>>());
+    // The disk of x is replaced. The old actor gives its next write the dot of "milk", which the
+    // neighbour knows as replaced. `clash` has no value left to compare.
+    for (name, actor) in [("the old actor", old_actor), ("a new actor", rand::random())] {
+        let mut x = Siblings::new();
+        x.put(actor, &nothing, "eggs")?;
+        assert_eq!(neighbour.clash(&x), None);
+        x.merge(neighbour.clone());
+        println!("with {name}: {:?}", x.values().collect::<Vec<_>>());
+        assert_eq!(x.values().any(|value| *value == "eggs"), actor != old_actor);
+    }
     Ok(())
 }

@@ -6,7 +6,8 @@
 //! ```
 //! use dynkv_vclock::{CausalContext, Siblings};
 //!
-//! // One key at one replica. The replica, "x", is the actor; clients need no identity.
+//! // One key at one replica. The replica, "x", is the actor; clients need no identity. A real
+//! // replica draws a new actor at each start, because a reused one can lose writes.
 //! let mut cart: Siblings<&str, &str> = Siblings::new();
 //!
 //! // Ann and Bob both write without having read anything: neither replaces the other.
@@ -161,6 +162,7 @@
 //!   picks.
 //! * **It does not pick actors.** If a disk was wiped, restored or cloned, and its actor numbers
 //!   events from the start again, [`Siblings::clash`] shows it only while both values are there.
+//!   Otherwise a merge drops the new write, so such a replica must continue as a new actor.
 //! * **It does not combine values.** The application reconciles siblings.
 //! * **It does not decide when to forget.** [`Siblings::compact`] forgets actors on request; one
 //!   replica cannot see when that is safe.

@@ -32,7 +32,9 @@ use crate::{CausalContext, Dot};
 /// never a client) mints dots for this key in one place only. After its state was lost or restored
 /// from an old copy, it never mints again: the replica continues as a new actor. Merging does not
 /// compare values, so two replicas that hold different values under one dot each keep their own.
-/// [`clash`](Self::clash) finds such a dot.
+/// If one of them has replaced its value, the merge drops the other value without a trace.
+/// [`clash`](Self::clash) finds such a dot only while both values are there. Drawing a new actor at
+/// each start is always safe.
 ///
 /// ```
 /// use dynkv_vclock::{CausalContext, Siblings};
@@ -174,6 +176,7 @@ impl<A: Ord + Clone, V: PartialEq> Siblings<A, V> {
     /// It means that an actor has minted this dot twice, for example after its disk was wiped. The
     /// states can never become equal by merging. Check before [`merge`](Self::merge): once one side
     /// has replaced its value, there is nothing left to compare, and the other value is dropped.
+    /// So `None` does not prove that a merge is safe: only a [new actor](Self#invariants) does.
     ///
     /// ```
     /// use dynkv_vclock::{CausalContext, Dot, Siblings};

@@ -172,6 +172,22 @@ proptest! {
 }
 
 #[test]
+fn only_a_new_actor_survives_a_wiped_disk() {
+    let nothing = CausalContext::new();
+    let mut neighbour = Siblings::new();
+    let first = neighbour.put("old", &nothing, 1).unwrap();
+    neighbour.put("old", &first.context, 2).unwrap();
+
+    for (actor, expected) in [("old", &[2][..]), ("new", &[3, 2])] {
+        let mut wiped = Siblings::new();
+        wiped.put(actor, &nothing, 3).unwrap();
+        assert_eq!(neighbour.clash(&wiped), None);
+        wiped.merge(neighbour.clone());
+        assert_eq!(Vec::from_iter(wiped.into_values()), expected);
+    }
+}
+
+#[test]
 fn exhausted_counter_changes_nothing() {
     let mut state = Siblings::new();
     state.put("a", &CausalContext::new(), 1).unwrap();
