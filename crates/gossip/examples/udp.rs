@@ -46,7 +46,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut printed = BTreeSet::new();
     loop {
         for line in typed.try_iter() {
-            node.payload_mut().insert(format!("{me}: {line}"))?;
+            if line.len() > limits.message_bytes_max {
+                eprintln!("not shared: a line has at most {} bytes", limits.message_bytes_max);
+            } else {
+                node.payload_mut().insert(format!("{me}: {line}"))?;
+            }
         }
         // At least ten times a second, to see what was typed.
         let wait = node.next_tick().saturating_sub(start.elapsed());
@@ -64,8 +68,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         for effect in effects {
             match effect {
                 Effect::Send { to, message } => {
-                    // A message that cannot be sent counts as lost.
-                    let _ = socket.send_to(&message.to_bytes(), to);
+                    // Gossip bears lost messages, but one that is too large fails each time.
+                    if let Err(error) = socket.send_to(&message.to_bytes(), to) {
+                        eprintln!("cannot send to {to}: {error}");
+                    }
                 }
                 Effect::PayloadChanged => {
                     for line in node.payload().iter() {

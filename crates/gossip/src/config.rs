@@ -41,7 +41,8 @@ pub struct Config {
     /// The greatest length of a node's state, in bytes; at most
     /// [`NodeState::BYTES_MAX`](crate::NodeState::BYTES_MAX). Default: 4 KiB.
     pub state_bytes_max: usize,
-    /// The greatest number of bytes of states in a message. Default: 64 KiB.
+    /// The greatest number of bytes of states in a message. The payload has its own
+    /// [`Limits`](crate::Limits). Default: 64 KiB, which is too much for a UDP datagram.
     pub message_bytes_max: usize,
     /// The greatest number of messages in an exchange, including the opening. The next exchange
     /// continues with the rest. Less than 16 counts as 16, since finding one difference may take

@@ -18,7 +18,8 @@ pub struct Limits {
     /// Default: 100,000.
     pub entries_max: usize,
     /// The greatest number of bytes of values in a message, measured by [`Versioned::size_bytes`].
-    /// A larger value is sent alone. Default: 64 KiB.
+    /// A larger value is sent alone, and keys and digests come on top. Default: 64 KiB, which is
+    /// too much for a UDP datagram.
     pub message_bytes_max: usize,
 }
 

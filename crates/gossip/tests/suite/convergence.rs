@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dynkv_gossip::{Config, Effect, Exchange, Latest, Message};
+use dynkv_gossip::{
+    Config, Effect, Exchange, Gossip, GrowSet, Incarnation, Latest, Limits, Message,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -314,4 +316,38 @@ fn large_value_reaches_30_nodes_in_two_seconds() {
     assert!(world.alive().all(|node| node.payload().0.len() == 1));
     let copies = world.traffic.bytes / 100_000;
     assert!((29..90).contains(&copies), "{copies}");
+}
+
+/// How many of 300 strings of 1 KB reach a second node, if messages must fit into UDP datagrams.
+fn strings_over_udp(limits: Limits) -> usize {
+    const DATAGRAM_BYTES_MAX: usize = 65_507;
+    let run = Incarnation { boot: 1, nonce: 1 };
+    let start =
+        |id| Gossip::new(Config::default(), id, run, [1 - id], GrowSet::with_limits(limits));
+    let mut nodes = [0_u8, 1].map(start);
+    for number in 0..300 {
+        nodes[0].payload_mut().insert(format!("{number:1000}")).unwrap();
+    }
+    for now in (0..10).map(|round| SECOND * round) {
+        let mut effects = Vec::new();
+        for (id, node) in (0..).zip(&mut nodes) {
+            effects.extend(node.tick(now).into_iter().map(|effect| (id, effect)));
+        }
+        while let Some((from, effect)) = effects.pop() {
+            let Effect::Send { to, message } = effect else { continue };
+            if message.to_bytes().len() <= DATAGRAM_BYTES_MAX {
+                let more = nodes[usize::from(to)].handle(from, message, now);
+                effects.extend(more.into_iter().map(|effect| (to, effect)));
+            }
+        }
+    }
+    nodes[1].payload().len()
+}
+
+#[test]
+fn only_lowered_limits_fit_into_datagrams() {
+    let mut limits = Limits::default();
+    assert!(strings_over_udp(limits) < 300);
+    limits.message_bytes_max = 8 * 1024;
+    assert_eq!(strings_over_udp(limits), 300);
 }
