@@ -57,6 +57,9 @@ pub enum DeviceError {
 impl Device {
     /// Starts with an empty map. The `name` is the same at each start, and `random` is drawn anew.
     /// [Merge](Device::merge) the device's saved file before the first change.
+    ///
+    /// `random` must come from the system's random source. If two runs have the same name and
+    /// number, a merge loses writes without an error. `RandomState` repeats its numbers on wasm.
     pub fn new(name: &str, random: u64) -> Device {
         let (runs, state) = Default::default();
         Device { name: name.into(), run: random, runs, state }
@@ -202,6 +205,19 @@ mod tests {
             assert_eq!(device.merge(&file[..bit / 8]), Err(DeviceError::Damaged));
         }
         assert_eq!(device.increment("", 1), Err(DeviceError::FieldName(0)));
+    }
+
+    #[test]
+    fn two_tabs_lose_no_increment_silently() {
+        let tab = |name, random| {
+            let mut device = Device::new(name, random);
+            device.increment("eggs", 1).unwrap();
+            device
+        };
+        let mut first = tab("a", 1);
+        assert_eq!(first.merge(&tab("a", 2).to_file()), Err(DeviceError::Forked("a".into())));
+        first.merge(&tab("b", 2).to_file()).unwrap();
+        assert_eq!(first.fields()["eggs"].quantity(), Some(2));
     }
 
     /// The increments that a copy has heard of, and those that were removed.
