@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     Actor, Blob, Change, ChangeId, Conflict, DecodeError, Delivery, FIELD_BYTES_MAX, Facts, Field,
-    Operation, Refusal, State,
+    MapError, Operation, Refusal, State, TALLIES_MAX,
     cbor::{from_cbor, to_cbor},
 };
 
@@ -50,8 +50,28 @@ pub enum DeviceError {
     #[error("the name of a field has {0} bytes: use 1 to {FIELD_BYTES_MAX}")]
     FieldName(usize),
     /// The change exceeds a limit.
-    #[error(transparent)]
-    Refused(#[from] Refusal),
+    #[error("{}", explain(.0))]
+    Refused(Refusal),
+}
+
+// Not `#[from]`, which would make the refusal a source and print its advice, too.
+impl From<Refusal> for DeviceError {
+    fn from(refusal: Refusal) -> DeviceError {
+        DeviceError::Refused(refusal)
+    }
+}
+
+/// A refusal without the advice to wait: devices neither join tallies nor collect garbage.
+fn explain(refusal: &Refusal) -> String {
+    match refusal {
+        Refusal::Map(MapError::Tallies(tallies)) => format!(
+            "the map would have {tallies} tallies, the limit is {TALLIES_MAX}: remove fields that you no longer need, or count on in another map"
+        ),
+        Refusal::Map(MapError::Entries(entries)) => format!(
+            "the map remembers {entries} tallies and devices, which is above its limit: count on in another map"
+        ),
+        other => other.to_string(),
+    }
 }
 
 impl Device {
@@ -78,8 +98,13 @@ impl Device {
         self.write(field, 0, self.change().increment(field, amount))
     }
 
-    /// Replaces all that this device has of a field. Of concurrent values, [`Field::value`] shows
-    /// the one with the latest `now_ms`, the time in milliseconds since 1970.
+    /// Replaces all that this device has of a field. `now_ms` is the time in milliseconds since
+    /// 1970.
+    ///
+    /// Concurrent values all stay in [`Field::values`], and [`Field::value`] shows the one with the
+    /// latest timestamp. That is `now_ms`, unless any field of the map has a later timestamp: then
+    /// it is just after that one. So once a clock that is ahead has written, `now_ms` no longer
+    /// decides on any device that has merged the write. All devices still show the same value.
     ///
     /// # Errors
     /// [`DeviceError::FieldName`] and [`DeviceError::Refused`].
@@ -218,6 +243,40 @@ mod tests {
         assert_eq!(first.merge(&tab("a", 2).to_file()), Err(DeviceError::Forked("a".into())));
         first.merge(&tab("b", 2).to_file()).unwrap();
         assert_eq!(first.fields()["eggs"].quantity(), Some(2));
+    }
+
+    #[test]
+    fn clocks_decide_only_until_one_was_ahead() {
+        for (first_ms, expected) in [(1, "later"), (9_000, "earlier")] {
+            let mut a = Device::new("a", 1);
+            a.assign("other", "v", first_ms).unwrap();
+            let mut b = start("b", 1, &a.to_file());
+            a.assign("note", "draft", 10).unwrap();
+            a.assign("note", "earlier", 20).unwrap();
+            b.assign("note", "later", 30).unwrap();
+            a.merge(&b.to_file()).unwrap();
+            b.merge(&a.to_file()).unwrap();
+            assert_eq!(a.fields(), b.fields());
+            assert_eq!(a.fields()["note"].values.len(), 2);
+            assert_eq!(a.fields()["note"].value().unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn advice_for_a_full_map_makes_room() {
+        let mut full = Device::new("full", 1);
+        for name in 0..TALLIES_MAX / 128 {
+            let mut device = Device::new(&name.to_string(), 1);
+            let count = |change: Change, field: usize| change.increment(&field.to_string(), 1);
+            device.write("0", 0, (0..128).fold(device.change(), count)).unwrap();
+            full.merge(&device.to_file()).unwrap();
+        }
+        let error = full.increment("0", 1).unwrap_err();
+        assert!(matches!(error, DeviceError::Refused(Refusal::Map(MapError::Tallies(_)))));
+        assert!(error.to_string().contains("the limit is 4096: remove fields"), "{error}");
+        assert!(std::error::Error::source(&error).is_none());
+        full.remove("1").unwrap();
+        full.increment("0", 1).unwrap();
     }
 
     /// The increments that a copy has heard of, and those that were removed.
