@@ -60,6 +60,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         let reply = Reply::from_bytes(&reply)?;
         comparison.handle(&here.tree, &here.digests, &reply, &mut differences)?;
     }
+    // The loop also ends if a request was left without its reply.
+    if !comparison.is_done() {
+        return Err("the comparison is incomplete: repeat it".into());
+    }
     println!("{} of 10,010 keys differ; finding them took {bytes} bytes", differences.len());
 
     // Each replica takes over the other's value if it is newer.

@@ -117,6 +117,9 @@ impl Comparison {
     /// The next request for the peer. `None` if a reply must arrive first, or if there are no more.
     /// `tree` is this side's.
     ///
+    /// Each request is returned once, so keep it until its reply arrives. Only
+    /// [`is_done`](Comparison::is_done) tells that all differences were found.
+    ///
     /// # Panics
     ///
     /// If `tree` has another span than the one given to [`Comparison::new`].

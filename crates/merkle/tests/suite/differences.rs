@@ -167,3 +167,22 @@ fn repairing_the_differences_makes_trees_equal() {
     assert_eq!(found.len(), 100);
     assert_eq!(here.tree.root(), there.tree.root());
 }
+
+#[test]
+fn skipped_request_leaves_the_comparison_undone() {
+    let here = Side::new(Span::ALL, 5, keys(Span::ALL, 950));
+    let there = Side::new(Span::ALL, 5, keys(Span::ALL, 1_000));
+    let mut comparison = Comparison::new(&here.tree);
+    let skipped = comparison.next_request(&here.tree).unwrap();
+    assert!(comparison.next_request(&here.tree).is_none() && !comparison.is_done());
+
+    let mut found = Vec::new();
+    let mut next = Some(skipped);
+    while let Some(request) = next {
+        let reply = there.tree.answer(&request, &there.store).unwrap();
+        comparison.handle(&here.tree, &here.store, &reply, &mut found).unwrap();
+        next = comparison.next_request(&here.tree);
+    }
+    assert!(comparison.is_done());
+    assert_eq!(found.len(), 50);
+}
