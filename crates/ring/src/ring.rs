@@ -77,7 +77,9 @@ impl Ring {
     /// [`Member`]s.
     ///
     /// The nodes join in their order. So if you make the ring anew with another node at the end of
-    /// the list, only the share of this node moves.
+    /// the list, only the share of this node moves. Any other order gives another placement, and so
+    /// does the list of the nodes that remain after a [`leave`](Self::leave). To keep a ring over a
+    /// restart, save its [`History`](crate::History).
     ///
     /// # Errors
     ///

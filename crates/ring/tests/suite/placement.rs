@@ -361,3 +361,14 @@ fn placement_never_changes() {
     ];
     assert_eq!(found, pinned, "{found:#018x?}");
 }
+
+#[test]
+fn list_of_nodes_does_not_restore_a_ring() {
+    let of = |nodes: &[&str]| Ring::new(nodes.iter().copied(), 3).unwrap();
+    let copies = |from: &Ring, to: &Ring| from.diff(to).unwrap().transfers().count();
+    let mut ring = of(&["n1", "n2", "n3", "n4", "n5"]);
+    assert_eq!(copies(&ring, &of(&["n1", "n2", "n3", "n4", "n5"])), 0);
+    assert!(copies(&ring, &of(&["n5", "n4", "n3", "n2", "n1"])) > 0);
+    ring.leave("n1").unwrap();
+    assert!(copies(&ring, &of(&["n2", "n3", "n4", "n5"])) > 0);
+}
