@@ -184,6 +184,18 @@ fn packages_are_described_and_inherit_settings() {
     }
 }
 
+/// The reader of a package has no other files than those of the package.
+#[test]
+fn readmes_of_packages_need_no_repository() {
+    let metadata = metadata();
+    for package in members(&metadata).into_iter().filter(|package| is_published(package)) {
+        let readme = fs::read_to_string(folder(package).join("README.md")).expect("the README");
+        for outside in ["repository", "`docs/", "`ops/", "](../"] {
+            assert!(!readme.contains(outside), "{}: README.md has {outside}", package.name);
+        }
+    }
+}
+
 #[test]
 fn versions_are_in_the_root_manifest_only() {
     let metadata = metadata();
