@@ -57,7 +57,11 @@ impl Delete {
             ("--if-tag", self.if_tag.is_some()),
             ("--trace", trace.is_some()),
         ];
-        let Some(address) = self.keys.only(&of_one)? else { return block_on(self.run_many()) };
+        let only = self.keys.only(&of_one)?;
+        if self.keys.is_dry_run() {
+            return block_on(self.keys.preview(self.json));
+        }
+        let Some(address) = only else { return block_on(self.run_many()) };
         let given: Option<Context> = self.context.as_deref().map(str::parse).transpose()?;
         let ended = block_on(async {
             let client = self.connection.client().await?;
@@ -104,8 +108,14 @@ impl Delete {
         let delete = |address: Address| {
             let write = with_quorum!(client.delete(&address.bucket, address.key.clone()), quorum);
             async move {
-                let (stored, count) =
-                    replace(write.replacing(), read_quorum, "delete", &address).await?;
+                let deleted = replace(write.replacing(), read_quorum, "delete", &address).await;
+                let (stored, count) = deleted.map_err(|error| match error {
+                    // Without "nothing was deleted", which does not hold for the other keys.
+                    CliError::NotFound(_) => {
+                        CliError::NotFound(format!("{address} does not exist"))
+                    }
+                    other => other,
+                })?;
                 let line = as_json.then(|| format!("{}\n", json::stored(&address, &stored, count)));
                 Ok(Outcome::new(Exit::Ok, line.unwrap_or_default()))
             }

@@ -8,7 +8,7 @@ use clap::Args;
 use dynkv_client::proto::Lifetime;
 use dynkv_client::{Client, Fetched, Sibling};
 
-use crate::address::{Address, key_cell};
+use crate::address::Address;
 use crate::commands::touch;
 use crate::connection::block_on;
 use crate::error::CliError;
@@ -16,7 +16,7 @@ use crate::exit::Exit;
 use crate::expiry::{self, time_left};
 use crate::fields;
 use crate::files::{self, Access};
-use crate::keys::{Keys, Outcome};
+use crate::keys::{Keys, Outcome, first_column};
 use crate::quorum::{DataConnection, ReadQuorum};
 use crate::trace::{self, TraceOption};
 use crate::{json, output, text};
@@ -28,9 +28,11 @@ use crate::{json, output, text};
 /// exit code is 1. Stderr tells when a value expires, and if it was deleted at the same time as it
 /// was written. A map or a set is printed as by `dyn map get`.
 ///
-/// With several keys or --stdin, each line has a key, a tab and the value, with the escapes of
-/// `printf %b` for control characters. Stderr names the other keys. The exit code is 5 if only some
-/// have failed.
+/// With several keys or --stdin, each line begins with BUCKET/KEY and a tab. The value follows,
+/// with the escapes of `printf %b` for control characters. A map, a set or a counter has a line for
+/// each field instead, which continues as in `dyn map get`: with the field's name and, unless its
+/// value is empty, a third column. Stderr names the keys that are absent, have siblings or have
+/// failed, but tells no expiries. The exit code is 5 if only some keys have failed.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
     #[command(flatten)]
@@ -72,7 +74,11 @@ impl Get {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         let trace = self.trace.start();
         let of_one = [("--output", self.output.is_some()), ("--trace", trace.is_some())];
-        let Some(address) = self.keys.only(&of_one)? else { return block_on(self.run_many()) };
+        let only = self.keys.only(&of_one)?;
+        if self.keys.is_dry_run() {
+            return block_on(self.keys.preview(self.json));
+        }
+        let Some(address) = only else { return block_on(self.run_many()) };
         let fetched = block_on(async {
             let mut get = self.request(&self.connection.client().await?, &address);
             if let Some(trace) = &trace {
@@ -162,8 +168,8 @@ fn outcome(address: &Address, fetched: &Fetched, as_json: bool, is_hex: bool) ->
     if as_json {
         return Outcome::new(exit, format!("{}\n", json::fetched(address, fetched)));
     }
-    let key = if is_hex { key_cell(&address.key, true) } else { text::escaped(&address.key) };
-    let line = |value: &str| format!("{}/{key}\t{value}\n", address.bucket);
+    let key = first_column(address, is_hex);
+    let line = |value: &str| format!("{key}\t{value}\n");
     match (fields, fetched.value()) {
         (Some(fields), _) => Outcome::new(exit, fields::lines(&fields).lines().map(line).collect()),
         (_, Some(value)) => Outcome::new(exit, line(&text::escaped(value))),

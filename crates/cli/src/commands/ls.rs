@@ -1,19 +1,25 @@
 //! `dyn ls`
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
+use std::time::Duration;
 
 use clap::Args;
 use data_encoding::HEXLOWER_PERMISSIVE;
-use dynkv_client::List;
 use dynkv_client::proto::{DEFAULT_BUCKET, check_bucket_name};
+use dynkv_client::{Client, List};
 use serde_json::{Map, Value};
+use tokio::time::timeout;
 
-use crate::address::key_cell;
+use crate::address::{Address, key_cell, show_key};
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::quorum::DataConnection;
 use crate::{json, output, text};
+
+/// How long an empty list waits for the names of other buckets.
+const BUCKETS_WITHIN: Duration = Duration::from_secs(2);
 
 /// List the keys of a bucket
 ///
@@ -23,7 +29,7 @@ use crate::{json, output, text};
 #[derive(Debug, Args)]
 pub(crate) struct Ls {
     /// BUCKET for its bare keys. BUCKET/ or BUCKET/PREFIX for keys with their bucket, as `get` and
-    /// `delete` need them
+    /// `delete` need them without --bucket
     #[arg(default_value = DEFAULT_BUCKET)]
     bucket: String,
     /// Only keys that begin with this text
@@ -61,6 +67,27 @@ pub(crate) struct Ls {
     connection: DataConnection,
 }
 
+/// How another command could take a bare key for other keys.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Risk {
+    Slash,
+    LineBreak,
+}
+
+impl Risk {
+    fn warning(self, bucket: &str, key: &[u8]) -> String {
+        let key = show_key(key);
+        match self {
+            Risk::Slash => format!(
+                "warning: other commands take '{key}' for BUCKET/KEY: list with `dyn ls {bucket}/`, or give `get` and `delete` --bucket {bucket}"
+            ),
+            Risk::LineBreak => format!(
+                "warning: other commands take '{key}' for other keys, because of its line break: list with `dyn ls -0 {bucket}/`"
+            ),
+        }
+    }
+}
+
 impl Ls {
     pub(crate) fn run(mut self) -> Result<Exit, CliError> {
         if let Some((bucket, prefix)) = self.bucket.clone().split_once('/') {
@@ -78,7 +105,8 @@ impl Ls {
             let mut list = self.select(client.list(&self.bucket))?;
             let (limit, mut is_whole, mut last) = (self.limit.unwrap_or(u64::MAX), true, None);
             let (mut pages, mut keys, mut failed) = (0u64, 0u64, 0u64);
-            let (mut first_error, mut left_out, mut misleads) = (None, 0, false);
+            let (mut first_error, mut left_out) = (None, 0);
+            let mut warned = BTreeSet::new();
             while keys < limit
                 && let Some(page) = list.next().await
             {
@@ -91,7 +119,12 @@ impl Ls {
                         // One write for a whole page: one for each key would take most of the time.
                         let mut lines = Vec::new();
                         for key in &page.keys {
-                            misleads |= is_raw && !self.has_slash && key.contains(&b'/');
+                            // Before the key, because a closed pipe ends the command.
+                            if let Some(risk) = self.risk(key, is_raw)
+                                && warned.insert(risk)
+                            {
+                                output::note(risk.warning(&self.bucket, key));
+                            }
                             match is_raw && self.breaks_line(key) {
                                 true => left_out += 1,
                                 false => lines.extend(self.line(key, is_raw)),
@@ -107,12 +140,6 @@ impl Ls {
                 }
             }
             let what = format!("ls {}", self.bucket);
-            if misleads {
-                output::note(format_args!(
-                    "other commands take the start of a key with a slash for its bucket: `dyn ls {}/` prints what they need",
-                    self.bucket
-                ));
-            }
             match first_error {
                 None if left_out > 0 => Err(CliError::Unknown(format!(
                     "{what}: incomplete, without {} that would look like several: add {}",
@@ -126,6 +153,9 @@ impl Ls {
                     Ok(Exit::Ok)
                 }
                 None if list.is_complete() => {
+                    if keys == 0 && self.may_mean_another_bucket() {
+                        self.name_other_buckets(&client).await;
+                    }
                     output::note(format_args!("complete: {}", text::count(keys, "key")));
                     Ok(Exit::Ok)
                 }
@@ -145,6 +175,27 @@ impl Ls {
                 ))),
             }
         })
+    }
+
+    /// Whether an empty list suggests a forgotten or mistyped bucket. A script that names its
+    /// bucket is spared the search for others.
+    fn may_mean_another_bucket(&self) -> bool {
+        let has_range = self.from.is_some() || self.before.is_some() || self.after.is_some();
+        let is_whole = self.prefix.is_empty() && !has_range;
+        is_whole && (self.bucket == DEFAULT_BUCKET || io::stderr().is_terminal())
+    }
+
+    async fn name_other_buckets(&self, client: &Client) {
+        let search = client.list_buckets().timeout(BUCKETS_WITHIN / 2);
+        let names = timeout(BUCKETS_WITHIN, search).await.ok().and_then(Result::ok);
+        let names = names.unwrap_or_default();
+        let others = names.buckets.iter().filter(|name| **name != self.bucket);
+        let advice = match text::some(others.map(|name| text::printable(name))) {
+            others if !others.is_empty() => format!("try `dyn ls BUCKET/` with one of: {others}"),
+            _ if names.complete => return,
+            _ => "`dyn bucket list` shows the other buckets".into(),
+        };
+        output::note(format_args!("bucket '{}' has no keys; {advice}", self.bucket));
     }
 
     fn is_ordered(&self) -> bool {
@@ -191,6 +242,16 @@ impl Ls {
     fn breaks_line(&self, key: &[u8]) -> bool {
         let ends = |byte: &u8| *byte == 0 || !self.null && b"\n\r".contains(byte);
         self.has_slash && key.iter().any(ends)
+    }
+
+    fn risk(&self, key: &[u8], is_raw: bool) -> Option<Risk> {
+        if self.has_slash || self.json || self.key_hex {
+            None
+        } else if is_raw && key.iter().any(|byte| b"\n\r".contains(byte)) {
+            Some(Risk::LineBreak)
+        } else {
+            (key.contains(&b'/') && Address::from_bytes(key, false).is_ok()).then_some(Risk::Slash)
+        }
     }
 
     /// A raw key keeps its control characters.

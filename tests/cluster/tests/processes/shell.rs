@@ -66,6 +66,10 @@ fn files_keys_and_values_stay_what_they_are() {
             "-@f@@--json",
         ),
         ("dyn map assign --literal -- b/m f @f; dyn get b/m b/k", "b/m\tf\t@f\nb/k\t--json\n"),
+        (
+            "dyn map add b/s old --ttl 1h; dyn map add b/s new --ttl none; dyn map get b/s 2>&1",
+            "new\nold\n",
+        ),
         ("dyn put cache/users/1 a; dyn put users/1 b; dyn ls cache/us", "cache/users/1\n"),
         ("dyn put cache/users/12 c; dyn export cache --key users/1 | grep -c users/", "1\n"),
         ("dyn put 'cache/x\nusers/1' d; dyn ls cache/x || echo $?", "5\n"),
@@ -77,6 +81,47 @@ fn files_keys_and_values_stay_what_they_are() {
     for (script, expected) in cases {
         assert_eq!(sh(&fleet, script), expected, "{script}");
     }
+}
+
+#[test]
+fn many_keys_stay_in_their_bucket() {
+    let fleet = Fleet::start();
+    sh(&fleet, "dyn put cache/users/1 a; dyn put cache/bare b; dyn put users/1 c");
+    let listed = run(&fleet, "ls cache");
+    assert!(listed.stderr.starts_with("warning: other commands take 'users/1' for"), "{listed:?}");
+    let cases = [
+        ("dyn ls cache/ 2>&1 > keys", "complete: 2 keys\n"),
+        ("dyn get --bucket cache users/1", "a"),
+        ("dyn get --bucket cache users/1 bare", "cache/users/1\ta\ncache/bare\tb\n"),
+        ("dyn delete --bucket cache/users 1 || echo $?", "2\n"),
+        ("dyn delete --bucket '' users/1 cache/bare || echo $?", "2\n"),
+        ("dyn delete --dry-run users/1", "users/1\n"),
+        ("DYN_CLUSTER=none dyn get --dry-run --json k", "{\"bucket\":\"default\",\"key\":\"k\"}\n"),
+        ("echo bare | dyn delete --stdin --dry-run || echo $?", "2\n"),
+        (
+            "dyn ls cache --ordered | dyn delete --stdin --bucket cache --dry-run",
+            "cache/bare\ncache/users/1\n",
+        ),
+        ("dyn ls cache | dyn delete --stdin --bucket cache; dyn ls cache; dyn get users/1", "c"),
+        (
+            "dyn delete users/1 users/2 2>&1 || echo $?",
+            "dyn: users/2 does not exist\n1 key deleted, 1 not found\n1\n",
+        ),
+        ("dyn put 'lines/a\nb' v; dyn ls lines 2>&1 > keys | grep -c 'its line break'", "1\n"),
+    ];
+    for (script, expected) in cases {
+        assert_eq!(sh(&fleet, script), expected, "{script}");
+    }
+}
+
+#[test]
+fn bare_ls_names_the_buckets_with_keys() {
+    let fleet = Fleet::start();
+    sh(&fleet, "dyn put carts/alice a -w 3; dyn put users/1 b -w 3");
+    let advice = "bucket 'default' has no keys; try `dyn ls BUCKET/` with one of: carts, users";
+    until("ls names them", || run(&fleet, "ls").stderr == format!("{advice}\ncomplete: 0 keys\n"));
+    assert_eq!(sh(&fleet, "dyn ls"), "");
+    assert_eq!(sh(&fleet, "dyn ls --prefix a 2>&1"), "complete: 0 keys\n");
 }
 
 #[test]
