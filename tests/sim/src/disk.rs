@@ -550,7 +550,10 @@ impl Storage for SimStorage {
 
     /// Half of all values, so that replicas replace records both with and without reading them.
     fn is_index_quicker(&self, value_bytes: usize) -> bool {
-        value_bytes.is_multiple_of(2) && self.disk.state().reads_wait.is_zero()
+        // Slow reads slow the index, too. Within a transaction the disk is locked, but a replica
+        // asks before its transaction.
+        let is_slow = self.disk.0.try_lock().is_some_and(|state| !state.reads_wait.is_zero());
+        value_bytes.is_multiple_of(2) && !is_slow
     }
 
     fn read_elsewhere(&self, _: ReadFor, read: Box<dyn FnOnce() + Send>) {
