@@ -329,7 +329,8 @@ def main() -> None:
     print(*sorted(versions(args.systems)), TIMEOUTS, "", head, sep="\n")
     for number, case in product(range(args.rounds), cases):
         if len(runs_of(case)) <= number:
-            runs.append(measure(network, *case, args))
+            system, role, event = case
+            runs.append(measure(network, system, role, event, args))
             print(row(runs[-1:]))
             if args.runs:
                 with args.runs.open("a") as file:

@@ -31,6 +31,22 @@ pub fn all(membership: &Membership) -> Vec<Host> {
     hosts.into_iter().map(|(host, nodes)| Host { name: host.name().into(), nodes }).collect()
 }
 
+/// All hosts as people look for them: by region and zone, and `db9` before `db10`.
+pub fn by_zone(membership: &Membership) -> Vec<Host> {
+    let mut hosts = all(membership);
+    hosts.sort_by_cached_key(|host| (host.place(membership), host.name.len()));
+    hosts
+}
+
+impl Host {
+    /// Its region, which may be empty, and its zone.
+    pub fn place(&self, membership: &Membership) -> [String; 2] {
+        let first = self.nodes.first().and_then(|node| membership.member(node));
+        let region = first.and_then(|it| membership.regions().of(&it.member.id));
+        [region, first.map(|it| it.member.zone_name())].map(|it| it.unwrap_or_default().into())
+    }
+}
+
 /// The members of the host `name`, or else only the node `name`, which may be unknown.
 ///
 /// The id of a member stands for its host only if the other members there are named after it.

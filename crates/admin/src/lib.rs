@@ -2,6 +2,7 @@
 
 pub mod bucket;
 mod bucket_names;
+pub mod condition;
 pub mod empty;
 mod error;
 pub mod export;

@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynkv_client::Client;
 use dynkv_client::proto::{Holder, Holdings};
 use dynkv_client::ring::{Membership, NodeId, PartitionId};
+use dynkv_client::{Client, ClusterView};
 use serde::Serialize;
+use tokio::time::Instant;
 
+use crate::condition::{Condition, ask_witnesses, newcomers};
 use crate::nodes::{NodeStatus, PeerState, Round, glance_time, members, peer_state};
 use crate::{regions, text};
 
-/// The state of a member. Greater is worse.
+/// The state of a member for scripts: a coarser [`Condition`]. Greater is worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -25,7 +27,7 @@ pub enum State {
     CutOff,
     /// It answers, but serves no requests.
     NotServing,
-    /// It does not answer this client in time.
+    /// Neither this client nor another node reaches it.
     Down,
 }
 
@@ -49,6 +51,10 @@ impl State {
 pub struct Live {
     /// The state of each member.
     pub states: BTreeMap<NodeId, State>,
+    /// The condition of each member.
+    pub conditions: BTreeMap<NodeId, Condition>,
+    /// The partitions whose holders are not those that the ring plans.
+    pub moving: Vec<u32>,
     /// The disk space that each node occupies, if it has answered.
     pub disk_bytes: BTreeMap<NodeId, u64>,
     /// By partition, the members whose disks hold it; `None` if the answers do not tell them.
@@ -60,48 +66,75 @@ pub struct Live {
 impl Live {
     /// Asks all members. It waits about a second for a silent one.
     pub async fn take(client: &Client) -> Live {
-        let limit = glance_time(client);
-        let rows = Round::new(client).status(members(&client.view()), limit, true).await;
-        let serving = rows.iter().flat_map(|row| &row.answer).filter(|status| status.serving);
-        let serving = Vec::from_iter(serving.map(|status| status.node.id));
-        let holdings = Box::pin(client.holdings(&serving, limit)).await;
-        Live::of(client.view().membership(), &rows, &holdings)
+        let (limit, asked) = (glance_time(client), Instant::now());
+        let mut rows = Round::new(client).status(members(&client.view()), limit, true).await;
+        ask_witnesses(client, &mut rows, asked).await;
+        Live::with(client, &rows).await
     }
 
-    fn of(membership: &Membership, rows: &[NodeStatus], holdings: &Holdings) -> Live {
-        let answers = rows.iter().flat_map(|row| &row.answer).map(|it| (it.node.id, it));
-        let answers = BTreeMap::from_iter(answers);
-        let all = || membership.members().map(|state| &state.member);
-        let states = all().map(|member| {
-            let Some(status) = answers.get(&member.id) else { return (member.id, State::Down) };
-            let missed = status.peers.iter().filter(|it| !it.connected && it.suspected);
-            let missed = BTreeSet::from_iter(missed.map(|it| it.id));
-            let others =
-                || all().filter(|it| answers.contains_key(&it.id) && !it.shares_host_with(member));
-            let state = if !status.serving {
-                State::NotServing
-            } else if others().next().is_some() && others().all(|it| missed.contains(&it.id)) {
-                State::CutOff
-            } else if !status.disk_problem.is_empty() {
-                State::DiskFault
-            } else if holdings.reply(&member.id).is_some_and(|it| it.is_refilling) {
-                State::Refilling
-            } else {
-                State::Up
-            };
-            (member.id, state)
-        });
-        let holders = |partition| {
+    /// Like [`take`](Live::take), if the members have told their status already.
+    pub(crate) async fn with(client: &Client, rows: &[NodeStatus]) -> Live {
+        let serving = rows.iter().flat_map(|row| &row.answer).filter(|status| status.serving);
+        let serving = Vec::from_iter(serving.map(|status| status.node.id));
+        let holdings = Box::pin(client.holdings(&serving, glance_time(client))).await;
+        Live::of(&client.view(), rows, &holdings)
+    }
+
+    pub(crate) fn of(view: &ClusterView, rows: &[NodeStatus], holdings: &Holdings) -> Live {
+        let membership = view.membership();
+        let holders = |partition| -> Option<Vec<NodeId>> {
             let has_disk = |it: &&Holder| Holder::of(membership, &it.node).as_ref() == Some(it);
-            Some(
-                holdings.of(partition)?.holders.iter().filter(has_disk).map(|it| it.node).collect(),
-            )
+            let holders = holdings.of(partition)?.holders.iter().filter(has_disk);
+            Some(holders.map(|it| it.node).collect())
         };
+        let holders = Vec::from_iter(membership.partitions().ids().map(holders));
+        let (mut moving, mut receivers) = (Vec::new(), BTreeSet::<NodeId>::new());
+        for (partition, holders) in membership.partitions().ids().zip(&holders) {
+            let Some(holders) = holders else { continue };
+            let planned = membership.ring().homes(partition);
+            let arriving = Vec::from_iter(planned.iter().filter(|it| !holders.contains(it)));
+            if !arriving.is_empty() || holders.len() != planned.len() {
+                moving.push(partition.0);
+            }
+            receivers.extend(arriving);
+        }
+        let newcomers = newcomers(view);
+        let condition = |node: &NodeId| {
+            let row = rows.iter().find(|row| row.info.id == *node);
+            let by_status = row.map_or(Condition::Down, |row| Condition::of(membership, row, rows));
+            let by_holdings = if holdings.reply(node).is_some_and(|it| it.is_refilling) {
+                Condition::Refilling
+            } else if newcomers.contains(node) && receivers.contains(node) {
+                Condition::Joining
+            } else {
+                Condition::Up
+            };
+            (*node, by_status.max(by_holdings))
+        };
+        let conditions =
+            BTreeMap::from_iter(membership.members().map(|it| condition(&it.member.id)));
+        let answers = rows.iter().flat_map(|row| &row.answer);
         Live {
-            states: states.collect(),
-            disk_bytes: answers.iter().map(|(node, status)| (*node, status.disk_bytes)).collect(),
-            holders: membership.partitions().ids().map(holders).collect(),
+            states: conditions.iter().map(|(node, it)| (*node, it.state())).collect(),
+            conditions,
+            moving,
+            disk_bytes: answers.map(|status| (status.node.id, status.disk_bytes)).collect(),
+            holders,
             separation: Separation::of(membership, rows).text(),
+        }
+    }
+
+    /// The condition of a node. One that is no member counts as down.
+    pub fn condition(&self, node: &NodeId) -> Condition {
+        self.conditions.get(node).copied().unwrap_or(Condition::Down)
+    }
+
+    /// The worst condition of the nodes of a host: `slow`, or `1 of 2 down`.
+    pub fn of_host(&self, nodes: &[NodeId]) -> String {
+        let worst = nodes.iter().map(|it| self.condition(it)).max().unwrap_or(Condition::Down);
+        match nodes.iter().filter(|node| self.condition(node) == worst).count() {
+            some if some < nodes.len() => format!("{some} of {} {}", nodes.len(), worst.text()),
+            _ => worst.text().into(),
         }
     }
 
@@ -116,14 +149,31 @@ impl Live {
         Some(holders.iter().filter(|node| self.state(node) < State::CutOff).count())
     }
 
-    /// A line for each state but `up`, with its members: `down: n1, n2`.
+    /// A line for each fault, the worst first, with its members: `down: n1, n2`.
     pub fn troubles(&self) -> Vec<String> {
-        let mut by_state: BTreeMap<State, Vec<NodeId>> = BTreeMap::new();
-        for (node, state) in self.states.iter().filter(|(_, state)| **state != State::Up) {
-            by_state.entry(*state).or_default().push(*node);
+        if self.conditions.len() > 1 && self.conditions.values().all(|it| *it == Condition::Down) {
+            return vec!["no node answers: this machine may be overloaded or cut off".into()];
         }
-        let line = |(state, nodes): (State, _)| format!("{}: {}", state.text(), text::some(nodes));
-        by_state.into_iter().rev().map(line).collect()
+        let faults = self.conditions.values().filter(|it| **it >= Condition::Slow);
+        BTreeSet::from_iter(faults).into_iter().rev().filter_map(|it| self.names(*it)).collect()
+    }
+
+    /// What moves: `189 partitions on the move (joining: n4)`. `None` if nothing does.
+    pub fn movement(&self) -> Option<String> {
+        let partitions = text::count(self.moving.len() as u64, "partition");
+        let causes = [Condition::Joining, Condition::Leaving].map(|it| self.names(it));
+        match Vec::from_iter(causes.into_iter().flatten()).join("; ") {
+            _ if self.moving.is_empty() => None,
+            causes if causes.is_empty() => Some(format!("{partitions} on the move")),
+            causes => Some(format!("{partitions} on the move ({causes})")),
+        }
+    }
+
+    /// A condition with its members, if it has any.
+    fn names(&self, condition: Condition) -> Option<String> {
+        let nodes = self.conditions.iter().filter(|(_, it)| **it == condition);
+        let nodes = text::some(nodes.map(|(node, _)| node));
+        (!nodes.is_empty()).then(|| format!("{}: {nodes}", condition.text()))
     }
 }
 

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use dynkv_client::Client;
 use dynkv_client::proto::{DiffKey, DiffReply, DiffSide, Relation, TreesReply};
-use dynkv_client::ring::NodeId;
+use dynkv_client::ring::{Membership, NodeId};
 use serde::Serialize;
 
+use crate::condition::Condition;
 use crate::error::AdminError;
+use crate::hosts::nodes_of;
 use crate::live::{Live, State};
 use crate::nodes::{
-    Question, ask_each, check_founded, check_known, check_refused, glance_time, unanswered,
+    Question, answer_time, ask_each, check_founded, check_known, check_refused, unanswered,
 };
 use crate::report::reports;
 
@@ -30,7 +32,7 @@ pub async fn report(
         return Err(AdminError::Invalid(text));
     }
     // The comparison may take long, so its time limit says nothing about a dead node.
-    let limit = glance_time(client);
+    let limit = answer_time(client);
     let answers = ask_each(client, &[node, peer], |it| client.status(it).timeout(limit)).await;
     let what = format!("merkle diff {node} {peer}");
     match unanswered(&answers).first() {
@@ -51,6 +53,27 @@ pub async fn report(
     Ok(Differences::of(&reply, peer, keys.is_some()))
 }
 
+/// The pairs of nodes, one of each of two hosts or nodes, that share `partition`, or any partition.
+/// If there is no such pair, the result has the two names.
+pub fn pairs(
+    membership: &Membership,
+    live: &Live,
+    names: [NodeId; 2],
+    partition: Option<u32>,
+) -> Vec<[NodeId; 2]> {
+    let [here, there] = names.map(|name| nodes_of(membership, name));
+    let mut pairs = BTreeSet::new();
+    let all = membership.partitions().ids().zip(&live.holders);
+    for (id, holders) in all.filter(|(id, _)| partition.is_none_or(|only| only == id.0)) {
+        let replicas = || holders.iter().flatten().chain(membership.ring().homes(id));
+        for node in replicas().filter(|node| here.contains(node)) {
+            let peers = replicas().filter(|peer| there.contains(peer) && !here.contains(peer));
+            pairs.extend(peers.map(|peer| [*node, *peer]));
+        }
+    }
+    if pairs.is_empty() { vec![names] } else { Vec::from_iter(pairs) }
+}
+
 /// The roots of all replicas, compared with each other.
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
@@ -59,6 +82,11 @@ pub struct Comparison {
     pub equal: u32,
     /// The partitions whose replicas differ, each with its groups of equal ones, the largest first.
     pub differing: BTreeMap<u32, Vec<Replicas>>,
+    /// The partitions that differ only because they have not arrived at a new replica yet.
+    pub arriving: BTreeSet<u32>,
+    /// The move, for people.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub movement: Option<String>,
     /// The partitions of which a replica could not be compared.
     pub skipped: Vec<u32>,
     /// The nodes of those replicas, each with the reason.
@@ -91,7 +119,7 @@ pub async fn compare_all(client: &Client, only: Option<u32>) -> Result<Compariso
     for reply in check_refused("merkle diff", answers)?.into_iter().flat_map(|row| row.answer) {
         roots.extend(reply.trees.into_iter().map(|tree| ((reply.node, tree.partition), tree)));
     }
-    let mut all = Comparison::default();
+    let mut all = Comparison { movement: live.movement(), ..Comparison::default() };
     for (id, holders) in
         count.ids().zip(&live.holders).filter(|(it, _)| only.is_none_or(|only| only == it.0))
     {
@@ -108,13 +136,21 @@ pub async fn compare_all(client: &Client, only: Option<u32>) -> Result<Compariso
                     .push(*node);
                 continue;
             }
-            let is_up = live.state(node) == State::Up;
-            all.without.insert(*node, if is_up { "no tree yet" } else { live.state(node).text() });
+            let why = match live.condition(node) {
+                Condition::Up | Condition::Joining | Condition::Leaving => "no tree yet",
+                other => other.text(),
+            };
+            all.without.insert(*node, why);
             is_whole = false;
         }
         all.skipped.extend((!is_whole).then_some(id.0));
         all.equal += u32::from(is_whole && groups.len() == 1);
         if groups.len() > 1 {
+            let holders = holders.as_deref().unwrap_or_default();
+            let held = groups.values().filter(|it| it.nodes.iter().any(|it| holders.contains(it)));
+            if holders.len() >= view.ring().homes(id).len() && held.count() == 1 {
+                all.arriving.insert(id.0);
+            }
             let mut groups = Vec::from_iter(groups.into_values());
             groups.sort_by_key(|it| (usize::MAX - it.nodes.len(), it.nodes[0]));
             all.differing.insert(id.0, groups);

@@ -302,6 +302,12 @@ pub fn reason(error: &Error) -> String {
             "is down, or cannot be reached from here: the lookup of its name fails".into()
         }
         Error::Connect { .. } => "is down, or cannot be reached from here".into(),
+        // The message has the time limit of the last attempt, which says nothing here.
+        Error::NotDone { code: FailureCode::Timeout, node: Some(node), message }
+            if message.starts_with(&format!("node {node}: ")) =>
+        {
+            "does not answer in time".into()
+        }
         Error::Protocol { .. } => "runs another version of dynkv: see docs/upgrading.md".into(),
         Error::Certificate { problem, .. } => match &**problem {
             net::ConnectError::Certificate { problem, .. } => {

@@ -5,15 +5,25 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use dynkv_client::proto::{FeatureSet, Features, NodeLoad, PeerStatus, StatusReply};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error};
+use tokio::time::Instant;
 
+use crate::condition::{Condition, ask_witnesses};
+use crate::live::Live;
 use crate::nodes::{ANSWER_WITHIN, NodeStatus, PeerState, ask_status, peer_state};
 use crate::report::reports;
 use crate::{features, hosts, regions, text};
 
 /// Asks all members for their state.
 pub async fn report(client: &Client) -> StatusReport {
-    let rows = ask_status(client, ANSWER_WITHIN).await;
-    StatusReport::of(client.cluster(), &client.view(), &rows)
+    let asked = Instant::now();
+    let mut rows = ask_status(client, ANSWER_WITHIN).await;
+    ask_witnesses(client, &mut rows, asked).await;
+    let live = Live::with(client, &rows).await;
+    let mut report = StatusReport::of(client.cluster(), &client.view(), &rows);
+    for node in &mut report.nodes {
+        node.condition = live.conditions.get(&node.node).copied().unwrap_or(node.condition);
+    }
+    report
 }
 
 reports! {
@@ -37,18 +47,21 @@ reports! {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         regions: Vec<regions::Region> = regions::all(view.membership()),
         /// The members.
-        nodes: Vec<Node> = rows.iter().map(|row| Node::of(row, view.features())).collect(),
+        nodes: Vec<Node> = rows.iter().map(|row| Node::of(view, row, rows)).collect(),
     }
 
     /// One member.
-    pub struct Node, fn of(row: &NodeStatus, on: &Features) {
+    pub struct Node, fn of(view: &ClusterView, row: &NodeStatus, rows: &[NodeStatus]) {
         /// Its id.
         node: NodeId = row.info.id,
         /// Its address.
         address: String = row.info.address.clone(),
+        /// How it is doing, by its own answer and those of the others.
+        condition: Condition = Condition::of(view.membership(), row, rows),
         /// Its state, or why it did not answer.
         #[serde(flatten, serialize_with = "crate::report::answer")]
-        answer: Result<State, Error> = row.answer.clone().map(|status| State::of(&status, on)),
+        answer: Result<State, Error> =
+            row.answer.clone().map(|status| State::of(&status, view.features())),
     }
 
     /// The state that a node reports.

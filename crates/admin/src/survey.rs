@@ -9,8 +9,10 @@ use dynkv_client::proto::{
 };
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error, metric_samples};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+use crate::condition::ask_witnesses;
+use crate::live::Live;
 use crate::nodes::{
     NodeAnswer, NodeStatus, Question, Round, answer_time, ask_each, glance_time, holdings,
     member_ids, members,
@@ -43,6 +45,8 @@ pub struct Survey {
     pub snapshots: SnapshotsReport,
     /// The disks that hold the partitions.
     pub holdings: Holdings,
+    /// The conditions of the members, and what moves.
+    pub live: Live,
     /// The credentials in use that end soon.
     pub(crate) expiring: Vec<NodeAnswer<Vec<ExpiringCredential>>>,
     /// The seeds of this client that lead to no node. Only a diagnosis looks for them.
@@ -74,7 +78,7 @@ impl Survey {
     /// If `is_brief`, each status names only the peers in trouble, so that the answers do not grow
     /// with the square of the members. A diagnosis needs all peers.
     pub async fn take_with(client: &Client, is_brief: bool) -> Survey {
-        let (round, limit) = (Round::new(client), answer_time(client));
+        let (round, limit, asked) = (Round::new(client), answer_time(client), Instant::now());
         let members = members(&client.view());
         let ids: Vec<NodeId> = members.iter().map(|info| info.id).collect();
         let view = client.view();
@@ -83,7 +87,7 @@ impl Survey {
         let quotas = Box::pin(async {
             if with_quota.is_empty() { None } else { usage::report(client, &with_quota).await.ok() }
         });
-        let (quotas, snapshots, status, health, hints, transfers, redundancy, disk_use) = tokio::join!(
+        let (quotas, snapshots, mut status, health, hints, transfers, redundancy, disk_use) = tokio::join!(
             quotas,
             Box::pin(snapshots::report_in(&round, client, &ids)),
             round.status(members, limit, is_brief),
@@ -99,9 +103,12 @@ impl Survey {
                 Box::pin(async move { client.disk_use(node, limit).await })
             }),
         );
+        Box::pin(ask_witnesses(client, &mut status, asked)).await;
+        let (holdings, view) = (holdings(client, &status).await, client.view());
         Survey {
-            holdings: holdings(client, &status).await,
-            view: client.view(),
+            live: Live::of(&view, &status, &holdings),
+            holdings,
+            view,
             status,
             health,
             hints,

@@ -1,9 +1,11 @@
 //! How commands show the answers of nodes.
 
+use dynkv_admin::condition::Condition;
 use dynkv_admin::hosts::nodes_of;
+use dynkv_admin::live::Live;
 pub(crate) use dynkv_admin::nodes::*;
 use dynkv_client::net::{CertificateError, ConnectError};
-use dynkv_client::proto::RunState;
+use dynkv_client::proto::{FailureCode, RunState};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error};
 use serde_json::{Value, json};
@@ -26,6 +28,16 @@ pub(crate) fn selected_host(
     let Some(name) = name else { return Ok(member_ids(view)) };
     let nodes = nodes_of(view.membership(), name).into_iter();
     Ok(nodes.map(|node| check_known(view, node)).collect::<Result<_, _>>()?)
+}
+
+/// For a command that reads a single node: says so if `name` is also that of a host with more.
+pub(crate) fn note_left_out(view: &ClusterView, name: Option<NodeId>) {
+    let Some(name) = name.filter(|name| view.node(name).is_some()) else { return };
+    let others = nodes_of(view.membership(), name).into_iter().filter(|node| *node != name);
+    let others = text::join(others);
+    if !others.is_empty() {
+        output::note(format_args!("this is about the node {name}, without {others} on its host"));
+    }
 }
 
 /// The option of commands in which the name of a node never stands for its host.
@@ -52,6 +64,16 @@ pub(crate) fn note_late(late: &[NodeId]) {
     if !late.is_empty() {
         let late = text::join(late);
         output::note(format_args!("the change is made; {late} will learn it from the other nodes"));
+    }
+}
+
+/// Gives slow nodes without an answer the true reason, where this client takes them for down.
+pub(crate) fn explain_slow<T>(live: &Live, answers: &mut [NodeAnswer<T>]) {
+    for row in answers.iter_mut().filter(|row| live.condition(&row.node) == Condition::Slow) {
+        if let Err(error @ Error::Connect { .. }) = &mut row.answer {
+            let message = "is slow, and has not answered in time".into();
+            *error = Error::NotDone { code: FailureCode::Timeout, node: Some(row.node), message };
+        }
     }
 }
 

@@ -95,6 +95,12 @@ pub(crate) fn is_for_people() -> bool {
     io::stdout().is_terminal() && !cfg!(test)
 }
 
+/// Whether people had better get a summary by host in place of this text about nodes.
+pub(crate) fn is_too_long(text: &str) -> bool {
+    const LINES_MAX: usize = 16;
+    is_for_people() && text.lines().count() > LINES_MAX
+}
+
 /// A table without lines. The columns `numbers` are aligned to the right.
 pub(crate) fn table<const N: usize>(
     header: [&str; N],

@@ -36,6 +36,10 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
+    pub(crate) fn is_on(self) -> bool {
+        self.watch.is_some()
+    }
+
     /// Prints what `ask` returns: once, or again and again. A terminal always shows the latest
     /// answer. Other outputs get one after the other.
     pub(crate) async fn print(

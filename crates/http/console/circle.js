@@ -1,6 +1,6 @@
-// Draws the ring: a band for each home replica, with the partitions in the colours of their nodes.
+// Draws the ring: a band for each home replica, with the partitions in the colours of their hosts.
 
-import { areApart, cluster, colourOf, hintsFor, moving, strangers } from "./cluster.js";
+import { areApart, cluster, colourOf, hintsFor, hosts, moving, strangers } from "./cluster.js";
 import { s } from "./dom.js";
 import { count as counted } from "./format.js";
 
@@ -9,8 +9,14 @@ const CENTRE = 200;
 /** The radii between which the first replicas are drawn, and the space for the others. */
 const [FIRST_OUTER, FIRST_INNER, OTHERS_OUTER, OTHERS_INNER] = [186, 164, 161, 137];
 
-/** The radius on which the nodes are, their own radius, and how many of them fit. */
-const [NODES_RADIUS, NODE_RADIUS, NODES_MAX] = [100, 17, 16];
+/** The radius on which the hosts are, their own radius, and how many of them fit. */
+const [NODES_RADIUS, NODE_RADIUS, HOSTS_MAX] = [100, 17, 24];
+
+/** The radius of the arcs of the zones, and that of their names. */
+const [ZONES_RADIUS, ZONE_NAMES_RADIUS] = [124, 129];
+
+/** With more hosts, the texts of the lines between them would cover each other. */
+const LABELLED_MAX = 6;
 
 const point = (turn, radius) => {
     const angle = turn * 2 * Math.PI;
@@ -53,7 +59,10 @@ const drawn = { ring: null, isGrouped: true, order: [], paths: [] };
 function paths(isGrouped) {
     if (drawn.ring === cluster.ring && drawn.isGrouped === isGrouped) return drawn.paths;
     const { home_replicas: all, replicas } = cluster.ring;
-    const [order, names] = [[...all.keys()], all.map(String)];
+    // In the order of the hosts, so that each host lies beside its first replicas.
+    const places = new Map(hosts().flatMap(({ nodes }, at) => nodes.map((node) => [node, at])));
+    const place = (node) => String(places.get(node)).padStart(4, "0");
+    const [order, names] = [[...all.keys()], all.map((homes) => homes.map(place) + homes)];
     if (isGrouped) order.sort((one, other) => names[one].localeCompare(names[other]));
     const partitions = order.map((partition) => all[partition]);
     const shapes = new Map();
@@ -90,21 +99,24 @@ function partitionAt(event) {
 const GAP = 4;
 
 /**
- * What is drawn inside the ring: each region as a framed block of its nodes, or else each node by
+ * What is drawn inside the ring: each region as a framed block of its nodes, or else each host by
  * itself. A group has its centre, and `reach`, which is half its width and half its height.
  */
 function groups() {
-    const { members, regions = [] } = cluster.ring;
+    const { regions = [] } = cluster.ring;
     const centre = (index, count, radius) =>
         point((index + 0.5) / count, radius)
             .split(" ")
             .map(Number);
     if (regions.length < 2) {
-        if (members.length > NODES_MAX) return [];
-        return members.map(({ node }, index) => ({
-            nodes: [node],
-            at: centre(index, members.length, NODES_RADIUS),
-            radius: NODE_RADIUS,
+        const all = hosts();
+        if (all.length > HOSTS_MAX) return [];
+        const hasNames = all.some(({ nodes }) => nodes.length > 1);
+        return all.map(({ host, nodes }, index) => ({
+            host: hasNames ? host : nodes[0],
+            nodes,
+            at: centre(index, all.length, NODES_RADIUS),
+            radius: Math.min(NODE_RADIUS, (NODES_RADIUS * 2.7) / all.length),
             columns: 1,
         }));
     }
@@ -145,7 +157,7 @@ function link(kind, from, to, texts) {
 }
 
 /** The one line between two groups, if connections are missing or hints wait. */
-function between(one, other) {
+function between(one, other, hasTexts) {
     const hints = (from, to) =>
         hintsFor()
             .filter((it) => from.nodes.includes(it.from) && to.nodes.includes(it.target))
@@ -156,23 +168,27 @@ function between(one, other) {
     const waiting = there + back > 0 ? [counted(there + back, "hint")] : [];
     if (misses(one, other) || misses(other, one)) {
         const isWhole = !one.region || areApart(one.nodes, other.nodes);
-        return link("cut", one, other, [isWhole ? "cut" : "partly cut", ...waiting]);
+        const texts = [isWhole ? "cut" : "partly cut", ...waiting];
+        return link("cut", one, other, hasTexts ? texts : []);
     }
     const ends = there >= back ? [one, other] : [other, one];
-    return waiting.length > 0 && link("hints", ...ends, waiting);
+    return waiting.length > 0 && link("hints", ...ends, hasTexts ? waiting : []);
 }
 
-function block({ region, nodes, at, radius, columns, reach = [0, 0] }, down) {
+function block({ region, host, nodes: all, at, radius, columns, reach = [0, 0] }, down) {
+    // One circle stands for all nodes of a host.
+    const nodes = host ? all.slice(0, 1) : all;
     const [cell, rows] = [radius / 0.4, Math.ceil(nodes.length / columns)];
     const member = (node, index) => {
         const x = ((index % columns) - (columns - 1) / 2) * cell;
         const y = (Math.floor(index / columns) - (rows - 1) / 2) * cell;
-        const [isDown, scale] = [down.includes(node), radius / NODE_RADIUS];
+        const isDown = (host ? all : [node]).some((it) => down.includes(it));
+        const [name, scale] = [host ?? node, radius / NODE_RADIUS];
         return s(
             "g",
             { class: colourOf(node), transform: `translate(${x} ${y}) scale(${scale})` },
             s("circle", { r: NODE_RADIUS, class: isDown ? "pale" : null }),
-            s("text", {}, isDown ? `✕ ${node}` : node),
+            s("text", {}, isDown ? `✕ ${name}` : name),
         );
     };
     const [x, y] = reach;
@@ -187,23 +203,42 @@ function block({ region, nodes, at, radius, columns, reach = [0, 0] }, down) {
     );
 }
 
-/** The nodes inside the ring, with lines for missing connections and arrows for hints. */
+/** An arc with a name around the hosts of each zone, if there are several zones. */
+function zones() {
+    const all = runs(hosts().map(({ zone }) => zone));
+    const arc = ([zone, ...ends]) => {
+        const [from, to] = [ends[0] + 0.1, ends[1] - 0.1].map((end) => end / hosts().length);
+        const [middle, large] = [(from + to) / 2, to - from > 0.5 ? 1 : 0];
+        const [start, end] = [point(from, ZONES_RADIUS), point(to, ZONES_RADIUS)];
+        const upright = middle * 360 + (middle > 0.25 && middle < 0.75 ? 180 : 0);
+        const place = `translate(${point(middle, ZONE_NAMES_RADIUS)}) rotate(${upright})`;
+        return [
+            s("path", { d: `M${start}A${ZONES_RADIUS} ${ZONES_RADIUS} 0 ${large} 1 ${end}` }),
+            s("text", { transform: place }, zone),
+        ];
+    };
+    return all.length > 1 && s("g", { class: "zones" }, all.map(arc));
+}
+
+/** The hosts inside the ring, with lines for missing connections and arrows for hints. */
 function network(down) {
     const all = groups();
+    const hasTexts = all.length <= LABELLED_MAX;
     return [
-        all.map((one, index) => all.slice(index + 1).map((other) => between(one, other))),
+        all[0]?.host && zones(),
+        all.map((one, index) => all.slice(index + 1).map((it) => between(one, it, hasTexts))),
         all.map((group) => block(group, down)),
     ];
 }
 
 /**
- * The ring. `down` nodes are pale, and so are all but `chosen`, if there is one. `mark` is a
+ * The ring. `down` nodes are pale, and so are all but the `chosen`, if any are. `mark` is a
  * partition to point at, and `isGrouped` puts those with equal replicas side by side.
  * `pointed(partition)` is called when the pointer moves.
  */
 export function circle({ down, chosen, mark, isGrouped, label, pointed }) {
     const count = cluster.ring.partitions;
-    const pale = (node) => down.includes(node) || (chosen && chosen !== node);
+    const pale = (node) => down.includes(node) || (chosen && !chosen.includes(node));
     const targets = moving();
     const shapes = paths(isGrouped);
     const at = drawn.order.indexOf(mark);

@@ -16,12 +16,33 @@ export const cluster = { playground: null, history: new Map(), isLost: false };
 export function learn(event, data) {
     cluster[event] = data;
     if (event === "load") remember(data.nodes);
+    if (cluster.ring && cluster.status && ["ring", "status"].includes(event)) findHosts();
     if (event !== "status") return;
     // Found once, because each drawing asks about each pair of nodes.
     for (const status of data.nodes) {
         status.lost = new Set(status.peers?.filter((it) => !it.connected).map((it) => it.node));
     }
 }
+
+/** The hosts by region, zone and name, and the index of each node's host. */
+const known = { hosts: [], index: new Map() };
+
+function findHosts() {
+    const pairs = cluster.status.hosts.flatMap(({ host, nodes }) => nodes.map((it) => [it, host]));
+    const [names, found] = [new Map(pairs), new Map()];
+    for (const { node, zone, region } of cluster.ring.members) {
+        const host = names.get(node) ?? node;
+        if (!found.has(host)) found.set(host, { host, zone, region, nodes: [] });
+        found.get(host).nodes.push(node);
+    }
+    const place = ({ region, zone, host }) => [region, zone, host].join(" ");
+    const { compare } = new Intl.Collator("en", { numeric: true });
+    known.hosts = [...found.values()].sort((one, other) => compare(place(one), place(other)));
+    known.index = new Map(known.hosts.flatMap(({ nodes }, at) => nodes.map((node) => [node, at])));
+}
+
+/** The hosts, each with its `nodes`, `zone` and `region`. A node without a host is its own. */
+export const hosts = () => known.hosts;
 
 function remember(nodes) {
     const time = Date.now();
@@ -36,38 +57,60 @@ function remember(nodes) {
 /** Whether enough is known to show the page. */
 export const isKnown = () => Boolean(cluster.ring && cluster.status && cluster.problems);
 
-/** The members of the ring, each with its `status` and a colour. */
+/** The members of the ring, each with its own answer as `seen`. */
 export function members() {
     const statuses = new Map(cluster.status.nodes.map((status) => [status.node, status]));
-    return cluster.ring.members.map((member, index) => ({
+    return cluster.ring.members.map((member) => ({
         ...member,
-        colour: index % 8,
         // The ring may know a new member sooner.
         seen: statuses.get(member.node) ?? { answers: false, isNew: true },
     }));
 }
 
-/** The colour of a node: the class `c0` to `c7`. */
+/** The colour of a node, which is that of its host: the class `c0` to `c7`. */
 export function colourOf(node) {
-    const index = cluster.ring.members.findIndex((member) => member.node === node);
-    return index < 0 ? "none" : `c${index % 8}`;
+    return known.index.has(node) ? `c${known.index.get(node) % 8}` : "none";
 }
 
+/** The levels of a state, the worst first. */
+const LEVELS = ["bad", "fair", "good"];
+
+/** The conditions that the gateway reports, which are those of `dyn status`. */
+const CONDITIONS = {
+    up: ["good", "up"],
+    joining: ["fair", "joining"],
+    leaving: ["fair", "leaving"],
+    slow: ["fair", "slow"],
+    refilling: ["fair", "refilling"],
+    disk_fault: ["fair", "disk fault"],
+    cut_off: ["fair", "cut off"],
+    not_serving: ["bad", "does not serve"],
+    down: ["bad", "down"],
+};
+
 /**
- * The state of a member as `[level, words]`. The levels are `good`, `fair` for a node that needs
- * attention, and `bad` for one that serves no requests.
+ * The state of a member, or of a host with its `members`, as `[level, words]`. The levels are
+ * `good`, `fair` for a node that needs attention, and `bad` for one that serves no requests.
  */
-export function stateOf({ node, status, seen }) {
+export function stateOf({ node, seen, members }) {
+    if (members) return worstOf(members.map(stateOf));
+    // The page knows at once what `dyn dev` has done.
     const simulated = cluster.playground?.nodes.find((other) => other.node === node)?.state;
     if (simulated === "paused") return ["bad", "paused"];
     if (simulated === "stopped") return ["bad", "stopped"];
     if (seen.isNew) return ["fair", "new"];
-    if (!seen.answers) return ["bad", "no answer"];
-    if (!seen.serving) return ["bad", "does not serve"];
-    if (isCutOff(node)) return ["fair", "cut off"];
-    if (cluster.playground?.slow.some((other) => other.node === node)) return ["fair", "slow"];
-    if (status === "leaving") return ["fair", "leaving"];
-    return ["good", "up"];
+    if (seen.serving && cluster.playground) {
+        if (isCutOff(node)) return CONDITIONS.cut_off;
+        if (cluster.playground.slow.some((other) => other.node === node)) return CONDITIONS.slow;
+    }
+    return CONDITIONS[seen.condition] ?? ["fair", seen.condition];
+}
+
+function worstOf(states) {
+    states.sort(([one], [other]) => LEVELS.indexOf(one) - LEVELS.indexOf(other));
+    const [level, words] = states[0];
+    const alike = states.filter((state) => state[1] === words).length;
+    return [level, alike < states.length ? `${alike} of ${states.length} ${words}` : words];
 }
 
 /** The nodes that answer, and have had the time to connect to the others. */

@@ -10,16 +10,17 @@ const SIGNS = { good: "●", fair: "▲", bad: "✕" };
 const NODES_MAX = 20;
 
 /**
- * Shows members with `draw(members, label)`. In a large cluster, those in trouble come first, and
- * the others are a line that the reader can open.
+ * Shows members or hosts with `draw(members, label)`. In a large cluster, those in trouble come
+ * first, and the others are a line that the reader can open.
  */
-export function troubleFirst(all, draw) {
+export function troubleFirst(all, draw, noun = "node") {
     if (all.length <= NODES_MAX) return draw(all);
     const named = new Set(cluster.problems.problems.map(({ node }) => node));
     const levels = { bad: [], fair: [], good: [] };
     for (const member of all) {
         const [level] = stateOf(member);
-        levels[level === "good" && named.has(member.node) ? "fair" : level].push(member);
+        const isNamed = (member.members ?? [member]).some(({ node }) => named.has(node));
+        levels[level === "good" && isNamed ? "fair" : level].push(member);
     }
     const troubled = [...levels.bad, ...levels.fair];
     const further = troubled.splice(NODES_MAX);
@@ -28,8 +29,8 @@ export function troubleFirst(all, draw) {
         h("details", { "data-key": key }, h("summary", {}, label), draw(members, label));
     return [
         troubled.length > 0 && draw(troubled),
-        folded("further", further, `${count(further.length, "further node")} in trouble`),
-        folded("healthy", levels.good, count(levels.good.length, "healthy node")),
+        folded("further", further, `${count(further.length, `further ${noun}`)} in trouble`),
+        folded("healthy", levels.good, count(levels.good.length, `healthy ${noun}`)),
     ];
 }
 
@@ -43,9 +44,9 @@ export function badge([level, words]) {
     );
 }
 
-/** The name of a node, with its colour on the ring. */
-export function nodeName(node) {
-    return h("span", { class: "node" }, h("span", { class: `swatch ${colourOf(node)}` }), node);
+/** The name of a node or of its host, with its colour on the ring. */
+export function nodeName(node, name = node) {
+    return h("span", { class: "node" }, h("span", { class: `swatch ${colourOf(node)}` }), name);
 }
 
 /** A request that has failed: why, and what to do. */

@@ -2,9 +2,9 @@
 
 import { request } from "./api.js";
 import { circle } from "./circle.js";
-import { cluster, members, moving, stateOf, transfers } from "./cluster.js";
+import { cluster, hosts, members, moving, stateOf, transfers } from "./cluster.js";
 import { h } from "./dom.js";
-import { count, duration, list, percent } from "./format.js";
+import { count, duration, list, percent, sentence } from "./format.js";
 import { keyForm, locate, nameOf } from "./address.js";
 import { badge, failure, nodeName, troubleFirst } from "./parts.js";
 import { mainControl } from "./playground.js";
@@ -46,8 +46,8 @@ export function render(redraw) {
     const all = members();
     const down = all.filter((member) => stateOf(member)[0] === "bad").map(({ node }) => node);
     const mark = view.pointed ?? view.place?.partition;
-    const choose = (node) => () => {
-        view.chosen = view.chosen === node ? null : node;
+    const choose = (host) => () => {
+        view.chosen = view.chosen === host ? null : host;
         redraw();
     };
     const pointed = (partition) => {
@@ -55,7 +55,8 @@ export function render(redraw) {
         view.pointed = partition;
         redraw();
     };
-    const { chosen, isGrouped } = view;
+    const { isGrouped } = view;
+    const chosen = hosts().find(({ host }) => host === view.chosen)?.nodes;
     const group = (event) => {
         view.isGrouped = event.target.checked;
         redraw();
@@ -63,7 +64,10 @@ export function render(redraw) {
     const { partitions, replicas } = cluster.ring;
     const nodes = count(all.length, "node");
     const label = `The ring: ${partitions} partitions, each on ${replicas} of ${nodes}`;
-    const draw = (shown, name) => table(all, shown, choose, name);
+    const byName = new Map(all.map((member) => [member.node, member]));
+    const rows = hosts().map((it) => ({ ...it, members: it.nodes.map((id) => byName.get(id)) }));
+    const noun = rows.length < all.length ? "host" : "node";
+    const draw = (shown, name) => table(rows, shown, { choose, noun }, name);
     return [
         h(
             "div",
@@ -80,7 +84,7 @@ export function render(redraw) {
                     "Sort partitions by replicas, not by position",
                 ),
             ),
-            h("div", {}, troubleFirst(all, draw), moves(), finder()),
+            h("div", {}, troubleFirst(rows, draw, noun), moves(), finder()),
         ),
     ];
 }
@@ -92,12 +96,14 @@ function caption(mark) {
     return `${partitions} partitions. The outer band shows their first replicas.`;
 }
 
-function table(all, shown, choose, label = "Nodes of the ring") {
+/** A row for each host. If no host runs several nodes, the rows have the names of the nodes. */
+function table(all, shown, { choose, noun }, label = sentence(`${noun}s of the ring`)) {
     const zones = new Set(all.map(({ zone }) => zone)).size > 1;
     const regions = all.some(({ region }) => region);
     const row = (member) => {
-        const { node, zone, region, share, partitions } = member;
-        const pressed = view.chosen === node;
+        const { host, zone, region, members } = member;
+        const [{ node }, pressed] = [members[0], view.chosen === host];
+        const sum = (field) => members.reduce((total, it) => total + it[field], 0);
         return h(
             "tr",
             { "data-key": node },
@@ -106,15 +112,15 @@ function table(all, shown, choose, label = "Nodes of the ring") {
                 { scope: "row" },
                 h(
                     "button",
-                    { class: "plain", "aria-pressed": String(pressed), onclick: choose(node) },
-                    nodeName(node),
+                    { class: "plain", "aria-pressed": String(pressed), onclick: choose(host) },
+                    nodeName(node, noun === "host" ? host : node),
                 ),
             ),
             h("td", {}, badge(stateOf(member))),
             regions && h("td", {}, region),
             zones && h("td", {}, zone),
-            h("td", { class: "number" }, percent(share)),
-            h("td", { class: "number wide" }, partitions),
+            h("td", { class: "number" }, percent(sum("share"))),
+            h("td", { class: "number wide" }, sum("partitions")),
             cluster.playground && h("td", { class: "number" }, mainControl(node)),
         );
     };
@@ -130,7 +136,7 @@ function table(all, shown, choose, label = "Nodes of the ring") {
                 h(
                     "tr",
                     {},
-                    h("th", { scope: "col" }, "Node"),
+                    h("th", { scope: "col" }, noun === "host" ? "Host" : "Node"),
                     h("th", { scope: "col" }, "State"),
                     regions && h("th", { scope: "col" }, "Region"),
                     zones && h("th", { scope: "col" }, "Zone"),

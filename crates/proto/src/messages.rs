@@ -209,7 +209,7 @@ message! {
 message! {
     /// Asks for the status of a node.
     exhaustive STATUS, Status => StatusReply {
-        /// With 1, the reply may leave out the peers that are connected and not suspected.
+        /// With 1, the reply may leave out the peers that are connected, not suspected and not slow.
         reserved: u8,
     }
 }
@@ -245,6 +245,13 @@ array! {
         features: Option<FeatureSet> = None,
         /// Whether its certificate has expired, so that no connection to it can be made.
         certificate_expired: bool = false,
+    }
+}
+
+impl PeerStatus {
+    /// Whether a round trip to the peer takes 300 ms or more.
+    pub fn is_slow(&self) -> bool {
+        self.rtt_us >= 300_000
     }
 }
 

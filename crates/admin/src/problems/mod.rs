@@ -25,7 +25,7 @@ use serde::Serialize;
 pub(crate) use self::access::silent_seeds;
 pub use self::data::{hint_store, of_copies};
 pub use self::garbage::SHORT_GRACE_MS;
-pub use self::nodes::of_nodes;
+pub use self::nodes::{of_nodes, of_slow};
 pub(crate) use self::settings::may_miss_puts;
 pub use self::settings::of_zones;
 pub use self::waiting::Waiting;
@@ -121,6 +121,9 @@ reports! {
         /// The data that each node keeps for absent members. Empty while none is absent.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         waiting: Vec<Waiting> = waiting::of_nodes(&survey.disk_use),
+        /// The partitions that move, and why, for people. A move is no problem.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        movement: Option<String> = survey.live.movement(),
     }
 }
 
@@ -135,6 +138,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     let disks_are_missing = problems.iter().any(|problem| problem.severity == Severity::Critical);
     problems.extend(removed::of_removed(survey));
     problems.extend(of_nodes(view.digest(), view.features(), status, health));
+    problems.extend(of_slow(&survey.live, status));
     if view.membership().is_founded() {
         let quorums = survey.holdings.write_quorums();
         problems.extend(nodes::of_writes(status, &quorums, |it| survey.holdings.count_hosts(it)));

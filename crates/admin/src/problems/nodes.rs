@@ -8,7 +8,9 @@ use dynkv_client::ring::NodeId;
 
 use super::Severity::{Advice, Warning};
 use super::{Problem, Severity};
+use crate::condition::{Condition, is_late, is_missed, is_silence};
 use crate::features::{self, NodeFeatures};
+use crate::live::Live;
 use crate::nodes::{
     NodeAnswer, NodeStatus, PeerState, is_failed_lookup, needs_certificate, peer_state, reason,
 };
@@ -36,7 +38,7 @@ pub fn of_nodes(
         let health = health.iter().filter_map(NodeAnswer::answered).find(|(id, _)| *id == node);
         match &row.answer {
             Ok(status) => problems.extend(of_status(status, health.map(|(_, health)| health))),
-            Err(error) => problems.push(of_silence(node, error)),
+            Err(error) => problems.push(of_silence(row, error, rows)),
         }
         if let Some(missing) = features::missing(on, &known, known_here) {
             let help = format!("upgrade {node}: see `dyn cluster features`");
@@ -105,26 +107,50 @@ fn of_status(status: &StatusReply, health: Option<&HealthReply>) -> Vec<Problem>
     problems
 }
 
-fn of_silence(node: NodeId, error: &Error) -> Problem {
+fn of_silence(row: &NodeStatus, error: &Error, rows: &[NodeStatus]) -> Problem {
+    let node = row.info.id;
+    let lacks_name = matches!(error, Error::Connect { message } if is_failed_lookup(message));
+    if is_late(row, rows) {
+        let text = match lacks_name {
+            true => "is up for other nodes, but the lookup of its name fails on this machine",
+            false => "is slow, or out of this machine's reach, but other nodes reach it",
+        };
+        let help = "check the load and the network, both of this machine and of the node's host";
+        return Problem::of(Warning, "node_slow", node, text, help);
+    }
+    if is_silence(error) && !lacks_name && rows.iter().all(|row| row.answer.is_err()) {
+        let text = "is down, or cannot be reached from here";
+        let help = "no node answers, so first check the load and the network of this machine";
+        return Problem::of(Warning, "node_down", node, text, help);
+    }
+    let start = match lacks_name {
+        true => "start it, or check its name and the name server of this machine",
+        false => "start it, or repair the network",
+    };
     let (code, help) = match error {
         Error::Protocol { .. } => {
             ("protocol", "keep its data, and give all nodes and `dyn` one version".into())
         }
         _ if needs_certificate(error) => ("certificate", renewal(node)),
-        Error::Connect { message } if is_failed_lookup(message) => (
+        _ if rows.iter().any(|row| row.answer.is_ok()) && is_missed(node, rows) => (
             "node_down",
-            format!(
-                "start it, or check its name and the name server of this machine; if it is gone for good: `dyn cluster plan --replace {node}=NEW`"
-            ),
+            format!("{start}; if it is gone for good: `dyn cluster plan --replace {node}=NEW`"),
         ),
-        _ => (
-            "node_down",
-            format!(
-                "start it, or repair the network; if it is gone for good: `dyn cluster plan --replace {node}=NEW`"
-            ),
-        ),
+        _ => ("node_down", start.into()),
     };
     Problem::of(Warning, code, node, reason(error), help)
+}
+
+/// The nodes that answer, but whose round trips to all others are long.
+pub fn of_slow(live: &Live, rows: &[NodeStatus]) -> Vec<Problem> {
+    let answering = rows.iter().filter(|row| row.answer.is_ok()).map(|row| row.info.id);
+    let problem = |node| {
+        let text = "is slow, with round trips of 300 ms or more";
+        let help =
+            format!("check the load and the network of its host: `dyn status --from {node}`");
+        Problem::of(Advice, "node_slow", node, text, help)
+    };
+    answering.filter(|node| live.condition(node) == Condition::Slow).map(problem).collect()
 }
 
 fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) -> Problem {
@@ -314,6 +340,24 @@ mod tests {
             found(&[row("n1", paused), row("n2", n2), silent("n3")]),
             ["warning node_down n3"]
         );
+    }
+
+    #[test]
+    fn only_a_node_that_its_peers_miss_may_be_replaced() {
+        let help = |rows: &[NodeStatus]| {
+            let problems = of_nodes(Digest(1), &Features::default(), rows, &[]);
+            let problem = problems.into_iter().rfind(|it| it.code.starts_with("node_")).unwrap();
+            (problem.code, problem.help.contains("--replace"))
+        };
+        let seen = |seen: PeerStatus| {
+            let witness = |id| row(id, status(id, vec![seen.clone()]));
+            help(&[witness("n1"), witness("n2"), silent("n3")])
+        };
+        let heard = |ms| PeerStatus { silent_ms: Some(ms), ..peer("n3", true, 0) };
+        assert_eq!(seen(peer("n3", false, 9000)), ("node_down", true));
+        assert_eq!(seen(heard(2000)), ("node_down", false));
+        assert_eq!(seen(heard(500)), ("node_slow", false));
+        assert_eq!(help(&[silent("n1"), silent("n2")]), ("node_down", false));
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub(super) fn explain(survey: &Survey, problems: &mut [Problem]) -> Option<Probl
     let mut severity = Warning;
     for problem in problems {
         let follows = match (problem.code, &problem.node) {
-            ("node_down", Some(node)) => separation.silent.contains(region_of(node)),
+            ("node_down" | "node_slow", Some(node)) => separation.silent.contains(region_of(node)),
             ("no_connection" | "suspected", Some(node)) => misses_only_far(node),
             (code, _) => matches!(code, "partitions" | "quorums" | "view" | "gc_paused"),
         };

@@ -1,5 +1,6 @@
 //! `dyn diag`
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use clap::Args;
@@ -37,12 +38,14 @@ impl Diag {
             if self.json {
                 output::json(&json!(report))?;
             } else {
-                output::line(as_text(
-                    client.cluster(),
-                    &by_host(client.view().membership(), problems),
-                    &report.waiting,
-                    screen::width(),
-                ))?;
+                let mut merged = by_host(client.view().membership(), problems);
+                if output::is_for_people() {
+                    merge_stalled(&mut merged);
+                }
+                output::line(as_text(client.cluster(), &merged, &report.waiting, screen::width()))?;
+                if let Some(movement) = &report.movement {
+                    output::line(format_args!("\n{movement}: see `dyn transfers`"))?;
+                }
             }
             let is_wrong = problems.iter().any(|problem| problem.severity < Severity::Advice);
             Ok(if is_wrong { Exit::Problems } else { Exit::Ok })
@@ -59,7 +62,11 @@ fn by_host(membership: &Membership, problems: &[Problem]) -> Vec<Problem> {
         let is_at = |other: &Problem, node: &NodeId| {
             other.node == Some(*node) && other.text == problem.text
         };
-        if nodes.len() > 1 && nodes.iter().all(|node| problems.iter().any(|it| is_at(it, node))) {
+        let has_all = nodes.iter().all(|node| problems.iter().any(|it| is_at(it, node)));
+        let mut same =
+            problems.iter().filter(|it| it.text == problem.text && it.help == problem.help);
+        let is_only_here = same.all(|it| nodes.iter().any(|node| is_at(it, node)));
+        if nodes.len() > 1 && has_all && is_only_here {
             if let Some(first) = merged.iter_mut().find(|it| *it == problem) {
                 (first.node, first.text) = (None, format!("host {name}: {}", problem.text));
             }
@@ -80,10 +87,22 @@ fn by_host(membership: &Membership, problems: &[Problem]) -> Vec<Problem> {
     once.into_iter().map(|(problem, _)| problem).collect()
 }
 
+/// Lets the first stalled transfer stand for all: one dead host stalls those of many pairs of nodes.
+fn merge_stalled(problems: &mut Vec<Problem>) {
+    let is_stalled = |problem: &Problem| problem.code == "transfer_stalled";
+    let mut stalled = 0;
+    problems.retain(|problem| {
+        stalled += u64::from(is_stalled(problem));
+        !is_stalled(problem) || stalled == 1
+    });
+    if let Some(first) = problems.iter_mut().find(|it| is_stalled(it) && stalled > 1) {
+        first.text += &format!(" (and {})", text::count(stalled - 1, "further transfer"));
+    }
+}
+
 /// The problems as text, each with what helps below it. Lines have at most `width` columns, except
 /// for long commands.
 fn as_text(cluster: &str, problems: &[Problem], waiting: &[Waiting], width: usize) -> String {
-    const WAITING_SHOWN: usize = 8;
     const INDENT: usize = 10;
     let wrapped = |text: String| {
         let lines = text::wrapped(&text::one_line(&text), width.saturating_sub(INDENT));
@@ -99,16 +118,43 @@ fn as_text(cluster: &str, problems: &[Problem], waiting: &[Waiting], width: usiz
         let _ = write!(text, "\n\n{severity:INDENT$}{what}");
         let _ = write!(text, "\n{:INDENT$}{}", "", wrapped(problem.help.clone()));
     }
-    let mut waiting: Vec<_> = waiting.iter().filter(|kept| !kept.is_empty()).collect();
-    waiting.sort_by_key(|kept| kept.full_in_s.unwrap_or(u64::MAX));
-    for (at, kept) in waiting.iter().take(WAITING_SHOWN).enumerate() {
+    for (at, line) in waiting_lines(waiting, output::is_for_people()).into_iter().enumerate() {
         let (gap, label) = if at == 0 { ("\n", "waiting") } else { ("", "") };
-        let _ = write!(text, "{gap}\n{label:INDENT$}{}", wrapped(kept.to_string()));
-    }
-    if let more @ 1.. = waiting.len().saturating_sub(WAITING_SHOWN) {
-        let _ = write!(text, "\n{:INDENT$}and {more} more: see `dyn diag --json`", "");
+        let _ = write!(text, "{gap}\n{label:INDENT$}{}", wrapped(line));
     }
     text
+}
+
+/// What nodes keep for absent members, beginning with the disk that is full first. If `is_short`,
+/// many nodes are one sum, and only those whose disks fill within a month are named.
+fn waiting_lines(waiting: &[Waiting], is_short: bool) -> Vec<String> {
+    const MONTH_S: u64 = 30 * 86_400;
+    let shown_max = if is_short { 3 } else { 8 };
+    let mut all: Vec<_> = waiting.iter().filter(|kept| !kept.is_empty()).collect();
+    all.sort_by_key(|kept| kept.full_in_s.unwrap_or(u64::MAX));
+    let shown = all.iter().take(shown_max);
+    if all.len() <= shown_max {
+        return shown.map(ToString::to_string).collect();
+    }
+    if !is_short {
+        let more = format!("and {} more: see `dyn diag --json`", all.len() - shown_max);
+        return shown.map(ToString::to_string).chain([more]).collect();
+    }
+    let sum = |of: fn(&Waiting) -> u64| all.iter().map(|it| of(it)).fold(0, u64::saturating_add);
+    let amounts = [
+        (sum(|it| it.hints), "hint"),
+        (sum(|it| it.tombstones), "tombstone"),
+        (sum(|it| it.hollow_versions), "hollow version"),
+    ];
+    let amounts = amounts.into_iter().filter(|(count, _)| *count > 0);
+    let total = format!(
+        "{} nodes keep {} for {}: `dyn diag --json` has the forecasts",
+        all.len(),
+        text::join(amounts.map(|(count, noun)| text::count(count, noun))),
+        text::some(BTreeSet::from_iter(all.iter().flat_map(|it| &it.absent))),
+    );
+    let urgent = shown.filter(|kept| kept.full_in_s.is_some_and(|seconds| seconds < MONTH_S));
+    [total].into_iter().chain(urgent.map(ToString::to_string)).collect()
 }
 
 #[cfg(test)]

@@ -192,7 +192,9 @@ impl Server {
             },
             STATUS, Connect => inline(frame, responder, |Status { reserved }| {
                 let mut status = status::status(core, self.started, self.gc.paused());
-                status.peers.retain(|peer| reserved != 1 || !peer.connected || peer.suspected);
+                if reserved == 1 {
+                    status.peers.retain(|peer| !peer.connected || peer.suspected || peer.is_slow());
+                }
                 status.warnings.extend(self.redundancy.warning().map(|warning| warning.text));
                 // Clients of single buckets must not learn the keys of others.
                 if check_right(peer, Right::Inspect).is_ok() {

@@ -392,7 +392,7 @@ fn large_cluster_shows_only_nodes_in_trouble() {
         const copies = (it) => Array.from({ length: 100 }, (_, at) => ({ ...it, node: `n${at}` }));
         const peers = [{ node: "n77", state: "down", connected: false }];
         const nodes = copies({ ...cluster.status.nodes[0], peers });
-        nodes[77] = { node: "n77", answers: false };
+        nodes[77] = { node: "n77", answers: false, condition: "down" };
         learn("status", { ...cluster.status, nodes });
         learn("ring", { ...cluster.ring, members: copies(cluster.ring.members[0]) });
         const drawn = pages.map((page) => h("div", {}, page.render(() => {})));
@@ -402,6 +402,6 @@ fn large_cluster_shows_only_nodes_in_trouble() {
     assert!(pages[0].contains("n77 is down for 99 nodes"), "{}", pages[0]);
     for page in pages {
         let (first, rest) = page.split_once("99 healthy nodes").expect(&page);
-        assert!(first.contains("no answer") && !rest.contains("n50"), "{page}");
+        assert!(first.contains("✕ down") && !rest.contains("n50"), "{page}");
     }
 }

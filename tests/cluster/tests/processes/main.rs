@@ -64,5 +64,6 @@ mod tour;
 #[cfg(feature = "otel")]
 mod traces;
 mod verdicts;
+mod views;
 
 const DYN: &str = env!("CARGO_BIN_EXE_dyn-under-test");

@@ -1,8 +1,9 @@
 //! `dyn hints list`
 
 use clap::Args;
+use dynkv_admin::condition::Condition;
 use dynkv_admin::hints::{HintsReport, glance, report};
-use dynkv_admin::live::{Live, State};
+use dynkv_admin::live::Live;
 use dynkv_admin::problems::hint_store;
 use dynkv_client::Client;
 use serde_json::json;
@@ -11,15 +12,19 @@ use super::Answer;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{NodeAnswer, reason, short_row, unanswered_names};
+use crate::nodes::{NodeAnswer, explain_slow, reason, short_row, unanswered_names};
 use crate::watch::Watch;
 use crate::{output, text};
 
 /// List how many hints each node keeps, and for which nodes
 ///
-/// Nodes that do not answer are listed as such: they may keep hints, too.
+/// Nodes that do not answer are listed as such: they may keep hints, too. In place of a long list,
+/// a terminal shows a line for each host that has missed writes.
 #[derive(Debug, Args)]
 pub(crate) struct List {
+    /// Show a line for each pair of nodes in a terminal, also if there are many
+    #[arg(long, conflicts_with = "json")]
+    nodes: bool,
     /// Print the list as JSON
     #[arg(long)]
     json: bool,
@@ -39,11 +44,17 @@ impl List {
         if self.json {
             return Ok(json!(report(client).await).to_string());
         }
-        let (rows, mut live) = tokio::join!(glance(client), Live::take(client));
-        // The table names the nodes that are down. Others can lack writes although no hint waits.
-        live.states.retain(|_, state| *state != State::Down);
+        let (mut rows, mut live) = tokio::join!(glance(client), Live::take(client));
+        explain_slow(&live, &mut rows);
+        let mut table = as_table(&rows);
+        if !self.nodes && table.as_deref().is_some_and(output::is_too_long) {
+            table = super::hosts::table(client.view().membership(), &live, &rows);
+        }
+        // The summary names the nodes that are down. Others can lack writes although no hint waits.
+        live.conditions.retain(|_, condition| *condition != Condition::Down);
         let sick = live.troubles().into_iter().map(|line| line + " (see `dyn diag`)");
-        let lines = as_table(&rows).into_iter().chain([summary(&rows)]).chain(warnings(&rows));
+        let sick = sick.chain(live.movement().map(|it| it + ": see `dyn transfers`"));
+        let lines = table.into_iter().chain([summary(&rows)]).chain(warnings(&rows));
         Ok(lines.chain(sick).collect::<Vec<_>>().join("\n"))
     }
 }

@@ -1,6 +1,7 @@
 //! `dyn hints`
 
 mod drain;
+mod hosts;
 mod list;
 mod show;
 

@@ -15,18 +15,22 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::json::of_key;
-use crate::nodes::{NodeAnswer, answer_time, unanswered_json, unanswered_names};
+use crate::nodes::{
+    NodeAnswer, answer_time, note_left_out, selected, selected_host, unanswered_json,
+    unanswered_names,
+};
 use crate::{output, text};
 
 /// The number of hints to ask for at a time: a node reads so many in a moment.
 const PAGE_HINTS: u32 = 500;
 
-/// Show the hints for a node, oldest first
+/// Show the hints for a node or a host, oldest first
 ///
 /// The exit code is 5 if a node did not answer, because hints may then be missing from the list.
+/// With --json, the target is a single node.
 #[derive(Debug, Args)]
 pub(crate) struct Show {
-    /// The node for which the hints are kept
+    /// The node or host for which the hints are kept
     #[arg(value_name = "TARGET")]
     target: NodeId,
     /// Show only hints that this node keeps [default: all nodes]
@@ -48,22 +52,32 @@ pub(crate) struct Show {
 /// A hint and the node that keeps it.
 struct Shown {
     fallback: NodeId,
+    target: NodeId,
     hint: HintEntry,
 }
 
 impl Show {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        let fallbacks = fallbacks(&client.view(), self.fallback, Some(self.target))?;
+        let view = client.view();
+        note_left_out(&view, self.fallback);
+        let (targets, fallbacks) = match selected_host(&view, Some(self.target))? {
+            // The nodes of a host may keep hints for each other.
+            host if !self.json && host != [self.target] => (host, selected(&view, self.fallback)?),
+            _ => {
+                note_left_out(&view, Some(self.target));
+                (vec![self.target], fallbacks(&view, self.fallback, Some(self.target))?)
+            }
+        };
         let mut rows = ask_all(&client, &fallbacks).await;
-        let total = hint_count(&rows, Some(self.target));
+        let total: u64 = targets.iter().map(|target| hint_count(&rows, Some(*target))).sum();
         let limit = self.limit as usize;
-        let mut pages: Vec<_> =
-            kept(&rows, Some(self.target)).iter().map(|kept| Pages::of(kept.fallback)).collect();
+        let all = targets.iter().flat_map(|target| kept(&rows, Some(*target)));
+        let mut pages = Vec::from_iter(all.map(|it| Pages::of(it.fallback, it.totals.target)));
         let mut shown = Vec::new();
         while shown.len() < limit {
             for pages in &mut pages {
-                if let Err(error) = pages.refill(&client, self.target, limit).await {
+                if let Err(error) = pages.refill(&client, limit).await {
                     // Go on with the hints of the other nodes.
                     rows.retain(|row| row.node != pages.fallback);
                     rows.push(NodeAnswer { node: pages.fallback, answer: Err(error) });
@@ -80,9 +94,9 @@ impl Show {
                 self.as_json(&shown, total, unanswered_json(&rows)),
             ))?;
         } else if !shown.is_empty() {
-            output::line(self.as_table(&shown))?;
+            output::line(self.as_table(&shown, targets.len() > 1))?;
         }
-        let target = self.target;
+        let target = text::join(&targets);
         let what = match total {
             0 => format!("no hints for {target}"),
             _ => format!("{} of {} for {target}", shown.len(), text::count(total, "hint")),
@@ -101,21 +115,24 @@ impl Show {
         Ok(Exit::Ok)
     }
 
-    fn as_table(&self, shown: &[Shown]) -> String {
-        let rows = shown.iter().map(|Shown { fallback, hint }| {
+    fn as_table(&self, shown: &[Shown], has_targets: bool) -> String {
+        let rows = shown.iter().map(|Shown { fallback, target, hint }| {
             [
                 fallback.to_string(),
                 hint.bucket.clone(),
                 key_cell(&hint.key, self.key_hex),
                 text::bytes(hint.bytes),
                 text::duration(hint.age_ms),
+                target.to_string(),
             ]
         });
-        output::table(["fallback", "bucket", "key", "bytes", "age"], &[3, 4], rows.collect())
+        let header = ["fallback", "bucket", "key", "bytes", "age", "target"];
+        let left_out: &[&str] = if has_targets { &[] } else { &["target"] };
+        output::table_without(left_out, header, &[3, 4], rows.collect())
     }
 
     fn as_json(&self, shown: &[Shown], total: u64, unanswered: Value) -> Value {
-        let hints = shown.iter().map(|Shown { fallback, hint }| {
+        let hints = shown.iter().map(|Shown { fallback, hint, .. }| {
             let more = json!({
                 "fallback": fallback.to_string(),
                 "bytes": hint.bytes,
@@ -133,26 +150,27 @@ impl Show {
     }
 }
 
-/// The hints of one fallback, read page by page.
+/// The hints of one fallback for one target, read page by page.
 struct Pages {
     fallback: NodeId,
+    target: NodeId,
     page: VecDeque<HintEntry>,
     after: Option<u64>,
     more: bool,
 }
 
 impl Pages {
-    fn of(fallback: NodeId) -> Pages {
-        Pages { fallback, page: VecDeque::new(), after: None, more: true }
+    fn of(fallback: NodeId, target: NodeId) -> Pages {
+        Pages { fallback, target, page: VecDeque::new(), after: None, more: true }
     }
 
     /// Reads the next page, if this one is used up and there is another.
-    async fn refill(&mut self, client: &Client, target: NodeId, limit: usize) -> Result<(), Error> {
+    async fn refill(&mut self, client: &Client, limit: usize) -> Result<(), Error> {
         if !self.page.is_empty() || !self.more {
             return Ok(());
         }
         let mut hints =
-            client.hints(self.fallback).target(target).limit(PAGE_HINTS.min(limit as u32));
+            client.hints(self.fallback).target(self.target).limit(PAGE_HINTS.min(limit as u32));
         if let Some(after) = self.after {
             hints = hints.after(after);
         }
@@ -170,7 +188,7 @@ impl Pages {
 fn oldest(pages: &mut [Pages]) -> Option<Shown> {
     let age = |pages: &&mut Pages| pages.page.front().map(|hint| hint.age_ms);
     let oldest = pages.iter_mut().rev().filter(|pages| !pages.page.is_empty()).max_by_key(age)?;
-    Some(Shown { fallback: oldest.fallback, hint: oldest.page.pop_front()? })
+    Some(Shown { fallback: oldest.fallback, target: oldest.target, hint: oldest.page.pop_front()? })
 }
 
 #[cfg(test)]
@@ -198,7 +216,7 @@ mod tests {
     fn oldest_hints_come_first() {
         let pages = |fallback: &str, ages: &[u64]| Pages {
             page: ages.iter().map(|age| hint(b"k", *age)).collect(),
-            ..Pages::of(id(fallback))
+            ..Pages::of(id(fallback), id("n3"))
         };
         let mut all = [pages("n1", &[9, 5, 1]), pages("n2", &[]), pages("n4", &[7, 5])];
         let order: Vec<_> = std::iter::from_fn(|| oldest(&mut all))
@@ -211,14 +229,14 @@ mod tests {
     #[test]
     fn keys_are_printable_and_exact_in_json() {
         let shown = [
-            Shown { fallback: id("n1"), hint: hint(b"alice", 61_000) },
-            Shown { fallback: id("n2"), hint: hint(b"\x1b\xff", 5) },
+            Shown { fallback: id("n1"), target: id("n3"), hint: hint(b"alice", 61_000) },
+            Shown { fallback: id("n2"), target: id("n3"), hint: hint(b"\x1b\xff", 5) },
         ];
-        let lines = lines(&show(false).as_table(&shown));
+        let lines = lines(&show(false).as_table(&shown, false));
         assert_eq!(lines[0], "FALLBACK BUCKET KEY BYTES AGE");
         assert_eq!(lines[1], "n1 carts alice 2.0 KiB 1m 1s");
         assert!(lines[2].contains("\\u{1b}\u{fffd}"), "{lines:?}");
-        assert!(show(true).as_table(&shown).contains("1bff"));
+        assert!(show(true).as_table(&shown, false).contains("1bff"));
 
         let json = show(false).as_json(&shown, 9, json!([]));
         assert_eq!((&json["target"], &json["total"]), (&"n3".into(), &9.into()));

@@ -12,6 +12,9 @@ const ROWS_MAX: usize = 20;
 
 pub(super) fn show(all: &Comparison, as_json: bool) -> Result<Exit, CliError> {
     output::line(if as_json { json!(all).to_string() } else { as_text(all) })?;
+    if let Some(movement) = all.movement.as_ref().filter(|_| !as_json) {
+        output::line(format_args!("{movement}: see `dyn transfers`"))?;
+    }
     if all.skipped.is_empty() {
         return Ok(Exit::Ok);
     }
@@ -23,21 +26,23 @@ pub(super) fn show(all: &Comparison, as_json: bool) -> Result<Exit, CliError> {
 }
 
 fn as_text(all: &Comparison) -> String {
-    let Some(first) = all.differing.values().next() else {
-        return match all.skipped.is_empty() {
-            true => {
-                format!("all replicas of {} are equal", text::count(all.equal.into(), "partition"))
-            }
-            false => format!(
-                "no difference was found, but only {} could be compared in full",
-                text::count(all.equal.into(), "partition")
-            ),
+    let differing = all.differing.iter().filter(|(partition, _)| !all.arriving.contains(partition));
+    let differing = Vec::from_iter(differing);
+    let Some((_, first)) = differing.first() else {
+        let equal = text::count(all.equal.into(), "partition");
+        return if !all.skipped.is_empty() {
+            format!("no difference was found, but only {equal} could be compared in full")
+        } else if all.arriving.is_empty() {
+            format!("all replicas of {equal} are equal")
+        } else {
+            let arriving = text::count(all.arriving.len() as u64, "partition");
+            format!("all replicas are equal, except for new replicas that still receive {arriving}")
         };
     };
     let group = |it: &Replicas| {
         format!("{} ({})", text::join(&it.nodes), text::count(it.records, "record"))
     };
-    let rows = all.differing.iter().take(ROWS_MAX).map(|(partition, groups)| {
+    let rows = differing.iter().take(ROWS_MAX).map(|(partition, groups)| {
         [
             partition.to_string(),
             group(&groups[0]),
@@ -47,8 +52,8 @@ fn as_text(all: &Comparison) -> String {
     format!(
         "{}\nthe replicas of {} differ{}: `dyn merkle diff {} {} --keys` names keys",
         output::table(["partition", "replicas", "differ from"], &[0], rows.collect()),
-        text::count(all.differing.len() as u64, "partition"),
-        if all.differing.len() > ROWS_MAX { " (--json has all)" } else { "" },
+        text::count(differing.len() as u64, "partition"),
+        if differing.len() > ROWS_MAX { " (--json has all)" } else { "" },
         first[0].nodes[0],
         first[1].nodes[0],
     )

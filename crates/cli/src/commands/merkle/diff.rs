@@ -1,9 +1,12 @@
 //! `dyn merkle diff`
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
-use dynkv_admin::merkle::{Differences, Key, Side, compare_all, report};
+use dynkv_admin::condition::Condition;
+use dynkv_admin::live::Live;
+use dynkv_admin::merkle::{Differences, Key, Side, compare_all, pairs, report};
 use dynkv_client::ring::NodeId;
 use serde_json::json;
 
@@ -11,6 +14,7 @@ use crate::address::key_cell;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
+use crate::nodes::note_left_out;
 use crate::{output, text};
 
 /// The default time limit of the comparison.
@@ -19,10 +23,11 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The digits of a digest that tables show, enough to tell digests apart.
 const DIGEST_DIGITS: usize = 12;
 
-/// Show the differences between all replicas, or between two nodes
+/// Show the differences between all replicas, or between two nodes or hosts
 ///
 /// Without nodes, the command compares the roots of all replicas of each partition. Otherwise the
-/// first node compares its partitions with those of the second one.
+/// first node compares its partitions with those of the second one. The name of a host stands for
+/// all its nodes, except with --json.
 ///
 /// Nothing is changed. Recent writes show as differences for some milliseconds. A state that is
 /// "older" lacks writes of the other one; of two "concurrent" states each lacks writes of the
@@ -33,10 +38,10 @@ const DIGEST_DIGITS: usize = 12;
     override_usage = "dyn merkle diff [OPTIONS] <NODE> <NODE>\n       dyn merkle diff [OPTIONS]"
 )]
 pub(crate) struct Diff {
-    /// The node that compares itself
+    /// The node or host that compares itself
     #[arg(value_name = "NODE", requires = "peer")]
     node: Option<NodeId>,
-    /// The node to compare it with
+    /// The node or host to compare it with
     #[arg(value_name = "NODE")]
     peer: Option<NodeId>,
     /// Compare only this partition
@@ -66,25 +71,48 @@ impl Diff {
         };
         let limit = self.keys.then_some(self.limit);
         let timeout = self.connection.timeout().unwrap_or(TIMEOUT);
-        let reply = report(&client, [node, peer], self.partition, limit, timeout).await?;
+        let (mut all, mut movement) = (vec![[node, peer]], None);
         if self.json {
-            output::json(&json!(reply))?;
+            all[0].into_iter().for_each(|name| note_left_out(&client.view(), Some(name)));
         } else {
-            output::line(self.summary(&reply))?;
-            if let Some(keys @ [_, ..]) = reply.keys.as_deref() {
-                output::line(self.as_table(keys))?;
-            }
-            if self.keys && !reply.differing.is_empty() {
-                output::line(self.keys_summary(&reply))?;
+            let live = Live::take(&client).await;
+            all = pairs(client.view().membership(), &live, all[0], self.partition);
+            movement = live.movement();
+            let nodes = BTreeSet::from_iter(all.iter().flatten());
+            for slow in nodes.into_iter().filter(|it| live.condition(it) == Condition::Slow) {
+                output::note(format_args!("{slow} is slow (see `dyn diag`)"));
             }
         }
-        if reply.skipped.is_empty() {
+        let mut skipped = 0;
+        for pair in all {
+            let reply = report(&client, pair, self.partition, limit, timeout).await?;
+            skipped += reply.skipped.len() as u64;
+            self.show(&reply)?;
+        }
+        if let Some(movement) = movement {
+            output::line(format_args!("{movement}: see `dyn transfers`"))?;
+        }
+        if skipped == 0 {
             return Ok(Exit::Ok);
         }
         Err(CliError::Unknown(format!(
             "{} could not be compared, because {node} or {peer} is still building trees: see `dyn merkle roots`, then repeat",
-            text::count(reply.skipped.len() as u64, "partition"),
+            text::count(skipped, "partition"),
         )))
+    }
+
+    fn show(&self, reply: &Differences) -> Result<(), CliError> {
+        if self.json {
+            return output::json(&json!(reply));
+        }
+        output::line(self.summary(reply))?;
+        if let Some(keys @ [_, ..]) = reply.keys.as_deref() {
+            output::line(self.as_table([reply.node, reply.peer], keys))?;
+        }
+        if self.keys && !reply.differing.is_empty() {
+            output::line(self.keys_summary(reply))?;
+        }
+        Ok(())
     }
 
     fn summary(&self, reply: &Differences) -> String {
@@ -126,7 +154,7 @@ impl Diff {
         }
     }
 
-    fn as_table(&self, keys: &[Key]) -> String {
+    fn as_table(&self, pair: [NodeId; 2], keys: &[Key]) -> String {
         let side = |side: &Option<Side>| match side {
             None => "-".to_owned(),
             Some(side) => {
@@ -147,7 +175,7 @@ impl Diff {
         });
         let on = |node: NodeId| format!("ON {}", node.to_string().to_uppercase());
         let header = ["BUCKET", "KEY", "PARTITION", "DIFFERENCE"].map(str::to_owned).into_iter();
-        let header = header.chain(self.node.into_iter().chain(self.peer).map(on)).collect();
+        let header = header.chain(pair.map(on)).collect();
         output::table_of(header, &[2], rows.collect())
     }
 }
@@ -223,13 +251,15 @@ mod tests {
         let mut reply = Differences::of(&reply, id("n2"), true);
         let keys = reply.keys.clone().unwrap();
         let shown = diff(&["--keys"]);
-        let table = shown.as_table(&keys);
+        let table = shown.as_table([id("n1"), id("n2")], &keys);
         let lines = lines(&table);
         assert_eq!(lines[0], "BUCKET KEY PARTITION DIFFERENCE ON N1 ON N2");
         let alice = "carts alice 7 older on n2 000000000abc 2 versions, 2.0 KiB 000000000def 1 version, 2.0 KiB";
         assert_eq!(lines[1], alice);
         assert!(table.contains("missing on n1") && table.contains("\\u{1b}"), "{table}");
-        assert!(diff(&["--keys", "--key-hex"]).as_table(&keys).contains("1bff"));
+        assert!(
+            diff(&["--keys", "--key-hex"]).as_table([id("n1"), id("n2")], &keys).contains("1bff")
+        );
         assert_eq!(shown.keys_summary(&reply), "2 keys differ");
         reply.more = true;
         assert!(shown.keys_summary(&reply).contains("--limit"));

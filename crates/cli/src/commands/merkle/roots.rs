@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::check_known;
+use crate::nodes::{check_known, note_left_out};
 use crate::{output, text};
 
 /// Show the roots of a node's trees
@@ -34,6 +34,7 @@ impl Roots {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
         let node = check_known(&client.view(), self.node)?;
+        note_left_out(&client.view(), Some(node));
         let reply = dynkv_admin::merkle::trees(client, node, self.partition).await;
         let reply = reply.map_err(CliError::of(format!("trees of {node}")))?;
         if self.json {

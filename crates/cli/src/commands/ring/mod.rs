@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use dynkv_admin::live::Live;
 use dynkv_admin::ring::{Share, report};
+use dynkv_client::Client;
 use serde_json::json;
 
 use self::locate::Locate;
@@ -20,8 +21,9 @@ use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
-use crate::nodes::summary;
+use crate::nodes::{check_founded, summary};
 use crate::output;
+use crate::watch::Watch;
 
 /// Show the ring: the members and their shares, and where a key is stored
 #[derive(Debug, Args)]
@@ -43,7 +45,7 @@ enum RingCommand {
 /// node stays a member, SHARE is its planned part of all copies, and STATE says whether it is up.
 #[derive(Debug, Args)]
 struct Show {
-    /// Print the overview also into a pipe
+    /// Print the overview also into a pipe, such as that of a pager
     #[arg(long, conflicts_with_all = ["json", "nodes"])]
     overview: bool,
     /// Give each host a line of the overview, also if there are more than 20
@@ -58,6 +60,8 @@ struct Show {
     /// Print the members as JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    watch: Watch,
     #[command(flatten)]
     connection: Connection,
 }
@@ -74,40 +78,44 @@ impl Ring {
 impl Show {
     async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        let live = Live::take(&client).await;
-        let report = report(&client)?;
-        let view = client.view();
+        check_founded(&client)?;
         if let Some(path) = &self.svg {
-            let picture = picture::svg(client.cluster(), view.ring());
+            let picture = picture::svg(client.cluster(), client.view().ring());
             files::output(path, picture.as_bytes(), Access::Public)?;
             if files::is_stdout(path) {
                 return Ok(Exit::Ok);
             }
         }
+        self.watch.print(async || self.page(&client).await).await
+    }
+
+    async fn page(&self, client: &Client) -> Result<String, CliError> {
+        let live = Live::take(client).await;
+        let (report, view) = (report(client)?, client.view());
         if self.json {
             let progress = Progress::of(view.membership(), &live);
             let mut all = compat::extend(Output::Ring(view.ring()), &report);
             for (at, Share { node, .. }) in report.members.iter().enumerate() {
                 all["members"][at]["state"] = json!(live.state(node));
+                all["members"][at]["condition"] = json!(live.condition(node));
                 all["members"][at]["partitions_held"] = progress.held_by(node).into();
             }
             let mut lacking = Vec::from_iter(progress.lacking.into_values().flatten());
             lacking.sort_unstable();
-            (all["moving"], all["lacking_copies"]) = (progress.moving.into(), lacking.into());
+            (all["moving"], all["lacking_copies"]) = (live.moving.into(), lacking.into());
             all["holders_unknown"] = progress.unknown.into();
-            output::json(&all)?;
+            Ok(all.to_string())
         } else if self.nodes {
-            output::line(show_table(report.members, &live))?;
+            Ok(show_table(report.members, &live))
         } else if self.overview || self.all || output::is_for_people() {
-            let drawn =
-                overview::draw(view.membership(), &live, self.all, output::stdout_colours());
-            output::line(format_args!("{}\n\n{drawn}", summary(&client)))?;
+            // The screen of --watch shows escape sequences as text.
+            let colours = output::stdout_colours() && !self.watch.is_on();
+            let drawn = overview::draw(view.membership(), &live, self.all, colours);
+            Ok(format!("{}\n\n{drawn}", summary(client)))
         } else {
-            output::line(summary(&client))?;
-            output::line(drawing::draw(view.ring()))?;
-            output::line(show_table(report.members, &live))?;
+            let (circle, table) = (drawing::draw(view.ring()), show_table(report.members, &live));
+            Ok(format!("{}\n{circle}\n{table}", summary(client)))
         }
-        Ok(Exit::Ok)
     }
 }
 
@@ -117,7 +125,11 @@ fn show_table(members: Vec<Share>, live: &Live) -> String {
         let [weight, partitions] = [member.weight, member.partitions].map(|n| n.to_string());
         let share = format!("{:.1} %", member.share * 100.0);
         let region = member.region.unwrap_or_default();
-        let (status, state) = (status.into(), live.state(&node).text().into());
+        let state = match output::is_for_people() {
+            true => live.condition(&node).text(),
+            false => live.state(&node).text(),
+        };
+        let (status, state) = (status.into(), state.into());
         [node.to_string(), address, zone, host, weight, status, partitions, share, region, state]
     });
     let header = [

@@ -28,7 +28,6 @@ type Parts = [usize; 4];
 #[derive(Default)]
 pub(super) struct Progress {
     parts: BTreeMap<NodeId, Parts>,
-    pub(super) moving: Vec<u32>,
     /// The partitions with fewer copies in reach than the ring plans, by their number of copies.
     pub(super) lacking: BTreeMap<usize, Vec<u32>>,
     /// The partitions whose holders the nodes do not tell.
@@ -53,9 +52,6 @@ impl Progress {
                     _ if planned.contains(node) => *held += 1,
                     _ => *leaving += 1,
                 }
-            }
-            if !arriving.is_empty() || holders.len() != planned.len() {
-                all.moving.push(partition.0);
             }
             if copies < planned.len() {
                 all.lacking.entry(copies).or_default().push(partition.0);
@@ -83,29 +79,20 @@ struct Host {
 }
 
 fn all_hosts(membership: &Membership, live: &Live, progress: &Progress) -> Vec<Host> {
-    let host = |hosts::Host { name, nodes, .. }| {
-        let zone = membership.member(nodes.first()?)?.member.zone_name();
-        let region = membership.regions().of(&nodes[0]).unwrap_or_default();
-        let state = nodes.iter().map(|node| live.state(node)).max()?;
-        let state_text = match nodes.iter().filter(|node| live.state(node) == state).count() {
-            some if some < nodes.len() => format!("{some} of {} {}", nodes.len(), state.text()),
-            _ => state.text().into(),
-        };
+    let host = |host: hosts::Host| {
+        let nodes = &host.nodes;
         let parts = || nodes.iter().filter_map(|node| progress.parts.get(node));
-        Some(Host {
-            place: [region, zone].map(String::from),
+        Host {
+            place: host.place(membership),
             parts: std::array::from_fn(|at| parts().map(|it| it[at]).sum()),
             holds: nodes.iter().map(|node| progress.held_by(node)).sum(),
             disk_bytes: nodes.iter().map(|node| live.disk_bytes.get(node)).sum(),
-            name,
-            state,
-            state_text,
-        })
+            state: nodes.iter().map(|node| live.state(node)).max().unwrap_or(State::Down),
+            state_text: live.of_host(nodes),
+            name: host.name,
+        }
     };
-    let mut all = Vec::from_iter(hosts::all(membership).into_iter().filter_map(host));
-    // The length comes first, so that db9 stands before db10.
-    all.sort_by_key(|host| (host.place.clone(), host.name.len()));
-    all
+    hosts::by_zone(membership).into_iter().map(host).collect()
 }
 
 /// The hosts, and below them the state of the partitions. `shows_all` lifts [`HOSTS_MAX`].
@@ -135,13 +122,13 @@ pub(super) fn draw(membership: &Membership, live: &Live, shows_all: bool, colour
         let but = if live.separation.is_some() { ", but they drift apart" } else { "" };
         lines.push(format!("every partition has {planned} of {planned} copies{but}"));
     }
-    lines.push(match &progress.moving[..] {
-        [] if !progress.unknown.is_empty() => "`dyn transfers` shows what moves".into(),
-        [] => "nothing moves".into(),
-        all => format!("{} on the move (see `dyn transfers`): {}", some(all), ranges(all)),
+    lines.push(match live.movement() {
+        None if !progress.unknown.is_empty() => "`dyn transfers` shows what moves".into(),
+        None => "nothing moves".into(),
+        Some(movement) => format!("{movement}: {}", ranges(&live.moving)),
     });
     if !progress.lacking.is_empty() {
-        lines.push(format!("fewest copies around the ring: {}", strip(membership, live, colours)));
+        lines.push(format!("copies, from fewest to most: {}", strip(membership, live, colours)));
     }
     lines.join("\n")
 }
@@ -217,15 +204,15 @@ fn table(
     aligned.split('\n').zip(pictures).map(line).collect()
 }
 
-/// The ring from its first partition to its last. Each digit is the fewest copies in its part.
+/// The partitions, sorted by their copies in reach. Each digit is the fewest copies in its part.
 fn strip(membership: &Membership, live: &Live, colours: bool) -> String {
-    let all = Vec::from_iter(membership.partitions().ids());
-    let cell = |part: &[PartitionId]| {
-        let Some(copies) = part.iter().map(|it| live.copies(*it)).min().flatten() else {
-            return "?".into();
-        };
+    let mut all = Vec::from_iter(membership.partitions().ids().map(|it| live.copies(it)));
+    all.sort_unstable();
+    let planned = membership.ring().homes(PartitionId(0)).len();
+    let cell = |part: &[Option<usize>]| {
+        let Some(copies) = part[0] else { return "?".into() };
         let colour = match copies {
-            _ if copies >= membership.ring().homes(part[0]).len() => 32,
+            _ if copies >= planned => 32,
             2.. => 33,
             _ => 31,
         };
@@ -259,6 +246,7 @@ fn paint(text: &str, colour: u8, colours: bool) -> String {
 
 #[cfg(test)]
 mod tests {
+    use dynkv_admin::condition::Condition;
     use dynkv_client::ring::{Change, Entry, Founding, FoundingId, History, Member};
 
     use super::*;
@@ -284,7 +272,19 @@ mod tests {
         live.states = (1..=hosts).map(|it| (member(it).id, State::Up)).collect();
         live.disk_bytes = (2..=hosts).map(|it| (member(it).id, 123 << 30)).collect();
         live.states.insert(id("db1"), State::Down);
+        live.conditions = (1..=hosts).map(|it| (member(it).id, Condition::Up)).collect();
+        live.conditions.insert(id("db1"), Condition::Down);
+        live.conditions.insert(member(hosts).id, Condition::Joining);
+        live.moving = vec![7];
         draw(&Membership::fold(&history), &live, false, colours)
+    }
+
+    #[test]
+    fn strip_shows_the_share_of_partitions_that_lack_a_copy() {
+        let shown = shown(13, false);
+        let strip = shown.rsplit(' ').next().unwrap();
+        // One of twelve hosts is down, so a quarter of the partitions lacks a copy.
+        assert_eq!(strip, "2".repeat(16) + &"3".repeat(48));
     }
 
     #[test]
@@ -297,7 +297,7 @@ mod tests {
             let count =
                 |mark| rows().filter(|it| it.rsplit(' ').next().unwrap().contains(mark)).count();
             assert_eq!((count('x'), count('+')), (1, 1));
-            for words in ["down: db1\n", "of 3 copies in reach: ", "on the move"] {
+            for words in ["down: db1\n", "of 3 copies in reach: ", "on the move (joining: db"] {
                 assert!(plain.contains(words), "{words}");
             }
             let without = |text: String, code| text.replace(&format!("\x1b[{code}m"), "");

@@ -1,8 +1,10 @@
 //! The status of a large cluster: the hosts in trouble, and one line for the others.
 
 use dynkv_admin::hosts::Host;
+use dynkv_admin::live::Live;
 use dynkv_admin::problems::Problem;
 use dynkv_client::proto::StatusReply;
+use dynkv_client::ring::Membership;
 
 use super::hosts::{self, rows_of};
 use crate::nodes::NodeStatus;
@@ -14,7 +16,13 @@ pub(super) const HOSTS_MAX: usize = 20;
 /// A node that is cut off names all others in its problem.
 const PROBLEM_CHARS_MAX: usize = 160;
 
-pub(super) fn table(hosts: &[Host], rows: &[NodeStatus], problems: &[Problem]) -> String {
+pub(super) fn table(
+    membership: &Membership,
+    live: &Live,
+    hosts: &[Host],
+    rows: &[NodeStatus],
+    problems: &[Problem],
+) -> String {
     // Every node misses a dead host, but only that host is in trouble.
     let causes = Vec::from_iter(problems.iter().filter(|it| !it.is_consequence()).map(shortened));
     let serves = |host: &Host| {
@@ -30,7 +38,7 @@ pub(super) fn table(hosts: &[Host], rows: &[NodeStatus], problems: &[Problem]) -
     let (shown, further) = troubled.split_at(troubled.len().min(HOSTS_MAX));
     let mut lines = Vec::new();
     if !shown.is_empty() {
-        lines.push(hosts::table(shown, rows, &causes));
+        lines.push(hosts::table(membership, live, shown, rows, &causes));
     }
     if !further.is_empty() {
         lines.push(format!("{} in trouble", text::count(further.len() as u64, "further host")));
@@ -38,7 +46,7 @@ pub(super) fn table(hosts: &[Host], rows: &[NodeStatus], problems: &[Problem]) -
     if !well.is_empty() {
         lines.push(sums(&well, rows));
     }
-    lines.join("\n") + "\n`dyn status --all` shows every host, and the missing connections"
+    lines.join("\n") + "\n`dyn status --all` shows every host"
 }
 
 fn shortened(problem: &Problem) -> Problem {
@@ -69,7 +77,7 @@ mod tests {
     use dynkv_admin::problems::of_nodes;
     use dynkv_client::Error;
     use dynkv_client::proto::{Digest, Features};
-    use dynkv_client::ring::{Change, Entry, Founding, FoundingId, History, Member, Membership};
+    use dynkv_client::ring::{Change, Entry, Founding, FoundingId, History, Member};
 
     use super::*;
     use crate::nodes::tests::{id, lines, node_info, peer, status};
@@ -95,7 +103,9 @@ mod tests {
             NodeStatus { info: node_info(&name(from)), answer }
         }));
         let problems = of_nodes(Digest(1), &Features::default(), &rows, &[]);
-        lines(&table(&dynkv_admin::hosts::all(&Membership::fold(&history)), &rows, &problems))
+        let membership = Membership::fold(&history);
+        let hosts = dynkv_admin::hosts::all(&membership);
+        lines(&table(&membership, &Live::default(), &hosts, &rows, &problems))
     }
 
     #[test]

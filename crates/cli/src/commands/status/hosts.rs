@@ -3,26 +3,35 @@
 use std::collections::BTreeSet;
 
 use dynkv_admin::hosts::Host;
+use dynkv_admin::live::Live;
 use dynkv_admin::members::spec::split_address;
 use dynkv_admin::problems::Problem;
 use dynkv_admin::status::dead_bytes;
 use dynkv_client::proto::StatusReply;
+use dynkv_client::ring::Membership;
 
 use super::{MATRIX_NODES_MAX, for_scripts, hints, state};
 use crate::nodes::{NodeStatus, PeerState, peer_state};
 use crate::{output, text};
 
-pub(super) fn table(hosts: &[Host], rows: &[NodeStatus], problems: &[Problem]) -> String {
+pub(super) fn table(
+    membership: &Membership,
+    live: &Live,
+    hosts: &[Host],
+    rows: &[NodeStatus],
+    problems: &[Problem],
+) -> String {
     let line = |host: &Host| {
         let rows: Vec<&NodeStatus> = rows_of(host, rows).collect();
         let answers: Vec<&StatusReply> = rows.iter().flat_map(|row| &row.answer).collect();
         let sum = |of: fn(&StatusReply) -> u64, show: &dyn Fn(u64) -> String| {
             answers.iter().map(|status| of(status)).reduce(u64::saturating_add).map(show)
         };
-        let states: BTreeSet<&str> = rows.iter().map(|row| state(row)).collect();
+        let states: BTreeSet<&str> = rows.iter().map(|row| state(live, row)).collect();
         let serving = answers.iter().filter(|status| status.serving).count();
         let state = match states.len() {
             1 => text::join(states),
+            _ if output::is_for_people() => live.of_host(&host.nodes),
             _ => format!("{serving} of {} serve", rows.len()),
         };
         let oldest_hint_s = answers.iter().filter_map(|status| status.oldest_hint_s).max();
@@ -37,13 +46,18 @@ pub(super) fn table(hosts: &[Host], rows: &[NodeStatus], problems: &[Problem]) -
         let versions = rows.iter().map(|row| &row.info.version).filter(|it| !it.is_empty());
         let versions = text::join(versions.collect::<BTreeSet<_>>());
         let (name, nodes, note) = (host.name.clone(), rows.len().to_string(), note(host, problems));
-        [name, addresses(&rows), state, nodes, up, records, disk, dead, hints, versions, note]
+        let ([_, zone], address) = (host.place(membership), addresses(&rows));
+        [name, zone, address, state, nodes, up, records, disk, dead, hints, versions, note]
     };
     let header = [
-        "host", "address", "state", "nodes", "up", "records", "disk", "dead", "hints", "version",
-        "note",
+        "host", "zone", "address", "state", "nodes", "up", "records", "disk", "dead", "hints",
+        "version", "note",
     ];
-    output::table_without(for_scripts(), header, &[3, 4, 5, 6, 7], hosts.iter().map(line).collect())
+    let zones = BTreeSet::from_iter(membership.members().map(|it| it.member.zone_name()));
+    let mut left_out = for_scripts().to_vec();
+    // A terminal has room for the zones or for the addresses.
+    left_out.push(if output::is_for_people() && zones.len() > 1 { "address" } else { "zone" });
+    output::table_without(&left_out, header, &[4, 5, 6, 7, 8], hosts.iter().map(line).collect())
 }
 
 /// How the hosts see each other: the worst state that a node of one reports of a node of the other.

@@ -3,12 +3,13 @@
 mod brief;
 mod hosts;
 mod regions;
-
-use std::io::{IsTerminal, stdout};
+mod sight;
 
 use clap::Args;
 use dynkv_admin::Survey;
-use dynkv_admin::problems::{Problem, of_copies, of_nodes};
+use dynkv_admin::condition::Condition;
+use dynkv_admin::live::Live;
+use dynkv_admin::problems::{Problem, of_copies, of_nodes, of_slow};
 use dynkv_admin::status::{StatusReport, dead_bytes, report};
 use dynkv_client::proto::{PeerStatus, StatusReply};
 use dynkv_client::ring::NodeId;
@@ -18,12 +19,17 @@ use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{NodeStatus, PeerState, answer_time, has_expired, peer_state, summary};
+use crate::nodes::{
+    NodeStatus, PeerState, answer_time, has_expired, note_left_out, peer_state, summary,
+};
 use crate::watch::Watch;
 use crate::{output, text};
 
 /// The largest cluster that is shown as a matrix. For larger ones only problems are listed.
 const MATRIX_NODES_MAX: usize = 12;
+
+/// Limit for the rows of a matrix that a terminal shows without `--all`.
+const MATRIX_ROWS_MAX: usize = 6;
 
 /// Show the state of every node, and how the nodes see each other
 ///
@@ -35,7 +41,9 @@ const MATRIX_NODES_MAX: usize = 12;
 /// If hosts run several nodes, there is one line for each host, with the sums of its nodes. A
 /// region is behind by the age of the oldest hint for one of its nodes.
 ///
-/// With more than 20 hosts, a terminal shows the hosts in trouble, and the others as one line.
+/// A terminal says which nodes are slow, joining or leaving. With more than 6 hosts, it shows only
+/// the missing connections. With more than 20, it shows the hosts in trouble, and the others as one
+/// line.
 #[derive(Debug, Args)]
 pub(crate) struct Status {
     /// Ask only this node, and show in detail how it sees the others
@@ -44,7 +52,7 @@ pub(crate) struct Status {
     /// Show a line for each node, also if hosts run several
     #[arg(long, conflicts_with = "from")]
     nodes: bool,
-    /// Show all hosts in a terminal, also if there are more than 20
+    /// Show all hosts and connections in a terminal, also in a large cluster
     #[arg(long, conflicts_with = "from")]
     all: bool,
     /// Print the state as JSON
@@ -60,6 +68,7 @@ impl Status {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         block_on(async {
             let client = self.connection.client().await?;
+            note_left_out(&client.view(), self.from);
             self.watch.print(async || self.page(&client).await).await
         })
     }
@@ -81,23 +90,36 @@ impl Status {
         // Only a matrix shows the peers that are up.
         let has_matrix =
             dynkv_admin::hosts::all(client.view().membership()).len() <= MATRIX_NODES_MAX;
-        let Survey { view, status: rows, health, transfers, hints, holdings, .. } =
+        let Survey { view, status: rows, health, transfers, hints, holdings, live, .. } =
             Survey::take_with(client, !has_matrix).await;
         let mut problems = of_nodes(view.digest(), view.features(), &rows, &health);
+        problems.extend(of_slow(&live, &rows));
         problems.extend(of_copies(&transfers));
         // The connections are shown below, so people need not read about them in each note.
         problems
             .retain(|it| !output::is_for_people() || !it.is_consequence() || it.code == "warning");
-        let hosts = dynkv_admin::hosts::all(view.membership());
-        let is_brief = hosts.len() > brief::HOSTS_MAX && !self.all && !self.nodes;
-        let (table, peers) = if is_brief && stdout().is_terminal() {
-            (brief::table(&hosts, &rows, &problems), None)
+        let membership = view.membership();
+        let hosts = match output::is_for_people() {
+            true => dynkv_admin::hosts::by_zone(membership),
+            false => dynkv_admin::hosts::all(membership),
+        };
+        let is_short = output::is_for_people() && !self.all && !self.nodes;
+        let has_sight = is_short && hosts.len() > MATRIX_ROWS_MAX;
+        let has_problems = !problems.is_empty();
+        if has_sight && hosts.len() <= brief::HOSTS_MAX {
+            problems.retain(|it| !matches!(it.code, "no_connection" | "suspected"));
+        }
+        let (table, mut peers) = if is_short && hosts.len() > brief::HOSTS_MAX {
+            (brief::table(membership, &live, &hosts, &rows, &problems), None)
         } else if hosts.iter().any(|host| host.nodes.len() > 1) && !self.nodes {
             let peers = hosts::matrix(&hosts, &rows).or_else(|| peers_summary(&rows));
-            (hosts::table(&hosts, &rows, &problems), peers)
+            (hosts::table(membership, &live, &hosts, &rows, &problems), peers)
         } else {
-            (as_table(&rows, &problems), peers_summary(&rows))
+            (as_table(&live, &rows, &problems), peers_summary(&rows))
         };
+        if has_sight {
+            peers = sight::lines(&rows);
+        }
         let mut text = format!("{}\n{table}", summary(client));
         let regions = dynkv_admin::regions::all(view.membership());
         if !regions.is_empty() {
@@ -106,26 +128,35 @@ impl Status {
         if let Some(peers) = peers {
             text += &format!("\n\n{peers}");
         }
-        if !problems.is_empty() {
+        if let Some(movement) = live.movement() {
+            text += &format!("\n\n{movement}: see `dyn transfers`");
+        }
+        if has_problems {
             text += "\n\n`dyn diag` shows what helps";
         }
         Ok(text)
     }
 }
 
-fn state(row: &NodeStatus) -> &'static str {
+fn state(live: &Live, row: &NodeStatus) -> &'static str {
+    // Scripts get the words for the node's own answer.
+    let condition = live.conditions.get(&row.info.id).filter(|_| output::is_for_people());
     match &row.answer {
+        _ if condition.is_some_and(|it| (Condition::Joining..=Condition::CutOff).contains(it)) => {
+            live.condition(&row.info.id).text()
+        }
         Ok(status) if status.serving => "serving",
         Ok(_) => "not serving",
         Err(Error::Protocol { .. }) => "other version",
         Err(error) if has_expired(error) => "expired",
+        Err(_) if condition.is_some() => Condition::Down.text(),
         Err(_) => "no answer",
     }
 }
 
-fn as_table(rows: &[NodeStatus], problems: &[Problem]) -> String {
+fn as_table(live: &Live, rows: &[NodeStatus], problems: &[Problem]) -> String {
     let rows = rows.iter().map(|row @ NodeStatus { info, answer }| {
-        let (state, note) = (state(row), note(problems, info.id));
+        let (state, note) = (state(live, row), note(problems, info.id));
         match answer {
             Ok(status) => [
                 info.id.to_string(),
@@ -277,7 +308,7 @@ mod tests {
     use crate::nodes::tests::{lines, node_info as info, peer, status};
 
     fn table(view: Digest, rows: &[NodeStatus]) -> String {
-        as_table(rows, &of_nodes(view, &Features::default(), rows, &[]))
+        as_table(&Live::default(), rows, &of_nodes(view, &Features::default(), rows, &[]))
     }
 
     #[test]

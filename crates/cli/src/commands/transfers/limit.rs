@@ -9,7 +9,8 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{
-    NodeAnswer, answer_time, ask_each, check_answered, check_refused, reason, selected,
+    NodeAnswer, answer_time, ask_each, check_answered, check_refused, note_left_out, reason,
+    selected,
 };
 use crate::text::parse_rate;
 use crate::{output, text};
@@ -51,6 +52,7 @@ impl Limit {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
         let nodes = selected(&client.view(), self.node)?;
+        note_left_out(&client.view(), self.node);
         let rows: Vec<NodeAnswer<Option<u64>>> = match self.limit {
             Some(NewLimit(limit)) => {
                 let within = answer_time(&client);

@@ -1,9 +1,11 @@
 //! `dyn transfers`
 
+mod hosts;
 mod limit;
 mod pace;
 
 use clap::{Args, Subcommand};
+use dynkv_admin::live::Live;
 use dynkv_admin::transfers::{NodeTransfers, Transfer, ask, lost_text, report};
 use dynkv_client::Client;
 use dynkv_client::proto::TransferState;
@@ -13,7 +15,9 @@ use serde_json::json;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{ANSWER_WITHIN, NodeAnswer, ask_each, reason, short_row};
+use crate::nodes::{
+    ANSWER_WITHIN, NodeAnswer, ask_each, explain_slow, note_left_out, reason, short_row,
+};
 use crate::watch::Watch;
 use crate::{output, text};
 
@@ -24,7 +28,7 @@ use crate::{output, text};
 /// arrived and the total amount; numbers after a ~ are estimates. RATE is the mean of the last ten
 /// seconds. IDLE is the time without progress; after a minute the transfer is stalled. A node reads
 /// a partition from all its replicas, so one partition can count in several lines; the total of a
-/// node counts each partition once.
+/// node counts each partition once. In place of a long list, a terminal shows a line for each host.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Transfers {
@@ -33,6 +37,9 @@ pub(crate) struct Transfers {
     /// The node to ask [default: all nodes]
     #[arg(long, value_name = "NODE")]
     node: Option<NodeId>,
+    /// Show a line for each pair of nodes in a terminal, also if there are many
+    #[arg(long, conflicts_with = "json")]
+    nodes: bool,
     /// Print the transfers as JSON
     #[arg(long)]
     json: bool,
@@ -59,13 +66,28 @@ impl Transfers {
 
     async fn show(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
+        note_left_out(&client.view(), self.node);
         let page = async || {
             if self.json {
                 return Ok(json!(report(&client, self.node).await?).to_string());
             }
             // Before the report, so that a node that joins meanwhile is in one of the answers.
             let waiting = waiting_to_join(&client).await;
-            Ok(as_text(&report(&client, self.node).await?.nodes, &waiting))
+            if !output::is_for_people() {
+                return Ok(as_text(&report(&client, self.node).await?.nodes, &waiting));
+            }
+            let (report, live) = tokio::join!(report(&client, self.node), Live::take(&client));
+            let mut rows = report?.nodes;
+            explain_slow(&live, &mut rows);
+            let mut lines = vec![as_text(&rows, &waiting)];
+            if output::is_too_long(&lines[0]) && !self.nodes && self.node.is_none() {
+                lines = hosts::lines(client.view().membership(), &live, &rows);
+                lines.extend(outlook(&rows, &waiting));
+            } else {
+                lines.extend(live.movement());
+            }
+            lines.extend(live.troubles().into_iter().map(|line| line + " (see `dyn diag`)"));
+            Ok(lines.join("\n"))
         };
         self.watch.print(page).await
     }
@@ -101,8 +123,15 @@ fn as_text(rows: &[NodeAnswer<NodeTransfers>], waiting: &[NodeId]) -> String {
         ];
         lines.push(output::table(header, &[3, 4, 5, 6, 7, 8], table));
     }
-    let answered = || rows.iter().filter_map(NodeAnswer::answered).map(|(_, reply)| reply);
     lines.extend(rows.iter().filter_map(NodeAnswer::answered).flat_map(summary));
+    lines.extend(outlook(rows, waiting));
+    lines.join("\n")
+}
+
+/// Lines about the whole cluster: why nothing moves, and what is lost.
+fn outlook(rows: &[NodeAnswer<NodeTransfers>], waiting: &[NodeId]) -> Vec<String> {
+    let mut lines = Vec::new();
+    let answered = || rows.iter().filter_map(NodeAnswer::answered).map(|(_, reply)| reply);
     if answered().all(|reply| reply.to_receive + reply.to_give_up == 0) {
         let text = if answered().any(|reply| reply.misplaced) {
             "partitions will move soon: the nodes that receive them are not ready yet, or cannot be reached"
@@ -117,7 +146,7 @@ fn as_text(rows: &[NodeAnswer<NodeTransfers>], waiting: &[NodeId]) -> String {
     }
     let lost = answered().map(|reply| reply.lost).sum();
     lines.extend(lost_text(lost).map(|text| format!("{text}. Import a backup")));
-    lines.join("\n")
+    lines
 }
 
 fn table_rows(NodeAnswer { node, answer }: &NodeAnswer<NodeTransfers>) -> Vec<[String; 10]> {

@@ -10,7 +10,8 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{
-    NodeAnswer, answer_time, ask_each, check_answered, check_refused, reason, selected,
+    NodeAnswer, answer_time, ask_each, check_answered, check_refused, note_left_out, reason,
+    selected,
 };
 use crate::output;
 
@@ -52,6 +53,7 @@ impl Pace {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
         let nodes = selected(&client.view(), self.node)?;
+        note_left_out(&client.view(), self.node);
         let rows: Vec<NodeAnswer<u8>> = match self.percent {
             Some(percent) => {
                 let within = answer_time(&client);

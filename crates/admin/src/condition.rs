@@ -1,0 +1,253 @@
+//! The condition of each member. All views take it from here.
+//!
+//! A node that does not answer this client may be down, but it may also be slow, or this machine
+//! may be overloaded. So the other nodes are witnesses: only a node that they miss, too, is down.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dynkv_client::proto::{FailureCode, PeerStatus, StatusReply};
+use dynkv_client::ring::{Change, MemberState, Membership, NodeId, Status};
+use dynkv_client::{Client, ClusterView, Error};
+use serde::Serialize;
+use tokio::time::{Instant, sleep_until};
+
+use crate::live::State;
+use crate::nodes::{NodeStatus, PeerState, Round, glance_time, peer_state};
+
+/// A running node gossips with some other node each second.
+const HEARD_WITHIN: Duration = Duration::from_millis(1500);
+
+/// If more nodes are silent, they may have gossiped only with each other.
+const FEW_SILENT_MAX: usize = 4;
+
+/// How a member is doing. Greater is worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Condition {
+    /// It serves.
+    Up,
+    /// It is new, and still receives its partitions.
+    Joining,
+    /// It hands its partitions over, to leave the cluster.
+    Leaving,
+    /// Other nodes reach it, but their round trips are long, or this client gets no answer in time.
+    Slow,
+    /// It serves, but its new disk does not have all data yet.
+    Refilling,
+    /// Its disk is full, hangs or has failed.
+    DiskFault,
+    /// It answers this client, but reaches no other host.
+    CutOff,
+    /// It answers, but serves no requests.
+    NotServing,
+    /// Neither this client nor another node reaches it.
+    Down,
+}
+
+impl Condition {
+    /// The condition in one word.
+    pub fn text(self) -> &'static str {
+        match self {
+            Condition::Joining => "joining",
+            Condition::Leaving => "leaving",
+            Condition::Slow => "slow",
+            other => other.state().text(),
+        }
+    }
+
+    /// The coarser word for scripts, in which a node that is slow, joins or leaves is up.
+    pub fn state(self) -> State {
+        match self {
+            Condition::Up | Condition::Joining | Condition::Leaving | Condition::Slow => State::Up,
+            Condition::Refilling => State::Refilling,
+            Condition::DiskFault => State::DiskFault,
+            Condition::CutOff => State::CutOff,
+            Condition::NotServing => State::NotServing,
+            Condition::Down => State::Down,
+        }
+    }
+
+    /// The condition of the node in `row`, as far as the statuses of all `rows` tell it. They do
+    /// not tell whether it is joining or refilling.
+    pub(crate) fn of(membership: &Membership, row: &NodeStatus, rows: &[NodeStatus]) -> Condition {
+        let Ok(status) = &row.answer else {
+            return if is_late(row, rows) { Condition::Slow } else { Condition::Down };
+        };
+        let node = row.info.id;
+        let member = membership.member(&node);
+        let shares_host = |other: &StatusReply| {
+            let both = member.zip(membership.member(&other.node.id));
+            both.is_some_and(|(one, other)| one.member.shares_host_with(&other.member))
+        };
+        let others = answers(rows).filter(|other| other.node.id != node && !shares_host(other));
+        let others = Vec::from_iter(others);
+        let missed = status.peers.iter().filter(|peer| !peer.connected && peer.suspected);
+        let missed = BTreeSet::from_iter(missed.map(|peer| peer.id));
+        // Round trips to other regions are long anyway.
+        let regions = membership.regions();
+        let near = others.iter().filter(|other| regions.of(&other.node.id) == regions.of(&node));
+        let is_slow_for = |other: &&StatusReply| peer(other, node).is_some_and(PeerStatus::is_slow);
+        if !status.serving {
+            Condition::NotServing
+        } else if any_and_all(&others, |other| missed.contains(&other.node.id)) {
+            Condition::CutOff
+        } else if !status.disk_problem.is_empty() {
+            Condition::DiskFault
+        } else if any_and_all(near, is_slow_for) {
+            Condition::Slow
+        } else if matches!(member, Some(MemberState { status: Status::Leaving, .. })) {
+            Condition::Leaving
+        } else {
+            Condition::Up
+        }
+    }
+}
+
+/// Like [`Iterator::all`], but false without items.
+fn any_and_all<T>(items: impl IntoIterator<Item = T>, holds: impl Fn(T) -> bool) -> bool {
+    let mut items = items.into_iter().peekable();
+    items.peek().is_some() && items.all(holds)
+}
+
+fn answers(rows: &[NodeStatus]) -> impl Iterator<Item = &StatusReply> {
+    rows.iter().flat_map(|row| &row.answer)
+}
+
+fn peer(status: &StatusReply, node: NodeId) -> Option<&PeerStatus> {
+    status.peers.iter().find(|peer| peer.id == node)
+}
+
+/// What the nodes that see `node` as up say about it.
+fn sightings(node: NodeId, rows: &[NodeStatus]) -> impl Iterator<Item = &PeerStatus> {
+    let seen = answers(rows).filter_map(move |status| peer(status, node));
+    seen.filter(|peer| peer_state(peer) == PeerState::Up)
+}
+
+/// Whether none of the nodes that answer sees `node` as up.
+pub(crate) fn is_missed(node: NodeId, rows: &[NodeStatus]) -> bool {
+    sightings(node, rows).next().is_none()
+}
+
+/// Whether a node has given no answer at all, in contrast to a refusal.
+pub(crate) fn is_silence(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Connect { .. }
+            | Error::Unknown { .. }
+            | Error::NotDone { code: FailureCode::Timeout | FailureCode::Overloaded, .. }
+    )
+}
+
+/// Whether the node of `row` has not answered in time, although other nodes reach it.
+pub(crate) fn is_late(row: &NodeStatus, rows: &[NodeStatus]) -> bool {
+    // The others take some seconds to suspect a node that has died. But they hear nothing from it.
+    let silent = rows.len() - answers(rows).count();
+    let would_be_heard = silent <= FEW_SILENT_MAX && 2 * silent < rows.len();
+    let is_heard =
+        |peer: &PeerStatus| peer.silent_ms.is_some_and(|ms| ms < HEARD_WITHIN.as_millis() as u64);
+    row.answer.as_ref().is_err_and(is_silence)
+        && sightings(row.info.id, rows).any(|peer| !would_be_heard || is_heard(peer))
+}
+
+/// If a node was silent that the others did not miss at the time `asked`, asks them again whether
+/// they have heard from it since.
+pub(crate) async fn ask_witnesses(client: &Client, rows: &mut [NodeStatus], asked: Instant) {
+    if answers(rows).next().is_none() {
+        // An overloaded machine may only now have its connections.
+        return ask_again(client, rows.iter_mut().collect()).await;
+    }
+    // A brief status leaves out the peers that are up.
+    let is_up_for = |status: &StatusReply, node: NodeId| {
+        peer(status, node).is_none_or(|peer| peer_state(peer) == PeerState::Up)
+    };
+    let mut silent = rows.iter().filter(|row| row.answer.is_err());
+    if !silent.any(|row| answers(rows).any(|status| is_up_for(status, row.info.id))) {
+        return;
+    }
+    sleep_until(asked + HEARD_WITHIN).await;
+    ask_again(client, rows.iter_mut().filter(|row| row.answer.is_ok()).collect()).await;
+}
+
+/// Replaces the rows whose nodes answer now.
+async fn ask_again(client: &Client, rows: Vec<&mut NodeStatus>) {
+    let infos = rows.iter().map(|row| row.info.clone()).collect();
+    let again = Round::new(client).status(infos, glance_time(client), false).await;
+    for (row, newer) in rows.into_iter().zip(again).filter(|(_, it)| it.answer.is_ok()) {
+        *row = newer;
+    }
+}
+
+/// The nodes that have joined since a member last left or got another weight.
+pub(crate) fn newcomers(view: &ClusterView) -> BTreeSet<NodeId> {
+    let mut nodes = BTreeSet::new();
+    for entry in view.history().entries() {
+        match entry.change() {
+            Change::Join(new) | Change::Replace { new, .. } => nodes.extend([new.id]),
+            Change::Leave(_) | Change::Remove(_) | Change::Weight { .. } => nodes.clear(),
+            _ => {}
+        }
+    }
+    nodes
+}
+
+#[cfg(test)]
+mod tests {
+    use dynkv_client::ring::{Entry, Founding, FoundingId, History, Member};
+
+    use super::*;
+    use crate::fixtures::{id, node_info, peer, status};
+
+    /// The conditions of n1 to n3, if n1 and n2 see n3 like this.
+    fn conditions(answers: [bool; 3], seen: [PeerStatus; 2]) -> Vec<Condition> {
+        let names = ["n1", "n2", "n3"];
+        let founding = Founding {
+            id: FoundingId::new(7),
+            cluster: "c".into(),
+            partitions: Default::default(),
+            replicas: 3,
+            members: names.map(|name| Member::new(id(name))).to_vec(),
+        };
+        let mut history = History::new();
+        history.insert(Entry::new(1, id("n1"), Change::Create(founding)).unwrap()).unwrap();
+        let [by_n1, by_n2] = seen;
+        let peers = [
+            vec![peer("n2", true, 0), by_n1],
+            vec![peer("n1", true, 0), by_n2],
+            ["n1", "n2"].map(|it| PeerStatus { rtt_us: 600_000, ..peer(it, true, 0) }).to_vec(),
+        ];
+        let rows = Vec::from_iter((0..3).map(|at| NodeStatus {
+            info: node_info(names[at]),
+            answer: match answers[at] {
+                true => Ok(status(names[at], peers[at].clone())),
+                false => Err(Error::Connect { message: "silent".into() }),
+            },
+        }));
+        let membership = Membership::fold(&history);
+        rows.iter().map(|row| Condition::of(&membership, row, &rows)).collect()
+    }
+
+    #[test]
+    fn only_a_node_that_its_peers_miss_is_down() {
+        use Condition::{Down, Slow, Up};
+        let heard = |ms| PeerStatus { silent_ms: Some(ms), ..peer("n3", true, 0) };
+        let missed = || peer("n3", false, 9000);
+        let n3_is_silent = [true, true, false];
+        assert_eq!(conditions(n3_is_silent, [missed(), missed()]), [Up, Up, Down]);
+        assert_eq!(conditions(n3_is_silent, [missed(), heard(900)]), [Up, Up, Slow]);
+        // It has just died.
+        assert_eq!(conditions(n3_is_silent, [heard(1600), heard(2000)]), [Up, Up, Down]);
+        // This machine is overloaded.
+        assert_eq!(conditions([true, false, false], [heard(5000), missed()]), [Up, Slow, Slow]);
+        assert_eq!(conditions([false; 3], [heard(0), heard(0)]), [Down; 3]);
+    }
+
+    #[test]
+    fn a_node_is_slow_if_it_is_slow_for_all() {
+        use Condition::{Slow, Up};
+        let far = |rtt_us| PeerStatus { rtt_us, ..peer("n3", true, 0) };
+        assert_eq!(conditions([true; 3], [far(600_000), far(600_000)]), [Up, Up, Slow]);
+        assert_eq!(conditions([true; 3], [far(600_000), far(100)]), [Up; 3]);
+    }
+}
