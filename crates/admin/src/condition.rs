@@ -21,6 +21,12 @@ const HEARD_WITHIN: Duration = Duration::from_millis(1500);
 /// If more nodes are silent, they may have gossiped only with each other.
 const FEW_SILENT_MAX: usize = 4;
 
+/// After this time, all nodes suspect one that has died.
+const MISSED_WITHIN: Duration = Duration::from_secs(6);
+
+/// How often the witnesses are asked meanwhile.
+const WITNESS_INTERVAL: Duration = Duration::from_millis(500);
+
 /// How a member is doing. Greater is worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -87,15 +93,15 @@ impl Condition {
         let missed = BTreeSet::from_iter(missed.map(|peer| peer.id));
         // Round trips to other regions are long anyway.
         let regions = membership.regions();
-        let near = others.iter().filter(|other| regions.of(&other.node.id) == regions.of(&node));
-        let is_slow_for = |other: &&StatusReply| peer(other, node).is_some_and(PeerStatus::is_slow);
+        let mut near = others.clone();
+        near.retain(|other| regions.of(&other.node.id) == regions.of(&node));
         if !status.serving {
             Condition::NotServing
-        } else if any_and_all(&others, |other| missed.contains(&other.node.id)) {
+        } else if !others.is_empty() && others.iter().all(|it| missed.contains(&it.node.id)) {
             Condition::CutOff
         } else if !status.disk_problem.is_empty() {
             Condition::DiskFault
-        } else if any_and_all(near, is_slow_for) {
+        } else if is_slow(node, &near) {
             Condition::Slow
         } else if matches!(member, Some(MemberState { status: Status::Leaving, .. })) {
             Condition::Leaving
@@ -105,10 +111,16 @@ impl Condition {
     }
 }
 
-/// Like [`Iterator::all`], but false without items.
-fn any_and_all<T>(items: impl IntoIterator<Item = T>, holds: impl Fn(T) -> bool) -> bool {
-    let mut items = items.into_iter().peekable();
-    items.peek().is_some() && items.all(holds)
+/// Whether the round trips between `node` and all `others` are long. Either end may be the cause,
+/// so some of the others must have short round trips among themselves.
+fn is_slow(node: NodeId, others: &[&StatusReply]) -> bool {
+    // A brief status leaves out the peers with good connections.
+    let is_quick = |one: &StatusReply, other: &StatusReply| {
+        let peer = peer(one, other.node.id);
+        one.node.id != other.node.id && peer.is_none_or(|it| it.connected && !it.is_slow())
+    };
+    others.iter().all(|other| peer(other, node).is_some_and(PeerStatus::is_slow))
+        && others.iter().any(|one| others.iter().any(|other| is_quick(one, other)))
 }
 
 fn answers(rows: &[NodeStatus]) -> impl Iterator<Item = &StatusReply> {
@@ -142,32 +154,47 @@ pub(crate) fn is_silence(error: &Error) -> bool {
 
 /// Whether the node of `row` has not answered in time, although other nodes reach it.
 pub(crate) fn is_late(row: &NodeStatus, rows: &[NodeStatus]) -> bool {
-    // The others take some seconds to suspect a node that has died. But they hear nothing from it.
-    let silent = rows.len() - answers(rows).count();
-    let would_be_heard = silent <= FEW_SILENT_MAX && 2 * silent < rows.len();
-    let is_heard =
-        |peer: &PeerStatus| peer.silent_ms.is_some_and(|ms| ms < HEARD_WITHIN.as_millis() as u64);
+    let mut sightings = sightings(row.info.id, rows);
     row.answer.as_ref().is_err_and(is_silence)
-        && sightings(row.info.id, rows).any(|peer| !would_be_heard || is_heard(peer))
+        && sightings.any(|peer| is_heard(peer) || !would_be_heard(rows))
 }
 
-/// If a node was silent that the others did not miss at the time `asked`, asks them again whether
-/// they have heard from it since.
+/// The others take some seconds to suspect a node that has died. But they hear nothing from it.
+fn is_heard(peer: &PeerStatus) -> bool {
+    peer.silent_ms.is_some_and(|ms| ms < HEARD_WITHIN.as_millis() as u64)
+}
+
+/// Whether so many nodes answer that one of them hears from each silent node that runs.
+fn would_be_heard(rows: &[NodeStatus]) -> bool {
+    let silent = rows.len() - answers(rows).count();
+    silent <= FEW_SILENT_MAX && 2 * silent < rows.len()
+}
+
+/// If nodes were silent that the others did not miss at the time `asked`, asks those others again,
+/// until it is clear whether the silent nodes run.
 pub(crate) async fn ask_witnesses(client: &Client, rows: &mut [NodeStatus], asked: Instant) {
     if answers(rows).next().is_none() {
         // An overloaded machine may only now have its connections.
-        return ask_again(client, rows.iter_mut().collect()).await;
+        ask_again(client, rows.iter_mut().collect()).await;
     }
     // A brief status leaves out the peers that are up.
     let is_up_for = |status: &StatusReply, node: NodeId| {
         peer(status, node).is_none_or(|peer| peer_state(peer) == PeerState::Up)
     };
-    let mut silent = rows.iter().filter(|row| row.answer.is_err());
-    if !silent.any(|row| answers(rows).any(|status| is_up_for(status, row.info.id))) {
-        return;
+    let silent = rows.iter().filter(|row| row.answer.as_ref().is_err_and(is_silence));
+    let mut unclear = Vec::from_iter(silent.map(|row| row.info.id));
+    unclear.retain(|node| answers(rows).any(|status| is_up_for(status, *node)));
+    let mut due = asked + HEARD_WITHIN;
+    while !unclear.is_empty() {
+        sleep_until(due).await;
+        let now = Instant::now();
+        ask_again(client, rows.iter_mut().filter(|row| row.answer.is_ok()).collect()).await;
+        if would_be_heard(rows) || now >= asked + MISSED_WITHIN {
+            return;
+        }
+        unclear.retain(|node| !is_missed(*node, rows) && !sightings(*node, rows).any(is_heard));
+        due = now + WITNESS_INTERVAL;
     }
-    sleep_until(asked + HEARD_WITHIN).await;
-    ask_again(client, rows.iter_mut().filter(|row| row.answer.is_ok()).collect()).await;
 }
 
 /// Replaces the rows whose nodes answer now.
@@ -249,5 +276,7 @@ mod tests {
         let far = |rtt_us| PeerStatus { rtt_us, ..peer("n3", true, 0) };
         assert_eq!(conditions([true; 3], [far(600_000), far(600_000)]), [Up, Up, Slow]);
         assert_eq!(conditions([true; 3], [far(600_000), far(100)]), [Up; 3]);
+        // The only round trip that is known could be the fault of either node.
+        assert_eq!(conditions([true, false, true], [far(600_000), far(0)])[0], Up);
     }
 }

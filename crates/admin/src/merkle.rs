@@ -148,7 +148,7 @@ pub async fn compare_all(client: &Client, only: Option<u32>) -> Result<Compariso
         if groups.len() > 1 {
             let holders = holders.as_deref().unwrap_or_default();
             let held = groups.values().filter(|it| it.nodes.iter().any(|it| holders.contains(it)));
-            if holders.len() >= view.ring().homes(id).len() && held.count() == 1 {
+            if held.count() == 1 {
                 all.arriving.insert(id.0);
             }
             let mut groups = Vec::from_iter(groups.into_values());

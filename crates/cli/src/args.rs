@@ -139,7 +139,8 @@ pub(crate) fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
     }
     let typed = Vec::from_iter((first..=end).map(word)).join(" ");
     if let Some((_, meant)) = MEANT.iter().find(|(others, _)| others.contains(&typed.as_str())) {
-        let message = format!("unrecognized subcommand '{typed}' (did you mean `dyn {meant}`?)");
+        let meant = format!("dyn {meant}");
+        let message = format!("unrecognized subcommand '{typed}' (did you mean `{meant}`?)");
         return Err(clap::Error::raw(ErrorKind::InvalidSubcommand, message));
     }
     // Other commands give these names other meanings.

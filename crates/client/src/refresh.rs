@@ -115,10 +115,16 @@ impl Inner {
 
     /// Merges the view of the node at the address `seed` into ours.
     pub(crate) async fn ask_seed(&self, seed: &str, limit: Duration) -> Result<(), String> {
+        let is_founded = || self.view().membership().is_founded();
+        let was_founded = is_founded();
         let asked = async {
             let (_, connection) = self.pool.connection_at(seed).await?;
             // A seed that falls silent holds the others up only briefly.
             let _turn = timeout(VIEW_TIMEOUT_FIRST.min(limit / 4), self.asking_seed.lock()).await;
+            if !was_founded && is_founded() {
+                // Another seed has sent the view meanwhile.
+                return Ok(());
+            }
             let request = Frame::new(&View { view: self.view().digest() }, PackedHistory::ACCEPTED);
             let frame = connection
                 .call(Class::Foreground, request, limit)

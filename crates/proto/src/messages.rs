@@ -209,7 +209,7 @@ message! {
 message! {
     /// Asks for the status of a node.
     exhaustive STATUS, Status => StatusReply {
-        /// With 1, the reply may leave out the peers that are connected, not suspected and not slow.
+        /// With 1, the reply may leave out connected peers that are neither suspected nor slow.
         reserved: u8,
     }
 }

@@ -87,7 +87,7 @@ fn by_host(membership: &Membership, problems: &[Problem]) -> Vec<Problem> {
     once.into_iter().map(|(problem, _)| problem).collect()
 }
 
-/// Lets the first stalled transfer stand for all: one dead host stalls those of many pairs of nodes.
+/// Lets the first stalled transfer stand for all, because one dead host stalls many.
 fn merge_stalled(problems: &mut Vec<Problem>) {
     let is_stalled = |problem: &Problem| problem.code == "transfer_stalled";
     let mut stalled = 0;

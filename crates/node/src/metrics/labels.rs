@@ -94,6 +94,7 @@ pub(crate) struct AbandonedLabel {
 /// Labels of [`Metrics::gc_overdue_seconds`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct CauseLabel {
+    /// `backlog`, `member`, `refusal`, `difference` or `clock`.
     pub(crate) cause: &'static str,
 }
 

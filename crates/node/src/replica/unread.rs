@@ -4,9 +4,9 @@
 //! state stores the new one in its place.
 //!
 //! Invariant: the result is that of a merge. The new state has seen all that the old one has, and
-//! lacks its only version, so a merge of the two equals the new state. It would be wrong to skip the
-//! read if the replica has received a further version meanwhile. Then its index has another digest,
-//! which is why the index is compared within the transaction.
+//! lacks its only version, so a merge of the two equals the new state. It would be wrong to skip
+//! the read if the replica has received a further version meanwhile. Then its index has another
+//! digest, which is why the index is compared within the transaction.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -43,7 +43,9 @@ fn replica_that_has_missed_the_delete_is_erased_too() {
     assert_eq!([holders(&fleet, "SECRET"), holders(&fleet, "PUBLIC")], [0, 3]);
 
     fleet.kill(2);
-    run(&fleet, "compact n3").fails(5, "the files of n3 may still hold deleted values");
+    let dead = run(&fleet, "compact n3");
+    assert_eq!(dead.code, Some(5), "{dead:?}");
+    assert!(dead.stderr.contains("the files of n3 may still hold deleted values"), "{dead:?}");
     let set = run(&fleet, "bucket set users grace_ms=120");
     assert!(set.stderr.contains("the grace period is 120 ms"), "{set:?}");
 }

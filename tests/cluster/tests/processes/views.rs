@@ -44,6 +44,19 @@ fn node_that_its_peers_reach_is_slow_and_not_down() {
 
 #[test]
 #[ignore = "`.ci/run clusters`"]
+fn hosts_that_have_just_died_are_down() {
+    let shop = Shop::new();
+    let steps = shop.init(&[1, 2, 3], "--cores 4").ok();
+    let mut hosts = [1, 2, 3].map(|number| shop.start(number, ""));
+    hosts.iter_mut().for_each(|host| wait_for(host, "listens", 2));
+    shop.create(&steps);
+    hosts[1..].iter_mut().for_each(|host| host.kill());
+    let members = &shop.json("ring show --json")["members"];
+    assert!((2..6).all(|at| members[at]["condition"] == "down"), "{members}");
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
 fn each_view_of_many_hosts_fits_a_screen() {
     let count = if std::env::var_os("DYNKV_FULL").is_some() { 12 } else { 7 };
     let shop = Shop::new();
@@ -87,5 +100,5 @@ fn each_view_of_many_hosts_fits_a_screen() {
     let plan = shop.run("cluster plan --join db20").ok();
     shop.run(plan.rsplit_once("dyn ").unwrap().1).ok();
     VIEWS.iter().for_each(|words| shows(words, "on the move (joining: db20, db20-2)"));
-    shows("merkle diff", "all replicas are equal, except for new replicas");
+    shows("merkle diff", "no difference was found, except that new replicas");
 }

@@ -26,8 +26,10 @@ pub(super) fn show(all: &Comparison, as_json: bool) -> Result<Exit, CliError> {
 }
 
 fn as_text(all: &Comparison) -> String {
-    let differing = all.differing.iter().filter(|(partition, _)| !all.arriving.contains(partition));
-    let differing = Vec::from_iter(differing);
+    let mut differing = Vec::from_iter(&all.differing);
+    if output::is_for_people() {
+        differing.retain(|(partition, _)| !all.arriving.contains(partition));
+    }
     let Some((_, first)) = differing.first() else {
         let equal = text::count(all.equal.into(), "partition");
         return if !all.skipped.is_empty() {
@@ -36,7 +38,7 @@ fn as_text(all: &Comparison) -> String {
             format!("all replicas of {equal} are equal")
         } else {
             let arriving = text::count(all.arriving.len() as u64, "partition");
-            format!("all replicas are equal, except for new replicas that still receive {arriving}")
+            format!("no difference was found, except that new replicas still receive {arriving}")
         };
     };
     let group = |it: &Replicas| {

@@ -83,14 +83,22 @@ impl Diff {
                 output::note(format_args!("{slow} is slow (see `dyn diag`)"));
             }
         }
-        let mut skipped = 0;
+        let (mut skipped, mut failures) = (0, Vec::new());
         for pair in all {
-            let reply = report(&client, pair, self.partition, limit, timeout).await?;
-            skipped += reply.skipped.len() as u64;
-            self.show(&reply)?;
+            match report(&client, pair, self.partition, limit, timeout).await {
+                Ok(reply) => {
+                    skipped += reply.skipped.len() as u64;
+                    self.show(&reply)?;
+                }
+                Err(error) => failures.push(CliError::from(error)),
+            }
         }
         if let Some(movement) = movement {
             output::line(format_args!("{movement}: see `dyn transfers`"))?;
+        }
+        if let Some(last) = failures.pop() {
+            failures.iter().for_each(output::error);
+            return Err(last);
         }
         if skipped == 0 {
             return Ok(Exit::Ok);
