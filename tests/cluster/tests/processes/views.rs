@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use dynkv_tests::process::{command, run};
+use dynkv_tests::process::{Process, command, run};
 
 use crate::DYN;
 use crate::dev::{Home, stop};
@@ -50,7 +50,7 @@ fn hosts_that_have_just_died_are_down() {
     let mut hosts = [1, 2, 3].map(|number| shop.start(number, ""));
     hosts.iter_mut().for_each(|host| wait_for(host, "listens", 2));
     shop.create(&steps);
-    hosts[1..].iter_mut().for_each(|host| host.kill());
+    hosts[1..].iter_mut().for_each(Process::kill);
     let members = &shop.json("ring show --json")["members"];
     assert!((2..6).all(|at| members[at]["condition"] == "down"), "{members}");
 }
