@@ -3,6 +3,7 @@
 //! It shares the listener's TLS, credentials, threads, metrics, and limits of connections and
 //! memory.
 
+use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -11,9 +12,10 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use dynkv_client::Client;
-use dynkv_client::net::{Credential, Right, https};
+use dynkv_client::net::{Credential, PeerName, Right, https};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
@@ -26,11 +28,24 @@ use crate::limits::BODY_TIME;
 pub use crate::metrics::Answer;
 use crate::metrics::Operation;
 use crate::places::Place;
+use crate::probes::not_serving;
 use crate::socket::Socket;
 use crate::tls::{Certificates, HANDSHAKE_TIME, TLS_HANDSHAKE};
 
 /// The most bytes that a connection receives at a time.
 const PIECE_BYTES: usize = 16 * 1024;
+
+/// The most pieces that are received while the client does not read its answers: 32 MiB.
+const EARLY_PIECES_MAX: usize = 2048;
+
+/// After this time without progress in one direction, a connection tries the other one.
+const TURN_TIME: Duration = Duration::from_millis(20);
+
+/// If no further piece fits, the client must read within this time.
+const FULL_TIME: Duration = Duration::from_secs(2);
+
+/// After this silence, TCP asks whether the client is still there. Firewalls then keep the path.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 
 /// Answers the connections of the port.
 pub trait Protocol: Send + Sync + 'static {
@@ -54,6 +69,8 @@ pub struct Connection {
     place: Place,
     /// Keeps the place, and says when the client's request must be complete.
     in_use: Option<(InUse, Instant)>,
+    /// What has arrived while an answer was sent. Only the last piece may lack its memory.
+    early: VecDeque<(BytesMut, Option<Memory>)>,
 }
 
 impl Connection {
@@ -68,6 +85,10 @@ impl Connection {
         is_idle: bool,
         of: &Guest,
     ) -> io::Result<()> {
+        if let Some((piece, _memory)) = self.early.pop_front() {
+            into.extend_from_slice(&piece);
+            return Ok(());
+        }
         self.in_use.take_if(|_| is_idle);
         let due = self.in_use.as_ref().map(|(_, due)| *due);
         into.reserve(PIECE_BYTES / 4);
@@ -96,6 +117,59 @@ impl Connection {
             self.in_use.iter_mut().for_each(|(_, due)| *due = Instant::now() + BODY_TIME);
         }
         Ok(())
+    }
+
+    /// Like [`send`](Connection::send), for a client that may send all its requests before it reads
+    /// an answer. The connection keeps those for [`receive`](Connection::receive).
+    ///
+    /// # Errors
+    /// The same. Also, the requests exceed 32 MiB or the memory of the gateway.
+    pub async fn send_to(&mut self, guest: &Guest, mut bytes: &[u8]) -> io::Result<()> {
+        if bytes.is_empty() || guest.check(Right::Connect).is_err() {
+            return self.send(bytes).await;
+        }
+        let mut sent_at = Instant::now();
+        loop {
+            let step = async {
+                match bytes {
+                    [] => self.stream.flush().await.and(Ok(0)),
+                    _ => self.stream.write(bytes).await,
+                }
+            };
+            match timeout(TURN_TIME, step).await.ok().transpose()? {
+                Some(_) if bytes.is_empty() => break,
+                Some(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Some(length) => (bytes, sent_at) = (&bytes[length..], Instant::now()),
+                None if self.receive_early(guest).await? || sent_at.elapsed() < FULL_TIME => {}
+                None => return Err(io::ErrorKind::OutOfMemory.into()),
+            }
+        }
+        self.in_use.iter_mut().for_each(|(_, due)| *due = Instant::now() + BODY_TIME);
+        Ok(())
+    }
+
+    /// Receives until the client pauses. Returns whether there is room for more.
+    async fn receive_early(&mut self, guest: &Guest) -> io::Result<bool> {
+        while self.early.back().is_none_or(|(_, memory)| memory.is_some()) {
+            let mut piece = BytesMut::with_capacity(PIECE_BYTES);
+            while piece.len() < PIECE_BYTES {
+                // The end of the input is read again later.
+                let read = timeout(TURN_TIME, self.stream.read_buf(&mut piece)).await;
+                if read.unwrap_or(Ok(0))? == 0 {
+                    break;
+                }
+            }
+            let has_paused = piece.len() < PIECE_BYTES;
+            if !piece.is_empty() {
+                let fits = self.early.len() < EARLY_PIECES_MAX;
+                let memory = fits.then(|| guest.reserve_now(PIECE_BYTES).ok()).flatten();
+                self.early.push_back((piece, memory));
+            }
+            if has_paused {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Ends the connection so that the client gets the last answer, even while it still sends.
@@ -130,6 +204,7 @@ pub struct Memory {
 }
 
 /// The credentials of one client, and its use of the gateway.
+#[derive(Clone)]
 pub struct Guest {
     gateway: Gateway,
     /// `None` at a listener for development.
@@ -177,6 +252,22 @@ impl Guest {
             Caller::Unknown => Denied::Unauthenticated(problem.detail),
             _ => Denied::Forbidden(problem.detail),
         })
+    }
+
+    /// The bucket to which the guest's credential is limited, if it is a single one.
+    pub fn only_bucket(&self) -> Option<&str> {
+        match &**self.token.as_ref().or(self.certificate.as_ref())?.name() {
+            PeerName::Client { buckets, .. } if buckets.len() == 1 => {
+                buckets.first().map(|it| &**it)
+            }
+            _ => None,
+        }
+    }
+
+    /// Why `GET /readyz` would fail; `None` if it would succeed. Unlike that route, this does not
+    /// wait for the first connections of a new process, which matter only to a rolling restart.
+    pub async fn why_unready(&self) -> Option<String> {
+        Some(not_serving(&self.gateway.0).await.join("; ")).filter(|why| !why.is_empty())
     }
 
     fn check_in_force(&self, credential: &Credential) -> Result<(), String> {
@@ -265,6 +356,8 @@ pub(crate) async fn serve(
     is_spare: bool,
     mut place: Place,
 ) {
+    // A failure costs only that a dead client keeps its place until another one needs it.
+    let _ = SockRef::from(&tcp).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME));
     let mut socket = Socket::new(tcp);
     let first = if tls.is_some() { &[TLS_HANDSHAKE][..] } else { &[] };
     let begins = tokio::select! {
@@ -282,7 +375,7 @@ pub(crate) async fn serve(
             (https::client_credential(stream.get_ref().1).map(Arc::new), Box::new(stream))
         }
     };
-    let mut connection = Connection { stream, place, in_use: None };
+    let mut connection = Connection { stream, place, in_use: None, early: VecDeque::new() };
     if !is_spare {
         protocol.serve(connection, Guest { gateway, tls, certificate, token: None, peer }).await;
     } else if connection.send(protocol.is_full().as_bytes()).await.is_ok() {

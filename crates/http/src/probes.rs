@@ -54,8 +54,20 @@ fn verdict(question: &str, reasons: &[String]) -> Response<Body> {
 /// Why this process is not ready: none if its nodes serve, have their data, and were connected
 /// after their start. A gateway without nodes is ready as soon as it knows its cluster.
 pub(crate) async fn not_ready(gateway: &Inner) -> Vec<String> {
-    let (client, mut nodes) = (&gateway.client, gateway.nodes.read().clone());
-    let view = client.view();
+    let mut reasons = not_serving(gateway).await;
+    // Only until it was ready: the restart of another node must not take this one out of service.
+    if reasons.is_empty() && !gateway.was_ready.load(Ordering::Relaxed) {
+        let nodes = staying_nodes(gateway).into_iter();
+        reasons = join_all(nodes.map(|node| unconnected(&gateway.client, node))).await.concat();
+        gateway.was_ready.fetch_or(reasons.is_empty(), Ordering::Relaxed);
+    }
+    reasons
+}
+
+/// The nodes of this process that count for its readiness.
+fn staying_nodes(gateway: &Inner) -> Vec<NodeId> {
+    let mut nodes = gateway.nodes.read().clone();
+    let view = gateway.client.view();
     // A node that leaves stops serving before it ends, and the others of its process go on.
     let stays = |node: &NodeId| match view.membership().member(node) {
         Some(state) => state.status == Status::Active,
@@ -64,7 +76,13 @@ pub(crate) async fn not_ready(gateway: &Inner) -> Vec<String> {
     if nodes.iter().any(stays) {
         nodes.retain(stays);
     }
-    if nodes.iter().any(|node| view.node(node).is_none()) {
+    nodes
+}
+
+/// Why the nodes of this process do not serve, or lack their data.
+pub(crate) async fn not_serving(gateway: &Inner) -> Vec<String> {
+    let (client, nodes) = (&gateway.client, staying_nodes(gateway));
+    if nodes.iter().any(|node| client.view().node(node).is_none()) {
         // They may have joined since the client has asked for the members. If the question fails,
         // the answer below says why.
         let _ = timeout(OWN_NODE_TIME, client.refresh()).await;
@@ -75,11 +93,6 @@ pub(crate) async fn not_ready(gateway: &Inner) -> Vec<String> {
     let mut reasons: Vec<String> = join_all(statuses).await.into_iter().flatten().collect();
     if nodes.is_empty() && !client.view().membership().is_founded() {
         reasons.push("no node that answers belongs to the cluster yet".into());
-    }
-    // Only until it was ready: the restart of another node must not take this one out of service.
-    if reasons.is_empty() && !gateway.was_ready.load(Ordering::Relaxed) {
-        reasons = join_all(nodes.iter().map(|node| unconnected(client, *node))).await.concat();
-        gateway.was_ready.fetch_or(reasons.is_empty(), Ordering::Relaxed);
     }
     reasons
 }

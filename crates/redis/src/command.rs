@@ -19,10 +19,14 @@ const INFO: &str = concat!(
 pub(crate) enum Command {
     /// The reply is known already. This includes errors in the arguments.
     Answer(Reply),
+    /// The reply for a gateway that is ready.
+    Ping(Reply),
+    Time,
     Keyed(Keyed),
     Rename(Bytes, Bytes),
     Scan(Scan),
     Keys(Bytes),
+    Size,
     Flush,
     Select(i64),
     Hello {
@@ -111,10 +115,16 @@ fn syntax(name: &str) -> Option<(usize, usize, Parser)> {
         "set" => (2, ANY, set),
         "setex" => (3, 3, |name, it| one(it, plain_set(&it[2], life(name, "ex", &it[1], 1)?))),
         "psetex" => (3, 3, |name, it| one(it, plain_set(&it[2], life(name, "px", &it[1], 1)?))),
-        "setnx" => (2, 2, |_, it| {
-            let (value, only) = (it[1].clone(), Only { nx: true, ..Only::default() });
-            let set = Set { value, life: Life::OfBucket, only, returns_old: false };
-            each(&it[..1], set, |all| (all == [OK]).into())
+        "setnx" => (2, 2, set_if_absent),
+        "msetnx" => (2, ANY, |name, it| match pairs(name, it)?.len() {
+            1 => set_if_absent(name, it),
+            _ => Err(error("MSETNX takes one key, because no write is atomic across keys")),
+        }),
+        "strlen" => (1, 1, |_, it| {
+            each(it, Read(R::Get), |all| match &all[..] {
+                [Reply::Bulk(bytes)] => Reply::Integer(bytes.len() as i64),
+                _ => Reply::Integer(0),
+            })
         }),
         "mset" => (2, ANY, |name, it| {
             let sets = pairs(name, it)?.into_iter();
@@ -144,6 +154,7 @@ fn syntax(name: &str) -> Option<(usize, usize, Parser)> {
         "pttl" => (1, 1, |_, it| read(it, R::Ttl { unit_ms: 1 })),
         "scan" => (1, ANY, |name, it| scan(name, it).map(Command::Scan)),
         "keys" => (1, 1, |_, it| pattern(&it[0]).map(Command::Keys)),
+        "dbsize" => (0, 0, |_, _| Ok(Command::Size)),
         "flushdb" => (0, 1, |_, it| match it.first().map(lower).as_deref() {
             None | Some("sync" | "async") => Ok(Command::Flush),
             _ => Err(wrong_syntax()),
@@ -173,8 +184,9 @@ fn syntax(name: &str) -> Option<(usize, usize, Parser)> {
             _ => Err(error("DB index is out of range")),
         }),
         "ping" => (0, 1, |_, it| {
-            Ok(Command::Answer(it.first().cloned().map_or(Reply::Status("PONG"), bulk)))
+            Ok(Command::Ping(it.first().cloned().map_or(Reply::Status("PONG"), bulk)))
         }),
+        "time" => (0, 0, |_, _| Ok(Command::Time)),
         "echo" => (1, 1, |_, it| Ok(Command::Answer(bulk(it[0].clone())))),
         "quit" => (0, ANY, |_, _| Ok(Command::Quit)),
         "info" => (0, ANY, |_, _| Ok(Command::Answer(bulk(INFO)))),
@@ -205,6 +217,12 @@ fn count(replies: Vec<Reply>) -> Reply {
 
 fn plain_set(value: &Bytes, life: Life) -> Operation {
     Operation::Set { value: value.clone(), life, only: Only::default(), returns_old: false }
+}
+
+fn set_if_absent(_: &str, arguments: &[Bytes]) -> Parsed {
+    let (value, only) = (arguments[1].clone(), Only { nx: true, ..Only::default() });
+    let set = Operation::Set { value, life: Life::OfBucket, only, returns_old: false };
+    each(&arguments[..1], set, |all| (all == [OK]).into())
 }
 
 fn set(name: &str, arguments: &[Bytes]) -> Parsed {

@@ -25,13 +25,15 @@ pub(crate) const OWN_BYTES: usize = 32 * 1024;
 /// The time and the memory of the commands that are answered together.
 pub(crate) struct Allowance {
     pub(crate) deadline: Instant,
+    /// The replies need memory of the gateway only beyond this weight.
+    own_bytes: usize,
     /// The weight of the replies, and the memory for it.
     held: Mutex<(usize, Vec<Memory>)>,
 }
 
 impl Allowance {
-    pub(crate) fn until(deadline: Instant) -> Allowance {
-        Allowance { deadline, held: Mutex::default() }
+    pub(crate) fn new(deadline: Instant, own_bytes: usize) -> Allowance {
+        Allowance { deadline, own_bytes, held: Mutex::default() }
     }
 }
 
@@ -57,7 +59,7 @@ impl Keyspace<'_> {
         if held.0 + weight > REPLY_BYTES_MAX {
             return Err(too_long());
         }
-        if held.0 + weight > OWN_BYTES {
+        if held.0 + weight > self.allowance.own_bytes {
             held.1
                 .push(self.guest.reserve_now(weight).map_err(|why| Reply::Error(TRY_AGAIN, why))?);
         }

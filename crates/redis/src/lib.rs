@@ -5,13 +5,16 @@ mod command;
 mod draft;
 mod found;
 mod glob;
+mod health;
 mod keyspace;
 mod operation;
+mod overlap;
 mod plan;
 mod queues;
 mod reply;
 mod request;
 mod scan;
+mod scope;
 mod session;
 mod store;
 

@@ -33,7 +33,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// A bucket and a key.
 type Address = (Arc<str>, Bytes);
 
-/// A connection waits for its jobs, so the limit of connections bounds the queues.
+/// A connection has one job for a key at a time, so the limit of connections bounds a queue.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Queues(Arc<Mutex<HashMap<Address, mpsc::UnboundedSender<Job>>>>);
 

@@ -1,9 +1,10 @@
-//! The commands that list a bucket: `SCAN`, `KEYS` and `FLUSHDB`.
+//! The commands that concern a whole bucket: `SCAN`, `KEYS`, `DBSIZE` and `FLUSHDB`.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynkv_admin::usage::{self, Accuracy};
 use dynkv_client::List;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
@@ -155,6 +156,18 @@ impl Keyspace<'_> {
             time_left(self.allowance.deadline)
                 .map_err(|_| error("KEYS takes too long: use SCAN"))?;
         }
+    }
+
+    /// The number of keys, as `dyn bucket list` shows it.
+    pub(crate) async fn size(&self) -> Result<Reply, Reply> {
+        let buckets = [self.bucket.to_owned()];
+        let asked = usage::report(self.guest.client(), &buckets);
+        let usage = timeout(time_left(self.allowance.deadline)?, asked).await.ok().transpose()?;
+        let size = usage.and_then(|usage| usage.of(self.bucket));
+        let size = size.filter(|size| size.accuracy != Accuracy::AtLeast);
+        let text = "too few replicas count their keys: see `dyn bucket list`";
+        let size = size.ok_or_else(|| Reply::Error(TRY_AGAIN, text.into()))?;
+        Ok(Reply::Integer(size.keys.try_into().unwrap_or(i64::MAX)))
     }
 
     /// Goes once round the bucket, from the key at which the last call has stopped. So each call

@@ -5,20 +5,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use dynkv_client::Client;
 use dynkv_client::net::Right;
 use dynkv_client::proto::{VALUE_BYTES_MAX, check_bucket_name};
-use dynkv_http::port::{Answer, Connection, Denied, Guest, Memory, Protocol};
+use dynkv_http::port::{Connection, Denied, Guest, Memory, Protocol};
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::buckets::Buckets;
-use crate::command::{Command, Keyed, Login, parse};
-use crate::keyspace::{Allowance, Keyspace, OWN_BYTES};
+use crate::command::{Command, Login, parse};
+use crate::health::Health;
+use crate::keyspace::{Allowance, OWN_BYTES};
+use crate::overlap::{Answered, Claim, OPERATIONS_MAX, OWN_REPLY_BYTES, Running};
 use crate::queues::Queues;
-use crate::reply::{OK, REPLY_BYTES_MAX, Reply, TRY_AGAIN, UNKNOWN, WORD_BYTES, bulk, error};
+use crate::reply::{OK, Reply, TRY_AGAIN, WORD_BYTES, bulk, error};
 use crate::request::{Reader, Request, weight_of};
 use crate::scan::Cursors;
+use crate::scope::{Batch, Scope};
+use crate::store::now_ms;
 
 /// The bucket of a client that names no user.
 const DEFAULT_BUCKET: &str = "redis";
@@ -35,21 +41,33 @@ const READS_MAX: usize = 16;
 /// The protocol of Redis, for [`Listener::bind_port`](dynkv_http::Listener::bind_port).
 #[derive(Debug, Default)]
 pub struct Redis {
-    buckets: Buckets,
-    queues: Queues,
+    pub(crate) buckets: Buckets,
+    pub(crate) queues: Queues,
     cursors: Mutex<Cursors>,
+    overlaps: bool,
+    health: Health,
+}
+
+impl Redis {
+    /// Lets the commands of one connection run at the same time if they name different keys. Its
+    /// writes then no longer take effect in their order, except for those of one key.
+    #[must_use]
+    pub fn overlap(self, overlaps: bool) -> Redis {
+        Redis { overlaps, ..self }
+    }
 }
 
 impl Protocol for Redis {
     fn serve(self: Arc<Self>, connection: Connection, guest: Guest) -> BoxFuture<'static, ()> {
+        let user = default_user(&guest);
         let session = Session {
-            port: self,
-            guest,
-            user: DEFAULT_BUCKET.into(),
+            scope: Arc::new(Scope { port: self, guest, bucket: user.clone() }),
+            user,
             database: 0,
-            bucket: DEFAULT_BUCKET.into(),
             is_resp3: false,
             multi: None,
+            running: Running::default(),
+            out: BytesMut::new(),
         };
         // An error means that the client has left, or that the listener closes the connection.
         Box::pin(async { drop(session.serve(connection).await) })
@@ -78,13 +96,15 @@ impl From<Denied> for Reply {
 }
 
 struct Session {
-    port: Arc<Redis>,
-    guest: Guest,
+    scope: Arc<Scope>,
     user: String,
     database: i64,
-    bucket: String,
     is_resp3: bool,
     multi: Option<Multi>,
+    /// Always empty unless the port [overlaps](Redis::overlap) commands.
+    running: Running,
+    /// The replies that wait for further ones.
+    out: BytesMut,
 }
 
 #[derive(Default)]
@@ -97,22 +117,22 @@ struct Multi {
 impl Session {
     async fn serve(mut self, mut connection: Connection) -> io::Result<()> {
         let (mut reader, mut reserved) = (Reader::default(), Reserved::default());
-        // The reads that have arrived together, and the replies that wait for further ones.
-        let (mut reads, mut out) = (Vec::new(), BytesMut::new());
+        // The reads that have arrived together.
+        let mut reads = Vec::new();
         loop {
-            let access = self.guest.check(Right::Connect);
+            let access = self.scope.guest.check(Right::Connect);
             let queued = self.multi.as_ref().map_or(0, |multi| multi.weight);
             let limit = if access.is_ok() { REQUEST_BYTES_MAX } else { OWN_BYTES };
             let Some(mut request) = reader.next(limit) else {
-                self.answer(std::mem::take(&mut reads), &mut out, &mut connection).await?;
-                connection.send(&std::mem::take(&mut out)).await?;
+                self.answer(std::mem::take(&mut reads), false, &mut connection).await?;
+                self.send(&mut connection).await?;
                 // The start of an `EXEC` must not be refused.
                 let begun = reader.weight().saturating_sub(2 * WORD_BYTES);
-                if !reserved.fit(queued + begun, &self.guest).await {
+                if !reserved.fit(queued + begun, &self.scope.guest).await {
                     reader.skip(Request::NoMemory);
                 }
                 let is_idle = reader.is_between_requests() && reserved.parts.is_empty();
-                connection.receive(&mut reader.input, is_idle, &self.guest).await?;
+                self.receive(&mut reader.input, is_idle, &mut connection).await?;
                 continue;
             };
             let (weight, ends_multi) = match &request {
@@ -121,7 +141,7 @@ impl Session {
                 Request::Words(words) => (weight_of(words), false),
                 _ => (0, false),
             };
-            if !reserved.fit(queued + weight, &self.guest).await {
+            if !reserved.fit(queued + weight, &self.scope.guest).await {
                 request = Request::NoMemory;
             }
             let (command, is_last) = admit(request, access);
@@ -129,16 +149,16 @@ impl Session {
             let command = self.queue(command, weight);
             let is_read =
                 matches!(&command, Command::Keyed(it) if it.operations.len() == 1 && !it.writes());
-            let overlaps = is_read && weight <= OWN_BYTES / READS_MAX;
-            if !overlaps || !reads.is_empty() && reads.len() >= self.reads_max() {
-                self.answer(std::mem::take(&mut reads), &mut out, &mut connection).await?;
+            let joins = is_read && weight <= OWN_BYTES / READS_MAX && !self.scope.port.overlaps;
+            if !joins || !reads.is_empty() && reads.len() >= self.reads_max() {
+                self.answer(std::mem::take(&mut reads), false, &mut connection).await?;
             }
-            match overlaps {
+            match joins {
                 true => reads.push(command),
-                false => self.answer(vec![command], &mut out, &mut connection).await?,
+                false => self.begin(command, weight, &mut connection).await?,
             }
             if is_last {
-                connection.send(&out).await?;
+                self.finish_running(&mut connection).await?;
                 return connection.close().await;
             }
         }
@@ -146,8 +166,46 @@ impl Session {
 
     /// Reads that overlap share the limit of one reply.
     fn reads_max(&self) -> usize {
-        let bytes = self.guest.client().view().buckets().get(&self.bucket).value_bytes_max;
-        READS_MAX.min(REPLY_BYTES_MAX / 2 / bytes.max(1) as usize)
+        READS_MAX.min(self.scope.values_in_reply() / 2)
+    }
+
+    /// Waits for further input, or answers running commands.
+    async fn receive(
+        &mut self,
+        input: &mut BytesMut,
+        is_idle: bool,
+        connection: &mut Connection,
+    ) -> io::Result<()> {
+        let is_idle = is_idle && self.running.is_empty();
+        let received = tokio::select! {
+            biased;
+            Some(answered) = self.running.next() => return self.pass_on(answered, connection).await,
+            received = connection.receive(input, is_idle, &self.scope.guest) => received,
+        };
+        if received.is_err() {
+            // A gateway that stops answers the commands that have arrived.
+            self.finish_running(connection).await?;
+        }
+        received
+    }
+
+    /// Sends an answer, together with those behind it that are ready.
+    async fn pass_on(&mut self, first: Answered, connection: &mut Connection) -> io::Result<()> {
+        let further = std::iter::from_fn(|| self.running.next().now_or_never()?);
+        let (replies, _memory): (Vec<_>, Vec<_>) = [first].into_iter().chain(further).unzip();
+        replies.into_iter().flatten().for_each(|it| it.encode(self.is_resp3, &mut self.out));
+        self.send(connection).await
+    }
+
+    async fn finish_running(&mut self, connection: &mut Connection) -> io::Result<()> {
+        while let Some(answered) = self.running.next().await {
+            self.pass_on(answered, connection).await?;
+        }
+        self.send(connection).await
+    }
+
+    async fn send(&mut self, connection: &mut Connection) -> io::Result<()> {
+        connection.send_to(&self.scope.guest, &std::mem::take(&mut self.out)).await
     }
 
     /// Adds a command to an open `MULTI`. Returns the command that is to run now.
@@ -160,7 +218,12 @@ impl Session {
             Ok(Command::Auth(_) | Command::Hello { .. }) => error("a MULTI cannot log in"),
             Ok(_) if multi.weight + weight > REQUEST_BYTES_MAX => too_large(),
             Ok(command) => {
-                multi.commands.push(command);
+                // These must not come between the commands of a key, which share one write.
+                multi.commands.push(match command {
+                    Command::Ping(reply) => Command::Answer(reply),
+                    Command::Time => Command::Answer(time(self.scope.guest.client())),
+                    other => other,
+                });
                 multi.weight += weight;
                 return Command::Answer(Reply::Status("QUEUED"));
             }
@@ -170,107 +233,112 @@ impl Session {
         Command::Answer(refusal)
     }
 
-    /// Runs one command, or reads that may overlap.
-    async fn answer(
+    /// Lets a command run beside the others if it may, and otherwise answers it after them.
+    async fn begin(
         &mut self,
-        mut commands: Vec<Command>,
-        out: &mut BytesMut,
+        command: Command,
+        weight: usize,
         connection: &mut Connection,
     ) -> io::Result<()> {
-        let Some(first) = commands.first() else { return Ok(()) };
-        let (begun, is_quick) = (Instant::now(), matches!(first, Command::Answer(_)));
-        let is_exec = matches!(first, Command::Exec);
-        let multi = self.multi.take_if(|multi| is_exec && !multi.is_aborted);
-        let is_multi = multi.map(|multi| commands = multi.commands).is_some();
-        let (allowance, writes) = (
-            Allowance::until(begun + COMMAND_TIME),
-            Vec::from_iter(commands.iter().map(Command::writes)),
-        );
-        let mut replies = self.run(commands, &allowance).await;
-        for (reply, writes) in replies.iter().zip(&writes) {
-            let answer = match reply.code() {
-                None if is_quick => continue,
-                None => Answer::Ok,
-                Some(TRY_AGAIN | UNKNOWN) => Answer::Failed,
-                Some(_) => Answer::Refused,
-            };
-            self.guest.count(*writes, answer, begun.elapsed());
+        let overlaps = self.scope.port.overlaps;
+        let multi = self.multi.take_if(|it| matches!(command, Command::Exec) && !it.is_aborted);
+        let is_multi = multi.is_some();
+        let (commands, weight) = match (multi, command) {
+            (Some(multi), _) => (multi.commands, multi.weight),
+            (None, Command::Multi) if overlaps && self.multi.is_none() => {
+                self.multi = Some(Multi::default());
+                (vec![Command::Answer(OK)], 0)
+            }
+            (None, command) => (vec![command], weight),
+        };
+        // The operations share the limit of one reply.
+        let most = if overlaps { OPERATIONS_MAX.min(self.scope.values_in_reply()) } else { 0 };
+        let Some(mut claim) = overlaps.then(|| Claim::of(&commands, weight, most)).flatten() else {
+            if !self.running.is_empty() {
+                self.finish_running(connection).await?;
+            }
+            return self.answer(commands, is_multi, connection).await;
+        };
+        while !self.running.admits(&mut claim, most, &self.scope.guest)
+            && let Some(answered) = self.running.next().await
+        {
+            self.pass_on(answered, connection).await?;
         }
-        if is_multi {
-            // A library that sees `TRYAGAIN` may repeat the whole `MULTI`.
-            let has_written =
-                replies.iter().zip(writes).any(|(it, writes)| writes && it.may_be_done());
-            let marked = replies.into_iter().map(|reply| match reply.code() {
-                Some(TRY_AGAIN) if has_written => reply.after("only a part of the MULTI has run"),
-                _ => reply,
-            });
-            replies = vec![Reply::Array(marked.collect())];
+        let own_bytes = if self.running.is_empty() { OWN_BYTES } else { OWN_REPLY_BYTES };
+        let scope = self.scope.clone();
+        let answer = async move {
+            let batch = Batch::of(&commands, is_multi);
+            let allowance = Allowance::new(Instant::now() + COMMAND_TIME, own_bytes);
+            let replies = scope.run(commands, &allowance).await;
+            (batch.finish(replies, &scope.guest), allowance)
+        };
+        self.running.start(claim, answer.boxed());
+        Ok(())
+    }
+
+    /// Runs one command, a `MULTI`, or reads that have arrived together, and waits for the replies.
+    async fn answer(
+        &mut self,
+        commands: Vec<Command>,
+        is_multi: bool,
+        connection: &mut Connection,
+    ) -> io::Result<()> {
+        if commands.is_empty() && !is_multi {
+            return Ok(());
         }
-        replies.into_iter().for_each(|reply| reply.encode(self.is_resp3, out));
-        if !is_quick || out.len() > OWN_BYTES {
-            connection.send(&std::mem::take(out)).await?;
+        let batch = Batch::of(&commands, is_multi);
+        let is_quick = batch.is_quick;
+        let allowance = Allowance::new(Instant::now() + COMMAND_TIME, OWN_BYTES);
+        let replies = self.run(commands, &allowance).await;
+        let replies = batch.finish(replies, &self.scope.guest);
+        replies.into_iter().for_each(|reply| reply.encode(self.is_resp3, &mut self.out));
+        if !is_quick || self.out.len() > OWN_BYTES {
+            self.send(connection).await?;
         }
         Ok(())
     }
 
     /// Runs commands in order. Neighbours that name keys share the read and the write of each key.
     async fn run(&mut self, commands: Vec<Command>, allowance: &Allowance) -> Vec<Reply> {
-        let (mut replies, mut keyed) = (Vec::with_capacity(commands.len()), Vec::new());
+        let (mut replies, mut neighbours) = (Vec::with_capacity(commands.len()), Vec::new());
         for command in commands {
-            let reply = match command {
-                Command::Answer(reply) => reply,
-                Command::Keyed(command) => {
-                    keyed.push((replies.len(), command));
-                    Reply::Nil
-                }
-                other => {
-                    self.run_keyed(std::mem::take(&mut keyed), &mut replies, allowance).await;
-                    // Boxed, so that an idle connection does not keep the room for it.
-                    Box::pin(self.run_other(other, allowance)).await.unwrap_or_else(|error| error)
-                }
-            };
-            replies.push(reply);
+            if matches!(command, Command::Answer(_) | Command::Keyed(_)) {
+                neighbours.push(command);
+                continue;
+            }
+            replies.extend(self.scope.run(std::mem::take(&mut neighbours), allowance).await);
+            // Boxed, so that an idle connection does not keep the room for it.
+            let reply = Box::pin(self.run_other(command, allowance)).await;
+            replies.push(reply.unwrap_or_else(|error| error));
         }
-        self.run_keyed(keyed, &mut replies, allowance).await;
+        replies.extend(self.scope.run(neighbours, allowance).await);
         replies
     }
 
-    /// Puts the reply to each command into its place.
-    async fn run_keyed(
-        &self,
-        keyed: Vec<(usize, Keyed)>,
-        all: &mut [Reply],
-        allowance: &Allowance,
-    ) {
-        if keyed.is_empty() {
-            return;
-        }
-        let (places, commands): (Vec<_>, Vec<_>) = keyed.into_iter().unzip();
-        let replies = match self.open(commands.iter().any(Keyed::writes), allowance).await {
-            Ok(keyspace) => keyspace.run(commands).await,
-            Err(error) => vec![error; places.len()],
-        };
-        places.into_iter().zip(replies).for_each(|(place, reply)| all[place] = reply);
-    }
-
     async fn run_other(&mut self, command: Command, allowance: &Allowance) -> Result<Reply, Reply> {
-        let writes = command.writes();
-        let open = || self.open(writes, allowance);
+        let (writes, Scope { port, guest, bucket }) = (command.writes(), &*self.scope);
+        let open = || self.scope.open(writes, allowance);
         match command {
             Command::Answer(reply) => Ok(reply),
+            Command::Ping(reply) => {
+                port.health.check(guest, bucket, allowance.deadline).await.and(Ok(reply))
+            }
+            Command::Time => Ok(time(guest.client())),
             Command::Keyed(command) => open().await?.run_one(command).await,
             Command::Rename(from, to) => open().await?.rename(&from, &to).await,
-            Command::Scan(scan) => open().await?.scan(&self.port.cursors, scan).await,
+            Command::Scan(scan) => open().await?.scan(&port.cursors, scan).await,
             Command::Keys(pattern) => open().await?.keys(&pattern).await,
-            Command::Flush => open().await?.flush(&self.port.cursors).await,
+            Command::Size => open().await?.size().await,
+            Command::Flush => open().await?.flush(&port.cursors).await,
             Command::Select(database) => {
-                (self.bucket, self.database) = (bucket_of(&self.user, database)?, database);
+                Arc::make_mut(&mut self.scope).bucket = bucket_of(&self.user, database)?;
+                self.database = database;
                 Ok(OK)
             }
             Command::Auth(login) => self.log_in(login),
             Command::Hello { is_resp3, login } => {
                 login.map(|login| self.log_in(login)).transpose()?;
-                self.guest.check(Right::Connect)?;
+                self.scope.guest.check(Right::Connect)?;
                 self.is_resp3 = is_resp3.unwrap_or(self.is_resp3);
                 Ok(greeting(self.is_resp3))
             }
@@ -291,36 +359,40 @@ impl Session {
         }
     }
 
-    /// The only way to the keys, so that no command passes by the rights.
-    async fn open<'a>(
-        &'a self,
-        writes: bool,
-        allowance: &'a Allowance,
-    ) -> Result<Keyspace<'a>, Reply> {
-        let Session { guest, bucket, port, .. } = self;
-        guest.check(Right::Read(bucket))?;
-        let may_write = match guest.check(Right::Write(bucket)) {
-            Err(denied) if writes => return Err(denied.into()),
-            checked => checked.is_ok(),
-        };
-        port.buckets.check(guest, bucket, allowance.deadline).await?;
-        Ok(Keyspace { guest, bucket, may_write, queues: &port.queues, allowance })
-    }
-
     fn log_in(&mut self, Login { user, password }: Login) -> Result<Reply, Reply> {
         let text = |word: Bytes| String::from_utf8_lossy(&word).into_owned();
-        let user = user.map_or(DEFAULT_BUCKET.into(), text);
-        let bucket = bucket_of(&user, self.database)?;
+        // A login that fails changes nothing.
+        let mut guest = self.scope.guest.clone();
+        let user = user.map(text);
+        user.as_ref().map(|user| bucket_of(user, self.database)).transpose()?;
         // The holder of a certificate needs no token to name a bucket.
         if !password.is_empty() {
-            self.guest
-                .log_in(text(password).trim())
-                .map_err(|why| Reply::Error("WRONGPASS", why))?;
+            guest.log_in(text(password).trim()).map_err(|why| Reply::Error("WRONGPASS", why))?;
         }
-        self.guest.check(Right::Connect)?;
-        (self.user, self.bucket) = (user, bucket);
+        guest.check(Right::Connect)?;
+        let user = user.unwrap_or_else(|| default_user(&guest));
+        let bucket = bucket_of(&user, self.database)?;
+        self.scope = Arc::new(Scope { port: self.scope.port.clone(), guest, bucket });
+        self.user = user;
         Ok(OK)
     }
+}
+
+/// The user of a client that names none. Some libraries cannot name one.
+fn default_user(guest: &Guest) -> String {
+    // The client selects a database of the usual user.
+    let is_database = |bucket: &&str| bucket.strip_prefix("redis-").is_some_and(is_number);
+    guest.only_bucket().filter(|it| !is_database(it)).unwrap_or(DEFAULT_BUCKET).into()
+}
+
+fn is_number(text: &str) -> bool {
+    text.parse::<u8>().is_ok()
+}
+
+/// The seconds and microseconds of the cluster's time, by which keys expire.
+fn time(client: &Client) -> Reply {
+    let ms = now_ms(client);
+    Reply::Array([ms / 1000, ms % 1000 * 1000].map(|it| bulk(it.to_string())).into())
 }
 
 /// The memory that a connection has taken from the gateway for its requests.

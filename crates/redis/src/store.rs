@@ -23,6 +23,12 @@ pub(crate) fn time_left(deadline: Instant) -> Result<Duration, Reply> {
     if left >= STEP_TIME_MIN { Ok(left) } else { Err(Reply::Error(TRY_AGAIN, text.into())) }
 }
 
+/// The time of the cluster, or else that of this machine.
+pub(crate) fn now_ms(client: &Client) -> u64 {
+    let own_ms = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    client.time_ms().unwrap_or_else(own_ms)
+}
+
 impl From<Error> for Reply {
     fn from(error: Error) -> Reply {
         use FailureCode::*;
@@ -83,8 +89,7 @@ impl Key<'_> {
     }
 
     pub(crate) fn found(&self, read: &Fetched) -> Found {
-        let own_ms = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-        Found::of(&read.siblings, || self.client.time_ms().unwrap_or_else(own_ms))
+        Found::of(&read.siblings, || now_ms(self.client))
     }
 
     /// Carries out a plan. Returns the quantities of the fields that it has incremented.

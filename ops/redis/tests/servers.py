@@ -4,6 +4,7 @@ import os
 import signal
 import socket
 import ssl
+import subprocess
 import sys
 import tempfile
 import time
@@ -84,6 +85,16 @@ class Servers(Nodes):
         wire = Wire(address, tls)
         self.later(wire.close)
         return wire
+
+    def start_redis(self):
+        """Starts redis-server, and returns the path of its socket."""
+        command = ["redis-server", "--port", "0", "--unixsocket", "socket", "--save", ""]
+        self.processes["redis"] = subprocess.Popen(
+            [*command, "--logfile", "redis.log"], cwd=self.folder
+        )
+        log = self.folder / "redis.log"
+        until(lambda: log.exists() and "eady to accept" in log.read_text())
+        return self.folder / "socket"
 
 
 class Dev(Servers):

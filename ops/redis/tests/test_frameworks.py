@@ -4,6 +4,7 @@ import os
 import re
 import socket
 import subprocess
+import sys
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -153,10 +154,39 @@ class Frameworks:
 
 
 class OnDev(Frameworks, unittest.TestCase):
+    options = ""
+
     @classmethod
     def setUpClass(cls):
-        dev = Dev(cls)
+        cls.dev = dev = Dev(cls, cls.options)
         cls.url, cls.ca, cls.wire = f"redis://{dev.ready['redis']}", "", dev.connect()
+
+    def test_django_moves_in_from_redis(self):
+        path = self.dev.start_redis()
+        old, new = self.dev.wire(path), self.wire
+        visit = self.django(f"unix://{path}")
+        self.assertEqual([new("FLUSHDB"), visit("/login")], ["OK", "ada"])
+        [session] = old("KEYS *")
+        old("HSET hash", "f", b"\xff\x00"), old("EXPIRE hash 5000"), old("SET", b"\xfe", b"\x80")
+        old("RPUSH list 1"), old("HSET wide", *range(2002))
+        script = [sys.executable, ROOT / "ops/redis/copy_keys.py"]
+        env = os.environ | {"FROM_URL": f"unix://{path}", "TO_URL": self.url}
+        for _ in range(2):
+            told = subprocess.run(script, env=env, capture_output=True, text=True, check=False)
+            self.assertEqual((told.returncode, told.stdout), (1, "3 copied, 2 left out\n"), told)
+            self.assertRegex(told.stderr, "'list': dynkv has no type list")
+            self.assertRegex(told.stderr, "'wide': .*1000 fields")
+        for command in ["HGETALL hash"], ["GET", b"\xfe"], ["TTL", b"\xfe"], ["GET", session]:
+            self.assertEqual(new(*command), old(*command))
+        for key in "hash", session:
+            self.assertAlmostEqual(new("TTL", key), old("TTL", key), delta=PATIENCE_S)
+        old("FLUSHDB")
+        self.django(self.url)
+        self.assertEqual([visit("/me"), visit("/logout"), visit("/me")], ["ada", "", ""])
+
+
+class WithOverlap(OnDev):
+    options = "--redis-overlap"
 
 
 class WithTls(Frameworks, unittest.TestCase):
@@ -182,7 +212,7 @@ class WithTls(Frameworks, unittest.TestCase):
         folder = self.cluster.folder
         (folder / "nginx.conf").write_text(
             f"load_module {STREAM_MODULE}; daemon off; master_process off; pid nginx.pid;"
-            f" error_log stderr crit; events {{}} {text}"
+            f" error_log stderr crit; {text}"
         )
         self.spawn("nginx", "-p", folder, "-c", "nginx.conf")
         until((folder / "nginx.pid").exists)

@@ -140,7 +140,7 @@ class Access(unittest.TestCase):
             (["AUTH app", ""], "NOAUTH"),
             (["AUTH app", "x" * 40_000], "NOAUTH"),
             (["AUTH app wrong"], "WRONGPASS"),
-            (["AUTH", token], "OK"),
+            (["AUTH redis", token], "OK"),
             *[([it], "NOPERM") for it in ("GET k", "KEYS *", "SCAN 0")],
             (["HELLO 3 AUTH app", token], "'proto': 3"),
             (["GET k"], "None"),

@@ -3,10 +3,9 @@
 import os
 import random
 import re
-import subprocess
 import unittest
 
-from servers import Dev, Error, until
+from servers import Dev, Error
 
 SEEDS = range(40 if os.environ.get("DYNKV_FULL") else 2)
 COMMANDS = """
@@ -17,7 +16,8 @@ DEL k, DEL k k k, UNLINK k, EXISTS k k, TYPE k, RENAME k k, EXPIRE k s, EXPIRE k
 PEXPIRE k ms if if, EXPIREAT k at if, PEXPIREAT k 5, EXPIRE k -1 if, PERSIST k, TTL k, TTL k,
 PTTL k, KEYS glob, SCAN 0 MATCH glob, SCAN 0 COUNT 50 TYPE type, HSET k f v, HSET k f v f v,
 HSET k f v f, HMSET k f v, HGET k f, HMGET k f f, HGETALL k, HDEL k f f, HEXISTS k f, HLEN k,
-HKEYS k, HVALS k, HINCRBY k f v, HSCAN k 0 MATCH glob, PING, PING v, ECHO v, CLIENT SETNAME x, rare
+HKEYS k, HVALS k, HINCRBY k f v, HSCAN k 0 MATCH glob, PING, PING v, ECHO v, CLIENT SETNAME x, rare,
+MSETNX k v, STRLEN k
 """
 WORDS = {
     "k": ["a", "ab", "b*"],
@@ -35,12 +35,7 @@ class Replies(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.dev = Dev(cls)
-        command = ["redis-server", "--port", "0", "--unixsocket", "socket", "--save", ""]
-        cls.dev.processes["redis"] = subprocess.Popen(
-            [*command, "--logfile", "redis.log"], cwd=cls.dev.folder
-        )
-        log = cls.dev.folder / "redis.log"
-        until(lambda: log.exists() and "eady to accept" in log.read_text())
+        cls.dev.start_redis()
 
     def draw(self):
         """A command. Lifetimes are far apart, so that the time of a test does not matter."""

@@ -56,6 +56,8 @@ pub(crate) struct NodeFile {
     #[serde(default, deserialize_with = "deserialize_listen")]
     pub(crate) redis: Option<SocketAddr>,
     #[serde(default)]
+    pub(crate) redis_overlap: bool,
+    #[serde(default)]
     pub(crate) join: bool,
     #[serde(default, deserialize_with = "deserialize_origins")]
     pub(crate) cors_origins: Vec<String>,
@@ -182,6 +184,7 @@ mod tests {
             http_threads,
             http_connections_max,
             redis,
+            redis_overlap,
             join,
             cors_origins,
             zone,
@@ -205,6 +208,7 @@ mod tests {
         assert_eq!(http_threads.map(u8::from), Some(4));
         assert_eq!(http_connections_max.map(u16::from), Some(1024));
         assert_eq!(redis.map(|it| it.port()), Some(6379));
+        assert!(redis_overlap);
         assert_eq!(engine, Some(Engine::Disk));
         assert_eq!(memory_bytes, Some(1 << 30));
         assert_eq!(log.as_deref(), Some("info"));

@@ -65,6 +65,10 @@ pub(crate) struct HttpsFiles {
     /// tokens, threads and limits it shares
     #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
     pub(crate) redis: Option<SocketAddr>,
+    /// Let the commands of one Redis connection overlap if they name different keys. Writes to
+    /// different keys may then take effect in another order
+    #[arg(long)]
+    redis_overlap: bool,
 }
 
 fn parse_connections(text: &str) -> Result<NonZeroU16, &'static str> {
@@ -84,6 +88,7 @@ impl HttpsFiles {
         self.http_threads = self.http_threads.or(file.http_threads);
         self.http_connections_max = self.http_connections_max.or(file.http_connections_max);
         self.redis = self.redis.or(file.redis);
+        self.redis_overlap |= file.redis_overlap;
         match self.http_certificate {
             Some(_) => self,
             None => HttpsFiles {
@@ -129,6 +134,10 @@ pub(crate) struct DevHttp {
     /// a password
     #[arg(long, value_name = "IP:PORT", value_parser = parse_dev_redis)]
     redis: Option<SocketAddr>,
+    /// Let the commands of one Redis connection overlap if they name different keys. Writes to
+    /// different keys may then take effect in another order
+    #[arg(long)]
+    redis_overlap: bool,
     /// The address of a proxy in front of the console, such as http://dev.test:8080; may be
     /// repeated. All its clients and pages may read and change everything
     #[arg(long, value_name = "ORIGIN", value_parser = parse_origin)]
@@ -229,10 +238,10 @@ impl Listen {
     }
 
     async fn bind_redis(&self, listener: &mut Listener) -> Result<Option<SocketAddr>, CliError> {
-        let (Listen::Dev(_, DevHttp { redis, .. }) | Listen::Https(_, HttpsFiles { redis, .. })) =
-            self;
+        let (Listen::Dev(_, DevHttp { redis, redis_overlap, .. })
+        | Listen::Https(_, HttpsFiles { redis, redis_overlap, .. })) = self;
         let Some(address) = *redis else { return Ok(None) };
-        let bound = listener.bind_port(address, Redis::default()).await;
+        let bound = listener.bind_port(address, Redis::default().overlap(*redis_overlap)).await;
         bound.map(Some).map_err(not_bound("Redis clients", address, "--redis"))
     }
 

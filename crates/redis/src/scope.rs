@@ -1,0 +1,114 @@
+//! What a connection may reach, and how the commands that name keys run there.
+
+use std::sync::Arc;
+
+use dynkv_client::net::Right;
+use dynkv_http::port::{Answer, Guest};
+use tokio::time::Instant;
+
+use crate::command::{Command, Keyed};
+use crate::keyspace::{Allowance, Keyspace};
+use crate::reply::{REPLY_BYTES_MAX, Reply, TRY_AGAIN, UNKNOWN};
+use crate::session::Redis;
+
+/// The login and the bucket of a connection. They change only while no command runs.
+#[derive(Clone)]
+pub(crate) struct Scope {
+    pub(crate) port: Arc<Redis>,
+    pub(crate) guest: Guest,
+    pub(crate) bucket: String,
+}
+
+/// Commands that are answered together, until their replies are counted.
+pub(crate) struct Batch {
+    begun: Instant,
+    writes: Vec<bool>,
+    is_multi: bool,
+    /// Whether the replies need no request to a node.
+    pub(crate) is_quick: bool,
+}
+
+impl Batch {
+    pub(crate) fn of(commands: &[Command], is_multi: bool) -> Batch {
+        Batch {
+            begun: Instant::now(),
+            writes: commands.iter().map(Command::writes).collect(),
+            is_multi,
+            is_quick: !is_multi && matches!(commands, [Command::Answer(_) | Command::Ping(_)]),
+        }
+    }
+
+    /// Counts the replies in the metrics, and joins those of a `MULTI`.
+    pub(crate) fn finish(self, replies: Vec<Reply>, guest: &Guest) -> Vec<Reply> {
+        for (reply, writes) in replies.iter().zip(&self.writes) {
+            let answer = match reply.code() {
+                None if self.is_quick => continue,
+                None => Answer::Ok,
+                Some(TRY_AGAIN | UNKNOWN) => Answer::Failed,
+                Some(_) => Answer::Refused,
+            };
+            guest.count(*writes, answer, self.begun.elapsed());
+        }
+        if !self.is_multi {
+            return replies;
+        }
+        // A library that sees `TRYAGAIN` may repeat the whole `MULTI`.
+        let has_written =
+            replies.iter().zip(self.writes).any(|(it, writes)| writes && it.may_be_done());
+        let marked = replies.into_iter().map(|reply| match reply.code() {
+            Some(TRY_AGAIN) if has_written => reply.after("only a part of the MULTI has run"),
+            _ => reply,
+        });
+        vec![Reply::Array(marked.collect())]
+    }
+}
+
+impl Scope {
+    /// So many of the bucket's largest values fit into one reply.
+    pub(crate) fn values_in_reply(&self) -> usize {
+        let bytes = self.guest.client().view().buckets().get(&self.bucket).value_bytes_max;
+        REPLY_BYTES_MAX / bytes.max(1) as usize
+    }
+
+    /// Runs commands that name keys, or whose reply is known. They share the read and the write of
+    /// each key.
+    pub(crate) async fn run(&self, commands: Vec<Command>, allowance: &Allowance) -> Vec<Reply> {
+        let (mut all, mut places, mut keyed) = (Vec::new(), Vec::new(), Vec::new());
+        for command in commands {
+            all.push(match command {
+                Command::Answer(reply) => reply,
+                Command::Keyed(command) => {
+                    places.push(all.len());
+                    keyed.push(command);
+                    Reply::Nil
+                }
+                _ => unreachable!("the session runs all other commands"),
+            });
+        }
+        if keyed.is_empty() {
+            return all;
+        }
+        let replies = match self.open(keyed.iter().any(Keyed::writes), allowance).await {
+            Ok(keyspace) => keyspace.run(keyed).await,
+            Err(error) => vec![error; places.len()],
+        };
+        places.into_iter().zip(replies).for_each(|(place, reply)| all[place] = reply);
+        all
+    }
+
+    /// The only way to the keys, so that no command passes by the rights.
+    pub(crate) async fn open<'a>(
+        &'a self,
+        writes: bool,
+        allowance: &'a Allowance,
+    ) -> Result<Keyspace<'a>, Reply> {
+        let Scope { guest, bucket, port } = self;
+        guest.check(Right::Read(bucket))?;
+        let may_write = match guest.check(Right::Write(bucket)) {
+            Err(denied) if writes => return Err(denied.into()),
+            checked => checked.is_ok(),
+        };
+        port.buckets.check(guest, bucket, allowance.deadline).await?;
+        Ok(Keyspace { guest, bucket, may_write, queues: &port.queues, allowance })
+    }
+}
