@@ -46,7 +46,8 @@ export const UNFOUNDED = {
 /** The writes that the other nodes keep for these. */
 function backlog(nodes) {
     const hints = nodes.flatMap((node) => hintsFor(node)).reduce((sum, { hints }) => sum + hints, 0);
-    return hints > 0 && `${count(hints, "write")} ${hints === 1 ? "waits" : "wait"} as hints.`;
+    const how = hints === 1 ? "waits as a hint" : "wait as hints";
+    return hints > 0 && `${count(hints, "write")} ${how}.`;
 }
 
 /** One line about a healthy cluster. */
