@@ -284,7 +284,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::DeadlineIgnored => Some(crate::data::attempts_arrive_after_their_deadline),
         Bug::StoppedClockTrusted => Some(crate::data::attempts_arrive_after_a_pause),
         Bug::RepetitionNotSought => Some(crate::data::attempts_arrive_after_an_early_repetition),
-        Bug::TimeIgnoresContext => Some(crate::data::wrong_clocks_write_in_turn),
+        Bug::TimeIgnoresContext => Some(crate::data::timestamp_of_the_future_is_replaced),
         Bug::BallotOfOwnClock => Some(crate::data::promise_is_lost_between_ballots),
         Bug::ExpiredDroppedUnread => Some(crate::data::writes_follow_missed_touches),
         Bug::MapExpiresInPieces => Some(crate::data::changes_follow_longer_lives),

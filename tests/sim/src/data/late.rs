@@ -174,6 +174,31 @@ pub fn wrong_clocks_write_in_turn(seed: u64) -> Result<(), Violation> {
     })
 }
 
+/// A node starts alone, so nothing corrects its clock, which is ahead. A node that has missed its
+/// write replaces it.
+///
+/// # Errors
+/// The second timestamp is not later than the first.
+pub fn timestamp_of_the_future_is_replaced(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (mut stage, bucket) = (stage(seed).await, Bucket::Lww.name());
+        stage.isolate(0).await;
+        stage.world.kill(0);
+        stage.world.set_skew(0, 45_000);
+        stage.world.start(0);
+        sleep(8 * SECOND).await;
+        let (alone, other) = (&stage.clients[0], &stage.clients[1]);
+        alone.put(bucket, "k", "first").w(1).await.expect("w is 1");
+        let first = alone.get(bucket, "k").r(1).await.expect("r is 1");
+        other.put(bucket, "k", "second").context(&first.context).await.expect("two nodes");
+        let second = other.get(bucket, "k").await.expect("two nodes");
+        let [first, second] = [first, second].map(|read| read.siblings[0].time);
+        let now_ms = stage.world.true_clock().ms_at(Instant::now());
+        let found = format!("{} {}", first.wall_ms() > now_ms, second > first);
+        expect("a version is later than the one that it replaces", found, "true true")
+    })
+}
+
 /// A leader whose clock is ahead has its promises, but its disk hangs. The replica that has
 /// promised restarts, and lets a rival win. Then the first leader writes.
 ///
