@@ -4,8 +4,8 @@
     FROM_URL=redis://old:6379/0 TO_URL='rediss://BUCKET:TOKEN@HOST:6379?ssl_ca_certs=ca.pem' \\
         ops/redis/copy_keys.py
 
-It needs redis-py. The source is only read. A key that the bucket has already is replaced, so a copy
-can be repeated. The exit code is 1 if a key was left out, and 2 if the copy could not go on.
+It needs redis-py. The source is only read, and the target must be empty.
+The exit code is 1 if a key was left out, and 2 if the copy could not go on.
 """
 
 import os
@@ -17,7 +17,7 @@ from typing import Any
 
 import redis
 from redis.backoff import ConstantBackoff
-from redis.exceptions import TryAgainError
+from redis.exceptions import NoPermissionError, TryAgainError
 from redis.retry import Retry
 
 KEYS_AT_ONCE = 16
@@ -37,10 +37,12 @@ def copy(source: Any, target: Any, key: bytes) -> str:
         if kind == b"string":
             target.set(key, value, px=ms if ms > 0 else None)
         elif kind == b"hash":
-            write = target.pipeline().delete(key).hset(key, mapping=fields)
+            write = target.pipeline().hset(key, mapping=fields)
             (write.pexpire(key, ms) if ms > 0 else write).execute()
         else:
             return f"dynkv has no type {kind.decode()}"
+    except (NoPermissionError, TryAgainError):
+        raise
     except redis.ResponseError as error:
         # redis-py puts the command, with its values, before the words of the server.
         return str(error).rpartition("caused error: ")[2]
@@ -57,8 +59,11 @@ def main() -> int:
         print(__doc__, file=sys.stderr)
         return 2
     source, target = connect("FROM_URL"), connect("TO_URL")
-    # A bucket that does not suit the port fails here, and not once for each key.
-    target.exists("any")
+    if "dynkv_version" in source.info() or "dynkv_version" not in target.info():
+        raise ValueError("FROM_URL must name a Redis, and TO_URL the port of dynkv")
+    # Keys of an earlier copy may be sessions that have ended since, or those of another database.
+    if next(target.scan_iter(), None) is not None:
+        raise ValueError("the target has keys: name another database, or empty it with FLUSHDB")
     counts: Counter[str] = Counter()
     cursor = 0
     with ThreadPoolExecutor(KEYS_AT_ONCE) as threads:
@@ -79,6 +84,6 @@ def main() -> int:
 if __name__ == "__main__":
     try:
         sys.exit(main())
-    except (redis.RedisError, ValueError) as failure:
+    except (redis.RedisError, TypeError, ValueError) as failure:
         print(f"the copy is incomplete: {failure}", file=sys.stderr)
         sys.exit(2)

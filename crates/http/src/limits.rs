@@ -99,6 +99,12 @@ impl Budget {
         self.kib.clone().try_acquire_many_owned(self.kib_of(bytes)).map_err(|_| no_memory())
     }
 
+    /// Like [`reserve_now`](Budget::reserve_now), but leaves half of the budget to others.
+    pub(crate) fn reserve_spare(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let has_spare = self.kib.available_permits() > self.kib_max as usize / 2;
+        has_spare.then(|| self.reserve_now(bytes).ok()).flatten()
+    }
+
     fn kib_of(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(self.kib_max)
     }

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::num::NonZero;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
@@ -19,7 +20,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::access::{Caller, refused};
 use crate::activity::InUse;
@@ -35,13 +36,13 @@ use crate::tls::{Certificates, HANDSHAKE_TIME, TLS_HANDSHAKE};
 /// The most bytes that a connection receives at a time.
 const PIECE_BYTES: usize = 16 * 1024;
 
-/// The most pieces that are received while the client does not read its answers: 32 MiB.
-const EARLY_PIECES_MAX: usize = 2048;
+/// The most pieces that are received while the client does not read its answers: 16 MiB.
+const EARLY_PIECES_MAX: usize = 1024;
 
-/// After this time without progress in one direction, a connection tries the other one.
-const TURN_TIME: Duration = Duration::from_millis(20);
+/// A connection receives such pieces only if its client has read nothing for this long.
+const EARLY_TIME: Duration = Duration::from_millis(20);
 
-/// If no further piece fits, the client must read within this time.
+/// With all those pieces, the client must read within this time.
 const FULL_TIME: Duration = Duration::from_secs(2);
 
 /// After this silence, TCP asks whether the client is still there. Firewalls then keep the path.
@@ -69,8 +70,8 @@ pub struct Connection {
     place: Place,
     /// Keeps the place, and says when the client's request must be complete.
     in_use: Option<(InUse, Instant)>,
-    /// What has arrived while an answer was sent. Only the last piece may lack its memory.
-    early: VecDeque<(BytesMut, Option<Memory>)>,
+    /// What has arrived while an answer was sent.
+    early: VecDeque<(BytesMut, Memory)>,
 }
 
 impl Connection {
@@ -93,10 +94,12 @@ impl Connection {
         let due = self.in_use.as_ref().map(|(_, due)| *due);
         into.reserve(PIECE_BYTES / 4);
         let mut piece = into.limit(PIECE_BYTES);
+        // A copy, so that a further call also sees that the listener stops.
+        let mut closing = self.place.closing.clone();
         let received = tokio::select! {
             biased;
             received = self.stream.read_buf(&mut piece) => received?,
-            _ = self.place.closing.changed() => 0,
+            _ = closing.changed() => 0,
             () = of.ended(&of.certificate) => 0,
             () = of.ended(&of.token) => 0,
             () = wait_until(due) => 0,
@@ -123,53 +126,27 @@ impl Connection {
     /// an answer. The connection keeps those for [`receive`](Connection::receive).
     ///
     /// # Errors
-    /// The same. Also, the requests exceed 32 MiB or the memory of the gateway.
+    /// The same. Also, the client has sent 16 MiB and still does not read.
     pub async fn send_to(&mut self, guest: &Guest, mut bytes: &[u8]) -> io::Result<()> {
         if bytes.is_empty() || guest.check(Right::Connect).is_err() {
             return self.send(bytes).await;
         }
-        let mut sent_at = Instant::now();
-        loop {
-            let step = async {
-                match bytes {
-                    [] => self.stream.flush().await.and(Ok(0)),
-                    _ => self.stream.write(bytes).await,
-                }
+        let (mut from, mut to) = tokio::io::split(&mut self.stream);
+        while !bytes.is_empty() {
+            let length = tokio::select! {
+                biased;
+                length = to.write(bytes) => length?,
+                error = receive_early(&mut from, &mut self.early, guest) => return Err(error),
             };
-            match timeout(TURN_TIME, step).await.ok().transpose()? {
-                Some(_) if bytes.is_empty() => break,
-                Some(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Some(length) => (bytes, sent_at) = (&bytes[length..], Instant::now()),
-                None if self.receive_early(guest).await? || sent_at.elapsed() < FULL_TIME => {}
-                None => return Err(io::ErrorKind::OutOfMemory.into()),
-            }
+            bytes = &bytes[NonZero::new(length).ok_or(io::ErrorKind::WriteZero)?.get()..];
+        }
+        tokio::select! {
+            biased;
+            flushed = to.flush() => flushed?,
+            error = receive_early(&mut from, &mut self.early, guest) => return Err(error),
         }
         self.in_use.iter_mut().for_each(|(_, due)| *due = Instant::now() + BODY_TIME);
         Ok(())
-    }
-
-    /// Receives until the client pauses. Returns whether there is room for more.
-    async fn receive_early(&mut self, guest: &Guest) -> io::Result<bool> {
-        while self.early.back().is_none_or(|(_, memory)| memory.is_some()) {
-            let mut piece = BytesMut::with_capacity(PIECE_BYTES);
-            while piece.len() < PIECE_BYTES {
-                // The end of the input is read again later.
-                let read = timeout(TURN_TIME, self.stream.read_buf(&mut piece)).await;
-                if read.unwrap_or(Ok(0))? == 0 {
-                    break;
-                }
-            }
-            let has_paused = piece.len() < PIECE_BYTES;
-            if !piece.is_empty() {
-                let fits = self.early.len() < EARLY_PIECES_MAX;
-                let memory = fits.then(|| guest.reserve_now(PIECE_BYTES).ok()).flatten();
-                self.early.push_back((piece, memory));
-            }
-            if has_paused {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     /// Ends the connection so that the client gets the last answer, even while it still sends.
@@ -178,6 +155,32 @@ impl Connection {
     /// Those of the system.
     pub async fn close(mut self) -> io::Result<()> {
         self.stream.shutdown().await
+    }
+}
+
+/// Keeps the input while a write waits. Returns only if the connection must end.
+async fn receive_early(
+    from: &mut (impl AsyncRead + Unpin),
+    early: &mut VecDeque<(BytesMut, Memory)>,
+    guest: &Guest,
+) -> io::Error {
+    sleep(EARLY_TIME).await;
+    loop {
+        if let Some((piece, _)) = early.back_mut().filter(|(it, _)| it.len() < PIECE_BYTES) {
+            match from.read_buf(piece).await {
+                // `receive` reads the end of the input again.
+                Ok(0) => return std::future::pending().await,
+                Ok(_) => {}
+                Err(error) => return error,
+            }
+        } else if early.len() == EARLY_PIECES_MAX {
+            sleep(FULL_TIME).await;
+            return io::ErrorKind::OutOfMemory.into();
+        } else if let Some(_part) = guest.gateway.0.budget.reserve_spare(PIECE_BYTES) {
+            early.push_back((BytesMut::with_capacity(PIECE_BYTES), Memory { _part }));
+        } else {
+            sleep(EARLY_TIME).await;
+        }
     }
 }
 
@@ -254,13 +257,11 @@ impl Guest {
         })
     }
 
-    /// The bucket to which the guest's credential is limited, if it is a single one.
-    pub fn only_bucket(&self) -> Option<&str> {
-        match &**self.token.as_ref().or(self.certificate.as_ref())?.name() {
-            PeerName::Client { buckets, .. } if buckets.len() == 1 => {
-                buckets.first().map(|it| &**it)
-            }
-            _ => None,
+    /// The buckets to which the guest's credential is limited; none if it has no such limit.
+    pub fn buckets(&self) -> Vec<&str> {
+        match self.token.as_ref().or(self.certificate.as_ref()).map(|it| &**it.name()) {
+            Some(PeerName::Client { buckets, .. }) => buckets.iter().map(String::as_str).collect(),
+            _ => Vec::new(),
         }
     }
 

@@ -1,16 +1,17 @@
 //! The commands of one connection that run at the same time, because they name different keys.
 //!
-//! Invariant: two commands that name the same key never run together, and replies leave in the
-//! order of their commands. So a `GET` behind a `DEL` of its key waits for the reply to the `DEL`,
-//! and all later commands wait behind it.
+//! Invariant: a command begins only after the earlier ones have ended that name one of its keys,
+//! unless both only read. Replies leave in the order of their commands. So a `GET` behind a `DEL`
+//! of its key never finds the old value.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use dynkv_http::port::{Guest, Memory};
-use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Shared, join_all};
 use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::sync::oneshot;
 
 use crate::command::Command;
 use crate::keyspace::{Allowance, OWN_BYTES};
@@ -32,6 +33,7 @@ pub(crate) type Answered = (Vec<Reply>, Allowance);
 pub(crate) struct Claim {
     /// The key of each operation.
     keys: Vec<Bytes>,
+    writes: bool,
     weight: usize,
     memory: Option<Memory>,
 }
@@ -48,15 +50,25 @@ impl Claim {
             }
         }
         let is_small = keys.len() <= operations_max && weight <= OWN_BYTES;
-        is_small.then(|| Claim { keys: keys.into_iter().cloned().collect(), weight, memory: None })
+        let writes = commands.iter().any(Command::writes);
+        is_small.then(|| Claim {
+            keys: keys.into_iter().cloned().collect(),
+            writes,
+            weight,
+            memory: None,
+        })
+    }
+
+    fn collides_with(&self, other: &Claim) -> bool {
+        (self.writes || other.writes) && self.keys.iter().any(|key| other.keys.contains(key))
     }
 }
 
 #[derive(Default)]
 pub(crate) struct Running {
     answers: FuturesOrdered<BoxFuture<'static, Answered>>,
-    /// In the order of `answers`.
-    claims: VecDeque<Claim>,
+    /// In the order of `answers`, each with a future that ends together with its command.
+    claims: VecDeque<(Claim, Shared<oneshot::Receiver<()>>)>,
 }
 
 impl Running {
@@ -64,25 +76,35 @@ impl Running {
         self.claims.is_empty()
     }
 
-    /// Whether a command with this claim may start now. If so, the claim has got its memory.
+    /// Whether there is room for a command with this claim. If so, the claim has got its memory.
     pub(crate) fn admits(&self, claim: &mut Claim, operations_max: usize, guest: &Guest) -> bool {
-        let keys = || self.claims.iter().flat_map(|it| &it.keys);
-        if self.claims.len() >= REPLIES_MAX
-            || keys().count() + claim.keys.len() > operations_max
-            || keys().any(|key| claim.keys.contains(key))
-        {
+        let all = || self.claims.iter().map(|(it, _)| it).chain([&*claim]);
+        let operations: usize = all().map(|it| it.keys.len()).sum();
+        if self.claims.len() >= REPLIES_MAX || operations > operations_max {
             return false;
         }
-        if self.claims.iter().map(|it| it.weight).sum::<usize>() + claim.weight <= OWN_BYTES {
+        if all().map(|it| it.weight).sum::<usize>() <= OWN_BYTES {
             return true;
         }
         claim.memory = guest.reserve_now(claim.weight).ok();
         claim.memory.is_some()
     }
 
-    pub(crate) fn start(&mut self, claim: Claim, answer: BoxFuture<'static, Answered>) {
-        self.claims.push_back(claim);
-        self.answers.push_back(answer);
+    /// Runs `answer` after the earlier commands of its keys. Other commands pass it meanwhile.
+    pub(crate) fn start(
+        &mut self,
+        claim: Claim,
+        answer: impl Future<Output = Answered> + Send + 'static,
+    ) {
+        let earlier = self.claims.iter().filter(|(other, _)| other.collides_with(&claim));
+        let earlier = join_all(earlier.map(|(_, ended)| ended.clone()));
+        let (running, ended) = oneshot::channel();
+        self.claims.push_back((claim, ended.shared()));
+        self.answers.push_back(Box::pin(async move {
+            let _running = running;
+            earlier.await;
+            answer.await
+        }));
     }
 
     /// The answer to the oldest command; `None` if none runs. Only this call lets commands proceed.

@@ -1,5 +1,6 @@
 //! One connection: its requests in order, its login, and its `MULTI`.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -182,9 +183,9 @@ impl Session {
             Some(answered) = self.running.next() => return self.pass_on(answered, connection).await,
             received = connection.receive(input, is_idle, &self.scope.guest) => received,
         };
-        if received.is_err() {
-            // A gateway that stops answers the commands that have arrived.
-            self.finish_running(connection).await?;
+        if received.is_err() && !self.running.is_empty() {
+            // A gateway that stops answers the commands that have arrived, also meanwhile.
+            return self.finish_running(connection).await;
         }
         received
     }
@@ -272,7 +273,7 @@ impl Session {
             let replies = scope.run(commands, &allowance).await;
             (batch.finish(replies, &scope.guest), allowance)
         };
-        self.running.start(claim, answer.boxed());
+        self.running.start(claim, answer);
         Ok(())
     }
 
@@ -378,15 +379,20 @@ impl Session {
     }
 }
 
-/// The user of a client that names none. Some libraries cannot name one.
+/// The user of a client that names none, as some libraries cannot. If the client may only reach the
+/// databases of one user, it is that one.
 fn default_user(guest: &Guest) -> String {
-    // The client selects a database of the usual user.
-    let is_database = |bucket: &&str| bucket.strip_prefix("redis-").is_some_and(is_number);
-    guest.only_bucket().filter(|it| !is_database(it)).unwrap_or(DEFAULT_BUCKET).into()
-}
-
-fn is_number(text: &str) -> bool {
-    text.parse::<u8>().is_ok()
+    let buckets = guest.buckets();
+    let users = buckets.iter().map(|&bucket| match bucket.rsplit_once('-') {
+        Some((user, number)) if user == DEFAULT_BUCKET || buckets.contains(&user) => {
+            if number.parse::<u8>().is_ok() { user } else { bucket }
+        }
+        _ => bucket,
+    });
+    match Vec::from_iter(BTreeSet::from_iter(users))[..] {
+        [only] => only.into(),
+        _ => DEFAULT_BUCKET.into(),
+    }
 }
 
 /// The seconds and microseconds of the cluster's time, by which keys expire.

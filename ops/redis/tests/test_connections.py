@@ -6,8 +6,9 @@ import subprocess
 import time
 import unittest
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
-from servers import Cluster, Dev, until
+from servers import PATIENCE_S, Cluster, Dev, until
 
 
 class Pipelines(unittest.TestCase):
@@ -17,9 +18,23 @@ class Pipelines(unittest.TestCase):
 
     def test_client_may_send_all_before_it_reads(self):
         redis, value = self.dev.connect(), b"x" * 10_000
-        for _ in range(2000):
+        for _ in range(1200):
             redis.send("ECHO", value)
-        self.assertTrue(all(redis.reply() == value for _ in range(2000)))
+        self.assertTrue(all(redis.reply() == value for _ in range(1200)))
+
+    def test_client_that_keeps_sending_gets_its_replies(self):
+        redis, value = self.dev.connect(), b"x" * 500_000
+        self.assertEqual(redis("SET large", value), "OK")
+        redis.socket.sendall(b"GET large\n" * 40)
+        time.sleep(0.5)
+        with ThreadPoolExecutor() as pool:
+            replies = pool.submit(lambda: [redis.reply() for _ in range(40)])
+            deadline = time.monotonic() + PATIENCE_S
+            while not replies.done():
+                self.assertLess(time.monotonic(), deadline)
+                redis.socket.sendall(b"\n")
+                time.sleep(0.001)
+        self.assertTrue(replies.result() == [value] * 40)
 
     def test_pipeline_beyond_the_memory_fails(self):
         redis = self.dev.connect()
@@ -69,8 +84,8 @@ class Overlap(unittest.TestCase):
         self.dev.run("dev slow n3 --by 100ms --dir dev")
         self.addCleanup(self.dev.run, "dev heal --dir dev")
         before, begun = self.write_seconds(), time.monotonic()
-        redis.socket.sendall(b"".join(b"SET k%d 1\n" % number for number in range(30)))
-        self.assertEqual([redis.reply() for _ in range(30)], ["OK"] * 30)
+        redis.socket.sendall(b"".join(b"SET k%d 1\nGET k%d\n" % (it, it) for it in range(15)))
+        self.assertEqual([redis.reply() for _ in range(30)], ["OK", b"1"] * 15)
         # On any machine, the durations of writes that take turns add up to less than the whole.
         self.assertLess(time.monotonic() - begun, self.write_seconds() - before)
 
@@ -88,7 +103,7 @@ class Health(unittest.TestCase):
 
     def test_only_bucket_of_a_token_is_its_default(self):
         nodes = self.nodes
-        token = nodes.run("cert token one --ca ca --role writer --bucket app").strip()
+        token = nodes.run("cert token one --ca ca --role writer --bucket app --bucket app-1").strip()
         redis = nodes.wire(nodes.address(), nodes.tls)
         self.assertEqual([redis("AUTH", token), redis("SET only 1")], ["OK", "OK"])
         self.assertEqual(nodes.run("get app/only").strip(), "1")

@@ -170,12 +170,17 @@ class OnDev(Frameworks, unittest.TestCase):
         old("HSET hash", "f", b"\xff\x00"), old("EXPIRE hash 5000"), old("SET", b"\xfe", b"\x80")
         old("RPUSH list 1"), old("HSET wide", *range(2002))
         script = [sys.executable, ROOT / "ops/redis/copy_keys.py"]
-        env = os.environ | {"FROM_URL": f"unix://{path}", "TO_URL": self.url}
-        for _ in range(2):
-            told = subprocess.run(script, env=env, capture_output=True, text=True, check=False)
-            self.assertEqual((told.returncode, told.stdout), (1, "3 copied, 2 left out\n"), told)
-            self.assertRegex(told.stderr, "'list': dynkv has no type list")
-            self.assertRegex(told.stderr, "'wide': .*1000 fields")
+
+        def copy(source, target):
+            env = os.environ | {"FROM_URL": source, "TO_URL": target}
+            return subprocess.run(script, env=env, capture_output=True, text=True, check=False)
+
+        told = copy(f"unix://{path}", self.url)
+        self.assertEqual((told.returncode, told.stdout), (1, "3 copied, 2 left out\n"), told)
+        self.assertRegex(told.stderr, "'list': dynkv has no type list")
+        self.assertRegex(told.stderr, "'wide': .*1000 fields")
+        self.assertIn("the target has keys", copy(f"unix://{path}", self.url).stderr)
+        self.assertIn("must name a Redis", copy(self.url, f"unix://{path}").stderr)
         for command in ["HGETALL hash"], ["GET", b"\xfe"], ["TTL", b"\xfe"], ["GET", session]:
             self.assertEqual(new(*command), old(*command))
         for key in "hash", session:
