@@ -103,7 +103,8 @@ class Health(unittest.TestCase):
 
     def test_only_bucket_of_a_token_is_its_default(self):
         nodes = self.nodes
-        token = nodes.run("cert token one --ca ca --role writer --bucket app --bucket app-1").strip()
+        rights = "--role writer --bucket app --bucket app-1"
+        token = nodes.run(f"cert token one --ca ca {rights}").strip()
         redis = nodes.wire(nodes.address(), nodes.tls)
         self.assertEqual([redis("AUTH", token), redis("SET only 1")], ["OK", "OK"])
         self.assertEqual(nodes.run("get app/only").strip(), "1")
