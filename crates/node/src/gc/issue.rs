@@ -128,7 +128,7 @@ impl GarbageCollector {
         let mut running = FuturesUnordered::new();
         let mut paused = Vec::new();
         loop {
-            let urgency = debt.update(core, view);
+            let urgency = debt.update(core, view, partitions.len());
             let mut ended = Vec::new();
             if running.len() < urgency.batches && batches.has_next() {
                 let gap = if running.is_empty() { Duration::ZERO } else { urgency.gap() };

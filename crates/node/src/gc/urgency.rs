@@ -46,12 +46,13 @@ impl Debt {
     }
 
     /// Adds three keys for each two that clients have doomed, and subtracts the removed ones.
-    pub(super) fn update(&mut self, core: &Core, view: &View) -> Urgency {
+    /// `partitions` is the number of those in the pass.
+    pub(super) fn update(&mut self, core: &Core, view: &View, partitions: usize) -> Urgency {
         let now = Debt::new(core);
         let owed = self.keys + (now.doomed * 3 / 2 - self.doomed * 3 / 2);
         *self = Debt { keys: owed.saturating_sub(now.removed - self.removed), ..now };
         let travel = core.peers.travel_time(view.membership.members().map(|it| it.member.id));
-        Urgency::of(self.keys as usize, travel)
+        Urgency::of(self.keys as usize, travel, partitions)
     }
 }
 
@@ -61,14 +62,17 @@ impl Urgency {
         if self.hurries { Duration::ZERO } else { GAP }
     }
 
-    /// Larger rounds come last, because a member's writes wait while it checks a round.
-    fn of(debt: usize, travel: Duration) -> Urgency {
+    /// Larger rounds come last, because a member's writes wait while it checks a round. They
+    /// come sooner with few partitions, each of which has only one round at a time.
+    fn of(debt: usize, travel: Duration, partitions: usize) -> Urgency {
         let for_distance = travel.div_duration_f64(TRAVEL_PER_BATCH) as usize;
         let for_debt = debt / DEBT_PER_BATCH;
+        // The debt at which rounds have their full size, as a multiple of that for one batch.
+        let full_at = (partitions.min(BATCHES_MAX).pow(2) / 2).max(8);
         Urgency {
             hurries: for_debt > 0,
             batches: (1 + for_distance + for_debt).min(BATCHES_MAX),
-            keys: (for_debt * KEYS_MAX / (8 * BATCHES_MAX)).min(KEYS_MAX),
+            keys: (for_debt * KEYS_MAX / full_at).min(KEYS_MAX),
         }
     }
 }
@@ -80,12 +84,13 @@ mod tests {
     #[test]
     fn effort_grows_with_distance_and_debt() {
         let of = |debt, travel_ms| {
-            let it = Urgency::of(debt, Duration::from_millis(travel_ms));
+            let it = Urgency::of(debt, Duration::from_millis(travel_ms), 85);
             (it.hurries, it.batches, it.keys)
         };
         assert_eq!(of(1_000, 0), (false, 1, 0));
         assert_eq!(of(0, 120), (false, 9, 0));
         assert_eq!(of(16 * 1024, 0), (true, 16, 64));
         assert_eq!(of(10_000_000, 120), (true, 16, 512));
+        assert_eq!(Urgency::of(2 * 1024, Duration::ZERO, 2).keys, 128);
     }
 }

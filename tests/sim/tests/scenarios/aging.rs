@@ -14,6 +14,7 @@ fn distance_does_not_slow_collection_down() {
 #[ignore = "takes half a minute"]
 fn collection_keeps_up_with_deletes() {
     let [first, second, third] = aging::garbage_under_full_load(1);
+    println!("{first} {second} {third}");
     assert!(third <= first.max(second) * 3 / 2 && third < 8_000, "{first} {second} {third}");
 }
 
