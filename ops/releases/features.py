@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
-from cluster import EARLY, PARTITIONS, REPLICAS, Cluster, expect, wait
+from cluster import EARLY, PARTITIONS, REPLICAS, WITHOUT_COUNTERS, Cluster, expect, wait
 
 # The keepers of a partition. A cluster with more hosts adds the limit.
 KEEPERS = REPLICAS + 6
@@ -56,6 +56,22 @@ def check_counters(cluster: Cluster, dyn: Path) -> None:
         expect(f"whether {key} has more than a day", left_ms > 86_400_000, wanted=True)
 
 
+def check_one_life(cluster: Cluster, dyn: Path) -> None:
+    """A map is shortened and stays deleted, whichever `dyn` changes it."""
+    clients = [dyn] if cluster.release in WITHOUT_COUNTERS else [dyn, cluster.dyn]
+    for number, client in enumerate(clients):
+        key = f"lives/{number}"
+        cluster.run(f"map assign {key} user ada --ttl 9h", client)
+        cluster.run(f"map increment {key} visits --ttl 1h", client)
+        left_ms = cluster.get(key, client)["siblings"][0]["ttl_ms"]
+        expect("whether the map has at most an hour", left_ms <= 3_600_000, wanted=True)
+        context = json.loads(cluster.run(f"map get {key} --json", client))["context"]
+        cluster.run(f"delete {key}", client)
+        cluster.run(f"map assign {key} seen late --context {context}", client)
+        expect("the map after its delete", cluster.get(key, client)["siblings"], [])
+        expect("the next counter", cluster.run(f"counter add {key} 1", client), "1\n")
+
+
 def check_keepers(cluster: Cluster, dyn: Path) -> None:
     """A large cluster limits its keepers, and collects tombstones afterwards."""
     if len(cluster.names) <= KEEPERS:
@@ -100,6 +116,7 @@ FEATURES: dict[str, tuple[list[str], Callable[[Cluster, Path], None] | None]] = 
         check_counters,
     ),
     "regions": (["bucket set strict quorum=majority", "put strict/a v --quorum majority"], None),
+    "one_life": (["bucket set lives one_life=true"], check_one_life),
     # These refuse no command.
     "resilience": ([], None),
     "long_history": ([], None),

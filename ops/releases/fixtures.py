@@ -28,7 +28,7 @@ from port import Port
 # The stores remember their addresses. No test listens on this one.
 HOST = "127.0.0.77"
 # The fixture that the checkout writes when it has raised the format.
-CHECKOUT = "format-7"
+CHECKOUT = "format-8"
 # A second fixture of the checkout, whose cluster has another shape.
 REGIONS = "regions"
 # A second fixture of a release, with enough hosts for the limit of keepers.
@@ -128,6 +128,18 @@ def write_redis(cluster: Cluster, name: str) -> list[str]:
     return [*keys, f"redis-3/{name}:string"]
 
 
+def write_lives(cluster: Cluster, name: str) -> list[str]:
+    """Writes maps with one life: shortened, with a default, and ended. Returns their keys."""
+    own, default, ended = (f"lives/{kind}-{name}" for kind in ("own", "default", "ended"))
+    for key in own, default, ended:
+        cluster.run(f"map assign {key} user ada -w 3")
+    cluster.run(f"map increment {own} visits --ttl 80y -w 3")
+    context = json.loads(cluster.run(f"map get {ended} --json"))["context"]
+    (cluster.folder / f"map-context-{name}").write_text(context)
+    cluster.run(f"delete {ended} -w 3")
+    return [own, default, ended]
+
+
 def is_hollow(cluster: Cluster, key: str) -> bool:
     """Whether all running nodes have freed the value of a key, in records and in hints."""
     located = json.loads(cluster.run(f"ring locate {key} --versions --json", codes=(0, 5)))
@@ -173,6 +185,7 @@ def fill(cluster: Cluster) -> None:
     is_recent = cluster.release not in EARLY
     has_counters = cluster.release not in WITHOUT_COUNTERS
     has_redis = cluster.release not in WITHOUT_REDIS
+    has_lives = has_redis and cluster.release != "0.1.5"
     cluster.create(NODES[:4])
     if is_recent:
         recover(cluster)
@@ -189,6 +202,9 @@ def fill(cluster: Cluster) -> None:
         for bucket in "redis", "redis-3":
             cluster.run(f"bucket set {bucket} delete_wins=true w=3 grace_ms=3153600000000")
         keys += write_redis(cluster, "first")
+    if has_lives:
+        cluster.run("bucket set lives one_life=true ttl=90y grace_ms=3153600000000")
+        keys += write_lives(cluster, "first")
     if is_recent:
         revoke(cluster)
         cluster.run("bucket set sessions ttl=36500d")
@@ -232,6 +248,8 @@ def fill(cluster: Cluster) -> None:
         wait("hollow versions", lambda: is_hollow(cluster, "plain/expired-hinted"))
     if has_redis:
         keys += write_redis(cluster, "hinted")
+    if has_lives:
+        keys += write_lives(cluster, "hinted")
     for key in sums[1:]:
         cluster.run(f"counter add {key} 1 -w 3")
     save("keys.json", json.dumps([cluster.get(key) for key in keys]))

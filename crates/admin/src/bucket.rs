@@ -2,9 +2,9 @@
 
 use bytesize::ByteSize;
 use dynkv_client::proto::{
-    BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange,
-    BucketDeleteWins, BucketError, BucketQuorum, BucketQuota, BucketTtl, Conflict, Feature,
-    FeatureDisabled, Quorum,
+    BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
+    BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketError, BucketOneLife, BucketQuorum,
+    BucketQuota, BucketTtl, Conflict, Feature, FeatureDisabled, Quorum,
 };
 use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
@@ -23,6 +23,9 @@ pub struct BucketSettings {
     /// Whether a delete wins over concurrent puts, so that a put which read the value before the
     /// delete cannot bring the key back. It cannot be combined with `conflict=lww`.
     pub delete_wins: Option<bool>,
+    /// Whether a map has one expiry, which a later `ttl` can also shorten, and whether its delete
+    /// or expiry wins over concurrent changes. Each change then reads a majority first.
+    pub one_life: Option<bool>,
     /// The limit for the bytes of the bucket's keys and values. Writes that would exceed it are
     /// refused.
     ///
@@ -41,13 +44,14 @@ impl BucketSettings {
             change: BucketChange::new(bucket),
             ttl_ms: None,
             delete_wins: None,
+            one_life: None,
             quota_bytes: None,
             quorum: None,
         }
     }
 
-    /// Like [`BucketChange::set`], and also for `delete_wins`, `quorum`, and `quota` or
-    /// `quota_bytes`. A quota is a size such as `10GiB`, or `none`.
+    /// Like [`BucketChange::set`], and also for `delete_wins`, `one_life`, `quorum`, and `quota`
+    /// or `quota_bytes`. A quota is a size such as `10GiB`, or `none`.
     ///
     /// # Errors
     /// [`BucketError`] if there is no such property, or it cannot have this value.
@@ -65,12 +69,14 @@ impl BucketSettings {
             self.quorum = Some(value.parse()?);
             return Ok(());
         }
-        if property != "delete_wins" {
-            return self.change.set(property, value);
-        }
+        let flag = match property {
+            "delete_wins" => &mut self.delete_wins,
+            "one_life" => &mut self.one_life,
+            _ => return self.change.set(property, value),
+        };
         let (property, wanted) = (property.into(), "true or false");
         let invalid = |_| BucketError::Value { property, value: value.into(), wanted };
-        self.delete_wins = Some(value.parse().map_err(invalid)?);
+        *flag = Some(value.parse().map_err(invalid)?);
         Ok(())
     }
 
@@ -90,6 +96,7 @@ impl BucketSettings {
         let needs = [
             ("ttl", self.ttl_ms.flatten().is_some(), Feature::Data),
             ("delete_wins", wins, Feature::DeleteWins),
+            ("one_life", self.one_life == Some(true), Feature::OneLife),
             ("quota", self.quota_bytes.flatten().is_some(), Feature::Resilience),
             ("quorum", self.quorum.is_some_and(|it| it != Quorum::None), Feature::Regions),
         ];
@@ -102,9 +109,10 @@ impl BucketSettings {
         }
     }
 
-    /// Proposes the settings. A `ttl`, `delete_wins`, quota or quorum that the client's view has
-    /// already is left out, so that they can be set again in a cluster without the features. The
-    /// first choice of a default is recorded where possible, so that no import overrides it.
+    /// Proposes the settings. A `ttl`, `delete_wins`, `one_life`, quota or quorum that the client's
+    /// view has already is left out, so that they can be set again in a cluster without the
+    /// features. The first choice of a default is recorded where possible, so that no import
+    /// overrides it.
     ///
     /// # Errors
     /// [`Error`]. Its outcome is unknown if some of the properties are set.
@@ -112,6 +120,7 @@ impl BucketSettings {
         let (bucket, view) = (&self.change.bucket, client.view());
         let has_own_entries = self.ttl_ms.is_some()
             || self.delete_wins.is_some()
+            || self.one_life.is_some()
             || self.quota_bytes.is_some()
             || self.quorum.is_some();
         let has_others = !has_own_entries || self.change != BucketChange::new(bucket);
@@ -124,6 +133,9 @@ impl BucketSettings {
             .filter(|it| *it != all.ttl_ms(bucket) || is_first(BUCKET_TTL_KIND, Feature::Data));
         let wins = self.delete_wins.filter(|it| {
             *it != all.delete_wins(bucket) || is_first(BUCKET_DELETE_WINS_KIND, Feature::DeleteWins)
+        });
+        let one_life = self.one_life.filter(|it| {
+            *it != all.one_life(bucket) || is_first(BUCKET_ONE_LIFE_KIND, Feature::OneLife)
         });
         // An import sets a quota last, so the other properties do not show that it was chosen.
         let quota = self
@@ -139,6 +151,7 @@ impl BucketSettings {
             has_others.then(|| self.change.to_change()),
             ttl_ms.map(|ttl_ms| BucketTtl { bucket: bucket.clone(), ttl_ms }.to_change()),
             wins.map(|wins| BucketDeleteWins::new(bucket, wins).to_change()),
+            one_life.map(|it| BucketOneLife::new(bucket, it).to_change()),
             quota.map(|bytes| BucketQuota::new(bucket, bytes).to_change()),
             quorum.filter(|it| *it == Quorum::None).map(quorum_entry),
         ];

@@ -10,8 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    AttemptTimes, ContextToken, Digest, Element, FailureCode, Feature, Frame, FullGetReply,
-    FullTouch, Hops, Lifetime, Lives, Outcome, PutId, Quorum, ReadPurpose, display_dot, tag_of,
+    AttemptTimes, Buckets, ContextToken, Digest, Element, FailureCode, Feature, Frame,
+    FullGetReply, FullTouch, Hops, Lifetime, Lives, MapLife, Outcome, PutId, Quorum, ReadPurpose,
+    display_dot, tag_of,
 };
 use dynkv_ring::Position;
 use dynkv_vclock::HybridTime;
@@ -200,8 +201,7 @@ impl Get {
         let until = deadline(&self.inner, self.timeout);
         let fetched = self.clone().run().await?;
         let ends_life = self.witness == Witness::UnlessLifeIsOpen
-            && self.inner.view().buckets().delete_wins(&self.bucket)
-            && fetched.has_open_life();
+            && fetched.needs_delete(self.inner.view().buckets(), &self.bucket);
         if !fetched.is_absent() || fetched.homes > 0 || ends_life {
             return Ok(fetched);
         }
@@ -317,6 +317,7 @@ pub(crate) fn fetched(
     let (now_ms, expiries) = reply.expiry.unwrap_or_default();
     let mut expiries = expiries.into_iter();
     let mut siblings = Vec::with_capacity(reply.versions.len());
+    let mut has_own_lifetime = false;
     for header in reply.versions {
         let expires_ms = expiries.next().flatten();
         let (dot, mut version) = header
@@ -332,6 +333,7 @@ pub(crate) fn fetched(
         }
         let element = Element::of(&version);
         if element.is_some() {
+            has_own_lifetime |= version.has_own_lifetime();
             version.meta.clear();
         }
         siblings.push(Sibling {
@@ -359,6 +361,7 @@ pub(crate) fn fetched(
         replicas: reply.replicas,
         homes: reply.homes,
         concurrent_delete: reply.concurrent_delete,
+        has_own_lifetime,
     };
     Ok(Answer {
         is_partial: false,
@@ -390,6 +393,9 @@ pub struct Fetched {
     /// collection after the bucket's `grace_ms`. An `lww` bucket keeps only the later of the two,
     /// and never reports it.
     pub concurrent_delete: bool,
+    /// Whether the key is a map in a bucket with `one_life`, and a caller has set its lifetime. The
+    /// bucket's `ttl` then leaves it alone.
+    pub has_own_lifetime: bool,
 }
 
 impl Fetched {
@@ -420,13 +426,25 @@ impl Fetched {
     }
 
     /// Whether the key has had a value that no winning delete has ended, perhaps an expired one.
-    /// In a bucket with `delete_wins`, a logout must then be stored even if the key is absent.
+    /// In a bucket with `delete_wins`, a logout must then be stored even if the key is absent. The
+    /// same holds for a map in a bucket with `one_life`.
     pub fn has_open_life(&self) -> bool {
-        ContextToken::decode(self.context.as_bytes()).is_ok_and(
+        let of_values = ContextToken::decode(self.context.as_bytes()).is_ok_and(
             |ContextToken { context, .. }| {
                 !context.is_empty() && Lives::of(&context).begun >= Lives::of(&context).ended
             },
-        )
+        );
+        of_values || self.has_open_map()
+    }
+
+    fn has_open_map(&self) -> bool {
+        let token = ContextToken::decode(self.context.as_bytes());
+        token.is_ok_and(|token| MapLife::of(&token.context).is_open())
+    }
+
+    /// Whether a delete of the key would end a life, even if the key is absent.
+    pub(crate) fn needs_delete(&self, buckets: &Buckets, bucket: &str) -> bool {
+        buckets.delete_wins(bucket) && self.has_open_life() || self.has_open_map()
     }
 }
 

@@ -58,6 +58,7 @@ pub struct ChangeMap {
     delivery: Option<Delivery>,
     lifetime: Lifetime,
     is_window: bool,
+    is_default: bool,
     is_at_leader: bool,
     retry: bool,
     r: Option<u8>,
@@ -83,6 +84,7 @@ impl ChangeMap {
             delivery: None,
             lifetime: Lifetime::OfBucket,
             is_window: false,
+            is_default: false,
             is_at_leader: false,
             retry: false,
             r: None,
@@ -125,7 +127,7 @@ impl ChangeMap {
         self
     }
 
-    /// Removes all fields.
+    /// Removes all fields. In a bucket with `one_life`, that ends the life of the map.
     pub fn clear(mut self) -> ChangeMap {
         self.elements.clear();
         self.clears = true;
@@ -151,6 +153,8 @@ impl ChangeMap {
 
     /// Lets the whole map live at least this long after the change: a *sliding* lifetime. Default:
     /// the bucket's `ttl`. Without that, new elements expire with the others.
+    ///
+    /// In a bucket with `one_life`, it also shortens a longer life.
     pub fn ttl(self, ttl: Duration) -> ChangeMap {
         self.lifetime(lifetime_of(ttl))
     }
@@ -171,6 +175,14 @@ impl ChangeMap {
     /// Makes the lifetime of the change, or else that of the bucket, a [window](ChangeMap::window).
     pub fn as_window(mut self) -> ChangeMap {
         self.is_window = true;
+        self
+    }
+
+    /// In a bucket with `one_life`, lets the lifetime of the change count like that of the bucket:
+    /// it replaces no lifetime that a caller has set. For a copy of a map without
+    /// [its own lifetime](crate::Fetched::has_own_lifetime).
+    pub fn as_default(mut self) -> ChangeMap {
+        self.is_default = true;
         self
     }
 
@@ -307,7 +319,7 @@ impl ChangeMap {
     async fn run(mut self) -> Result<Stored, Error> {
         let (deadline, reads) = (deadline(&self.inner, self.timeout), self.context.is_none());
         let sent = self.read_and_send(deadline).await;
-        // The tallies that were just read have been joined.
+        // The tallies that were just read have been joined, or the map has expired.
         if reads && is_refusal(&sent, FailureCode::Context) && self.context.take().is_some() {
             return self.read_and_send(deadline).await;
         }
@@ -416,6 +428,7 @@ impl ChangeMap {
             hops: Hops::default(),
         });
         (message.lifetime, message.is_window) = (self.lifetime, self.is_window);
+        message.is_default = self.is_default;
         if let Some((replaced, values)) = &self.restored {
             message.change.covered = replaced.to_wire().into();
             body = Restore::body(id, &std::mem::take(&mut message.change.elements), values);
@@ -426,7 +439,11 @@ impl ChangeMap {
             let keeps_id = attempts.is_retry() && delivery == Delivery::WithIdUnlessBusy;
             message.delivery = if keeps_id { Delivery::WithId } else { delivery };
             match &self.restored {
-                Some(_) => Frame::new(&Restore::new(message.change.clone()), body.clone()),
+                Some(_) => {
+                    let mut restore = Restore::new(message.change.clone());
+                    restore.is_default = self.is_default;
+                    Frame::new(&restore, body.clone())
+                }
                 None if is_edit => Frame::new(&message, body.clone()),
                 None => Frame::new(&message.change, body.clone()),
             }

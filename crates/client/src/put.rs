@@ -41,6 +41,7 @@ pub(crate) struct Write {
     pub(crate) timeout: Option<Duration>,
     pub(crate) put_id: Option<PutId>,
     pub(crate) retry: bool,
+    is_at_leader: bool,
     lifetime: Lifetime,
     pub(crate) if_tag: Option<Digest>,
     pub(crate) times: Option<AttemptTimes>,
@@ -64,6 +65,7 @@ impl Write {
             timeout: None,
             put_id: None,
             retry: false,
+            is_at_leader: false,
             lifetime: Lifetime::OfBucket,
             if_tag: None,
             times: None,
@@ -131,10 +133,11 @@ impl Write {
             Some(_) => {
                 (inner.view().ring().homes(partition).first().copied(), RetryPolicy::Conditional)
             }
-            None => (preferred, RetryPolicy::Put),
+            None => (preferred.filter(|_| !self.is_at_leader), RetryPolicy::Put),
         };
+        let target = if self.is_at_leader { Target::Leader } else { Target::Partition };
         let routing = Routing {
-            target: Target::Partition(partition),
+            target: target(partition),
             preferred,
             retry,
             class: Class::Foreground,
@@ -427,6 +430,13 @@ write_settings!(Delete);
 impl Delete {
     pub(crate) fn new(inner: Arc<Inner>, bucket: String, key: Bytes) -> Delete {
         Delete(Write::new(inner, bucket, key, Bytes::new(), true))
+    }
+
+    /// Sends the delete to the replica that takes the key's increments. An increment then counts
+    /// from zero, or its answer includes the deleted ones. Default: the fastest replica.
+    pub fn at_leader(mut self) -> Delete {
+        self.0.is_at_leader = true;
+        self
     }
 }
 

@@ -205,7 +205,7 @@ impl Replace {
         if self.takes_context() {
             let delete_wins = view.buckets().delete_wins(&write.bucket);
             // The logout of an expired session is stored, or a slow edit would bring it back.
-            if self.finds_nothing(current) && !(delete_wins && current.has_open_life()) {
+            if self.finds_nothing(current) && !current.needs_delete(view.buckets(), &write.bucket) {
                 return Err(ReplaceError::Absent(current.clone().into()));
             }
             // Values beside that of the first attempt stay, also if the coordinator does not find

@@ -133,6 +133,7 @@ function keyList() {
         h("h3", {}, `Bucket ${printable(bucket)}`),
         view.bucket.ttl_ms && h("p", {}, `By default, ${bucketTtl(view.bucket)}.`),
         view.bucket.delete_wins && h("p", {}, "A delete wins over concurrent writes."),
+        view.bucket.one_life && h("p", {}, "A map has one expiry, and stays deleted."),
         view.bucket.quorum !== "none" &&
             h("p", {}, `By default, requests need the quorum ${view.bucket.quorum}.`),
         h(

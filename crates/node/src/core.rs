@@ -14,7 +14,9 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::{
     background::{Background, Work},
     cluster::{Cluster, configurations::Configurations, neighbours},
-    data_dir::{DataDir, FORMAT, FORMAT_OF_COUNTERS, FORMAT_OF_DATA, FORMAT_OF_PARTS},
+    data_dir::{
+        DataDir, FORMAT, FORMAT_OF_COUNTERS, FORMAT_OF_DATA, FORMAT_OF_PARTS, FORMAT_OF_SUMS,
+    },
     env::{ClusterTime, Env},
     metrics::{Load, Metrics, UnusualKeys},
     peers::{Peers, expiry_warnings, gossip::GossipState},
@@ -122,7 +124,8 @@ impl Core {
             (Feature::Counters, FORMAT_OF_COUNTERS),
             (Feature::Resilience, FORMAT_OF_COUNTERS),
             (Feature::LongHistory, FORMAT_OF_PARTS),
-            (Feature::Sums, FORMAT),
+            (Feature::Sums, FORMAT_OF_SUMS),
+            (Feature::OneLife, FORMAT),
         ];
         for (feature, format) in formats {
             if view.features.is_enabled(feature) {

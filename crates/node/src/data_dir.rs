@@ -27,8 +27,11 @@ use crate::{
     storage::{FjallStorage, explain},
 };
 
-/// The latest format: that of a store whose maps may have sums of tallies.
-pub(crate) const FORMAT: u32 = 7;
+/// The latest format: that of a store whose maps may have one life.
+pub(crate) const FORMAT: u32 = 8;
+
+/// The format of a store whose maps may have sums of tallies.
+pub(crate) const FORMAT_OF_SUMS: u32 = 7;
 
 /// The format of a store whose history may have parts, or names a restored backup.
 pub(crate) const FORMAT_OF_PARTS: u32 = 6;

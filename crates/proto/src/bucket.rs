@@ -9,9 +9,9 @@ use dynkv_ring::{Change, Layout, Membership};
 use serde::de::IgnoredAny;
 
 use crate::{
-    BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND,
-    BucketDeleteWins, BucketError, BucketQuorum, BucketQuota, BucketTtl, Conflict, DecodeError,
-    Quorum,
+    BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
+    BUCKET_TTL_KIND, BucketDeleteWins, BucketError, BucketOneLife, BucketQuorum, BucketQuota,
+    BucketTtl, Conflict, DecodeError, Quorum,
     array::array,
     frame::{from_cbor, to_cbor},
 };
@@ -320,6 +320,8 @@ pub struct Buckets {
     ttls_ms: BTreeMap<String, u64>,
     /// The buckets whose `delete_wins` was ever set, and its present value.
     delete_wins: BTreeMap<String, bool>,
+    /// The buckets whose maps have one life.
+    one_life: BTreeSet<String>,
     /// The quotas, in bytes.
     quotas: BTreeMap<String, u64>,
     /// The named quorums.
@@ -374,6 +376,15 @@ impl Buckets {
             {
                 buckets.choose(&change.bucket, BUCKET_DELETE_WINS_KIND);
                 buckets.delete_wins.insert(change.bucket, change.delete_wins);
+            } else if let Change::Other { kind: BUCKET_ONE_LIFE_KIND, payload } = entry.change()
+                && let Ok(change) = BucketOneLife::from_payload(payload)
+            {
+                buckets.choose(&change.bucket, BUCKET_ONE_LIFE_KIND);
+                if change.one_life {
+                    buckets.one_life.insert(change.bucket);
+                } else {
+                    buckets.one_life.remove(&change.bucket);
+                }
             } else if let Change::Other { kind: BUCKET_QUOTA_KIND, payload } = entry.change()
                 && let Ok(change) = BucketQuota::from_payload(payload)
             {
@@ -438,6 +449,16 @@ impl Buckets {
     /// The buckets with [`delete_wins`](Buckets::delete_wins), sorted by name.
     pub fn with_delete_wins(&self) -> impl Iterator<Item = &str> {
         self.delete_wins.keys().map(String::as_str).filter(|name| self.delete_wins(name))
+    }
+
+    /// Whether a map in `bucket` has one expiry, and stays deleted. [`BucketOneLife`] sets it.
+    pub fn one_life(&self, bucket: &str) -> bool {
+        self.one_life.contains(bucket)
+    }
+
+    /// The buckets with [`one_life`](Buckets::one_life), sorted by name.
+    pub fn with_one_life(&self) -> impl Iterator<Item = &str> {
+        self.one_life.iter().map(String::as_str)
     }
 
     /// Whether keys of `bucket` may have [`Lives`](crate::Lives): its `delete_wins` was ever set.

@@ -4,7 +4,7 @@
 use crate::{ChangeMap, Delivery, FullGetReply, Get, Lifetime, PutReply, array::message};
 
 /// The field of a key that is just one counter.
-pub const COUNTER_FIELD: &str = "value";
+pub const COUNTER_FIELD: &str = dynkv_state::COUNTER_FIELD;
 
 message! {
     /// A [`ChangeMap`] with further options. Body: that of `ChangeMap`.
@@ -17,6 +17,8 @@ message! {
         lifetime: Lifetime,
         /// Whether the lifetime counts from the first change, and not from the latest.
         is_window: bool,
+        /// Whether the lifetime ranks like that of the bucket, in a map with one life.
+        is_default: bool = false,
     }
 }
 
@@ -28,6 +30,7 @@ impl EditMap {
             delivery: Delivery::WithId,
             lifetime: Lifetime::OfBucket,
             is_window: false,
+            is_default: false,
         }
     }
 }

@@ -51,6 +51,8 @@ pub enum Feature {
     /// The tallies that restarts leave in a counter are joined. It requires [`Feature::Counters`]
     /// and [`Feature::Resilience`].
     Sums,
+    /// Buckets whose maps have one expiry, and stay deleted. It requires [`Feature::Counters`].
+    OneLife,
 }
 
 impl Feature {
@@ -71,6 +73,7 @@ impl Feature {
             Feature::Regions,
             Feature::Keepers,
             Feature::Sums,
+            Feature::OneLife,
         ]
         .into_iter()
     }
@@ -88,6 +91,7 @@ impl Feature {
             Feature::Regions => 8,
             Feature::Keepers => 9,
             Feature::Sums => 10,
+            Feature::OneLife => 11,
         }
     }
 
@@ -104,6 +108,7 @@ impl Feature {
             Feature::Regions => "regions",
             Feature::Keepers => "keepers",
             Feature::Sums => "sums",
+            Feature::OneLife => "one_life",
         }
     }
 
@@ -120,6 +125,7 @@ impl Feature {
             Feature::Regions => "changes of n, regions, and the quorums majority, local and remote",
             Feature::Keepers => "a large cluster collects garbage while some hosts are down",
             Feature::Sums => "counters do not grow with the restarts of nodes",
+            Feature::OneLife => "buckets may give a map one expiry, and let its delete win",
         }
     }
 
@@ -132,6 +138,7 @@ impl Feature {
             Feature::DeleteWins | Feature::Counters | Feature::Resilience => "0.1.3",
             Feature::LongHistory | Feature::Regions | Feature::Keepers => "0.1.4",
             Feature::Sums => "0.1.5",
+            Feature::OneLife => "0.1.6",
         }
     }
 

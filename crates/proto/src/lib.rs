@@ -76,6 +76,7 @@ mod list_many;
 mod load;
 mod map;
 mod messages;
+mod one_life;
 mod packed;
 mod purpose;
 mod reconfig;
@@ -119,8 +120,8 @@ pub use delete_wins::{BUCKET_DELETE_WINS_KIND, BucketDeleteWins};
 pub use disk_use::{DiskUse, DiskUseReply, Overdue, OverdueCause};
 pub use dynkv_state::{
     Actor, Blob, BucketError, ChangeId, ChangeIdError, Conflict, Content, DecodeError, Delivery,
-    Digest, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, FOREVER_MS, Field, Lives, Merge, PutId,
-    RESERVED_META_PREFIX, Replaced, State, TALLIES_MAX, TALLY_START, Version, VersionHeader,
+    Digest, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, FOREVER_MS, Field, Lives, MapLife, Merge,
+    PutId, RESERVED_META_PREFIX, Replaced, State, TALLIES_MAX, TALLY_START, Version, VersionHeader,
     display_dot, parse_dot, tag_of, value_hash,
 };
 pub use expiring::{Expiring, ExpiringCredential, ExpiringReply};
@@ -172,6 +173,7 @@ pub use messages::{
     PutLookupReply, PutOutcome, PutReply, ReplicaGet, ReplicaGetReply, ReplicaList,
     ReplicaListReply, ReplicaPut, ReplicaPutReply, Status, StatusReply, View, ViewReply,
 };
+pub use one_life::{BUCKET_ONE_LIFE_KIND, BucketOneLife};
 pub use packed::PackedHistory;
 pub use purpose::ReadPurpose;
 pub use reconfig::{

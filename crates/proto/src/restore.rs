@@ -15,13 +15,15 @@ message! {
     RESTORE, Restore => PutReply {
         /// The change, without elements: they may not fit into a header.
         change: ChangeMap,
+        /// See [`EditMap::is_default`](crate::EditMap::is_default).
+        is_default: bool = false,
     }
 }
 
 impl Restore {
     /// Creates the request. The elements of `change` belong in the [body](Restore::body).
     pub fn new(change: ChangeMap) -> Restore {
-        Restore { change: ChangeMap { elements: Vec::new(), ..change } }
+        Restore { change: ChangeMap { elements: Vec::new(), ..change }, is_default: false }
     }
 
     /// Encodes the new versions as a state. `values` get their times and put ids from `id`, so

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dynkv_admin::bucket::BucketSettings;
 use dynkv_admin::nodes::late_after_change;
 use dynkv_client::Client;
-use dynkv_client::proto::Conflict;
+use dynkv_client::proto::{Conflict, Feature};
 use dynkv_http::port::Guest;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -38,11 +38,13 @@ impl Buckets {
         suits(guest.client(), bucket)
     }
 
-    /// Learns the latest properties. In development, also sets `delete_wins` on an unused bucket.
+    /// Learns the latest properties. In development, also sets `delete_wins` and `one_life` on an
+    /// unused bucket.
     async fn prepare(&self, guest: &Guest, bucket: &str) -> Result<(), Reply> {
         let (client, _turn) = (guest.client(), self.preparing.lock().await);
         let (view, mut settings) = (client.refresh().await?, BucketSettings::new(bucket));
         settings.delete_wins = Some(true);
+        settings.one_life = view.features().is_enabled(Feature::OneLife).then_some(true);
         if !guest.is_local() || view.buckets().delete_wins(bucket) || settings.check(&view).is_err()
         {
             return Ok(());

@@ -12,7 +12,8 @@ use crate::glob::Matcher;
 use crate::operation::{Data, Fields, Life, NEVER, NO_INTEGER, Operation, Read, Value, integer};
 use crate::reply::{OK, REPLY_BYTES_MAX, Reply, bulk, error, too_long};
 
-/// A map ignores a shortening of up to this time, because rate limiters round their times.
+/// Without `one_life`, a map ignores a shortening of up to this time, because rate limiters round
+/// their times.
 const SLACK_MS: u64 = 2000;
 
 /// For a named moment, it also ignores one part in so many of its remaining life. Spring Session
@@ -25,7 +26,7 @@ const VALUE_SLACK_PARTS: u64 = 200;
 
 pub(crate) fn not_shortened() -> Reply {
     error(
-        "the life of a hash or counter cannot be shortened: give a new key its life in the MULTI that creates it",
+        "the life of a hash or counter cannot be shortened in this bucket: set one_life=true with `dyn bucket set`",
     )
 }
 
@@ -34,6 +35,7 @@ pub(crate) fn not_shortened() -> Reply {
 pub(crate) struct Rules {
     pub(crate) ttl_ms: Option<u64>,
     pub(crate) value_bytes_max: usize,
+    pub(crate) one_life: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +65,10 @@ pub(crate) struct Draft<'a> {
     pub(crate) is_taken: bool,
     /// Whether there was an `EXPIRE`, even one without an effect.
     pub(crate) has_expire: bool,
+    /// The lifetime that an `EXPIRE` with `NX` has named, even without an effect.
+    pub(crate) first_lifetime: Option<Lifetime>,
+    /// Whether each `EXPIRE` with an effect had `GT`.
+    pub(crate) only_prolongs: bool,
     matcher: Matcher,
 }
 
@@ -80,6 +86,8 @@ impl<'a> Draft<'a> {
             is_conditional: false,
             is_taken: false,
             has_expire: false,
+            first_lifetime: None,
+            only_prolongs: true,
             matcher: Matcher::default(),
         }
     }
@@ -121,6 +129,7 @@ impl<'a> Draft<'a> {
             Operation::GetDelete => self.read(&Read::Get).inspect(|_| self.take())?,
             Operation::GetExpire(life) => {
                 let value = self.read(&Read::Get)?;
+                self.only_prolongs = false;
                 exists.then(|| self.expire(*life)).transpose()?;
                 value
             }
@@ -130,10 +139,15 @@ impl<'a> Draft<'a> {
                 exists.into()
             }
             Operation::Expire(life, only) => {
-                let (old, new) = (self.expires_ms, self.resolve(*life).0);
-                let is_excluded = if old == NEVER { only.xx } else { only.nx }
-                    || only.gt && new <= old
-                    || only.lt && new >= old;
+                let (old, (new, named)) = (self.expires_ms, self.resolve(*life));
+                if only.nx && new > self.found.now_ms {
+                    self.first_lifetime = named;
+                }
+                let is_excluded =
+                    if old == NEVER { only.xx } else { only.nx && !self.has_default() }
+                        || only.gt && new <= old
+                        || only.lt && new >= old;
+                self.only_prolongs &= is_excluded || only.gt;
                 (exists && !is_excluded).then(|| self.expire(*life)).transpose()?.is_some().into()
             }
             Operation::SetFields(pairs) => self.assign(pairs.iter().cloned().collect())?,
@@ -202,6 +216,18 @@ impl<'a> Draft<'a> {
         fields_of(&self.data)
     }
 
+    /// Whether the key is a map with one life.
+    pub(crate) fn has_one_life(&self) -> bool {
+        self.rules.one_life && matches!(self.data, Data::Map(_))
+    }
+
+    /// Whether the key is such a map, and has its lifetime only from the bucket.
+    fn has_default(&self) -> bool {
+        let is_own =
+            self.lifetime.map_or(self.found.has_own_lifetime, |it| it != Lifetime::OfBucket);
+        self.has_one_life() && !is_own
+    }
+
     /// The expiry that `life` stands for, and how a write names it.
     fn resolve(&self, life: Life) -> (u64, Option<Lifetime>) {
         let after = |ms: u64| (self.found.now_ms + ms, Some(Lifetime::ForMs(ms)));
@@ -240,7 +266,7 @@ impl<'a> Draft<'a> {
             self.delete();
             return Ok(());
         }
-        if !self.is_replaced && *stored_ms != NEVER && new.0 <= *stored_ms {
+        if !self.is_replaced && !self.has_one_life() && *stored_ms != NEVER && new.0 <= *stored_ms {
             let (is_map, left_ms) = (matches!(self.data, Data::Map(_)), stored_ms - now_ms);
             let slack_ms = match life {
                 _ if !is_map => SLACK_MS.min(left_ms / VALUE_SLACK_PARTS),
@@ -310,7 +336,10 @@ impl<'a> Draft<'a> {
         if let Data::Map(fields) = &mut self.data {
             let removed = names.iter().filter(|name| fields.remove(*name).is_some());
             self.edits.extend(removed.map(|name| (name.clone(), Edit::Remove)));
-            if fields.is_empty() {
+            if fields.is_empty() && self.rules.one_life && !self.is_replaced {
+                // A delete would also end the fields that others add meanwhile.
+                (self.data, self.expires_ms, self.lifetime) = (Data::Absent, NEVER, None);
+            } else if fields.is_empty() {
                 self.delete();
             }
         }
@@ -342,7 +371,8 @@ impl<'a> Draft<'a> {
         let (Reply::Integer(own), false) = (reply, self.is_replaced) else { return None };
         let expected = integer(self.fields().ok()?.get(name.as_bytes())?)?;
         // A map that has expired since the read has no quantities left.
-        let quantity = quantities.get(name)?.filter(|it| *it != 0 || self.expires_ms == NEVER)?;
+        let is_lasting = self.expires_ms == NEVER || self.rules.one_life;
+        let quantity = quantities.get(name)?.filter(|it| *it != 0 || is_lasting)?;
         let concurrent = quantity.checked_sub(expected)?;
         own.checked_add(concurrent).map(Reply::Integer)
     }

@@ -27,6 +27,8 @@ pub(crate) struct Found {
     pub(crate) has_elements: bool,
     /// Whether concurrent changes have left elements with different expiries.
     pub(crate) is_uneven: bool,
+    /// Whether a client has set the lifetime of a map with one life.
+    pub(crate) has_own_lifetime: bool,
 }
 
 impl Found {
@@ -69,6 +71,7 @@ impl Found {
             losers_end_ms: None,
             has_elements: false,
             is_uneven: false,
+            has_own_lifetime: false,
         }
     }
 

@@ -14,7 +14,18 @@ pub(crate) enum Write {
     Delete { is_conditional: bool },
     Put { value: Value, lifetime: Lifetime, is_conditional: bool },
     Touch(Lifetime),
-    Change { clears: bool, edits: BTreeMap<Bytes, Edit>, lifetime: Lifetime, is_window: bool },
+    Change { clears: bool, edits: BTreeMap<Bytes, Edit>, lifetime: Lifetime, rank: Rank },
+}
+
+/// Which lifetime of a map gives way to that of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rank {
+    /// With `one_life` any, and otherwise a shorter one.
+    Sliding,
+    /// With `one_life` that of the bucket, and otherwise none.
+    Window,
+    /// Like that of the bucket.
+    Default,
 }
 
 /// At most one write. But a delete must come first if a value replaces a map, or a map a value. So
@@ -24,6 +35,7 @@ pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
     let was_map = matches!(found.data, Data::Map(_));
     if !is_replaced && draft.edits.is_empty() && !found.is_untidy(expires_ms) {
         match draft.lifetime {
+            Some(_) if draft.has_one_life() && !draft.only_prolongs => {}
             _ if expires_ms == found.expires_ms => return Vec::new(),
             Some(lifetime) if (found.expires_ms..NEVER).contains(&expires_ms) => {
                 return vec![Write::Touch(lifetime)];
@@ -37,6 +49,12 @@ pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
         deletes.then(|| delete(true)).into_iter().chain([change(draft, edits)]).collect()
     };
     match &draft.data {
+        Data::Absent if !is_replaced => {
+            Vec::from_iter(was_map.then(|| with_default(draft, draft.edits.clone())))
+        }
+        Data::Map(_) if was_map && counts_anew(draft) => {
+            vec![delete(draft.is_taken), with_default(draft, draft.edits.clone())]
+        }
         Data::Absent => vec![delete(if was_map { draft.is_taken } else { draft.is_conditional })],
         Data::Value(value) if was_map && found.data.string().is_some() && is_plain(value) => {
             changed([(COUNTER_FIELD.into(), Edit::Assign(value.bytes.clone()))].into())
@@ -45,6 +63,23 @@ pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
         Data::Value(value) => vec![put(draft, value, draft.is_conditional || !is_replaced)],
         Data::Map(_) => changed(draft.edits.clone()),
     }
+}
+
+/// Whether a deleted map is incremented again, and gets no lifetime yet. Without `one_life`, a
+/// change that clears it must say that it has none. Beside a concurrent increment, it would then
+/// last for good.
+fn counts_anew(draft: &Draft<'_>) -> bool {
+    !draft.rules.one_life
+        && draft.is_replaced
+        && draft.lifetime == Some(Lifetime::OfBucket)
+        && draft.edits.values().all(|edit| matches!(edit, Edit::Add(_)))
+}
+
+/// A change that leaves the lifetime of a map alone. A new map gets that of the bucket, which must
+/// not slide with each change.
+fn with_default(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Write {
+    let rank = if draft.rules.ttl_ms.is_some() { Rank::Window } else { Rank::Sliding };
+    Write::Change { clears: false, edits, lifetime: Lifetime::OfBucket, rank }
 }
 
 /// Whether the field of a counter can hold all of this value.
@@ -68,21 +103,53 @@ fn put(draft: &Draft<'_>, value: &Value, is_conditional: bool) -> Write {
 
 fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Write {
     let clears = draft.is_replaced && matches!(draft.found.data, Data::Map(_));
-    let has_ttl = draft.rules.ttl_ms.is_some();
+    let (lifetime, rank) = if draft.rules.one_life {
+        lifetime_of_one_life(draft, clears)
+    } else {
+        (lifetime_of_elements(draft, &edits, clears), Rank::Sliding)
+    };
+    if lifetime == Lifetime::OfBucket && !clears {
+        return with_default(draft, edits);
+    }
+    Write::Change { clears, edits, lifetime, rank }
+}
+
+fn lifetime_of_one_life(draft: &Draft<'_>, clears: bool) -> (Lifetime, Rank) {
+    let had_own = draft.found.has_own_lifetime;
+    match (draft.lifetime, draft.first_lifetime) {
+        // The map was emptied and filled again, so its lifetime has gone.
+        (Some(Lifetime::OfBucket), _) if had_own && !clears => {
+            (draft.rules.ttl_ms.map_or(Lifetime::Unlimited, Lifetime::ForMs), Rank::Sliding)
+        }
+        (Some(lifetime), first) if first == Some(lifetime) && !had_own => (lifetime, Rank::Window),
+        (Some(lifetime), _) => (lifetime, Rank::Sliding),
+        (None, _) if clears => {
+            let kept = Some(draft.expires_ms).filter(|ms| *ms != NEVER);
+            let rank = if had_own { Rank::Sliding } else { Rank::Default };
+            (kept.map_or(Lifetime::Unlimited, Lifetime::UntilMs), rank)
+        }
+        // The map may end before the write, and `EXPIRE NX` must then apply to the new one.
+        (None, Some(first)) => (first, Rank::Window),
+        (None, None) => (Lifetime::OfBucket, Rank::Sliding),
+    }
+}
+
+fn lifetime_of_elements(
+    draft: &Draft<'_>,
+    edits: &BTreeMap<Bytes, Edit>,
+    clears: bool,
+) -> Lifetime {
     // The map may end before the write. If no `EXPIRE` follows, the new one would last for ever.
     let needs_expiry = draft.has_expire || edits.values().any(|edit| matches!(edit, Edit::Add(_)));
-    let lifetime = match (draft.lifetime, draft.expires_ms) {
+    match (draft.lifetime, draft.expires_ms) {
         // `OfBucket` would pass on the old expiry, or add that of the bucket.
-        (_, NEVER) if clears || has_ttl => Lifetime::Unlimited,
+        (_, NEVER) if clears || draft.rules.ttl_ms.is_some() => Lifetime::Unlimited,
         (Some(lifetime), _) => lifetime,
         (None, ms @ ..NEVER) if clears || needs_expiry || draft.found.is_uneven => {
             Lifetime::UntilMs(ms)
         }
         (None, _) => Lifetime::OfBucket,
-    };
-    // The ttl of the bucket would slide with each change.
-    let is_window = has_ttl && !clears && lifetime == Lifetime::OfBucket;
-    Write::Change { clears, edits, lifetime, is_window }
+    }
 }
 
 #[cfg(test)]
@@ -92,14 +159,58 @@ mod tests {
     use crate::draft::Rules;
     use crate::found::Found;
 
-    fn run<'a>(found: &'a Found, commands: &'static str) -> Draft<'a> {
-        let mut draft = Draft::new(found, Rules { ttl_ms: None, value_bytes_max: 10 });
+    fn run<'a>(found: &'a Found, commands: &'static str, one_life: bool) -> Draft<'a> {
+        let mut draft = Draft::new(found, Rules { ttl_ms: None, value_bytes_max: 10, one_life });
         for command in commands.split_terminator("; ") {
             let words = Vec::from_iter(command.split(' ').map(Bytes::from));
             let Ok(Command::Keyed(mut keyed)) = parse(&words) else { panic!("{command}") };
             draft.run(&[keyed.operations.remove(0).1]);
         }
         draft
+    }
+
+    fn writes(before: &'static str, commands: &'static str, one_life: bool) -> String {
+        let absent = Found::absent(1_800_000_000_000);
+        let Draft { data, expires_ms, .. } = run(&absent, before, one_life);
+        let has_elements = matches!(data, Data::Map(_));
+        let has_own_lifetime = one_life && expires_ms != NEVER;
+        let found = Found { data, expires_ms, has_elements, has_own_lifetime, ..absent };
+        let names = plan(&run(&found, commands, one_life)).into_iter().map(|write| match write {
+            Write::Delete { is_conditional: true } => "delete if",
+            Write::Delete { .. } => "delete",
+            Write::Put { is_conditional: false, .. } => "put",
+            Write::Put { value, .. } if value.meta.contains_key(RANK) => "put if ranked",
+            Write::Put { .. } => "put if",
+            Write::Touch(_) => "touch",
+            Write::Change { clears: true, .. } => "clear",
+            Write::Change { rank: Rank::Window, .. } => "change window",
+            Write::Change { lifetime: Lifetime::UntilMs(_), .. } => "change until",
+            Write::Change { .. } => "change",
+        });
+        Vec::from_iter(names).join(", ")
+    }
+
+    #[test]
+    fn map_with_one_life_needs_no_special_write() {
+        let (counter, hash) = ("incr k; expire k 100", "hset k a 1");
+        for (before, commands, expected) in [
+            (counter, "incr k", "change"),
+            (counter, "incr k; expire k 200 nx", "change window"),
+            (counter, "expire k 200 nx; expire k 50 gt", ""),
+            (counter, "expire k 200", "change"),
+            (counter, "expire k 99", "change"),
+            (counter, "del k; incr k", "clear"),
+            (hash, "hdel k a", "change"),
+            (hash, "hdel k a; del k", "delete"),
+            (hash, "hdel k a; hset k b 2", "change"),
+            (hash, "hdel k a; hset k b 2; hdel k b", "change"),
+            (hash, "expire k 50 nx", "change window"),
+            (counter, "expire k 200 gt", "touch"),
+            (counter, "expire k 5; expire k 50 gt", "change"),
+            ("", "hset k a 1; hdel k a", ""),
+        ] {
+            assert_eq!(writes(before, commands, true), expected, "{before}; {commands}");
+        }
     }
 
     /// A condition waits for all regions, so it matters in both directions.
@@ -133,28 +244,15 @@ mod tests {
             (counter, "persist k", "change"),
             (counter, "del k", "delete"),
             (counter, "getdel k", "delete if"),
-            (counter, "getdel k; incr k", "delete if, clear"),
+            (counter, "del k; incr k", "delete, change"),
+            (counter, "del k; incr k; expire k 5", "clear"),
+            (counter, "getdel k; incr k", "delete if, change"),
             (counter, "getdel k; set k 2", "delete if, clear"),
             (hash, "expire k 5", "change"),
             (hash, "hdel k a", "delete"),
             (hash, "set k 2", "delete if, put"),
         ] {
-            let absent = Found::absent(1_800_000_000_000);
-            let Draft { data, expires_ms, .. } = run(&absent, before);
-            let has_elements = matches!(data, Data::Map(_));
-            let found = Found { data, expires_ms, has_elements, ..absent };
-            let names = plan(&run(&found, commands)).into_iter().map(|write| match write {
-                Write::Delete { is_conditional: true } => "delete if",
-                Write::Delete { .. } => "delete",
-                Write::Put { is_conditional: false, .. } => "put",
-                Write::Put { value, .. } if value.meta.contains_key(RANK) => "put if ranked",
-                Write::Put { .. } => "put if",
-                Write::Touch(_) => "touch",
-                Write::Change { clears: true, .. } => "clear",
-                Write::Change { lifetime: Lifetime::UntilMs(_), .. } => "change until",
-                Write::Change { .. } => "change",
-            });
-            assert_eq!(Vec::from_iter(names).join(", "), expected, "{before}; {commands}");
+            assert_eq!(writes(before, commands, false), expected, "{before}; {commands}");
         }
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_client::Client;
+use dynkv_client::proto::Lifetime;
 use dynkv_http::port::Peer;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -26,6 +27,9 @@ const BATCH_MAX: usize = 128;
 
 /// After so many conflicts in a row, the nodes' word "invalid" is passed on.
 const INVALID_MAX: u32 = 3;
+
+/// How often a map gets its first expiry again. Another client may have deleted and created it.
+const EXPIRE_AGAIN_MAX: u32 = 3;
 
 /// The pause after a conflict is random, and at most this long for each conflict in a row.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -144,10 +148,11 @@ async fn attempt(
     });
     let found = key.found(&read);
     let mut draft = Draft::new(&found, key.rules());
-    let replies: Vec<_> = batch.iter().map(|job| draft.run(&job.operations)).collect();
+    let count = if found.has_elements { sharing_a_change(batch) } else { batch.len() };
+    let replies: Vec<_> = batch[..count].iter().map(|job| draft.run(&job.operations)).collect();
     let quantities = key.write(&read, plan(&draft)).await?;
     let has_kept_life = has_kept_life(&key, &draft).await?;
-    for (job, mut replies) in batch.drain(..).zip(replies) {
+    for (job, mut replies) in batch.drain(..count).zip(replies) {
         for (operation, reply) in job.operations.iter().zip(&mut replies) {
             if let Some(corrected) = draft.correct(operation, reply, &quantities) {
                 *reply = corrected;
@@ -160,16 +165,31 @@ async fn attempt(
     Ok(())
 }
 
-/// Whether a map has ignored its first expiry. After `PERSIST`, a map has the latest possible one,
-/// which readers cannot tell from none.
+/// How many of the first jobs can share a write of a map. A delete shares none: an increment may
+/// outlive it, and would lack the `EXPIRE` that the delete has made needless.
+fn sharing_a_change(batch: &[Job]) -> usize {
+    let deletes = |job: &Job| job.operations.contains(&Operation::Delete);
+    batch.iter().position(deletes).map_or(batch.len(), |at| at.max(1))
+}
+
+/// Whether a map without `one_life` has ignored its first expiry. After `PERSIST`, it has the
+/// latest possible one, which readers cannot tell from none.
 async fn has_kept_life(key: &Key<'_>, draft: &Draft<'_>) -> Result<bool, Failure> {
     let lasts = |data: &Data, expires_ms| matches!(data, Data::Map(_)) && expires_ms == NEVER;
     let Draft { found, is_replaced, expires_ms, .. } = *draft;
-    if is_replaced || expires_ms == NEVER || !lasts(&found.data, found.expires_ms) {
+    let is_first = !is_replaced && expires_ms != NEVER && lasts(&found.data, found.expires_ms);
+    if !is_first || draft.rules.one_life {
         return Ok(false);
     }
-    match key.read().await {
-        Ok(after) => Ok(lasts(&after.data, after.expires_ms)),
-        Err(error) => Err(Failure::Other(Reply::from(error).after("the key may lack its expiry"))),
+    let unsure = |error| Failure::Other(Reply::from(error).after("the key may lack its expiry"));
+    for repeated in 0..=EXPIRE_AGAIN_MAX {
+        if repeated > 0 {
+            key.expire(Lifetime::UntilMs(expires_ms)).await.map_err(unsure)?;
+        }
+        let after = key.read().await.map_err(unsure)?;
+        if !lasts(&after.data, after.expires_ms) {
+            return Ok(false);
+        }
     }
+    Ok(true)
 }

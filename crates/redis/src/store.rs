@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use dynkv_client::proto::{FailureCode, Outcome};
+use dynkv_client::proto::{FailureCode, Lifetime, Outcome};
 use dynkv_client::{Client, Context, Error, Fetched, Get, Stored};
 use tokio::time::Instant;
 
 use crate::draft::{Edit, Rules};
 use crate::found::Found;
-use crate::plan::Write;
+use crate::plan::{Rank, Write};
 use crate::reply::{Reply, TRY_AGAIN, UNKNOWN};
 
 /// No step of a command begins with less time, because its outcome would likely be unknown.
@@ -71,8 +71,11 @@ pub(crate) struct Key<'a> {
 impl Key<'_> {
     pub(crate) fn rules(&self) -> Rules {
         let view = self.client.view();
-        let value_bytes_max = view.buckets().get(self.bucket).value_bytes_max as usize;
-        Rules { ttl_ms: view.buckets().ttl_ms(self.bucket), value_bytes_max }
+        Rules {
+            ttl_ms: view.buckets().ttl_ms(self.bucket),
+            value_bytes_max: view.buckets().get(self.bucket).value_bytes_max as usize,
+            one_life: view.buckets().one_life(self.bucket),
+        }
     }
 
     fn left(&self) -> Duration {
@@ -89,7 +92,8 @@ impl Key<'_> {
     }
 
     pub(crate) fn found(&self, read: &Fetched) -> Found {
-        Found::of(&read.siblings, || now_ms(self.client))
+        let found = Found::of(&read.siblings, || now_ms(self.client));
+        Found { has_own_lifetime: read.has_own_lifetime, ..found }
     }
 
     /// Carries out a plan. Returns the quantities of the fields that it has incremented.
@@ -110,6 +114,12 @@ impl Key<'_> {
             };
         }
         Ok(stored.map(|stored| stored.quantities).unwrap_or_default())
+    }
+
+    /// Gives a map this lifetime.
+    pub(crate) async fn expire(&self, lifetime: Lifetime) -> Result<(), Error> {
+        let change = self.client.change(self.bucket, self.name.clone()).at_leader();
+        change.lifetime(lifetime).timeout(self.left()).await.map(drop)
     }
 
     /// The logout of an expired session is stored, or a slow request would bring it back. With
@@ -135,7 +145,8 @@ impl Key<'_> {
             Write::Delete { .. } if self.has_nothing_to_delete(read) => return Ok(None),
             Write::Delete { is_conditional } => {
                 let delete = client.delete(*bucket, name).context(context).timeout(left);
-                if is_conditional { delete.if_tag(read.tag()) } else { delete }.await
+                // At another replica, an increment could outlive the delete without the reply 1.
+                if is_conditional { delete.if_tag(read.tag()) } else { delete.at_leader() }.await
             }
             Write::Put { value, lifetime, is_conditional } => {
                 let put = client.put(*bucket, name, value.bytes).content_type(value.content_type);
@@ -148,13 +159,19 @@ impl Key<'_> {
                 };
                 put.lifetime(lifetime).timeout(left).await
             }
-            Write::Change { clears, edits, lifetime, is_window } => {
+            Write::Change { clears, edits, lifetime, rank } => {
                 // A value that was read is deleted by now, so there is nothing to replace.
                 let mut elements = read.clone();
                 elements.siblings.retain(|sibling| sibling.element.is_some());
+                // With the context of the read, the change would be a late one of the deleted map.
+                elements.context = context.clone();
                 let mut change = client.change(*bucket, name).context(&elements.map()?.context);
                 change = if clears { change.clear() } else { change };
-                change = if is_window { change.as_window() } else { change };
+                change = match rank {
+                    Rank::Sliding => change,
+                    Rank::Window => change.as_window(),
+                    Rank::Default => change.as_default(),
+                };
                 for (field, edit) in edits {
                     let field = String::from_utf8_lossy(&field);
                     change = match edit {

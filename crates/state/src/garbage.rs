@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use dynkv_vclock::Siblings;
+use dynkv_vclock::{CausalContext, Siblings};
 
-use crate::{Actor, ChangeId, Lives, State, Version};
+use crate::{Actor, ChangeId, Lives, MapLife, State, Version};
 
 /// When a state has garbage. An index can store this, and find garbage without reading the states.
 ///
@@ -56,6 +56,8 @@ pub fn garbage_in(state: &State) -> Garbage {
     for version in siblings.values() {
         match version.expires_ms() {
             _ if version.tombstone => has_untimed = true,
+            // A setting goes with the last element.
+            _ if version.is_setting() => has_untimed |= state.elements().next().is_none(),
             Some(expires_ms) => goes_at(expires_ms),
             None => is_kept = true,
         }
@@ -72,12 +74,12 @@ pub fn garbage_in(state: &State) -> Garbage {
             None => has_untimed = true,
         }
     }
-    let lives = Lives::of(state.context());
-    if lives != Lives::default() && !is_kept {
+    let next = next_life(state.context());
+    if next > 0 && !is_kept {
         // The lives go with the last version. A tombstone keeps them for its grace period.
         cutoffs = match cutoffs {
-            Some((first, last)) => Some((first, last.max(lives.next()))),
-            None => (!has_untimed).then_some((lives.next(), lives.next())),
+            Some((first, last)) => Some((first, last.max(next))),
+            None => (!has_untimed).then_some((next, next)),
         };
     }
     let (mut first_cutoff_ms, last_cutoff_ms) = cutoffs.unwrap_or_default();
@@ -105,6 +107,12 @@ pub fn garbage_in(state: &State) -> Garbage {
     }
 }
 
+/// A number above those of all lives of values and maps that `context` knows; 0 if it knows none.
+fn next_life(context: &CausalContext<Actor>) -> u64 {
+    let of_values = Some(Lives::of(context)).filter(|lives| *lives != Lives::default());
+    of_values.map_or(0, Lives::next).max(MapLife::of(context).next())
+}
+
 /// The families with a live version, if the state has tallies. A family keeps all its context
 /// entries: its node uses empty tallies again, and must never count their units twice.
 fn live_families(siblings: &Siblings<Actor, Version>) -> BTreeSet<Actor> {
@@ -120,11 +128,13 @@ fn live_families(siblings: &Siblings<Actor, Version>) -> BTreeSet<Actor> {
 ///
 /// All replicas must have this state, and must refuse older states from then on. Otherwise deleted
 /// values return. An actor whose context entry was removed must not write again.
-pub fn without_garbage(state: State, cutoff_ms: u64) -> Option<State> {
+pub fn without_garbage(mut state: State, cutoff_ms: u64) -> Option<State> {
+    state.drop_expired(cutoff_ms);
+    let has_elements = state.elements().next().is_some();
     let mut siblings: Siblings<Actor, Version> = state.into();
-    siblings.retain(|_, version| !version.tombstone && !version.expires_by(cutoff_ms));
+    siblings.retain(|_, version| !version.tombstone && (has_elements || !version.is_setting()));
     // The next life of a key without a record begins at the floor, which the cutoff never exceeds.
-    let keeps_lives = !siblings.is_empty() || Lives::of(siblings.context()).next() > cutoff_ms;
+    let keeps_lives = !siblings.is_empty() || next_life(siblings.context()) > cutoff_ms;
     let families = live_families(&siblings);
     siblings.compact_with(|actor| match ChangeId::of(actor) {
         Some(id) => id.time_ms() >= cutoff_ms,

@@ -42,7 +42,8 @@ impl State {
         let dots = in_vector.saturating_add(context.isolated().count() as u64);
         dots == self.siblings().len() as u64
             && Lives::of(context).ended == 0
-            && self.siblings().values().all(Version::is_hollow)
+            && self.map_life().ended == 0
+            && self.siblings().values().all(|it| it.is_hollow() || it.is_setting())
     }
 
     /// One bit for each version, the lowest first, which is set if the version is hollow. Empty if

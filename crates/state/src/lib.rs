@@ -14,6 +14,8 @@ mod ids;
 mod join;
 mod lives;
 mod map;
+mod map_life;
+mod one_life;
 mod state;
 mod tally;
 mod version;
@@ -29,7 +31,10 @@ pub use garbage::{Garbage, forgettable_changes, garbage_in, without_garbage};
 pub use ids::{Actor, Digest, PutId, display_dot, parse_dot, tag_of};
 pub use join::{JoinStep, Joining};
 pub use lives::Lives;
-pub use map::{ChangeId, ChangeIdError, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, Field, Replaced};
+pub use map::{
+    COUNTER_FIELD, ChangeId, ChangeIdError, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, Field, Replaced,
+};
+pub use map_life::MapLife;
 pub use state::{HEADER_BYTES_MAX, Merge, State};
 pub use tally::{TALLIES_MAX, TALLY_START};
 pub use version::{Content, FOREVER_MS, RESERVED_META_PREFIX, Version, VersionHeader, value_hash};

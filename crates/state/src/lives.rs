@@ -5,7 +5,7 @@
 
 use dynkv_vclock::CausalContext;
 
-use crate::Actor;
+use crate::{Actor, MapLife};
 
 /// The actors whose counters hold [`Lives`]. No node reaches these births, and no change has them.
 const FLOOR: Actor = Actor(0, u64::MAX - 2);
@@ -40,7 +40,7 @@ impl Lives {
 
     /// Whether the counter of `actor` is a number of a life, and counts no versions.
     pub fn is_entry(actor: &Actor) -> bool {
-        [FLOOR, BEGUN, ENDED].contains(actor)
+        [FLOOR, BEGUN, ENDED].contains(actor) || MapLife::is_entry(actor)
     }
 
     /// The life of a value that is written with this knowledge: the latest one, or the next one if

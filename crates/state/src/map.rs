@@ -24,6 +24,9 @@ use crate::{
 /// one. It is also the maximum number of fields.
 pub const ELEMENTS_MAX: usize = 1000;
 
+/// The field of a key that is just one counter.
+pub const COUNTER_FIELD: &str = "value";
+
 /// The maximum length of a field's name, in bytes of UTF-8.
 pub const FIELD_BYTES_MAX: usize = 256;
 

@@ -22,7 +22,7 @@ use dynkv_vclock::{CausalContext, Dot, HybridTime, PutError, Siblings, Written};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    Actor, Conflict, Content, DecodeError, Digest, Lives, PutId, Version, VersionHeader,
+    Actor, Conflict, Content, DecodeError, Digest, Lives, MapLife, PutId, Version, VersionHeader,
     array::Counted,
     cbor::{from_cbor, to_cbor},
     hollow, tag_of, tally,
@@ -86,7 +86,7 @@ const VERSION_FIELDS: usize = 9;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    siblings: Siblings<Actor, Version>,
+    pub(crate) siblings: Siblings<Actor, Version>,
 }
 
 impl State {
@@ -112,7 +112,10 @@ impl State {
                 copy.put_id == version.put_id && at != *dot && rank(at, copy) > rank(dot, version)
             };
             // The elements of one change share their put id.
-            !version.tombstone && (version.is_element() || !self.siblings.iter().any(hides_it))
+            if version.is_element() {
+                return !version.tombstone && !version.is_setting();
+            }
+            !version.tombstone && !self.siblings.iter().any(hides_it)
         })
     }
 
@@ -176,7 +179,11 @@ impl State {
         version: Version,
         conflict: Conflict,
     ) -> Result<(Written<Actor>, usize), PutError> {
+        let life = self.map_life();
         let written = self.siblings.put(actor, context, version)?;
+        if life.is_open() && life.begun < MapLife::of(context).ended {
+            self.siblings.retain(|_, version| !version.is_element());
+        }
         tally::trim(&mut self.siblings, context);
         self.drop_ended_lives();
         Ok((written, self.resolve_conflict(conflict)))
@@ -184,6 +191,19 @@ impl State {
 
     /// Merges the state of another replica into this one.
     pub fn merge(&mut self, mut other: State, conflict: Conflict) -> Merge {
+        if !self.map_life().is_open() && !other.map_life().is_open() {
+            return self.merge_versions(other, conflict);
+        }
+        // A setting may take back the later expiries that the merge of versions takes over.
+        let before = self.clone();
+        self.drop_outlived(&other);
+        other.drop_outlived(&before);
+        let merge = self.merge_versions(other, conflict);
+        self.settle();
+        Merge { changed: *self != before, ..merge }
+    }
+
+    fn merge_versions(&mut self, mut other: State, conflict: Conflict) -> Merge {
         let mut changed = false;
         if self.can_change_versions() || other.can_change_versions() {
             changed = tally::adjust(&mut self.siblings, &other.siblings);
@@ -209,11 +229,13 @@ impl State {
 
     /// Raises to `until_ms` the expiry of all versions that have an earlier one and are alive at
     /// `now_ms`. With `elements_too`, elements without an expiry get their first one. Returns
-    /// whether any version has changed.
+    /// whether any version has changed. A map with [one life](MapLife) needs a setting instead.
     pub fn touch(&mut self, now_ms: u64, until_ms: u64, elements_too: bool) -> bool {
+        let has_setting = self.setting().is_some();
         let mut changed = false;
         self.siblings = std::mem::take(&mut self.siblings).map(|_, mut version| {
             let is_due = match version.expires_ms() {
+                _ if has_setting && version.is_element() => false,
                 // A node whose time is behind must not prolong a value without its bytes.
                 Some(_) if version.is_hollow() => false,
                 Some(expires_ms) => now_ms < expires_ms && expires_ms < until_ms,
@@ -229,9 +251,12 @@ impl State {
     }
 
     /// Removes the versions whose expiry is not after `now_ms`. Their dots stay in the context, so
-    /// the copies that another replica has prolonged go, too.
+    /// the copies that another replica has prolonged go, too. A [life](MapLife) ends as a whole.
     pub fn drop_expired(&mut self, now_ms: u64) {
-        self.siblings.retain(|_, version| !version.expires_by(now_ms));
+        if self.has_expired_life(now_ms) {
+            self.learn(self.map_life().after_end());
+        }
+        self.siblings.retain(|_, version| !version.expires_by(now_ms) || version.is_setting());
     }
 
     /// Removes the values over which a delete has won. Their dots stay in the context.

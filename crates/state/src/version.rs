@@ -29,6 +29,12 @@ const INCREMENT_OF: &str = "\0increment";
 /// The name under which a value's metadata has its life, unless that is 0.
 const LIFE: &str = "\0life";
 
+/// The name that marks the setting of a map's lifetime. It is an element without a field's name.
+const SETTING: &str = "\0setting";
+
+/// The name that marks a lifetime as chosen by a caller.
+const OWN_LIFETIME: &str = "\0own";
+
 /// The name under which the offset of a sum lists its sources.
 const SOURCES: &str = "\0sources";
 
@@ -134,6 +140,27 @@ impl Version {
     /// Whether it is an element of a map.
     pub fn is_element(&self) -> bool {
         self.field().is_some()
+    }
+
+    /// Whether it holds the lifetime of a map with [one life](crate::MapLife). It is then an
+    /// element that readers do not get.
+    pub fn is_setting(&self) -> bool {
+        self.meta.contains_key(SETTING)
+    }
+
+    pub(crate) fn mark_setting(&mut self) {
+        self.set_field(String::new(), false);
+        self.meta.insert(SETTING.into(), String::new());
+    }
+
+    /// Whether it has the mark of [`State::has_own_lifetime`](crate::State::has_own_lifetime).
+    pub fn has_own_lifetime(&self) -> bool {
+        self.meta.contains_key(OWN_LIFETIME)
+    }
+
+    /// Sets that mark on the copy of an element that a reader gets.
+    pub fn mark_own_lifetime(&mut self) {
+        self.meta.insert(OWN_LIFETIME.into(), String::new());
     }
 
     /// Whether it is an increment of a field, or a tally.

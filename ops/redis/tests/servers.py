@@ -117,7 +117,7 @@ class Cluster(Servers):
         super().__init__(tests, f"{HTTP} --redis 127.0.0.1:0")
         self.start_cluster(3, "--partitions 16")
         for bucket in "redis", "app":
-            self.run(f"bucket set {bucket} delete_wins=true")
+            self.run(f"bucket set {bucket} delete_wins=true one_life=true")
         self.password, self.ca = self.token(), self.folder / "ca/ca.pem"
         self.tls = ssl.create_default_context(cafile=self.ca)
 

@@ -54,8 +54,8 @@ class Keys(unittest.TestCase):
         for key, ttl in ("s", 1000), ("c", 1000), ("short", 500), ("p", -1):
             self.assertAlmostEqual(redis("TTL", key), ttl, delta=100, msg=key)
 
-    def test_life_of_a_map_is_not_shortened(self):
-        redis = self.bucket("maps")
+    def test_life_of_a_map_is_not_shortened_without_one_life(self):
+        redis = self.bucket("maps", "delete_wins=true")
         redis("HSET h f v")
         self.assertEqual((redis("EXPIRE h 1000"), redis("EXPIRE h 999")), (1, 1))
         self.assertIn("cannot be shortened", redis("EXPIRE h 500"))

@@ -160,7 +160,7 @@ class Regions(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.dev = Dev(cls, "--regions east,west")
-        cls.dev.run("bucket set redis quorum=local delete_wins=true")
+        cls.dev.run("bucket set redis quorum=local delete_wins=true one_life=true")
         cls.east, cls.west = cls.dev.connect("east"), cls.dev.connect("west")
 
     def play(self, words):

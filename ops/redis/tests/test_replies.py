@@ -5,7 +5,7 @@ import random
 import re
 import unittest
 
-from servers import Dev, Error
+from servers import Dev
 
 SEEDS = range(40 if os.environ.get("DYNKV_FULL") else 2)
 COMMANDS = """
@@ -50,9 +50,6 @@ class Replies(unittest.TestCase):
     def differs(self, command, ours, theirs):
         """Whether the replies have a difference that the manual lists. Any other one fails."""
         name = command[0]
-        if isinstance(ours, Error) and "cannot be shortened" in ours:
-            self.assertIn(command[1], self.maps, self.history[-20:])
-            return True
         if "WRONGTYPE" in str(theirs) and name[0] == "H" and ours != theirs:
             self.assertIn(command[1], self.counters, self.history[-20:])
             return True
@@ -64,13 +61,12 @@ class Replies(unittest.TestCase):
         return False
 
     def note(self, command):
-        """Keeps the keys that may be maps, and those that may be counters."""
+        """Keeps the keys that may be counters."""
         self.history.append(command)
-        for keys, names in (self.maps, "INCR|DECR|H.?SET|HINC"), (self.counters, "INCR|DECR"):
-            if re.match(names, command[0]):
-                keys.add(command[1])
-            elif command[0] == "RENAME" and command[1] in keys:
-                keys.add(command[2])
+        if re.match("INCR|DECR", command[0]):
+            self.counters.add(command[1])
+        elif command[0] == "RENAME" and command[1] in self.counters:
+            self.counters.add(command[2])
 
     def test_random_commands(self):
         sides = self.dev.connect(), self.dev.wire(self.dev.folder / "socket")
@@ -80,7 +76,7 @@ class Replies(unittest.TestCase):
                 side("HELLO", 2 + seed % 2)
             while self.step < 600:
                 if is_apart:
-                    self.history, self.maps, self.counters = [], set(), set()
+                    self.history, self.counters = [], set()
                     self.assertEqual([side("FLUSHDB") for side in sides], ["OK", "OK"])
                 is_apart = self.compare(sides)
 

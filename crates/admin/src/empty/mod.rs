@@ -11,9 +11,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use dynkv_client::proto::{
-    AttemptTimes, BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND,
-    BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketQuorum, BucketQuota,
-    BucketTtl, FailureCode, Feature, FeatureDisabled, check_bucket_name,
+    AttemptTimes, BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND,
+    BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins,
+    BucketOneLife, BucketQuorum, BucketQuota, BucketTtl, FailureCode, Feature, FeatureDisabled,
+    check_bucket_name,
 };
 use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
@@ -287,6 +288,9 @@ impl Emptying {
             let change = BucketDeleteWins::new(&*self.bucket, false);
             client.propose(change.to_change(), vec![]).await?;
         }
+        if view.buckets().one_life(&self.bucket) {
+            client.propose(BucketOneLife::new(&*self.bucket, false).to_change(), vec![]).await?;
+        }
         if view.buckets().quota_bytes(&self.bucket).is_some() {
             client.propose(BucketQuota::new(&*self.bucket, None).to_change(), vec![]).await?;
         }
@@ -326,6 +330,7 @@ fn member_entries(view: &ClusterView) -> usize {
                 kind: BUCKET_CHANGE_KIND
                     | BUCKET_TTL_KIND
                     | BUCKET_DELETE_WINS_KIND
+                    | BUCKET_ONE_LIFE_KIND
                     | BUCKET_QUOTA_KIND
                     | BUCKET_QUORUM_KIND,
                 ..

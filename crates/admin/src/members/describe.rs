@@ -1,10 +1,10 @@
 //! Changes of the history, as text and as JSON.
 
 use dynkv_client::proto::{
-    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
-    BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketQuorum, BucketQuota, BucketTtl,
-    FEATURE_CHANGE_KIND, FeatureChange, KEEPERS_LIMIT_KIND, REGIONS_READY_KIND, RecoveryChange,
-    Revocation,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND,
+    BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketOneLife,
+    BucketQuorum, BucketQuota, BucketTtl, FEATURE_CHANGE_KIND, FeatureChange, KEEPERS_LIMIT_KIND,
+    REGIONS_READY_KIND, RecoveryChange, Revocation,
 };
 use dynkv_client::ring::{Change, Layout, Member};
 use serde::Serializer;
@@ -97,6 +97,10 @@ fn properties_in(change: &Change) -> Option<(String, Vec<(&'static str, String)>
     if let Change::Other { kind: BUCKET_DELETE_WINS_KIND, payload } = change {
         let change = BucketDeleteWins::from_payload(payload).ok()?;
         return Some((change.bucket, vec![("delete_wins", change.delete_wins.to_string())]));
+    }
+    if let Change::Other { kind: BUCKET_ONE_LIFE_KIND, payload } = change {
+        let change = BucketOneLife::from_payload(payload).ok()?;
+        return Some((change.bucket, vec![("one_life", change.one_life.to_string())]));
     }
     if let Change::Other { kind: BUCKET_QUOTA_KIND, payload } = change {
         let change = BucketQuota::from_payload(payload).ok()?;

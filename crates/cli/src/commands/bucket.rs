@@ -55,6 +55,9 @@ enum BucketCommand {
 /// With delete_wins=true, a put that has read a value before its delete never brings the key back.
 /// Use it for sessions. It does not apply to the changes of maps.
 ///
+/// With one_life=true, a map has one expiry, which a later ttl can also shorten. Its delete or
+/// expiry wins over concurrent changes. Use it for sessions that are maps, and for rate limits.
+///
 /// With quorum=majority, reads see all acknowledged writes, for every n. With quorum=local, they
 /// see those of their region, and no request waits for another region. With quorum=remote, writes
 /// also wait for one replica in another region. quorum=none ends this.
@@ -217,6 +220,7 @@ impl Show {
             let view = client.view();
             let is_named = view.buckets().iter().any(|(name, _)| name == self.bucket)
                 || view.buckets().delete_wins(&self.bucket)
+                || view.buckets().one_life(&self.bucket)
                 || view.buckets().quorum(&self.bucket) != view.buckets().quorum("")
                 || view.buckets().quota_bytes(&self.bucket).is_some();
             if !self.json && !is_named && view.buckets().ttl_ms(&self.bucket).is_none() {
@@ -264,9 +268,9 @@ impl List {
     }
 }
 
-/// The table of `dyn bucket list`. It has a column for a quota, a ttl, `delete_wins` or a quorum
-/// only if a bucket has one. Unless the search for keys `is_complete`, any bucket may have some.
-/// A table that `is_short` has one column for all properties.
+/// The table of `dyn bucket list`. It has a column for a quota, a ttl, `delete_wins`, a quorum or
+/// `one_life` only if a bucket has one. Unless the search for keys `is_complete`, any bucket may
+/// have some. A table that `is_short` has one column for all properties.
 fn table(buckets: &[Value], is_complete: bool, is_short: bool) -> String {
     let is_used = |name: &&str| buckets.iter().any(|it| it[name].is_number() || it[name] == true);
     let used = |name| Some(name).filter(is_used);
@@ -275,7 +279,7 @@ fn table(buckets: &[Value], is_complete: bool, is_short: bool) -> String {
     let properties =
         BucketChange::PROPERTIES.into_iter().chain(used("ttl_ms")).chain(used("delete_wins"));
     let has_quorum = buckets.iter().any(|it| named_quorum(it).is_some());
-    let properties = properties.chain(has_quorum.then_some("quorum"));
+    let properties = properties.chain(has_quorum.then_some("quorum")).chain(used("one_life"));
     let names: Vec<&str> = match is_short {
         true => names.chain(["properties"]).collect(),
         false => names.chain(properties).collect(),
@@ -296,6 +300,7 @@ fn table(buckets: &[Value], is_complete: bool, is_short: bool) -> String {
         "ttl_ms",
         "delete_wins",
         "quorum",
+        "one_life",
         "properties",
     ];
     let numbers: Vec<usize> = (0..names.len()).filter(|at| !texts.contains(&names[*at])).collect();
@@ -334,9 +339,10 @@ fn changed_properties(bucket: &Value) -> String {
         (value != default).then(|| format!("{name}={value}"))
     });
     let ttl = bucket["ttl_ms"].as_u64().map(|ms| format!("ttl={}", text::ttl(Some(ms))));
-    let delete_wins = (bucket["delete_wins"] == true).then(|| "delete_wins=true".into());
+    let flag = |name: &str| (bucket[name] == true).then(|| format!("{name}=true"));
     let quorum = named_quorum(bucket).map(|name| format!("quorum={name}"));
-    Vec::from_iter(changed.chain(ttl).chain(delete_wins).chain(quorum)).join(" ")
+    let more = [ttl, flag("delete_wins"), quorum, flag("one_life")];
+    Vec::from_iter(changed.chain(more.into_iter().flatten())).join(" ")
 }
 
 fn named_quorum(bucket: &Value) -> Option<&str> {
@@ -388,6 +394,9 @@ fn print(bucket: &str, buckets: &Buckets, json: bool) -> Result<Exit, CliError> 
         }
         if buckets.quorum(bucket) != Quorum::None {
             output::line(format_args!("quorum={}", buckets.quorum(bucket)))?;
+        }
+        if buckets.one_life(bucket) {
+            output::line("one_life=true")?;
         }
     }
     Ok(Exit::Ok)

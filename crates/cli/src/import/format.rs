@@ -13,7 +13,10 @@ pub(crate) const OF_DATA: u32 = 2;
 pub(crate) const OF_COUNTERS: u32 = 3;
 
 /// Also buckets with a named quorum.
-pub(crate) const LATEST: u32 = 4;
+pub(crate) const OF_QUORUMS: u32 = 4;
+
+/// Also buckets with `one_life`, and which of their maps have their own lifetime.
+pub(crate) const LATEST: u32 = 5;
 
 /// The format for a key. Each of its `versions` says whether it is an element, and if it expires.
 pub(crate) fn of_key(versions: impl Iterator<Item = (bool, bool)>, concurrent_delete: bool) -> u32 {

@@ -66,6 +66,8 @@ pub(crate) struct Entry {
     pub(crate) versions: Vec<Version>,
     /// Whether a delete lies beside them, such as a logout that their writers had not seen.
     pub(crate) concurrent_delete: bool,
+    /// Whether it is an exported map whose lifetime a caller had set, in a bucket with `one_life`.
+    pub(crate) has_own_lifetime: bool,
 }
 
 /// A value, and what an export says about it.
@@ -145,6 +147,12 @@ impl Entry {
     /// Whether it comes from a cluster, and is no new value.
     pub(crate) fn is_exported(&self) -> bool {
         self.versions.iter().all(|version| version.time_ms.is_some())
+    }
+
+    /// Whether the lifetime of its map must rank like that of a bucket with `one_life`.
+    pub(crate) fn has_default_lifetime(&self) -> bool {
+        let names_none = self.lifetime() == Some(Lifetime::OfBucket);
+        !self.has_own_lifetime && (names_none || self.is_exported() && !self.has_ttl())
     }
 
     /// Whether a version names a lifetime that counts from the import.

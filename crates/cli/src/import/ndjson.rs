@@ -43,6 +43,9 @@ pub(crate) struct Header {
     /// The buckets in which a delete wins.
     #[serde(default)]
     pub(crate) delete_wins: BTreeSet<String>,
+    /// The buckets whose maps have one life.
+    #[serde(default)]
+    pub(crate) one_life: BTreeSet<String>,
     /// The quotas of buckets.
     #[serde(default)]
     pub(crate) quotas_bytes: BTreeMap<String, u64>,
@@ -66,8 +69,8 @@ impl Header {
         let names = self.buckets.iter().filter_map(|properties| properties.get("bucket")?.as_str());
         let names =
             names.chain(self.quotas_bytes.keys().chain(self.quorums.keys()).map(String::as_str));
-        let names: BTreeSet<&str> =
-            names.chain(self.ttls_ms.keys().chain(&self.delete_wins).map(String::as_str)).collect();
+        let others = self.ttls_ms.keys().chain(&self.delete_wins).chain(&self.one_life);
+        let names: BTreeSet<&str> = names.chain(others.map(String::as_str)).collect();
         let only = names.first().copied().filter(|_| names.len() == 1);
         let from = from.or(only).unwrap_or_default().to_owned();
         self.buckets.retain_mut(|properties| {
@@ -80,6 +83,7 @@ impl Header {
             quotas_bytes: quota.into_iter().collect(),
             ttls_ms: ttl_ms.into_iter().collect(),
             delete_wins: self.delete_wins.get(&from).map(|_| to.to_owned()).into_iter().collect(),
+            one_life: self.one_life.get(&from).map(|_| to.to_owned()).into_iter().collect(),
             origin: self.origin.filter(|_| from == to),
             ..self
         }
@@ -138,6 +142,8 @@ struct Line {
     siblings: Option<Vec<SiblingLine>>,
     #[serde(default)]
     concurrent_delete: bool,
+    #[serde(default)]
+    own_lifetime: bool,
     // `dyn get --json` prints these as well. They describe the read.
     context: Option<IgnoredAny>,
     replicas: Option<IgnoredAny>,
@@ -244,7 +250,12 @@ fn parse_line(line: &[u8], target: &Target) -> Result<Entry, ItemError> {
     for version in &versions {
         target.check(&address, version.value.len() as u64)?;
     }
-    let entry = Entry { address, versions, concurrent_delete: line.concurrent_delete };
+    let entry = Entry {
+        address,
+        versions,
+        concurrent_delete: line.concurrent_delete,
+        has_own_lifetime: line.own_lifetime,
+    };
     let is_fixed = entry.is_exported() && !entry.has_ttl();
     if entry.is_map() && !is_fixed && entry.lifetime().is_none() {
         return Err(syntax("the fields of a new map must all have the same lifetime"));

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use dynkv_admin::bucket::is_quota_open;
 use dynkv_admin::text::quota;
 use dynkv_client::proto::{
-    BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins,
-    BucketQuorum, BucketQuota, Conflict, FailureCode, Feature, are_regions_ready,
-    check_bucket_name,
+    BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND, BUCKET_TTL_KIND,
+    BucketChange, BucketDeleteWins, BucketOneLife, BucketQuorum, BucketQuota, Conflict,
+    FailureCode, Feature, are_regions_ready, check_bucket_name,
 };
 use dynkv_client::{Client, ClusterView, Error};
 use dynkv_http::json::plain_text;
@@ -68,6 +68,12 @@ pub(crate) async fn set(
             check(what, client.propose(change, vec![]).await.map(drop))?;
             has_changed = true;
         }
+    }
+    for bucket in header.one_life.iter().filter(|it| is_open(it, BUCKET_ONE_LIFE_KIND)) {
+        let what = format!("import: one_life of bucket {bucket} must be set first");
+        let change = BucketOneLife::new(bucket, true).to_change();
+        check(what, client.propose(change, vec![]).await.map(drop))?;
+        has_changed = true;
     }
     for (bucket, quorum) in &header.quorums {
         // Otherwise the keys are imported all the same, with a warning.
@@ -246,10 +252,15 @@ fn all_differences<'a>(
             quorum.to_string(),
         ));
     }
-    let named = header.buckets.iter().map(name_of).chain(header.delete_wins.iter().cloned());
+    let with_flag = header.delete_wins.iter().chain(&header.one_life).cloned();
+    let named = header.buckets.iter().map(name_of).chain(with_flag);
     for bucket in named.collect::<BTreeSet<String>>() {
-        let (here, exported) = (buckets.delete_wins(&bucket), header.delete_wins.contains(&bucket));
-        all.push((bucket, "delete_wins", here.to_string(), exported.to_string()));
+        for (name, here, exported) in [
+            ("delete_wins", buckets.delete_wins(&bucket), header.delete_wins.contains(&bucket)),
+            ("one_life", buckets.one_life(&bucket), header.one_life.contains(&bucket)),
+        ] {
+            all.push((bucket.clone(), name, here.to_string(), exported.to_string()));
+        }
     }
     all.retain(|(_, _, here, exported)| here != exported);
     all

@@ -39,6 +39,7 @@ pub(crate) async fn restore(
     // At least one home replica, so that no attempt is only in hints.
     let pw = view.buckets().get(bucket).pw.max(1);
     let change = client.change(bucket, entry.address.key.clone()).restore(replaced, values);
+    let change = if entry.has_default_lifetime() { change.as_default() } else { change };
     match change.pw(pw).timeout(timeout).await {
         Ok(_) => Ok(true),
         Err(Error::NotDone { code: FailureCode::UnknownKind, .. }) => Ok(false),

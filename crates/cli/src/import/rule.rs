@@ -247,6 +247,7 @@ mod tests {
             address,
             versions: text.split(' ').map(version).collect(),
             concurrent_delete: false,
+            has_own_lifetime: false,
         }
     }
 

@@ -66,8 +66,17 @@ impl Writer<'_> {
             },
             false => (get.clone().await?, None),
         };
+        let is_default = entry.is_map()
+            && entry.has_default_lifetime()
+            && client.view().buckets().one_life(bucket);
         match decide(&entry, &self.known(bucket, &current), replace_newer) {
             Decision::Unchanged => return Ok(Written::Unchanged),
+            // A touch would take the map away from the ttl of its bucket.
+            Decision::Touch(until_ms) if is_default => {
+                let change = client.change(bucket, key.clone()).timeout(timeout);
+                change.lifetime(Lifetime::UntilMs(until_ms)).as_default().await?;
+                return Ok(Written::Stored { siblings_replaced: 0 });
+            }
             Decision::Touch(until_ms) if counts => {
                 get.touch(Lifetime::UntilMs(until_ms)).await?;
                 return Ok(Written::Stored { siblings_replaced: 0 });
@@ -126,6 +135,7 @@ impl Writer<'_> {
             let change =
                 client.change(bucket, key.clone()).clear().context(&current.map()?.context);
             let change = entry.elements().cloned().fold(change, ChangeMap::element);
+            let change = if entry.has_default_lifetime() { change.as_default() } else { change };
             return change.lifetime(lifetime).pw(pw).timeout(timeout).await.map(drop);
         }
         // First, so that an interrupted import undoes no logout.
@@ -181,7 +191,7 @@ impl Writer<'_> {
 
     /// Removes the versions that have expired, and those that an `lww` bucket would discard.
     async fn trim(&self, entry: &mut Entry) -> Result<LeftOut, Error> {
-        let Entry { address, versions, concurrent_delete } = entry;
+        let Entry { address, versions, concurrent_delete, .. } = entry;
         let all = versions.len();
         if versions.iter().any(|version| matches!(version.lifetime, Lifetime::UntilMs(_))) {
             // A value that may be alive is written. Nodes hide it if it has expired.

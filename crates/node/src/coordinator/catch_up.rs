@@ -132,6 +132,13 @@ async fn try_catch_up(
     if is_strict && !planted::is(Bug::StrictChangeAfterFailedRead) {
         return catch_up(core, context, key, true).await;
     }
+    // A coordinator that has missed a longer setting would end the life of the map.
+    if context.has_one_life && quorum.w >= majority {
+        // The read must not need more nodes than the write.
+        context.properties.r = majority;
+        context.properties.pr = context.properties.pr.min(quorum.pw).min(majority);
+        return catch_up(core, context, key, true).await;
+    }
     let read = tokio::time::timeout(limit, catch_up(core, context, key, true)).await;
     Ok(is_strict || matches!(read, Ok(Ok(true))))
 }

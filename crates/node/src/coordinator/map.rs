@@ -39,10 +39,15 @@ pub(super) fn change(
         .map_err(|error| failure(&context.view, FailureCode::Invalid, error.to_string()))?;
     change.expiry = map_expiry(core, context, &request)?;
     change.counts = matches!(reply, Reply::Quantities);
+    // Clients of 0.1.2 get no quantities, and name no fields.
+    change.is_partial = !change.counts;
+    let is_default = request.is_default || request.lifetime == Lifetime::OfBucket;
     (change.seen, change.elements) = (token.context, request.change.elements);
     let values = change.elements.iter().filter_map(|element| element.value.as_ref());
     let bytes = request.change.covered.len() + values.map(|value| value.len()).sum::<usize>();
-    Ok(Write { reply, ..Write::new(context, key, quorum, Operation::Change(change), bytes) })
+    let mut write = Write::new(context, key, quorum, Operation::Change(change), bytes);
+    write.new.facts.is_default = is_default;
+    Ok(Write { reply, ..write })
 }
 
 /// What the change and its bucket say about the lifetime of the map.
@@ -86,7 +91,10 @@ pub(super) fn restore(
     };
     let state = request.state(token.context, body).map_err(|error| invalid(error.to_string()))?;
     check_restored(&state).map_err(invalid)?;
-    Ok(Write::new(context, key, quorum, Operation::Restore(request.change.id, state), bytes))
+    let operation = Operation::Restore(request.change.id, state);
+    let mut write = Write::new(context, key, quorum, operation, bytes);
+    write.new.facts.is_default = request.is_default;
+    Ok(write)
 }
 
 /// Checks the limits that hold for every version in every bucket.

@@ -121,6 +121,7 @@ impl Coordinator {
             members: members.unwrap_or_default(),
             forwarded: envelope.hops.0 > 0,
             is_once: false,
+            has_one_life: false,
             sealed: Vec::new(),
             homes_read: 0,
             bases: Vec::new(),

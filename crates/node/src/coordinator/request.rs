@@ -108,6 +108,8 @@ pub(crate) struct Context {
     pub(crate) forwarded: bool,
     /// Whether it is a write that the client cannot repeat: see [`once`](super::once).
     pub(crate) is_once: bool,
+    /// Whether the request changes a map with one life.
+    pub(crate) has_one_life: bool,
     /// The home replicas that answered, but did not count, when the request last started over.
     pub(crate) sealed: Vec<NodeId>,
     /// The number of home replicas that have answered the read before a write.

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Actor, Conflict, DecodeError, FailureCode, State};
+use dynkv_proto::{Actor, Conflict, DecodeError, FailureCode, MapLife, State};
 use dynkv_ring::NodeId;
 use dynkv_vclock::Dot;
 
@@ -144,7 +144,10 @@ fn contains(state: &Bytes, written: &Bytes, dot: Dot<Actor>) -> bool {
     let mut expiries = written.siblings().iter().filter_map(|(dot, written)| {
         Some((state.siblings().get(dot)?.expires_ms(), written.expires_ms()))
     });
-    state.context().contains(&dot) && expiries.all(|(found, written)| found >= written)
+    // The lifetime of a map with one life has a dot, and can be shortened.
+    let has_life = MapLife::of(written.context()).is_open();
+    state.context().contains(&dot)
+        && (has_life || expiries.all(|(found, written)| found >= written))
 }
 
 #[cfg(test)]

@@ -33,7 +33,8 @@ pub(super) fn touch(
         it.pr = get.pr.unwrap_or(it.pr.min(it.r));
     })?;
     let quorum = write_quorum(core, context, &key, (*w, None, None))?;
-    let write = Write::new(context, key, quorum, Operation::Touch(until_ms), 0);
+    let mut write = Write::new(context, key, quorum, Operation::Touch(until_ms), 0);
+    write.new.facts.is_default = *lifetime == Lifetime::OfBucket;
     let times = deadline_ms.map(|ms| AttemptTimes::new(ms, Some(ms)));
     Ok(Write { reply: Reply::Values, times, ..write })
 }

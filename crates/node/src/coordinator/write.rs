@@ -38,6 +38,7 @@ pub(super) async fn coordinate(
 ) {
     let (me, write_queue) = (core.cluster.me.id, context.write_queue.clone());
     context.is_once = write.new.operation.is_once();
+    context.has_one_life = write.new.changes_one_life();
     // The rare steps are boxed, so that the task of a plain put stays small.
     let written = async {
         let Write { key, quorum, new, .. } = write;
@@ -53,7 +54,7 @@ pub(super) async fn coordinate(
         new.wall_ms = now.map_or(own_ms, |now| own_ms.min(now.latest_ms).max(now.earliest_ms));
         if is_conditional && planted::is(Bug::ConditionWithoutRead) {
             new.note_read(false);
-        } else if let Some(read) = new.operation.always_reads() {
+        } else if let Some(read) = new.first_read() {
             new.note_read(Box::pin(read_first(core, &mut context, key, read, quorum)).await?);
             new.facts.merged_at_ms = core.passed_ms();
         }

@@ -55,6 +55,7 @@ impl Write {
         facts.delete_wins = view.buckets.delete_wins(&key.bucket);
         facts.has_lives = view.buckets.has_lives(&key.bucket);
         facts.keeps_floor = facts.has_lives && view.features.is_enabled(Feature::LongHistory);
+        facts.one_life = view.buckets.one_life(&key.bucket);
         facts.has_touches = view.features.is_enabled(Feature::Counters);
         facts.joining = view.features.is_enabled(Feature::Sums).then(Default::default);
         let new = ToWrite::new(operation, facts);

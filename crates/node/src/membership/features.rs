@@ -76,6 +76,7 @@ pub(crate) fn check_enabling(core: &Core, view: &View, change: &Change) -> Resul
     let is_required = |other: &Feature| match feature {
         // These rely on the time of the cluster, and on the floors of garbage collection.
         Feature::DeleteWins | Feature::Counters | Feature::Resilience => *other == Feature::Data,
+        Feature::OneLife => *other == Feature::Counters,
         Feature::Sums => matches!(other, Feature::Counters | Feature::Resilience),
         _ => feature >= Feature::Regions && *other < feature,
     };

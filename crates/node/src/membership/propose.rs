@@ -5,12 +5,12 @@ use std::{pin::pin, time::Duration};
 use bytes::Bytes;
 use dynkv_net::Expect;
 use dynkv_proto::{
-    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
-    BUCKET_TTL_KIND, Blob, BucketChange, BucketDeleteWins, BucketError, BucketQuorum, BucketQuota,
-    BucketTtl, Conflict, Digest, FEATURE_CHANGE_KIND, Failure, FailureCode, Feature,
-    FeatureDisabled, HISTORY_FILL_OF_BUCKETS, Lifetime, NodeInfo, Propose, ProposeReply,
-    RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange, Revocation, check_bucket_name,
-    history_fill,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND,
+    BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, Blob, BucketChange, BucketDeleteWins, BucketError,
+    BucketOneLife, BucketQuorum, BucketQuota, BucketTtl, Conflict, Digest, FEATURE_CHANGE_KIND,
+    Failure, FailureCode, Feature, FeatureDisabled, HISTORY_FILL_OF_BUCKETS, Lifetime, NodeInfo,
+    Propose, ProposeReply, RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange,
+    Revocation, check_bucket_name, history_fill,
 };
 use dynkv_ring::{Change, Entry, Layout, Plan};
 use dynkv_vclock::HybridTime;
@@ -215,6 +215,9 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
         [Change::Other { kind: BUCKET_DELETE_WINS_KIND, payload }] => {
             check_delete_wins(view, payload).map_err(|error| invalid(error.to_string()))
         }
+        [Change::Other { kind: BUCKET_ONE_LIFE_KIND, payload }] => {
+            check_one_life(view, payload).map_err(|error| invalid(error.to_string()))
+        }
         [Change::Other { kind: BUCKET_QUOTA_KIND, payload }] => {
             check_quota(view, payload).map_err(|error| invalid(error.to_string()))
         }
@@ -232,10 +235,11 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
 
 /// Keeps the last part of the history for members, disks, features and revocations.
 fn check_room(view: &View, changes: &[Change]) -> Result<(), Failure> {
-    const OF_BUCKETS: [u16; 5] = [
+    const OF_BUCKETS: [u16; 6] = [
         BUCKET_CHANGE_KIND,
         BUCKET_TTL_KIND,
         BUCKET_DELETE_WINS_KIND,
+        BUCKET_ONE_LIFE_KIND,
         BUCKET_QUOTA_KIND,
         BUCKET_QUORUM_KIND,
     ];
@@ -291,6 +295,13 @@ fn check_delete_wins(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::err
     }
 }
 
+fn check_one_life(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
+    if !view.features.is_enabled(Feature::OneLife) {
+        return Err(FeatureDisabled { feature: Feature::OneLife }.into());
+    }
+    Ok(check_bucket_name(&BucketOneLife::from_payload(payload)?.bucket)?)
+}
+
 /// A revocation must not reach far into the future. Otherwise not even the CA could issue a working
 /// certificate for that name.
 fn check_revocation(core: &Core, view: &View, change: &Change) -> Result<(), Failure> {
@@ -342,6 +353,7 @@ fn check_members(core: &Core, view: &View, changes: &[Change]) -> Result<(), Fai
                     BUCKET_CHANGE_KIND
                     | BUCKET_TTL_KIND
                     | BUCKET_DELETE_WINS_KIND
+                    | BUCKET_ONE_LIFE_KIND
                     | BUCKET_QUOTA_KIND
                     | BUCKET_QUORUM_KIND
                     | FEATURE_CHANGE_KIND

@@ -25,8 +25,9 @@ pub(crate) fn shown(
             body.freeze()
         }
     };
-    let token = ContextToken::new(position, state.context().clone(), state.latest_time(), fastest);
+    let token = ContextToken::new(position, state.context_at(now_ms), state.latest_time(), fastest);
     let expiries = visible.iter().map(|(_, version)| version.shown_expires_ms());
+    let has_own_lifetime = state.has_own_lifetime();
     // A client would take the expiry and the life for metadata, and could not put them back.
     let header =
         |(dot, version): &(&Dot<Actor>, &Version)| match (version.expires_ms(), version.life()) {
@@ -35,6 +36,9 @@ pub(crate) fn shown(
                 let mut version = (*version).clone();
                 version.set_expires_ms(None);
                 version.set_life(0);
+                if has_own_lifetime && version.is_element() {
+                    version.mark_own_lifetime();
+                }
                 VersionHeader::new(dot, &version)
             }
         };

@@ -9,7 +9,7 @@ use std::sync::{
 use bytes::Bytes;
 use dynkv_proto::{Actor, AttemptTimes, Conflict, ReplacedState, Stamp, State};
 use dynkv_state::{
-    Applied, Decision, Effect, Facts, JoinStep, Merged, Operation, Receipt, Writer,
+    Applied, Decision, Effect, Facts, JoinStep, Merged, Operation, ReadFirst, Receipt, Writer,
     forgettable_changes,
 };
 use dynkv_vclock::{CausalContext, HybridTime};
@@ -72,6 +72,18 @@ impl ToWrite {
             early_for: None,
             bases: Vec::new(),
         }
+    }
+
+    /// The read that the write needs whatever this replica has.
+    pub(crate) fn first_read(&self) -> Option<ReadFirst> {
+        let of_life = self.changes_one_life().then_some(ReadFirst::MajorityIfPossible);
+        self.operation.always_reads().or(of_life)
+    }
+
+    /// Whether the write may begin or end a life of a map.
+    pub(crate) fn changes_one_life(&self) -> bool {
+        self.facts.one_life
+            && matches!(*self.operation, Operation::Change(_) | Operation::Restore(..))
     }
 
     /// Notes that the other replicas were asked for their copies.

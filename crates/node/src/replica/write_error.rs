@@ -84,7 +84,9 @@ impl WriteError {
                     FailureCode::SiblingLimit
                 }
                 Refusal::ContextLimit { .. } => FailureCode::TooLarge,
-                Refusal::Forgotten | Refusal::Joined => FailureCode::Context,
+                Refusal::Forgotten | Refusal::Joined | Refusal::Map(MapError::Ended) => {
+                    FailureCode::Context
+                }
                 Refusal::ExpiredBytes { .. } => FailureCode::Quorum,
                 Refusal::Condition => FailureCode::Condition,
                 Refusal::Counter => FailureCode::Overloaded,

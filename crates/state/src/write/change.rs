@@ -6,11 +6,13 @@ use dynkv_vclock::{CausalContext, Siblings};
 
 use crate::{
     Actor, Applied, Change, ChangeId, Conflict, Delivery, Effect, Element, Facts, Field, Joining,
-    MapError, MapExpiry, Receipt, Refusal, State, Writer,
+    MapError, MapExpiry, MapLife, Now, Receipt, Refusal, State, Writer,
+    one_life::Setting,
     write::{
         expired::{self, unexpired},
         lives,
         map_expiry::counted_at_ms,
+        map_life::{self, Wanted},
         map_limits::{self, Size},
         tallies::{OwnDots, check_reset},
     },
@@ -48,7 +50,8 @@ pub(super) fn check(state: &State, change: &Change, facts: &Facts) -> Result<(),
         Err(MapError::IsValue.into())
     } else if is_new && facts.exceeds_quota && !change.elements.iter().all(only_counts) {
         Err(Refusal::Quota)
-    } else if is_new {
+    } else if is_new && !map_life::is_late(state, change) {
+        map_life::check(state, change, facts)?;
         let fields = change.replaced.as_ref().map(|it| &it.fields[..]);
         check_reset(state, &covered(state, change), fields, facts)
     } else {
@@ -64,27 +67,46 @@ fn covered<'a>(state: &State, change: &'a Change) -> Cow<'a, CausalContext<Actor
     }
 }
 
+/// A change that leaves only the dots of this one, by which replicas acknowledge and recognize it.
+fn without_effect(change: &Change) -> Change {
+    let dots = (change.id.first_dot().actor, change.elements.len() as u64);
+    let dots = Some(dots).filter(|_| change.delivery != Delivery::Once);
+    let seen = CausalContext::from_parts(dots, []);
+    Change { seen, is_partial: true, ..Change::new(change.id, change.delivery) }
+}
+
 pub(super) fn apply(
     mut state: State,
     change: &Change,
     facts: &Facts,
     writer: &mut dyn Writer,
 ) -> Result<Applied, Refusal> {
+    let is_known = is_known(&state, change);
+    let late = (!is_known && map_life::is_late(&state, change)).then(|| without_effect(change));
+    let change = late.as_ref().unwrap_or(change);
     let Change { id, seen, replaced, elements, .. } = change;
-    let (is_known, now, now_ms) =
-        (is_known(&state, change), facts.now.unwrap_or_default(), facts.now_ms());
+    let (mut now, now_ms) = (facts.now.unwrap_or_default(), facts.now_ms());
+    let wanted =
+        (!is_known && late.is_none()).then(|| map_life::enter(&mut state, change, facts)).flatten();
     if !facts.may_be_touched() {
         state.drop_expired(now_ms);
     }
-    let covered = lives::after_change(&state, covered(&state, change).into_owned(), facts);
-    // A repetition must not undo a lifetime that a later change has given.
-    let expiry = if is_known { MapExpiry::Kept } else { change.expiry };
-    // Only a repetition can find a value beside the map, and it must not prolong that value.
-    let has_value = is_known && state.visible_at(now_ms).any(|(_, it)| !it.is_element());
-    // Without the time, a removal could not tell live elements from expired ones.
-    let expires_ms = (!has_value && (facts.now.is_some() || !elements.is_empty()))
-        .then(|| expiry.apply(&mut state, (&covered, replaced.is_none()), now))
-        .flatten();
+    let mut covered = lives::after_change(&state, covered(&state, change).into_owned(), facts);
+    state.map_life().replace_in(&mut covered);
+    let expires_ms = if state.map_life().is_open() {
+        // New elements share the expiry of the others, however near it is.
+        now = Now { latest_ms: now_ms, ..now };
+        state.setting().or(wanted.map(|it| it.setting)).map(|setting| setting.until_ms)
+    } else {
+        // A repetition must not undo a lifetime that a later change has given.
+        let expiry = if is_known { MapExpiry::Kept } else { change.expiry };
+        // Only a repetition can find a value beside the map, and it must not prolong that value.
+        let has_value = is_known && state.visible_at(now_ms).any(|(_, it)| !it.is_element());
+        // Without the time, a removal could not tell live elements from expired ones.
+        (!has_value && (facts.now.is_some() || !elements.is_empty()))
+            .then(|| expiry.apply(&mut state, (&covered, replaced.is_none()), now))
+            .flatten()
+    };
     let mut new_fields: BTreeSet<&String> = elements.iter().map(|it| &it.field).collect();
     let mut fields = unexpired(&state, now_ms).filter_map(|it| it.field());
     while !new_fields.is_empty()
@@ -113,6 +135,9 @@ pub(super) fn apply(
         merge_change(&mut state, new.into(), facts.conflict)?;
         id.first_dot()
     };
+    if let Some(wanted) = wanted {
+        wanted.write(&mut state, seen, writer)?;
+    }
     let size = Size::of(&state, now_ms);
     if !is_known {
         map_limits::check(&state, size, before, facts, change.delivery)?;
@@ -151,13 +176,24 @@ pub(super) fn restore(
     id: ChangeId,
     versions: &State,
     facts: &Facts,
+    writer: &mut dyn Writer,
 ) -> Result<Applied, Refusal> {
     let is_known = knows(&state, id, versions.siblings().len());
     let versions = match facts.delete_wins || facts.has_lives {
         true => lives::with_life(versions.clone(), id),
         false => versions.clone(),
     };
-    merge_change(&mut state, versions, facts.conflict)?;
+    let ended = MapLife::of(versions.context()).next();
+    state.learn(MapLife { ended, ..MapLife::default() });
+    let is_new_map = !is_known && versions.elements().next().is_some();
+    let setting = (is_new_map && facts.one_life && map_life::open(&mut state, false, facts))
+        .then(|| Setting { is_own: !facts.is_default, ..Setting::covering(versions.elements()) });
+    let (mut seen, versions) = Siblings::from(versions).into_parts();
+    state.map_life().replace_in(&mut seen);
+    merge_change(&mut state, Siblings::from_parts(seen.clone(), versions).into(), facts.conflict)?;
+    if let Some(setting) = setting {
+        Wanted { setting, is_renewed: true }.write(&mut state, &seen, writer)?;
+    }
     let effect = if is_known { Effect::Repeated } else { Effect::Change };
     let applied =
         Applied::new(state, Receipt { effect, dot: Some(id.first_dot()), ..Receipt::default() });

@@ -41,6 +41,12 @@ pub struct Facts {
     pub has_lives: bool,
     /// Whether all replicas know the context entry of [`Lives::floor`](crate::Lives::floor).
     pub keeps_floor: bool,
+    /// Whether a map that begins has one expiry, and is ended by a delete: see
+    /// [`MapLife`](crate::MapLife).
+    pub one_life: bool,
+    /// Whether the lifetime of the operation is a default, which such a map takes only if no caller
+    /// has set its lifetime.
+    pub is_default: bool,
     /// Whether any replica may prolong versions.
     pub has_touches: bool,
     /// Set if the replicas join old tallies. They must then agree on each
@@ -73,6 +79,8 @@ impl Facts {
             delete_wins: false,
             has_lives: false,
             keeps_floor: true,
+            one_life: false,
+            is_default: false,
             has_touches: true,
             joining: None,
             now: Some(Now { earliest_ms: now_ms, latest_ms: now_ms }),

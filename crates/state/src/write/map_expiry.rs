@@ -5,7 +5,7 @@
 
 use dynkv_vclock::CausalContext;
 
-use crate::{Actor, FOREVER_MS, Now, State, Version};
+use crate::{Actor, COUNTER_FIELD, FOREVER_MS, Now, State, Version};
 
 /// Bounds of the time that are further apart come from a wrong clock, not from a slow network.
 const DOUBT_MS_MAX: u64 = 1000;
@@ -42,9 +42,12 @@ impl MapExpiry {
             // A replaced element passes on its expiry, unless that is `FOREVER_MS`.
             latest_ms = latest_ms.max(if stays { expires_ms } else { version.shown_expires_ms() });
         }
+        // Increments without an expiry have only missed the one that their counter was given.
+        let is_counter =
+            state.elements().all(|it| it.field().is_some_and(|it| it == COUNTER_FIELD));
         let until_ms = match self {
             // Concurrent changes may have left different expiries, or an element without one.
-            MapExpiry::Kept if keeps_lasting => latest_ms.and(Some(FOREVER_MS))?,
+            MapExpiry::Kept if keeps_lasting && !is_counter => latest_ms.and(Some(FOREVER_MS))?,
             MapExpiry::Kept => latest_ms?,
             MapExpiry::Never => keeps_expiring.then_some(FOREVER_MS)?,
             MapExpiry::Window(until_ms) => {

@@ -79,6 +79,8 @@ pub enum MapError {
         "it has not heard the clock of another machine yet, so it cannot tell when this key expires: try again"
     )]
     NoTime,
+    #[error("the map has expired or was deleted since it was read: read it again")]
+    Ended,
     #[error(
         "{what} would have {bytes} bytes, the limit is {limit}: leave out some of its siblings"
     )]
@@ -105,6 +107,7 @@ impl Size {
     pub(super) fn of(state: &State, now_ms: u64) -> Size {
         let mut size = Size::default();
         let live = state.siblings().iter().filter(|(_, it)| !it.expires_by(now_ms));
+        let live = live.filter(|(_, it)| !it.is_setting());
         for (dot, version) in live {
             let (count, bytes) = match version.content(dot) {
                 Content::Field(_) | Content::Hollow(Some(_)) => {
@@ -163,7 +166,8 @@ pub(super) fn check(
     let (now_ms, limit) = (facts.now_ms(), facts.map_bytes_max);
     // An increment that begins a join adds up to three tallies. A full map needs it to shrink.
     let for_joins = 3 * size.offsets.saturating_sub(before.offsets);
-    let fields = || unexpired(state, now_ms).filter_map(|it| it.field()).collect::<BTreeSet<_>>();
+    let elements = || unexpired(state, now_ms).filter(|it| !it.is_setting());
+    let fields = || elements().filter_map(|it| it.field()).collect::<BTreeSet<_>>();
     let has_id = delivery != Delivery::Once;
     let entries = state.context().len();
     let changes = || entries - state.context().actors().filter(|actor| actor.is_tally()).count();

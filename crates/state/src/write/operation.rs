@@ -101,10 +101,13 @@ pub struct Change {
     pub id: ChangeId,
     /// Whether the map remembers the id.
     pub delivery: Delivery,
-    /// The [context](State::context) of the writer's read.
+    /// The [context](State::context_at) of the writer's read.
     pub seen: CausalContext<Actor>,
     /// The fields that the change replaces; `None` for all that `seen` covers.
     pub replaced: Option<Replaced>,
+    /// Whether `seen` leaves out the elements that stay. Without `replaced`, the change then still
+    /// does not clear the map.
+    pub is_partial: bool,
     /// The new values and increments.
     pub elements: Vec<Element>,
     /// How long the map lives.
@@ -116,8 +119,16 @@ pub struct Change {
 impl Change {
     /// A change that removes and adds nothing yet. Each change needs an id of its own.
     pub fn new(id: ChangeId, delivery: Delivery) -> Change {
-        let (seen, replaced, elements) = Default::default();
-        Change { id, delivery, seen, replaced, elements, expiry: MapExpiry::Kept, counts: true }
+        Change {
+            id,
+            delivery,
+            seen: CausalContext::new(),
+            replaced: None,
+            is_partial: false,
+            elements: Vec::new(),
+            expiry: MapExpiry::Kept,
+            counts: true,
+        }
     }
 
     /// Removes what the state `read` has of these fields. A further call replaces this one.

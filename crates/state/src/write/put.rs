@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use dynkv_vclock::{CausalContext, Dot};
 
 use crate::{
-    Actor, Applied, Conflict, Effect, Facts, Lives, Put, Receipt, Refusal, State, Version, Writer,
+    Actor, Applied, Conflict, Effect, Facts, Lives, MapLife, Put, Receipt, Refusal, State, Version,
+    Writer,
     write::{
         expired, lives,
         tallies::check_reset,
@@ -51,7 +52,7 @@ pub(super) fn check(state: &State, put: &Put, facts: &Facts) -> Result<Option<Re
     check_reset(state, &put.seen, None, facts)?;
     if new.tombstone {
         Ok(None)
-    } else if state.siblings().values().any(|it| it.is_element() && !it.is_expired(now_ms)) {
+    } else if state.shows_map(now_ms) {
         Err(Refusal::IsMap)
     } else if lives::is_unnamed(state, put, facts) || lives::may_be_forgotten(state, put, facts) {
         Err(Refusal::Forgotten)
@@ -71,6 +72,7 @@ fn repeated(state: &State, put: &Put, dot: Dot<Actor>, facts: &Facts) -> Receipt
     let mut context = bounded(replaced_in(state, &put.seen));
     context.merge(&own);
     lives::after_retry(state, &dot, put.version.tombstone).add_to(&mut context);
+    MapLife { ended: state.map_life().ended, ..MapLife::default() }.add_to(&mut context);
     let time = state.siblings().get(&dot).map(|version| version.time).unwrap_or_default();
     Receipt { effect: Effect::Repeated, dot: Some(dot), context, time, twins, ..Receipt::default() }
 }
@@ -93,6 +95,10 @@ pub(super) fn apply(
     if lives != Lives::default() {
         lives.add_to(covered.to_mut());
         version.set_life(if version.tombstone { 0 } else { lives.begun });
+    }
+    let map_life = MapLife::of(&covered);
+    if map_life.is_open() {
+        map_life.after_end().replace_in(covered.to_mut());
     }
     if !facts.may_be_touched() {
         state.drop_expired(now_ms);
@@ -131,6 +137,7 @@ fn covered<'a>(state: &State, put: &'a Put, facts: &Facts) -> Cow<'a, CausalCont
         let live = state.siblings().iter().filter(|(_, it)| !it.expires_by(now_ms));
         covered.merge(&live.map(|(dot, _)| *dot).collect());
         Lives::of(state.context()).add_to(&mut covered);
+        state.map_life().add_to(&mut covered);
     } else {
         covered.merge(state.context());
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     Change, Facts, MapError, MapExpiry, Merged, Operation, Put, Receipt, Refusal, State,
-    write::lives,
+    write::{lives, map_life},
 };
 
 /// The replicas whose copies a write needs.
@@ -48,8 +48,10 @@ pub(super) fn needed(
     if matches!(checked, Err(Joined)) {
         return operation.always_reads().or(Some(ReadFirst::MajorityIfPossible));
     }
-    let is_open =
-        matches!(checked, Ok(None) | Err(Forgotten | IsMap | Map(MapError::IsValue) | Quota));
+    let is_open = matches!(
+        checked,
+        Ok(None) | Err(Forgotten | IsMap | Map(MapError::IsValue | MapError::Ended) | Quota)
+    );
     if !is_open || operation.always_reads().is_some() {
         return operation.always_reads();
     }
@@ -62,6 +64,7 @@ pub(super) fn needed(
         }
         Operation::Put(put) if lives::may_miss_logout(state, put, facts) => true,
         Operation::Put(put) => seems_full && !state.context().includes(&put.seen),
+        Operation::Change(change) if map_life::applies(state, change, facts) => true,
         Operation::Change(change) => {
             // Another replica may have an older element of a replaced field, or a later expiry.
             let is_behind = change.replaced.is_some() && !state.context().includes(&change.seen);
@@ -69,7 +72,8 @@ pub(super) fn needed(
             let is_missing = change.counts && state.context().is_empty();
             seems_full || is_behind || is_missing || state.has_expiry()
         }
-        Operation::Touch(_) | Operation::Restore(..) => seems_full,
+        Operation::Restore(..) => seems_full || facts.one_life,
+        Operation::Touch(_) => seems_full,
     };
     may_help.then_some(ReadFirst::MajorityIfPossible)
 }

@@ -2,6 +2,7 @@
 
 mod history;
 mod logouts;
+mod one_life;
 mod reference;
 mod world;
 

@@ -1,11 +1,13 @@
 package check;
 
+import java.time.Duration;
 import java.util.Objects;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.cache.annotation.EnableCaching;
 import org.springframework.core.NestedExceptionUtils;
 import org.springframework.data.redis.cache.RedisCacheManager;
+import org.springframework.data.redis.core.StringRedisTemplate;
 import org.springframework.session.Session;
 import org.springframework.session.SessionRepository;
 import org.springframework.session.data.redis.RedisSessionRepository;
@@ -43,10 +45,57 @@ public class Check {
         same(sessions.findById(renewed), null);
     }
 
-    public static void main(String[] arguments) {
+    static <S extends Session> void checkShortening(
+            SessionRepository<S> sessions, StringRedisTemplate redis) {
+        S session = sessions.createSession();
+        session.setMaxInactiveInterval(Duration.ofHours(6));
+        sessions.save(session);
+        session = sessions.findById(session.getId());
+        session.setMaxInactiveInterval(Duration.ofMinutes(10));
+        sessions.save(session);
+        long left = redis.getExpire("spring:session:sessions:" + session.getId());
+        same(left > 500 && left <= 600, true);
+    }
+
+    /** Runs `dyn dev` with these words, on the cluster in the folder DEV. */
+    static void play(String words) throws Exception {
+        var command = System.getenv("DYN") + " dev " + words + " --dir " + System.getenv("DEV");
+        same(new ProcessBuilder(command.split(" ")).inheritIO().start().waitFor(), 0);
+    }
+
+    /** One region logs a user out, and the other saves the session once more. */
+    static <S extends Session, T extends Session> void checkCut(
+            SessionRepository<S> east, SessionRepository<T> west) throws Exception {
+        S session = east.createSession();
+        session.setAttribute("user", "ada");
+        east.save(session);
+        play("heal");
+        play("cut east west");
+        T other = west.findById(session.getId());
+        east.deleteById(session.getId());
+        other.setLastAccessedTime(java.time.Instant.now());
+        other.setAttribute("cart", "milk");
+        west.save(other);
+        same(west.findById(session.getId()).getAttribute("cart"), "milk");
+        play("heal");
+        same(east.findById(session.getId()), null);
+        same(west.findById(session.getId()), null);
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        if (System.getenv("WEST_URL") != null) {
+            try (var east = application().run();
+                    var west = application().run("--spring.data.redis.url=${WEST_URL}")) {
+                SessionRepository<?> one = east.getBean(RedisSessionRepository.class);
+                SessionRepository<?> other = west.getBean(RedisSessionRepository.class);
+                checkCut(one, other);
+            }
+            return;
+        }
         try (var context = application().run()) {
             SessionRepository<?> sessions = context.getBean(RedisSessionRepository.class);
             checkSessions(sessions);
+            checkShortening(sessions, context.getBean(StringRedisTemplate.class));
             var cache = context.getBean(RedisCacheManager.class).getCache("cache");
             same(cache.get("a", () -> "first"), "first");
             same(cache.putIfAbsent("a", "second").get(), "first");

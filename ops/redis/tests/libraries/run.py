@@ -5,7 +5,7 @@ import subprocess
 import sys
 import unittest
 
-from servers import PATIENCE_S, Cluster, Dev
+from servers import DYN, PATIENCE_S, Cluster, Dev
 
 
 class Program(unittest.TestCase):
@@ -22,5 +22,14 @@ class Program(unittest.TestCase):
         url, ca = f"rediss://app:{token}@{cluster.address()}", str(cluster.ca)
         self.check(REDIS_URL=url, REDIS_CA=ca, NODE_EXTRA_CA_CERTS=ca)
 
+    def check_in_two_regions(self):
+        dev = Dev(self, "--regions east,west")
+        dev.run("bucket set redis quorum=local delete_wins=true one_life=true")
+        east, west = (f"redis://{dev.ready['redis_ports'][it]}" for it in ("east", "west"))
+        folder = str(dev.folder / "dev")
+        self.check(REDIS_URL=east, WEST_URL=west, REDIS_CA="", DYN=str(DYN), DEV=folder)
 
-unittest.main(argv=sys.argv[:1])
+
+# Only Spring keeps its sessions in hashes.
+regions = ["Program.check_in_two_regions"] if sys.argv[1] == "java" else []
+unittest.main(argv=[sys.argv[0], "Program", *regions])

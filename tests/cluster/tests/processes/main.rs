@@ -41,6 +41,7 @@ mod memory;
 mod monitoring;
 mod namespaces;
 mod no_lost_write;
+mod one_life;
 mod open_files;
 mod own_network;
 mod partitions;

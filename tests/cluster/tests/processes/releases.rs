@@ -18,11 +18,13 @@ use crate::{DYN, fleet::Fleet, redis_client::RedisClient, survival::runtime};
 const RELEASES: [&str; 6] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5"];
 
 /// The fixtures that a checkout has written between two releases.
-const FORMATS: [&str; 6] = ["format-2", "format-3", "format-4", "format-5", "format-6", "format-7"];
+const FORMATS: [&str; 7] =
+    ["format-2", "format-3", "format-4", "format-5", "format-6", "format-7", "format-8"];
 
 /// The format of a fixture's data directories. It also tells what they contain: from 2 on the
 /// traces of recoveries, from 3 on blob files, from 4 on expiring values and maps, and from 5 on
-/// lives, tallies, and touched and hollow versions. Format 7 has sums of tallies.
+/// lives, tallies, and touched and hollow versions. Format 7 has sums of tallies, and format 8 maps
+/// with one life.
 fn format_of(fixture: &str) -> u64 {
     match fixture {
         "0.1.0" | "0.1.1" => 1,
@@ -181,6 +183,17 @@ fn use_sum(fleet: &Fleet, key: &str) {
     }));
     fleet.run(&["counter", "reset", key]).ok();
     assert_eq!(fleet.run(&["counter", "get", key]).ok(), "0\n");
+}
+
+/// Checks that the ttl of the bucket prolongs only the map without a lifetime of its own.
+fn use_lives(fleet: &Fleet, name: &str) {
+    fleet.run(&["bucket", "set", "lives", "ttl=99y"]).ok();
+    for (kind, is_prolonged) in [("own", false), ("default", true)] {
+        let key = format!("lives/{kind}-{name}");
+        fleet.run(&["map", "increment", &key, "visits"]).ok();
+        let left_ms = report(fleet, &["get", &key])["siblings"][0]["ttl_ms"].as_u64().unwrap();
+        assert_eq!(left_ms > 98 * 365 * 86_400_000, is_prolonged, "{key}");
+    }
 }
 
 /// Reads and changes the keys that the release has written through its Redis port.
@@ -343,6 +356,13 @@ fn data_directories_open_whole(fixtures: &[&str]) {
         }
         if has_redis(release) {
             use_redis(&fleet, &["first", "hinted"]);
+        }
+        for name in ["first", "hinted"].into_iter().filter(|_| format >= 8) {
+            use_lives(&fleet, name);
+            let context = fs::read_to_string(fleet.path(&format!("map-context-{name}"))).unwrap();
+            let ended = format!("lives/ended-{name}");
+            fleet.run(&["map", "assign", &ended, "seen", "late", "--context", &context]).ok();
+            fleet.run(&["get", &ended]).fails(1, "does not exist");
         }
 
         let cart = all.iter().find(|key| key["bucket"] == "carts").unwrap();
@@ -536,7 +556,7 @@ fn restore_snapshots(release: &str) {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn export_is_imported() {
-    for release in with_backups().chain(["format-5"]) {
+    for release in with_backups().chain(["format-5", "format-8"]) {
         let (_turn, old) = unpack(release);
         let fleet = Fleet::start();
         fleet.run(&["import", &old.text("export.ndjson")]).ok();
@@ -546,8 +566,12 @@ fn export_is_imported() {
         }
         if format_of(release) >= 5 {
             let export = fs::read(old.path("export.ndjson")).unwrap();
-            assert!(export.starts_with(br#"{"dynkv_export":3,"#));
+            let format = if format_of(release) >= 8 { 5 } else { 3 };
+            assert!(export.starts_with(format!(r#"{{"dynkv_export":{format},"#).as_bytes()));
             use_counters(&fleet, "first");
+        }
+        if format_of(release) >= 8 {
+            use_lives(&fleet, "first");
         }
         if has_hosts(release) {
             check_quota(&fleet);

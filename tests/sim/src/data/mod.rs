@@ -17,6 +17,7 @@ mod lifetimes;
 mod logout;
 mod mixed;
 mod once;
+mod one_life;
 mod removals;
 mod replaced;
 mod rivals;
@@ -54,6 +55,10 @@ pub use self::{
         carts_are_changed_beyond_a_cut, changes_follow_longer_lives,
         expired_copy_meets_touched_one, expired_values_have_their_own_limit,
         lifetimes_follow_a_change_without_ttl, writes_follow_missed_touches,
+    },
+    one_life::{
+        each_counter_of_a_limiter_ends, logout_of_a_map_outlasts_a_cut,
+        sick_member_changes_no_lifetime,
     },
     removals::{
         Removal, emptying_goes_on_after_a_pause, removal_arrives_after_a_pause,

@@ -33,6 +33,13 @@ fn map_expires_as_a_whole() {
 }
 
 #[test]
+fn map_has_one_life() {
+    first_seeds(2).try_for_each(data::logout_of_a_map_outlasts_a_cut).unwrap();
+    (0..3).try_for_each(data::sick_member_changes_no_lifetime).unwrap();
+    (0..2).chain(first_seeds(6)).try_for_each(data::each_counter_of_a_limiter_ends).unwrap();
+}
+
+#[test]
 fn write_keeps_what_it_could_not_read() {
     first_seeds(2).try_for_each(data::writes_follow_missed_touches).unwrap();
     data::expired_values_have_their_own_limit(1).unwrap();

@@ -154,7 +154,11 @@ fn header(source: Value, buckets: &Buckets, chosen: &[String]) -> Value {
     }
     for (name, quorum) in buckets.quorums().filter(|(name, _)| !name.is_empty() && is_chosen(name))
     {
-        (format, rest["quorums"][name]) = (format::LATEST, quorum.name().into());
+        (format, rest["quorums"][name]) = (format::OF_QUORUMS, quorum.name().into());
+    }
+    let one_life: Vec<&str> = buckets.with_one_life().filter(|it| is_chosen(it)).collect();
+    if !one_life.is_empty() {
+        (format, rest["one_life"]) = (format::LATEST, one_life.into());
     }
     json::merged(json::merged(json!({"dynkv_export": format}), source), rest)
 }
@@ -290,7 +294,11 @@ impl Run {
         let versions = fetched.siblings.iter();
         let versions = versions.map(|it| (it.element.is_some(), it.expires_ms.is_some()));
         self.writer.need(format::of_key(versions, fetched.concurrent_delete));
-        let written = self.writer.line(&json::exported(address, fetched)).await?;
+        let mut line = json::exported(address, fetched);
+        if fetched.has_own_lifetime && self.client.view().buckets().one_life(&address.bucket) {
+            line["own_lifetime"] = true.into();
+        }
+        let written = self.writer.line(&line).await?;
         self.bar.inc(written as u64);
         self.bar.set_message(text::count(self.keys, "key"));
         Ok(())

@@ -119,8 +119,14 @@ pub(super) fn write_keys<T>(
     let scanned = scan(&mut |bucket, key, state| {
         if state.visible_at(time_ms).next().is_some() {
             keys += 1;
+            let has_one_life =
+                header["one_life"].as_array().is_some_and(|all| all.iter().any(|it| *it == bucket));
             let address = Address { bucket, key: key.into() };
-            writeln!(out, "{}", json::exported_state(&address, &state, time_ms))?;
+            let mut line = json::exported_state(&address, &state, time_ms);
+            if has_one_life && state.has_own_lifetime() {
+                line["own_lifetime"] = true.into();
+            }
+            writeln!(out, "{line}")?;
         }
         Ok(())
     })?;

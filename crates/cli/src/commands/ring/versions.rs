@@ -1,6 +1,7 @@
 //! `dyn ring locate --versions`: what each node stores of one key.
 
 use dynkv_admin::locate::{Completeness, Replica, State, Stored, Version};
+use dynkv_client::proto::FOREVER_MS;
 use dynkv_client::ring::NodeId;
 
 use crate::error::CliError;
@@ -128,9 +129,15 @@ impl Versions {
 
 fn versions_text(versions: &[Version]) -> String {
     text::join(versions.iter().map(|version| {
+        let expires_ms = version.expires_ms.filter(|ms| *ms != FOREVER_MS);
+        // The lifetime of a map with one life is an element without a name.
+        if version.field.as_deref() == Some("") {
+            let end = expires_ms.map_or("for ever".into(), |ms| format!("until {}", text::utc(ms)));
+            return format!("{} lifetime {end}", version.dot);
+        }
         let size = if version.tombstone { "deleted".into() } else { text::bytes(version.bytes) };
         let field = version.field.as_ref().map(|field| format!(" of {field:?}"));
-        let expiry = version.expires_ms.map(|ms| format!(" until {}", text::utc(ms)));
+        let expiry = expires_ms.map(|ms| format!(" until {}", text::utc(ms)));
         format!("{} {size}{}{}", version.dot, field.unwrap_or_default(), expiry.unwrap_or_default())
     }))
 }

@@ -33,7 +33,7 @@ impl Weight {
     /// The weight of a stored state. A state without a context stands for no record.
     pub(crate) fn of(state: &State) -> Weight {
         let mut weight = Weight::default();
-        for version in state.siblings().values().filter(|version| !version.tombstone) {
+        for version in state.siblings().values().filter(|it| !it.tombstone && !it.is_setting()) {
             let mut part = part_of(version);
             if version.is_hollow() {
                 weight.hollow_ms = weight.hollow_ms.max(part.expires_ms);

@@ -1,0 +1,137 @@
+//! Maps that have one life. `docs/internals/protocols/one-life.md` has the rules.
+//!
+//! Invariant: the elements of a state belong to its open life, and all have the expiry of the
+//! winning setting. A state without an open life has no setting, and follows the rules of `map`.
+
+use dynkv_vclock::{CausalContext, Siblings};
+
+use crate::{Actor, FOREVER_MS, MapLife, PutId, State, Version};
+
+/// A lifetime of a whole map. Of concurrent settings, the greatest wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Setting {
+    /// Whether a caller has chosen it. Otherwise it is a default.
+    pub(crate) is_own: bool,
+    /// [`FOREVER_MS`] if the map does not expire.
+    pub(crate) until_ms: u64,
+}
+
+impl Setting {
+    fn of(version: &Version) -> Option<Setting> {
+        let until_ms = version.is_setting().then(|| version.expires_ms()).flatten()?;
+        Some(Setting { is_own: version.has_own_lifetime(), until_ms })
+    }
+
+    /// The version that holds it. It gets its time when it is written.
+    pub(crate) fn to_version(self) -> Version {
+        let mut version = Version::new(PutId(0), "");
+        version.mark_setting();
+        version.set_expires_ms(Some(self.until_ms));
+        if self.is_own {
+            version.mark_own_lifetime();
+        }
+        version
+    }
+
+    /// The default that shortens none of these elements.
+    pub(crate) fn covering<'a>(elements: impl Iterator<Item = &'a Version>) -> Setting {
+        let expiries = elements.map(|it| it.expires_ms().unwrap_or(FOREVER_MS));
+        Setting { is_own: false, until_ms: expiries.max().unwrap_or(FOREVER_MS) }
+    }
+}
+
+impl State {
+    /// Whether the key is a map whose lifetime a caller has set, in a bucket with
+    /// [`one_life`](crate::Facts::one_life). The lifetime of its bucket then leaves it alone.
+    pub fn has_own_lifetime(&self) -> bool {
+        self.setting().is_some_and(|setting| setting.is_own)
+    }
+
+    /// The [context](State::context) that a reader gets at `now_ms`. A change with it is no late
+    /// change of a map that the reader has found expired.
+    pub fn context_at(&self, now_ms: u64) -> CausalContext<Actor> {
+        let mut context = self.context().clone();
+        let life = self.map_life();
+        if life.is_open() && !self.shows_map(now_ms) {
+            MapLife { was_absent: true, ..life }.add_to(&mut context);
+        }
+        context
+    }
+
+    pub(crate) fn map_life(&self) -> MapLife {
+        MapLife::of(self.context())
+    }
+
+    /// The elements of the map, also expired ones.
+    pub(crate) fn elements(&self) -> impl Iterator<Item = &Version> {
+        self.siblings.values().filter(|version| version.is_element() && !version.is_setting())
+    }
+
+    pub(crate) fn shows_map(&self, now_ms: u64) -> bool {
+        self.elements().any(|element| !element.is_expired(now_ms))
+    }
+
+    /// The winning setting.
+    pub(crate) fn setting(&self) -> Option<Setting> {
+        self.map_life().is_open().then(|| self.siblings.values().filter_map(Setting::of).max())?
+    }
+
+    /// Whether the open life has expired at `now_ms`. All replicas with one digest agree on that.
+    pub(crate) fn has_expired_life(&self, now_ms: u64) -> bool {
+        self.setting().is_some_and(|setting| {
+            setting.until_ms <= now_ms || self.elements().any(|it| it.expires_by(now_ms))
+        })
+    }
+
+    /// Merges numbers of lives, and drops the elements of a life that they end.
+    pub(crate) fn learn(&mut self, life: MapLife) {
+        let mut context = CausalContext::new();
+        life.add_to(&mut context);
+        self.drop_outlived(&Siblings::from_parts(context.clone(), []).into());
+        self.siblings.discard(&context);
+    }
+
+    /// Before a merge, drops the elements of which `other` has not heard, if it shows that their
+    /// life is over.
+    pub(crate) fn drop_outlived(&mut self, other: &State) {
+        let Some(over_ms) = self.outlived_at_ms(other) else { return };
+        let is_over = |it: &Version| it.expires_ms().unwrap_or(u64::MAX) <= over_ms;
+        let keeps_settings = !self.elements().all(is_over);
+        self.siblings.retain(|dot, version| {
+            let stays = if version.is_setting() { keeps_settings } else { !is_over(version) };
+            stays || !version.is_element() || other.context().contains(dot)
+        });
+    }
+
+    /// The latest expiry of elements that must not join the map of `other`.
+    fn outlived_at_ms(&self, other: &State) -> Option<u64> {
+        let mine = self.map_life();
+        let theirs = other.map_life();
+        if mine.is_open() && mine.begun < theirs.ended {
+            Some(u64::MAX)
+        } else if theirs.is_open() {
+            (!mine.is_open() || mine.begun < theirs.begun).then_some(theirs.begun)
+        } else if mine.is_open() {
+            // The property may have been switched off, and this life collected.
+            other.elements().map(|element| element.time.wall_ms()).max()
+        } else {
+            None
+        }
+    }
+
+    /// Gives all elements the expiry of the winning setting. No hollow element is prolonged, and
+    /// none of the others outlives it.
+    pub(crate) fn settle(&mut self) {
+        let Some(setting) = self.setting() else { return };
+        let freed = self.elements().filter(|it| it.is_hollow()).filter_map(Version::expires_ms);
+        let until_ms = Some(freed.fold(setting.until_ms, u64::min));
+        if self.elements().any(|element| element.expires_ms() != until_ms) {
+            self.siblings = std::mem::take(&mut self.siblings).map(|_, mut version| {
+                if version.is_element() && !version.is_setting() {
+                    version.set_expires_ms(until_ms);
+                }
+                version
+            });
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Gives a write its life and its setting, for maps with one life
+//! (`docs/internals/protocols/one-life.md`).
+//!
+//! Invariant: a change that has read an element of a life adds nothing once that life has ended or
+//! expired. A life that begins has a higher number than all known and all forgotten ones.
+
+use dynkv_vclock::{CausalContext, Dot};
+
+use crate::{
+    Actor, Change, FOREVER_MS, Facts, MapError, MapExpiry, MapLife, Refusal, State, Version,
+    Writer, one_life::Setting,
+};
+
+/// The setting that a map must have after a write.
+#[derive(Clone, Copy)]
+pub(super) struct Wanted {
+    pub(super) setting: Setting,
+    /// Whether it is written even if the map has it already, to compete with concurrent settings.
+    pub(super) is_renewed: bool,
+}
+
+/// Whether a change follows these rules.
+pub(super) fn applies(state: &State, change: &Change, facts: &Facts) -> bool {
+    facts.one_life || state.map_life().is_open() || life_read(change).is_some()
+}
+
+/// The life of which the writer has read an element.
+fn life_read(change: &Change) -> Option<u64> {
+    let read = MapLife::of(&change.seen);
+    (read.is_open() && !read.was_absent).then_some(read.begun)
+}
+
+/// Whether the change belongs to a life that has ended.
+pub(super) fn is_late(state: &State, change: &Change) -> bool {
+    life_read(change).is_some_and(|life| life < state.map_life().ended)
+}
+
+/// Whether the change belongs to a life that this state has missed, or that may be forgotten.
+fn is_foreign(state: &State, change: &Change, facts: &Facts) -> bool {
+    let present = state.map_life().begun;
+    let has_joined = |life| (facts.floor_ms..present).contains(&life);
+    life_read(change).is_some_and(|life| life != present && !has_joined(life))
+}
+
+/// Whether the open life has expired. A hollow element proves that, whatever the clock says.
+fn is_over(state: &State, now_ms: u64) -> bool {
+    state.has_expired_life(now_ms)
+        || state.setting().is_some() && state.elements().any(Version::is_hollow)
+}
+
+/// Refuses a change that is not late, but would be acknowledged without its effect.
+pub(super) fn check(state: &State, change: &Change, facts: &Facts) -> Result<(), MapError> {
+    let sets_lifetime = change.expiry != MapExpiry::Kept && applies(state, change, facts);
+    if sets_lifetime && facts.now.is_none() && state.has_expiry() {
+        return Err(MapError::NoTime);
+    }
+    let removes = change.replaced.is_some() || !change.seen.is_empty();
+    let only_sets = sets_lifetime && !facts.is_default && !removes;
+    let needs_life =
+        if change.elements.is_empty() { only_sets } else { life_read(change).is_some() };
+    if needs_life && (is_foreign(state, change, facts) || is_over(state, facts.now_ms())) {
+        return Err(MapError::Ended);
+    }
+    Ok(())
+}
+
+/// Ends and begins lives before a new change. `None` if it leaves the settings alone.
+pub(super) fn enter(state: &mut State, change: &Change, facts: &Facts) -> Option<Wanted> {
+    if !applies(state, change, facts) {
+        return None;
+    }
+    let read = MapLife::of(&change.seen);
+    let clears = change.replaced.is_none() && !change.is_partial && !change.seen.is_empty();
+    let is_foreign = is_foreign(state, change, facts);
+    let ended = if clears { read.next() } else { read.ended };
+    state.learn(MapLife { ended, ..MapLife::default() });
+    if change.elements.is_empty() && (is_foreign || !state.shows_map(facts.now_ms())) {
+        return None;
+    }
+    // The reader's node may know the time a little better.
+    let was_absent = read.was_absent && read.begun == state.map_life().begun;
+    if was_absent && facts.now.is_some_and(|now| is_over(state, now.latest_ms)) {
+        state.learn(state.map_life().after_end());
+    }
+    open(state, life_read(change).is_some(), facts).then(|| {
+        // A change that clears a map from before the property takes no lifetime over.
+        let inherited = || Setting::covering(state.elements().filter(|_| !clears));
+        let present = state.setting().unwrap_or_else(inherited);
+        after(present, change.expiry, facts.is_default)
+    })
+}
+
+/// Makes sure that the map has a life that has not expired. Returns `false` if the bucket begins
+/// none. An empty life goes on only for a writer that `has_read` an element of it.
+pub(super) fn open(state: &mut State, has_read: bool, facts: &Facts) -> bool {
+    let now_ms = facts.now_ms();
+    if is_over(state, now_ms) {
+        state.learn(state.map_life().after_end());
+    }
+    let life = state.map_life();
+    if !life.is_open() && !facts.one_life {
+        return false;
+    }
+    // Elements from before the property may have expired one by one.
+    state.siblings.retain(|_, it| !it.is_element() || it.is_setting() || !it.is_expired(now_ms));
+    if !life.is_open() || !has_read && !state.shows_map(now_ms) {
+        state.siblings.retain(|_, version| !version.is_setting());
+        let begun = life.next().max(facts.floor_ms).max(now_ms).max(1);
+        state.learn(MapLife { begun, ..MapLife::default() });
+    }
+    true
+}
+
+/// What becomes of the `present` setting if a write names this expiry.
+fn after(present: Setting, expiry: MapExpiry, is_default: bool) -> Wanted {
+    let has_no_expiry = present.until_ms == FOREVER_MS;
+    let until_ms = match expiry {
+        MapExpiry::Kept => None,
+        MapExpiry::Window(_) if present.is_own => None,
+        _ if is_default && present.is_own => None,
+        MapExpiry::Never => Some(FOREVER_MS).filter(|_| !is_default),
+        MapExpiry::Sliding(ms) | MapExpiry::Window(ms) if !is_default || has_no_expiry => Some(ms),
+        MapExpiry::Sliding(ms) => Some(ms.max(present.until_ms)),
+        MapExpiry::Window(_) => None,
+    };
+    let setting = until_ms.map_or(present, |until_ms| Setting { is_own: !is_default, until_ms });
+    Wanted { setting, is_renewed: until_ms.is_some() && !is_default }
+}
+
+/// The setting of a touch. `None` if it prolongs nothing.
+pub(super) fn touch(state: &State, until_ms: u64, now_ms: u64, facts: &Facts) -> Option<Wanted> {
+    let present = state.setting()?;
+    (state.shows_map(now_ms) && !is_over(state, now_ms) && present.until_ms < until_ms)
+        .then(|| after(present, MapExpiry::Sliding(until_ms), facts.is_default))
+}
+
+impl Wanted {
+    /// Replaces the settings of `state`, if it has elements. Returns the dot of a new setting.
+    ///
+    /// That is never a dot of a change's id: two attempts of a change may find different lives.
+    pub(super) fn write(
+        self,
+        state: &mut State,
+        seen: &CausalContext<Actor>,
+        writer: &mut dyn Writer,
+    ) -> Result<Option<Dot<Actor>>, Refusal> {
+        let is_needed = self.is_renewed || state.setting() != Some(self.setting);
+        let mut dot = None;
+        if is_needed && state.elements().next().is_some() {
+            let actor = writer.actor(state.context(), seen);
+            let time = writer.time_after(state.latest_time());
+            let version = Version { time, ..self.setting.to_version() };
+            state.siblings.retain(|_, version| !version.is_setting());
+            let written = state.siblings.put(actor, &CausalContext::new(), version);
+            dot = Some(written.map_err(|_| Refusal::Counter)?.dot);
+        }
+        state.settle();
+        Ok(dot)
+    }
+}

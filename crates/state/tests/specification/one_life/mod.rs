@@ -1,0 +1,255 @@
+//! Checks maps with one life against [`reference`], and the cases that shaped their rules.
+
+mod reference;
+mod world;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use dynkv_state::*;
+use proptest::{
+    collection::vec,
+    prelude::*,
+    sample::select,
+    test_runner::{RngSeed, TestRunner},
+};
+use world::{
+    Edit::*,
+    Step::{self, *},
+    Ttl::*,
+    World,
+};
+
+const INCR: Step = Send(Add, Unset);
+const DELETE: Step = Send(Delete, Unset);
+const LOGIN: Step = Send(Assign("y"), Own(1));
+
+const STEPS: &[Step] = &[
+    INCR,
+    Send(Add, OwnWindow(1)),
+    Send(Add, BucketWindow(2)),
+    Send(AddWithId, Bucket(1)),
+    Send(Assign("x"), Unset),
+    LOGIN,
+    Send(Assign("z"), Bucket(2)),
+    Send(Remove("x"), Unset),
+    Send(Remove("y"), Own(2)),
+    Send(Replace, Unset),
+    Send(Expire, Own(1)),
+    Send(Expire, Own(3)),
+    Send(Expire, Never),
+    Send(Touch, Own(2)),
+    Send(Touch, Bucket(3)),
+    DELETE,
+    Repeat,
+    ReadEarly,
+    Pull(1),
+    Pull(2),
+    FreeBytes,
+    Restart,
+    Collect,
+    JoinAll,
+    Wait,
+    SwitchNetwork,
+];
+
+fn run(history: &[(usize, Step)]) -> World {
+    let mut world = World::new(3);
+    history.iter().for_each(|&(at, step)| world.take(at, step));
+    world
+}
+
+/// Checks all continuations of `history` by so many steps.
+fn explore(world: &World, history: &mut Vec<(usize, Step)>, steps: usize) {
+    for (at, &step) in (0..2).flat_map(|at| STEPS.iter().map(move |step| (at, step))) {
+        let mut next = world.clone();
+        history.push((at, step));
+        let taken = catch_unwind(AssertUnwindSafe(|| next.take(at, step)));
+        taken.unwrap_or_else(|_| panic!("after {history:?}"));
+        if steps > 1 {
+            explore(&next, history, steps - 1);
+        }
+        history.pop();
+    }
+}
+
+/// Begins with a map that two replicas have.
+fn all_histories(steps: usize) {
+    let mut history = vec![(0, LOGIN), (1, Pull(2))];
+    explore(&run(&history), &mut history, steps);
+}
+
+fn random_histories(cases: u32) {
+    let history = |steps: Vec<Step>| vec((0..3_usize, select(steps)), 0..50);
+    let pulls = [Pull(1), Pull(2)].repeat(8);
+    let history = prop_oneof![history(STEPS.to_vec()), history([STEPS, &pulls].concat())];
+    let seed = std::env::var("DYNKV_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let config = ProptestConfig {
+        failure_persistence: None,
+        rng_seed: RngSeed::Fixed(seed),
+        max_shrink_iters: 100_000,
+        ..ProptestConfig::with_cases(cases)
+    };
+    let result = TestRunner::new(config).run(&history, |history| {
+        run(&history);
+        Ok(())
+    });
+    result.unwrap();
+}
+
+#[test]
+fn all_histories_of_two_steps() {
+    all_histories(2);
+}
+
+#[test]
+fn some_long_random_histories() {
+    random_histories(100);
+}
+
+#[test]
+#[ignore = "`.ci/run models`"]
+fn all_histories_of_three_steps() {
+    all_histories(3);
+}
+
+#[test]
+#[ignore = "`.ci/run models`"]
+fn long_random_histories() {
+    random_histories(2000);
+}
+
+#[test]
+#[ignore = "a long search: `.ci/run searches`"]
+fn many_long_random_histories() {
+    random_histories(50_000);
+}
+
+#[test]
+fn delete_ends_the_changes_beyond_a_cut() {
+    let cut = [(0, LOGIN), (1, Pull(2)), (0, DELETE), (1, Send(Assign("z"), Own(3))), (1, INCR)];
+    assert_eq!(run(&cut).result(), []);
+    assert_eq!(run(&[&cut[..], &[(0, INCR)]].concat()).result(), [(4, None)]);
+}
+
+#[test]
+fn concurrent_beginnings_add_up_under_the_own_setting() {
+    let history = [(0, INCR), (0, Send(Expire, Own(1))), (1, Send(Add, Bucket(3))), (2, INCR)];
+    assert_eq!(run(&history).result(), [(0, Some(1)), (2, Some(1)), (3, Some(1))]);
+}
+
+#[test]
+fn later_setting_shortens_and_a_concurrent_longer_one_wins() {
+    let shortened = [(0, Send(Add, Never)), (1, Pull(2)), (0, Send(Expire, Own(1)))];
+    assert_eq!(run(&shortened).result(), [(0, Some(1))]);
+    let beside = [&shortened[..], &[(1, Send(Expire, Own(2)))]].concat();
+    assert_eq!(run(&beside).result(), [(0, Some(2))]);
+}
+
+#[test]
+fn longer_setting_revives_all_of_a_freed_map_or_nothing() {
+    let before = [(0, LOGIN), (0, INCR), (1, Pull(2)), (1, Send(Expire, Own(3)))];
+    let freed = [(0, Wait), (0, FreeBytes)];
+    assert_eq!(run(&[&before[..], &freed].concat()).result(), [(0, Some(2)), (1, Some(2))]);
+    let only_here = [(0, Send(Assign("z"), Unset))];
+    assert_eq!(run(&[&before[..], &only_here, &freed].concat()).result(), []);
+}
+
+#[test]
+fn member_that_has_missed_a_round_ends_no_new_life() {
+    for end in [Wait, Send(Remove("y"), Unset), DELETE] {
+        let mut world = run(&[(0, LOGIN), (0, end), (0, Collect), (0, INCR)]);
+        assert!(matches!(world.result()[..], [(_, None)]), "{end:?}");
+    }
+}
+
+#[test]
+fn late_change_of_a_collected_life_is_refused() {
+    let collected = [(0, LOGIN), (0, ReadEarly), (0, Wait), (0, Collect), (1, Collect)];
+    let late = [(0, Send(Assign("z"), Own(3)))];
+    assert_eq!(run(&[&collected[..], &late].concat()).result(), []);
+}
+
+#[test]
+fn rounds_forget_a_map_however_it_has_ended() {
+    let lasting = Send(Assign("y"), Never);
+    for [first, end] in [[LOGIN, Wait], [lasting, Send(Remove("y"), Unset)], [lasting, DELETE]] {
+        let mut world = World::new(1);
+        [first, end, Collect].into_iter().for_each(|step| world.take(0, step));
+        assert!(world.is_forgotten(), "{end:?}");
+    }
+}
+
+fn change(state: &mut State, now_ms: u64, one_life: bool, expiry: MapExpiry, field: &str) {
+    let mut change = Change::new(ChangeId::new(now_ms, 0), Delivery::WithId).assign(field, "1");
+    change.expiry = expiry;
+    let mut facts = Facts::at(now_ms);
+    facts.one_life = one_life;
+    state.write(&Operation::Change(change), &facts, Actor(1, now_ms)).unwrap();
+}
+
+fn expiries(state: &State, now_ms: u64) -> Vec<Option<u64>> {
+    state.visible_at(now_ms).map(|(_, it)| it.shown_expires_ms()).collect()
+}
+
+#[test]
+fn older_map_takes_its_expiry_into_its_first_life() {
+    let mut state = State::default();
+    change(&mut state, 1, false, MapExpiry::Sliding(50), "a");
+    let stale = state.clone();
+    change(&mut state, 2, true, MapExpiry::Kept, "b");
+    assert_eq!((expiries(&state, 3), state.has_own_lifetime()), (vec![Some(50); 2], false));
+    change(&mut state, 3, true, MapExpiry::Sliding(20), "c");
+    state.merge(stale, Conflict::Siblings);
+    assert_eq!(expiries(&state, 4), [Some(20); 3]);
+}
+
+#[test]
+fn map_after_the_property_is_not_ended_by_the_life_before_it() {
+    let mut state = State::default();
+    change(&mut state, 1, true, MapExpiry::Sliding(10), "a");
+    let expired = state.clone();
+    // The first has found the expired life, and the second a key that a round has removed.
+    for mut state in [state, State::default()] {
+        change(&mut state, 20, false, MapExpiry::Kept, "b");
+        assert!(!MapLife::of(state.context()).is_open());
+        state.merge(expired.clone(), Conflict::Siblings);
+        assert_eq!(expiries(&state, 21), [None]);
+    }
+}
+
+#[test]
+fn value_takes_the_place_of_an_expired_map_for_good() {
+    let mut state = State::default();
+    change(&mut state, 1, true, MapExpiry::Sliding(10), "a");
+    let mut prolonged = state.clone();
+    change(&mut prolonged, 2, true, MapExpiry::Sliding(50), "b");
+    let put = Put::new(Version::new(PutId(1), "value"), state.context_at(20));
+    state.write(&Operation::Put(put), &Facts::at(20), Actor(2, 0)).unwrap();
+    state.merge(prolonged, Conflict::Siblings);
+    assert_eq!(expiries(&state, 21), [None]);
+}
+
+#[test]
+fn value_beside_an_emptied_map_is_touched() {
+    let mut state = State::default();
+    change(&mut state, 1, true, MapExpiry::Kept, "a");
+    let removal = Change::new(ChangeId::new(2, 0), Delivery::WithId).replacing(&state, &["a"]);
+    let mut put = Put::new(Version::new(PutId(1), "value"), Default::default());
+    put.version.set_expires_ms(Some(10));
+    for operation in [Operation::Change(removal), Operation::Put(put), Operation::Touch(50)] {
+        state.write(&operation, &Facts::at(2), Actor(2, 0)).unwrap();
+    }
+    assert_eq!(expiries(&state, 3), [Some(50)]);
+}
+
+#[test]
+fn counter_without_the_property_keeps_the_end_that_one_side_has_given_it() {
+    for (field, expected) in [(COUNTER_FIELD, Some(50)), ("milk", None)] {
+        let (mut state, mut other) = <(State, State)>::default();
+        change(&mut state, 1, false, MapExpiry::Kept, field);
+        change(&mut other, 2, false, MapExpiry::Sliding(50), field);
+        state.merge(other, Conflict::Siblings);
+        change(&mut state, 3, false, MapExpiry::Kept, field);
+        assert_eq!(expiries(&state, 4), [expected; 3]);
+    }
+}

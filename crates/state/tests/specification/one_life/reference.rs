@@ -1,0 +1,83 @@
+//! What a reader may get from a map with one life, told from the writes that it has heard of.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A set of the numbers of writes.
+pub(super) type Set = u64;
+
+/// Whether a caller has chosen it, and when the map expires.
+pub(super) type Setting = (bool, u64);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Write {
+    pub(super) life: u64,
+    /// The field to which it adds an item, and whether that is an increment.
+    pub(super) adds: Option<(&'static str, bool)>,
+    pub(super) setting: Option<Setting>,
+    /// The items that it removes.
+    pub(super) removes: Set,
+    /// The settings that it replaces.
+    pub(super) replaces: Set,
+    pub(super) ends_below: u64,
+}
+
+/// The writes of which a replica has heard.
+#[derive(Clone, Copy)]
+pub(super) struct Heard<'a>(pub(super) &'a [Write], pub(super) Set);
+
+impl<'a> Heard<'a> {
+    fn writes(self) -> impl Iterator<Item = (usize, &'a Write)> {
+        self.0.iter().enumerate().filter(move |(number, _)| self.1 >> number & 1 == 1)
+    }
+
+    pub(super) fn ended(self) -> u64 {
+        self.writes().map(|(_, it)| it.ends_below).max().unwrap_or(0)
+    }
+
+    /// The items that no write has removed, also those of ended lives.
+    fn unremoved(self) -> impl Iterator<Item = (usize, &'a Write)> {
+        let removed = self.writes().fold(0, |all, (_, it)| all | it.removes);
+        self.writes().filter(move |(number, it)| it.adds.is_some() && removed >> number & 1 == 0)
+    }
+
+    pub(super) fn items(self) -> impl Iterator<Item = (usize, &'a Write)> {
+        let ended = self.ended();
+        self.unremoved().filter(move |(_, it)| it.life >= ended)
+    }
+
+    fn settings(self) -> impl Iterator<Item = &'a Write> {
+        let (ended, replaced) =
+            (self.ended(), self.writes().fold(0, |all, it| all | it.1.replaces));
+        let left = self.writes().filter(move |(number, _)| replaced >> number & 1 == 0);
+        left.map(|(_, it)| it).filter(move |it| it.setting.is_some() && it.life >= ended)
+    }
+
+    /// Own settings win against defaults, and then the longer one wins.
+    pub(super) fn setting(self) -> Option<Setting> {
+        self.settings().filter_map(|it| it.setting).max()
+    }
+
+    /// Whether several lives have joined, or will.
+    pub(super) fn has_several_lives(self) -> bool {
+        let writes = self.items().map(|(_, it)| it).chain(self.settings());
+        writes.map(|it| it.life).collect::<BTreeSet<_>>().len() > 1
+    }
+
+    /// The items with their expiry, if no lives have joined and nothing was freed.
+    pub(super) fn answer(self, now_ms: u64) -> BTreeMap<usize, u64> {
+        let until_ms = self.setting().map_or(0, |(_, until_ms)| until_ms);
+        self.items().filter(|_| now_ms < until_ms).map(|(number, _)| (number, until_ms)).collect()
+    }
+
+    /// Checks what holds even if lives have joined. No life may be above `latest`.
+    pub(super) fn check_bounds(self, shown: &BTreeMap<usize, u64>, now_ms: u64, latest: u64) {
+        assert!(shown.values().collect::<BTreeSet<_>>().len() <= 1, "the map expires in pieces");
+        let may_show = |item: &usize| self.unremoved().any(|(number, _)| number == *item);
+        assert!(shown.keys().all(may_show), "a removed item is back");
+        assert!(shown.is_empty() || self.ended() <= latest, "an ended life is back");
+        let mut settings = self.0.iter().filter_map(|it| it.setting);
+        if settings.all(|(_, until_ms)| now_ms < until_ms) {
+            assert!(self.items().all(|(number, _)| shown.contains_key(&number)), "an item is lost");
+        }
+    }
+}
