@@ -30,11 +30,11 @@ use crate::{
     cluster::{NotServing, View, disk},
     core::Core,
     membership::MembershipChanges,
+    partitions::{MergeError, Written},
     peers::PeerError,
     placement::losses::is_awaited,
     planted::{self, Bug},
     record::partition_prefix,
-    replica::marks::{MergeError, Written, latest_marks},
     storage::{Space, StorageError},
 };
 
@@ -77,7 +77,7 @@ impl Admission {
         }
         let is_old = tokio::select! {
             biased;
-            () = core.replica.marks.found_old.notified() => true,
+            () = core.partitions.found_old.notified() => true,
             () = confirm(core) => planted::is(Bug::ReturnedDiskSetAside),
         };
         let storage = &*core.replica.storage;
@@ -176,7 +176,7 @@ impl Admission {
             let named = view.membership.member(&request.node).and_then(|state| state.disk);
             let (marks, history) = match confirms {
                 true => Default::default(),
-                false => (core.replica.marks.all_written(), view.history.to_bytes()),
+                false => (core.partitions.all_written(), view.history.to_bytes()),
             };
             let marks =
                 marks.into_iter().map(|(partition, marks)| PartitionMarks { partition, marks });
@@ -244,7 +244,7 @@ async fn confirm(core: &Core) {
         let mut asked: FuturesUnordered<_> = asked.collect();
         while let Some(answer) = asked.next().await {
             let Some(other) = answer else { continue };
-            core.configurations.confirmed_by(other);
+            core.partitions.confirmed_by(other);
             confirmed.insert(other);
         }
         match all {
@@ -308,7 +308,7 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<BTreeMap<u32, Marks>
         admitting.push(*other);
         for PartitionMarks { partition, marks } in reply.marks {
             let greatest = greatest.entry(partition).or_default();
-            *greatest = latest_marks(*greatest, marks);
+            *greatest = greatest.latest(marks);
         }
     }
     // Members that wait for admission do not count. Otherwise, several new disks would wait for
@@ -341,7 +341,7 @@ fn partitions_with_data(core: &Core, must_enrol: bool) -> Result<Vec<u32>, Stora
     if has_data && !planted::is(Bug::RestoredTakenForEmpty) {
         for partition in 0..core.cluster.view().membership.partitions().get() {
             let hints = core.replica.hints.targets_in(partition);
-            let was_kept = core.replica.marks.roles.of(partition).is_some();
+            let was_kept = core.partitions.look(partition, |part| part.rules.role().is_some());
             if !must_enrol
                 || hints.map_or(was_kept, |targets| !targets.is_empty())
                 || has_any(core, Space::Records, &partition_prefix(PartitionId(partition)))?
@@ -363,20 +363,24 @@ async fn enter(
 ) -> Result<(), AdmitError> {
     let with_data = partitions_with_data(core, must_enrol)?;
     for (partition, marks) in with_data.iter().filter_map(|it| latest.get_key_value(it)) {
-        core.replica.marks.check_not_missed(*partition, marks)?;
+        core.partitions.check_not_missed(*partition, marks)?;
     }
     let written = core.transact(move |core, tx| {
-        let book = &core.replica.marks;
         disk::note_admitted(tx, core.cluster.me.disk);
         if replaces_disk {
             tx.put(Space::Meta, disk::REFILLING, Bytes::from_static(b"1"));
         }
         if must_enrol {
-            book.roles.begin(tx, &with_data);
+            core.partitions.admit(tx, &with_data);
             latest.clear();
         }
         let inherit = |(partition, marks)| {
-            book.inherit(tx, partition, marks, with_data.binary_search(&partition).is_ok())
+            core.partitions.inherit(
+                tx,
+                partition,
+                marks,
+                with_data.binary_search(&partition).is_ok(),
+            )
         };
         latest.into_iter().map(inherit).collect::<Vec<_>>()
     });

@@ -1,7 +1,6 @@
 //! What all subsystems of a node use.
 
 use std::{
-    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::Arc,
 };
@@ -13,12 +12,13 @@ use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
     background::{Background, Work},
-    cluster::{Cluster, configurations::Configurations, neighbours},
+    cluster::{Cluster, neighbours},
     data_dir::{
         DataDir, FORMAT, FORMAT_OF_COUNTERS, FORMAT_OF_DATA, FORMAT_OF_PARTS, FORMAT_OF_SUMS,
     },
     env::{ClusterTime, Env},
     metrics::{Load, Metrics, UnusualKeys},
+    partitions::Partitions,
     peers::{Peers, expiry_warnings, gossip::GossipState},
     planted::{self, Bug},
     replica::Replica,
@@ -30,17 +30,14 @@ use crate::{
 pub(crate) struct Core {
     /// This node's identity, and what it knows of its cluster.
     pub(crate) cluster: Arc<Cluster>,
-    /// The members of each partition.
-    pub(crate) configurations: Arc<Configurations>,
+    /// This node's part in each partition.
+    pub(crate) partitions: Arc<Partitions>,
     /// The state of gossip: what this node has received, and what it announces.
     pub(crate) gossip: Arc<GossipState>,
     /// Connections to the other nodes.
     pub(crate) peers: Peers,
     /// The records of this node.
     pub(crate) replica: Arc<Replica>,
-    /// Partitions whose records are all deleted, unless this node holds them again. It starts
-    /// empty, because an earlier process may have been stopped while it deleted some.
-    pub(crate) swept: Mutex<BTreeSet<u32>>,
     /// Limits the work that no client waits for.
     pub(crate) background: Background,
     pub(crate) metrics: Arc<Metrics>,
@@ -215,7 +212,8 @@ impl Core {
 
     /// A floor in the future shows that all clocks were ahead during garbage collection.
     fn floor_warning(&self) -> Option<Warning> {
-        let ahead_ms = self.replica.marks.latest_floor_ms().checked_sub(self.now()?.latest_ms)?;
+        let ahead_ms =
+            self.replica.partitions.latest_floor_ms().checked_sub(self.now()?.latest_ms)?;
         let text = format!(
             "garbage collection has run while all clocks were ahead: for another {} s, some maps forget no changes, and values from that time expire late",
             ahead_ms.div_ceil(1000)

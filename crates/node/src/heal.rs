@@ -31,14 +31,12 @@ use crate::{
     background::Work,
     core::Core,
     gc::GarbageCollector,
+    partitions::MergeError,
     peers::PeerError,
     planted::{self, Bug},
     record::{Incoming, Key, parse_record_key},
     remote,
-    replica::{
-        Replica,
-        marks::{self, MergeError},
-    },
+    replica::Replica,
     storage::{Space, StorageError},
 };
 
@@ -83,9 +81,11 @@ impl Healer {
         let view = core.cluster.view();
         let Some((bucket, key)) = parse_record_key(record) else { return Ok(true) };
         let key = Key::new(bucket, key, view.membership.partitions());
-        let homes = core.configurations.members(key.partition).homes.clone();
+        let (homes, holds) = core
+            .partitions
+            .look(key.partition.0, |it| (it.members.homes.clone(), it.rules.holds()));
         // Also heal records that will be handed over: damaged ones cannot be.
-        if !core.configurations.holds(key.partition.0) {
+        if !holds {
             return Ok(true);
         }
         let conflict = view.buckets.get(&key.bucket).conflict;
@@ -103,8 +103,7 @@ impl Healer {
                 PeerCopy::Damaged | PeerCopy::Unknown => None,
             };
             if let Some(read_under) = read_under {
-                let Some(both) = marks::merged_marks(marks.unwrap_or(read_under), read_under)
-                else {
+                let Some(both) = marks.unwrap_or(read_under).merged(read_under) else {
                     // One of the nodes has an old disk, and will detect that itself.
                     return Ok(false);
                 };

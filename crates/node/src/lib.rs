@@ -40,7 +40,7 @@
 //! core
 //! replica peers background torn
 //! cluster record memory
-//! metrics data_dir
+//! metrics data_dir partitions
 //! storage notify env planted tasks
 //! ```
 //!
@@ -73,6 +73,7 @@ mod metrics;
 mod migration;
 mod node;
 mod notify;
+mod partitions;
 mod peers;
 mod placement;
 #[doc(hidden)]

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     Conflict, FailureCode, Frame, FullReplicaPut, Marks, PromisedPut, ReplacedState, ReplacingPut,
-    ReplicaGet, ReplicaGetReply, ReplicaPut, ReplicaPutReply, Stamp,
+    ReplicaGet, ReplicaGetReply, ReplicaPut, ReplicaPutReply,
 };
 use dynkv_ring::NodeId;
 use thiserror::Error;
@@ -20,10 +20,12 @@ use tokio::time::Instant;
 
 use crate::{
     core::Core,
+    partitions::MergeError,
+    partitions::Standing,
     peers::{Patience, PeerError},
     planted::{self, Bug},
     record::{Key, Place},
-    replica::{marks::MergeError, promises::Claim},
+    replica::promises::Claim,
     storage::StorageError,
 };
 
@@ -134,7 +136,7 @@ pub(crate) async fn send_claiming(
             bucket: key.bucket.clone(),
             key: key.key.clone().into(),
             // The receiver answers with the epoch at which it serves the key.
-            stamp: Stamp(Stamp::NO_EPOCH, stamped.marks),
+            stamp: Standing::Fallback.stamp(stamped.marks),
             durable: options.durable,
             hint_for: options.hint_for,
         };
@@ -181,7 +183,7 @@ async fn read_again(
     if planted::is(Bug::GcRestamps) {
         return Ok(StampedState { marks, ..refused });
     }
-    core.replica.marks.promise(key.partition.0, &marks).await?;
+    core.partitions.promise(key.partition.0, &marks).await?;
     read_local(core, key, source)?.ok_or(SendError::Gone)
 }
 

@@ -118,6 +118,7 @@ pub use data::{
 };
 pub use delete_wins::{BUCKET_DELETE_WINS_KIND, BucketDeleteWins};
 pub use disk_use::{DiskUse, DiskUseReply, Overdue, OverdueCause};
+pub use dynkv_partition::{Marks, Round};
 pub use dynkv_state::{
     Actor, Blob, BucketError, ChangeId, ChangeIdError, Conflict, Content, DecodeError, Delivery,
     Digest, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, FOREVER_MS, Field, Lives, MapLife, Merge,
@@ -153,7 +154,7 @@ pub use health::{Health, HealthReply, Warning, WarningKind};
 pub use hints::{DrainHints, DrainHintsReply, HintEntry, HintTotals, Hints, HintsReply};
 pub use history::{HISTORY_FILL_OF_BUCKETS, history_fill};
 pub use holdings::{Answer, FormerQuorums, Holding, HoldingReply, Holdings, Placement};
-pub use ids::{Marks, Round, Stamp, TreePosition};
+pub use ids::{Stamp, TreePosition};
 pub use inspect::{
     Diff, DiffKey, DiffReply, DiffSide, FullInspectKey, FullInspectKeyReply, InspectKey,
     InspectKeyReply, Relation, StoredState, StoredVersion, TreeStatus, Trees, TreesReply,

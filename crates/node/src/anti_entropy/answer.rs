@@ -110,7 +110,7 @@ impl AntiEntropy {
             .trees
             .ready(span.index())
             .filter(|tree| {
-                tree.span() == span && (exact || !core.replica.marks.is_quiet(span.index()))
+                tree.span() == span && (exact || !core.partitions.is_quiet(span.index()))
             })
             .ok_or_else(|| {
                 let message =
@@ -130,7 +130,7 @@ impl AntiEntropy {
         let read = core.read_apart(work, read).await;
         let answer = read.map_err(|error| storage_failure(core, &error))?.map_err(failed)?;
         // If the partition was given up meanwhile, records may be missing from the answer.
-        if !core.configurations.holds(span.index()) {
+        if !core.partitions.holds(span.index()) {
             let message =
                 format!("node {} does not hold partition {span} any more", core.cluster.me.id);
             return Err(Failure::not_done(FailureCode::Stale, message));
@@ -170,7 +170,7 @@ impl AntiEntropy {
             if request.urgent { PLACES_MAX } else { core.background.piece(PLACES_MAX) };
         let asked = &request.asked[..places_max.min(request.asked.len())];
         for asked in asked {
-            let (partition, marks) = (partition_at(core, asked.position), &core.replica.marks);
+            let (partition, marks) = (partition_at(core, asked.position), &core.partitions);
             // The marks reveal if one of the two nodes has an old disk, whichever of them asks.
             let promised = match marks.is_behind(partition, &asked.marks) {
                 true => marks.promise(partition, &asked.marks).await,

@@ -54,7 +54,7 @@ impl AntiEntropy {
         let mut passes = FuturesUnordered::new();
         let mut compared = BTreeSet::new();
         let mut came_up = core.peers.watch_up();
-        let mut configurations = core.configurations.subscribe();
+        let mut configurations = core.partitions.subscribe();
         loop {
             let next = self.begin_due(&mut compared, |peer| {
                 let anti_entropy = &self;

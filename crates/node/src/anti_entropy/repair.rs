@@ -282,7 +282,7 @@ async fn queries(core: &Core, found: &[Difference]) -> Result<Vec<StateQuery>, S
         let query = |position: TreePosition| {
             let have = index.digest_at(position)?;
             let partition = Position(position.0).partition(partitions);
-            Ok(StateQuery { position, have, marks: replica.marks.announced(partition.0) })
+            Ok(StateQuery { position, have, marks: replica.partitions.announced(partition.0) })
         };
         positions.into_iter().map(query).collect()
     };

@@ -90,9 +90,5 @@ where
 /// Those `partitions` that can be compared now. At the end of a garbage collection round, members
 /// remove versions at slightly different times, so their replicas would differ.
 pub(super) fn comparable(core: &Core, partitions: &[u32]) -> Vec<u32> {
-    partitions
-        .iter()
-        .copied()
-        .filter(|partition| !core.replica.marks.is_quiet(*partition))
-        .collect()
+    partitions.iter().copied().filter(|partition| !core.partitions.is_quiet(*partition)).collect()
 }

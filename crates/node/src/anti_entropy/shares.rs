@@ -6,10 +6,7 @@ use dynkv_proto::Digest;
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 
-use crate::{
-    cluster::{View, configurations::Configurations},
-    core::Core,
-};
+use crate::{cluster::View, core::Core, partitions::Partitions};
 
 /// The shared partitions of each peer.
 pub(super) type Shares = Arc<BTreeMap<NodeId, Vec<u32>>>;
@@ -21,13 +18,13 @@ pub(super) struct SharesCache(Mutex<Option<((Digest, u64), Shares)>>);
 impl SharesCache {
     /// The shares under `view`.
     pub(super) fn get(&self, core: &Core, view: &View) -> Shares {
-        let version = (view.digest, core.configurations.changes());
+        let version = (view.digest, core.partitions.changes());
         let mut cached = self.0.lock();
         match &*cached {
             Some((before, shares)) if *before == version => shares.clone(),
             _ => {
                 let me = core.cluster.me.id;
-                let shares = Arc::new(compute_shares(view, &core.configurations, &me));
+                let shares = Arc::new(compute_shares(view, &core.partitions, &me));
                 *cached = Some((version, shares.clone()));
                 shares
             }
@@ -36,15 +33,12 @@ impl SharesCache {
 }
 
 /// A partition is shared by its members and the nodes that should become members.
-fn compute_shares(
-    view: &View,
-    configurations: &Configurations,
-    me: &NodeId,
-) -> BTreeMap<NodeId, Vec<u32>> {
+fn compute_shares(view: &View, partitions: &Partitions, me: &NodeId) -> BTreeMap<NodeId, Vec<u32>> {
     let mut shares = BTreeMap::<NodeId, Vec<u32>>::new();
     if view.membership.is_founded() {
-        for partition in configurations.own() {
-            let members = configurations.members(partition);
+        for partition in partitions.own() {
+            let (members, holds) =
+                partitions.look(partition.0, |part| (part.members.clone(), part.rules.holds()));
             let newcomers = view
                 .membership
                 .ring()
@@ -52,7 +46,7 @@ fn compute_shares(
                 .iter()
                 .filter(|home| !members.homes.contains(home));
             let holders: Vec<NodeId> = members.homes.iter().chain(newcomers).copied().collect();
-            if holders.contains(me) && configurations.holds(partition.0) {
+            if holders.contains(me) && holds {
                 for holder in holders.iter().filter(|holder| *holder != me) {
                     shares.entry(*holder).or_default().push(partition.0);
                 }

@@ -2,7 +2,6 @@
 //! nodes are.
 
 mod addresses;
-pub(crate) mod configurations;
 pub(crate) mod disk;
 mod founding;
 mod hosts;

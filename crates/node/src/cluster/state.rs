@@ -7,6 +7,7 @@ use std::sync::{
 
 use bytes::Bytes;
 use dynkv_net::RevocationList;
+use dynkv_partition::Disk;
 use dynkv_proto::{FeatureSet, NodeInfo};
 use dynkv_ring::{Departure, Entry, History};
 use parking_lot::{Mutex, RwLock};
@@ -15,7 +16,6 @@ use thiserror::Error;
 use crate::{
     cluster::{
         addresses::{Addresses, NODES},
-        configurations::Configurations,
         disk,
         founding::{Record, Search},
         removed::Removed,
@@ -24,6 +24,7 @@ use crate::{
         view::View,
     },
     notify::{ChangeListener, ChangeNotifier},
+    partitions::Partitions,
     storage::{Space, Storage, StorageError, write_durably},
 };
 
@@ -93,7 +94,7 @@ pub(crate) struct Cluster {
     pub(super) removed: Mutex<Removed>,
     pub(crate) addresses: Addresses,
     pub(super) changed: ChangeNotifier,
-    pub(crate) configurations: Arc<Configurations>,
+    pub(crate) partitions: Arc<Partitions>,
     refused: OnceLock<NotServing>,
     /// Follows the revocations in the history.
     revocations: OnceLock<Arc<RevocationList>>,
@@ -127,16 +128,19 @@ impl Cluster {
         let addresses = Addresses::load(storage.clone(), &mut me, changed.clone())?;
         let admitted = AtomicBool::new(disk::is_admitted(&*storage, me.disk)?);
         let awaits_hosts = storage.get(Space::Meta, &disk::AWAITS_HOSTS)?.is_some().into();
-        let configurations = Arc::new(Configurations::load(storage.clone(), me.id, me.disk)?);
+        let is_torn =
+            storage.get(Space::Meta, &disk::REFILLING)?.is_some_and(|it| it == disk::TORN);
+        let condition = if is_torn { Disk::Torn } else { Disk::Sound };
+        let partitions = Arc::new(Partitions::load(storage.clone(), me.id, me.disk, condition)?);
         let view = View::new(history);
-        configurations.follow(&view);
+        partitions.follow(&view.membership, view.are_regions_ready);
         let cluster = Cluster {
             name,
             knows,
             storage,
             removed: Mutex::new(Removed::new(&view.history)),
             view: RwLock::new(Arc::new(view)),
-            configurations,
+            partitions,
             addresses,
             changed,
             refused: OnceLock::new(),
@@ -274,7 +278,7 @@ impl Cluster {
         tracing::info!(view = %view.digest, entries = view.history.len(), "the membership history has grown");
         self.removed.lock().taken.add(&view.history);
         // First, so that each partition of a founded cluster has a configuration.
-        self.configurations.follow(&view);
+        self.partitions.follow(&view.membership, view.are_regions_ready);
         if let Some(list) = self.revocations.get() {
             list.learn(&view.history);
         }

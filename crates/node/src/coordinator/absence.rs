@@ -9,7 +9,6 @@
 
 use std::collections::BTreeSet;
 
-use dynkv_proto::Stamp;
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
@@ -18,18 +17,20 @@ use crate::{
         quorum::{Contact, Verdict, is_same_epoch},
         read::Read,
     },
+    partitions::Standing,
     placement::losses,
     planted::{self, Bug},
 };
 
 impl Read<'_> {
-    /// Counts the answer of `contact`, which serves the partition at `epoch`.
-    pub(super) fn answered(&mut self, contact: Contact, epoch: u64) {
-        let lacks_data = epoch == Stamp::LACKS_DATA && !planted::is(Bug::EmptyDiskProvesAbsence);
+    /// Counts the answer of `contact`, which has this standing.
+    pub(super) fn answered(&mut self, contact: Contact, standing: Standing) {
+        let lacks_data =
+            standing == Standing::LacksData && !planted::is(Bug::EmptyDiskProvesAbsence);
         if lacks_data && contact.node == contact.slot {
             self.without_data.insert(contact.node);
         }
-        match is_same_epoch(epoch, self.context.members.epoch) {
+        match is_same_epoch(standing, self.context.members.epoch) {
             true => self.quorum.answered(contact),
             false => self.quorum.answered_uncounted(contact),
         }

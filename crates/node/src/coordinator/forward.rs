@@ -84,7 +84,7 @@ pub(super) async fn forward<R: Coordinated>(
             }
         }
     }
-    if falls_back && core.replica.marks.check_keeper(partition.0).is_ok() {
+    if falls_back && core.partitions.look(partition.0, |part| part.keeps()) {
         // No home replica has begun, so this node may coordinate as a fallback: writes stay
         // possible.
         return request.run(core, context, body, answer).await;

@@ -32,6 +32,7 @@ use crate::{
         write_check::Write,
     },
     core::Core,
+    partitions::Standing,
     planted::{self, Bug},
     replica::{
         WriteError,
@@ -262,7 +263,7 @@ impl Leader<'_> {
             replies: Default::default(),
         };
         if homes.contains(&me) {
-            round.note(me, Some(ballot), core.configurations.serving(self.write.key.partition.0));
+            round.note(me, Some(ballot), Standing::of(core.replica.stamp(&self.write.key)));
         }
         let need = read_quorum(&properties);
         core.replica.records.cache.evict(&self.write.key.record);

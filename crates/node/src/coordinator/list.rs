@@ -81,7 +81,7 @@ async fn page(
     let mut errors = Vec::new();
     match own {
         _ if !is_wanted => {}
-        Ok(_) if core.configurations.lacks_data(partition.0) => {
+        Ok(_) if core.partitions.lacks_data(partition.0) => {
             errors.push(format!("{} has not copied the partition yet", core.cluster.me.id));
         }
         Ok(page) => {

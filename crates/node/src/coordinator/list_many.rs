@@ -105,7 +105,7 @@ impl Listing<'_> {
         let ask = if self.request.all_replicas { Ask::All } else { Ask::Enough };
         let ranks = self.ranks();
         for &partition in &partitions {
-            let members = core.configurations.members(PartitionId(partition));
+            let members = core.partitions.members(PartitionId(partition));
             let context = Context { members, ..context.clone() };
             let (wanted, mut unasked) = Wanted::of(&context, ask)?;
             unasked.sort_by_key(|home| ranks.get(home));

@@ -125,7 +125,7 @@ fn check_restored(state: &State) -> Result<(), String> {
 /// A node that does not know the time names its own, as it would for the timestamp of a put.
 pub(super) fn clock(core: &Core, partition: u32) -> FullClockReply {
     let after = |floor_ms: u64| floor_ms + CLOCK_ERROR_MS_MAX / 2;
-    let marks = &core.replica.marks;
+    let marks = &core.partitions;
     let now = core.now();
     let now_ms = now.map_or_else(|| core.env.wall_ms(), |now| now.earliest_ms);
     let mut reply = FullClockReply::new(now_ms.max(after(marks.promised(partition).floor_ms())));
@@ -160,7 +160,7 @@ fn check(
         return refuse(FailureCode::Invalid, message);
     }
     // No round could forget such an id before its time.
-    let floor_ms = core.replica.marks.promised(key.partition.0).floor_ms();
+    let floor_ms = core.partitions.promised(key.partition.0).floor_ms();
     if let Some(good_ms) =
         core.now().map(|now| now.latest_ms.max(floor_ms + CLOCK_ERROR_MS_MAX / 2))
         && request.id.time_ms() > good_ms.saturating_add(CLOCK_ERROR_MS_MAX)

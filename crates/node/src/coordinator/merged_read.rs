@@ -2,7 +2,7 @@
 
 use dynkv_proto::{Conflict, Digest, Marks, State};
 
-use crate::{coordinator::quorum::Contact, replica::marks};
+use crate::coordinator::quorum::Contact;
 
 /// One replica's answer to a read.
 pub(super) struct ReplicaState {
@@ -97,7 +97,7 @@ impl MergedRead {
     /// The marks of the merged state; `None` if it must not be written to any replica.
     pub(super) fn marks(&self) -> Option<Marks> {
         let marks = self.answers.iter().map(|answer| Some(answer.marks));
-        marks.reduce(|a, b| marks::merged_marks(a?, b?)).flatten()
+        marks.reduce(|a, b| a?.merged(b?)).flatten()
     }
 
     /// The nodes whose state differs from this node's.

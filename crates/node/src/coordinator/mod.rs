@@ -112,7 +112,7 @@ impl Coordinator {
             return Err(failure(&view, FailureCode::Invalid, error.to_string()));
         }
         let timeout = Duration::from_millis(u64::from(*envelope.timeout_ms)).min(RETRY_WINDOW);
-        let members = envelope.partition(&view).map(|it| core.configurations.members(it));
+        let members = envelope.partition(&view).map(|it| core.partitions.members(it));
         Ok(Context {
             deadline: arrived + timeout,
             properties: view.buckets.get(envelope.bucket).clone(),

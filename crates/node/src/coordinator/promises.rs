@@ -5,8 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Ballot, Digest, Failure, FailureCode, Frame, Promise, PromiseReply, ReplicaGet,
-    ReplicaGetReply, Stamp,
+    Ballot, Digest, Failure, FailureCode, Frame, Promise, PromiseReply, ReplicaGet, ReplicaGetReply,
 };
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
@@ -14,6 +13,7 @@ use parking_lot::Mutex;
 use crate::{
     coordinator::{read::Read, request::failure},
     core::Core,
+    partitions::Standing,
     peers::{Patience, PeerError},
 };
 
@@ -39,13 +39,13 @@ pub(super) struct Replies {
 }
 
 impl PromiseRound {
-    /// Notes the ballot that `home` has promised while it served at `epoch`.
-    pub(super) fn note(&self, home: NodeId, promised: Option<Ballot>, epoch: u64) {
+    /// Notes the ballot that `home` has promised with this standing.
+    pub(super) fn note(&self, home: NodeId, promised: Option<Ballot>, standing: Standing) {
         let mut replies = self.replies.lock();
-        match promised.filter(|_| epoch != Stamp::LACKS_DATA) {
+        match promised.filter(|_| standing != Standing::LacksData) {
             None => drop(replies.unable.insert(home)),
             Some(ballot) if ballot != self.ballot => replies.rival = replies.rival.max(promised),
-            Some(_) if epoch == self.epoch => drop(replies.promised.insert(home)),
+            Some(_) if standing == Standing::At(self.epoch) => drop(replies.promised.insert(home)),
             Some(_) => {}
         }
     }
@@ -64,11 +64,11 @@ impl PromiseRound {
         if let Err(PeerError::Refused(refusal)) = &answer
             && matches!(refusal.code, FailureCode::NotServing | FailureCode::Storage)
         {
-            self.note(home, None, Stamp::NO_EPOCH);
+            self.note(home, None, Standing::Fallback);
         }
         let answer = answer?;
         let reply: PromiseReply = answer.message()?;
-        self.note(home, reply.promised, reply.get.stamp.0);
+        self.note(home, reply.promised, Standing::of(reply.get.stamp));
         Ok((reply.get, answer.body))
     }
 }

@@ -5,6 +5,7 @@ use dynkv_ring::NodeId;
 
 use crate::{
     cluster::Hosts,
+    partitions::Standing,
     planted::{self, Bug},
 };
 
@@ -12,6 +13,6 @@ pub(crate) type Contact = dynkv_quorum::Contact<NodeId>;
 pub(crate) type Quorum<'a> = dynkv_quorum::Quorum<'a, NodeId, Hosts>;
 
 /// A home replica counts only if it has answered at the epoch of the request.
-pub(super) fn is_same_epoch(answered: u64, epoch: u64) -> bool {
-    answered == epoch || planted::is(Bug::EpochUnchecked)
+pub(super) fn is_same_epoch(answered: Standing, epoch: u64) -> bool {
+    answered == Standing::At(epoch) || planted::is(Bug::EpochUnchecked)
 }

@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_net::Class;
+use dynkv_partition::Reading;
 use dynkv_proto::{
     Conflict, Digest, FailureCode, Frame, Marks, ReplicaGet, ReplicaGetReply, Stamp, State,
 };
@@ -26,6 +27,7 @@ use crate::{
         stand_in::{FALLBACK_DELAY, LOOK_PERIOD},
     },
     core::Core,
+    partitions::Standing,
     peers::PeerError,
     placement::losses,
     planted::{self, Bug},
@@ -71,8 +73,8 @@ enum ReplicaAnswer {
     State(Option<Incoming>),
 }
 
-/// An answer, the marks under which it was read, and the epoch at which the replica served.
-type CountedAnswer = (ReplicaAnswer, Marks, u64);
+/// An answer, the marks under which it was read, and the standing of the replica.
+type CountedAnswer = (ReplicaAnswer, Marks, Standing);
 
 /// Why a replica has sent no state.
 struct NoAnswer {
@@ -176,7 +178,7 @@ impl<'a> Read<'a> {
         };
         let place = context.place(me);
         // Checked before the state is read: the node may be sealed in between.
-        let epoch = core.configurations.serving(key.partition.0);
+        let reading = core.partitions.begin_own_read(key.partition.0);
         let slot = match &place {
             Place::Home => me,
             Place::Fallback(homes) => homes.first().copied().unwrap_or(me),
@@ -185,20 +187,20 @@ impl<'a> Read<'a> {
         read.quorum.asked(own);
         if core.replica.get_may_wait(key, None) {
             match core.replica.check_reads_end() {
-                Ok(()) => read.read_own_elsewhere(own, place, epoch),
+                Ok(()) => read.read_own_elsewhere(own, place, reading),
                 Err(error) => read.failed(own, error.to_string()),
             }
         } else {
             let answered = read.read_own(&place);
             context.trace.add(me, || match (&answered, &read.merged.own) {
                 (Err(error), _) => format!("cannot read its own copy: {error}"),
-                (Ok(_), None) => "has looked for its own copy, and has none".into(),
-                (Ok(_), Some(_)) => "has read its own copy".into(),
+                (Ok(()), None) => "has looked for its own copy, and has none".into(),
+                (Ok(()), Some(_)) => "has read its own copy".into(),
             });
             match answered {
-                Ok(marks) => {
-                    read.answered(own, epoch);
-                    read.merged.add_own(own, marks);
+                Ok(()) => {
+                    read.answered(own, Standing::of_read(reading));
+                    read.merged.add_own(own, reading.marks());
                     read.fastest = (slot == me).then_some(me);
                 }
                 Err(error) => read.failed(own, error.to_string()),
@@ -237,24 +239,23 @@ impl<'a> Read<'a> {
         self.merged
     }
 
-    /// Reads this node's copy. Returns the marks under which it was read.
-    fn read_own(&mut self, place: &Place) -> Result<Marks, StorageError> {
-        let marks = self.core.replica.stamp(self.key).1;
+    /// Reads this node's copy.
+    fn read_own(&mut self, place: &Place) -> Result<(), StorageError> {
         if let Some(own) = self.core.replica.get(self.key, place, self.conflict)? {
             self.merged.set_own(own.digest, own.state);
         }
         if *place == Place::Home {
             self.held.insert(self.core.cluster.me.id, self.merged.own);
         }
-        Ok(marks)
+        Ok(())
     }
 
     /// Lets another thread read this node's copy. The answer arrives like that of a replica.
-    fn read_own_elsewhere(&mut self, own: Contact, place: Place, epoch: u64) {
+    fn read_own_elsewhere(&mut self, own: Contact, place: Place, reading: Reading) {
         let (core, conflict) = (self.core, self.conflict);
         self.awaits_own = place == Place::Home && self.round.is_none();
         let partition = self.key.partition.0;
-        let marks = core.replica.stamp(self.key).1;
+        let marks = reading.marks();
         let (sender, receiver) = oneshot::channel();
         let (replica, key) = (core.replica.clone(), self.key.clone());
         core.replica.get_elsewhere(move || {
@@ -265,8 +266,11 @@ impl<'a> Read<'a> {
             let read = receiver.await.unwrap_or(Err(StorageError::Closed));
             let answered = read.map_err(|error| error.to_string().into()).map(|copy| {
                 let incoming = copy.map(|own| Incoming::new(own.bytes, own.state, marks));
-                let epoch = core.configurations.epoch_after_read(partition, epoch);
-                (ReplicaAnswer::State(incoming), marks, epoch)
+                (
+                    ReplicaAnswer::State(incoming),
+                    marks,
+                    core.partitions.end_read(partition, reading),
+                )
             });
             (own, answered)
         };
@@ -326,7 +330,7 @@ impl<'a> Read<'a> {
                 }
             };
             let answered = answer.map_err(NoAnswer::from).and_then(|(reply, state)| {
-                let Stamp(epoch, marks) = reply.stamp;
+                let (standing, marks) = (Standing::of(reply.stamp), reply.stamp.1);
                 let answered = match (reply.same, state.is_empty()) {
                     (true, _) => ReplicaAnswer::Same,
                     (false, true) => ReplicaAnswer::State(None),
@@ -336,7 +340,7 @@ impl<'a> Read<'a> {
                         ReplicaAnswer::State(Some(incoming))
                     }
                 };
-                Ok((answered, marks, epoch))
+                Ok((answered, marks, standing))
             });
             (contact, answered)
         };
@@ -464,7 +468,7 @@ impl<'a> Read<'a> {
                 format!("has another state: sends all of it, {} bytes", incoming.bytes.len())
             }
         });
-        let answer = answered.and_then(|(answered, marks, epoch)| {
+        let answer = answered.and_then(|(answered, marks, standing)| {
             let (digest, state) = match answered {
                 ReplicaAnswer::Same => (self.merged.own, None),
                 ReplicaAnswer::State(None) => (None, None),
@@ -473,9 +477,9 @@ impl<'a> Read<'a> {
                     (Some(digest), Some(incoming.state))
                 }
             };
-            Ok((ReplicaState { contact, marks, digest, state }, epoch))
+            Ok((ReplicaState { contact, marks, digest, state }, standing))
         });
-        let (answer, epoch) = match answer {
+        let (answer, standing) = match answer {
             Ok(answer) => answer,
             Err(error) => {
                 self.out_of_service.extend(error.is_out_of_service.then_some(contact.node));
@@ -483,13 +487,13 @@ impl<'a> Read<'a> {
             }
         };
         if let Err(error) =
-            self.core.replica.marks.check_disk_current(self.key.partition.0, &answer.marks)
+            self.core.partitions.check_disk_current(self.key.partition.0, &answer.marks)
         {
             // This node's disk is outdated, and it will stop serving. `merged.add` removes its
             // answer.
             self.errors.push(format!("{}: {error}", self.core.cluster.me.id));
         }
-        self.answered(contact, epoch);
+        self.answered(contact, standing);
         if contact.node == contact.slot {
             self.held.insert(contact.node, answer.digest);
             self.fastest.get_or_insert(contact.node);

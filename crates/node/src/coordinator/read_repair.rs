@@ -13,9 +13,9 @@ use crate::{
     background::Work,
     coordinator::read::Read,
     core::Core,
+    partitions::MergeError,
     record::{Incoming, Key, Place},
     remote::{self, SendOptions, Source, StampedState},
-    replica::marks::MergeError,
     storage::{Durability, Purpose},
 };
 

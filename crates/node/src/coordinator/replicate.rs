@@ -10,10 +10,7 @@ use std::{
 };
 
 use dynkv_net::Class;
-use dynkv_proto::{
-    Actor, Ballot, BucketProperties, Digest, Failure, FailureCode, Frame, PromisedPut, Stamp,
-    majority,
-};
+use dynkv_proto::{Actor, Ballot, BucketProperties, Digest, Failure, FailureCode, Frame, majority};
 use dynkv_ring::NodeId;
 use dynkv_vclock::{CausalContext, Dot, HybridTime};
 use futures_util::{
@@ -27,7 +24,6 @@ use tokio::{
 };
 
 use crate::{
-    cluster::configurations::Members,
     coordinator::{
         answer::Answer,
         once,
@@ -38,6 +34,8 @@ use crate::{
     },
     core::Core,
     metrics::RequestOutcome,
+    partitions::Members,
+    partitions::Standing,
     planted::{self, Bug},
     record::{Key, Place},
     remote::{SendOptions, Source, StampedState},
@@ -117,8 +115,8 @@ impl LocalVersion {
                 homes.first().copied().unwrap_or(me)
             }
         };
-        let Stamp(epoch, marks) = version.stamp;
-        let own = OwnCopy::Pending { slot, epoch, outcome };
+        let (standing, marks) = (Standing::of(version.stamp), version.stamp.1);
+        let own = OwnCopy::Pending { slot, standing, outcome };
         let replaced = version.replaced.clone();
         let stamped = StampedState { state: version.state.clone(), marks, replaced };
         LocalVersion { stamped, dot, place, own, claims: None }
@@ -132,9 +130,8 @@ pub(super) enum OwnCopy {
         /// The home replica whose slot the coordinator fills: itself, or the first one if the
         /// coordinator is a fallback.
         slot: NodeId,
-        /// The epoch at which this node served the key during the write, or
-        /// [`Stamp::NO_EPOCH`](dynkv_proto::Stamp::NO_EPOCH).
-        epoch: u64,
+        /// The standing of this node during the write.
+        standing: Standing,
         outcome: oneshot::Receiver<Result<(), StorageError>>,
     },
     /// The request has started over. A home replica writes the copy again, so that it counts at the
@@ -215,8 +212,8 @@ fn need_in_next_epoch(need: Need, got: Need) -> Need {
 /// The answer of one node.
 struct Ack {
     contact: Contact,
-    /// The epoch at which the node has stored the version as a home replica.
-    result: Result<u64, String>,
+    /// The standing with which the node has stored the version.
+    result: Result<Standing, String>,
 }
 
 /// A version that is being sent to replicas.
@@ -282,8 +279,8 @@ impl<'a> Replication<'a> {
             let contact = Contact { node: me, slot, durable: need.durable > 0 || slot != me };
             replication.quorum.asked(contact);
             replication.acks.push(match local.own {
-                OwnCopy::Pending { epoch, outcome, .. } => {
-                    replication.await_own(contact, epoch, outcome)
+                OwnCopy::Pending { standing, outcome, .. } => {
+                    replication.await_own(contact, standing, outcome)
                 }
                 OwnCopy::Rewrite => replication.write_again(contact),
             });
@@ -311,7 +308,7 @@ impl<'a> Replication<'a> {
     fn await_own(
         &self,
         contact: Contact,
-        epoch: u64,
+        standing: Standing,
         outcome: oneshot::Receiver<Result<(), StorageError>>,
     ) -> BoxFuture<'a, Ack> {
         let (promises, key, claim) =
@@ -321,8 +318,8 @@ impl<'a> Replication<'a> {
             if let (Err(_), Some(claim)) = (&written, &claim) {
                 promises.release(key.position, claim.ballot);
             }
-            let end = |claim: Box<Claim>| promises.end(key.position, &claim, true, epoch);
-            let result = written.map(|()| claim.map_or(epoch, end));
+            let end = |claim: Box<Claim>| promises.end(key.position, &claim, true, standing);
+            let result = written.map(|()| claim.map_or(standing, end));
             Ack { contact, result: result.map_err(|error| error.to_string()) }
         }
         .boxed()
@@ -427,7 +424,7 @@ impl<'a> Replication<'a> {
         let version = self.version.clone();
         let kept = async move {
             let kept = version.keep_hint_here(home).await;
-            Ack { contact, result: kept.map(|()| Stamp::NO_EPOCH) }
+            Ack { contact, result: kept.map(|()| Standing::Fallback) }
         };
         self.acks.push(kept.boxed());
     }
@@ -538,13 +535,13 @@ impl<'a> Replication<'a> {
             (Ok(_), false) => "has the version in memory".into(),
         });
         match result {
-            Ok(PromisedPut::OVERTAKEN) => {
+            Ok(Standing::Overtaken) => {
                 self.quorum.failed(contact);
                 self.errors
                     .push(format!("{}: another conditional write came between", contact.node));
                 self.stop_waiting_for_failing_nodes();
             }
-            Ok(epoch) if is_same_epoch(epoch, self.context.members.epoch) => {
+            Ok(standing) if is_same_epoch(standing, self.context.members.epoch) => {
                 self.quorum.answered(contact);
             }
             // A replica of another epoch has stored it, but does not count as a home of this one.

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use crate::{
-    cluster::{View, configurations::Members},
+    cluster::View,
     coordinator::{
         answer::Answer, own_copy::Basis, quorum::Quorum, scope::Demand, trace::Trace,
         write_queue::WriteQueue,
@@ -22,6 +22,7 @@ use crate::{
     core::Core,
     env::ClusterTime,
     metrics::Operation,
+    partitions::Members,
     placement::{exchange, wanted::preference_list},
     record::{Key, Place},
     replica::put_ids::Attempt,
@@ -63,7 +64,9 @@ impl Envelope<'_> {
     /// Whether this node may coordinate it. Even a home replica must enrol if its disk is new.
     pub(super) fn is_kept(&self, core: &Core, view: &View) -> bool {
         !view.are_keepers_limited
-            || self.partition(view).is_none_or(|it| core.replica.marks.roles.keeps(it.0))
+            || self
+                .partition(view)
+                .is_none_or(|it| core.partitions.look(it.0, |part| part.rules.keeps()))
     }
 
     /// The partition of the request; `None` if it does not exist.
@@ -184,11 +187,11 @@ pub(super) async fn wait_for_next_members(
     context.trace.add(core.cluster.me.id, || {
         "waits, because the partition gets other replicas, and starts over".into()
     });
-    let mut changes = core.configurations.subscribe();
+    let mut changes = core.partitions.subscribe();
     let exchanges = sealed.iter().map(|other| exchange::agree(core, *other, partition));
     let until = context.deadline.min(Instant::now() + FOLLOW_PAUSE);
     drop(tokio::time::timeout_at(until, join_all(exchanges)).await);
-    while core.configurations.members(partition).epoch == context.members.epoch {
+    while core.partitions.members(partition).epoch == context.members.epoch {
         if tokio::time::timeout_at(until, changes.changed()).await.is_err() {
             break;
         }
@@ -200,7 +203,7 @@ pub(super) async fn wait_for_next_members(
 
 /// Lets a request that has waited go on with the present members of its partition.
 pub(super) fn follow_members(core: &Core, context: &mut Context, partition: PartitionId) {
-    let before = std::mem::replace(&mut context.members, core.configurations.members(partition));
+    let before = std::mem::replace(&mut context.members, core.partitions.members(partition));
     if before.epoch != context.members.epoch {
         context.sealed.clear();
     }

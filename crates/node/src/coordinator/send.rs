@@ -12,10 +12,12 @@ use dynkv_vclock::Dot;
 use crate::{
     background::Work,
     core::Core,
+    partitions::MergeError,
+    partitions::Standing,
     peers::PeerError,
     record::{Incoming, Key},
     remote::{self, SendError, SendOptions, Source, StampedState},
-    replica::{hints::HintError, marks::MergeError, promises::Claim},
+    replica::{hints::HintError, promises::Claim},
     storage::{Durability, Purpose, StorageError},
 };
 
@@ -36,9 +38,8 @@ pub(super) struct NewVersion<'a> {
 }
 
 impl NewVersion<'_> {
-    /// Merges the state into this node's record. Returns the epoch at which this node counts as a
-    /// home replica.
-    pub(super) async fn write_here(self, durability: Durability) -> Result<u64, String> {
+    /// Merges the state into this node's record. Returns the standing of this node.
+    pub(super) async fn write_here(self, durability: Durability) -> Result<Standing, String> {
         let written = match self.merge(self.stamped.clone(), durability).await {
             Err(MergeError::Behind(_)) => {
                 match remote::read_local(self.core, self.key, &self.source) {
@@ -75,14 +76,13 @@ impl NewVersion<'_> {
         kept.map_err(|error| error.to_string())
     }
 
-    /// Sends the state to another node. Returns the epoch at which that node counts as a home
-    /// replica.
+    /// Sends the state to another node. Returns the standing of that node.
     pub(super) async fn send(
         self,
         to: NodeId,
         options: SendOptions,
         claim: Option<Box<Claim>>,
-    ) -> Result<u64, String> {
+    ) -> Result<Standing, String> {
         let NewVersion { core, key, dot, stamped, source, .. } = self;
         let _permit = match options.class {
             Class::Foreground => None,
@@ -99,7 +99,7 @@ impl NewVersion<'_> {
             Ok((reply, taken))
                 if taken.as_ptr() == sent.as_ptr() || contains(&taken, &sent, dot) =>
             {
-                Ok(reply.stamp.0)
+                Ok(Standing::of(reply.stamp))
             }
             Ok(_) => Err(NOT_HERE.into()),
             Err(SendError::Peer(PeerError::Refused(failure))) => {
@@ -116,7 +116,7 @@ impl NewVersion<'_> {
         &self,
         stamped: StampedState,
         durability: Durability,
-    ) -> Result<u64, MergeError> {
+    ) -> Result<Standing, MergeError> {
         let incoming = verify(stamped)?;
         self.core
             .replica

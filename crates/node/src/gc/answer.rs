@@ -16,17 +16,14 @@ use crate::{
     cluster::{View, disk::is_refilling},
     core::Core,
     gc::steps::{step_of, with_step},
-    placement::{
-        losses::disk_that_may_return,
-        wanted::{self, are_all_asked, has_no_records},
-    },
+    partitions::{Part, Written},
+    placement::{losses::disk_that_may_return, wanted::are_all_asked},
     planted::{self, Bug},
     record::{Key, Record, RecordAt, partition_of},
     replica::{
         Replica,
         garbage::record_without_garbage,
         hints::HintChange,
-        marks::Written,
         records::{NewRecord, RecordChange},
         sizes::Weight,
     },
@@ -98,7 +95,8 @@ pub(crate) fn marks_of_keeper(
     // Its former disk may be a replica of a partition that no keeper of these rounds knows about.
     let is_refilling = is_refilling(&*core.replica.storage) && !planted::is(Bug::NewDiskAgrees);
     let refused = asked.rounds.into_iter().filter(|&(partition, epoch)| {
-        is_refilling || !are_all_asked(core, &view, partition, epoch)
+        is_refilling
+            || !core.partitions.change(partition, |it| are_all_asked(&view, partition, epoch, it))
     });
     let refused = refused.map(|(partition, _)| partition).collect();
     Ok(GcAskKeeperReply { refused, batch: marks_of(core, &partitions)? })
@@ -106,15 +104,22 @@ pub(crate) fn marks_of_keeper(
 
 fn marks_of(core: &Core, partitions: &[u32]) -> Result<GcAskBatchReply, Refusal> {
     check_size(partitions.len(), 0)?;
-    let marks = partitions.iter().map(|partition| core.replica.marks.announced(*partition));
     hint_targets(&core.replica)?;
-    let empty = partitions.iter().filter(|partition| is_empty(core, **partition));
-    Ok(GcAskBatchReply::new(marks.collect(), core.env.wall_ms(), empty.copied().collect()))
+    let (mut marks, mut empty) = (Vec::new(), Vec::new());
+    for &partition in partitions {
+        let has_no_hints = has_no_hints(core, partition);
+        core.partitions.look(partition, |part| {
+            marks.push(part.rules.announced_marks());
+            empty.extend((has_no_hints && part.rules.is_swept()).then_some(partition));
+        });
+    }
+    Ok(GcAskBatchReply::new(marks, core.env.wall_ms(), empty))
 }
 
-fn is_empty(core: &Core, partition: u32) -> bool {
-    let ignores_hints = planted::is(Bug::GcKeylessDespiteHints) || planted::is(Bug::GcIgnoresHints);
-    if ignores_hints { has_no_records(core, partition) } else { wanted::is_empty(core, partition) }
+fn has_no_hints(core: &Core, partition: u32) -> bool {
+    core.replica.hints.has_none_in(partition)
+        || planted::is(Bug::GcKeylessDespiteHints)
+        || planted::is(Bug::GcIgnoresHints)
 }
 
 pub(super) fn check_size(rounds: usize, keys: usize) -> Result<(), Refusal> {
@@ -159,17 +164,17 @@ fn prepare_within(
     let targets = hint_targets(replica)?;
     let mut epochs = epochs.iter().copied();
     let votes = rounds.iter().map(|&(GcPrepare { partition, round, decided, .. }, ref keys)| {
-        let are_all_asked = |epoch| {
-            are_all_asked(core, &view, partition, epoch) || planted::is(Bug::ListCheckedOnce)
+        let epoch = epochs.next();
+        let has_hints = keys.is_empty() && !has_no_hints(core, partition);
+        let may_agree = |part: &mut Part| {
+            let are_all_asked = |epoch| {
+                are_all_asked(&view, partition, epoch, part) || planted::is(Bug::ListCheckedOnce)
+            };
+            // A hint or a record may have arrived since the issuer has asked.
+            (!view.are_keepers_limited || epoch.is_some_and(are_all_asked))
+                && (!keys.is_empty() || !has_hints && part.rules.is_swept())
         };
-        if view.are_keepers_limited && !epochs.next().is_some_and(are_all_asked) {
-            return None;
-        }
-        // A hint or a record may have arrived since the issuer has asked.
-        if keys.is_empty() && !is_empty(core, partition) {
-            return None;
-        }
-        let written = replica.marks.agree(tx, partition, round, decided).ok()?;
+        let written = core.partitions.agree(tx, partition, round, decided, may_agree)?;
         let differs = |(_, key): &(u32, &Candidate)| !replica.has_only(tx, key, &targets);
         Some(((0..).zip(keys).filter(differs).map(|(at, _)| at).collect(), written))
     });
@@ -221,7 +226,7 @@ pub(crate) async fn decide_one(core: Arc<Core>, round: GcDecide) -> Result<GcDec
 }
 
 fn only_vote(core: &Core, partition: u32, mut votes: GcVotesReply) -> Result<Vec<u32>, Refusal> {
-    let refusal = || Refusal::Promised(core.replica.marks.announced(partition));
+    let refusal = || Refusal::Promised(core.partitions.announced(partition));
     votes.votes.pop().flatten().ok_or_else(refusal)
 }
 
@@ -262,7 +267,7 @@ pub(crate) async fn decide(
     vote(core, Durability::Disk, move |core, tx| {
         rounds.iter().try_for_each(|round| check_view(&core.cluster.view(), round.view))?;
         let decide = |&GcDecide { partition, round, .. }: &GcDecide| {
-            Some((Vec::new(), core.replica.marks.decide(tx, partition, round).ok()?))
+            Some((Vec::new(), core.partitions.decide(tx, partition, round)?))
         };
         Ok(rounds.iter().map(decide).collect())
     })
@@ -300,7 +305,7 @@ pub(crate) async fn drop_garbage(
     let keys = candidates(core, request.partition, request.keys)?;
     let (partition, round) = (request.partition, request.round);
     if keys.is_empty() {
-        core.replica.marks.end_round(partition, round);
+        core.partitions.end_round(partition, round);
         return Ok(GcDropReply { dropped: 0 });
     }
     let (sender, answered) = oneshot::channel();
@@ -310,7 +315,7 @@ pub(crate) async fn drop_garbage(
         Box::new(move |outcome: Result<(), StorageError>| {
             let answer = dropped.and_then(|changes| {
                 outcome?;
-                replica.marks.end_round(partition, round);
+                replica.partitions.end_round(partition, round);
                 Ok(GcDropReply { dropped: changes.committed(&replica) })
             });
             drop(sender.send(answer));
@@ -372,7 +377,7 @@ impl Replica {
                 indexed == Some(held) && (held == *digest || may_join && has_step())
             }),
             // A reset relies on finding each sum at any majority of the home replicas.
-            Ok(None) if may_join && self.configurations.holds(partition_of(&at.record)) => false,
+            Ok(None) if may_join && self.partitions.holds(partition_of(&at.record)) => false,
             // A missing record that the index names is damaged, too.
             Ok(None) => indexed.is_none_or(|indexed| indexed == *digest),
             Err(StorageError::Damaged { .. }) => indexed == Some(*digest),
@@ -396,8 +401,11 @@ impl Replica {
         cutoff_ms: u64,
         keys: &[Candidate],
     ) -> Result<Changes, Refusal> {
-        if must_be_decided() && !self.marks.may_drop(partition, round) {
-            return Err(Refusal::Promised(self.marks.durable(partition)));
+        let (may_drop, marks) = self
+            .partitions
+            .look(partition, |it| (it.rules.may_drop(round), it.rules.durable_marks()));
+        if must_be_decided() && !may_drop {
+            return Err(Refusal::Promised(marks));
         }
         let targets = self.hints.targets().ok_or(Refusal::Hints)?;
         // The ids of later changes are still accepted, so they must not be forgotten.

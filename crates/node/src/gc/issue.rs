@@ -84,7 +84,7 @@ impl GarbageCollector {
     fn partitions(&self, view: &View, searches_all: bool) -> Vec<u32> {
         let core = &self.core;
         let is_issued = |partition: &u32| {
-            let members = core.configurations.members(PartitionId(*partition));
+            let members = core.partitions.members(PartitionId(*partition));
             members.homes.first() == Some(&core.cluster.me.id)
         };
         let mut partitions = core.replica.records.ending.take_due(expected_cutoff_ms(core));
@@ -265,8 +265,10 @@ fn has_new_disk(node: NodeId) -> String {
 fn absent(core: &Core, view: &View, partitions: &[u32]) -> Option<String> {
     let (mut down, mut former) = (BTreeSet::new(), BTreeSet::new());
     for &partition in partitions {
-        down.extend(wanted(view, partition, &core.configurations.members(PartitionId(partition))));
-        former.extend(awaited(core, view, partition, &core.replica.marks.lists.get(partition)));
+        core.partitions.look(partition, |part| {
+            down.extend(wanted(view, partition, &part.members));
+            former.extend(awaited(view, partition, part));
+        });
     }
     former.retain(|_| !planted::is(Bug::KeepersOfRingOnly));
     down.extend(&former);

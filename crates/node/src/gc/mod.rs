@@ -7,7 +7,7 @@
 //! `pool` joins the small batches of several nodes. `rounds` runs rounds for them through `member`,
 //! and `answer` is a member's part in a round. `urgency` lets a pass keep up with the writers, and
 //! `overdue` tells operators if it does not.
-//! `replica::marks` stores what a member has promised, agreed to and seen decided,
+//! `partitions` stores what a member has promised, agreed to and seen decided,
 //! `replica::garbage` removes garbage from a state, and `admission` admits new disks.
 //!
 //! # Invariants

@@ -11,7 +11,7 @@ use dynkv_state::JoinStep;
 use futures_util::future::join_all;
 
 use crate::{
-    cluster::{View, configurations::Members},
+    cluster::View,
     core::Core,
     env::CLOCK_ERROR_MS_MAX,
     gc::{
@@ -19,6 +19,7 @@ use crate::{
         member::{Member, Votes},
     },
     metrics::{Abandoned, AbandonedLabel},
+    partitions::Members,
     placement::wanted::wanted,
     planted::{self, Bug},
     replica::garbage::CUTOFF_MARGIN_MS,
@@ -65,7 +66,7 @@ pub(super) async fn collect(
     core.metrics.gc_rounds.inc_by(batch.len() as u64);
     let attempts =
         batch.into_iter().filter(|(_, keys)| !keys.is_empty()).map(|(partition, keys)| {
-            let members = core.configurations.members(PartitionId(partition));
+            let members = core.partitions.members(PartitionId(partition));
             let (epoch, keepers) = (members.epoch, keepers_to_ask(core, view, partition, &members));
             let round = Round(0, core.env.random());
             let decided = Round::default();
@@ -154,7 +155,7 @@ impl Rounds<'_> {
                 if !member.needs_keys(attempt.partition)
                     && self
                         .core
-                        .configurations
+                        .partitions
                         .members(PartitionId(attempt.partition))
                         .homes
                         .contains(&member.id)

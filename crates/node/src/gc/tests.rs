@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dynkv_partition::Role;
 use dynkv_proto::{Actor, Conflict, Digest, Marks, PutId, Round, State, Version, value_hash};
 use dynkv_vclock::{CausalContext, HybridTime};
 use proptest::prelude::*;
 
 use crate::{
     gc::answer::{Candidate, Changes},
+    partitions::{MergeError, Partitions, Written},
     record::{Incoming, Record},
     replica::{
         garbage::{Garbage, garbage_in, record_without_garbage, without_garbage},
-        marks::{MarksBook, MergeError, Written, merged_marks},
         repair::tests as repair,
-        roles::Role,
     },
     storage::{Done, Durability, MemoryStorage, Space, Storage, Transaction},
 };
@@ -32,7 +32,7 @@ fn marks(promise: u64, agreed: u64, decided: u64) -> Marks {
 
 struct Member {
     storage: Arc<MemoryStorage>,
-    book: Arc<MarksBook>,
+    book: Arc<Partitions>,
 }
 
 impl Member {
@@ -41,7 +41,7 @@ impl Member {
     }
 
     fn on(storage: Arc<MemoryStorage>) -> Member {
-        let book = Arc::new(MarksBook::load(storage.clone()).expect("readable"));
+        let book = Partitions::alone(storage.clone());
         Member { storage, book }
     }
 
@@ -49,17 +49,15 @@ impl Member {
     fn write(
         &self,
         synced: bool,
-        work: impl FnOnce(&Arc<MarksBook>, &mut Transaction<'_>) -> Result<Written, Marks>
-        + Send
-        + 'static,
+        work: impl FnOnce(&Arc<Partitions>, &mut Transaction<'_>) -> Option<Written> + Send + 'static,
     ) -> bool {
         let (book, done) = (self.book.clone(), Arc::new(std::sync::Mutex::new(false)));
         let tell = done.clone();
         let apply = Box::new(move |tx: &mut Transaction<'_>| {
             let written = work(&book, tx);
-            *tell.lock().expect("no thread panicked") = written.is_ok();
+            *tell.lock().expect("no thread panicked") = written.is_some();
             Box::new(move |_| {
-                if let (Ok(written), true) = (written, synced) {
+                if let (Some(written), true) = (written, synced) {
                     written.synced();
                 }
             }) as Done
@@ -69,7 +67,9 @@ impl Member {
     }
 
     fn agree(&self, counter: u64) -> bool {
-        self.write(true, move |book, tx| book.agree(tx, P, round(counter), Round::default()))
+        self.write(true, move |book, tx| {
+            book.agree(tx, P, round(counter), Round::default(), |_| true)
+        })
     }
 
     fn decide(&self, counter: u64) -> bool {
@@ -101,9 +101,9 @@ fn round_completes() {
     assert_eq!(member.take(marks(0, 0, 0)), "behind");
     assert_eq!(member.take(marks(4, 4, 0)), "behind");
     assert_eq!(member.take(marks(5, 5, 0)), "taken");
-    assert!(!member.book.may_drop(P, round(5)));
+    assert!(!member.book.look(P, |part| part.rules.may_drop(round(5))));
     assert!(member.decide(5));
-    assert!(member.book.may_drop(P, round(5)));
+    assert!(member.book.look(P, |part| part.rules.may_drop(round(5))));
     // A sender that has not agreed to a decided round has missed it, whatever it has promised.
     assert_eq!(member.take(marks(5, 4, 0)), "behind");
     assert_eq!(member.take(marks(6, 4, 0)), "behind");
@@ -120,11 +120,12 @@ fn round_completes() {
 fn old_disk_does_not_agree() {
     let member = Member::new();
     assert!(member.agree(5));
-    let behind =
-        |book: &Arc<MarksBook>, tx: &mut Transaction<'_>| book.agree(tx, P, round(9), round(7));
+    let behind = |book: &Arc<Partitions>, tx: &mut Transaction<'_>| {
+        book.agree(tx, P, round(9), round(7), |_| true)
+    };
     assert!(!member.write(true, behind));
     assert_eq!(member.book.durable(P), marks(5, 5, 0));
-    assert!(member.write(true, |book, tx| book.agree(tx, P, round(9), round(5))));
+    assert!(member.write(true, |book, tx| book.agree(tx, P, round(9), round(5), |_| true)));
 }
 
 #[test]
@@ -158,7 +159,9 @@ fn state_of_unagreed_sender_voids_agreement() {
 #[test]
 fn unsynced_promise_binds_but_is_not_sent() {
     let member = Member::new();
-    assert!(member.write(false, |book, tx| book.agree(tx, P, round(5), Round::default())));
+    assert!(
+        member.write(false, |book, tx| book.agree(tx, P, round(5), Round::default(), |_| true))
+    );
     assert_eq!(member.book.durable(P), Marks::default());
     assert_eq!(member.take(marks(0, 0, 0)), "behind");
     assert!(!member.decide(5), "the agreement was never durable");
@@ -167,12 +170,8 @@ fn unsynced_promise_binds_but_is_not_sent() {
 
 #[test]
 fn merged_state_has_lowest_marks() {
-    assert_eq!(merged_marks(marks(5, 5, 3), marks(4, 3, 2)), Some(marks(4, 3, 3)));
-    assert_eq!(
-        merged_marks(marks(5, 5, 4), marks(5, 3, 2)),
-        None,
-        "one of the two has missed a decision"
-    );
+    assert_eq!(marks(5, 5, 3).merged(marks(4, 3, 2)), Some(marks(4, 3, 3)));
+    assert_eq!(marks(5, 5, 4).merged(marks(5, 3, 2)), None, "one of the two has missed a decision");
 }
 
 fn version(value: &'static str, time_ms: u64, tombstone: bool) -> Version {
@@ -310,14 +309,14 @@ fn roles_and_lists_keep_their_stored_bytes() {
     let lists = [(0, false), (258, true)];
     let nodes = ["n1", "n2"].map(|id| id.parse().unwrap());
     let Member { storage, book } = Member::new();
-    roles.iter().for_each(|(partition, role)| book.roles.set(&[*partition], Some(*role)));
     let store = move |tx: &mut Transaction<'_>| {
-        book.roles.store(tx, &[], None);
+        book.admit(tx, &[]);
+        for (partition, role) in roles {
+            book.change(partition, |part| part.rules.load_role(Some(role)));
+        }
+        drop(book.change_roles(tx, [], |_, _| None));
         for (partition, is_closed) in lists {
-            book.lists.change(tx, partition, |list| {
-                list.add(nodes);
-                list.is_closed = is_closed;
-            });
+            book.change_list(tx, partition, |rules| rules.load_list(nodes.into(), is_closed));
         }
         Box::new(drop) as Done
     };
@@ -326,9 +325,9 @@ fn roles_and_lists_keep_their_stored_bytes() {
         assert_eq!(storage.get(Space::Meta, key).unwrap(), Some(Bytes::from_static(value)));
     }
     let book = Member::on(storage).book;
-    assert_eq!(book.roles.all(512), roles.into());
+    assert_eq!(book.roles(), roles.into());
     for (partition, is_closed) in lists {
-        let list = book.lists.get(partition);
-        assert_eq!((list.nodes, list.is_closed), (nodes.into(), is_closed));
+        let list = book.look(partition, |part| part.rules.list().cloned()).unwrap();
+        assert_eq!((list.nodes(), list.is_closed()), (&nodes.into(), is_closed));
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{DecodeError, Stamp};
+use dynkv_proto::DecodeError;
 use dynkv_ring::NodeId;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{sync::oneshot, time::MissedTickBehavior};
@@ -12,12 +12,14 @@ use tokio::{sync::oneshot, time::MissedTickBehavior};
 use crate::{
     background::{Work, turn},
     core::Core,
+    partitions::MergeError,
+    partitions::Standing,
     peers::PeerError,
     placement::losses::{Fate, with_fate},
     planted::{self, Bug},
     record::{Incoming, Key, parse_record_key, unreadable},
     remote::{self, SendError, SendOptions, Source, StampedState},
-    replica::{Replica, hints::QueuedHint, marks::MergeError},
+    replica::{Replica, hints::QueuedHint},
     storage::{Durability, Purpose, StorageError},
 };
 
@@ -190,7 +192,7 @@ async fn deliver(core: &Core, target: NodeId, queued: &QueuedHint) -> Result<(),
         }
     };
     keep_until_acknowledged(core, target, queued, &stamped).await?;
-    let homes = core.configurations.members(key.partition).homes.clone();
+    let homes = core.partitions.members(key.partition).homes.clone();
     let state = if homes.contains(&target) {
         match give(core, target, &key, &source, stamped).await {
             Ok(taken) => taken,
@@ -222,7 +224,7 @@ fn may_deliver(core: &Core, target: NodeId) -> bool {
 /// Whether the new disk of `target` is not yet a replica of the key. It goes if the former disk
 /// returns, so it must not get the last copy of a write.
 fn is_refilling(core: &Core, target: NodeId, key: &Key) -> bool {
-    let (view, members) = (core.cluster.view(), core.configurations.members(key.partition));
+    let (view, members) = (core.cluster.view(), core.partitions.members(key.partition));
     with_fate(&view, &members, Fate::Missing).any(|replica| replica.node == target)
         && !planted::is(Bug::HintLeftToNewDisk)
 }
@@ -241,7 +243,7 @@ async fn give(
         SendOptions { class: Class::Background, durable, hint_for: None, timeout: CALL_TIMEOUT };
     let (reply, taken) = remote::send(core, to, key, source, stamped, options).await?;
     // This node may not know of the new disk yet.
-    match reply.stamp.0 == Stamp::LACKS_DATA && !planted::is(Bug::HintLeftToNewDisk) {
+    match Standing::of(reply.stamp) == Standing::LacksData && !planted::is(Bug::HintLeftToNewDisk) {
         true => Err(SendError::Refilling),
         false => Ok(taken),
     }

@@ -5,26 +5,27 @@ use std::{
     sync::Arc,
 };
 
-use dynkv_proto::{Enrol, EnrolReply, Failure, FailureCode, Marks, Round, Stamp, majority};
-use dynkv_ring::{NodeId, PartitionId};
+use dynkv_partition::{Enrolment, Partition, Role};
+use dynkv_proto::{Enrol, EnrolReply, Failure, FailureCode, Marks, majority};
+use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 
 use crate::{
     cluster::{View, disk},
     core::Core,
     keepers::{ask, check, refusal},
+    partitions::{Standing, Written},
     placement::{
         is_up,
         losses::{Fate, is_awaited, with_fate},
-        wanted::{has_most_disks, has_no_records, is_empty},
+        wanted::{has_most_disks, has_no_records},
     },
     planted::{self, Bug},
-    replica::{
-        marks::{Written, latest_marks},
-        roles::Role,
-    },
     storage::StorageError,
 };
+
+/// The nodes to ask, and what they must answer.
+type Attempt = (Vec<NodeId>, Enrolment);
 
 /// Makes one attempt to keep exactly the partitions that prefer this node, or of which it has data.
 pub(super) async fn follow(
@@ -33,104 +34,89 @@ pub(super) async fn follow(
     preferring: &BTreeSet<u32>,
     may_ask_all: bool,
 ) -> Result<(), StorageError> {
-    let (book, count) = (&core.replica.marks.roles, view.membership.partitions().get());
-    let roles = book.all(count);
+    let roles = core.partitions.roles();
     let kept = roles.values().filter(|role| **role == Role::Keeper);
     core.metrics.partitions_kept.set(kept.count() as i64);
-    let unwanted = roles.keys().filter(|it| !preferring.contains(it) && may_resign(core, **it));
-    resign(core, unwanted.copied().collect()).await?;
-    let unlisted = roles.keys().filter(|it| book.of(**it).is_some_and(Role::has_unlisted_data));
-    let needed = unlisted.chain(preferring).copied().filter(|it| !book.is_enrolled(*it));
-    let needed: BTreeSet<u32> = needed.collect();
-    enrol(core, view, &needed, Role::Keeper, |it| begin(core, view, it, may_ask_all)).await?;
-    enrol(core, view, &needed, Role::Guest, |it| begin_as_guest(core, view, it)).await
+    let may_resign = |it: &u32| has_no_records(core, *it) && has_no_hints(core, *it);
+    let unwanted = roles.keys().copied().filter(|it| !preferring.contains(it) && may_resign(it));
+    resign(core, unwanted.collect()).await?;
+    let is_needed = |partition: &&u32| {
+        core.partitions.look(**partition, |part| {
+            part.rules.has_unlisted_data()
+                || preferring.contains(partition) && !part.rules.is_enrolled()
+        })
+    };
+    let needed: BTreeSet<u32> = roles.keys().chain(preferring).filter(is_needed).copied().collect();
+    enrol(core, view, &needed, |it| begin(core, view, it, may_ask_all)).await?;
+    enrol(core, view, &needed, |it| begin_as_guest(core, view, it)).await
 }
 
-fn may_resign(core: &Core, partition: u32) -> bool {
-    is_empty(core, partition)
-        || planted::is(Bug::ResignsWithHints) && has_no_records(core, partition)
+fn has_no_hints(core: &Core, partition: u32) -> bool {
+    core.replica.hints.has_none_in(partition) || planted::is(Bug::ResignsWithHints)
 }
 
 async fn resign(core: &Arc<Core>, mut partitions: Vec<u32>) -> Result<(), StorageError> {
     if partitions.is_empty() {
         return Ok(());
     }
-    let resigned = core.transact(move |core, tx| {
-        let marks = &core.replica.marks;
-        partitions.retain(|partition| may_resign(core, *partition));
-        partitions.iter().for_each(|partition| marks.lists.remove(tx, *partition));
-        marks.roles.set(&partitions, Some(Role::Changing));
-        marks.roles.store(tx, &partitions, None);
-        partitions
+    let written = core.transact(move |core, tx| {
+        partitions.retain(|partition| has_no_hints(core, *partition));
+        core.partitions.change_roles(tx, partitions, |_, rules| rules.resign())
     });
-    core.replica.marks.roles.set(&resigned.await?, None);
+    written.await?.into_iter().for_each(Written::synced);
     Ok(())
 }
 
-/// The enrolment for one partition.
-struct Attempt {
-    /// The epoch at which an answer must be given; `None` if all members are asked.
-    epoch: Option<u64>,
-    missing: usize,
-    latest: Marks,
-}
-
-/// The nodes to ask, if enough of them are up.
-fn begin(
-    core: &Core,
-    view: &View,
-    partition: u32,
-    may_ask_all: bool,
-) -> Option<(Vec<NodeId>, Attempt)> {
-    let members = core.configurations.members(PartitionId(partition));
-    let with = |mut nodes: Vec<NodeId>, epoch, missing| {
+/// An attempt, if enough of its nodes are up.
+fn begin(core: &Core, view: &View, partition: u32, may_ask_all: bool) -> Option<Attempt> {
+    let (members, holds) =
+        core.partitions.look(partition, |part| (part.members.clone(), part.rules.holds()));
+    let with = |mut nodes: Vec<NodeId>, enrolment: Enrolment| {
         nodes.retain(|node| is_up(core, node));
-        let attempt = Attempt { epoch, missing, latest: Marks::default() };
-        (nodes.len() >= missing).then_some((nodes, attempt))
+        (nodes.len() >= enrolment.missing()).then_some((nodes, enrolment))
     };
     // A vote of all members needs its next replicas and the returned disks as keepers.
     let has_most = has_most_disks(view, &members);
     let may_vote = !has_most || with_fate(view, &members, Fate::Returned).next().is_some();
-    let by_all = (may_ask_all && may_vote && core.configurations.holds(partition)).then(|| {
+    let by_all = (may_ask_all && may_vote && holds).then(|| {
         let known = view.membership.members().filter(|state| state.disk.is_some());
         let all: Vec<NodeId> = known.map(|state| state.member.id).collect();
-        with(all.clone(), None, all.len())
+        with(all.clone(), Enrolment::by_all(all.len()))
     });
-    let most = if planted::is(Bug::EnrolledByOne) { 1 } else { majority(members.homes.len()) };
-    let by_most = || with(members.homes.to_vec(), Some(members.epoch), most);
+    let replicas = if planted::is(Bug::EnrolledByOne) { 1 } else { members.homes.len() };
+    let by_most = || with(members.homes.to_vec(), Enrolment::by_majority(members.epoch, replicas));
     by_all.flatten().or_else(|| by_most().filter(|_| has_most))
 }
 
 /// The same for the new disk of a replica, so that it can copy from the last one that is up.
-fn begin_as_guest(core: &Core, view: &View, partition: u32) -> Option<(Vec<NodeId>, Attempt)> {
-    let (me, members) = (core.cluster.me.id, core.configurations.members(PartitionId(partition)));
-    let (marks, storage) = (&core.replica.marks, &*core.replica.storage);
-    // A returned disk may have last copies, and earlier marks would vouch for an old replica.
-    let may_begin = marks.roles.of(partition).is_none_or(|it| it == Role::Changing)
-        && members.homes.contains(&me)
-        && marks.promised(partition) == Round::default()
+fn begin_as_guest(core: &Core, view: &View, partition: u32) -> Option<Attempt> {
+    let (members, may_be_guest) =
+        core.partitions.look(partition, |part| (part.members.clone(), part.rules.may_be_guest()));
+    let storage = &*core.replica.storage;
+    let may_begin = may_be_guest
+        && members.homes.contains(&core.cluster.me.id)
         && disk::is_refilling(storage)
         && disk::ids(storage, core.cluster.me.disk).is_ok_and(|ids| ids.len() == 1);
     let present = with_fate(view, &members, Fate::Present).map(|replica| replica.node);
     let up: Vec<NodeId> = present.filter(|node| is_up(core, node)).collect();
-    let attempt = Attempt { epoch: Some(members.epoch), missing: 1, latest: Marks::default() };
-    (may_begin && (1..majority(members.homes.len())).contains(&up.len())).then_some((up, attempt))
+    let is_minority = (1..majority(members.homes.len())).contains(&up.len());
+    (may_begin && is_minority).then(|| (up, Enrolment::as_guest(members.epoch)))
 }
 
 async fn enrol(
     core: &Arc<Core>,
     view: &View,
     needed: &BTreeSet<u32>,
-    role: Role,
-    begin: impl Fn(u32) -> Option<(Vec<NodeId>, Attempt)>,
+    begin: impl Fn(u32) -> Option<Attempt>,
 ) -> Result<(), StorageError> {
-    let (me, marks) = (core.cluster.me.id, &core.replica.marks);
-    let (mut attempts, mut asked) = (BTreeMap::new(), BTreeMap::<NodeId, Vec<u32>>::new());
+    let me = core.cluster.me.id;
+    let mut enrolments = BTreeMap::new();
+    let mut asked = BTreeMap::<NodeId, Vec<u32>>::new();
     for &partition in needed {
-        let Some((nodes, attempt)) = begin(partition) else { continue };
-        marks.roles.set(&[partition], marks.roles.of(partition).or(Some(Role::Changing)));
+        let Some((nodes, enrolment)) = begin(partition) else { continue };
+        core.partitions.change(partition, |part| part.rules.begin_enrolment());
         nodes.into_iter().for_each(|node| asked.entry(node).or_default().push(partition));
-        attempts.insert(partition, attempt);
+        enrolments.insert(partition, enrolment);
     }
     let replies = asked.iter().map(|(&node, partitions)| async move {
         let request = Enrol { view: view.digest, partitions: partitions.clone() };
@@ -140,49 +126,38 @@ async fn enrol(
         };
         partitions.iter().zip(reply.map(|reply| reply.stamps).unwrap_or_default())
     });
-    for (partition, Stamp(epoch, theirs)) in join_all(replies).await.into_iter().flatten() {
-        let Some(attempt) = attempts.get_mut(partition) else { continue };
-        if attempt.epoch.is_none_or(|needed| needed == epoch) {
-            attempt.missing = attempt.missing.saturating_sub(1);
-        }
-        if !planted::is(Bug::KeeperWithoutMarks) {
-            attempt.latest = latest_marks(attempt.latest, theirs);
-        }
+    for (partition, stamp) in join_all(replies).await.into_iter().flatten() {
+        let Some(enrolment) = enrolments.get_mut(partition) else { continue };
+        let marks = if planted::is(Bug::KeeperWithoutMarks) { Marks::default() } else { stamp.1 };
+        enrolment.count(Standing::of(stamp).epoch(), marks);
     }
-    attempts.retain(|partition, it| it.missing == 0 && !is_old(core, *partition, &it.latest));
-    if attempts.is_empty() {
+    enrolments.retain(|partition, it| it.missing() == 0 && !is_old(core, *partition, it.latest()));
+    if enrolments.is_empty() {
         return Ok(());
     }
-    let stored = core.transact(move |core, tx| {
-        let (marks, partitions) = (&core.replica.marks, Vec::from_iter(attempts.keys().copied()));
-        marks.roles.store(tx, &partitions, Some(role));
-        let inherit = |(partition, Attempt { mut latest, .. })| {
-            // A single replica may be an old copy, and its guest must then look as old.
-            if role == Role::Guest {
-                latest.promise = latest.agreed;
+    let written = core.transact(move |core, tx| {
+        core.partitions.change_roles(tx, enrolments.keys().copied(), |partition, rules| {
+            if planted::is(Bug::RestoredEnrolsAsEmpty) {
+                rules.load_role(Some(Role::Changing));
             }
-            marks.inherit(tx, partition, latest, has_data(core, partition))
-        };
-        (partitions, attempts.into_iter().map(inherit).collect::<Vec<_>>())
+            rules.enrol(&enrolments[&partition]).ok()
+        })
     });
-    let (partitions, written) = stored.await?;
-    written.into_iter().for_each(Written::synced);
-    marks.roles.set(&partitions, Some(role));
+    written.await?.into_iter().for_each(Written::synced);
     Ok(())
-}
-
-fn has_data(core: &Core, partition: u32) -> bool {
-    core.replica.marks.roles.of(partition).is_some_and(Role::has_unlisted_data)
-        && !planted::is(Bug::RestoredEnrolsAsEmpty)
 }
 
 /// Whether this disk has data that has missed a round. It is then set aside, unless it may have the
 /// last copies of a partition.
-fn is_old(core: &Core, partition: u32, latest: &Marks) -> bool {
-    let marks = &core.replica.marks;
-    has_data(core, partition)
-        && marks.durable(partition).agreed < latest.decided
-        && (is_awaited(core) || marks.check_not_missed(partition, latest).is_err())
+fn is_old(core: &Core, partition: u32, latest: Marks) -> bool {
+    let has_missed = core
+        .partitions
+        .look(partition, |part| part.rules.has_unlisted_data() && part.rules.has_missed(&latest));
+    let is_old = has_missed && !planted::is(Bug::RestoredEnrolsAsEmpty);
+    if is_old && !is_awaited(core) {
+        core.partitions.found_old(latest);
+    }
+    is_old
 }
 
 /// Lists `node` as a keeper.
@@ -192,19 +167,17 @@ pub(crate) async fn answer(
     Enrol { view, partitions }: Enrol,
 ) -> Result<EnrolReply, Failure> {
     check(core, view, &partitions)?;
-    let is_seal_ignored = planted::is(Bug::SealedReplicaEnrols);
+    let enlist = move |rules: &mut Partition<NodeId>| {
+        let unvoided = planted::is(Bug::EnrolmentLeavesRound).then(|| rules.clone());
+        let (service, marks) = rules.enlist(node);
+        if let Some((mut unvoided, list)) = unvoided.zip(rules.list()) {
+            unvoided.load_list(list.nodes().clone(), list.is_closed());
+            *rules = unvoided;
+        }
+        Standing::unless(service, Bug::SealedReplicaEnrols).stamp(marks)
+    };
     let stamps = core.transact(move |core, tx| {
-        let marks = &core.replica.marks;
-        let list = |partition| {
-            marks.lists.change(tx, partition, |list| list.add([node]));
-            // The new keeper would never learn that the round was decided.
-            if !planted::is(Bug::EnrolmentLeavesRound) {
-                marks.void_agreement(partition);
-            }
-            let epoch = core.configurations.serving_unless(partition, is_seal_ignored);
-            Stamp(epoch, marks.announced(partition))
-        };
-        partitions.into_iter().map(list).collect()
+        partitions.into_iter().map(|it| core.partitions.change_list(tx, it, enlist)).collect()
     });
     let stamps = stamps.await.map_err(|error| refusal(core, FailureCode::Storage, error))?;
     Ok(EnrolReply { stamps })

@@ -2,72 +2,66 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use dynkv_partition::Role;
 use dynkv_proto::{Failure, FailureCode, RollCall, RollCallReply, Round};
-use dynkv_ring::{NodeId, PartitionId};
+use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 
 use crate::{
     cluster::{View, disk::is_refilling},
     core::Core,
     keepers::{ask, check, refusal},
+    partitions::{Part, Written},
     placement::{
         is_up,
-        wanted::{awaited, wanted},
+        wanted::{Roster, awaited, wanted},
     },
     planted::{self, Bug},
-    replica::{marks::Written, roles::Role},
     storage::StorageError,
 };
 
 /// Lists the wanted nodes, and asks those for which the rounds of this node's partitions wait.
 pub(super) async fn hold(core: &Arc<Core>, view: Arc<View>) -> Result<(), StorageError> {
-    let (membership, book) = (&view.membership, &core.replica.marks.lists);
-    let (mut lists, mut asked) = (BTreeMap::new(), BTreeMap::<NodeId, Vec<u32>>::new());
-    for partition in core.configurations.held() {
-        let list = book.get(partition);
-        for node in awaited(core, &view, partition, &list) {
-            asked.entry(node).or_default().push(partition);
-        }
-        lists.insert(partition, (list, Round::default()));
+    let mut calls = BTreeMap::new();
+    let mut asked = BTreeMap::<NodeId, Vec<u32>>::new();
+    for partition in core.partitions.held() {
+        core.partitions.look(partition, |part| {
+            for node in awaited(&view, partition, part) {
+                asked.entry(node).or_default().push(partition);
+            }
+            calls.insert(partition, part.rules.begin_roll_call());
+        });
     }
     let replies = asked.iter().map(|(node, partitions)| denials(core, &view, *node, partitions));
     for ((node, partitions), denied) in asked.iter().zip(join_all(replies).await) {
-        let Some(denied) = denied.map(BTreeMap::from_iter) else { continue };
+        let Some(mut denied) = denied.map(BTreeMap::from_iter) else { continue };
+        if planted::is(Bug::FormerPromiseForgotten) {
+            denied.values_mut().for_each(|promise| *promise = Round::default());
+        }
+        let disk = view.membership.member(node).and_then(|state| state.disk);
         for partition in partitions {
-            let Some((list, promise)) = lists.get_mut(partition) else { continue };
-            list.answered.insert((*node, membership.member(node).and_then(|state| state.disk)));
-            list.nodes.insert(*node);
-            if let Some(theirs) = denied.get(partition) {
-                list.nodes.remove(node);
-                if !planted::is(Bug::FormerPromiseForgotten) {
-                    *promise = (*theirs).max(*promise);
-                }
-            }
+            let Some(call) = calls.get_mut(partition) else { continue };
+            call.count(*node, disk, denied.get(partition).copied());
         }
     }
-    lists.retain(|&partition, (list, _)| {
-        let members = core.configurations.members(PartitionId(partition));
-        list.nodes.extend(wanted(&view, partition, &members));
-        list.nodes.retain(|node| membership.departure(node).is_none());
-        if list.unanswered(membership).next().is_none() {
-            list.is_closed = true;
-            list.answered.clear();
-        }
-        *list != book.get(partition)
+    calls.retain(|&partition, call| {
+        core.partitions.look(partition, |part| {
+            call.close(wanted(&view, partition, &part.members), &Roster(&view.membership));
+            part.rules.is_changed_by(call)
+        })
     });
-    if lists.is_empty() {
+    if calls.is_empty() {
         return Ok(());
     }
     let written = core.transact(move |core, tx| {
-        let (marks, mut written) = (&core.replica.marks, Vec::new());
-        for (partition, (after, promise)) in lists {
-            // A node may have enrolled again since its denial.
-            marks.lists.change(tx, partition, |list| {
-                if list.uses == after.uses || planted::is(Bug::StruckOffAfterAnyDenial) {
-                    *list = after;
+        let mut written = Vec::new();
+        for (partition, call) in calls {
+            written.push(core.partitions.change_list_and_marks(tx, partition, |rules| {
+                if planted::is(Bug::StruckOffAfterAnyDenial) {
+                    rules.load_list(call.list().nodes().clone(), call.list().is_closed());
                 }
-            });
-            written.push(marks.promise_within(tx, partition, promise));
+                rules.end_roll_call(call)
+            }));
         }
         written
     });
@@ -96,8 +90,10 @@ pub(crate) fn answer(core: &Core, request: RollCall) -> Result<RollCallReply, Fa
     if is_refilling(&*core.replica.storage) && !planted::is(Bug::NewDiskDenies) {
         return Err(refusal(core, FailureCode::Stale, "its disk is being refilled"));
     }
-    let marks = &core.replica.marks;
-    let denies = |role| role == Role::Changing && planted::is(Bug::DeniesDuringEnrolment);
-    let denied = request.partitions.into_iter().filter(|it| marks.roles.of(*it).is_none_or(denies));
-    Ok(RollCallReply { denied: denied.map(|it| (it, marks.promised(it))).collect() })
+    let denial = |Part { rules, .. }: &Part| match rules.role() {
+        Some(Role::Changing) if planted::is(Bug::DeniesDuringEnrolment) => Some(rules.promised()),
+        _ => rules.denial(),
+    };
+    let denied = |partition| Some((partition, core.partitions.look(partition, denial)?));
+    Ok(RollCallReply { denied: request.partitions.into_iter().filter_map(denied).collect() })
 }

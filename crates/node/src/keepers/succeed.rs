@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use dynkv_proto::{KeeperList, KeeperListReply};
-use dynkv_ring::{NodeId, PartitionId};
+use dynkv_partition::Succession;
+use dynkv_proto::{KeeperList, KeeperListReply, Round};
+use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 
 use crate::{
     core::Core,
     keepers::ask,
+    partitions::Part,
     planted::{self, Bug},
     storage::StorageError,
 };
@@ -30,24 +32,17 @@ pub(crate) async fn take_lists(
     if let Some(silent) = others.iter().position(Option::is_none) {
         return Ok(Some(sources[silent]));
     }
-    let mut replies: Vec<_> =
-        others.into_iter().flatten().chain([answer(core, &request)]).collect();
-    replies.retain(|reply| reply.sealed_of.is_some());
-    let is_majority =
-        replies.iter().any(|it| it.sealed_of.map(usize::from) < Some(2 * replies.len()));
-    let is_closed = (is_majority || planted::is(Bug::ListsOfMinority))
-        && replies.iter().all(|reply| !reply.is_open);
-    replies.retain(|_| !planted::is(Bug::ListsStayBehind));
-    let promise = replies.iter().map(|reply| reply.promise).max().unwrap_or_default();
-    let written = core.transact(move |core, tx| {
-        if core.configurations.members(PartitionId(partition)).epoch <= epoch {
-            core.replica.marks.lists.change(tx, partition, |list| {
-                list.add(replies.into_iter().flat_map(|reply| reply.nodes));
-                list.answered.clear();
-                list.is_closed = is_closed;
-            });
+    let mut succession = Succession::new(epoch);
+    for mut reply in others.into_iter().flatten().chain([answer(core, &request)]) {
+        let Some(replicas) = reply.sealed_of else { continue };
+        let replicas = if planted::is(Bug::ListsOfMinority) { 1 } else { replicas.into() };
+        if planted::is(Bug::ListsStayBehind) {
+            (reply.nodes, reply.promise) = (Vec::new(), Round::default());
         }
-        core.replica.marks.promise_within(tx, partition, promise)
+        succession.count(replicas, reply.nodes, reply.is_open, reply.promise);
+    }
+    let written = core.transact(move |core, tx| {
+        core.partitions.change_list_and_marks(tx, partition, |rules| rules.succeed(succession))
     });
     written.await?.synced();
     Ok(None)
@@ -57,15 +52,13 @@ pub(crate) fn answer(
     core: &Core,
     &KeeperList { partition, epoch }: &KeeperList,
 ) -> KeeperListReply {
-    // The seal is read before the list, and within one epoch.
-    let members = || core.configurations.members(PartitionId(partition));
-    let (before, is_sealed) = (members(), core.configurations.is_sealed(partition));
-    let list = core.replica.marks.lists.get(partition);
-    let counts = is_sealed && before.epoch == epoch && members().epoch == epoch;
-    KeeperListReply {
-        nodes: list.nodes.into_iter().collect(),
-        is_open: !list.is_closed,
-        sealed_of: counts.then_some(before.homes.len() as u8),
-        promise: core.replica.marks.promised(partition),
-    }
+    core.partitions.look(partition, |Part { rules, members, .. }| {
+        let counts = rules.is_sealed() && rules.epoch() == epoch;
+        KeeperListReply {
+            nodes: rules.list().into_iter().flat_map(|list| list.nodes()).copied().collect(),
+            is_open: !rules.list().is_some_and(|list| list.is_closed()),
+            sealed_of: counts.then_some(members.homes.len() as u8),
+            promise: rules.promised(),
+        }
+    })
 }

@@ -89,13 +89,12 @@ async fn may_leave(core: &Core, view: &View) -> bool {
     }
     let me = core.cluster.me.id;
     let is_free = |partition: dynkv_ring::PartitionId| {
-        !core.configurations.holds(partition.0)
-            && !core.configurations.members(partition).homes.contains(&me)
+        core.partitions.look(partition.0, |it| !it.rules.holds() && !it.members.homes.contains(&me))
     };
     core.replica.hints.targets().is_some_and(|targets| targets.is_empty())
         && view.membership.partitions().ids().all(is_free)
         // After a restart it must not hold a partition again.
-        && core.configurations.save().await.is_ok()
+        && core.partitions.save().await.is_ok()
 }
 
 async fn knows(core: &Core, other: NodeId) -> bool {

@@ -28,7 +28,7 @@ use crate::{
     peers::{Peers, gossip::GossipState},
     reconfig::Reconfiguration,
     redundancy::{Laggards, RedundancyWatch},
-    replica::{Replica, hints::Hints, marks::MarksBook, trees::Trees},
+    replica::{Replica, hints::Hints, trees::Trees},
     server::Server,
     snapshots::SnapshotService,
     space::{DiskReport, count_partitions, follow_quotas, free_expired_values},
@@ -89,12 +89,11 @@ fn load_core(
     {
         cluster.set_lost_founding(lost);
     }
-    let configurations = cluster.configurations.clone();
+    let partitions = cluster.partitions.clone();
     let gossip = Arc::new(GossipState::new(cluster.clone(), &env, metrics.clone()));
     let hints = Arc::new(Hints::load(storage.clone(), metrics.clone(), hint_bytes_max)?);
-    let marks = Arc::new(MarksBook::load(storage.clone())?);
     let trees = Arc::new(Trees::load(storage.clone(), metrics.clone())?);
-    trees.follow(&configurations, &cluster.view());
+    trees.follow(&partitions, &cluster.view());
     Ok(Arc::new(Core {
         peers: Peers::new(
             endpoint.clone(),
@@ -107,20 +106,18 @@ fn load_core(
             storage,
             hints,
             trees,
-            marks,
-            configurations.clone(),
+            partitions.clone(),
             env.clone(),
             metrics.clone(),
         ),
         background: Background::new(metrics.clone()),
         load: Load::new(&metrics),
-        configurations,
+        partitions,
         cluster,
         gossip,
         metrics,
         unusual_keys: UnusualKeys::default(),
         env,
-        swept: Mutex::default(),
         outdated_seeds: Default::default(),
         https: Default::default(),
         neighbours: Default::default(),

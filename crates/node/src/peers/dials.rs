@@ -203,9 +203,9 @@ impl Peers {
     }
 
     fn fellows(&self) -> BTreeSet<NodeId> {
-        let configurations = &self.cluster.configurations;
-        let homes = |partition| configurations.members(PartitionId(partition)).homes.to_vec();
-        configurations.held().into_iter().flat_map(homes).collect()
+        let partitions = &self.cluster.partitions;
+        let homes = |partition| partitions.members(PartitionId(partition)).homes.to_vec();
+        partitions.held().into_iter().flat_map(homes).collect()
     }
 }
 

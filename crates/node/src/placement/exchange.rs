@@ -14,7 +14,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Adopts the configurations that are later than the known ones, and passes them to gossip.
 pub(crate) async fn adopt(core: &Core, configurations: Vec<Configuration>) {
-    match core.configurations.adopt(configurations).await {
+    match core.partitions.adopt(configurations).await {
         Ok(adopted) => adopted.into_iter().for_each(|configuration| carry(core, configuration)),
         // Gossip delivers it again.
         Err(error) => tracing::warn!(%error, "a configuration was not stored"),
@@ -24,7 +24,7 @@ pub(crate) async fn adopt(core: &Core, configurations: Vec<Configuration>) {
 /// Adopts the configuration that this node has proposed and that was decided under `ballot`. Other
 /// nodes may learn of it only after that: see `docs/internals/protocols/reconfiguration.md`.
 pub(crate) async fn adopt_own(core: &Core, decided: Configuration, ballot: Round) -> bool {
-    match core.configurations.adopt_own(decided.clone(), ballot).await {
+    match core.partitions.adopt_own(decided.clone(), ballot).await {
         Ok(true) => {
             carry(core, decided);
             true
@@ -61,7 +61,7 @@ pub(crate) async fn tell(core: &Core, mut nodes: Vec<NodeId>, configuration: Con
 /// Exchanges the configuration of a partition with `other`. If `other` answers, both then know the
 /// later one.
 pub(crate) async fn agree(core: &Core, other: NodeId, partition: PartitionId) {
-    let mine = core.configurations.members(partition).to_configuration(partition.0);
+    let mine = core.partitions.members(partition).to_configuration(partition.0);
     exchange(core, other, vec![mine]).await;
 }
 
@@ -86,7 +86,7 @@ pub(crate) async fn answer(core: &Core, request: ReconfigExchange) -> ReconfigEx
         .collect();
     adopt(core, request.configurations).await;
     let mine = received.into_iter().map(|(partition, epoch)| {
-        (core.configurations.members(PartitionId(partition)), partition, epoch)
+        (core.partitions.members(PartitionId(partition)), partition, epoch)
     });
     let later = mine.filter(|(members, _, epoch)| members.epoch > *epoch);
     ReconfigExchangeReply {

@@ -9,8 +9,9 @@ use dynkv_proto::{Holder, waits_for_disks};
 use dynkv_ring::NodeId;
 
 use crate::{
-    cluster::{View, configurations::Members},
+    cluster::View,
     core::Core,
+    partitions::Members,
     planted::{self, Bug},
 };
 
@@ -44,7 +45,7 @@ pub(crate) fn why_waiting(view: &View, members: &Members) -> String {
 pub(crate) fn waiting(core: &Core, view: &View) -> (u32, Vec<Holder>) {
     let (mut partitions, mut awaited) = (0, Vec::new());
     for partition in view.membership.partitions().ids() {
-        let members = core.configurations.members(partition);
+        let members = core.partitions.members(partition);
         if waits(view, &members) {
             partitions += 1;
             awaited.extend(with_fate(view, &members, Fate::Missing).cloned());
@@ -72,7 +73,7 @@ pub(crate) fn with_missing_disks(
     let mut nodes = Vec::new();
     let was_replaced = view.membership.members().any(|state| state.disk != state.first_disk);
     if was_replaced && !planted::is(Bug::GcWithoutMissingDisk) {
-        let all = view.membership.partitions().ids().map(|it| core.configurations.members(it));
+        let all = view.membership.partitions().ids().map(|it| core.partitions.members(it));
         for members in all.filter(|members| counts(members)) {
             nodes.extend(with_fate(view, &members, Fate::Missing).map(|replica| replica.node));
         }

@@ -8,7 +8,7 @@ pub(crate) mod wanted;
 use dynkv_proto::Holder;
 use dynkv_ring::{NodeId, PartitionId};
 
-use crate::{cluster::View, core::Core};
+use crate::{cluster::View, core::Core, partitions::Part};
 
 /// The replicas that a partition should have: its nodes on the ring, each with its present disk.
 pub(crate) fn target(view: &View, partition: PartitionId) -> Vec<Holder> {
@@ -31,14 +31,11 @@ pub(crate) fn misplaced(core: &Core) -> Option<PartitionId> {
     let view = core.cluster.view();
     let me = core.cluster.me.id;
     view.membership.member(&me)?;
-    core.configurations.find_misplaced(view.digest, |partition| {
-        let (members, target) =
-            (core.configurations.members(*partition), target(&view, *partition));
+    core.partitions.find_misplaced(view.digest, |partition, Part { rules, members, .. }| {
+        let target = target(&view, partition);
         let is_at_target = members.holders.len() == target.len()
             && target.iter().all(|holder| members.holders.contains(holder));
-        !is_at_target
-            || core.configurations.holds(partition.0) != members.homes.contains(&me)
-            || core.configurations.is_sealed(partition.0)
+        !is_at_target || rules.holds() != members.homes.contains(&me) || rules.is_sealed()
     })
 }
 
@@ -57,7 +54,7 @@ pub(crate) fn has_its_disk(view: &View, member: &Holder) -> bool {
 /// Whether `other` should become a replica of a partition. Such a node copies the partition by
 /// itself.
 pub(crate) fn receives(core: &Core, view: &View, partition: PartitionId, other: NodeId) -> bool {
-    let members = core.configurations.members(partition);
+    let members = core.partitions.members(partition);
     target(view, partition)
         .iter()
         .any(|holder| holder.node == other && !members.holders.contains(holder))
@@ -66,7 +63,7 @@ pub(crate) fn receives(core: &Core, view: &View, partition: PartitionId, other: 
 /// Whether `peer` copies a partition of which no replica is missing. Its copy is not urgent.
 pub(crate) fn can_wait(core: &Core, partition: PartitionId, peer: NodeId) -> bool {
     let view = core.cluster.view();
-    let (members, target) = (core.configurations.members(partition), target(&view, partition));
+    let (members, target) = (core.partitions.members(partition), target(&view, partition));
     let is_usable = |holder: &Holder| has_its_disk(&view, holder) && is_up(core, &holder.node);
     is_complete(&members.holders, target.len(), is_usable) && receives(core, &view, partition, peer)
 }

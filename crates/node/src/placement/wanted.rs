@@ -3,18 +3,31 @@
 use std::collections::BTreeSet;
 
 use dynkv_proto::majority;
-use dynkv_ring::{NodeId, PartitionId};
+use dynkv_ring::{Membership, NodeId, PartitionId};
 
 use crate::{
-    cluster::{View, configurations::Members},
+    cluster::View,
     core::Core,
+    partitions::{Members, Part},
     placement::{
         has_its_disk,
         losses::{Fate, with_fate},
     },
     planted::{self, Bug},
-    replica::lists::List,
 };
+
+/// The members, as the rules of a partition see them.
+pub(crate) struct Roster<'a>(pub(crate) &'a Membership);
+
+impl dynkv_partition::Roster<NodeId> for Roster<'_> {
+    fn members(&self) -> impl Iterator<Item = (NodeId, Option<u64>)> {
+        self.0.members().map(|state| (state.member.id, state.disk))
+    }
+
+    fn has_departed(&self, node: &NodeId) -> bool {
+        self.0.departure(node).is_some()
+    }
+}
 
 /// The home replicas of a partition on the ring, and then the nodes that may stand in for them.
 pub(crate) fn preference_list(view: &View, partition: PartitionId) -> Vec<NodeId> {
@@ -41,33 +54,23 @@ pub(crate) fn wanting(view: &View, node: NodeId) -> BTreeSet<u32> {
 }
 
 /// The nodes whose answer to a roll call this node needs before it agrees to a round.
-pub(crate) fn awaited(core: &Core, view: &View, partition: u32, list: &List) -> BTreeSet<NodeId> {
-    if !view.are_keepers_limited || core.configurations.is_no_replica(partition) {
+pub(crate) fn awaited(view: &View, partition: u32, part: &Part) -> BTreeSet<NodeId> {
+    if !view.are_keepers_limited || !part.rules.is_replica() {
         return BTreeSet::new();
     }
-    let wanted = wanted(view, partition, &core.configurations.members(PartitionId(partition)));
-    let unwanted = list.nodes.difference(&wanted).copied();
-    let unwanted = unwanted.filter(|node| view.membership.departure(node).is_none());
-    unwanted.chain(list.unanswered(&view.membership)).collect()
+    part.rules.awaited(&wanted(view, partition, &part.members), &Roster(&view.membership))
 }
 
 /// Whether a round at `epoch` asks all keepers, as far as this node can tell (rule 5).
-pub(crate) fn are_all_asked(core: &Core, view: &View, partition: u32, epoch: u64) -> bool {
-    let (configurations, marks) = (&core.configurations, &core.replica.marks);
-    let members = configurations.members(PartitionId(partition));
-    let is_exact = |list: &List| {
-        let listed = list.nodes.iter().filter(|node| view.membership.departure(node).is_none());
-        list.is_closed && listed.eq(&wanted(view, partition, &members))
-            || planted::is(Bug::KeepersOfRingOnly)
-    };
-    // The epoch is read last, because a move may end meanwhile.
-    marks.roles.is_enrolled(partition)
-        && has_most_disks(view, &members)
-        && with_fate(view, &members, Fate::Missing).next().is_none()
-        && (configurations.is_no_replica(partition) || marks.lists.rely(partition, is_exact))
-        && !configurations.is_sealed(partition)
-        && ([members.epoch, configurations.members(PartitionId(partition)).epoch] == [epoch; 2]
-            || planted::is(Bug::RoundIgnoresEpochs))
+pub(crate) fn are_all_asked(view: &View, partition: u32, epoch: u64, part: &mut Part) -> bool {
+    let Part { rules, members, .. } = part;
+    let wanted = wanted(view, partition, members);
+    let epoch = if planted::is(Bug::RoundIgnoresEpochs) { rules.epoch() } else { epoch };
+    let mut of_ring = planted::is(Bug::KeepersOfRingOnly).then(|| rules.clone());
+    of_ring.iter_mut().for_each(|rules| rules.load_list(wanted.clone(), true));
+    has_most_disks(view, members)
+        && with_fate(view, members, Fate::Missing).next().is_none()
+        && of_ring.as_mut().unwrap_or(rules).may_agree(epoch, &wanted, &Roster(&view.membership))
 }
 
 /// Whether most replicas have their disks, so that their lists name all keepers.
@@ -76,11 +79,6 @@ pub(crate) fn has_most_disks(view: &View, members: &Members) -> bool {
     holders.iter().filter(|it| has_its_disk(view, it)).count() >= majority(holders.len())
 }
 
-/// Whether this node has neither a record nor a hint of a partition.
-pub(crate) fn is_empty(core: &Core, partition: u32) -> bool {
-    has_no_records(core, partition) && core.replica.hints.has_none_in(partition)
-}
-
 pub(crate) fn has_no_records(core: &Core, partition: u32) -> bool {
-    !core.configurations.holds(partition) && core.swept.lock().contains(&partition)
+    core.partitions.look(partition, |part| part.rules.is_swept())
 }

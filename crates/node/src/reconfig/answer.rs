@@ -36,14 +36,13 @@ impl Reconfiguration {
                 });
             }
             // Proposers of older versions do not check this.
-            let members = core.configurations.members(PartitionId(partition));
+            let members = core.partitions.members(PartitionId(partition));
             if members.epoch == epoch && losses::waits(&view, &members) {
                 let message = losses::why_waiting(&view, &members);
                 return Err(Failure::not_done(FailureCode::Stale, message));
             }
         }
-        let vote =
-            core.configurations.prepare(partition, epoch, ballot, all_members.is_some()).await;
+        let vote = core.partitions.prepare(partition, epoch, ballot, all_members.is_some()).await;
         // While the promise waited for the disk, this node may have reported that nothing moves.
         check_layouts(core, layouts)?;
         vote.map(|vote| ReconfigPrepareReply { vote })
@@ -57,7 +56,7 @@ impl Reconfiguration {
         let core = &self.core;
         let ReconfigAccept { partition, epoch, ballot, members, all_members } = request;
         let vote = core
-            .configurations
+            .partitions
             .accept(partition, epoch, Accepted { ballot, members }, all_members)
             .await;
         vote.map(|vote| ReconfigAcceptReply { vote }).map_err(|error| storage_failure(core, &error))
@@ -84,7 +83,8 @@ impl Reconfiguration {
         let core = &self.core;
         let disk = core.cluster.is_admitted().then_some(core.cluster.me.disk);
         let mut partitions = self.transfers.copied.complete(core, &request.partitions);
-        partitions.retain(|partition| core.replica.marks.roles.is_enrolled(*partition));
+        partitions
+            .retain(|partition| core.partitions.look(*partition, |part| part.rules.is_enrolled()));
         ReconfigReadyReply { partitions, disk }
     }
 }

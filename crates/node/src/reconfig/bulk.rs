@@ -35,12 +35,13 @@ use futures_util::future::{OptionFuture, join};
 use crate::{
     anti_entropy::CompareError,
     background::{Work, turn},
+    partitions::MergeError,
     peers::PeerError,
     placement::can_wait,
     planted::{self, Bug},
     reconfig::service::Reconfiguration,
     record::{Incoming, Key, Record, name_of, parse_name, partition_prefix},
-    replica::{Replica, copied::CopyProgress, marks::MergeError},
+    replica::{Replica, copied::CopyProgress},
     storage::{Space, StorageError},
 };
 
@@ -130,7 +131,7 @@ impl Reconfiguration {
         let request = CopyRecords {
             partition,
             after: after.clone().into(),
-            marks: core.replica.marks.announced(partition),
+            marks: core.partitions.announced(partition),
             bytes_max: core.background.piece(PIECE_BYTES) as u32,
         };
         let frame = Frame::new(&request, Bytes::new());
@@ -166,7 +167,7 @@ impl Reconfiguration {
         let view = core.cluster.view();
         let partitions = view.membership.partitions();
         let marks = match planted::is(Bug::GcCopyUnmarked) {
-            true => core.replica.marks.durable(partition),
+            true => core.partitions.durable(partition),
             false => reply.marks,
         };
         let end = match reply.complete {
@@ -244,7 +245,7 @@ impl Reconfiguration {
             let message = format!("node {}: {error}", core.cluster.me.id);
             Failure::not_done(FailureCode::Storage, message)
         };
-        let book = &core.replica.marks;
+        let book = &core.partitions;
         // Either side may have an old disk, and detects it here.
         let promised = match book.is_behind(partition, &theirs) {
             true => book.promise(partition, &theirs).await,
@@ -259,7 +260,7 @@ impl Reconfiguration {
         let Records { body, through, complete, checksum } =
             core.read_apart(work, read).await.flatten().map_err(|error| failure(&error))?;
         // If the partition was given up meanwhile, records may be missing.
-        if !core.configurations.holds(partition) {
+        if !core.partitions.holds(partition) {
             let message =
                 format!("node {} does not hold partition {partition} any more", core.cluster.me.id);
             return Err(Failure::not_done(FailureCode::Stale, message));

@@ -18,8 +18,9 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::timeout;
 
 use crate::{
-    cluster::{View, configurations::Members},
+    cluster::View,
     core::Core,
+    partitions::Members,
     placement::{
         exchange, has_its_disk,
         losses::{Fate, with_fate},
@@ -108,7 +109,7 @@ impl Reconfiguration {
         highest: &mut Round,
     ) -> Attempted {
         let core = &self.core;
-        let known = core.configurations.promised(partition.0).max(*highest);
+        let known = core.partitions.look(partition.0, |part| part.ballot()).max(*highest);
         let ballot = Round(known.0.saturating_add(1), core.env.random());
         let is_move = wanted != members.holders;
         let proposal = Proposal {
@@ -194,7 +195,7 @@ impl Proposal<'_> {
             ReconfigPrepare { partition, epoch: members.epoch, ballot, replaced, all_members };
         // This node promises as well, even if it is not a replica. A later promise of its own then
         // invalidates this proposal.
-        let own = core.configurations.prepare(partition, members.epoch, ballot, true);
+        let own = core.partitions.prepare(partition, members.epoch, ballot, true);
         let freshness = Freshness::of(view, &members.homes);
         let freshness = if *is_move { freshness } else { freshness.without_move() };
         let suffices = |voted: &[NodeId]| {
@@ -216,7 +217,7 @@ impl Proposal<'_> {
             promised.push(voter);
             // A node with a new disk does not count as a replica.
             let is_member = match voter == me {
-                true => core.configurations.is_sealed(partition),
+                true => core.partitions.look(partition, |part| part.rules.is_sealed()),
                 false => members.homes.contains(&voter) && !gone.nodes.contains(&voter),
             };
             if is_member {
@@ -306,7 +307,7 @@ impl Proposal<'_> {
             members: chosen,
             all_members,
         };
-        let own = core.configurations.accept(partition, members.epoch, accepted, all_members);
+        let own = core.partitions.accept(partition, members.epoch, accepted, all_members);
         let suffices = |voted: &[NodeId]| {
             !all_members && voted.iter().filter(|it| members.homes.contains(it)).count() >= needed
         };

@@ -48,7 +48,7 @@ impl Reconfiguration {
         let mut copying = BTreeSet::new();
         // For each peer whose copy has failed: the last partition that was tried.
         let mut after = BTreeMap::<NodeId, u32>::new();
-        let mut changed = core.configurations.subscribe();
+        let mut changed = core.partitions.subscribe();
         loop {
             for (peer, uncopied) in self.uncopied() {
                 if copying.insert(peer) {
@@ -126,12 +126,12 @@ impl Reconfiguration {
         let Some(me) = holder(&view, &core.cluster.me.id) else { return uncopied };
         let copied = self.transfers.copied.lock();
         let nothing = BTreeSet::new();
-        for partition in core.configurations.own().into_iter().filter(|partition| {
-            core.configurations.holds(partition.0)
-                && view.membership.ring().homes(*partition).contains(&me.node)
-        }) {
-            let members = core.configurations.members(partition);
-            if members.holders.contains(&me) || !core.replica.marks.roles.keeps(partition.0) {
+        for partition in core.partitions.own() {
+            let (members, may_store) = core.partitions.look(partition.0, |part| {
+                (part.members.clone(), part.rules.holds() && part.rules.keeps())
+            });
+            let is_assigned = view.membership.ring().homes(partition).contains(&me.node);
+            if !may_store || !is_assigned || members.holders.contains(&me) {
                 continue;
             }
             let sources_done = copied.get(&partition.0).unwrap_or(&nothing);
@@ -160,10 +160,10 @@ impl Reconfiguration {
             return;
         }
         let me = core.cluster.me.id;
-        for partition in core.configurations.own() {
+        for partition in core.partitions.own() {
             if view.membership.ring().homes(partition).contains(&me)
-                && !core.configurations.holds(partition.0)
-                && let Err(error) = core.configurations.begin_to_hold(partition.0).await
+                && !core.partitions.holds(partition.0)
+                && let Err(error) = core.partitions.begin_to_hold(partition.0).await
             {
                 tracing::warn!(%error, "this node cannot start to hold a partition");
                 return;
@@ -185,14 +185,14 @@ impl Reconfiguration {
         if !core.cluster.is_admitted() {
             return Err(JoinError::NotAdmitted);
         }
-        let record_join = async || match core.configurations.join(partition, epoch).await {
+        let record_join = async || match core.partitions.join(partition, epoch).await {
             Ok(true) => Err(JoinError::Late),
             Ok(false) => Ok(()),
             Err(error) => Err(JoinError::Storage(error)),
         };
         record_join().await?;
         // It cannot resign any more, because it holds the partition.
-        if !core.replica.marks.roles.is_enrolled(partition) {
+        if !core.partitions.look(partition, |part| part.rules.is_enrolled()) {
             return Err(JoinError::NoKeeper);
         }
         if let Some(silent) = take_lists(core, partition, epoch, &sources).await? {

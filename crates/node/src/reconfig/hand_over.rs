@@ -53,38 +53,28 @@ impl Reconfiguration {
         let core = &self.core;
         loop {
             let view = core.cluster.view();
-            let held = core.configurations.held();
+            let held = core.partitions.held();
             let all_placed = all_placed(core);
             // Only while serving: a disk that is not admitted must not take part in comparisons.
             let unneeded = held.iter().copied().map(PartitionId).filter(|partition| {
                 !all_placed && core.cluster.serving(&view).is_ok() && is_unneeded(core, *partition)
             });
             let unneeded: Vec<PartitionId> = unneeded.collect();
-            // A partition that is held again may get new records, so it needs another sweep later.
-            // Note this before partitions are given up below: garbage collection relies on it.
-            for partition in &held {
-                core.swept.lock().remove(partition);
-            }
             stream::iter(unneeded)
                 .for_each_concurrent(HAND_OVERS_MAX, |partition| self.give_up(partition))
                 .await;
             // Beside clients, it takes minutes to delete many partitions. Meanwhile others have to
             // be given up.
             let until = Instant::now() + PERIOD;
-            let partitions = view.membership.partitions();
-            let done = core.configurations.held().len() + core.swept.lock().len();
-            let has_work = view.membership.is_founded() && done != partitions.get() as usize;
-            for partition in partitions.ids().take_while(|_| has_work) {
-                if core.configurations.holds(partition.0)
-                    || core.swept.lock().contains(&partition.0)
-                {
+            for partition in core.partitions.unswept() {
+                if core.partitions.holds(partition.0) {
                     continue;
                 }
                 if Instant::now() >= until {
                     break;
                 }
                 match sweep(core, partition).await {
-                    Ok(()) => drop(core.swept.lock().insert(partition.0)),
+                    Ok(()) => core.partitions.change(partition.0, |part| part.rules.note_swept()),
                     Err(error) => {
                         tracing::warn!(%error, "the records of a partition could not be deleted yet");
                     }
@@ -96,7 +86,7 @@ impl Reconfiguration {
 
     async fn give_up(&self, partition: PartitionId) {
         let core = &self.core;
-        let members = core.configurations.members(partition);
+        let members = core.partitions.members(partition);
         let Some(root) = core.replica.trees.root(partition.0) else { return };
         if must_push_before_dropping() {
             for home in members.homes.iter() {
@@ -107,7 +97,7 @@ impl Reconfiguration {
         }
         let trees = core.replica.trees.clone();
         let same = move || trees.root(partition.0) == Some(root);
-        match core.configurations.end_to_hold(partition.0, members.epoch, same).await {
+        match core.partitions.end_to_hold(partition.0, members.epoch, same).await {
             Ok(true) => {
                 core.metrics.partitions_given_up.inc();
                 tracing::debug!(%partition, "a partition was handed over, and its records are deleted");
@@ -137,7 +127,7 @@ impl Reconfiguration {
 fn is_unneeded(core: &Core, partition: PartitionId) -> bool {
     let me = core.cluster.me.id;
     let view = core.cluster.view();
-    !core.configurations.members(partition).homes.contains(&me)
+    !core.partitions.members(partition).homes.contains(&me)
         && !view.membership.ring().homes(partition).contains(&me)
         && core.replica.trees.root(partition.0).is_some()
 }
@@ -238,10 +228,10 @@ async fn delete(
     unnamed: Vec<Bytes>,
 ) -> Result<bool, StorageError> {
     let (sender, deleted) = oneshot::channel();
-    let (configurations, records) = (core.configurations.clone(), core.replica.records.clone());
+    let (partitions, records) = (core.partitions.clone(), core.replica.records.clone());
     let apply: Apply = Box::new(move |tx| {
         let mut changes = Vec::new();
-        let held = configurations.holds(partition.0);
+        let held = partitions.holds(partition.0);
         if !held {
             changes.extend(named.iter().map(|(at, digest)| records.remove(tx, at, *digest, None)));
             changes.extend(unnamed.iter().map(|record| records.remove_unindexed(tx, record)));

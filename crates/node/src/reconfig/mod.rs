@@ -41,8 +41,9 @@ use futures_util::{StreamExt, future::join_all, stream};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    cluster::{View, configurations::Members},
+    cluster::View,
     core::Core,
+    partitions::Members,
     placement::{
         all_placed, has_its_disk, is_up, losses, receives,
         succession::{Freshness, next, shrinks, survivors},
@@ -89,7 +90,7 @@ impl Reconfiguration {
     pub(crate) async fn run(self: Arc<Self>) {
         let core = &self.core;
         let mut cluster = core.cluster.subscribe();
-        let mut configurations = core.configurations.subscribe();
+        let mut configurations = core.partitions.subscribe();
         let mut pace = Pace::default();
         loop {
             self.transfers.copied.retain_assigned(core);
@@ -169,11 +170,13 @@ impl Reconfiguration {
                 || wanted.iter().any(|holder| !members.holders.contains(holder));
             let view = &view;
             let mut highest = pace.highest.get(&partition.0).copied().unwrap_or_default();
-            (is_moved || core.configurations.is_sealed(partition.0)).then_some(async move {
-                let attempted =
-                    self.attempt(view, partition, &members, wanted, electorate, &mut highest).await;
-                (partition, attempted, highest)
-            })
+            (is_moved || core.partitions.look(partition.0, |part| part.rules.is_sealed()))
+                .then_some(async move {
+                    let attempted = self
+                        .attempt(view, partition, &members, wanted, electorate, &mut highest)
+                        .await;
+                    (partition, attempted, highest)
+                })
         });
         let mut attempts = stream::iter(attempts.collect::<Vec<_>>()).buffer_unordered(CHANGES_MAX);
         let mut lost = 0;
@@ -257,12 +260,13 @@ fn proposals(core: &Core, view: &View, pace: &mut Pace, overdue: &[u32]) -> Vec<
     let now = Instant::now();
     let me = core.cluster.me.id;
     let mut proposals = Vec::new();
-    for partition in core.configurations.own() {
-        let members = core.configurations.members(partition);
+    for partition in core.partitions.own() {
+        let (members, sealed) = core
+            .partitions
+            .look(partition.0, |part| (part.members.clone(), part.rules.is_sealed()));
         let target = target(view, partition);
         let there = members.holders.len() == target.len()
             && target.iter().all(|holder| members.holders.contains(holder));
-        let sealed = core.configurations.is_sealed(partition.0);
         if !sealed {
             pace.impatient_at.remove(&partition.0);
         }
@@ -322,6 +326,6 @@ impl Candidates {
 /// A seal holds until the next configuration is decided, however long that takes.
 fn keep_sealed(core: &Core, partition: PartitionId) {
     if planted::is(Bug::SealTimesOut) {
-        core.configurations.unseal(partition.0);
+        core.partitions.unseal(partition.0);
     }
 }

@@ -85,8 +85,8 @@ impl RedundancyWatch {
     /// these may have other keepers than they want.
     fn lists_others(&self, view: &View, node: NodeId, wanting: &BTreeSet<u32>) -> bool {
         let core = &self.core;
-        core.configurations.held().into_iter().any(|partition| {
-            let awaited = awaited(core, view, partition, &core.replica.marks.lists.get(partition));
+        core.partitions.held().into_iter().any(|partition| {
+            let awaited = core.partitions.look(partition, |part| awaited(view, partition, part));
             awaited.contains(&node) || wanting.contains(&partition) && !awaited.is_empty()
         }) && !planted::is(Bug::RefillIgnoresLists)
     }
@@ -148,7 +148,7 @@ impl RedundancyWatch {
         let core = &self.core;
         let (me, mut is_done) = (core.cluster.me.id, true);
         for partition in core.cluster.view().membership.partitions().ids() {
-            let members = core.configurations.members(partition);
+            let members = core.partitions.members(partition);
             if !members.homes.contains(&me) || !is_concerned(&partition.0) {
                 continue;
             }

@@ -72,7 +72,7 @@ impl Laggards {
                 continue;
             }
             // While its own configurations are too small, those of the others are, too.
-            let own = core.configurations.report(0..view.membership.partitions().get());
+            let own = core.partitions.report(0..view.membership.partitions().get());
             if core.cluster.serving(&view).is_ok() && has_present_quorums(&view, &own) {
                 self.ask(&view, laggards.into_iter().map(|(node, _)| node)).await;
             }

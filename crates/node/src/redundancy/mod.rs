@@ -121,8 +121,7 @@ impl RedundancyWatch {
         let obstacles = [
             core.cluster.serving(&view).err().map(|reason| reason.to_string()),
             disk_problem.map(|problem| problem.to_string()),
-            (!all_placed(core) || core.replica.marks.roles.has_unlisted_data())
-                .then(|| moves.into()),
+            (!all_placed(core) || core.partitions.has_unlisted_data()).then(|| moves.into()),
         ];
         let is_refilling = self.is_refilling();
         let data_dir = core.data_dir.lock();

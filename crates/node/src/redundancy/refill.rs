@@ -77,10 +77,10 @@ impl RedundancyWatch {
                 }
                 let end = vec![(Space::Meta, REFILLING, None)];
                 if question.id == self.refill_id(&core.cluster.view(), is_narrow)
-                    && !core.replica.marks.roles.has_unlisted_data()
+                    && !core.partitions.has_unlisted_data()
                     && write_durably(&*core.replica.storage, end).await.is_ok()
                 {
-                    core.configurations.note_refilled();
+                    core.partitions.note_refilled();
                     return tracing::info!("this node's disk is refilled");
                 }
             }
@@ -98,7 +98,7 @@ impl RedundancyWatch {
         });
         let me = &self.core.cluster.me;
         // The members may remember an earlier refill of a torn disk.
-        let disk = me.disk ^ if self.core.configurations.is_torn() { me.boot << 32 } else { 0 };
+        let disk = me.disk ^ if self.core.partitions.is_torn() { me.boot << 32 } else { 0 };
         disk.wrapping_add(moves.count() as u64 + u64::from(view.layouts))
             ^ (u64::from(is_narrow) << 63)
     }
@@ -109,7 +109,7 @@ impl RedundancyWatch {
         let me = self.core.cluster.me.id;
         let mut needed = BTreeSet::from([me]);
         for partition in view.membership.partitions().ids() {
-            let members = self.core.configurations.members(partition);
+            let members = self.core.partitions.members(partition);
             let (keepers, homes) = (wanted(view, partition.0, &members), &members.homes);
             if keepers.contains(&me) {
                 needed.extend(keepers);

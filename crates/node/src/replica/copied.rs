@@ -8,8 +8,9 @@ use dynkv_proto::Conflict;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
+    partitions::MergeError,
     record::{Incoming, RecordAt},
-    replica::{marks::MergeError, store::Replica},
+    replica::store::Replica,
     storage::{Apply, Done, Durability, Purpose, Space, StorageError, write_durably},
 };
 

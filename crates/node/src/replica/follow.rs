@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dynkv_proto::{Ballot, Digest, State};
 
 use crate::{
+    partitions::Standing,
     planted::{self, Bug},
     record::Key,
     replica::{
@@ -40,14 +41,14 @@ impl Replica {
         Ok(promised)
     }
 
-    /// Runs `merge`, which stores a conditional write and returns its epoch. The write is
+    /// Runs `merge`, which stores a conditional write and returns its standing. The write is
     /// acknowledged only if its leader has missed no write of this replica.
     pub(crate) async fn under_promise<E>(
         self: &Arc<Self>,
         key: &Key,
         claim: &Claim,
-        merge: impl Future<Output = Result<u64, E>>,
-    ) -> Result<u64, E> {
+        merge: impl Future<Output = Result<Standing, E>>,
+    ) -> Result<Standing, E> {
         let mut holds = true;
         if let Some(seen) = claim.seen.as_ref().filter(|_| !claim.is_unpromised()) {
             self.promises.raise(key.position, claim.ballot);
@@ -56,7 +57,7 @@ impl Replica {
         }
         self.promises.expect(key.position, claim.ballot, COMMIT_COURTESY);
         match merge.await {
-            Ok(epoch) => Ok(self.promises.end(key.position, claim, holds, epoch)),
+            Ok(standing) => Ok(self.promises.end(key.position, claim, holds, standing)),
             Err(error) => {
                 self.promises.release(key.position, claim.ballot);
                 Err(error)

@@ -14,12 +14,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use dynkv_proto::{
-    Blob, BucketSize, ListMany, ListedKey, ReplicaListMany, ReplicaListManyReply, Stamp,
-};
+use dynkv_proto::{Blob, BucketSize, ListMany, ListedKey, ReplicaListMany, ReplicaListManyReply};
 use dynkv_ring::PartitionId;
 
 use crate::{
+    partitions::Standing,
     record::{Record, bucket_prefix, record_key},
     replica::{
         list::{PAGE_BYTES, bound, list_entry},
@@ -78,10 +77,9 @@ impl Replica {
         ReplicaListMany { page, partitions, .. }: ReplicaListMany,
         now_ms: u64,
     ) -> Result<ReplicaListManyReply, StorageError> {
-        let began: Vec<(u32, u64)> =
-            partitions.iter().map(|it| (it, self.configurations.serving(it))).collect();
-        let served =
-            began.iter().filter(|(_, epoch)| ![Stamp::LACKS_DATA, Stamp::NO_EPOCH].contains(epoch));
+        let began =
+            Vec::from_iter(partitions.iter().map(|it| (it, self.partitions.begin_own_read(it))));
+        let served = began.iter().filter(|(_, it)| Standing::of_read(*it).epoch().is_some());
         let mut scan = Scan::new(page, served.map(|(partition, _)| *partition).collect(), now_ms);
         while !scan.is_done() {
             // Also before the first piece, so that a coordinator's requests to other nodes leave.
@@ -89,11 +87,11 @@ impl Replica {
             let piece = move |replica: &Replica| scan.advance(replica).map(|()| scan);
             scan = self.read_without_delay(piece).await?;
         }
-        let epoch = |(partition, epoch)| match scan.unreadable.contains(&partition) {
-            true => Stamp::LACKS_DATA,
-            false => self.configurations.epoch_after_read(partition, epoch),
+        let standing = |(partition, reading)| match scan.unreadable.contains(&partition) {
+            true => Standing::LacksData,
+            false => self.partitions.end_read(partition, reading),
         };
-        let epochs = began.into_iter().map(epoch).collect();
+        let epochs = began.into_iter().map(standing).map(Standing::to_number).collect();
         Ok(ReplicaListManyReply::new(scan.keys, scan.through, epochs))
     }
 }

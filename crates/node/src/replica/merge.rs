@@ -7,10 +7,11 @@ use dynkv_proto::Conflict;
 use tokio::sync::oneshot;
 
 use crate::{
+    partitions::MergeError,
+    partitions::Standing,
     planted::{self, Bug},
     record::{Incoming, Key, Record, RecordAt, partition_of},
     replica::{
-        marks::MergeError,
         records::{NewRecord, RecordChange},
         simpler_rules,
         sizes::Weight,
@@ -21,7 +22,7 @@ use crate::{
 
 impl Replica {
     /// Merges the verified state `incoming` into the record of `key`, then calls `done` with the
-    /// epoch at which this node served the key at that moment, or [`Stamp::NO_EPOCH`].
+    /// standing of this node at that moment.
     pub(crate) fn submit_merge(
         self: &Arc<Self>,
         key: &Key,
@@ -29,7 +30,7 @@ impl Replica {
         conflict: Conflict,
         durability: Durability,
         purpose: Purpose,
-        done: impl FnOnce(Result<u64, MergeError>) + Send + 'static,
+        done: impl FnOnce(Result<Standing, MergeError>) + Send + 'static,
     ) -> Result<(), StorageError> {
         let space = self.check_space(&incoming, purpose);
         let (replica, at, partition) = (self.clone(), key.at(), key.partition.0);
@@ -44,7 +45,7 @@ impl Replica {
             let new_puts: Vec<_> = incoming.puts().collect();
             // Taken within the transaction: a read after the seal must see all writes that were
             // acknowledged at the old epoch.
-            let epoch = replica.configurations.serving_writes(partition);
+            let standing = replica.partitions.serving_writes(partition);
             let change = match replica.merge_within(tx, &at, incoming, conflict, space) {
                 Ok(change) => change,
                 Err(error) => {
@@ -64,14 +65,14 @@ impl Replica {
                     }
                     Err(_) => replica.renew_actor(),
                 }
-                done(result.map(|()| epoch).map_err(MergeError::from));
+                done(result.map(|()| standing).map_err(MergeError::from));
             })
         });
         self.storage.submit_reading(to_read, durability, apply)
     }
 
     /// Merges `incoming` into the record of `key`, and waits until that is written. Returns the
-    /// epoch at which this node served the key at that moment, or [`Stamp::NO_EPOCH`].
+    /// standing of this node at that moment.
     pub(crate) async fn merge(
         self: &Arc<Self>,
         key: &Key,
@@ -79,7 +80,7 @@ impl Replica {
         conflict: Conflict,
         durability: Durability,
         purpose: Purpose,
-    ) -> Result<u64, MergeError> {
+    ) -> Result<Standing, MergeError> {
         let (sender, written) = oneshot::channel();
         self.submit_merge(key, incoming, conflict, durability, purpose, |outcome| {
             drop(sender.send(outcome));
@@ -133,7 +134,7 @@ impl Replica {
     /// the record.
     pub(crate) fn check_partition_held(&self, record: &Bytes) -> Result<(), MergeError> {
         let partition = partition_of(record);
-        if self.configurations.holds(partition) {
+        if self.partitions.holds(partition) {
             Ok(())
         } else {
             Err(MergeError::NotHeld { partition })
@@ -147,7 +148,7 @@ impl Replica {
         record: &Bytes,
         incoming: &Incoming,
     ) -> Result<(), MergeError> {
-        let taken = self.marks.check(partition_of(record), &incoming.marks);
+        let taken = self.partitions.check(partition_of(record), &incoming.marks);
         if taken.is_err() {
             self.metrics.states_refused_outdated.inc();
         }

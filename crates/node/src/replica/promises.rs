@@ -10,7 +10,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dynkv_proto::{Actor, Ballot, Digest, PromisedPut, PutId, State};
+use dynkv_proto::{Actor, Ballot, Digest, PutId, State};
 use dynkv_ring::Position;
 use dynkv_vclock::{CausalContext, HybridTime};
 use parking_lot::Mutex;
@@ -20,6 +20,7 @@ use tokio::{
 };
 
 use crate::{
+    partitions::Standing,
     planted::{self, Bug},
     replica::recent::Recent,
 };
@@ -141,24 +142,30 @@ impl Promises {
         is_kept
     }
 
-    /// To be called when the write of `claim` is committed at `epoch`. Returns that epoch, or
-    /// [`PromisedPut::OVERTAKEN`] if the write is not acknowledged.
-    pub(crate) fn end(&self, position: Position, claim: &Claim, holds: bool, epoch: u64) -> u64 {
+    /// To be called when the write of `claim` is committed with `standing`. Returns that, or
+    /// [`Standing::Overtaken`] if the write is not acknowledged.
+    pub(crate) fn end(
+        &self,
+        position: Position,
+        claim: &Claim,
+        holds: bool,
+        standing: Standing,
+    ) -> Standing {
         if claim.is_unpromised() {
-            return self.end_unpromised(position, epoch);
+            return self.end_unpromised(position, standing);
         }
         self.with(position, |key| key.written = Some(claim.written));
         match self.release(position, claim.ballot) && holds || planted::is(Bug::PromiseBroken) {
-            true => epoch,
-            false => PromisedPut::OVERTAKEN,
+            true => standing,
+            false => Standing::Overtaken,
         }
     }
 
     /// Like [`end`](Promises::end), for a write whose leader has asked for no promises. A leader
     /// that has a promise of this replica may have missed that write.
-    pub(crate) fn end_unpromised(&self, position: Position, epoch: u64) -> u64 {
+    pub(crate) fn end_unpromised(&self, position: Position, standing: Standing) -> Standing {
         let has_promised = self.keys.lock().get(&position).is_some_and(|it| it.promised.is_some());
-        if has_promised { PromisedPut::OVERTAKEN } else { epoch }
+        if has_promised { Standing::Overtaken } else { standing }
     }
 
     /// The put that has written `encoded`, if no other write lies beside it. If merges can discard

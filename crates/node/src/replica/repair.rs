@@ -10,10 +10,10 @@ use bytes::Bytes;
 use dynkv_proto::{Conflict, Digest};
 
 use crate::{
+    partitions::MergeError,
     record::{Incoming, Key, Record, RecordAt},
     replica::{
         garbage::garbage_in,
-        marks::MergeError,
         records::{NewRecord, RecordChange},
         sizes::Weight,
         store::Replica,

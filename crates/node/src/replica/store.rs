@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    cluster::configurations::Configurations,
     env::Env,
     metrics::Metrics,
+    partitions::{Partitions, Standing},
     planted::{self, Bug},
     record::{Key, Record, RecordAt},
     replica::{
@@ -21,7 +21,6 @@ use crate::{
         forwards::Forwards,
         hanging::WaitingReads,
         hints::Hints,
-        marks::MarksBook,
         promises::Promises,
         put_ids::PutIds,
         records::Records,
@@ -37,8 +36,7 @@ pub(crate) struct Replica {
     pub(crate) hints: Arc<Hints>,
     pub(crate) records: Arc<Records>,
     pub(crate) trees: Arc<Trees>,
-    pub(crate) marks: Arc<MarksBook>,
-    pub(crate) configurations: Arc<Configurations>,
+    pub(crate) partitions: Arc<Partitions>,
     pub(crate) damaged: Damaged,
     pub(crate) crowded: Crowded,
     pub(crate) joins: Joins,
@@ -58,8 +56,7 @@ impl Replica {
         storage: Arc<dyn Storage>,
         hints: Arc<Hints>,
         trees: Arc<Trees>,
-        marks: Arc<MarksBook>,
-        configurations: Arc<Configurations>,
+        partitions: Arc<Partitions>,
         env: Arc<Env>,
         metrics: Arc<Metrics>,
     ) -> Arc<Replica> {
@@ -68,8 +65,7 @@ impl Replica {
             hints,
             records: Records::new(trees.clone(), metrics.clone()),
             trees,
-            marks,
-            configurations,
+            partitions,
             damaged: Damaged::new(metrics.clone()),
             crowded: Crowded::default(),
             joins: Joins::default(),
@@ -93,11 +89,8 @@ impl Replica {
     /// The epoch at which this node serves `key`, and the marks to send with its state. Must be
     /// taken before the state is read.
     pub(crate) fn stamp(&self, key: &Key) -> Stamp {
-        self.stamp_of(key.partition.0)
-    }
-
-    fn stamp_of(&self, partition: u32) -> Stamp {
-        Stamp(self.configurations.serving(partition), self.marks.durable(partition))
+        let reading = self.partitions.begin_own_read(key.partition.0);
+        Standing::of_read(reading).stamp(reading.marks())
     }
 
     /// Runs a function that reads. If the store expects reads to wait for the disk, another thread

@@ -17,6 +17,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
     env::CLOCK_ERROR_MS_MAX,
+    partitions::Standing,
     planted::{self, Bug},
     record::{Incoming, Key, Place, Record, RecordAt, partition_of},
     replica::{
@@ -186,14 +187,13 @@ impl Replica {
         request: ToWrite,
     ) -> Result<(WrittenVersion, Option<StoredChange>), WriteError> {
         let partition = partition_of(&at.record);
-        if *place == Place::Home && !self.configurations.holds(partition)
-            || self.marks.check_keeper(partition).is_err()
-        {
-            return Err(WriteError::NotHeld { partition });
-        }
-        // Taken before the record is read: see `marks`.
-        let stamp =
-            Stamp(self.configurations.serving_writes(partition), self.marks.durable(partition));
+        // Taken before the record is read.
+        let stamp = self.partitions.look(partition, |part| {
+            let may_write = part.keeps() && (part.rules.holds() || *place != Place::Home);
+            let standing = Standing::unless(part.rules.service(), Bug::NoSealOnWrites);
+            may_write.then(|| standing.stamp(part.rules.durable_marks()))
+        });
+        let stamp = stamp.ok_or(WriteError::NotHeld { partition })?;
         let conflict = request.facts.conflict;
         let mut found = self.find(tx, &at.record, place, conflict)?;
         debug_assert!(request.bases.is_empty() || *place != Place::Home);
@@ -288,7 +288,7 @@ impl Replica {
 
     fn add_facts(&self, at: &RecordAt, found: Option<&Bytes>, request: &mut ToWrite) {
         let (facts, put_id) = (&mut request.facts, request.operation.put_id());
-        facts.floor_ms = self.marks.promised(partition_of(&at.record)).floor_ms();
+        facts.floor_ms = self.partitions.promised(partition_of(&at.record)).floor_ms();
         if self.joins.are_possible.load(Ordering::SeqCst) {
             facts.joining.get_or_insert_default();
         }

@@ -15,11 +15,11 @@ use dynkv_ring::Position;
 
 use crate::{
     data_dir::{DataDir, DataDirError},
+    partitions::MARKS,
     record::{Record, RecordAt, parse_record_key},
     replica::{
         copied::COPIED,
         hints::layout::{HINTS, Hint, QueueEntry, parse_hint_key, queue_key},
-        marks::MARKS,
         repair::summary_of,
         sizes::SAVED_SIZES,
         trees::{

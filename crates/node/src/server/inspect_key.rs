@@ -33,7 +33,7 @@ pub(crate) fn inspect_key(
     }
     let me = core.cluster.me.id;
     let key = Key::new(request.bucket, request.key.0, view.membership.partitions());
-    let home = core.configurations.members(key.partition).homes.contains(&me);
+    let home = core.partitions.members(key.partition).homes.contains(&me);
     let (mut states, mut damaged, mut details) = (Vec::new(), Vec::new(), Vec::new());
     // Also if this node is not a home replica: it may not have deleted the record yet.
     let record = core.replica.read_intact(&key);

@@ -425,13 +425,13 @@ impl Server {
                 });
             },
             GC_CLOCK, Replicate, Data => inline(frame, responder, |request: GcClock| {
-                let marks = core.replica.marks.announced(request.partition);
+                let marks = core.partitions.announced(request.partition);
                 gc::answer::check_unlimited(core).map_err(|it| gc::answer::failure(core, it))?;
                 core.cluster.serving(&core.cluster.view())?;
                 Ok(bare(GcClockReply { marks, wall_ms: core.env.wall_ms() }))
             }),
             GC_MARKS, Replicate => inline(frame, responder, |request: GcMarks| {
-                let marks = core.replica.marks.announced(request.partition);
+                let marks = core.partitions.announced(request.partition);
                 gc::answer::check_unlimited(core).map_err(|it| gc::answer::failure(core, it))?;
                 core.cluster.serving(&core.cluster.view())?;
                 Ok(bare(GcMarksReply { marks }))

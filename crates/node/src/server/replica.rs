@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::{Class, Responder};
+use dynkv_partition::Service;
 use dynkv_proto::{
     Conflict, Failure, FailureCode, Frame, FullPutLookupReply, ListBuckets, ListBucketsReply,
     Promise, PromiseReply, PromisedPut, PutLookup, ReplacingPut, ReplicaGet, ReplicaGetReply,
@@ -14,8 +15,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     core::Core,
+    partitions::MergeError,
+    partitions::Standing,
     record::{Incoming, Key, Place, Record},
-    replica::{Replica, hints::HintError, marks::MergeError, promises::Claim},
+    replica::{Replica, hints::HintError, promises::Claim},
     server::answer::{decode, send},
     storage::{Durability, Purpose, StorageError},
     tasks,
@@ -50,7 +53,7 @@ fn key(core: &Core, bucket: String, key: Bytes) -> Result<(Key, Place, Conflict)
         .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
     let conflict = view.buckets.get(&bucket).conflict;
     let key = Key::new(bucket, key, view.membership.partitions());
-    let place = Place::of(&core.configurations.members(key.partition).homes, &core.cluster.me.id);
+    let place = Place::of(&core.partitions.members(key.partition).homes, &core.cluster.me.id);
     Ok((key, place, conflict))
 }
 
@@ -86,16 +89,12 @@ pub(super) fn replica_get(core: &Arc<Core>, frame: Frame, responder: Responder) 
 async fn promise(core: &Core, bucket: &str, key: &[u8], stamp: Stamp) -> Result<(), Failure> {
     let view = core.cluster.view();
     let partition = Position::of(bucket, key).partition(view.membership.partitions()).0;
-    if !core.replica.marks.is_behind(partition, &stamp.1) {
+    if !core.partitions.is_behind(partition, &stamp.1) {
         return Ok(());
     }
     // A new disk has no marks until it is admitted: it must not be taken for an old one.
     core.cluster.serving(&view)?;
-    core.replica
-        .marks
-        .promise(partition, &stamp.1)
-        .await
-        .map_err(|error| take_failure(core, &error))
+    core.partitions.promise(partition, &stamp.1).await.map_err(|error| take_failure(core, &error))
 }
 
 /// With `is_get`, the cache or the index may answer in place of the stored record.
@@ -108,19 +107,14 @@ fn read_replica(
     let (key, place, conflict) = key(core, request.bucket, request.key.0)?;
     // If the requester knows of a decision that this disk has missed, the disk is outdated: do not
     // answer from it.
-    let (marks, partition, theirs) = (&core.replica.marks, key.partition.0, request.stamp.1);
-    match marks.check_disk_current(partition, &theirs) {
-        Err(MergeError::NoKeeper(_)) if marks.has_returned_in_time(partition, &theirs) => {}
-        // A refusal would let a fallback prove that the key is absent.
-        Err(MergeError::NoKeeper(_)) => {
-            let (same, stamp) = (request.have.is_none(), Stamp(Stamp::LACKS_DATA, theirs));
-            return Ok((ReplicaGetReply { same, stamp }, Bytes::new()));
-        }
-        checked => checked.map_err(|error| take_failure(core, &error))?,
-    }
-    // Read the stamp first: marks that are too low cost a retry, marks that are too high let
+    // Its marks are taken first: marks that are too low cost a retry, marks that are too high let
     // removed versions return.
-    let stamp = core.replica.stamp(&key);
+    let reading = core.partitions.begin_read(key.partition.0, &request.stamp.1);
+    let reading = reading.map_err(|error| take_failure(core, &error))?;
+    if reading.service() == Service::NoKeeper {
+        let stamp = Standing::LacksData.stamp(reading.marks());
+        return Ok((ReplicaGetReply { same: request.have.is_none(), stamp }, Bytes::new()));
+    }
     let replica = &core.replica;
     let with_digest =
         |read: Option<Record>| read.map(|it| Ok((it.digest()?, it.state))).transpose();
@@ -136,8 +130,8 @@ fn read_replica(
     let (digest, state) = held.map_err(|error| storage_failure(core, &error))?.unzip();
     let same = digest == request.have;
     let state = state.filter(|_| !same).unwrap_or_default();
-    let epoch = core.configurations.epoch_after_read(key.partition.0, stamp.0);
-    Ok((ReplicaGetReply { same, stamp: Stamp(epoch, stamp.1) }, state))
+    let stamp = core.partitions.end_read(key.partition.0, reading).stamp(reading.marks());
+    Ok((ReplicaGetReply { same, stamp }, state))
 }
 
 pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) {
@@ -165,10 +159,9 @@ pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) 
     let responder = Arc::new(parking_lot::Mutex::new(Some(responder)));
     let answer = {
         let (core, responder, partition) = (core.clone(), responder.clone(), key.partition.0);
-        move |result: Result<u64, Failure>| {
-            let marks = core.replica.marks.durable(partition);
-            let reply =
-                result.map(|epoch| (ReplicaPutReply { stamp: Stamp(epoch, marks) }, Bytes::new()));
+        move |result: Result<Standing, Failure>| {
+            let marks = core.partitions.durable(partition);
+            let reply = result.map(|it| (ReplicaPutReply { stamp: it.stamp(marks) }, Bytes::new()));
             if class == Class::Foreground {
                 // Clients avoid slow nodes, so this node may see its load only through other nodes.
                 core.background.note_request();
@@ -183,7 +176,7 @@ pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) 
             let core = core.clone();
             let done = {
                 let (core, position) = (core.clone(), key.position);
-                move |mut result: Result<u64, MergeError>| {
+                move |mut result: Result<Standing, MergeError>| {
                     if is_unpromised {
                         result =
                             result.map(|it| core.replica.promises.end_unpromised(position, it));
@@ -197,7 +190,7 @@ pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) 
             let done = {
                 let core = core.clone();
                 move |result: Result<(), HintError>| {
-                    let result = result.map(|()| Stamp::NO_EPOCH);
+                    let result = result.map(|()| Standing::Fallback);
                     answer(result.map_err(|error| hint_failure(&core, &error)));
                 }
             };
@@ -242,9 +235,9 @@ pub(super) async fn promised_put(
         .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
     let durability = if put.durable { Durability::Disk } else { Durability::Memory };
     let merge = core.replica.merge(&key, incoming, conflict, durability, Purpose::NewValue);
-    let epoch = core.replica.under_promise(&key, &Claim { ballot, written, seen }, merge).await;
-    let epoch = epoch.map_err(|error| take_failure(&core, &error))?;
-    let stamp = Stamp(epoch, core.replica.marks.durable(key.partition.0));
+    let standing = core.replica.under_promise(&key, &Claim { ballot, written, seen }, merge).await;
+    let standing = standing.map_err(|error| take_failure(&core, &error))?;
+    let stamp = standing.stamp(core.partitions.durable(key.partition.0));
     Ok((ReplicaPutReply { stamp }, Bytes::new()))
 }
 
@@ -281,7 +274,7 @@ pub(super) fn replica_list(
     core: &Core,
     request: &ReplicaList,
 ) -> Result<(ReplicaListReply, Bytes), Failure> {
-    if core.configurations.lacks_data(request.partition) {
+    if core.partitions.lacks_data(request.partition) {
         let message = format!("node {} has not copied the partition yet", core.cluster.me.id);
         return Err(Failure::not_done(FailureCode::NotHome, message));
     }

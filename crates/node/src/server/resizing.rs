@@ -18,5 +18,5 @@ pub(super) fn check_unscoped(core: &Core, kind: u16) -> Result<(), Failure> {
 pub(super) fn replica_counts(core: &Core) -> Bytes {
     let view = core.cluster.view();
     let partitions = view.membership.partitions().ids().filter(|_| view.has_n_changed);
-    partitions.map(|partition| core.configurations.members(partition).homes.len() as u8).collect()
+    partitions.map(|partition| core.partitions.members(partition).homes.len() as u8).collect()
 }

@@ -99,8 +99,8 @@ pub(super) fn holding(core: &Core, laggards: &Laggards, request: &Holding) -> Ho
     // Before the mark of a refill, which a new disk gets just before it begins to serve.
     let is_serving = core.cluster.serving(&view).is_ok();
     let mut reply = match &request.partitions {
-        Some(partitions) => core.configurations.report(partitions.iter()),
-        None => core.configurations.report(core.configurations.own().into_iter().map(|it| it.0)),
+        Some(partitions) => core.partitions.report(partitions.iter()),
+        None => core.partitions.report(core.partitions.own().into_iter().map(|it| it.0)),
     };
     (reply.view, reply.is_serving, reply.is_placed) = (view.digest, is_serving, all_placed(core));
     (reply.is_refilling, reply.is_in_memory) =
@@ -194,7 +194,7 @@ fn set_region_lags(core: &Core, view: &View) {
     let regions = view.membership.regions();
     if !regions.is_empty() && !all_placed(core) {
         for partition in view.membership.partitions().ids() {
-            let holders = core.configurations.members(partition);
+            let holders = core.partitions.members(partition);
             for region in regions_without_copy(&view.membership, partition, &holders.homes) {
                 lags.remove(&RegionLabel { region: region.into() });
             }
@@ -214,7 +214,7 @@ fn without_majority(core: &Core, view: &View) -> i64 {
     let is_regional = view.buckets.quorums().any(|(_, quorum)| quorum.is_regional());
     let region = regions.of(&core.cluster.me.id).filter(|_| is_regional);
     let is_short = |partition: &PartitionId| {
-        let homes = &core.configurations.members(*partition).homes;
+        let homes = &core.partitions.members(*partition).homes;
         lacks_majority(regions, homes, region, |home| up.contains(home))
     };
     view.membership.partitions().ids().filter(is_short).count() as i64

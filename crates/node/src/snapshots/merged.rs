@@ -24,15 +24,13 @@ use dynkv_ring::{History, Membership, NodeId};
 use crate::{
     cluster::{
         HISTORY,
-        configurations::Configurations,
         disk::{ADMITTED, REFILLING},
         merge_piece,
     },
+    partitions::MARKS,
+    partitions::Partitions,
     record::{Record, parse_record_key, partition_of},
-    replica::{
-        hints::layout::{HINTS, Hint, record_key_of},
-        marks::MARKS,
-    },
+    replica::hints::layout::{HINTS, Hint, record_key_of},
     snapshots::file::Reader,
     storage::{CONFIGURATIONS, Space, StorageError},
 };
@@ -177,8 +175,7 @@ impl MergedSnapshots {
     fn holdings(&self) -> (Holdings, BTreeSet<NodeId>) {
         let reply = |file: &NodeFile| {
             let node = file.node.parse().ok()?;
-            let mut reply =
-                Configurations::report_stored(self.history.founding()?, node, &file.cells)?;
+            let mut reply = Partitions::report_stored(self.history.founding()?, node, &file.cells)?;
             reply.view = Digest(u128::from_be_bytes(self.history.digest()));
             reply.is_serving = file.is_filled;
             // Only the running cluster could tell these, and the manifest has its verdict.

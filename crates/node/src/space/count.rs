@@ -26,13 +26,13 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Runs until the node stops.
 pub(crate) async fn count_partitions(core: Arc<Core>) {
     let sizes = &core.replica.records.sizes;
-    let mut changes = core.configurations.subscribe();
+    let mut changes = core.partitions.subscribe();
     let (mut drifts, mut tidy_at) = (0, Instant::now());
     loop {
         // After a drift, records may have vanished or changed without a write.
         let has_drifted = drifts != core.metrics.tree_drifts.get();
         drifts = core.metrics.tree_drifts.get();
-        let is_wrong = |partition: &u32| has_drifted || !core.configurations.holds(*partition);
+        let is_wrong = |partition: &u32| has_drifted || !core.partitions.holds(*partition);
         sizes.counted().into_iter().filter(is_wrong).for_each(|partition| sizes.forget(partition));
         for partition in uncounted(&core) {
             if let Err(error) = count(&core, partition).await {
@@ -60,7 +60,7 @@ fn tidy_if_due(core: &Core, tidy_at: &mut Instant) {
 /// The partitions that this node holds, and has not counted.
 pub(super) fn uncounted(core: &Core) -> Vec<u32> {
     let counted = core.replica.records.sizes.counted();
-    core.configurations.held().into_iter().filter(|it| !counted.contains(it)).collect()
+    core.partitions.held().into_iter().filter(|it| !counted.contains(it)).collect()
 }
 
 /// Counts a partition, unless a change disturbs that.

@@ -96,7 +96,7 @@ async fn survey(core: &Core, buckets: Vec<String>) -> Survey {
         let mut shares = BTreeMap::<NodeId, Vec<u32>>::new();
         for &partition in &open {
             let home = core
-                .configurations
+                .partitions
                 .members(PartitionId(partition))
                 .homes
                 .get(usize::from(turn))

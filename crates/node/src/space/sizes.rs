@@ -20,7 +20,7 @@ pub(super) fn now_ms(core: &Core) -> u64 {
 
 /// Those of the `counted` partitions of which this node is a replica, so that it has all keys.
 pub(super) fn whole(core: &Core, mut counted: BTreeSet<u32>) -> BTreeSet<u32> {
-    counted.retain(|partition| !core.configurations.lacks_data(*partition));
+    counted.retain(|partition| !core.partitions.lacks_data(*partition));
     counted
 }
 

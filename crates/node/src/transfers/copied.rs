@@ -6,8 +6,9 @@ use dynkv_ring::{NodeId, PartitionId};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
-    cluster::{View, configurations::Members},
+    cluster::View,
     core::Core,
+    partitions::Members,
     placement::{
         losses::{Fate, fate},
         target,
@@ -55,7 +56,7 @@ impl CopiedPartitions {
         let nothing = BTreeSet::new();
         let is_ready = |partition: &u32| {
             let with = copied.get(partition).unwrap_or(&nothing);
-            let members = core.configurations.members(PartitionId(*partition));
+            let members = core.partitions.members(PartitionId(*partition));
             let others: Vec<NodeId> = sources(core, &view, &members).collect();
             let is_read = |home: &NodeId| with.contains(home) || !core.peers.is_reachable(*home);
             // If all members have lost their disks, there is nothing to copy.

@@ -105,7 +105,7 @@ impl Transfers {
     /// Counts a state that `peer` has received from this node.
     pub(crate) fn count_given(&self, peer: NodeId, partition: PartitionId, bytes: u64) {
         let core = &self.core;
-        if !core.configurations.members(partition).homes.contains(&core.cluster.me.id) {
+        if !core.partitions.members(partition).homes.contains(&core.cluster.me.id) {
             self.count(TransferState::HandingOver, peer, 1, bytes);
         }
     }

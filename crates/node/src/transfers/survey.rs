@@ -6,8 +6,9 @@ use dynkv_proto::TransferState;
 use dynkv_ring::{NodeId, PartitionId};
 
 use crate::{
-    cluster::{View, configurations::Members},
+    cluster::View,
     core::Core,
+    partitions::Members,
     placement::{has_its_disk, is_up, succession::Freshness, target},
     transfers::copied::{CopiedPartitions, sources},
 };
@@ -43,16 +44,18 @@ impl Survey {
             return survey;
         }
         let me = core.cluster.me.id;
-        for partition in core.configurations.own() {
-            let (members, target) =
-                (core.configurations.members(partition), target(&view, partition));
+        for partition in core.partitions.own() {
+            let (members, holds) = core
+                .partitions
+                .look(partition.0, |part| (part.members.clone(), part.rules.holds()));
+            let target = target(&view, partition);
             match target.iter().find(|holder| holder.node == me) {
                 Some(mine) if !members.holders.contains(mine) => {
                     survey.to_receive += 1;
                     survey.add_receiving(core, copied, &view, partition, &members);
                 }
                 Some(_) => {}
-                None if core.configurations.holds(partition.0) => {
+                None if holds => {
                     survey.to_give_up += 1;
                     let next = target.iter().filter(|holder| !members.holders.contains(holder));
                     match members.homes.contains(&me) {

@@ -35,12 +35,12 @@ impl TreeUpkeep {
     pub(crate) async fn run(self: Arc<Self>) {
         let core = &self.core;
         let trees = &core.replica.trees;
-        let mut changes = core.configurations.subscribe();
+        let mut changes = core.partitions.subscribe();
         let (mut bookmark, mut walk) = Bookmark::load(&*core.replica.storage);
         let mut ordered: Option<Verifier> = None;
         let mut check_at = Instant::now() + CHECK_PERIOD;
         loop {
-            trees.follow(&core.configurations, &core.cluster.view());
+            trees.follow(&core.partitions, &core.cluster.view());
             build_missing(core).await;
             let mut next = check_at;
             if let Some(number) = self.verification.running() {

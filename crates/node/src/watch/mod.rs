@@ -124,10 +124,10 @@ impl Watches {
 
     /// Renews the standing. If it has changed, wakes the polls, so that their clients hear of it.
     fn check_standing(&self) -> Arc<Standing> {
-        let Core { cluster, configurations, peers, replica, .. } = &*self.core;
+        let Core { cluster, partitions, peers, replica, .. } = &*self.core;
         let view = cluster.view();
         let reaches_most = view.most_hosts(|id| id == cluster.me.id || peers.is_up(id));
-        let version = cluster.serving(&view).is_ok().then(|| configurations.changes());
+        let version = cluster.serving(&view).is_ok().then(|| partitions.changes());
         let (known, old) = self.standing.lock().clone();
         let partitions = match version {
             None => PartitionSet::default(),
@@ -157,7 +157,7 @@ impl Watches {
     }
 
     fn has(&self, partition: u32) -> bool {
-        !self.core.configurations.lacks_data(partition)
+        !self.core.partitions.lacks_data(partition)
     }
 
     fn overloaded(&self, reason: &str) -> Failure {

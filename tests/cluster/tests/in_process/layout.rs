@@ -28,6 +28,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dynkv-gossip",
             "dynkv-quorum",
             "dynkv-pace",
+            "dynkv-partition",
             "dynkv-store",
             "dynkv-state",
         ],
@@ -35,8 +36,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dynkv-client", &["dynkv-net", "dynkv-proto", "dynkv-ring", "dynkv-vclock"]),
     // Certificates contain node ids, which the ring defines.
     ("dynkv-net", &["dynkv-proto", "dynkv-ring"]),
-    ("dynkv-proto", &["dynkv-quorum", "dynkv-ring", "dynkv-state", "dynkv-vclock"]),
+    (
+        "dynkv-proto",
+        &["dynkv-partition", "dynkv-quorum", "dynkv-ring", "dynkv-state", "dynkv-vclock"],
+    ),
     ("dynkv-state", &["dynkv-vclock"]),
+    ("dynkv-partition", &["dynkv-vclock"]),
     ("dynkv-ring", &[]),
     ("dynkv-vclock", &[]),
     ("dynkv-merkle", &[]),
@@ -59,8 +64,15 @@ const HIDDEN: &[(&str, &str)] = &[
 
 /// Packages without I/O, and the libraries that they must not use: runtimes, sockets, clocks and
 /// random numbers.
-const PURE: &[&str] =
-    &["dynkv-ring", "dynkv-vclock", "dynkv-merkle", "dynkv-gossip", "dynkv-quorum", "dynkv-state"];
+const PURE: &[&str] = &[
+    "dynkv-partition",
+    "dynkv-ring",
+    "dynkv-vclock",
+    "dynkv-merkle",
+    "dynkv-gossip",
+    "dynkv-quorum",
+    "dynkv-state",
+];
 const IMPURE: &[&str] =
     &["tokio", "quinn", "rustls", "socket2", "fjall", "rand", "futures-util", "tracing"];
 

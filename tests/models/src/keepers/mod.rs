@@ -1,6 +1,7 @@
 //! A round of garbage collection skips no node that may hold its partition.
 //!
-//! Six members have one partition with one key. It wants three replicas and one fallback.
+//! Six members have one partition with one key. It wants three replicas and one fallback. Each
+//! member has the product's own [`Partition`](dynkv_partition::Partition).
 
 mod rules;
 mod state;
@@ -12,7 +13,7 @@ use self::{
     Kind::*,
     Step::*,
     rules::Rules,
-    state::{NODES, Role, each},
+    state::{NODES, each},
 };
 use crate::engine::{Coverage, Model, Violation};
 
@@ -22,33 +23,16 @@ pub const STAYS_DELETED: &str = "no deleted value returns";
 pub const GOOD_DISK: &str = "no good disk is set aside";
 const PROGRESS: &str = "a round succeeds without the unwanted members";
 
-/// A simpler rule. Most are rows of the table in `docs/internals/protocols/keepers.md`.
+/// A simpler rule for what a node does around its partition. `.ci/mutations` has those of the
+/// partition itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Bug {
-    NoLists,
-    OneReplicaEnrols,
-    SealedReplicasEnrol,
-    ListsStayBehind,
-    NoMarks,
-    OutsiderCompares,
-    RoundIgnoresEpochs,
     SilenceDenies,
-    AnyDenialCounts,
-    DenialDuringEnrolment,
-    DenialBeforeSync,
-    ResignationDeletesMarks,
-    ListsOfMinority,
     NewDiskDenies,
     NewDiskAgrees,
     NewDiskKeeps,
-    ReturnedDiskDenies,
-    FormerDiskCounts,
-    RestoredLikeEmpty,
-    EnrolmentLeavesRound,
     AskChecksNothing,
-    AskListsNothing,
-    DenialWithoutPromise,
     /// Changes no rule, but expects [`GOOD_DISK`] even after the rollback of a replica.
     TrustInLists,
 }
@@ -105,6 +89,8 @@ pub enum Step {
     Resign,
     /// Its role reaches the disk.
     Sync,
+    /// Its next sync fails.
+    FailSync,
     /// Promises a ballot, so that an abandoned move can end.
     Seal,
     /// Decides that the home replicas serve the next epoch.
@@ -177,22 +163,23 @@ impl Model for World {
                 }
             };
             for kind in [Admit, Enrol, RollCall, Join, Send, Ask] {
-                let is_due = state.peers(kind, at) != 0 && state.find(kind, at).is_none();
+                let is_due = state.find(kind, at).is_none() && state.peers(kind, at).is_some();
                 offer(is_due, &[Begin(kind), Run(kind, near), Run(kind, ALL)]);
             }
             let has_news = state.nodes.iter().any(|it| me.history & !it.history != 0);
             offer(has_news, &[TellHistory(near), TellHistory(ALL)]);
             offer(
-                state.nodes.iter().any(|it| it.epoch < me.epoch),
+                state.nodes.iter().any(|it| it.epoch() < me.epoch()),
                 &[TellEpoch(near), TellEpoch(ALL)],
             );
             offer(me.history & state::LIMIT == 0, &[Limit]);
             offer(state.rings.len() < 20, &[ring]);
-            offer(me.may_store(), &[Put, Delete, Resign, Collect(ALL)]);
-            offer(matches!(me.role, Role::Entering(_) | Role::Resigning), &[Sync]);
-            offer(me.is_sealed || me.joins > me.epoch, &[Switch, Stay]);
+            offer(me.may_store(), &[Put, Delete, Collect(ALL)]);
+            offer(me.part.role().is_some(), &[Resign]);
+            offer(me.unsynced.is_some(), &[Sync]);
+            offer(me.part.is_sealed() || me.joins > me.epoch(), &[Switch, Stay]);
             offer(me.is_refilling, &[Refilled, Return]);
-            offer(true, &[Crash, Snapshot]);
+            offer(true, &[Crash, Snapshot, FailSync]);
             // One of the four wanted nodes must remember a decision.
             offer(state.disk_faults < 3, &[Lose, Unmount, Restore, RollBack]);
         }
@@ -215,7 +202,7 @@ impl Model for World {
             Ring(..) => (12, 3),
             Put => (13, 6),
             Delete | Collect(_) => (13, 12),
-            Crash | Snapshot | Seal | Stay | Return => (14, 10),
+            Crash | Snapshot | FailSync | Seal | Stay | Return => (14, 10),
             Lose | Unmount | Restore | RollBack => (15, 1),
         };
         usual * self.moods[mood] / if matches!(step, End(_)) { 3 } else { 1 }
@@ -230,14 +217,16 @@ impl Model for World {
         let mut rules = Rules { state, bug: self.bug, coverage, outcome: Ok(()) };
         rules.take(at, step);
         rules.outcome?;
-        let decided = state.nodes.iter().map(|it| it.marks.decided).fold(0, u32::max);
+        let decided = state.nodes.iter().map(|it| it.part.durable_marks().decided).max();
+        let decided = decided.unwrap_or_default();
         let (tombstone, round) = state.removed;
         for (at, it) in state.nodes.iter().enumerate() {
-            if it.version % 2 == 1 && it.version < tombstone && it.marks.decided >= round {
+            let marks = it.part.durable_marks();
+            if it.version % 2 == 1 && it.version < tombstone && marks.decided >= round {
                 return Violation::fail(STAYS_DELETED, format!("n{at} holds it"));
             }
             let is_good = !it.is_copy && !state.has_forgotten;
-            if is_good && it.role == Role::Keeper && it.marks.agreed < decided {
+            if is_good && it.is_admitted && it.part.is_enrolled() && marks.agreed < decided {
                 return Violation::fail(GOOD_DISK, format!("n{at} has missed round {decided}"));
             }
         }
@@ -271,7 +260,7 @@ impl Model for World {
                 run(state, visitor, &[Run(Send, wanted), Resign, Sync])?;
                 run(state, wanted, &[Run(RollCall, wanted | visitor)])?;
             }
-            let (before, homes) = (state.removed, state.ring(&state.nodes[0]).0);
+            let (before, homes) = (state.removed, state.ring(state.nodes[0].history).0);
             run(state, homes, &[Delete, Run(Send, wanted)])?;
             run(state, 1 << homes.trailing_zeros(), &[Collect(wanted)])?;
             if state.removed != before && wanted.count_ones() == 4 {

@@ -1,4 +1,7 @@
-//! What the nodes do. The numbers are those of the rules in `docs/internals/protocols/keepers.md`.
+//! What the nodes do around their [`Partition`](dynkv_partition::Partition), which has the rules of
+//! `docs/internals/protocols/keepers.md`.
+
+use dynkv_partition::{Enrolment, Refusal, Role, Round, Succession};
 
 use super::{
     Bug::{self, *},
@@ -6,6 +9,9 @@ use super::{
     state::*,
 };
 use crate::engine::{Coverage, Violation};
+
+/// All proposers use it, because [`Rules::switch`] stands for the whole vote.
+const BALLOT: Round = Round(1, 0);
 
 /// One step in progress. Its methods return `None` if a node refuses.
 pub(super) struct Rules<'a> {
@@ -20,24 +26,30 @@ fn require(condition: bool) -> Option<()> {
 }
 
 impl State {
-    /// The nodes that a new call would ask. There are none if the node may not begin it.
-    pub(super) fn peers(&self, kind: Kind, at: usize) -> Set {
+    /// The nodes that a new call would ask. `None` if the node may not begin it.
+    pub(super) fn peers(&self, kind: Kind, at: usize) -> Option<Set> {
         let me = &self.nodes[at];
-        let (wanted, is_keeper) = (self.wanted(me), me.role == Role::Keeper);
-        let is_replica = self.is_replica(me.epoch, at, me.disk);
-        match kind {
-            Kind::Admit if me.role == Role::Unadmitted => ALL & !(1 << at),
-            Kind::Enrol if me.role == Role::Outsider && (has(wanted, at) || me.version > 0) => ALL,
-            Kind::Enrol if me.role == Role::Guest => ALL,
+        let wanted = self.wanted(me);
+        let is_keeper = me.part.is_enrolled();
+        let needs_role = has(wanted, at) && !is_keeper || me.part.has_unlisted_data();
+        Some(match kind {
+            Kind::Admit if !me.is_admitted => ALL & !(1 << at),
+            _ if !me.is_admitted => return None,
+            Kind::Enrol if needs_role && !self.changes_role(at) => ALL,
             Kind::Send if me.may_store() && me.version > 0 => wanted & !(1 << at),
-            Kind::RollCall if is_replica && me.is_closed => me.listed & !wanted,
-            Kind::RollCall if is_replica && me.history & LIMIT != 0 => ALL,
-            Kind::Join if is_keeper && !is_replica && has(self.ring(me).0, at) => {
-                self.epochs[me.epoch].0
+            Kind::RollCall if me.part.is_replica() && me.history & LIMIT != 0 => {
+                let awaited = me.part.awaited(&each(wanted).collect(), &self.roster(me.history));
+                require(!awaited.is_empty() || wanted & !me.told().listed != 0)?;
+                set_of(&awaited)
+            }
+            Kind::Join
+                if is_keeper && !me.part.is_replica() && has(self.ring(me.history).0, at) =>
+            {
+                self.epochs[me.epoch()].0
             }
             Kind::Ask if is_keeper => wanted,
-            _ => 0,
-        }
+            _ => return None,
+        })
     }
 }
 
@@ -48,14 +60,15 @@ impl Rules<'_> {
 
     pub(super) fn take(&mut self, at: usize, step: Step) -> Option<()> {
         let state = &mut *self.state;
-        let me = state.nodes[at];
+        let Node { history, disk, .. } = state.nodes[at];
+        let epoch = state.nodes[at].epoch();
         match step {
             Step::Begin(kind) => self.begin(kind, at)?,
             Step::Reach(kind, peers) => each(peers).for_each(|to| _ = self.reach(kind, at, to)),
             Step::End(kind) => {
                 let call = state.calls.remove(state.find(kind, at)?);
                 require(!call.is_void)?;
-                self.end(&call)?;
+                self.end(call)?;
             }
             Step::Run(kind, peers) => {
                 self.begin(kind, at);
@@ -72,38 +85,48 @@ impl Rules<'_> {
                 let entry = state.add_entry(at);
                 state.rings.push((entry, homes, fallback));
             }
-            Step::TellHistory(to) => each(to).for_each(|to| state.nodes[to].history |= me.history),
-            Step::TellEpoch(to) => each(to).for_each(|to| state.nodes[to].adopt(me.epoch)),
+            Step::TellHistory(to) => each(to).for_each(|to| state.nodes[to].history |= history),
+            Step::TellEpoch(to) => each(to).for_each(|to| state.adopt(to, epoch)),
             Step::Put | Step::Delete => {
-                require(me.may_store())?;
+                require(state.nodes[at].may_store())?;
                 state.clock += 1;
                 state.nodes[at].version = 2 * state.clock + u32::from(step == Step::Put);
             }
-            // Rule 4.
             Step::Resign => {
-                require(me.role == Role::Keeper && me.version == 0 && !has(state.wanted(&me), at))?;
-                state.nodes[at].role = Role::Resigning;
-                if self.bug == Some(ResignationDeletesMarks) {
-                    state.nodes[at].sync();
-                    state.nodes[at].marks = Marks::default();
+                require(!has(state.wanted(&state.nodes[at]), at) && !state.changes_role(at))?;
+                let me = &mut state.nodes[at];
+                require(me.is_admitted && me.part.role().is_some())?;
+                // The model takes a hint for a record.
+                require(me.part.release(epoch as u64))?;
+                if me.version == 0 {
+                    me.part.note_swept();
+                } else {
+                    me.part.hold();
                 }
+                me.unsynced = me.part.resign();
             }
             Step::Sync => state.nodes[at].sync(),
-            Step::Seal => state.nodes[at].is_sealed |= state.is_replica(me.epoch, at, me.disk),
-            Step::Switch => self.switch(at, self.state.ring(&me).0)?,
-            Step::Stay => self.switch(at, self.state.epochs[me.epoch].0)?,
+            Step::FailSync => state.nodes[at].fails_next_sync = true,
+            Step::Seal => state.nodes[at].part.promise_ballot(epoch as u64, BALLOT, false),
+            Step::Switch => self.switch(at, self.state.ring(history).0)?,
+            Step::Stay => self.switch(at, self.state.epochs[epoch].0)?,
             Step::Refilled => {
-                let is_settled = |it: &Node| it.history == me.history && state.missing(it) == 0;
+                let is_settled = |it: &Node| it.history == history && state.missing(it) == 0;
                 require(state.nodes.iter().all(is_settled) && state.unmounted[at].is_none())?;
-                require(me.role != Role::Guest)?;
-                state.nodes[at].is_refilling &= me.role == Role::Unadmitted;
+                let me = &mut state.nodes[at];
+                require(me.part.role() != Some(Role::Guest))?;
+                me.is_refilling &= !me.is_admitted;
             }
-            Step::Crash => state.restart(at, me),
-            Step::Snapshot => state.snapshots[at] = Some(Node { is_copy: true, ..me }),
+            Step::Crash => state.restart(at, state.nodes[at].clone()),
+            Step::Snapshot => {
+                state.snapshots[at] = Some(Node { is_copy: true, ..state.nodes[at].clone() });
+            }
             Step::Lose | Step::Unmount | Step::Restore => {
-                let store =
-                    if step == Step::Restore { state.snapshots[at]? } else { Node::default() };
-                state.unmounted[at] = (step == Step::Unmount).then_some(me);
+                let store = match step {
+                    Step::Restore => state.snapshots[at].clone()?,
+                    _ => Node::default(),
+                };
+                state.unmounted[at] = (step == Step::Unmount).then(|| state.nodes[at].clone());
                 state.replace_disk(at, store);
                 state.disk_faults += 1;
             }
@@ -112,12 +135,11 @@ impl Rules<'_> {
                 state.replace_disk(at, store);
             }
             Step::RollBack => {
-                let old = state.snapshots[at].filter(|old| old.disk == me.disk)?;
-                require(!state.has_rolled_back && old.role != Role::Unadmitted)?;
-                let has_served =
-                    (0..state.epochs.len()).any(|it| state.is_replica(it, at, me.disk));
+                let old = state.snapshots[at].clone().filter(|old| old.disk == disk)?;
+                require(!state.has_rolled_back && old.is_admitted)?;
+                let has_served = (0..state.epochs.len()).any(|it| state.is_replica(it, at, disk));
                 state.has_forgotten =
-                    (has_served || me.joins > 0) && self.bug != Some(TrustInLists);
+                    (has_served || state.nodes[at].joins > 0) && self.bug != Some(TrustInLists);
                 state.has_rolled_back = true;
                 state.disk_faults += 1;
                 // A rollback takes longer than the first two steps of a round.
@@ -129,13 +151,23 @@ impl Rules<'_> {
     }
 
     fn begin(&mut self, kind: Kind, at: usize) -> Option<()> {
-        self.call(kind, at, self.state.nodes[at], self.state.peers(kind, at))
+        require(self.state.find(kind, at).is_none())?;
+        let peers = self.state.peers(kind, at)?;
+        let me = &mut self.state.nodes[at];
+        if kind == Kind::Enrol {
+            me.part.begin_enrolment();
+        }
+        let sender = Told { marks: me.part.durable_marks(), ..me.told() };
+        self.call(kind, at, sender, peers)
     }
 
-    fn call(&mut self, kind: Kind, from: usize, sender: Node, unreached: Set) -> Option<()> {
-        require(unreached != 0 && self.state.find(kind, from).is_none())?;
+    fn call(&mut self, kind: Kind, from: usize, sender: Told, unreached: Set) -> Option<()> {
+        require(self.state.find(kind, from).is_none())?;
+        let part = &self.state.nodes[from].part;
+        let roll_call = (kind == Kind::RollCall).then(|| part.begin_roll_call());
         let answers = Vec::new();
-        self.state.calls.push(Call { kind, from, sender, unreached, answers, is_void: false });
+        let call = Call { kind, from, sender, roll_call, unreached, answers, is_void: false };
+        self.state.calls.push(call);
         Some(())
     }
 
@@ -149,114 +181,89 @@ impl Rules<'_> {
         Some(())
     }
 
-    fn answer(&mut self, kind: Kind, from: usize, sender: &Node, at: usize) -> Option<Node> {
-        let me = self.state.nodes[at];
-        require(me.role != Role::Unadmitted || kind == Kind::Admit)?;
-        let (is_same_history, round) = (me.history == sender.history, sender.marks.promise);
+    fn answer(&mut self, kind: Kind, from: usize, sender: &Told, at: usize) -> Option<Told> {
+        let Node { history, disk, is_admitted, is_refilling, .. } = self.state.nodes[at];
+        require(is_admitted || kind == Kind::Admit)?;
+        let needs_history = !matches!(kind, Kind::Admit | Kind::Send | Kind::Join | Kind::Remove);
+        let is_unchecked = kind == Kind::Ask && self.has(AskChecksNothing);
+        require(history == sender.history || !needs_history || is_unchecked)?;
+        let round = sender.marks.promise;
         match kind {
             Kind::Admit => self.state.nodes[at].history |= sender.history,
             Kind::Send => _ = self.accept(at, sender),
-            // Rule 3.
             Kind::Enrol => {
-                require(is_same_history)?;
-                self.add_to_list(at, 1 << from);
-                if !self.has(EnrolmentLeavesRound) {
-                    self.state.nodes[at].pending = 0;
-                }
+                let me = &mut self.state.nodes[at];
+                let (service, marks) = me.part.enlist(from);
+                me.commit(None, true)?;
+                return Some(Told { serves_at: service.epoch(), marks, ..me.told() });
             }
-            // Rules 6 and 8.
-            Kind::RollCall => {
-                require(!me.is_refilling || self.has(NewDiskDenies))?;
-                let enrols = self
-                    .state
-                    .find(Kind::Enrol, at)
-                    .is_some_and(|it| !self.state.calls[it].is_void);
-                let denies = match me.role {
-                    Role::Outsider if enrols => self.has(DenialDuringEnrolment),
-                    Role::Outsider => me.version == 0 || self.has(ReturnedDiskDenies),
-                    Role::Resigning => self.has(DenialBeforeSync),
-                    _ => false,
-                };
-                require(is_same_history)?;
-                return Some(Node {
-                    role: if denies { Role::Outsider } else { Role::Keeper },
-                    ..me
-                });
-            }
+            Kind::RollCall => require(!is_refilling || self.has(NewDiskDenies))?,
             Kind::Join => {
-                require(self.state.is_replica(sender.epoch, at, me.disk))?;
+                require(self.state.is_replica(sender.epoch, at, disk))?;
+                self.state.adopt(at, sender.epoch);
                 let me = &mut self.state.nodes[at];
+                me.part.promise_ballot(sender.epoch as u64, BALLOT, false);
                 me.sync();
-                me.adopt(sender.epoch);
-                me.is_sealed |= me.epoch == sender.epoch;
+                // Its state carries these marks.
+                return Some(Told { marks: me.part.durable_marks(), ..me.told() });
             }
-            Kind::Ask
-                if self.has(AskChecksNothing) || sender.history & LIMIT == 0 && is_same_history => {
-            }
-            Kind::Ask => {
-                require(is_same_history && self.may_agree(at, sender.epoch))?;
-                // A rolled-back disk may be a keeper that no list names.
-                if self.state.is_replica(me.epoch, at, me.disk) && !self.has(AskListsNothing) {
-                    self.add_to_list(at, self.state.wanted(&me));
-                }
-            }
+            Kind::Ask if is_unchecked || history & LIMIT == 0 => {}
+            Kind::Ask => require(self.may_agree(at, sender.epoch))?,
             Kind::Prepare => {
-                require(is_same_history && self.may_agree(at, sender.epoch))?;
-                self.compare(at, sender.marks)?;
-                require(round > me.marks.promise)?;
-                let me = &mut self.state.nodes[at];
-                (me.marks.promise, me.marks.agreed, me.pending) = (round, round, round);
+                require(self.may_agree(at, sender.epoch))?;
+                let agreed = self.state.nodes[at].part.agree(round, sender.marks.decided);
+                let unsynced = self.judged(at, agreed)?;
+                self.state.nodes[at].commit(Some(unsynced), false)?;
             }
             Kind::Decide => {
-                require(is_same_history && me.pending == round && me.marks.promise == round)?;
-                self.state.nodes[at].sync();
-                self.state.nodes[at].marks.decided = round;
+                let me = &mut self.state.nodes[at];
+                let unsynced = me.part.decide(round).ok()?;
+                me.commit(Some(unsynced), false)?;
             }
             Kind::Remove => {
-                require(me.marks.promise == round && me.marks.decided == round)?;
-                require(me.version == sender.version)?;
-                self.state.nodes[at].version = 0;
-                if me.version > self.state.removed.0 {
-                    self.state.removed = (me.version, round);
+                let me = &mut self.state.nodes[at];
+                require(me.part.may_drop(round) && me.version == sender.version)?;
+                me.version = 0;
+                if sender.version > self.state.removed.0 {
+                    self.state.removed = (sender.version, round);
                     require(sender.history & LIMIT != 0)?;
                     self.coverage.record("a tombstone is removed under the limit");
                 }
             }
         }
-        Some(self.state.nodes[at])
+        Some(self.state.nodes[at].told())
     }
 
-    /// Rule 5.
-    fn may_agree(&self, at: usize, epoch: usize) -> bool {
-        let (state, me) = (&*self.state, &self.state.nodes[at]);
-        let is_covered = me.is_closed && me.listed & !state.wanted(me) == 0;
-        let fits_limit = (me.epoch == epoch && !me.is_sealed || self.has(RoundIgnoresEpochs))
-            && (is_covered || !state.is_replica(me.epoch, at, me.disk) || self.has(NoLists));
-        me.role == Role::Keeper
-            && state.missing(me) == 0
-            && (!me.is_refilling || self.has(NewDiskAgrees))
-            && (fits_limit || me.history & LIMIT == 0)
+    fn may_agree(&mut self, at: usize, epoch: usize) -> bool {
+        let me = &self.state.nodes[at];
+        if self.state.missing(me) != 0 || me.is_refilling && !self.has(NewDiskAgrees) {
+            return false;
+        }
+        let wanted = each(self.state.wanted(me)).collect();
+        let roster = self.state.roster(me.history);
+        me.history & LIMIT == 0
+            || self.state.nodes[at].part.may_agree(epoch as u64, &wanted, &roster)
     }
 
-    fn end(&mut self, call: &Call) -> Option<()> {
-        let (at, mut sender, me) = (call.from, call.sender, self.state.nodes[call.from]);
-        let answered = call.answered(|_, _| true);
+    fn end(&mut self, call: Call) -> Option<()> {
+        let (at, mut sender) = (call.from, call.sender);
+        let answered = call.answered(|_| true);
         let next = match call.kind {
-            Kind::Admit => return self.admit(call),
-            Kind::Enrol => return self.enrol(call),
+            Kind::Admit => return self.admit(&call),
+            Kind::Enrol => return self.enrol(&call),
             Kind::RollCall => return self.strike_off(call),
-            Kind::Join => return self.join(call),
-            Kind::Send => return self.hand_over(call),
+            Kind::Join => return self.join(&call),
+            Kind::Send => return self.hand_over(&call),
             Kind::Ask => {
                 self.state.clock += 1;
-                sender.marks = call.latest(me.marks);
+                sender.marks = call.latest();
                 // A round exceeds only the promises of its nodes. `at` stands for their clocks.
-                let counter = (sender.marks.promise >> 16) + 1 + at as u32;
-                sender.marks.promise = counter << 16 | self.state.clock;
+                let counter = sender.marks.promise.0 + 1 + at as u64;
+                sender.marks.promise = Round(counter, self.state.clock.into());
                 Kind::Prepare
             }
             Kind::Prepare => {
-                if call.answered(|_, it| ![0, sender.version].contains(&it.version)) != 0 {
+                if call.answered(|it| ![0, sender.version].contains(&it.version)) != 0 {
                     sender.version = 0;
                 }
                 Kind::Decide
@@ -264,130 +271,112 @@ impl Rules<'_> {
             Kind::Decide if sender.version > 0 && sender.version % 2 == 0 => Kind::Remove,
             Kind::Decide | Kind::Remove => return Some(()),
         };
-        require(answered == self.state.wanted(&sender))?;
+        require(answered == self.state.wanted_under(sender.history, sender.epoch))?;
         self.call(next, at, sender, answered)
     }
 
-    /// Rule 8.
     fn admit(&mut self, call: &Call) -> Option<()> {
-        let newcomers = call.answered(|_, it| it.role == Role::Unadmitted).count_ones() as usize;
+        let newcomers = call.answered(|it| !it.is_admitted).count_ones() as usize;
         require(2 * (call.answers.len() - newcomers) > NODES - 1 - newcomers)?;
+        let keeps_all = self.has(NewDiskKeeps);
         let me = &mut self.state.nodes[call.from];
         call.answers.iter().for_each(|(_, it)| me.history |= it.history);
-        me.role = Role::Outsider;
-        if me.history & LIMIT == 0 || self.has(NewDiskKeeps) {
-            self.enter(call)?;
-            self.state.nodes[call.from].sync();
+        let has_data = me.version > 0;
+        let mut unsynced = None;
+        if me.history & LIMIT != 0 && !keeps_all {
+            me.part.admit(has_data);
+        } else if has_data && me.part.has_missed(&call.latest()) {
+            return self.judged(call.from, Err(Refusal::OldDisk));
+        } else {
+            me.part.load_role(Some(Role::Keeper));
+            unsynced = Some(me.part.inherit(call.latest(), has_data));
             self.coverage.record("a disk is admitted without the limit");
         }
+        me.commit(unsynced, false)?;
+        me.stored.role = me.part.role();
+        me.is_admitted = true;
         Some(())
     }
 
-    /// Rule 3.
+    /// Takes the first kind of enrolment for which the answers suffice.
     fn enrol(&mut self, call: &Call) -> Option<()> {
-        let serving = |epoch| {
-            call.answered(|at, it| {
-                it.epoch == epoch
-                    && self.state.is_replica(epoch, at, it.disk)
-                    && (!it.is_sealed || self.has(SealedReplicasEnrol))
-            })
-        };
-        let has_majority = (call.answers.iter().map(|(_, it)| serving(it.epoch)))
-            .any(|serving| is_majority(serving) || serving != 0 && self.has(OneReplicaEnrols));
-        if !has_majority && call.answers.len() < NODES {
-            return self.enter_as_guest(call, serving(call.sender.epoch));
+        let me = &self.state.nodes[call.from];
+        let by_majority = |(_, it): &(usize, Told)| Enrolment::by_majority(it.epoch as u64, 3);
+        let mut kinds =
+            Vec::from_iter(call.answers.iter().map(|it| (by_majority(it), "replicas enrol")));
+        kinds.push((Enrolment::by_all(NODES), "all members enrol"));
+        let is_new_replica =
+            me.is_refilling && has(self.state.epochs[call.sender.epoch].0, call.from);
+        if is_new_replica && me.part.may_be_guest() {
+            kinds.push((Enrolment::as_guest(call.sender.epoch as u64), "a new disk is a guest"));
         }
-        self.coverage.record(if has_majority { "replicas enrol" } else { "all members enrol" });
-        self.enter(call)
-    }
-
-    /// Rule 9.
-    fn enter_as_guest(&mut self, call: &Call, serving: Set) -> Option<()> {
-        let theirs = call.answers.iter().find(|(at, _)| has(serving, *at))?.1.marks;
+        for (enrolment, _) in &mut kinds {
+            call.answers.iter().for_each(|(_, it)| enrolment.count(it.serves_at, it.marks));
+        }
+        let (enrolment, event) = kinds.into_iter().find(|(it, _)| it.missing() == 0)?;
+        self.coverage.record(event);
+        let enrolled = self.state.nodes[call.from].part.enrol(&enrolment);
+        let unsynced = self.judged(call.from, enrolled)?;
         let me = &mut self.state.nodes[call.from];
-        require(has(self.state.epochs[call.sender.epoch].0, call.from))?;
-        require(me.is_refilling && me.role == Role::Outsider && me.version == 0)?;
-        require(me.marks.promise == 0)?;
-        (me.role, me.marks) = (Role::Guest, Marks { promise: theirs.agreed, ..theirs });
-        self.coverage.record("a new disk is a guest");
-        Some(())
-    }
-
-    /// Takes over the marks, by rules 3 and 8.
-    fn enter(&mut self, call: &Call) -> Option<()> {
-        let me = self.state.nodes[call.from];
-        let mut marks = call.latest(me.marks);
-        let bug = self.bug.filter(|_| call.kind == Kind::Enrol);
-        if me.version > 0 && bug != Some(RestoredLikeEmpty) {
-            self.check_disk(call.from, marks)?;
-            marks.agreed = me.marks.agreed;
+        me.unsynced = Some(unsynced);
+        if me.version > 0 {
             self.coverage.record("a restored or returned disk keeps its data");
-        } else if bug == Some(NoMarks) {
-            marks = me.marks;
         }
-        self.state.nodes[call.from].role = Role::Entering(marks);
         Some(())
     }
 
-    /// Voids the roll call even if the list names these nodes already.
-    fn add_to_list(&mut self, at: usize, nodes: Set) {
-        self.state.nodes[at].sync();
-        self.state.nodes[at].listed |= nodes;
-        if !self.has(AnyDenialCounts) {
-            self.state.void(|call| (call.kind, call.from) == (Kind::RollCall, at));
+    fn strike_off(&mut self, call: Call) -> Option<()> {
+        let Call { from, sender, unreached, answers, .. } = call;
+        let mut roll_call = call.roll_call?;
+        let disk = |at| Some(self.state.disk(sender.history, at).into());
+        for (at, told) in answers {
+            if sender.is_closed && told.denial.is_some() {
+                self.coverage.record("a node is struck off");
+            }
+            roll_call.count(at, disk(at), told.denial);
         }
+        for at in each(unreached).filter(|_| self.bug == Some(SilenceDenies)) {
+            roll_call.count(at, disk(at), Some(Round::default()));
+        }
+        let wanted = self.state.wanted_under(sender.history, self.state.nodes[from].epoch());
+        roll_call.close(each(wanted).collect(), &self.state.roster(sender.history));
+        let me = &mut self.state.nodes[from];
+        require(me.part.is_changed_by(&roll_call))?;
+        let unsynced = me.part.end_roll_call(roll_call);
+        me.commit(Some(unsynced), true)
     }
 
-    /// Rule 6.
-    fn strike_off(&mut self, call: &Call) -> Option<()> {
-        let mut me = self.state.nodes[call.from];
-        me.sync();
-        let silent = if self.has(SilenceDenies) { call.unreached } else { 0 };
-        let denying = call.answered(|_, it| it.role == Role::Outsider) | silent;
-        if me.is_closed && me.listed & denying != 0 {
-            self.coverage.record("a node is struck off");
-        }
-        if !self.has(DenialWithoutPromise) {
-            me.marks.promise = call.latest(me.marks).promise;
-        }
-        me.listed = (me.listed | call.answered(|_, _| true)) & !denying;
-        call.answers.iter().for_each(|(at, it)| me.heard[*at] = Some(it.disk));
-        me.is_closed |= each(ALL).all(|at| {
-            let present = self.state.disk(me.history, at);
-            me.heard[at].is_some_and(|disk| disk == present || self.has(FormerDiskCounts))
-        });
-        self.state.nodes[call.from] = me;
-        Some(())
-    }
-
-    /// Rule 7.
     fn join(&mut self, call: &Call) -> Option<()> {
-        let (at, me) = (call.from, self.state.nodes[call.from]);
-        require(me.role == Role::Keeper && me.epoch == call.sender.epoch)?;
-        let (read, missing) = (call.answered(|_, _| true), self.state.missing(&me));
-        require(is_majority(read) || read | missing == self.state.epochs[me.epoch].0)?;
-        call.answers.iter().try_for_each(|(_, source)| self.accept(at, source))?;
-        self.state.nodes[at].marks.promise = call.latest(me.marks).promise;
-        let listed = call.answers.iter().fold(0, |all, (_, it)| all | it.listed);
-        self.add_to_list(at, if self.has(ListsStayBehind) { 0 } else { listed });
-        let is_closed = call.answered(|_, it| !it.is_closed) == 0
-            && (is_majority(read) || read != 0 && self.has(ListsOfMinority));
+        let (at, epoch) = (call.from, call.sender.epoch);
+        let me = &self.state.nodes[at];
+        require(me.part.is_enrolled() && me.epoch() == epoch)?;
+        let is_source = |it: &Told| it.is_sealed && it.epoch == epoch;
+        let read = call.answered(is_source);
+        require(is_majority(read) || read | self.state.missing(me) == self.state.epochs[epoch].0)?;
+        let mut succession = Succession::new(epoch as u64);
+        for (_, source) in call.answers.iter().filter(|(_, it)| is_source(it)) {
+            self.accept(at, source)?;
+            succession.count(3, each(source.listed), !source.is_closed, source.marks.promise);
+        }
         let me = &mut self.state.nodes[at];
-        (me.is_closed, me.heard, me.joins) = (is_closed, [None; NODES], me.epoch + 1);
+        let unsynced = me.part.succeed(succession);
+        me.commit(Some(unsynced), true)?;
+        me.joins = epoch + 1;
         Some(())
     }
 
     /// The vote on the next replicas, as one step.
     fn switch(&mut self, at: usize, next: Set) -> Option<()> {
-        let (nodes, state) = (self.state.nodes, &mut *self.state);
-        let Node { epoch, history, .. } = nodes[at];
+        let state = &mut *self.state;
+        let nodes = &state.nodes;
+        let (epoch, history) = (nodes[at].epoch(), nodes[at].history);
         if epoch + 1 < state.epochs.len() {
             // The proposer finds the accepted proposal.
-            state.nodes[at].adopt(epoch + 1);
+            state.adopt(at, epoch + 1);
             return Some(());
         }
         let old = those(|it| state.is_replica(epoch, it, nodes[it].disk));
-        let sealed = old & those(|it| nodes[it].epoch == epoch && nodes[it].is_sealed);
+        let sealed = old & those(|it| nodes[it].epoch() == epoch && nodes[it].part.is_sealed());
         let joined =
             those(|it| nodes[it].joins == epoch + 1 && nodes[it].disk == state.disk(history, it));
         let staying = those(|it| state.is_replica(epoch, it, state.disk(history, it)));
@@ -399,56 +388,45 @@ impl Rules<'_> {
             self.coverage.record("the partition moves");
         }
         state.epochs.push((next, history));
-        state.nodes[at].adopt(epoch + 1);
+        state.adopt(at, epoch + 1);
         Some(())
     }
 
     /// A node that is no replica deletes a state that a replica has.
     fn hand_over(&mut self, call: &Call) -> Option<()> {
-        let (at, me) = (call.from, self.state.nodes[call.from]);
-        let latest = call.latest(me.marks);
-        self.compare(at, latest)?;
-        self.state.nodes[at].marks.promise = latest.promise;
-        let replicas = self.state.epochs[me.epoch].0;
+        let (at, latest) = (call.from, call.latest());
+        self.judged(at, self.state.nodes[at].part.compare(&latest))?;
+        let me = &mut self.state.nodes[at];
+        if me.part.is_behind(&latest) {
+            let unsynced = me.part.promise(latest.promise);
+            me.commit(Some(unsynced), false)?;
+        }
+        let replicas = self.state.epochs[me.epoch()].0;
         require(
-            !has(replicas, at) && replicas & call.answered(|_, it| it.version >= me.version) != 0,
+            !has(replicas, at) && replicas & call.answered(|it| it.version >= me.version) != 0,
         )?;
-        self.state.nodes[at].version = 0;
+        me.version = 0;
         Some(())
     }
 
-    /// Merges a state, like `MarksBook::check`.
-    fn accept(&mut self, at: usize, sender: &Node) -> Option<()> {
-        self.compare(at, sender.marks)?;
+    /// Merges a state.
+    fn accept(&mut self, at: usize, sender: &Told) -> Option<()> {
+        let checked = self.state.nodes[at].part.check(&sender.marks);
+        self.judged(at, checked)?;
         let me = &mut self.state.nodes[at];
-        require(
-            sender.marks.promise >= me.marks.promise && sender.marks.agreed >= me.marks.decided,
-        )?;
-        if sender.marks.agreed < me.pending {
-            me.pending = 0;
-        }
         me.version = me.version.max(sender.version);
         Some(())
     }
 
-    /// Rule 1.
-    fn compare(&mut self, at: usize, theirs: Marks) -> Option<()> {
-        let is_keeper = self.state.nodes[at].may_store();
-        require(is_keeper || self.has(OutsiderCompares))?;
-        self.check_disk(at, theirs)?;
-        require(is_keeper)
-    }
-
-    fn check_disk(&mut self, at: usize, theirs: Marks) -> Option<()> {
-        let me = self.state.nodes[at];
-        if me.marks.agreed >= theirs.decided {
-            return Some(());
+    /// Sets the disk aside if the rules call it old.
+    fn judged<T>(&mut self, at: usize, result: Result<T, Refusal>) -> Option<T> {
+        if matches!(result, Err(Refusal::OldDisk)) {
+            if !self.state.nodes[at].is_copy && !self.state.has_forgotten {
+                self.outcome = Violation::fail(GOOD_DISK, format!("n{at} sets its disk aside"));
+            }
+            self.coverage.record("an old disk is set aside");
+            self.state.replace_disk(at, Node::default());
         }
-        if !me.is_copy && !self.state.has_forgotten {
-            self.outcome = Violation::fail(GOOD_DISK, format!("n{at} sets its disk aside"));
-        }
-        self.coverage.record("an old disk is set aside");
-        self.state.replace_disk(at, Node::default());
-        None
+        result.ok()
     }
 }

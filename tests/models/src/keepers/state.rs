@@ -1,5 +1,9 @@
 //! The nodes, their histories, and the calls on their way.
 
+use std::collections::BTreeSet;
+
+use dynkv_partition::{Marks, Partition, Role, RollCall, Roster, Round, Seat, Unsynced};
+
 use super::Kind;
 
 pub(super) const NODES: usize = 6;
@@ -24,112 +28,164 @@ pub(super) fn those(test: impl Fn(usize) -> bool) -> Set {
     (0..NODES).map(|node| Set::from(test(node)) << node).sum()
 }
 
+pub(super) fn set_of(nodes: &BTreeSet<usize>) -> Set {
+    nodes.iter().map(|node| 1 << node).sum()
+}
+
 /// Whether these are most of the three replicas.
 pub(super) fn is_majority(replicas: Set) -> bool {
     replicas.count_ones() >= 2
 }
 
+/// The entries of a disk that a write may fail to change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Marks {
-    pub promise: u32,
-    pub agreed: u32,
-    pub decided: u32,
+pub(super) struct Stored {
+    pub role: Option<Role>,
+    pub marks: Option<Marks>,
+    /// The listed nodes, and whether the list is closed.
+    pub list: Option<(Set, bool)>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) enum Role {
-    #[default]
-    Unadmitted,
-    Outsider,
-    /// The end of the enrolment is written, but not yet on disk.
-    Entering(Marks),
-    Keeper,
-    /// A new disk that stores states, and has yet to enrol.
-    Guest,
-    /// The resignation is written, but not yet on disk.
-    Resigning,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Node {
     /// The number of the entry that names the disk.
     pub disk: u32,
     pub history: History,
-    pub epoch: usize,
-    pub is_sealed: bool,
+    pub is_admitted: bool,
+    /// The product's own value.
+    pub part: Partition<usize>,
+    pub stored: Stored,
+    /// A change of the role that is written, but not yet on disk.
+    pub unsynced: Option<Unsynced>,
+    pub fails_next_sync: bool,
     /// The epoch for which the node has read the sealed replicas.
     pub joins: usize,
     pub is_refilling: bool,
-    pub role: Role,
-    pub marks: Marks,
     /// Zero is nothing, odd numbers are values, and even ones tombstones. The greater one wins.
     pub version: u32,
-    pub listed: Set,
-    pub is_closed: bool,
-    /// In memory: the round that the node may still decide.
-    pub pending: u32,
-    /// In memory: the disks that have answered the roll call.
-    pub heard: [Option<u32>; NODES],
     /// Known only to the checks: the disk is an old copy, so it may be set aside.
     pub is_copy: bool,
 }
 
 impl Node {
-    pub(super) fn may_store(&self) -> bool {
-        matches!(self.role, Role::Keeper | Role::Guest)
+    pub(super) fn epoch(&self) -> usize {
+        self.part.epoch() as usize
     }
 
+    pub(super) fn may_store(&self) -> bool {
+        self.is_admitted && self.part.keeps()
+    }
+
+    /// Syncs the change of the role, if there is one.
     pub(super) fn sync(&mut self) {
-        match self.role {
-            Role::Entering(marks) => (self.role, self.marks) = (Role::Keeper, marks),
-            Role::Resigning => {
-                (self.role, self.listed, self.is_closed) = (Role::Outsider, 0, false);
-                self.heard = [None; NODES];
-            }
-            _ => {}
+        if let Some(unsynced) = self.unsynced.take() {
+            let has_lost_list = self.part.list().is_none();
+            _ = self.commit(Some(unsynced), has_lost_list);
         }
     }
 
-    pub(super) fn restarted(self) -> Node {
-        let role = match self.role {
-            Role::Entering(_) => Role::Outsider,
-            Role::Resigning => Role::Keeper,
-            role => role,
-        };
-        Node { role, pending: 0, heard: [None; NODES], ..self }
+    /// Writes and syncs a change, and with `has_list` the list. `None` if the sync fails.
+    pub(super) fn commit(&mut self, unsynced: Option<Unsynced>, has_list: bool) -> Option<()> {
+        self.sync();
+        if std::mem::take(&mut self.fails_next_sync) {
+            return None;
+        }
+        if has_list {
+            self.stored.list = self.part.list().map(|it| (set_of(it.nodes()), it.is_closed()));
+        }
+        if let Some(unsynced) = unsynced {
+            self.stored.marks = unsynced.marks().or(self.stored.marks);
+            self.stored.role = unsynced.role().unwrap_or(self.stored.role);
+            self.part.synced(unsynced);
+        }
+        Some(())
     }
 
-    pub(super) fn adopt(&mut self, epoch: usize) {
-        if epoch > self.epoch {
-            (self.epoch, self.is_sealed) = (epoch, false);
+    /// Forgets all that is not on disk. A vote always is.
+    fn restart(&mut self) {
+        let before = std::mem::take(&mut self.part);
+        self.part.load_vote(before.epoch(), before.ballot(), before.joining(), before.holds());
+        self.part.load_role(self.stored.role);
+        if let Some(marks) = self.stored.marks {
+            self.part.load_marks(marks);
+        }
+        if let Some((nodes, is_closed)) = self.stored.list {
+            self.part.load_list(each(nodes).collect(), is_closed);
+        }
+        self.unsynced = None;
+        self.fails_next_sync = false;
+    }
+
+    /// What the node's messages tell.
+    pub(super) fn told(&self) -> Told {
+        let list = self.part.list();
+        Told {
+            disk: self.disk,
+            history: self.history,
+            is_admitted: self.is_admitted,
+            epoch: self.epoch(),
+            serves_at: self.part.service().epoch(),
+            is_sealed: self.part.is_sealed(),
+            marks: self.part.announced_marks(),
+            denial: self.part.denial(),
+            listed: list.map_or(0, |it| set_of(it.nodes())),
+            is_closed: list.is_some_and(|it| it.is_closed()),
+            version: self.version,
         }
     }
 }
 
-/// A request to several nodes. Each message carries a copy of its sender.
+/// A request or an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Told {
+    pub disk: u32,
+    pub history: History,
+    pub is_admitted: bool,
+    pub epoch: usize,
+    pub serves_at: Option<u64>,
+    pub is_sealed: bool,
+    pub marks: Marks,
+    pub denial: Option<Round>,
+    pub listed: Set,
+    pub is_closed: bool,
+    pub version: u32,
+}
+
+/// A request to several nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Call {
     pub kind: Kind,
     pub from: usize,
     /// In a round, its marks name the round and the last decided one.
-    pub sender: Node,
+    pub sender: Told,
+    pub roll_call: Option<RollCall<usize>>,
     pub unreached: Set,
-    pub answers: Vec<(usize, Node)>,
+    pub answers: Vec<(usize, Told)>,
     /// The requests may still arrive, but the caller ignores the answers.
     pub is_void: bool,
 }
 
 impl Call {
-    pub(super) fn answered(&self, test: impl Fn(usize, &Node) -> bool) -> Set {
-        self.answers.iter().map(|(at, node)| Set::from(test(*at, node)) << at).sum()
+    pub(super) fn answered(&self, test: impl Fn(&Told) -> bool) -> Set {
+        self.answers.iter().map(|(at, told)| Set::from(test(told)) << at).sum()
     }
 
-    /// The marks of an empty node that takes over those of the answers.
-    pub(super) fn latest(&self, own: Marks) -> Marks {
-        let all = || self.answers.iter().map(|(_, node)| node.marks);
-        let promise = all().map(|it| it.promise).fold(own.promise, u32::max);
-        let decided = all().map(|it| it.decided).fold(own.decided, u32::max);
-        Marks { promise, agreed: promise, decided }
+    /// The latest marks in the answers.
+    pub(super) fn latest(&self) -> Marks {
+        self.answers.iter().map(|(_, told)| told.marks).fold(Marks::default(), Marks::latest)
+    }
+}
+
+/// The present disk of each member, as one history names them.
+pub(super) struct Disks([u32; NODES]);
+
+impl Roster<usize> for Disks {
+    fn members(&self) -> impl Iterator<Item = (usize, Option<u64>)> {
+        self.0.iter().map(|disk| Some(u64::from(*disk))).enumerate()
+    }
+
+    fn has_departed(&self, _: &usize) -> bool {
+        false
     }
 }
 
@@ -155,19 +211,22 @@ pub struct State {
     /// The source of numbers for versions and rounds.
     pub(super) clock: u32,
     /// The latest tombstone that was removed, and the first round that did so.
-    pub(super) removed: (u32, u32),
+    pub(super) removed: (u32, Round),
 }
 
 impl State {
     pub(super) fn founded() -> State {
-        State {
-            nodes: [Node { history: FOUNDING, role: Role::Keeper, ..Node::default() }; NODES],
+        let mut state = State {
             last_entry: LIMIT.ilog2(),
             rings: vec![(FOUNDING, 0b111, 3)],
             disks: [FOUNDING; NODES],
             epochs: vec![(0b111, FOUNDING)],
             ..State::default()
-        }
+        };
+        let stored = Stored { role: Some(Role::Keeper), ..Stored::default() };
+        let node = Node { history: FOUNDING, is_admitted: true, stored, ..Node::default() };
+        each(ALL).for_each(|at| state.restart(at, node.clone()));
+        state
     }
 
     pub(super) fn add_entry(&mut self, at: usize) -> History {
@@ -180,17 +239,25 @@ impl State {
         (history & self.disks[at]).ilog2()
     }
 
-    pub(super) fn ring(&self, view: &Node) -> (Set, usize) {
-        let known = self.rings.iter().rfind(|ring| view.history & ring.0 != 0);
+    pub(super) fn roster(&self, history: History) -> Disks {
+        Disks(std::array::from_fn(|at| self.disk(history, at)))
+    }
+
+    pub(super) fn ring(&self, history: History) -> (Set, usize) {
+        let known = self.rings.iter().rfind(|ring| history & ring.0 != 0);
         known.map(|&(_, homes, fallback)| (homes, fallback)).expect("all know the founding")
     }
 
-    pub(super) fn wanted(&self, view: &Node) -> Set {
-        let (homes, fallback) = self.ring(view);
-        match view.history & LIMIT {
+    pub(super) fn wanted_under(&self, history: History, epoch: usize) -> Set {
+        let (homes, fallback) = self.ring(history);
+        match history & LIMIT {
             0 => ALL,
-            _ => self.epochs[view.epoch].0 | homes | 1 << fallback,
+            _ => self.epochs[epoch].0 | homes | 1 << fallback,
         }
+    }
+
+    pub(super) fn wanted(&self, view: &Node) -> Set {
+        self.wanted_under(view.history, view.epoch())
     }
 
     pub(super) fn is_replica(&self, epoch: usize, at: usize, disk: u32) -> bool {
@@ -198,9 +265,24 @@ impl State {
         has(replicas, at) && self.disk(history, at) == disk
     }
 
+    fn seat(&self, epoch: usize, at: usize) -> Seat {
+        if self.is_replica(epoch, at, self.nodes[at].disk) {
+            Seat::Replica
+        } else if has(self.epochs[epoch].0, at) {
+            Seat::FormerDisk
+        } else {
+            Seat::Outside
+        }
+    }
+
+    pub(super) fn adopt(&mut self, at: usize, epoch: usize) {
+        let seat = self.seat(epoch, at);
+        self.nodes[at].part.adopt(epoch as u64, seat);
+    }
+
     /// The replicas that `view` knows to have another disk.
     pub(super) fn missing(&self, view: &Node) -> Set {
-        let (replicas, history) = self.epochs[view.epoch];
+        let (replicas, history) = self.epochs[view.epoch()];
         replicas & those(|at| self.disk(view.history, at) > self.disk(history, at))
     }
 
@@ -208,23 +290,31 @@ impl State {
         self.calls.iter().position(|call| (call.kind, call.from) == (kind, from))
     }
 
-    pub(super) fn void(&mut self, test: impl Fn(&Call) -> bool) {
-        self.calls.iter_mut().for_each(|call| call.is_void |= test(call));
+    /// Whether a node enrols or resigns. One task does both, so they never overlap.
+    pub(super) fn changes_role(&self, at: usize) -> bool {
+        self.nodes[at].unsynced.is_some()
+            || self.find(Kind::Enrol, at).is_some_and(|it| !self.calls[it].is_void)
     }
 
-    pub(super) fn restart(&mut self, at: usize, store: Node) {
-        self.nodes[at] = store.restarted();
-        self.void(|call| call.from == at);
+    pub(super) fn restart(&mut self, at: usize, mut store: Node) {
+        store.restart();
+        self.nodes[at] = store;
+        let seat = self.seat(self.nodes[at].epoch(), at);
+        self.nodes[at].part.take_seat(seat);
+        self.calls.iter_mut().for_each(|call| call.is_void |= call.from == at);
     }
 
     /// Starts a node on `store` under a new disk id.
     pub(super) fn replace_disk(&mut self, at: usize, store: Node) {
-        let (disk, history) = (self.last_entry + 1, store.history | FOUNDING);
-        let role = Role::Unadmitted;
+        let disk = self.last_entry + 1;
+        let history = store.history | FOUNDING;
         // Left out: a copy whose agreement to an undecided round no running disk remembers.
+        let promise = store.stored.marks.unwrap_or_default().promise;
         self.snapshots[at]
-            .take_if(|it| it.marks.agreed > it.marks.decided.max(store.marks.promise));
-        self.restart(at, Node { disk, history, role, joins: 0, is_refilling: true, ..store });
+            .take_if(|it| it.stored.marks.is_some_and(|it| it.agreed > it.decided.max(promise)));
+        let node =
+            Node { disk, history, is_admitted: false, joins: 0, is_refilling: true, ..store };
+        self.restart(at, node);
         self.disks[at] |= self.add_entry(at);
     }
 }

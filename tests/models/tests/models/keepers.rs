@@ -1,4 +1,6 @@
 //! The rules of keepers hold in random schedules, and each simpler rule fails in a written one.
+//!
+//! Those of `dynkv-partition` are entries of `.ci/mutations`, which name these tests.
 
 use dynkv_models::{
     engine::{Coverage, Model, batch::walk_all, shrink::shrink},
@@ -80,16 +82,23 @@ impl Script {
         self.on(C, &[Delete, Collect(ALL)])
     }
 
+    /// The first promise that the schedule breaks.
+    fn broken(&self, bug: Option<Bug>) -> Option<&'static str> {
+        let (world, coverage) = (World::schedule(0, bug).0, &mut Coverage::default());
+        let mut state = world.start();
+        let walked = self.0.iter().try_for_each(|step| world.apply(&mut state, step, coverage));
+        let ended = walked.and_then(|()| world.quiesce(&mut state, &mut Vec::new(), coverage));
+        ended.err().map(|it| it.promise)
+    }
+
+    fn holds(&self) {
+        assert_eq!(self.broken(None), None);
+    }
+
     /// Checks that the schedule breaks `promise` with the bug, and nothing without it.
     fn breaks(&self, bug: Bug, promise: &str) {
-        let broken = |bug| {
-            let (world, coverage) = (World::schedule(0, bug).0, &mut Coverage::default());
-            let mut state = world.start();
-            let walked = self.0.iter().try_for_each(|step| world.apply(&mut state, step, coverage));
-            let ended = walked.and_then(|()| world.quiesce(&mut state, &mut Vec::new(), coverage));
-            ended.err().map(|it| it.promise)
-        };
-        assert_eq!((broken(Some(bug)), broken(None)), (Some(promise), None), "{bug:?}");
+        self.holds();
+        assert_eq!(self.broken(Some(bug)), Some(promise), "{bug:?}");
     }
 }
 
@@ -97,45 +106,38 @@ impl Script {
 fn displaced_keeper_stays_listed() {
     let displaced = settled().on(D, &[Put]).ring(ABC, E).enrol(E, ABC);
     let script = displaced.on(ABC, &[Run(RollCall, !D)]).collect();
-    script.breaks(NoLists, GOOD_DISK);
     script.breaks(SilenceDenies, GOOD_DISK);
 }
 
 #[test]
 fn enrolment_outlasts_a_move() {
-    settled()
-        .ring(ABC, E)
-        .enrol(E, A)
-        .d_replaces_a(A)
-        .collect()
-        .breaks(OneReplicaEnrols, GOOD_DISK);
+    settled().ring(ABC, E).enrol(E, A).d_replaces_a(A).collect().holds();
 
     let moving = || settled().ring(C | D | F, E).enrol(F, ABC);
     let end = |it: Script| it.on(E, &[Put]).switch().ring(C | D | F, A).settle().collect();
     let join = [Run(Join, A | B)];
-    end(moving().on(D | F, &join).enrol(E, A | B)).breaks(SealedReplicasEnrol, GOOD_DISK);
-    end(moving().enrol(E, A | B).on(D | F, &join)).breaks(ListsStayBehind, GOOD_DISK);
+    end(moving().on(D | F, &join).enrol(E, A | B)).holds();
+    end(moving().enrol(E, A | B).on(D | F, &join)).holds();
 }
 
 #[test]
 fn enrolment_outlasts_most_replicas() {
     let lost = settled().ring(ABC, E).enrol(E, A | B).ring(ABC, D).new_disk(A | B, Lose);
     let voted = lost.on(A | B, &[Run(Join, C)]).switch().on(A | B, &[Refilled]);
-    voted.collect().breaks(ListsOfMinority, GOOD_DISK);
+    voted.collect().holds();
 }
 
 #[test]
 fn new_keeper_is_no_old_disk() {
     let script = settled().collect().ring(ABC, E).on(A, &[Put, Run(Send, E)]).enrol(E, ABC);
-    script.breaks(OutsiderCompares, GOOD_DISK);
-    script.breaks(NoMarks, GOOD_DISK);
+    script.holds();
 }
 
 #[test]
 fn former_replicas_decide_nothing() {
     let enrolled = settled().ring(D | E | F, A).enrol(E | F, A | B);
     let moved = enrolled.on(D | E | F, &[Run(Join, A | B)]).on(D, &[Switch, TellEpoch(!C)]);
-    moved.ring(ABC, D).collect().breaks(RoundIgnoresEpochs, GOOD_DISK);
+    moved.ring(ABC, D).collect().holds();
 }
 
 #[test]
@@ -143,14 +145,14 @@ fn denial_holds_until_the_next_enrolment() {
     let denied =
         limited().on(E | F, &[Resign, Sync]).on(ABC, &[Begin(RollCall), Reach(RollCall, ALL)]);
     let struck = denied.ring(ABC, E).enrol(E, ABC).ring(ABC, D).on(ABC, &[End(RollCall)]);
-    struck.collect().breaks(AnyDenialCounts, GOOD_DISK);
+    struck.collect().holds();
 
     let listed = settled().ring(ABC, E).on(E, &[Begin(Enrol), Reach(Enrol, ABC)]);
     let struck = listed.ring(ABC, D).settle().on(E, &[End(Enrol), Sync]);
-    struck.collect().breaks(DenialDuringEnrolment, GOOD_DISK);
+    struck.collect().holds();
 
     let struck = limited().on(ALL, &[Resign, Run(RollCall, ALL), Crash]);
-    struck.collect().breaks(DenialBeforeSync, GOOD_DISK);
+    struck.collect().holds();
 }
 
 #[test]
@@ -160,7 +162,7 @@ fn list_closes_over_every_disk() {
     let denied = Script::default().on(B | C | E, &[Limit]).settle();
     let admitted = denied.on(E, &[Lose, Run(Admit, A | D | F)]).on(ALL, &[TellHistory(ALL)]);
     let closed = admitted.on(!E, &[Resign, Sync, Run(RollCall, !E)]);
-    closed.d_replaces_a(A).collect().breaks(FormerDiskCounts, GOOD_DISK);
+    closed.d_replaces_a(A).collect().holds();
 }
 
 #[test]
@@ -169,13 +171,13 @@ fn awaited_disk_misses_no_round() {
     away(E).settle().collect().new_disk(E, Return).breaks(NewDiskDenies, GOOD_DISK);
     away(D).collect().new_disk(D, Return).breaks(NewDiskAgrees, GOOD_DISK);
     let back = away(E).on(E, &[Return, Run(Admit, ALL), Refilled]);
-    back.settle().collect().enrol(E, ABC).breaks(ReturnedDiskDenies, GOOD_DISK);
+    back.settle().collect().enrol(E, ABC).holds();
 }
 
 #[test]
 fn restored_disk_keeps_its_agreement() {
     let script = settled().on(D, &[Put, Snapshot]).collect().new_disk(D, Restore);
-    script.breaks(RestoredLikeEmpty, STAYS_DELETED);
+    script.holds();
 }
 
 /// `E` has handed over a value, which a copy of its disk still has.
@@ -192,7 +194,7 @@ fn enrolment_ends_an_undecided_round() {
     let stale = copied().d_replaces_a(F).settle().on(A, &[Lose, Run(Admit, ALL)]);
     let removed = stale.on(E, &[RollBack]).on(C, AGREE).enrol(A, ALL).on(C, REMOVE);
     let script = removed.on(E, &[Run(Send, A); 2]).on(A, &[Run(Send, C)]);
-    script.breaks(EnrolmentLeavesRound, STAYS_DELETED);
+    script.holds();
 }
 
 #[test]
@@ -201,8 +203,7 @@ fn rounds_exceed_agreements_of_former_keepers() {
     let asked = settled().ring(ABC, E).enrol(E, ABC).settle().on(E, &[Put, Run(Ask, ALL)]);
     let agreed = asked.on(E, &[Run(Prepare, E), Snapshot, Run(Send, C)]);
     let script = agreed.ring(ABC, D).enrol(D, ABC).settle().collect().new_disk(E, Restore);
-    script.breaks(DenialWithoutPromise, STAYS_DELETED);
-    script.breaks(ResignationDeletesMarks, STAYS_DELETED);
+    script.holds();
 }
 
 #[test]
@@ -214,7 +215,26 @@ fn rolled_back_keeper_agrees_to_no_later_round() {
 
     let asked = unlisted().ring(A | B | E, D).on(E, &[Run(Ask, ALL)]);
     let removed = asked.on(C, &[Ring(ABC, 3), TellHistory(!E)]).collect();
-    removed.on(E, &spread).breaks(AskListsNothing, STAYS_DELETED);
+    removed.on(E, &spread).holds();
+}
+
+#[test]
+fn round_waits_for_an_agreement_on_disk() {
+    let unsynced = settled().on(D, &[Put, FailSync]).on(C, AGREE);
+    unsynced.on(C, REMOVE).on(D, &[Crash]).collect().holds();
+}
+
+#[test]
+fn state_from_before_a_round_is_refused() {
+    let delayed = settled().on(D, &[Put, Begin(Send)]);
+    delayed.collect().on(D, &[Reach(Send, ABC)]).holds();
+}
+
+#[test]
+fn guest_of_an_old_replica_looks_old() {
+    let copied = settled().on(A, &[Put, Run(Send, ALL), Snapshot]).collect().on(A, &[RollBack]);
+    let guest = copied.on(B, &[Lose, Run(Admit, ALL), TellHistory(ALL)]).enrol(B, A);
+    guest.on(A, &[Run(Send, B); 2]).on(B, &[Run(Send, C); 2]).holds();
 }
 
 /// A limit of the rules.

@@ -77,7 +77,7 @@ impl GossipState {
         }
         let run = Incarnation { boot, nonce };
         let mut configurations = CarriedConfigurations::default();
-        for Configuration { partition, epoch, members } in cluster.configurations.all() {
+        for Configuration { partition, epoch, members } in cluster.partitions.all() {
             // The map has room for all partitions.
             let _ = configurations
                 .map
@@ -190,7 +190,7 @@ impl GossipState {
 
     /// The configurations that gossip has received, and this node has not adopted.
     pub(crate) fn later_configurations(&self) -> Vec<Configuration> {
-        let adopted = |partition| self.cluster.configurations.members(PartitionId(partition)).epoch;
+        let adopted = |partition| self.cluster.partitions.members(PartitionId(partition)).epoch;
         self.lock().gossip.payload_mut_quietly().1.later(adopted)
     }
 

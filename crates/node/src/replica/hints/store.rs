@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 
 use crate::{
     metrics::Metrics,
+    partitions::MergeError,
     record::{Record, partition_of},
     replica::{
         expiring::Expiring,
@@ -26,7 +27,6 @@ use crate::{
             },
             queue::{Moment, QueueRange},
         },
-        marks::MergeError,
     },
     storage::{Space, Storage, StorageError, Transaction},
 };

@@ -10,14 +10,13 @@ use dynkv_vclock::{CausalContext, HybridTime};
 use proptest::prelude::*;
 
 use crate::{
-    cluster::configurations::Configurations,
     env::Env,
     metrics::Metrics,
+    partitions::Partitions,
     record::Place,
     replica::{
         ToWrite,
         hints::Hints,
-        marks::MarksBook,
         repair::*,
         trees::{
             Trees,
@@ -35,13 +34,11 @@ pub(crate) fn replica_with(env: Env) -> Arc<Replica> {
     let (storage, metrics) = (Arc::new(MemoryStorage::default()), Arc::new(Metrics::new()));
     let hints = Hints::load(storage.clone(), metrics.clone(), 1000).expect("an empty store");
     let trees = Trees::load(storage.clone(), metrics.clone()).expect("an empty store");
-    let marks = Arc::new(MarksBook::load(storage.clone()).expect("an empty store"));
     Replica::new(
         storage.clone(),
         Arc::new(hints),
         Arc::new(trees),
-        marks,
-        Configurations::alone(storage),
+        Partitions::alone(storage),
         Arc::new(env),
         metrics,
     )

@@ -14,8 +14,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::{
-    cluster::{View, configurations::Configurations},
+    cluster::View,
     metrics::Metrics,
+    partitions::Partitions,
     record::RecordAt,
     replica::trees::{
         book::{Book, PartitionTree, Writing},
@@ -96,13 +97,13 @@ impl Trees {
     }
 
     /// Keeps trees of exactly the partitions that this node stores.
-    pub(crate) fn follow(&self, configurations: &Configurations, view: &View) {
+    pub(crate) fn follow(&self, table: &Partitions, view: &View) {
         let membership = &view.membership;
         if !membership.is_founded() {
             return;
         }
         let partitions = membership.partitions();
-        let homes = BTreeSet::from_iter(configurations.held());
+        let homes = BTreeSet::from_iter(table.held());
         let mut book = self.book();
         book.bits = partitions.bits() as u8;
         book.partitions.retain(|partition, _| homes.contains(partition));

@@ -1,0 +1,23 @@
+//! This node's part in each partition: one table behind one lock, its loading and its storing.
+//!
+//! [`dynkv_partition`] has the rules. Memory contains the result of all transactions that have run.
+//! Other nodes get an answer only when the change is on disk.
+
+mod load;
+mod marks;
+mod members;
+mod report;
+mod roles;
+mod seats;
+mod standing;
+mod stored;
+mod table;
+mod voting;
+
+pub(crate) use self::{
+    marks::{MergeError, Written},
+    members::Members,
+    standing::Standing,
+    stored::MARKS,
+    table::{Part, Partitions},
+};

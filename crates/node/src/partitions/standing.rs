@@ -1,0 +1,101 @@
+//! What an answer of a node is worth, and how messages say so in place of an epoch.
+
+use dynkv_partition::{Reading, Service};
+use dynkv_proto::{Marks, PromisedPut, Stamp};
+
+use crate::{
+    partitions::{
+        marks::{MergeError, as_keeper},
+        table::Partitions,
+    },
+    planted::{self, Bug},
+};
+
+/// As much of a [`Service`] as a message tells.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// The node counts as a replica of this epoch.
+    At(u64),
+    /// It counts only as a fallback, for example because it is sealed.
+    Fallback,
+    /// It may lack any write, because it is no replica or has a new disk.
+    LacksData,
+    /// It has stored a conditional write, but has promised a later ballot.
+    Overtaken,
+}
+
+impl Standing {
+    pub(crate) fn of(stamp: Stamp) -> Standing {
+        match stamp.0 {
+            Stamp::NO_EPOCH => Standing::Fallback,
+            Stamp::LACKS_DATA => Standing::LacksData,
+            PromisedPut::OVERTAKEN => Standing::Overtaken,
+            epoch => Standing::At(epoch),
+        }
+    }
+
+    pub(crate) fn to_number(self) -> u64 {
+        match self {
+            Standing::At(epoch) => epoch,
+            Standing::Fallback => Stamp::NO_EPOCH,
+            Standing::LacksData => Stamp::LACKS_DATA,
+            Standing::Overtaken => PromisedPut::OVERTAKEN,
+        }
+    }
+
+    pub(crate) fn stamp(self, marks: Marks) -> Stamp {
+        Stamp(self.to_number(), marks)
+    }
+
+    pub(crate) fn epoch(self) -> Option<u64> {
+        if let Standing::At(epoch) = self { Some(epoch) } else { None }
+    }
+
+    /// The standing for a service, unless `bug` is planted and ignores the seal.
+    pub(crate) fn unless(service: Service, bug: Bug) -> Standing {
+        match service {
+            Service::Sealed(epoch) if planted::is(bug) => Standing::At(epoch),
+            Service::At(epoch) => Standing::At(epoch),
+            _ if service.lacks_data() => Standing::LacksData,
+            _ => Standing::Fallback,
+        }
+    }
+
+    /// The standing of a read during which the partition has not changed.
+    pub(crate) fn of_read(reading: Reading) -> Standing {
+        Standing::unless(reading.service(), Bug::NoSealOnReads)
+    }
+}
+
+impl Partitions {
+    /// To be called before this node reads a state.
+    pub(crate) fn begin_own_read(&self, partition: u32) -> Reading {
+        let table = self.table.read();
+        table.part(partition).rules.begin_own_read(table.disk)
+    }
+
+    /// The same for a read that a node with these marks has asked for.
+    pub(crate) fn begin_read(&self, partition: u32, theirs: &Marks) -> Result<Reading, MergeError> {
+        let table = self.table.read();
+        let reading = as_keeper(table.part(partition)).begin_read(table.disk, theirs);
+        reading.map_err(|refusal| self.refused(partition, refusal, theirs))
+    }
+
+    pub(crate) fn end_read(&self, partition: u32, reading: Reading) -> Standing {
+        let table = self.table.read();
+        match table.part(partition).rules.end_read(table.disk, reading) {
+            Service::Moved if planted::is(Bug::LateReadCounts) => Standing::of_read(reading),
+            service => Standing::unless(service, Bug::NoSealOnReads),
+        }
+    }
+
+    /// Whether this node may lack keys of a partition, because it is no replica or has a new disk.
+    pub(crate) fn lacks_data(&self, partition: u32) -> bool {
+        self.begin_own_read(partition).service().lacks_data()
+    }
+
+    /// The standing of a write. Call this within its transaction.
+    pub(crate) fn serving_writes(&self, partition: u32) -> Standing {
+        Standing::unless(self.look(partition, |part| part.rules.service()), Bug::NoSealOnWrites)
+    }
+}

@@ -1,0 +1,168 @@
+//! The table, and the questions that need no more than a look into it.
+//!
+//! Hold its lock across no read of the disk. To combine two answers about one partition, ask them
+//! in one [`Partitions::look`].
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, atomic::AtomicBool},
+};
+
+use dynkv_partition::{Disk, Partition};
+use dynkv_proto::{Accepted, Configuration, Digest};
+use dynkv_ring::{NodeId, PartitionId};
+use parking_lot::RwLock;
+use tokio::{sync::Notify, time::Instant};
+
+use crate::{
+    notify::{ChangeListener, ChangeNotifier},
+    partitions::{members::Members, seats::Seats, stored::StoredVote},
+    storage::Storage,
+};
+
+/// This node's part in all partitions.
+pub(crate) struct Partitions {
+    pub(super) storage: Arc<dyn Storage>,
+    pub(super) table: RwLock<Table>,
+    pub(super) changed: ChangeNotifier,
+    /// Whether this node's disk has turned out to be an old copy.
+    pub(super) is_old: AtomicBool,
+    /// Notified when `is_old` is set.
+    pub(crate) found_old: Notify,
+}
+
+/// This node's part in one partition.
+#[derive(Clone, Default)]
+pub(crate) struct Part {
+    pub(crate) rules: Partition<NodeId>,
+    /// The replicas at the epoch of `rules`. There are none before the founding.
+    pub(crate) members: Arc<Members>,
+    /// The proposal for the next replicas that this node has accepted.
+    pub(super) accepted: Option<Accepted>,
+    /// Until when comparisons are suspended.
+    pub(super) quiet_until: Option<Instant>,
+}
+
+pub(super) struct Table {
+    /// After the founding, each partition has one.
+    pub(super) parts: BTreeMap<u32, Part>,
+    /// Stands for each missing part.
+    pub(super) blank: Part,
+    /// The number of partitions; 0 before the founding.
+    pub(super) count: u32,
+    /// The partitions whose parts say that this node holds them.
+    pub(super) held: BTreeSet<u32>,
+    /// The partitions that the latest ring assigns to this node.
+    pub(super) assigned: BTreeSet<u32>,
+    /// The stored votes, until the founding is known.
+    pub(super) loaded: BTreeMap<u32, StoredVote>,
+    pub(super) disk: Disk,
+    pub(super) seats: Seats,
+    /// Goes up with every change of a configuration, promises included.
+    pub(super) version: u64,
+    /// See [`Partitions::find_misplaced`].
+    pub(super) all_placed_at: Option<(Digest, u64)>,
+    pub(super) last_misplaced: u32,
+}
+
+impl Table {
+    pub(super) fn part(&self, partition: u32) -> &Part {
+        self.parts.get(&partition).unwrap_or(&self.blank)
+    }
+
+    pub(super) fn part_mut(&mut self, partition: u32) -> &mut Part {
+        self.parts.entry(partition).or_insert_with(|| self.blank.clone())
+    }
+}
+
+impl Partitions {
+    /// Answers a question about one partition, at one moment. `ask` must not use this table.
+    pub(crate) fn look<T>(&self, partition: u32, ask: impl FnOnce(&Part) -> T) -> T {
+        ask(self.table.read().part(partition))
+    }
+
+    /// Changes what is not stored. `change` must not use this table.
+    pub(crate) fn change<T>(&self, partition: u32, change: impl FnOnce(&mut Part) -> T) -> T {
+        change(self.table.write().part_mut(partition))
+    }
+
+    /// A partition that is not where it should be under `view`. To check all partitions takes long.
+    /// So the search begins at its last result, and "none" is kept until something changes.
+    pub(crate) fn find_misplaced(
+        &self,
+        view: Digest,
+        is_misplaced: impl Fn(PartitionId, &Part) -> bool,
+    ) -> Option<PartitionId> {
+        let (of, first, count) = {
+            let table = self.table.read();
+            let of = (view, table.version);
+            if table.all_placed_at == Some(of) {
+                return None;
+            }
+            (of, table.last_misplaced, table.count)
+        };
+        let mut all = (first..count).chain(0..first).map(PartitionId);
+        let found = all.find(|it| self.look(it.0, |part| is_misplaced(*it, part)));
+        match found {
+            Some(partition) => self.table.write().last_misplaced = partition.0,
+            None => self.table.write().all_placed_at = Some(of),
+        }
+        found
+    }
+
+    /// A listener for changes of the configurations, and of what this node may serve.
+    pub(crate) fn subscribe(&self) -> ChangeListener {
+        self.changed.listen()
+    }
+
+    /// The number of these changes so far.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changed.changes()
+    }
+
+    /// The replicas that serve a partition, as far as this node knows.
+    pub(crate) fn members(&self, partition: PartitionId) -> Arc<Members> {
+        self.look(partition.0, |part| part.members.clone())
+    }
+
+    /// Whether the disk may lack writes that it has acknowledged, until it is refilled.
+    pub(crate) fn is_torn(&self) -> bool {
+        self.table.read().disk == Disk::Torn
+    }
+
+    pub(crate) fn note_refilled(&self) {
+        self.table.write().disk = Disk::Sound;
+    }
+
+    /// Whether this node may store records of a partition.
+    pub(crate) fn holds(&self, partition: u32) -> bool {
+        self.look(partition, |part| part.rules.holds())
+    }
+
+    /// The partitions that this node [holds](Partitions::holds), in order.
+    pub(crate) fn held(&self) -> Vec<u32> {
+        self.table.read().held.iter().copied().collect()
+    }
+
+    /// The partitions that this node does not hold, but of which records may be left. After a start
+    /// that is all others, because the last process may have been stopped while it deleted some.
+    pub(crate) fn unswept(&self) -> Vec<PartitionId> {
+        let table = self.table.read();
+        let released = table.parts.range(..table.count);
+        let released = released.filter(|(_, it)| !it.rules.holds() && !it.rules.is_swept());
+        released.map(|(partition, _)| PartitionId(*partition)).collect()
+    }
+
+    /// The partitions that this node holds, or that the ring assigns to it, in order.
+    pub(crate) fn own(&self) -> Vec<PartitionId> {
+        let table = self.table.read();
+        table.held.union(&table.assigned).copied().map(PartitionId).collect()
+    }
+
+    /// All configurations but those of the founding.
+    pub(crate) fn all(&self) -> Vec<Configuration> {
+        let table = self.table.read();
+        let moved = table.parts.iter().filter(|(_, part)| part.members.epoch > 0);
+        moved.map(|(partition, part)| part.members.to_configuration(*partition)).collect()
+    }
+}
