@@ -7,7 +7,7 @@ use dynkv_proto::NodeInfo;
 use dynkv_ring::NodeId;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::{
+use crate::support::{
     notify::ChangeNotifier,
     storage::{Durability, Space, Storage, StorageError},
 };

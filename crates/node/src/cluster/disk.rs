@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::storage::{Space, Storage, StorageError, Transaction, write_durably};
+use crate::support::storage::{Space, Storage, StorageError, Transaction, write_durably};
 
 /// The key of the id of the admitted disk. The entry is on the disk itself, so a wiped disk does
 /// not count as admitted, even under the same id.

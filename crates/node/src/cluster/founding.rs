@@ -15,8 +15,10 @@ use crate::{
         stored_history::HISTORY,
         view::View,
     },
-    planted::{self, Bug},
-    storage::{Space, Storage, StorageError, write_durably},
+    support::{
+        planted::{self, Bug},
+        storage::{Space, Storage, StorageError, write_durably},
+    },
 };
 
 const RECORD: Bytes = Bytes::from_static(b"founding");

@@ -6,7 +6,7 @@ use dynkv_proto::{Features, quorum_hosts};
 use dynkv_quorum::{Contact, Counting};
 use dynkv_ring::{Membership, NodeId};
 
-use crate::planted::{self, Bug};
+use crate::support::planted::{self, Bug};
 
 /// The hosts of the members, with the planted bugs of counting.
 #[derive(Debug, Default)]

@@ -1,5 +1,12 @@
 //! What a node knows of its cluster: the membership history, what follows from it, and where the
 //! nodes are.
+//!
+//! Each part uses only parts in lower rows. `*` stands for the other files.
+//!
+//! ```text
+//! torn
+//! *
+//! ```
 
 mod addresses;
 pub(crate) mod disk;
@@ -12,6 +19,7 @@ mod state;
 mod stored_history;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod torn;
 mod view;
 
 pub(crate) use self::{

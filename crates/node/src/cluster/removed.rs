@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::{
     cluster::Cluster,
-    planted::{self, Bug},
+    support::planted::{self, Bug},
 };
 
 /// A split is reported for this long after the other side has last answered.

@@ -23,9 +23,11 @@ use crate::{
         stored_history::{self, StoredHistory},
         view::View,
     },
-    notify::{ChangeListener, ChangeNotifier},
     partitions::Partitions,
-    storage::{Space, Storage, StorageError, write_durably},
+    support::{
+        notify::{ChangeListener, ChangeNotifier},
+        storage::{Space, Storage, StorageError, write_durably},
+    },
 };
 
 /// Why a change of the history did not take effect.

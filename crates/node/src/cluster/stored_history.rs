@@ -14,7 +14,7 @@ use dynkv_ring::History;
 
 use crate::{
     cluster::{LoadError, View},
-    storage::{Space, Storage, StorageError, write_durably},
+    support::storage::{Space, Storage, StorageError, write_durably},
 };
 
 /// The key of the base. The keys of the parts begin with it, too.

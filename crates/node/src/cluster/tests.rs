@@ -8,7 +8,7 @@ use dynkv_ring::{Change, Entry, Founding, FoundingId, History, Member, Partition
 
 use crate::{
     cluster::*,
-    storage::{MemoryStorage, Space, write_durably},
+    support::storage::{MemoryStorage, Space, write_durably},
 };
 
 pub(crate) fn info(id: &str, boot: u64, disk: u64, address: &str) -> NodeInfo {

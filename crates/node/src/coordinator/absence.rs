@@ -17,9 +17,9 @@ use crate::{
         quorum::{Contact, Verdict, is_same_epoch},
         read::Read,
     },
+    core::placement::losses,
     partitions::Standing,
-    placement::losses,
-    planted::{self, Bug},
+    support::planted::{self, Bug},
 };
 
 impl Read<'_> {

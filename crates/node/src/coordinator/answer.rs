@@ -13,7 +13,7 @@ use tokio::{
 use crate::{
     coordinator::trace::Trace,
     core::Core,
-    metrics::{Metrics, Operation, RequestOutcome, Usage},
+    support::metrics::{Metrics, Operation, RequestOutcome, Usage},
 };
 
 /// Sends the answer to a client's request, once, and records its outcome and latency.

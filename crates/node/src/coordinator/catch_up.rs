@@ -12,10 +12,9 @@ use crate::{
         read::{Missed, Read},
         request::{Context, cluster_time, effective_properties, failure, wait_for_next_members},
     },
-    core::Core,
-    placement::is_up,
-    planted::{self, Bug},
-    record::{Incoming, Key, Place},
+    core::{Core, placement::is_up},
+    replica::record::{Incoming, Key, Place},
+    support::planted::{self, Bug},
 };
 
 /// With more expired versions than this, a write reads all regions, so that it may drop them.

@@ -15,8 +15,8 @@ use crate::{
     coordinator::request::Context,
     core::Core,
     peers::{Patience, PeerError},
-    planted::{self, Bug},
     replica::put_ids::Attempt,
+    support::planted::{self, Bug},
 };
 
 /// How often a node that waits for the leader looks whether it is still up.

@@ -16,9 +16,11 @@ use crate::{
         retry::refusal,
     },
     core::Core,
-    metrics::RequestOutcome,
     peers::{Patience, PeerError},
-    planted::{self, Bug},
+    support::{
+        metrics::RequestOutcome,
+        planted::{self, Bug},
+    },
 };
 
 /// How often a request follows its partition to new home replicas.

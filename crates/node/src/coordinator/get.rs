@@ -17,8 +17,8 @@ use crate::{
         },
     },
     core::Core,
-    planted::{self, Bug},
-    record::{Key, shown},
+    replica::record::{Key, shown},
+    support::planted::{self, Bug},
 };
 
 pub(super) async fn get(core: Arc<Core>, mut context: Context, request: Get, answer: Answer) {

@@ -24,10 +24,12 @@ use crate::{
         retry::{LOOKUP_FRACTION, refusal},
     },
     core::Core,
-    env::CLOCK_ERROR_MS_MAX,
     peers::Patience,
-    planted::{self, Bug},
     replica::{ToWrite, WriteError},
+    support::{
+        env::CLOCK_ERROR_MS_MAX,
+        planted::{self, Bug},
+    },
 };
 
 /// A repetition may begin this long before the moment at which it can be acknowledged.

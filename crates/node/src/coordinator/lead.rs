@@ -33,13 +33,15 @@ use crate::{
     },
     core::Core,
     partitions::Standing,
-    planted::{self, Bug},
     replica::{
         WriteError,
         promises::{PermitState, WritePermit},
         put_ids::RETRY_WINDOW,
     },
-    storage::StorageError,
+    support::{
+        planted::{self, Bug},
+        storage::StorageError,
+    },
 };
 
 /// For this time after its disk was late, a node leaves first attempts to the other replicas.

@@ -21,12 +21,10 @@ use crate::{
         read::read_merged,
         request::{Context, effective_properties, failure},
     },
-    core::Core,
+    core::{Core, placement::losses},
     peers::Patience,
-    placement::losses,
-    planted::{self, Bug},
-    record::Key,
-    replica::Page,
+    replica::{Page, record::Key},
+    support::planted::{self, Bug},
 };
 
 /// Keys in one page: keeps a reply far below the longest header.

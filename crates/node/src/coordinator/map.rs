@@ -18,8 +18,8 @@ use crate::{
         write_check::{META_BYTES_MAX, Write, expiry, writable_key, write_quorum},
     },
     core::Core,
-    env::CLOCK_ERROR_MS_MAX,
-    record::Key,
+    replica::record::Key,
+    support::env::CLOCK_ERROR_MS_MAX,
 };
 
 /// Deadlines can count from the earlier bound of the time if the later bound is this close.

@@ -26,7 +26,7 @@ use crate::{
         write_check::Write,
     },
     core::Core,
-    metrics::Operation,
+    support::metrics::Operation,
 };
 
 /// A message that becomes an [operation](dynkv_state::Operation) on one key.

@@ -58,9 +58,8 @@ use crate::{
         write_queue::WriteQueue,
     },
     core::Core,
-    metrics::Usage,
     replica::put_ids::RETRY_WINDOW,
-    tasks,
+    support::{metrics::Usage, tasks},
 };
 
 /// Client requests in progress; more are refused at once.

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use crate::{
     coordinator::request::{Context, failure, fallbacks},
     core::Core,
-    record::Key,
+    replica::record::Key,
 };
 
 /// A node that has answered so recently needs no further question.

@@ -9,9 +9,11 @@ use std::sync::Arc;
 use crate::{
     coordinator::request::Context,
     core::Core,
-    record::{Incoming, Key, Place},
-    replica::hints::HintError,
-    storage::{Durability, Purpose},
+    replica::{
+        hints::HintError,
+        record::{Incoming, Key, Place},
+    },
+    support::storage::{Durability, Purpose},
 };
 
 /// A state on which a write depends.

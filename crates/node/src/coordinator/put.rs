@@ -13,9 +13,8 @@ use crate::{
         write_check::{META_BYTES_MAX, Write, expiry, writable_key, write_quorum},
     },
     core::Core,
-    planted::{self, Bug},
-    record::Key,
-    replica::put_ids::Attempt,
+    replica::{put_ids::Attempt, record::Key},
+    support::planted::{self, Bug},
 };
 
 pub(super) fn put(

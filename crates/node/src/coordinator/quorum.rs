@@ -6,7 +6,7 @@ use dynkv_ring::NodeId;
 use crate::{
     cluster::Hosts,
     partitions::Standing,
-    planted::{self, Bug},
+    support::planted::{self, Bug},
 };
 
 pub(crate) type Contact = dynkv_quorum::Contact<NodeId>;

@@ -26,13 +26,14 @@ use crate::{
         request::{Context, FOLLOW_PAUSE, failure, fallbacks},
         stand_in::{FALLBACK_DELAY, LOOK_PERIOD},
     },
-    core::Core,
+    core::{Core, placement::losses},
     partitions::Standing,
     peers::PeerError,
-    placement::losses,
-    planted::{self, Bug},
-    record::{Incoming, Key, Place},
-    storage::StorageError,
+    replica::record::{Incoming, Key, Place},
+    support::{
+        planted::{self, Bug},
+        storage::StorageError,
+    },
 };
 
 /// Another replica is asked after this multiple of the slowest home replica's usual latency, within

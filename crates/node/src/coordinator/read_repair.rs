@@ -10,13 +10,17 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::Instant;
 
 use crate::{
-    background::Work,
     coordinator::read::Read,
-    core::Core,
+    core::{
+        Core,
+        remote::{self, SendOptions, Source, StampedState},
+    },
     partitions::MergeError,
-    record::{Incoming, Key, Place},
-    remote::{self, SendOptions, Source, StampedState},
-    storage::{Durability, Purpose},
+    replica::record::{Incoming, Key, Place},
+    support::{
+        background::Work,
+        storage::{Durability, Purpose},
+    },
 };
 
 /// How long to wait after the answer for slower replicas, which may need repair, too.

@@ -32,15 +32,21 @@ use crate::{
         send::NewVersion,
         stand_in::{LOOK_PERIOD, is_silent_or_hangs},
     },
-    core::Core,
-    metrics::RequestOutcome,
-    partitions::Members,
-    partitions::Standing,
-    planted::{self, Bug},
-    record::{Key, Place},
-    remote::{SendOptions, Source, StampedState},
-    replica::{WrittenVersion, promises::Claim},
-    storage::{Durability, StorageError},
+    core::{
+        Core,
+        remote::{SendOptions, Source, StampedState},
+    },
+    partitions::{Members, Standing},
+    replica::{
+        WrittenVersion,
+        promises::Claim,
+        record::{Key, Place},
+    },
+    support::{
+        metrics::RequestOutcome,
+        planted::{self, Bug},
+        storage::{Durability, StorageError},
+    },
 };
 
 /// A home replica is late after this multiple of the slowest home replica's usual latency, within

@@ -6,8 +6,7 @@ use dynkv_ring::{NodeId, Position};
 
 use crate::{
     coordinator::{quorum::Need, trace::Trace},
-    record::shown,
-    replica::WrittenVersion,
+    replica::{WrittenVersion, record::shown},
 };
 
 /// What the client expects.

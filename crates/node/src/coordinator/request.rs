@@ -19,13 +19,16 @@ use crate::{
         answer::Answer, own_copy::Basis, quorum::Quorum, scope::Demand, trace::Trace,
         write_queue::WriteQueue,
     },
-    core::Core,
-    env::ClusterTime,
-    metrics::Operation,
+    core::{
+        Core,
+        placement::{exchange, wanted::preference_list},
+    },
     partitions::Members,
-    placement::{exchange, wanted::preference_list},
-    record::{Key, Place},
-    replica::put_ids::Attempt,
+    replica::{
+        put_ids::Attempt,
+        record::{Key, Place},
+    },
+    support::{env::ClusterTime, metrics::Operation},
 };
 
 /// What a request is about.

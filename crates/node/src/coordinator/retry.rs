@@ -17,9 +17,11 @@ use crate::{
     },
     core::Core,
     peers::{Patience, PeerError},
-    planted::{self, Bug},
-    record::{Incoming, Key},
-    replica::{Replica, ToWrite, WriteError},
+    replica::{
+        Replica, ToWrite, WriteError,
+        record::{Incoming, Key},
+    },
+    support::planted::{self, Bug},
 };
 
 /// If a client names more nodes that it has tried, every member is asked.

@@ -16,7 +16,7 @@ use crate::{
         quorum::{Need, Quorum},
         request::{Context, Envelope, failure},
     },
-    planted::{self, Bug},
+    support::planted::{self, Bug},
 };
 
 /// The home replicas that a request needs beyond its numbers.

@@ -10,15 +10,21 @@ use dynkv_ring::NodeId;
 use dynkv_vclock::Dot;
 
 use crate::{
-    background::Work,
-    core::Core,
-    partitions::MergeError,
-    partitions::Standing,
+    core::{
+        Core,
+        remote::{self, SendError, SendOptions, Source, StampedState},
+    },
+    partitions::{MergeError, Standing},
     peers::PeerError,
-    record::{Incoming, Key},
-    remote::{self, SendError, SendOptions, Source, StampedState},
-    replica::{hints::HintError, promises::Claim},
-    storage::{Durability, Purpose, StorageError},
+    replica::{
+        hints::HintError,
+        promises::Claim,
+        record::{Incoming, Key},
+    },
+    support::{
+        background::Work,
+        storage::{Durability, Purpose, StorageError},
+    },
 };
 
 /// Why a state that was read again does not count.

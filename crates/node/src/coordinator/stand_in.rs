@@ -11,8 +11,8 @@ use dynkv_ring::NodeId;
 use crate::{
     coordinator::{quorum::Verdict, read::Read},
     core::Core,
-    planted::{self, Bug},
     replica::HANGS_AFTER,
+    support::planted::{self, Bug},
 };
 
 /// How often a request that waits for a home replica looks whether it has fallen silent.

@@ -22,11 +22,12 @@ use crate::{
         write_check::Write,
     },
     core::Core,
-    metrics::RequestOutcome,
-    planted::{self, Bug},
-    record::Place,
-    replica::{ToWrite, WriteError, WrittenVersion},
-    storage::{Durability, StorageError},
+    replica::{ToWrite, WriteError, WrittenVersion, record::Place},
+    support::{
+        metrics::RequestOutcome,
+        planted::{self, Bug},
+        storage::{Durability, StorageError},
+    },
 };
 
 /// Carries out a write, and answers when enough replicas have it.

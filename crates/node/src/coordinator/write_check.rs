@@ -12,14 +12,15 @@ use crate::{
         reply::Reply,
         request::{Context, checked_key, cluster_time, effective_properties, failure, fallbacks},
     },
-    core::Core,
-    placement::{
-        is_up,
-        losses::{self, Fate},
+    core::{
+        Core,
+        placement::{
+            is_up,
+            losses::{self, Fate},
+        },
     },
-    planted::{self, Bug},
-    record::Key,
-    replica::ToWrite,
+    replica::{ToWrite, record::Key},
+    support::planted::{self, Bug},
 };
 
 /// Bytes of metadata per value, including its keys and the content type.

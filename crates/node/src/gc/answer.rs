@@ -14,20 +14,24 @@ use tokio::sync::oneshot;
 
 use crate::{
     cluster::{View, disk::is_refilling},
-    core::Core,
+    core::{
+        Core,
+        placement::{losses::disk_that_may_return, wanted::are_all_asked},
+    },
     gc::steps::{step_of, with_step},
     partitions::{Part, Written},
-    placement::{losses::disk_that_may_return, wanted::are_all_asked},
-    planted::{self, Bug},
-    record::{Key, Record, RecordAt, partition_of},
     replica::{
         Replica,
         garbage::record_without_garbage,
         hints::HintChange,
+        record::{Key, Record, RecordAt, partition_of},
         records::{NewRecord, RecordChange},
         sizes::Weight,
     },
-    storage::{Apply, Done, Durability, Space, StorageError, Transaction},
+    support::{
+        planted::{self, Bug},
+        storage::{Apply, Done, Durability, Space, StorageError, Transaction},
+    },
 };
 
 /// Limit for the keys of a round, and for the rounds of a batch.

@@ -9,7 +9,6 @@ use dynkv_proto::{Feature, GcKey};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    background::{Permit, Work},
     cluster::View,
     core::Core,
     gc::{
@@ -18,7 +17,10 @@ use crate::{
         overdue::{Delays, USUAL_MS_MAX},
         urgency::Urgency,
     },
-    storage::StorageError,
+    support::{
+        background::{Permit, Work},
+        storage::StorageError,
+    },
 };
 
 /// The pause after a page of the index: this many times as long as reading it took, and at least

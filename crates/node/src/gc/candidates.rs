@@ -7,18 +7,20 @@ use dynkv_proto::{GcKey, TreePosition};
 use tokio::time::Instant;
 
 use crate::{
-    background::Work,
     cluster::View,
     core::Core,
-    env::{CLOCK_ERROR_MS_MAX, ClusterTime},
-    planted::{self, Bug},
-    record::{Record, parse_record_key},
     replica::{
         Replica,
         garbage::{CUTOFF_MARGIN_MS, Garbage},
+        record::{Record, parse_record_key},
         trees::index::{self, Indexed},
     },
-    storage::{Space, StorageError},
+    support::{
+        background::Work,
+        env::{CLOCK_ERROR_MS_MAX, ClusterTime},
+        planted::{self, Bug},
+        storage::{Space, StorageError},
+    },
 };
 
 /// Index entries read at once.

@@ -11,7 +11,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     cluster::View,
-    core::Core,
+    core::{
+        Core,
+        placement::{
+            all_placed, is_up,
+            losses::{disk_that_may_return, with_missing_disks},
+            wanted::{awaited, wanted},
+        },
+    },
     gc::{
         batch::{Batch, Batches, round_size},
         candidates::{Walk, expected_cutoff_ms, is_due},
@@ -20,15 +27,15 @@ use crate::{
         service::GarbageCollector,
         urgency::Debt,
     },
-    placement::{
-        all_placed, is_up,
-        losses::{disk_that_may_return, with_missing_disks},
-        wanted::{awaited, wanted},
+    replica::{
+        garbage::Garbage,
+        record::{Key, parse_record_key},
+        trees::index::RecordSummary,
     },
-    planted::{self, Bug},
-    record::{Key, parse_record_key},
-    replica::{garbage::Garbage, trees::index::RecordSummary},
-    storage::StorageError,
+    support::{
+        planted::{self, Bug},
+        storage::StorageError,
+    },
 };
 
 /// Limits for the time between two passes over all partitions. Between them, it is a sixteenth of

@@ -10,12 +10,16 @@ use dynkv_proto::GcKey;
 use tokio::time::sleep;
 
 use crate::{
-    background::Work,
     gc::{issue::missing, rounds::collect, service::GarbageCollector, steps::step_of},
-    planted::{self, Bug},
-    record::{Record, parse_record_key, partition_of},
-    replica::Replica,
-    storage::Space,
+    replica::{
+        Replica,
+        record::{Record, parse_record_key, partition_of},
+    },
+    support::{
+        background::Work,
+        planted::{self, Bug},
+        storage::Space,
+    },
 };
 
 /// The pause before each batch. It lets the sums reach all replicas.

@@ -10,6 +10,12 @@
 //! `partitions` stores what a member has promised, agreed to and seen decided,
 //! `replica::garbage` removes garbage from a state, and `admission` admits new disks.
 //!
+//! Each part uses only parts in lower rows. `*` stands for the other files.
+//!
+//! ```text
+//! keepers *
+//! ```
+//!
 //! # Invariants
 //!
 //! *A state is sent with marks that were durable before it was read.* So the marks may be too low,
@@ -27,6 +33,7 @@ mod batch;
 mod candidates;
 mod issue;
 mod joins;
+pub(crate) mod keepers;
 mod member;
 mod overdue;
 mod pool;

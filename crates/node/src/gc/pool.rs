@@ -11,7 +11,6 @@ use dynkv_net::Class;
 use dynkv_proto::{Frame, GcOffer, GcOfferReply};
 
 use crate::{
-    background::Work,
     cluster::View,
     gc::{
         answer::{Refusal, check_size},
@@ -20,6 +19,7 @@ use crate::{
         rounds::collect,
         service::GarbageCollector,
     },
+    support::background::Work,
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,17 +12,18 @@ use futures_util::future::join_all;
 
 use crate::{
     cluster::View,
-    core::Core,
-    env::CLOCK_ERROR_MS_MAX,
+    core::{Core, placement::wanted::wanted},
     gc::{
         candidates::expected_cutoff_ms,
         member::{Member, Votes},
     },
-    metrics::{Abandoned, AbandonedLabel},
     partitions::Members,
-    placement::wanted::wanted,
-    planted::{self, Bug},
     replica::garbage::CUTOFF_MARGIN_MS,
+    support::{
+        env::CLOCK_ERROR_MS_MAX,
+        metrics::{Abandoned, AbandonedLabel},
+        planted::{self, Bug},
+    },
 };
 
 /// The round of one partition.

@@ -2,10 +2,7 @@
 
 use dynkv_state::{Digest, JoinStep, Joining, State};
 
-use crate::{
-    record::Record,
-    replica::{records::NewRecord, sizes::Weight},
-};
+use crate::replica::{record::Record, records::NewRecord, sizes::Weight};
 
 /// The next step of a record, and its state.
 pub(super) fn step_of(record: &Record) -> Option<(JoinStep, State)> {

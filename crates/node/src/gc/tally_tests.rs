@@ -8,7 +8,7 @@ use dynkv_state::*;
 use dynkv_vclock::{HybridTime, Siblings};
 use proptest::prelude::*;
 
-use crate::{record::Record, replica::garbage::record_without_garbage};
+use crate::replica::{garbage::record_without_garbage, record::Record};
 
 const FIELDS: [&str; 2] = ["x", "y"];
 

@@ -11,12 +11,12 @@ use proptest::prelude::*;
 use crate::{
     gc::answer::{Candidate, Changes},
     partitions::{MergeError, Partitions, Written},
-    record::{Incoming, Record},
     replica::{
         garbage::{Garbage, garbage_in, record_without_garbage, without_garbage},
+        record::{Incoming, Record},
         repair::tests as repair,
     },
-    storage::{Done, Durability, MemoryStorage, Space, Storage, Transaction},
+    support::storage::{Done, Durability, MemoryStorage, Space, Storage, Transaction},
 };
 
 const P: u32 = 3;

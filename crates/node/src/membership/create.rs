@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use crate::{
     cluster::Committed,
     membership::{features::invalid, service::MembershipChanges},
-    planted::{self, Bug},
+    support::planted::{self, Bug},
 };
 
 /// How often an attempt is repeated after a node has promised a higher one.

@@ -10,7 +10,7 @@ use dynkv_ring::{History, NodeId};
 use crate::{
     cluster::Promise,
     membership::{features::invalid, service::MembershipChanges},
-    planted::{self, Bug},
+    support::planted::{self, Bug},
 };
 
 impl MembershipChanges {

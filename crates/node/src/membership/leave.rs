@@ -13,8 +13,10 @@ use crate::{
     cluster::View,
     core::Core,
     membership::service::MembershipChanges,
-    planted::{self, Bug},
-    storage::write_durably,
+    support::{
+        planted::{self, Bug},
+        storage::write_durably,
+    },
 };
 
 const PERIOD: Duration = Duration::from_secs(1);

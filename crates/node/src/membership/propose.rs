@@ -18,15 +18,19 @@ use tokio::time::timeout;
 
 use crate::{
     cluster::{HistoryError, NotServing, View},
-    core::Core,
-    gossip::others,
+    core::{
+        Core,
+        placement::losses::{Fate, fate},
+    },
     membership::{
         features::{self, invalid},
+        gossip::others,
         service::MembershipChanges,
     },
-    placement::losses::{Fate, fate},
-    planted::{self, Bug},
-    storage::{DiskProblem, Space, write_durably},
+    support::{
+        planted::{self, Bug},
+        storage::{DiskProblem, Space, write_durably},
+    },
 };
 
 /// Shorter than the time for which a joining node waits for the answer.

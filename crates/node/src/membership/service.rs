@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::{core::Core, gossip::Gossip, membership::search::Seeds};
+use crate::{
+    core::Core,
+    membership::{gossip::Gossip, search::Seeds},
+};
 
 /// Changes the membership history, and spreads the changes.
 pub(crate) struct MembershipChanges {

@@ -7,11 +7,13 @@ use dynkv_proto::{FeatureSet, NodeInfo};
 use thiserror::Error;
 
 use crate::{
-    background::BACKGROUND_SHARE_PERCENT,
     cluster::LoadError,
-    data_dir::DataDirError,
-    env::Env,
-    storage::{Storage, StorageError},
+    support::{
+        background::BACKGROUND_SHARE_PERCENT,
+        data_dir::DataDirError,
+        env::Env,
+        storage::{Storage, StorageError},
+    },
 };
 
 /// The default limit for the bytes of hints that a node keeps.

@@ -1,7 +1,19 @@
 //! The public interface of a node: start, founding, status and shutdown.
+//!
+//! Each part uses only parts in lower rows. `*` stands for the other files.
+//!
+//! ```text
+//! compat
+//! *
+//! conversion migration salvage
+//! ```
 
 mod assembly;
+pub(crate) mod compat;
 mod config;
+pub(crate) mod conversion;
+pub(crate) mod migration;
+pub(crate) mod salvage;
 
 pub use self::config::{HINT_BYTES_MAX, NodeConfig, Parts, StartError};
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
@@ -14,19 +26,19 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 use crate::{
-    anti_entropy::{CompareError, KeyDifference},
     cluster::{self, LoadError, NotServing, disk},
-    core::Core,
-    data_dir::{DataDir, FORMAT_OF_BLOBS},
-    env::Env,
+    core::{Core, placement},
     membership::JoinError,
-    memory::{MEMORY_BYTES_MIN, MemoryPlan, available_memory_bytes},
-    migration,
     node::assembly::{Tasks, assemble},
-    notify::ChangeListener,
-    placement, salvage,
+    repair::anti_entropy::{CompareError, KeyDifference},
     server::{self, Server},
-    storage::{DiskProblem, FjallOptions, FjallStorage, MemoryStorage, Storage, write_durably},
+    support::{
+        data_dir::{DataDir, FORMAT_OF_BLOBS},
+        env::Env,
+        memory::{MEMORY_BYTES_MIN, MemoryPlan, available_memory_bytes},
+        notify::ChangeListener,
+        storage::{DiskProblem, FjallOptions, FjallStorage, MemoryStorage, Storage, write_durably},
+    },
 };
 
 /// How often the state of the store is checked.
@@ -112,7 +124,9 @@ async fn prepare_store(
     // yet.
     let mut storage = open_store(data_dir, options, env)?;
     migration::migrate(&storage).await.map_err(LoadError::from)?;
-    crate::torn::note(&data_dir.store(), data_dir.boot, &storage).await.map_err(LoadError::from)?;
+    crate::cluster::torn::note(&data_dir.store(), data_dir.boot, &storage)
+        .await
+        .map_err(LoadError::from)?;
     if disk::is_old(&storage).map_err(LoadError::from)? {
         let carried = cluster::carried_over(&storage).map_err(LoadError::from)?;
         storage.close();

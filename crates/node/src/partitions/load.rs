@@ -10,14 +10,16 @@ use dynkv_proto::Round;
 use dynkv_ring::{Founding, Membership, NodeId, PartitionId};
 
 use crate::{
-    notify::ChangeNotifier,
     partitions::{
         members::{Members, founding_ring},
         seats::Seats,
         stored::{Stored, StoredVote},
         table::{Part, Partitions, Table},
     },
-    storage::{Storage, StorageError},
+    support::{
+        notify::ChangeNotifier,
+        storage::{Storage, StorageError},
+    },
 };
 
 impl Partitions {

@@ -17,8 +17,10 @@ use crate::{
         stored::{MARKS, key},
         table::{Part, Partitions},
     },
-    planted::{self, Bug},
-    storage::{Apply, Done, Durability, Space, StorageError, Transaction},
+    support::{
+        planted::{self, Bug},
+        storage::{Apply, Done, Durability, Space, StorageError, Transaction},
+    },
 };
 
 /// A member that has agreed to a round takes no part in comparisons until the round is over, or for

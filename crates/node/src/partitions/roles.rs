@@ -11,7 +11,7 @@ use crate::{
         stored::{LISTS, StoredList, encode, key, put_roles},
         table::{Part, Partitions},
     },
-    storage::{Space, Transaction},
+    support::storage::{Space, Transaction},
 };
 
 impl Partitions {

@@ -8,7 +8,7 @@ use dynkv_ring::NodeId;
 
 use crate::{
     partitions::members::Members,
-    planted::{self, Bug},
+    support::planted::{self, Bug},
 };
 
 /// The facts from which a [`Seat`] follows.

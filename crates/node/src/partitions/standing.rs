@@ -8,7 +8,7 @@ use crate::{
         marks::{MergeError, as_keeper},
         table::Partitions,
     },
-    planted::{self, Bug},
+    support::planted::{self, Bug},
 };
 
 /// As much of a [`Service`] as a message tells.

@@ -11,7 +11,7 @@ use dynkv_proto::{Accepted, Holder, Marks, Round};
 use dynkv_ring::{NodeId, PartitionId, Ring};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::storage::{CONFIGURATIONS, Space, Storage, StorageError, Transaction};
+use crate::support::storage::{CONFIGURATIONS, Space, Storage, StorageError, Transaction};
 
 /// The prefix of the keys of marks. The partition (u16) follows, as in the next one.
 pub(crate) const MARKS: &[u8] = b"marks/";

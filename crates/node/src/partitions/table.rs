@@ -15,9 +15,11 @@ use parking_lot::RwLock;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{
-    notify::{ChangeListener, ChangeNotifier},
     partitions::{members::Members, seats::Seats, stored::StoredVote},
-    storage::Storage,
+    support::{
+        notify::{ChangeListener, ChangeNotifier},
+        storage::Storage,
+    },
 };
 
 /// This node's part in all partitions.

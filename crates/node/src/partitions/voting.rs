@@ -13,8 +13,10 @@ use crate::{
         stored::{StoredVote, encode, key},
         table::{Part, Partitions, Table},
     },
-    planted::{self, Bug},
-    storage::{Apply, CONFIGURATIONS, Done, Durability, Space, StorageError, Transaction},
+    support::{
+        planted::{self, Bug},
+        storage::{Apply, CONFIGURATIONS, Done, Durability, Space, StorageError, Transaction},
+    },
 };
 
 impl Part {

@@ -12,9 +12,11 @@ use parking_lot::Mutex;
 
 use crate::{
     cluster::Cluster,
-    env::{CLOCK_ERROR_MS_MAX, ClusterTime, Env},
-    notify::ChangeListener,
-    planted::{self, Bug},
+    support::{
+        env::{CLOCK_ERROR_MS_MAX, ClusterTime, Env},
+        notify::ChangeListener,
+        planted::{self, Bug},
+    },
 };
 
 /// The clocks of the other machines, as last heard.

@@ -18,7 +18,7 @@ use crate::{
         peer::{Peer, PeerState},
         table::Peers,
     },
-    planted::{self, Bug},
+    support::planted::{self, Bug},
 };
 
 /// See [`Peers::ensure_connected`].

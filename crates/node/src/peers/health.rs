@@ -9,13 +9,13 @@ use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
 use crate::{
-    notify::ChangeListener,
     peers::{
         error::PeerError,
         gossip::Opinion,
         peer::Peer,
         table::{Patience, Peers},
     },
+    support::notify::ChangeListener,
 };
 
 /// A call with a shorter timeout does not count as failed when it times out.

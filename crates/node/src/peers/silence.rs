@@ -15,7 +15,7 @@ use dynkv_ring::NodeId;
 
 use crate::{
     peers::{peer::Peer, table::Peers},
-    tasks,
+    support::tasks,
 };
 
 const PROBE_LIMIT: Duration = Duration::from_secs(1);

@@ -17,9 +17,6 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     cluster::{Cluster, NotServing},
-    env::Env,
-    metrics::Metrics,
-    notify::ChangeNotifier,
     peers::{
         clocks::Clocks,
         dials::{Dials, Rank},
@@ -28,6 +25,7 @@ use crate::{
         lag::Lag,
         peer::{Peer, UsualLatency},
     },
+    support::{env::Env, metrics::Metrics, notify::ChangeNotifier},
 };
 
 /// The wait for a new connection to a peer that has probably failed.

@@ -8,7 +8,7 @@ use std::sync::{
 use dynkv_proto::Actor;
 use dynkv_vclock::CausalContext;
 
-use crate::{
+use crate::support::{
     env::Env,
     planted::{self, Bug},
 };

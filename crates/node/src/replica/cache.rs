@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use quick_cache::{Weighter, unsync};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::planted::{self, Bug};
+use crate::support::planted::{self, Bug};
 
 /// The size for nodes that set none, because their store is in memory or simulated.
 const DEFAULT_BYTES: u64 = 1024 * 1024;

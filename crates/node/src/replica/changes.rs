@@ -20,9 +20,11 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
-    metrics::Metrics,
-    planted::{self, Bug},
-    record::{parse_record_key, partition_of},
+    replica::record::{parse_record_key, partition_of},
+    support::{
+        metrics::Metrics,
+        planted::{self, Bug},
+    },
 };
 
 /// The bytes of all logs. Each log gets an equal share.
@@ -302,7 +304,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::record::record_key;
+    use crate::replica::record::record_key;
 
     fn changes() -> Changes {
         let changes = Changes::new(Arc::new(Metrics::new()));

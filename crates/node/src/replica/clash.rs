@@ -4,7 +4,10 @@ use bytes::Bytes;
 use dynkv_proto::{Conflict, State, Version};
 use dynkv_vclock::CausalContext;
 
-use crate::{record::parse_record_key, replica::store::Replica, storage::StorageError};
+use crate::{
+    replica::{record::parse_record_key, store::Replica},
+    support::storage::StorageError,
+};
 
 impl Replica {
     /// Writes both versions again, under new dots, if `state` and `incoming` have different ones
@@ -57,9 +60,11 @@ mod tests {
 
     use super::*;
     use crate::{
-        env::Env,
-        record::Incoming,
-        replica::repair::tests::{assert_index_matches, key, merge, replica_with, version},
+        replica::{
+            record::Incoming,
+            repair::tests::{assert_index_matches, key, merge, replica_with, version},
+        },
+        support::env::Env,
     };
 
     /// A state with one version under the first dot of an actor.

@@ -9,9 +9,11 @@ use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
     partitions::MergeError,
-    record::{Incoming, RecordAt},
-    replica::store::Replica,
-    storage::{Apply, Done, Durability, Purpose, Space, StorageError, write_durably},
+    replica::{
+        record::{Incoming, RecordAt},
+        store::Replica,
+    },
+    support::storage::{Apply, Done, Durability, Purpose, Space, StorageError, write_durably},
 };
 
 /// The prefix of the keys in [`Space::Meta`] that tell how far the copies of partitions have come.

@@ -6,13 +6,15 @@ use dynkv_proto::{Ballot, Digest, State};
 
 use crate::{
     partitions::Standing,
-    planted::{self, Bug},
-    record::Key,
     replica::{
         promises::{COMMIT_COURTESY, COURTESY, Claim},
+        record::Key,
         store::Replica,
     },
-    storage::{DiskProblem, Purpose, StorageError},
+    support::{
+        planted::{self, Bug},
+        storage::{DiskProblem, Purpose, StorageError},
+    },
 };
 
 impl Replica {

@@ -9,11 +9,11 @@ use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 
 use crate::{
-    planted::{self, Bug},
     replica::{
         put_ids::{Attempt, Superseded},
         recent::Recent,
     },
+    support::planted::{self, Bug},
 };
 
 /// The fate of recent conditional puts, as far as this node knows it.

@@ -4,10 +4,11 @@ use dynkv_proto::{Actor, State};
 pub(crate) use dynkv_state::Garbage;
 
 use crate::{
-    planted::{self, Bug},
-    record::Record,
-    replica::{put_ids::RETRY_WINDOW, simpler_rules},
-    storage::StorageError,
+    replica::{put_ids::RETRY_WINDOW, record::Record, simpler_rules},
+    support::{
+        planted::{self, Bug},
+        storage::StorageError,
+    },
 };
 
 /// The cutoff of a round is this much before the slowest clock of the members. It is the time for

@@ -6,14 +6,16 @@ use bytes::Bytes;
 use dynkv_proto::{Conflict, Digest, State};
 
 use crate::{
-    planted::{self, Bug},
-    record::{Key, Place},
     replica::{
         cache::Entry,
+        record::{Key, Place},
         store::{Replica, intact},
         trees::index::{index_key, parse_value, place_of},
     },
-    storage::{Space, StorageError},
+    support::{
+        planted::{self, Bug},
+        storage::{Space, StorageError},
+    },
 };
 
 /// A state whose values have just passed their checksums.

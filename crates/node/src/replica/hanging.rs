@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::{
     replica::Replica,
-    storage::{ReadFor, StorageError},
+    support::storage::{ReadFor, StorageError},
 };
 
 /// A replica that reacts, but completes nothing for this long, hangs.

@@ -7,9 +7,11 @@ use dynkv_proto::{KEY_BYTES_MAX, ListBucketsReply, ListedKey};
 use dynkv_ring::PartitionId;
 
 use crate::{
-    record::{Record, bucket_prefix, parse_record_key},
-    replica::store::Replica,
-    storage::{Space, StorageError},
+    replica::{
+        record::{Record, bucket_prefix, parse_record_key},
+        store::Replica,
+    },
+    support::storage::{Space, StorageError},
 };
 
 /// Records read for one page of bucket names. Each costs a seek, some ten microseconds.
@@ -143,9 +145,11 @@ mod tests {
 
     use super::*;
     use crate::{
-        record::{Incoming, Key},
-        replica::repair::tests::replica,
-        storage::Durability,
+        replica::{
+            record::{Incoming, Key},
+            repair::tests::replica,
+        },
+        support::storage::Durability,
     };
 
     /// Stores a key with a value of this length, or a tombstone.
@@ -171,7 +175,7 @@ mod tests {
                 incoming,
                 Conflict::Siblings,
                 Durability::Memory,
-                crate::storage::Purpose::NewValue,
+                crate::support::storage::Purpose::NewValue,
                 |stored| {
                     assert!(stored.is_ok());
                 },

@@ -19,12 +19,12 @@ use dynkv_ring::PartitionId;
 
 use crate::{
     partitions::Standing,
-    record::{Record, bucket_prefix, record_key},
     replica::{
         list::{PAGE_BYTES, bound, list_entry},
+        record::{Record, bucket_prefix, record_key},
         store::Replica,
     },
-    storage::{Space, StorageError},
+    support::storage::{Space, StorageError},
 };
 
 /// The partitions searched in one piece.

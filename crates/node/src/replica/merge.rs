@@ -7,17 +7,18 @@ use dynkv_proto::Conflict;
 use tokio::sync::oneshot;
 
 use crate::{
-    partitions::MergeError,
-    partitions::Standing,
-    planted::{self, Bug},
-    record::{Incoming, Key, Record, RecordAt, partition_of},
+    partitions::{MergeError, Standing},
     replica::{
+        record::{Incoming, Key, Record, RecordAt, partition_of},
         records::{NewRecord, RecordChange},
         simpler_rules,
         sizes::Weight,
         store::{Replica, digest},
     },
-    storage::{Apply, Done, Durability, Purpose, Space, StorageError, Transaction},
+    support::{
+        planted::{self, Bug},
+        storage::{Apply, Done, Durability, Purpose, Space, StorageError, Transaction},
+    },
 };
 
 impl Replica {

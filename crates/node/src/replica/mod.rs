@@ -2,6 +2,13 @@
 //!
 //! All read-merge-write operations run in order on the store's writing thread. Reads run in the
 //! calling task.
+//!
+//! Each part uses only parts in lower rows. `*` stands for the other files.
+//!
+//! ```text
+//! *
+//! record
+//! ```
 
 mod actor;
 mod arrivals;
@@ -24,6 +31,7 @@ mod merge;
 pub(crate) mod promises;
 pub(crate) mod put_ids;
 mod recent;
+pub(crate) mod record;
 pub(crate) mod records;
 pub(crate) mod repair;
 mod retries;

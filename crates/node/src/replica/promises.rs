@@ -21,8 +21,8 @@ use tokio::{
 
 use crate::{
     partitions::Standing,
-    planted::{self, Bug},
     replica::recent::Recent,
+    support::planted::{self, Bug},
 };
 
 /// For this time, other leaders wait for a write that has a promise. Safety does not depend on it:

@@ -7,8 +7,8 @@ use dynkv_vclock::Dot;
 use tokio::time::Instant;
 
 use crate::{
-    planted::{self, Bug},
     replica::arrivals::Arrivals,
+    support::planted::{self, Bug},
 };
 
 /// How long a client may retry one put. The default deadline is 5 s; this is the longest one

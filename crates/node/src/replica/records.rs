@@ -14,21 +14,23 @@ use dynkv_proto::{Digest, State, TreePosition};
 use tokio::sync::oneshot;
 
 use crate::{
-    metrics::Metrics,
-    planted::{self, Bug},
-    record::{Record, RecordAt, partition_of},
     replica::{
         cache::Cache,
         changes::{Changes, SAVED_LOGS},
         expiring::Expiring,
         garbage::{Garbage, garbage_in},
+        record::{Record, RecordAt, partition_of},
         sizes::{SAVED_SIZES, Sizes, Weight},
         trees::{
             TreeChange, Trees,
             index::{RecordSummary, index_key, index_value, place_of},
         },
     },
-    storage::{Apply, Durability, Space, Storage, StorageError, Transaction},
+    support::{
+        metrics::Metrics,
+        planted::{self, Bug},
+        storage::{Apply, Durability, Space, Storage, StorageError, Transaction},
+    },
 };
 
 /// The writer of a node's records.

@@ -11,15 +11,15 @@ use dynkv_proto::{Conflict, Digest};
 
 use crate::{
     partitions::MergeError,
-    record::{Incoming, Key, Record, RecordAt},
     replica::{
         garbage::garbage_in,
+        record::{Incoming, Key, Record, RecordAt},
         records::{NewRecord, RecordChange},
         sizes::Weight,
         store::Replica,
         trees::index::RecordSummary,
     },
-    storage::{Apply, Done, Durability, Purpose, Space, StorageError, Transaction},
+    support::storage::{Apply, Done, Durability, Purpose, Space, StorageError, Transaction},
 };
 
 /// The new state of a record, and the change that is to be committed with it.

@@ -8,13 +8,13 @@ use dynkv_vclock::Dot;
 use tokio::time::Instant;
 
 use crate::{
-    record::{Incoming, Key, Place, Record},
     replica::{
         put_ids::{Attempt, PutIds, applied_seen},
+        record::{Incoming, Key, Place, Record},
         store::Replica,
         write_error::WriteError,
     },
-    storage::StorageError,
+    support::storage::StorageError,
 };
 
 /// Stands for "no dot" in a reply.

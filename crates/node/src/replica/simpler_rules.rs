@@ -1,4 +1,4 @@
-//! Wrong rules of a key, built around the right ones. Only [planted bugs](crate::planted) use them.
+//! Wrong rules of a key, built around the right ones. Only [planted bugs](crate::support::planted) use them.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use dynkv_state::{
 };
 use dynkv_vclock::{CausalContext, Dot, Siblings};
 
-use crate::{
+use crate::support::{
     env::Env,
     planted::{self, Bug},
 };

@@ -9,11 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    env::Env,
-    metrics::Metrics,
     partitions::{Partitions, Standing},
-    planted::{self, Bug},
-    record::{Key, Record, RecordAt},
     replica::{
         actor::Actors,
         crowded::{Crowded, Joins},
@@ -23,11 +19,17 @@ use crate::{
         hints::Hints,
         promises::Promises,
         put_ids::PutIds,
+        record::{Key, Record, RecordAt},
         records::Records,
         trees::Trees,
         unread::SkipPause,
     },
-    storage::{ReadFor, Space, Storage, StorageError, read_apart},
+    support::{
+        env::Env,
+        metrics::Metrics,
+        planted::{self, Bug},
+        storage::{ReadFor, Space, Storage, StorageError, read_apart},
+    },
 };
 
 /// The local store, with all that is needed to write new versions.

@@ -14,9 +14,13 @@ use bytes::Bytes;
 use dynkv_proto::{ReplacedState, State};
 
 use crate::{
-    record::{Incoming, Record, RecordAt},
-    replica::{records::NewRecord, sizes::Weight, store::Replica},
-    storage::{Space, Transaction},
+    replica::{
+        record::{Incoming, Record, RecordAt},
+        records::NewRecord,
+        sizes::Weight,
+        store::Replica,
+    },
+    support::storage::{Space, Transaction},
 };
 
 /// After a record was not the described one, so many further writes read theirs as usual.
@@ -114,7 +118,7 @@ mod tests {
     use super::*;
     use crate::{
         replica::repair::tests::{key, merge, replica, version},
-        storage::{Apply, Durability},
+        support::storage::{Apply, Durability},
     };
 
     /// The state after a put by `actor` that has read `before`.

@@ -16,15 +16,13 @@ use dynkv_vclock::{CausalContext, HybridTime};
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
-    env::CLOCK_ERROR_MS_MAX,
     partitions::Standing,
-    planted::{self, Bug},
-    record::{Incoming, Key, Place, Record, RecordAt, partition_of},
     replica::{
         garbage::CUTOFF_MARGIN_MS,
         hints::HintError,
         promises::WritePermit,
         put_ids::Attempt,
+        record::{Incoming, Key, Place, Record, RecordAt, partition_of},
         records::NewRecord,
         simpler_rules,
         sizes::{OverQuota, Weight},
@@ -32,7 +30,11 @@ use crate::{
         write_copy::{StoredChange, keys_of_copy},
         write_error::WriteError,
     },
-    storage::{Apply, Done, Durability, Purpose, StorageError, Transaction},
+    support::{
+        env::CLOCK_ERROR_MS_MAX,
+        planted::{self, Bug},
+        storage::{Apply, Done, Durability, Purpose, StorageError, Transaction},
+    },
 };
 
 /// A map with this many changes to forget does not wait for the next pass of garbage collection.

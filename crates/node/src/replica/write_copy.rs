@@ -8,13 +8,13 @@ use dynkv_ring::NodeId;
 use tokio::sync::oneshot;
 
 use crate::{
-    record::{Incoming, Key, Place, Record, RecordAt, unreadable},
     replica::{
         hints::{Hint, HintChange, HintError, layout::hint_key},
+        record::{Incoming, Key, Place, Record, RecordAt, unreadable},
         records::{NewRecord, RecordChange},
         store::Replica,
     },
-    storage::{Apply, Done, Durability, Purpose, Space, StorageError, Transaction},
+    support::storage::{Apply, Done, Durability, Purpose, Space, StorageError, Transaction},
 };
 
 /// The stored copy of a key, as a transaction found it.

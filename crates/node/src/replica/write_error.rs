@@ -6,9 +6,8 @@ use dynkv_vclock::HybridTime;
 use thiserror::Error;
 
 use crate::{
-    metrics::Metrics,
     replica::{hints::HintError, put_ids::Superseded, sizes::OverQuota, store::damaged_value},
-    storage::StorageError,
+    support::{metrics::Metrics, storage::StorageError},
 };
 
 /// Why no version was written.

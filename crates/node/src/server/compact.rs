@@ -2,7 +2,7 @@
 
 use dynkv_proto::{Compact, CompactReply};
 
-use crate::{core::Core, data_dir::DataDir, torn};
+use crate::{cluster::torn, core::Core, support::data_dir::DataDir};
 
 /// Requests a run, or tells how far one has come.
 pub(super) fn compact(core: &Core, request: &Compact) -> CompactReply {

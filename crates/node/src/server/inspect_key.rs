@@ -9,8 +9,8 @@ use dynkv_ring::NodeId;
 
 use crate::{
     core::Core,
-    record::{Key, Record},
-    storage::StorageError,
+    replica::record::{Key, Record},
+    support::storage::StorageError,
 };
 
 /// Answers with this node's record of a key and its hints for it. Changes nothing, and asks no

@@ -31,22 +31,18 @@ use self::{
     answer::{bare, decode, inline, send, spawned},
 };
 use crate::{
-    admission::Admission,
-    anti_entropy::AntiEntropy,
     coordinator::{Coordinated, Coordinator},
-    core::Core,
-    gc::{self, GarbageCollector},
-    gossip::Gossip,
-    hints::HintDelivery,
-    keepers,
-    membership::{MembershipChanges, features},
-    placement::exchange,
-    reconfig::Reconfiguration,
-    redundancy::{Laggards, RedundancyWatch},
+    core::{Core, placement::exchange, transfers::Transfers},
+    gc::{self, GarbageCollector, keepers},
+    membership::{MembershipChanges, features, gossip::Gossip},
+    moves::{
+        admission::Admission,
+        reconfig::Reconfiguration,
+        redundancy::{Laggards, RedundancyWatch},
+    },
+    repair::{anti_entropy::AntiEntropy, hints::HintDelivery, trees::TreeUpkeep},
     snapshots::SnapshotService,
     space::{DiskReport, bucket_sizes},
-    transfers::Transfers,
-    trees::TreeUpkeep,
     watch::Watches,
 };
 

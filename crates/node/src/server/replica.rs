@@ -15,13 +15,18 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     core::Core,
-    partitions::MergeError,
-    partitions::Standing,
-    record::{Incoming, Key, Place, Record},
-    replica::{Replica, hints::HintError, promises::Claim},
+    partitions::{MergeError, Standing},
+    replica::{
+        Replica,
+        hints::HintError,
+        promises::Claim,
+        record::{Incoming, Key, Place, Record},
+    },
     server::answer::{decode, send},
-    storage::{Durability, Purpose, StorageError},
-    tasks,
+    support::{
+        storage::{Durability, Purpose, StorageError},
+        tasks,
+    },
 };
 
 /// Keys in one page of a replica's listing.

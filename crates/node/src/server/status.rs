@@ -12,16 +12,18 @@ use dynkv_ring::{NodeId, PartitionId};
 use tokio::{task::spawn_blocking, time::Instant};
 
 use crate::{
-    anti_entropy::AntiEntropy,
     cluster::{View, disk::is_refilling},
-    core::Core,
+    core::{
+        Core,
+        placement::{all_placed, is_up, losses},
+    },
     gc::GarbageCollector,
-    gossip::others,
-    metrics::{CauseLabel, CredentialLabels, RegionLabel},
+    membership::gossip::others,
+    moves::redundancy::Laggards,
     peers::expiry_s,
-    placement::{all_placed, is_up, losses},
-    redundancy::Laggards,
+    repair::anti_entropy::AntiEntropy,
     space::set_size_metrics,
+    support::metrics::{CauseLabel, CredentialLabels, RegionLabel},
 };
 
 /// A history with more entries takes milliseconds to pack, so another thread does that.

@@ -17,12 +17,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    background::Work,
     snapshots::{
         file::Reader,
         service::{SnapshotService, check_name, on_disk, refused},
         shelf::{self, Content},
     },
+    support::background::Work,
 };
 
 /// Limit for open fetches. A further one displaces the fetch that has been idle for longest.

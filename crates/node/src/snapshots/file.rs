@@ -17,7 +17,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{
+use crate::support::{
     data_dir::{FORMAT, Identity},
     storage::Space,
 };

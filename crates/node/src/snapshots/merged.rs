@@ -27,12 +27,13 @@ use crate::{
         disk::{ADMITTED, REFILLING},
         merge_piece,
     },
-    partitions::MARKS,
-    partitions::Partitions,
-    record::{Record, parse_record_key, partition_of},
-    replica::hints::layout::{HINTS, Hint, record_key_of},
+    partitions::{MARKS, Partitions},
+    replica::{
+        hints::layout::{HINTS, Hint, record_key_of},
+        record::{Record, parse_record_key, partition_of},
+    },
     snapshots::file::Reader,
-    storage::{CONFIGURATIONS, Space, StorageError},
+    support::storage::{CONFIGURATIONS, Space, StorageError},
 };
 
 /// The bytes of an entry before its key: the space and two lengths.
@@ -305,8 +306,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        record::record_key,
-        replica::{hints::layout::hint_key, repair::tests::version},
+        replica::{hints::layout::hint_key, record::record_key, repair::tests::version},
         snapshots::file::Writer,
     };
 

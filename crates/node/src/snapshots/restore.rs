@@ -12,10 +12,12 @@ use thiserror::Error;
 
 use crate::{
     cluster::{HISTORY, NODES, disk::AWAITS_HOSTS, merge_piece},
-    data_dir::{self, DataDirError},
-    env::Env,
     snapshots::file::Reader,
-    storage::{Filler, FjallOptions, FjallStorage, Space, StorageError, explain},
+    support::{
+        data_dir::{self, DataDirError},
+        env::Env,
+        storage::{Filler, FjallOptions, FjallStorage, Space, StorageError, explain},
+    },
 };
 
 /// Why a snapshot was not restored. The directory holds no store then.

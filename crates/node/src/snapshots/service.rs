@@ -15,16 +15,18 @@ use tokio::{
 };
 
 use crate::{
-    background::Work,
     core::Core,
-    data_dir,
     snapshots::{
         fetch::Fetches,
         file::{Header, SPACES, Writer},
         shelf::{PARTIAL, Shelf, absolute},
     },
-    storage::{Frozen, Purpose, StorageError, View, explain},
-    tasks,
+    support::{
+        background::Work,
+        data_dir,
+        storage::{Frozen, Purpose, StorageError, View, explain},
+        tasks,
+    },
 };
 
 /// The longest time for which writes may wait so that all nodes take their snapshots at the same

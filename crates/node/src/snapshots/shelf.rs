@@ -16,9 +16,9 @@ use dynkv_proto::{
 use dynkv_ring::NodeId;
 
 use crate::{
-    data_dir::{DELETING, SNAPSHOTS},
     durable::replace,
     snapshots::file::{Header, Reader},
+    support::data_dir::{DELETING, SNAPSHOTS},
 };
 
 /// The end of the name of a complete file, and of one that is being written.

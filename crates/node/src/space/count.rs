@@ -7,11 +7,13 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
-    background::Work,
     core::Core,
     replica::{Replica, sizes::Page},
     space::sizes::now_ms,
-    storage::{Durability, StorageError},
+    support::{
+        background::Work,
+        storage::{Durability, StorageError},
+    },
 };
 
 /// Records that are read at once.

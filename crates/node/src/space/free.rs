@@ -16,21 +16,24 @@ use tokio::{
 };
 
 use crate::{
-    background::{Permit, Work},
     cluster::View,
-    core::Core,
-    placement::is_up,
-    planted::{self, Bug},
-    record::{Record, RecordAt, parse_record_key},
+    core::{Core, placement::is_up},
     replica::{
         Replica,
         garbage::{CUTOFF_MARGIN_MS, garbage_in},
         hints::{HintChange, QueueRange},
+        record::{Record, RecordAt, parse_record_key},
         records::{NewRecord, RecordChange},
         sizes::Weight,
         trees::index::{self, RecordSummary},
     },
-    storage::{Apply, DiskProblem, Done, Durability, Purpose, Space, StorageError, Transaction},
+    support::{
+        background::{Permit, Work},
+        planted::{self, Bug},
+        storage::{
+            Apply, DiskProblem, Done, Durability, Purpose, Space, StorageError, Transaction,
+        },
+    },
 };
 
 /// Limits for the pause between two passes. Between them, it is this many times as long as the

@@ -8,11 +8,10 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    background::Work,
-    core::Core,
+    core::{Core, placement::is_up},
     gc::GarbageCollector,
-    placement::is_up,
     replica::{Replica, trees::index},
+    support::background::Work,
 };
 
 /// How often the size of the data is noted, and how many notes are kept: those of ten minutes.

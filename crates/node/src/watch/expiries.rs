@@ -19,11 +19,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
-    background::{Permit, Work},
     core::Core,
-    planted::{self, Bug},
-    record::{Record, bucket_prefix, record_key},
-    storage::{ReadFor, Space, Storage, StorageError, read_apart},
+    replica::record::{Record, bucket_prefix, record_key},
+    support::{
+        background::{Permit, Work},
+        planted::{self, Bug},
+        storage::{ReadFor, Space, Storage, StorageError, read_apart},
+    },
 };
 
 /// The bytes of all remembered expiries, and of all prefixes. Each bucket gets an equal share.

@@ -23,14 +23,16 @@ use tokio::{
 
 use crate::{
     core::Core,
-    planted::{self, Bug},
-    record::{Key, Record, bucket_prefix, shown},
     replica::{
         Replica,
         changes::{Changes, Found, LOGS_MAX},
+        record::{Key, Record, bucket_prefix, shown},
     },
-    storage::{Space, StorageError},
-    tasks,
+    support::{
+        planted::{self, Bug},
+        storage::{Space, StorageError},
+        tasks,
+    },
     watch::expiries::{Expiries, Left, RESCAN_WORK},
 };
 

@@ -10,9 +10,11 @@ use tokio::{sync::oneshot, time::sleep};
 
 use crate::{
     core::Core,
-    planted::{self, Bug},
     replica::changes::{SAVED_LOGS, SavedLog},
-    storage::{Apply, Durability, Space, StorageError},
+    support::{
+        planted::{self, Bug},
+        storage::{Apply, Durability, Space, StorageError},
+    },
     watch::expiries::{Expiries, SavedExpiries},
 };
 

@@ -283,27 +283,37 @@ fn every_kind_of_message_is_fuzzed() {
 /// Files of a crate that may import each other in a circle, at most.
 const CIRCLE_MAX: usize = 5;
 
-/// The rows of modules in the documentation of `dynkv-node`: each module uses lower rows only.
+/// The row of each name in the documentation of a file of `dynkv-node`, if that has rows.
+fn rows(file: &str) -> Option<BTreeMap<String, usize>> {
+    let text = fs::read_to_string(node_sources().join(file)).ok()?;
+    let (_, rest) = text.split_once("in lower rows.")?;
+    let rows = rest.split("//! ```text\n").nth(1)?.split("//! ```").next()?.lines().enumerate();
+    let names = |(row, text): (usize, &str)| {
+        Vec::from_iter(text.split(' ').skip(1).map(|name| (name.to_owned(), row)))
+    };
+    Some(rows.flat_map(names).collect())
+}
+
+/// Each module uses only those in lower rows, and so does each part of a folder with rows.
 #[test]
 fn node_modules_depend_on_lower_layers_only() {
-    let imports = imports(&node_sources());
-    let documentation = fs::read_to_string(node_sources().join("lib.rs")).expect("the crate");
-    let rows =
-        documentation.split("//! ```text\n").nth(1).and_then(|rest| rest.split("```").next());
-    let mut row_of = BTreeMap::new();
-    for (row, text) in rows.expect("rows of modules").lines().enumerate() {
-        let modules = text.trim_start_matches("//! ").split(' ');
-        row_of.extend(modules.map(|module| (module.to_owned(), row)));
-    }
-    let row = |module: &str| {
-        *row_of.get(module).unwrap_or_else(|| panic!("say in lib.rs in which row {module} is"))
-    };
-    for (file, used) in &imports {
-        let module = file.split("::").next().unwrap_or_default();
-        for other in used.iter().filter_map(|path| path.split("::").next()) {
+    let modules = rows("lib.rs").expect("rows of modules");
+    let folders = modules.keys().filter_map(|it| Some((&**it, rows(&format!("{it}/mod.rs"))?)));
+    let folders: BTreeMap<&str, _> = folders.collect();
+    assert_eq!((modules.len(), folders.len()), (16, 9));
+    let name = |path: &str, depth| path.split("::").nth(depth).unwrap_or_default().to_owned();
+    for (file, used) in &imports(&node_sources()) {
+        for other in used {
+            let is_within = name(file, 0) == name(other, 0);
+            let rows = if is_within { folders.get(&*name(file, 0)) } else { Some(&modules) };
+            let Some(rows) = rows else { continue };
+            let [own, theirs] = [file, other].map(|path| {
+                let row = rows.get_key_value(&name(path, is_within.into()));
+                row.or(rows.get_key_value("*")).unwrap_or_else(|| panic!("give {path} a row"))
+            });
             assert!(
-                other == module || row(module) < row(other),
-                "{file} must not use {other}: see the rows of modules in lib.rs"
+                own.0 == theirs.0 || own.1 < theirs.1,
+                "{file} must not use {other}: see the rows in lib.rs and mod.rs"
             );
         }
     }

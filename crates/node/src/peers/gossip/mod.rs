@@ -1,4 +1,4 @@
-//! The state of gossip and of failure detection. It does no I/O: the modules in `crate::gossip`
+//! The state of gossip and of failure detection. It does no I/O: the modules in `crate::membership::gossip`
 //! send the messages.
 
 mod configurations;

@@ -9,7 +9,7 @@ use dynkv_ring::{Entry, NodeId};
 use crate::{
     cluster::{Cluster, removed::is_join_of},
     peers::gossip::wire::{HistoryEntry, Message},
-    planted::{self, Bug},
+    support::planted::{self, Bug},
 };
 
 /// Screens a message for a node that has the entries `known`. Returns whether the message had a new

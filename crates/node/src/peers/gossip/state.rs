@@ -17,8 +17,6 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     cluster::Cluster,
-    env::Env,
-    metrics::Metrics,
     peers::gossip::{
         configurations::CarriedConfigurations,
         identity::Identity,
@@ -26,6 +24,7 @@ use crate::{
         screen::screen,
         wire::{self, HistoryEntry, Holders, Id},
     },
+    support::{env::Env, metrics::Metrics},
 };
 
 /// How often this node checks whether its load has changed enough to be published.

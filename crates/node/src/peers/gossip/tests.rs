@@ -14,10 +14,8 @@ use crate::{
         Cluster,
         tests::{info, load},
     },
-    env::Env,
-    metrics::Metrics,
     peers::gossip::{inner::rough, *},
-    storage::MemoryStorage,
+    support::{env::Env, metrics::Metrics, storage::MemoryStorage},
 };
 
 struct Run {

@@ -8,7 +8,7 @@ use crate::{
     replica::hints::layout::{
         HINTS, Hint, QueueEntry, hint_key, parse_hint_key, parse_queue_key, queue_key,
     },
-    storage::{Space, Storage, StorageError},
+    support::storage::{Space, Storage, StorageError},
 };
 
 /// The result of checking a page of the hint store.

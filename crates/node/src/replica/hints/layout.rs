@@ -13,13 +13,13 @@
 //! Numbers are big-endian. There is one hint for each key and target. Later states are merged into
 //! it, and it keeps its place in the queue, so its age is that of the oldest write that the target
 //! lacks. The checksum (xxh3-64) covers the two numbers before it; the record has its own
-//! ([`crate::record`]).
+//! ([`crate::replica::record`]).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dynkv_ring::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{record::Record, storage::StorageError};
+use crate::{replica::record::Record, support::storage::StorageError};
 
 const HINT: u8 = b'h';
 const QUEUED: u8 = b'o';

@@ -7,7 +7,7 @@
 //! into the hint between its delivery and the acknowledgement. Hence delivery asks for a durable
 //! write, and [`Hints::remove_delivered`] compares the states within the store's transaction.
 //!
-//! `layout` defines the stored bytes. `crate::hints` delivers hints, and `replica::fallback` reads
+//! `layout` defines the stored bytes. `crate::repair::hints` delivers hints, and `replica::fallback` reads
 //! and writes them for requests.
 
 pub(crate) mod check;

@@ -9,12 +9,14 @@ use bytes::Bytes;
 use dynkv_ring::NodeId;
 
 use crate::{
-    planted::{self, Bug},
     replica::hints::{
         layout::{QueueEntry, hint_key, parse_queue_key, queue_key, queue_prefix, record_key_of},
         store::{HintChange, Hints},
     },
-    storage::{Apply, Done, Durability, Space, StorageError},
+    support::{
+        planted::{self, Bug},
+        storage::{Apply, Done, Durability, Space, StorageError},
+    },
 };
 
 /// A hint's place in the order of delivery.

@@ -16,9 +16,7 @@ use thiserror::Error;
 use tokio::sync::Notify;
 
 use crate::{
-    metrics::Metrics,
     partitions::MergeError,
-    record::{Record, partition_of},
     replica::{
         expiring::Expiring,
         hints::{
@@ -27,8 +25,12 @@ use crate::{
             },
             queue::{Moment, QueueRange},
         },
+        record::{Record, partition_of},
     },
-    storage::{Space, Storage, StorageError, Transaction},
+    support::{
+        metrics::Metrics,
+        storage::{Space, Storage, StorageError, Transaction},
+    },
 };
 
 /// Why a hint was not stored.

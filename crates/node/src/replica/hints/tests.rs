@@ -11,14 +11,18 @@ use dynkv_ring::NodeId;
 use dynkv_vclock::{CausalContext, HybridTime};
 
 use crate::{
-    metrics::Metrics,
-    record::Record,
-    replica::hints::{
-        check::{Checked, check_page},
-        layout::{hint_key, queue_key},
-        *,
+    replica::{
+        hints::{
+            check::{Checked, check_page},
+            layout::{hint_key, queue_key},
+            *,
+        },
+        record::Record,
     },
-    storage::{Apply, Durability, MemoryStorage, Space, Storage, StorageError, write_durably},
+    support::{
+        metrics::Metrics,
+        storage::{Apply, Durability, MemoryStorage, Space, Storage, StorageError, write_durably},
+    },
 };
 
 const LIMIT_BYTES: u64 = 1000;

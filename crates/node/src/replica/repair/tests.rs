@@ -10,20 +10,18 @@ use dynkv_vclock::{CausalContext, HybridTime};
 use proptest::prelude::*;
 
 use crate::{
-    env::Env,
-    metrics::Metrics,
     partitions::Partitions,
-    record::Place,
     replica::{
         ToWrite,
         hints::Hints,
+        record::Place,
         repair::*,
         trees::{
             Trees,
             index::{Index, ReadAhead, index_key, place_of},
         },
     },
-    storage::MemoryStorage,
+    support::{env::Env, metrics::Metrics, storage::MemoryStorage},
 };
 
 pub(crate) fn replica() -> Arc<Replica> {
@@ -93,7 +91,7 @@ pub(crate) fn merge(
             incoming,
             Conflict::Siblings,
             Durability::Memory,
-            crate::storage::Purpose::NewValue,
+            crate::support::storage::Purpose::NewValue,
             done,
         )
     })

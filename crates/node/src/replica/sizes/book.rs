@@ -12,12 +12,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
-    record::{Record, partition_of, partition_prefix, split_record_key},
-    replica::sizes::{
-        count::{CLASSES, Count},
-        weight::{Quota, Weight},
+    replica::{
+        record::{Record, partition_of, partition_prefix, split_record_key},
+        sizes::{
+            count::{CLASSES, Count},
+            weight::{Quota, Weight},
+        },
     },
-    storage::{Space, Storage, StorageError},
+    support::storage::{Space, Storage, StorageError},
 };
 
 /// The key of the saved counts in [`Space::Meta`].

@@ -13,7 +13,7 @@ use super::{
     count::Count,
     weight::{NEVER, Part},
 };
-use crate::record::record_key;
+use crate::replica::record::record_key;
 
 fn value(expires_ms: u64, bytes: u64) -> Weight {
     Weight { last: Some(Part { expires_ms, bytes }), ..Weight::default() }

@@ -11,7 +11,7 @@ use crate::{
         index::{self, Indexed},
         store::Trees,
     },
-    storage::StorageError,
+    support::storage::StorageError,
 };
 
 /// The result of reading a page.

@@ -32,9 +32,8 @@ use dynkv_proto::{Digest, TreePosition};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    record::RecordAt,
-    replica::garbage::Garbage,
-    storage::{Space, Storage, StorageError},
+    replica::{garbage::Garbage, record::RecordAt},
+    support::storage::{Space, Storage, StorageError},
 };
 
 const PLACE_BYTES: usize = 16;

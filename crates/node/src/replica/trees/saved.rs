@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     replica::trees::store::{Trees, saved_key},
-    storage::{Apply, Done, Durability, Space, StorageError},
+    support::storage::{Apply, Done, Durability, Space, StorageError},
 };
 
 /// The pause before trying again when the queue of writes is full.

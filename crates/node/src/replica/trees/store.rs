@@ -15,14 +15,18 @@ use tokio::sync::Notify;
 
 use crate::{
     cluster::View,
-    metrics::Metrics,
     partitions::Partitions,
-    record::RecordAt,
-    replica::trees::{
-        book::{Book, PartitionTree, Writing},
-        index::{RecordSummary, index_key, parse_value, place_of},
+    replica::{
+        record::RecordAt,
+        trees::{
+            book::{Book, PartitionTree, Writing},
+            index::{RecordSummary, index_key, parse_value, place_of},
+        },
     },
-    storage::{Space, Storage, StorageError, Transaction},
+    support::{
+        metrics::Metrics,
+        storage::{Space, Storage, StorageError, Transaction},
+    },
 };
 
 /// The prefix of the keys of saved trees in [`Space::Meta`].

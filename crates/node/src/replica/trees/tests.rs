@@ -13,10 +13,9 @@ use dynkv_ring::{PartitionId, Position};
 use proptest::prelude::*;
 
 use crate::{
-    metrics::Metrics,
-    record::{RecordAt, record_key},
     replica::{
         garbage::Garbage,
+        record::{RecordAt, record_key},
         records::Records,
         trees::{
             book::PartitionTree,
@@ -25,9 +24,12 @@ use crate::{
             *,
         },
     },
-    storage::{
-        Apply, Committed, Done, Durability, Overlay, Space, Storage, StorageError, StorageStats,
-        Transaction, Visit,
+    support::{
+        metrics::Metrics,
+        storage::{
+            Apply, Committed, Done, Durability, Overlay, Space, Storage, StorageError,
+            StorageStats, Transaction, Visit,
+        },
     },
 };
 

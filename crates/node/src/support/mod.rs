@@ -1,0 +1,20 @@
+//! What every other module may use, and what knows nothing of a cluster.
+//!
+//! Each part uses only parts in lower rows.
+//!
+//! ```text
+//! background memory
+//! metrics data_dir
+//! storage notify env planted tasks
+//! ```
+
+pub(crate) mod background;
+pub(crate) mod data_dir;
+pub(crate) mod env;
+pub(crate) mod memory;
+pub(crate) mod metrics;
+pub(crate) mod notify;
+#[doc(hidden)]
+pub mod planted;
+pub mod storage;
+pub(crate) mod tasks;
