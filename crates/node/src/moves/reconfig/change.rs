@@ -298,7 +298,7 @@ impl Proposal<'_> {
         let core = &reconfig.core;
         let decided =
             Configuration { partition, epoch: members.epoch + 1, members: chosen.clone() };
-        adopt_only_decided(core, &decided).await;
+        planted_early_adoption(core, &decided).await;
         let accepted = Accepted { ballot, members: chosen.clone() };
         let all_members = matches!(self.electorate.voters, Voters::Cluster(..));
         let needed = self.votes_to_decide();
@@ -394,8 +394,8 @@ fn must_continue_accepted() -> bool {
     !planted::is(Bug::AcceptedIgnored)
 }
 
-/// A configuration is adopted only once it is decided.
-async fn adopt_only_decided(core: &Core, proposed: &Configuration) {
+/// A planted bug. A configuration may be adopted only once it is decided.
+async fn planted_early_adoption(core: &Core, proposed: &Configuration) {
     if planted::is(Bug::AdoptedBeforeDecided) {
         exchange::adopt(core, vec![proposed.clone()]).await;
     }

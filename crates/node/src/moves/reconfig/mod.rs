@@ -282,7 +282,7 @@ fn proposals(core: &Core, view: &View, pace: &mut Pace, overdue: &[u32]) -> Vec<
         // If no member is left, the first future member proposes.
         let next = target.iter().map(|holder| &holder.node);
         if sealed && impatient_at <= now {
-            keep_sealed(core, partition);
+            planted_unseal(core, partition);
         }
         let is_first = members.homes.iter().chain(next).find(|home| is_up(core, home)) == Some(&me);
         let is_overdue = overdue.binary_search(&partition.0).is_ok();
@@ -325,8 +325,8 @@ impl Candidates {
     }
 }
 
-/// A seal holds until the next configuration is decided, however long that takes.
-fn keep_sealed(core: &Core, partition: PartitionId) {
+/// A planted bug. A seal must hold until the next configuration is decided, however late.
+fn planted_unseal(core: &Core, partition: PartitionId) {
     if planted::is(Bug::SealTimesOut) {
         core.partitions.unseal(partition.0);
     }

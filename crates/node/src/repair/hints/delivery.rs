@@ -197,7 +197,7 @@ async fn deliver(core: &Core, target: NodeId, queued: &QueuedHint) -> Result<(),
                 .map(drop);
         }
     };
-    keep_until_acknowledged(core, target, queued, &stamped).await?;
+    planted_early_removal(core, target, queued, &stamped).await?;
     let homes = core.partitions.members(key.partition).homes.clone();
     let state = if homes.contains(&target) {
         match give(core, target, &key, &source, stamped).await {
@@ -321,8 +321,8 @@ fn successors(homes: &[NodeId]) -> &[NodeId] {
     }
 }
 
-/// A hint stays until its target has acknowledged it.
-async fn keep_until_acknowledged(
+/// A planted bug. A hint must stay until its target has acknowledged it.
+async fn planted_early_removal(
     core: &Core,
     target: NodeId,
     queued: &QueuedHint,
