@@ -233,7 +233,10 @@ fn state_from_before_a_round_is_refused() {
 #[test]
 fn guest_of_an_old_replica_looks_old() {
     let copied = settled().on(A, &[Put, Run(Send, ALL), Snapshot]).collect().on(A, &[RollBack]);
-    let guest = copied.on(B, &[Lose, Run(Admit, ALL), TellHistory(ALL)]).enrol(B, A);
+    // The denial of `D` makes `A` promise the round that it has missed.
+    let displaced = copied.ring(ABC, E).enrol(E, B | C).on(D, &[Resign, Sync]);
+    let promised = displaced.on(A, &[Run(RollCall, ALL)]);
+    let guest = promised.on(B, &[Lose, Run(Admit, ALL), TellHistory(ALL)]).enrol(B, A);
     guest.on(A, &[Run(Send, B); 2]).on(B, &[Run(Send, C); 2]).holds();
 }
 
