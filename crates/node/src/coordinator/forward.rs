@@ -16,6 +16,7 @@ use crate::{
         retry::refusal,
     },
     core::Core,
+    partitions::Part,
     peers::{Patience, PeerError},
     support::{
         metrics::RequestOutcome,
@@ -86,7 +87,7 @@ pub(super) async fn forward<R: Coordinated>(
             }
         }
     }
-    if falls_back && core.partitions.look(partition.0, |part| part.keeps()) {
+    if falls_back && core.partitions.look(partition.0, Part::keeps) {
         // No home replica has begun, so this node may coordinate as a fallback: writes stay
         // possible.
         return request.run(core, context, body, answer).await;

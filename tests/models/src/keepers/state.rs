@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dynkv_partition::{Marks, Partition, Role, RollCall, Roster, Round, Seat, Unsynced};
+use dynkv_partition::{List, Marks, Partition, Role, RollCall, Roster, Round, Seat, Unsynced};
 
 use super::Kind;
 
@@ -129,7 +129,7 @@ impl Node {
             marks: self.part.announced_marks(),
             denial: self.part.denial(),
             listed: list.map_or(0, |it| set_of(it.nodes())),
-            is_closed: list.is_some_and(|it| it.is_closed()),
+            is_closed: list.is_some_and(List::is_closed),
             version: self.version,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dynkv_partition::Succession;
+use dynkv_partition::{List, Succession};
 use dynkv_proto::{KeeperList, KeeperListReply, Round};
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
@@ -57,8 +57,8 @@ pub(crate) fn answer(
     core.partitions.look(partition, |Part { rules, members, .. }| {
         let counts = rules.is_sealed() && rules.epoch() == epoch;
         KeeperListReply {
-            nodes: rules.list().into_iter().flat_map(|list| list.nodes()).copied().collect(),
-            is_open: !rules.list().is_some_and(|list| list.is_closed()),
+            nodes: rules.list().into_iter().flat_map(List::nodes).copied().collect(),
+            is_open: !rules.list().is_some_and(List::is_closed),
             sealed_of: counts.then_some(members.homes.len() as u8),
             promise: rules.promised(),
         }

@@ -28,7 +28,7 @@ use crate::{
         },
     },
     moves::reconfig::{answer::knows_disks, service::Reconfiguration},
-    partitions::Members,
+    partitions::{Members, Part},
     support::planted::{self, Bug},
 };
 
@@ -111,7 +111,7 @@ impl Reconfiguration {
         highest: &mut Round,
     ) -> Attempted {
         let core = &self.core;
-        let known = core.partitions.look(partition.0, |part| part.ballot()).max(*highest);
+        let known = core.partitions.look(partition.0, Part::ballot).max(*highest);
         let ballot = Round(known.0.saturating_add(1), core.env.random());
         let is_move = wanted != members.holders;
         let proposal = Proposal {
