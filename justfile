@@ -8,7 +8,7 @@ _default:
 check:
     cargo fmt --all --check
     cargo clippy --workspace --all-targets --all-features --locked -- -D warnings
-    cargo test --locked --all-features -p dynkv-vclock -p dynkv-ring -p dynkv-gossip -p dynkv-merkle -p dynkv-quorum -p dynkv-state -p dynkv-proto
+    cargo test --locked --all-features -p dynkv-vclock -p dynkv-ring -p dynkv-gossip -p dynkv-merkle -p dynkv-quorum -p dynkv-partition -p dynkv-state -p dynkv-proto
 
 # Tests of the first level with NAME in their names; `-p PACKAGE` builds less
 test NAME *PACKAGE="--workspace":
