@@ -8,7 +8,7 @@ use crate::{List, Marks, Round};
 
 /// All that one node knows and has promised about one partition. `N` is the id of a node.
 ///
-/// The default is a keeper at epoch 0 that has no [seat](Partition::take_seat) yet.
+/// The default is a keeper at epoch 0 whose [seat](Partition::take_seat) is [`Seat::Unconfirmed`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Partition<N> {
     /// The number of the latest known set of replicas.
@@ -165,7 +165,7 @@ impl<N> Partition<N> {
         self.list = Some(Box::new(List { nodes, is_closed, ..List::default() }));
     }
 
-    /// Reports that the transaction of a change is on disk. Changes may be reported in any order.
+    /// Reports that the transaction of a change is on disk. Report changes of the role in order.
     pub fn synced(&mut self, unsynced: Unsynced) {
         if let Some(marks) = unsynced.marks {
             let rounds = self.rounds.get_or_insert_default();

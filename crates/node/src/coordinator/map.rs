@@ -125,15 +125,15 @@ fn check_restored(state: &State) -> Result<(), String> {
 /// A node that does not know the time names its own, as it would for the timestamp of a put.
 pub(super) fn clock(core: &Core, partition: u32) -> FullClockReply {
     let after = |floor_ms: u64| floor_ms + CLOCK_ERROR_MS_MAX / 2;
-    let marks = &core.partitions;
+    let table = &core.partitions;
     let now = core.now();
     let now_ms = now.map_or_else(|| core.env.wall_ms(), |now| now.earliest_ms);
-    let mut reply = FullClockReply::new(now_ms.max(after(marks.promised(partition).floor_ms())));
+    let mut reply = FullClockReply::new(now_ms.max(after(table.promised(partition).floor_ms())));
     if let Some(now) = now {
         reply.passed_ms = Some(now.earliest_ms);
         reply.agreed_ms =
             reply.passed_ms.filter(|ms| now.latest_ms.saturating_sub(*ms) <= AGREED_WITHIN_MS);
-        reply.is_for_all = after(marks.latest_floor_ms()) <= now.earliest_ms;
+        reply.is_for_all = after(table.latest_floor_ms()) <= now.earliest_ms;
     }
     reply
 }

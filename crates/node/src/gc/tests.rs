@@ -32,7 +32,7 @@ fn marks(promise: u64, agreed: u64, decided: u64) -> Marks {
 
 struct Member {
     storage: Arc<MemoryStorage>,
-    book: Arc<Partitions>,
+    table: Arc<Partitions>,
 }
 
 impl Member {
@@ -41,8 +41,8 @@ impl Member {
     }
 
     fn on(storage: Arc<MemoryStorage>) -> Member {
-        let book = Partitions::alone(storage.clone());
-        Member { storage, book }
+        let table = Partitions::alone(storage.clone());
+        Member { storage, table }
     }
 
     /// Returns whether `work` succeeded. `synced` says whether the write is reported as durable.
@@ -51,10 +51,10 @@ impl Member {
         synced: bool,
         work: impl FnOnce(&Arc<Partitions>, &mut Transaction<'_>) -> Option<Written> + Send + 'static,
     ) -> bool {
-        let (book, done) = (self.book.clone(), Arc::new(std::sync::Mutex::new(false)));
+        let (table, done) = (self.table.clone(), Arc::new(std::sync::Mutex::new(false)));
         let tell = done.clone();
         let apply = Box::new(move |tx: &mut Transaction<'_>| {
-            let written = work(&book, tx);
+            let written = work(&table, tx);
             *tell.lock().expect("no thread panicked") = written.is_some();
             Box::new(move |_| {
                 if let (Some(written), true) = (written, synced) {
@@ -67,22 +67,22 @@ impl Member {
     }
 
     fn agree(&self, counter: u64) -> bool {
-        self.write(true, move |book, tx| {
-            book.agree(tx, P, round(counter), Round::default(), |_| true)
+        self.write(true, move |table, tx| {
+            table.agree(tx, P, round(counter), Round::default(), |_| true)
         })
     }
 
     fn decide(&self, counter: u64) -> bool {
-        self.write(true, move |book, tx| book.decide(tx, P, round(counter)))
+        self.write(true, move |table, tx| table.decide(tx, P, round(counter)))
     }
 
     fn promise(&self, counter: u64) {
-        self.book.submit_promise(P, round(counter), |_| {}).expect("a store in memory");
+        self.table.submit_promise(P, round(counter), |_| {}).expect("a store in memory");
     }
 
     /// The outcome for a state that comes with the marks `sender`.
     fn take(&self, sender: Marks) -> &'static str {
-        match self.book.check(P, &sender) {
+        match self.table.check(P, &sender) {
             Ok(()) => "taken",
             Err(MergeError::Behind(_)) => "behind",
             Err(MergeError::OldDisk(_)) => "old",
@@ -96,14 +96,14 @@ fn round_completes() {
     let member = Member::new();
     assert_eq!(member.take(marks(0, 0, 0)), "taken");
     assert!(member.agree(5));
-    assert_eq!(member.book.durable(P), marks(5, 5, 0));
+    assert_eq!(member.table.durable(P), marks(5, 5, 0));
     // These were read before the sender had promised the round.
     assert_eq!(member.take(marks(0, 0, 0)), "behind");
     assert_eq!(member.take(marks(4, 4, 0)), "behind");
     assert_eq!(member.take(marks(5, 5, 0)), "taken");
-    assert!(!member.book.look(P, |part| part.rules.may_drop(round(5))));
+    assert!(!member.table.look(P, |part| part.rules.may_drop(round(5))));
     assert!(member.decide(5));
-    assert!(member.book.look(P, |part| part.rules.may_drop(round(5))));
+    assert!(member.table.look(P, |part| part.rules.may_drop(round(5))));
     // A sender that has not agreed to a decided round has missed it, whatever it has promised.
     assert_eq!(member.take(marks(5, 4, 0)), "behind");
     assert_eq!(member.take(marks(6, 4, 0)), "behind");
@@ -111,21 +111,21 @@ fn round_completes() {
     assert_eq!(member.take(marks(6, 5, 5)), "taken");
     // The sender knows a decided round that this node has missed.
     assert_eq!(member.take(marks(6, 6, 6)), "old");
-    assert_eq!(member.book.durable(7), Marks::default(), "another partition");
+    assert_eq!(member.table.durable(7), Marks::default(), "another partition");
     let again = Member::on(member.storage.clone());
-    assert_eq!(again.book.durable(P), marks(5, 5, 5));
+    assert_eq!(again.table.durable(P), marks(5, 5, 5));
 }
 
 #[test]
 fn old_disk_does_not_agree() {
     let member = Member::new();
     assert!(member.agree(5));
-    let behind = |book: &Arc<Partitions>, tx: &mut Transaction<'_>| {
-        book.agree(tx, P, round(9), round(7), |_| true)
+    let behind = |table: &Arc<Partitions>, tx: &mut Transaction<'_>| {
+        table.agree(tx, P, round(9), round(7), |_| true)
     };
     assert!(!member.write(true, behind));
-    assert_eq!(member.book.durable(P), marks(5, 5, 0));
-    assert!(member.write(true, |book, tx| book.agree(tx, P, round(9), round(5), |_| true)));
+    assert_eq!(member.table.durable(P), marks(5, 5, 0));
+    assert!(member.write(true, |table, tx| table.agree(tx, P, round(9), round(5), |_| true)));
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn agreement_needs_a_new_promise() {
     member.promise(7);
     // States that were read under this promise may be in transit.
     assert!(!member.agree(7));
-    assert_eq!(member.book.durable(P), marks(7, 5, 0));
+    assert_eq!(member.table.durable(P), marks(7, 5, 0));
     assert!(!member.decide(5), "another round is promised");
     assert!(member.agree(8));
 }
@@ -159,10 +159,14 @@ fn state_of_unagreed_sender_voids_agreement() {
 #[test]
 fn unsynced_promise_binds_but_is_not_sent() {
     let member = Member::new();
-    assert!(
-        member.write(false, |book, tx| book.agree(tx, P, round(5), Round::default(), |_| true))
-    );
-    assert_eq!(member.book.durable(P), Marks::default());
+    assert!(member.write(false, |table, tx| table.agree(
+        tx,
+        P,
+        round(5),
+        Round::default(),
+        |_| true
+    )));
+    assert_eq!(member.table.durable(P), Marks::default());
     assert_eq!(member.take(marks(0, 0, 0)), "behind");
     assert!(!member.decide(5), "the agreement was never durable");
     assert!(!member.agree(5));
@@ -308,15 +312,15 @@ fn roles_and_lists_keep_their_stored_bytes() {
     let roles = [(0, Role::Keeper), (1, Role::Changing), (2, Role::Guest), (258, Role::Returning)];
     let lists = [(0, false), (258, true)];
     let nodes = ["n1", "n2"].map(|id| id.parse().unwrap());
-    let Member { storage, book } = Member::new();
+    let Member { storage, table } = Member::new();
     let store = move |tx: &mut Transaction<'_>| {
-        book.admit(tx, &[]);
+        table.admit(tx, &[]);
         for (partition, role) in roles {
-            book.change(partition, |part| part.rules.load_role(Some(role)));
+            table.change(partition, |part| part.rules.load_role(Some(role)));
         }
-        drop(book.change_roles(tx, [], |_, _| None));
+        drop(table.change_roles(tx, [], |_, _| None));
         for (partition, is_closed) in lists {
-            book.change_list(tx, partition, |rules| rules.load_list(nodes.into(), is_closed));
+            table.change_list(tx, partition, |rules| rules.load_list(nodes.into(), is_closed));
         }
         Box::new(drop) as Done
     };
@@ -324,10 +328,18 @@ fn roles_and_lists_keep_their_stored_bytes() {
     for (key, value) in pinned {
         assert_eq!(storage.get(Space::Meta, key).unwrap(), Some(Bytes::from_static(value)));
     }
-    let book = Member::on(storage).book;
-    assert_eq!(book.roles(), roles.into());
+    let table = Member::on(storage).table;
+    assert_eq!(table.roles(), roles.into());
     for (partition, is_closed) in lists {
-        let list = book.look(partition, |part| part.rules.list().cloned()).unwrap();
+        let list = table.look(partition, |part| part.rules.list().cloned()).unwrap();
         assert_eq!((list.nodes(), list.is_closed()), (&nodes.into(), is_closed));
     }
+}
+
+#[test]
+fn partition_that_does_not_exist_gets_no_role() {
+    let table = Member::new().table;
+    let roles = table.roles();
+    table.change(70_000, |part| part.rules.load_role(Some(Role::Returning)));
+    assert_eq!(table.roles(), roles);
 }

@@ -36,6 +36,8 @@ impl Partitions {
             blank: Part::default(),
             count: 0,
             held: BTreeSet::new(),
+            unswept: BTreeSet::new(),
+            with_role: BTreeSet::new(),
             assigned: BTreeSet::new(),
             loaded: votes,
             disk: condition,
@@ -56,6 +58,7 @@ impl Partitions {
         for (partition, list) in lists {
             table.part_mut(partition).rules.load_list(list.nodes, list.is_closed);
         }
+        table.index_all();
         Ok(Partitions {
             storage,
             table: table.into(),
@@ -126,11 +129,7 @@ impl Table {
         let Some(part) = self.parts.get_mut(&partition) else { return };
         debug_assert_eq!(part.members.epoch, part.rules.epoch());
         part.rules.take_seat(self.seats.among(&part.members));
-        if part.rules.holds() {
-            self.held.insert(partition);
-        } else {
-            self.held.remove(&partition);
-        }
+        self.index(partition);
     }
 }
 

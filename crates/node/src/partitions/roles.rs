@@ -18,11 +18,12 @@ impl Partitions {
     /// The partitions in which this node has a role.
     pub(crate) fn roles(&self) -> BTreeMap<u32, Role> {
         let table = self.table.read();
-        table.parts.iter().filter_map(|(at, part)| Some((*at, part.rules.role()?))).collect()
+        table.with_role.iter().filter_map(|&at| Some((at, table.part(at).rules.role()?))).collect()
     }
 
     pub(crate) fn has_unlisted_data(&self) -> bool {
-        self.table.read().parts.values().any(|part| part.rules.has_unlisted_data())
+        let table = self.table.read();
+        table.with_role.iter().any(|&at| table.part(at).rules.has_unlisted_data())
     }
 
     /// Sets the roles of a disk that is being admitted, and has data of these sorted partitions.
@@ -32,6 +33,7 @@ impl Partitions {
         for (partition, part) in &mut table.parts {
             part.rules.admit(with_data.binary_search(partition).is_ok());
         }
+        table.index_all();
         drop(table);
         put_roles(tx, &self.roles());
     }

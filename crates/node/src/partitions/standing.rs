@@ -1,11 +1,14 @@
 //! What an answer of a node is worth, and how messages say so in place of an epoch.
 
+use std::sync::Arc;
+
 use dynkv_partition::{Reading, Service};
 use dynkv_proto::{Marks, PromisedPut, Stamp};
 
 use crate::{
     partitions::{
         marks::{MergeError, as_keeper},
+        members::Members,
         table::Partitions,
     },
     support::planted::{self, Bug},
@@ -74,11 +77,22 @@ impl Partitions {
         table.part(partition).rules.begin_own_read(table.disk)
     }
 
-    /// The same for a read that a node with these marks has asked for.
-    pub(crate) fn begin_read(&self, partition: u32, theirs: &Marks) -> Result<Reading, MergeError> {
+    /// The same for a read that a node with these marks has asked for. It fails if they show
+    /// that this disk is an old copy.
+    ///
+    /// The members are those of the same moment. With earlier ones, a new replica would look only
+    /// into its hints, and then vouch for the answer "nothing".
+    pub(crate) fn begin_read(
+        &self,
+        partition: u32,
+        theirs: &Marks,
+    ) -> Result<(Reading, Arc<Members>), MergeError> {
         let table = self.table.read();
-        let reading = as_keeper(table.part(partition)).begin_read(table.disk, theirs);
-        reading.map_err(|refusal| self.refused(partition, refusal, theirs))
+        let part = table.part(partition);
+        match as_keeper(part).begin_read(table.disk, theirs) {
+            Ok(reading) => Ok((reading, part.members.clone())),
+            Err(refusal) => Err(self.refused(partition, refusal, theirs)),
+        }
     }
 
     pub(crate) fn end_read(&self, partition: u32, reading: Reading) -> Standing {

@@ -54,6 +54,10 @@ pub(super) struct Table {
     pub(super) count: u32,
     /// The partitions whose parts say that this node holds them.
     pub(super) held: BTreeSet<u32>,
+    /// Those that it does not hold, but of which records may be left.
+    pub(super) unswept: BTreeSet<u32>,
+    /// Those in which it has a role.
+    pub(super) with_role: BTreeSet<u32>,
     /// The partitions that the latest ring assigns to this node.
     pub(super) assigned: BTreeSet<u32>,
     /// The stored votes, until the founding is known.
@@ -67,6 +71,14 @@ pub(super) struct Table {
     pub(super) last_misplaced: u32,
 }
 
+impl Part {
+    /// Whether the partition belongs into the sets `held`, `unswept` and `with_role` of the table.
+    fn sets(&self) -> [bool; 3] {
+        let rules = &self.rules;
+        [rules.holds(), !rules.holds() && !rules.is_swept(), rules.role().is_some()]
+    }
+}
+
 impl Table {
     pub(super) fn part(&self, partition: u32) -> &Part {
         self.parts.get(&partition).unwrap_or(&self.blank)
@@ -74,6 +86,26 @@ impl Table {
 
     pub(super) fn part_mut(&mut self, partition: u32) -> &mut Part {
         self.parts.entry(partition).or_insert_with(|| self.blank.clone())
+    }
+
+    /// Updates the sets that spare periodic work a walk through all parts.
+    pub(super) fn index(&mut self, partition: u32) {
+        let belongs = self.part(partition).sets();
+        let sets = [&mut self.held, &mut self.unswept, &mut self.with_role];
+        for (set, belongs) in sets.into_iter().zip(belongs) {
+            if belongs {
+                set.insert(partition);
+            } else {
+                set.remove(&partition);
+            }
+        }
+    }
+
+    /// Updates those sets for each part.
+    pub(super) fn index_all(&mut self) {
+        for partition in Vec::from_iter(self.parts.keys().copied()) {
+            self.index(partition);
+        }
     }
 }
 
@@ -83,9 +115,20 @@ impl Partitions {
         ask(self.table.read().part(partition))
     }
 
-    /// Changes what is not stored. `change` must not use this table.
+    /// Changes a part in memory; the caller stores what must last. `change` must not use this table.
     pub(crate) fn change<T>(&self, partition: u32, change: impl FnOnce(&mut Part) -> T) -> T {
-        change(self.table.write().part_mut(partition))
+        let mut table = self.table.write();
+        // A message may name a partition that does not exist.
+        if table.count > 0 && partition >= table.count {
+            return change(&mut table.blank.clone());
+        }
+        let part = table.part_mut(partition);
+        let before = part.sets();
+        let result = change(part);
+        if part.sets() != before {
+            table.index(partition);
+        }
+        result
     }
 
     /// A partition that is not where it should be under `view`. To check all partitions takes long.
@@ -150,9 +193,7 @@ impl Partitions {
     /// that is all others, because the last process may have been stopped while it deleted some.
     pub(crate) fn unswept(&self) -> Vec<PartitionId> {
         let table = self.table.read();
-        let released = table.parts.range(..table.count);
-        let released = released.filter(|(_, it)| !it.rules.holds() && !it.rules.is_swept());
-        released.map(|(partition, _)| PartitionId(*partition)).collect()
+        table.unswept.range(..table.count).copied().map(PartitionId).collect()
     }
 
     /// The partitions that this node holds, or that the ring assigns to it, in order.

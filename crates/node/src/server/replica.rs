@@ -47,19 +47,17 @@ fn storage_failure(core: &Core, error: &StorageError) -> Failure {
     }
 }
 
-/// The key of a replica message, where this node stores it, and how its bucket resolves conflicts.
+/// The key of a replica message, and how its bucket resolves conflicts.
 ///
 /// The limits on keys and values are not checked: the coordinator has done so, and a limit that was
 /// lowered since must not stop repairs.
-fn key(core: &Core, bucket: String, key: Bytes) -> Result<(Key, Place, Conflict), Failure> {
+fn key(core: &Core, bucket: String, key: Bytes) -> Result<(Key, Conflict), Failure> {
     let view = core.cluster.view();
     core.cluster.serving(&view)?;
     dynkv_proto::check_bucket_name(&bucket)
         .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
     let conflict = view.buckets.get(&bucket).conflict;
-    let key = Key::new(bucket, key, view.membership.partitions());
-    let place = Place::of(&core.partitions.members(key.partition).homes, &core.cluster.me.id);
-    Ok((key, place, conflict))
+    Ok((Key::new(bucket, key, view.membership.partitions()), conflict))
 }
 
 pub(super) fn replica_get(core: &Arc<Core>, frame: Frame, responder: Responder) {
@@ -109,13 +107,12 @@ fn read_replica(
     is_get: bool,
 ) -> Result<(ReplicaGetReply, Bytes), Failure> {
     core.metrics.replica_reads.inc();
-    let (key, place, conflict) = key(core, request.bucket, request.key.0)?;
-    // If the requester knows of a decision that this disk has missed, the disk is outdated: do not
-    // answer from it.
-    // Its marks are taken first: marks that are too low cost a retry, marks that are too high let
-    // removed versions return.
-    let reading = core.partitions.begin_read(key.partition.0, &request.stamp.1);
-    let reading = reading.map_err(|error| take_failure(core, &error))?;
+    let (key, conflict) = key(core, request.bucket, request.key.0)?;
+    // This node's marks are taken before its state: marks that are too low cost a retry, marks that
+    // are too high let removed versions return.
+    let begun = core.partitions.begin_read(key.partition.0, &request.stamp.1);
+    let (reading, members) = begun.map_err(|error| take_failure(core, &error))?;
+    let place = Place::of(&members.homes, &core.cluster.me.id);
     if reading.service() == Service::NoKeeper {
         let stamp = Standing::LacksData.stamp(reading.marks());
         return Ok((ReplicaGetReply { same: request.have.is_none(), stamp }, Bytes::new()));
@@ -143,7 +140,7 @@ pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) 
     core.metrics.replica_writes.inc();
     let class = responder.class();
     let prepared = decode::<ReplacingPut>(&frame).and_then(|request| {
-        let (key, _, conflict) = key(core, request.bucket, request.key.0)?;
+        let (key, conflict) = key(core, request.bucket, request.key.0)?;
         let mut incoming = Incoming::verify(frame.body, request.stamp.1)
             .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
         incoming.replaced = request.replaced.map(Box::new);
@@ -235,7 +232,7 @@ pub(super) async fn promised_put(
 ) -> Result<(ReplicaPutReply, Bytes), Failure> {
     core.metrics.replica_writes.inc();
     core.background.note_request();
-    let (key, _, conflict) = key(&core, put.bucket, put.key.0)?;
+    let (key, conflict) = key(&core, put.bucket, put.key.0)?;
     let incoming = Incoming::verify(state, put.stamp.1)
         .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
     let durability = if put.durable { Durability::Disk } else { Durability::Memory };
@@ -330,13 +327,14 @@ pub(super) async fn put_lookup(
     request: PutLookup,
 ) -> Result<(FullPutLookupReply, Bytes), Failure> {
     promise(core, &request.bucket, &request.key, request.stamp).await?;
-    let (key, place, conflict) = key(core, request.bucket, request.key.0)?;
+    let (key, conflict) = key(core, request.bucket, request.key.0)?;
     // If this node still writes the put, its answer is certain a moment later.
     let until = Instant::now() + PUT_END_WAIT;
     while core.replica.is_writing(request.put_id) && Instant::now() < until {
         sleep(PUT_END_POLL).await;
     }
     let PutLookup { put_id, attempt, .. } = request;
+    let place = Place::of(&core.partitions.members(key.partition).homes, &core.cluster.me.id);
     let answer =
         move |replica: &Replica| replica.answer_put_seen(&key, &place, conflict, put_id, attempt);
     let answered = core.replica.read_without_delay(answer).await;

@@ -250,15 +250,15 @@ impl Reconfiguration {
             let message = format!("node {}: {error}", core.cluster.me.id);
             Failure::not_done(FailureCode::Storage, message)
         };
-        let book = &core.partitions;
+        let table = &core.partitions;
         // Either side may have an old disk, and detects it here.
-        let promised = match book.is_behind(partition, &theirs) {
-            true => book.promise(partition, &theirs).await,
-            false => book.check_disk_current(partition, &theirs),
+        let promised = match table.is_behind(partition, &theirs) {
+            true => table.promise(partition, &theirs).await,
+            false => table.check_disk_current(partition, &theirs),
         };
         promised.map_err(|error| failure(&error))?;
         // Marks that are too low cost a retry, marks that are too high let removed versions return.
-        let marks = book.durable(partition);
+        let marks = table.durable(partition);
         let bytes_max = core.background.piece(PIECE_BYTES).min(bytes_max as usize).max(1);
         let read =
             move |replica: &Arc<Replica>| read_records(replica, partition, &after, bytes_max);

@@ -171,11 +171,11 @@ impl AntiEntropy {
             if request.urgent { PLACES_MAX } else { core.background.piece(PLACES_MAX) };
         let asked = &request.asked[..places_max.min(request.asked.len())];
         for asked in asked {
-            let (partition, marks) = (partition_at(core, asked.position), &core.partitions);
+            let (partition, table) = (partition_at(core, asked.position), &core.partitions);
             // The marks reveal if one of the two nodes has an old disk, whichever of them asks.
-            let promised = match marks.is_behind(partition, &asked.marks) {
-                true => marks.promise(partition, &asked.marks).await,
-                false => marks.check_disk_current(partition, &asked.marks),
+            let promised = match table.is_behind(partition, &asked.marks) {
+                true => table.promise(partition, &asked.marks).await,
+                false => table.check_disk_current(partition, &asked.marks),
             };
             promised.map_err(|error| Failure::not_done(FailureCode::Storage, error.to_string()))?;
         }
