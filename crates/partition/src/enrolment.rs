@@ -100,7 +100,7 @@ impl<N: Clone + Ord> Partition<N> {
         Some(Unsynced { marks: None, role: Some(None) })
     }
 
-    /// Rule 8: a new, restored or returned disk keeps nothing until it has enrolled. Store the role.
+    /// Rule 8: a new, restored or returned disk keeps nothing until it enrols. Store the role.
     pub fn admit(&mut self, has_data: bool) {
         self.role = has_data.then_some(Role::Returning);
     }

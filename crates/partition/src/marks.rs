@@ -88,7 +88,7 @@ impl<N> Partition<N> {
         self.write(|marks| marks.promise = marks.promise.max(round))
     }
 
-    /// Promises `round` and agrees to it. `decided` is the latest round that any keeper has decided.
+    /// Promises `round` and agrees to it. `decided` is the latest decided round of any keeper.
     ///
     /// # Errors
     /// Those of [`compare`](Partition::compare), and [`Refusal::Behind`] if that round or a later

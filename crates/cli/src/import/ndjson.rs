@@ -642,7 +642,7 @@ mod tests {
         }
         let items = read_export(&format!("{header}\n{end}\n{header}\n"));
         assert!(matches!(items[0].entry, Err(ItemError::Syntax { .. })), "{items:?}");
-        assert!(read_header(&br#"{"dynkv_export":5}"#[..]).is_err());
+        assert!(read_header(&br#"{"dynkv_export":99}"#[..]).is_err());
     }
 
     #[test]

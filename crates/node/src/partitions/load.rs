@@ -153,7 +153,7 @@ impl Partitions {
         let founding = Founding {
             id: dynkv_ring::FoundingId::new(7),
             cluster: "test".into(),
-            partitions: dynkv_ring::PartitionCount::MIN,
+            partitions: dynkv_ring::PartitionCount::new(512).expect("a power of two"),
             replicas: 1,
             members: vec![dynkv_ring::Member::new(me)],
         };

@@ -115,7 +115,7 @@ impl Partitions {
         ask(self.table.read().part(partition))
     }
 
-    /// Changes a part in memory; the caller stores what must last. `change` must not use this table.
+    /// Changes a part in memory, and stores nothing. `change` must not use this table.
     pub(crate) fn change<T>(&self, partition: u32, change: impl FnOnce(&mut Part) -> T) -> T {
         let mut table = self.table.write();
         // A message may name a partition that does not exist.

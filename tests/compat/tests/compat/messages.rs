@@ -101,6 +101,15 @@ fn message<M: Message + PartialEq + Debug>(pins: &mut Pins, name: &str, message:
     pins.text(name, format!("{} {}", M::KIND, data_encoding::HEXLOWER.encode(&header)));
 }
 
+/// Pins a message without its last field, a flag that is off and that an earlier release lacks.
+fn without_flag<M: Message + PartialEq + Debug>(pins: &mut Pins, name: &str, message: &M) {
+    let mut released = message.to_header();
+    assert_eq!(released.pop(), Some(0xf4));
+    released[0] -= 1;
+    assert_eq!(M::from_header(&released).as_ref(), Ok(message));
+    pins.text(name, format!("{} {}", M::KIND, data_encoding::HEXLOWER.encode(&released)));
+}
+
 macro_rules! structs {
     ($all:ident with $pin:ident: $($name:ident { $($field:ident)+ })+) => {
         samples! { source: $($name => Self { $($field: Sample::sample(source)),+ };)+ }
@@ -407,11 +416,16 @@ fn messages_keep_their_numbers_and_bytes() {
     let source = &mut Source::default();
     let mut edit = EditMap::new(Sample::sample(source));
     (edit.lifetime, edit.is_window) = (Lifetime::ForMs(1), true);
-    message(&mut pins, "EditMap", edit);
+    without_flag(&mut pins, "EditMap", &edit);
+    edit.is_default = true;
+    message(&mut pins, "EditMap with a default lifetime", edit);
     part(&mut pins, "deliveries", [Delivery::WithId, Delivery::WithIdUnlessBusy, Delivery::Once]);
     let quantities = vec![("f".into(), Some(-1))];
     message(&mut pins, "EditMapReply", EditMapReply::new(Sample::sample(source), quantities));
-    message(&mut pins, "Restore", Restore::new(Sample::sample(source)));
+    let mut restore = Restore::new(Sample::sample(source));
+    without_flag(&mut pins, "Restore", &restore);
+    restore.is_default = true;
+    message(&mut pins, "Restore with a default lifetime", restore);
     let mut touch = Touch::new(Sample::sample(source), Lifetime::ForMs(1));
     touch.w = Some(2);
     message(&mut pins, "Touch", touch);

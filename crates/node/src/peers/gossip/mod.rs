@@ -1,5 +1,5 @@
-//! The state of gossip and of failure detection. It does no I/O: the modules in `crate::membership::gossip`
-//! send the messages.
+//! The state of gossip and of failure detection. It does no I/O: `membership::gossip` sends the
+//! messages.
 
 mod configurations;
 mod identity;

@@ -7,8 +7,8 @@
 //! into the hint between its delivery and the acknowledgement. Hence delivery asks for a durable
 //! write, and [`Hints::remove_delivered`] compares the states within the store's transaction.
 //!
-//! `layout` defines the stored bytes. `crate::repair::hints` delivers hints, and `replica::fallback` reads
-//! and writes them for requests.
+//! `layout` defines the stored bytes. `repair::hints` delivers hints, and `replica::write_copy`
+//! reads and writes them for requests.
 
 pub(crate) mod check;
 pub(crate) mod layout;
