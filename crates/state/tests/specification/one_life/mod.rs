@@ -165,7 +165,7 @@ fn member_that_has_missed_a_round_ends_no_new_life() {
 #[test]
 fn late_change_of_a_collected_life_is_refused() {
     let collected = [(0, LOGIN), (0, ReadEarly), (0, Wait), (0, Collect), (1, Collect)];
-    let late = [(0, Send(Assign("z"), Own(3)))];
+    let late = [(1, Send(Assign("z"), Own(3)))];
     assert_eq!(run(&[&collected[..], &late].concat()).result(), []);
 }
 
