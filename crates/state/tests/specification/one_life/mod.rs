@@ -170,6 +170,20 @@ fn late_change_of_a_collected_life_is_refused() {
 }
 
 #[test]
+fn lifetime_from_a_reader_of_a_joined_life_counts() {
+    let emptied = [(0, SwitchNetwork), (1, INCR), (0, Pull(1)), (0, Send(Remove("x"), Unset))];
+    let begun = [(0, INCR), (1, Send(Remove("y"), Own(2)))];
+    assert_eq!(run(&[&emptied[..], &begun].concat()).result(), [(2, Some(2))]);
+}
+
+#[test]
+fn emptied_life_brings_no_setting_into_a_later_one() {
+    let emptied = [(0, Send(Assign("y"), Own(3))), (0, Send(Remove("y"), Own(2)))];
+    let begun = [(1, Send(Assign("x"), Unset)), (0, Collect), (0, Send(Add, OwnWindow(1)))];
+    assert_eq!(run(&[&emptied[..], &begun].concat()).result(), [(2, Some(1)), (3, Some(1))]);
+}
+
+#[test]
 fn rounds_forget_a_map_however_it_has_ended() {
     let lasting = Send(Assign("y"), Never);
     for [first, end] in [[LOGIN, Wait], [lasting, Send(Remove("y"), Unset)], [lasting, DELETE]] {

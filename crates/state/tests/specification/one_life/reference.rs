@@ -14,6 +14,8 @@ pub(super) struct Write {
     /// The field to which it adds an item, and whether that is an increment.
     pub(super) adds: Option<(&'static str, bool)>,
     pub(super) setting: Option<Setting>,
+    /// A lifetime that counts only if joined lives have dropped their settings (rule 8).
+    pub(super) possible_ms: Option<u64>,
     /// The items that it removes.
     pub(super) removes: Set,
     /// The settings that it replaces.
@@ -75,8 +77,9 @@ impl<'a> Heard<'a> {
         let may_show = |item: &usize| self.unremoved().any(|(number, _)| number == *item);
         assert!(shown.keys().all(may_show), "a removed item is back");
         assert!(shown.is_empty() || self.ended() <= latest, "an ended life is back");
-        let mut settings = self.0.iter().filter_map(|it| it.setting);
-        if settings.all(|(_, until_ms)| now_ms < until_ms) {
+        let settings = self.0.iter().filter_map(|it| it.setting).map(|(_, until_ms)| until_ms);
+        let possible = self.0.iter().filter_map(|it| it.possible_ms);
+        if settings.chain(possible).all(|until_ms| now_ms < until_ms) {
             assert!(self.items().all(|(number, _)| shown.contains_key(&number)), "an item is lost");
         }
     }

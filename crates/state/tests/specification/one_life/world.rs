@@ -290,7 +290,10 @@ impl World {
         assert!(life.ended <= ended || !is_alive, "a live map has ended");
         if !is_late || edit == Edit::Delete {
             self.describe(&mut write, edit, (&read, read_ms), &found);
-            let is_foreign = !items_read.is_empty() && life_read.begun != life.begun;
+            // An earlier life that has not ended is part of this one, unless a round may forget it.
+            let oldest = self.facts.floor_ms.min(life.begun);
+            let is_joined = (oldest..=life.begun).contains(&life_read.begun);
+            let is_foreign = !items_read.is_empty() && !is_joined;
             let is_alive = is_alive && life_found.begun >= ended;
             if write.adds.is_some() || is_alive && !is_foreign && edit != Edit::Delete {
                 self.add_setting(&mut write, edit, ttl, &found);
@@ -365,6 +368,9 @@ impl World {
             }
             Ttl::Unset | Ttl::BucketWindow(_) => None,
         };
+        if let Ttl::OwnWindow(periods) | Ttl::Bucket(periods) | Ttl::BucketWindow(periods) = ttl {
+            write.possible_ms = self.has_joined_lives.then(|| self.end_of(periods));
+        }
         let is_emptied = write.adds.is_none()
             && self.heard(found.heard).items().all(|(item, _)| write.removes >> item & 1 == 1);
         write.setting = new.or(present.is_none().then_some((false, FOREVER_MS)));
