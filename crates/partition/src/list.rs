@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::Partition;
 
-/// What a node knows of the members of its cluster.
+/// The members of a cluster, as one node knows them.
 pub trait Roster<N> {
     /// Each member, with the id of its present disk if that is known.
     fn members(&self) -> impl Iterator<Item = (N, Option<u64>)>;

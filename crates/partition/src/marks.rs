@@ -36,8 +36,8 @@ impl<N> Partition<N> {
         self.durable_marks().agreed < theirs.decided
     }
 
-    /// Whether a keeper must [promise](Partition::promise) a round before it sends a state to a node
-    /// with these marks. A promise whose write has failed is none.
+    /// Whether a keeper must [promise](Partition::promise) a round before it sends a state to a
+    /// node with these marks. A promise whose write has failed is none.
     pub fn is_behind(&self, theirs: &Marks) -> bool {
         self.keeps() && self.durable_marks().promise < theirs.promise
     }

@@ -140,7 +140,8 @@ mod tests {
 
     #[test]
     fn marks_survive_encoding_in_0_16_or_48_bytes() {
-        let (one, two) = (Round(1, 7), Round(2, u64::MAX));
+        let one = Round(1, 7);
+        let two = Round(2, u64::MAX);
         for (marks, len) in [
             (Marks::default(), 0),
             (Marks { promise: one, agreed: one, decided: one }, 16),

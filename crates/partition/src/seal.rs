@@ -15,7 +15,7 @@ pub enum Disk {
     Torn,
 }
 
-/// What the answer of a node is worth.
+/// How a node's answer counts for a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Service {
@@ -47,7 +47,7 @@ impl Service {
     }
 }
 
-/// What was true before a state was read.
+/// The service and the marks from before a state was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
     service: Service,
@@ -55,7 +55,7 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// What an answer is worth if the partition cannot change during the read.
+    /// The service of the read, if the partition cannot change meanwhile.
     pub fn service(self) -> Service {
         self.service
     }
@@ -110,7 +110,7 @@ impl<N> Partition<N> {
         }
     }
 
-    /// What the acknowledgement of a write is worth. Ask within the transaction of the write.
+    /// The service of a write. Ask within its transaction.
     pub fn service(&self) -> Service {
         match self.seat {
             Seat::Outside | Seat::FormerDisk => Service::NoReplica,
@@ -141,7 +141,7 @@ impl<N> Partition<N> {
         }
     }
 
-    /// What the answer is worth, now that the state is read.
+    /// The service of a read. Ask after the state is read.
     pub fn end_read(&self, disk: Disk, reading: Reading) -> Service {
         let began = reading.service;
         let now = self.begin_own_read(disk).service;

@@ -192,7 +192,8 @@ mod tests {
 
     #[test]
     fn map_with_one_life_needs_no_special_write() {
-        let (counter, hash) = ("incr k; expire k 100", "hset k a 1");
+        let counter = "incr k; expire k 100";
+        let hash = "hset k a 1";
         for (before, commands, expected) in [
             (counter, "incr k", "change"),
             (counter, "incr k; expire k 200 nx", "change window"),

@@ -8,7 +8,7 @@ use crate::Actor;
 const BEGUN: Actor = Actor(0, u64::MAX - 4);
 const ENDED: Actor = Actor(0, u64::MAX - 3);
 
-/// What a context knows about the lives of its map.
+/// The numbers of lives in the context of a map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MapLife {

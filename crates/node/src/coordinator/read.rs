@@ -331,7 +331,8 @@ impl<'a> Read<'a> {
                 }
             };
             let answered = answer.map_err(NoAnswer::from).and_then(|(reply, state)| {
-                let (standing, marks) = (Standing::of(reply.stamp), reply.stamp.1);
+                let standing = Standing::of(reply.stamp);
+                let marks = reply.stamp.1;
                 let answered = match (reply.same, state.is_empty()) {
                     (true, _) => ReplicaAnswer::Same,
                     (false, true) => ReplicaAnswer::State(None),

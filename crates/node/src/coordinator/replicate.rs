@@ -121,7 +121,8 @@ impl LocalVersion {
                 homes.first().copied().unwrap_or(me)
             }
         };
-        let (standing, marks) = (Standing::of(version.stamp), version.stamp.1);
+        let standing = Standing::of(version.stamp);
+        let marks = version.stamp.1;
         let own = OwnCopy::Pending { slot, standing, outcome };
         let replaced = version.replaced.clone();
         let stamped = StampedState { state: version.state.clone(), marks, replaced };

@@ -109,7 +109,8 @@ pub(crate) fn marks_of_keeper(
 fn marks_of(core: &Core, partitions: &[u32]) -> Result<GcAskBatchReply, Refusal> {
     check_size(partitions.len(), 0)?;
     hint_targets(&core.replica)?;
-    let (mut marks, mut empty) = (Vec::new(), Vec::new());
+    let mut marks = Vec::new();
+    let mut empty = Vec::new();
     for &partition in partitions {
         let has_no_hints = has_no_hints(core, partition);
         core.partitions.look(partition, |part| {

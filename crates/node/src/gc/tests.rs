@@ -46,12 +46,12 @@ impl Member {
     }
 
     /// Returns whether `work` succeeded. `synced` says whether the write is reported as durable.
-    fn write(
-        &self,
-        synced: bool,
-        work: impl FnOnce(&Arc<Partitions>, &mut Transaction<'_>) -> Option<Written> + Send + 'static,
-    ) -> bool {
-        let (table, done) = (self.table.clone(), Arc::new(std::sync::Mutex::new(false)));
+    fn write<W>(&self, synced: bool, work: W) -> bool
+    where
+        W: FnOnce(&Arc<Partitions>, &mut Transaction<'_>) -> Option<Written> + Send + 'static,
+    {
+        let table = self.table.clone();
+        let done = Arc::new(std::sync::Mutex::new(false));
         let tell = done.clone();
         let apply = Box::new(move |tx: &mut Transaction<'_>| {
             let written = work(&table, tx);

@@ -175,9 +175,10 @@ impl Admission {
         let stored = core.transact(move |core, _| {
             let view = core.cluster.view();
             let named = view.membership.member(&request.node).and_then(|state| state.disk);
-            let (marks, history) = match confirms {
-                true => Default::default(),
-                false => (core.partitions.all_written(), view.history.to_bytes()),
+            let (marks, history) = if confirms {
+                Default::default()
+            } else {
+                (core.partitions.all_written(), view.history.to_bytes())
             };
             let marks =
                 marks.into_iter().map(|(partition, marks)| PartitionMarks { partition, marks });

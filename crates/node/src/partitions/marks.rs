@@ -251,6 +251,19 @@ impl Partitions {
         Ok(written.await.unwrap_or(Err(StorageError::Closed))?)
     }
 
+    /// Like [`promise`](Partitions::promise), but writes nothing if the round is promised on disk.
+    pub(crate) async fn promise_if_behind(
+        self: &Arc<Self>,
+        partition: u32,
+        theirs: &Marks,
+    ) -> Result<(), MergeError> {
+        let compared = self.look(partition, |part| {
+            as_keeper(part).compare(theirs).map(|()| part.rules.is_behind(theirs))
+        });
+        let is_behind = compared.map_err(|refusal| self.refused(partition, refusal, theirs))?;
+        if is_behind { self.promise(partition, theirs).await } else { Ok(()) }
+    }
+
     /// Like [`promise`](Partitions::promise), but does not wait for the outcome.
     pub(crate) fn submit_promise(
         self: &Arc<Self>,

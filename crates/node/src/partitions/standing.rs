@@ -1,4 +1,4 @@
-//! What an answer of a node is worth, and how messages say so in place of an epoch.
+//! The standing of a node's answer, and its form in messages, where it takes the place of an epoch.
 
 use std::sync::Arc;
 

@@ -147,7 +147,8 @@ impl Partitions {
         decided: Configuration,
         ballot: Round,
     ) -> Result<bool, StorageError> {
-        let (partition, epoch) = (decided.partition, decided.epoch);
+        let partition = decided.partition;
+        let epoch = decided.epoch;
         self.adopt_unless(vec![decided], move |part| part.ballot() > ballot).await?;
         Ok(self.members(PartitionId(partition)).epoch >= epoch)
     }

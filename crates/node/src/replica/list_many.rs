@@ -87,9 +87,12 @@ impl Replica {
             let piece = move |replica: &Replica| scan.advance(replica).map(|()| scan);
             scan = self.read_without_delay(piece).await?;
         }
-        let standing = |(partition, reading)| match scan.unreadable.contains(&partition) {
-            true => Standing::LacksData,
-            false => self.partitions.end_read(partition, reading),
+        let standing = |(partition, reading)| {
+            if scan.unreadable.contains(&partition) {
+                Standing::LacksData
+            } else {
+                self.partitions.end_read(partition, reading)
+            }
         };
         let epochs = began.into_iter().map(standing).map(Standing::to_number).collect();
         Ok(ReplicaListManyReply::new(scan.keys, scan.through, epochs))

@@ -155,9 +155,10 @@ impl Promises {
             return self.end_unpromised(position, standing);
         }
         self.with(position, |key| key.written = Some(claim.written));
-        match self.release(position, claim.ballot) && holds || planted::is(Bug::PromiseBroken) {
-            true => standing,
-            false => Standing::Overtaken,
+        if self.release(position, claim.ballot) && holds || planted::is(Bug::PromiseBroken) {
+            standing
+        } else {
+            Standing::Overtaken
         }
     }
 

@@ -1,4 +1,5 @@
-//! Wrong rules of a key, built around the right ones. Only [planted bugs](crate::support::planted) use them.
+//! Wrong rules of a key, built around the right ones. Only
+//! [planted bugs](crate::support::planted) use them.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What every other module may use, and what knows nothing of a cluster.
+//! Tools for all other modules. They know nothing of a cluster.
 //!
 //! Each part uses only parts in lower rows.
 //!

@@ -85,7 +85,8 @@ pub(super) fn apply(
     let late = (!is_known && map_life::is_late(&state, change)).then(|| without_effect(change));
     let change = late.as_ref().unwrap_or(change);
     let Change { id, seen, replaced, elements, .. } = change;
-    let (mut now, now_ms) = (facts.now.unwrap_or_default(), facts.now_ms());
+    let mut now = facts.now.unwrap_or_default();
+    let now_ms = facts.now_ms();
     let wanted =
         (!is_known && late.is_none()).then(|| map_life::enter(&mut state, change, facts)).flatten();
     if !facts.may_be_touched() {

@@ -111,7 +111,7 @@ pub(super) fn open(state: &mut State, has_read: bool, facts: &Facts) -> bool {
     true
 }
 
-/// What becomes of the `present` setting if a write names this expiry.
+/// The setting that follows the `present` one if a write names this expiry.
 fn after(present: Setting, expiry: MapExpiry, is_default: bool) -> Wanted {
     let has_no_expiry = present.until_ms == FOREVER_MS;
     let until_ms = match expiry {

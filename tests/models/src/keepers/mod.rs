@@ -260,7 +260,8 @@ impl Model for World {
                 run(state, visitor, &[Run(Send, wanted), Resign, Sync])?;
                 run(state, wanted, &[Run(RollCall, wanted | visitor)])?;
             }
-            let (before, homes) = (state.removed, state.ring(state.nodes[0].history).0);
+            let before = state.removed;
+            let homes = state.ring(state.nodes[0].history).0;
             run(state, homes, &[Delete, Run(Send, wanted)])?;
             run(state, 1 << homes.trailing_zeros(), &[Collect(wanted)])?;
             if state.removed != before && wanted.count_ones() == 4 {

@@ -1,5 +1,5 @@
-//! What the nodes do around their [`Partition`](dynkv_partition::Partition), which has the rules of
-//! `docs/internals/protocols/keepers.md`.
+//! The steps of the nodes around their [`Partition`](dynkv_partition::Partition), which has the
+//! rules of `docs/internals/protocols/keepers.md`.
 
 use dynkv_partition::{Enrolment, Refusal, Role, Round, Succession};
 
@@ -246,7 +246,8 @@ impl Rules<'_> {
     }
 
     fn end(&mut self, call: Call) -> Option<()> {
-        let (at, mut sender) = (call.from, call.sender);
+        let at = call.from;
+        let mut sender = call.sender;
         let answered = call.answered(|_| true);
         let next = match call.kind {
             Kind::Admit => return self.admit(&call),
@@ -347,7 +348,8 @@ impl Rules<'_> {
     }
 
     fn join(&mut self, call: &Call) -> Option<()> {
-        let (at, epoch) = (call.from, call.sender.epoch);
+        let at = call.from;
+        let epoch = call.sender.epoch;
         let me = &self.state.nodes[at];
         require(me.part.is_enrolled() && me.epoch() == epoch)?;
         let is_source = |it: &Told| it.is_sealed && it.epoch == epoch;
@@ -369,7 +371,8 @@ impl Rules<'_> {
     fn switch(&mut self, at: usize, next: Set) -> Option<()> {
         let state = &mut *self.state;
         let nodes = &state.nodes;
-        let (epoch, history) = (nodes[at].epoch(), nodes[at].history);
+        let epoch = nodes[at].epoch();
+        let history = nodes[at].history;
         if epoch + 1 < state.epochs.len() {
             // The proposer finds the accepted proposal.
             state.adopt(at, epoch + 1);
@@ -394,7 +397,8 @@ impl Rules<'_> {
 
     /// A node that is no replica deletes a state that a replica has.
     fn hand_over(&mut self, call: &Call) -> Option<()> {
-        let (at, latest) = (call.from, call.latest());
+        let at = call.from;
+        let latest = call.latest();
         self.judged(at, self.state.nodes[at].part.compare(&latest))?;
         let me = &mut self.state.nodes[at];
         if me.part.is_behind(&latest) {

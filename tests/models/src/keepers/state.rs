@@ -116,7 +116,7 @@ impl Node {
         self.fails_next_sync = false;
     }
 
-    /// What the node's messages tell.
+    /// The facts that the node's messages carry.
     pub(super) fn told(&self) -> Told {
         let list = self.part.list();
         Told {

@@ -84,7 +84,8 @@ impl Script {
 
     /// The first promise that the schedule breaks.
     fn broken(&self, bug: Option<Bug>) -> Option<&'static str> {
-        let (world, coverage) = (World::schedule(0, bug).0, &mut Coverage::default());
+        let world = World::schedule(0, bug).0;
+        let coverage = &mut Coverage::default();
         let mut state = world.start();
         let walked = self.0.iter().try_for_each(|step| world.apply(&mut state, step, coverage));
         let ended = walked.and_then(|()| world.quiesce(&mut state, &mut Vec::new(), coverage));

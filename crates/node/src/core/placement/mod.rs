@@ -63,7 +63,8 @@ pub(crate) fn receives(core: &Core, view: &View, partition: PartitionId, other: 
 /// Whether `peer` copies a partition of which no replica is missing. Its copy is not urgent.
 pub(crate) fn can_wait(core: &Core, partition: PartitionId, peer: NodeId) -> bool {
     let view = core.cluster.view();
-    let (members, target) = (core.partitions.members(partition), target(&view, partition));
+    let members = core.partitions.members(partition);
+    let target = target(&view, partition);
     let is_usable = |holder: &Holder| has_its_disk(&view, holder) && is_up(core, &holder.node);
     is_complete(&members.holders, target.len(), is_usable) && receives(core, &view, partition, peer)
 }

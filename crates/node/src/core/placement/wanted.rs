@@ -34,9 +34,10 @@ impl dynkv_partition::Roster<NodeId> for Roster<'_> {
 /// The home replicas of a partition on the ring, and then the nodes that may stand in for them.
 pub(crate) fn preference_list(view: &View, partition: PartitionId) -> Vec<NodeId> {
     let ring = view.membership.ring();
-    match view.are_keepers_limited {
-        true => [ring.homes(partition), &view.membership.fallbacks(partition)].concat(),
-        false => ring.preference_list(partition),
+    if view.are_keepers_limited {
+        [ring.homes(partition), &view.membership.fallbacks(partition)].concat()
+    } else {
+        ring.preference_list(partition)
     }
 }
 

@@ -124,9 +124,10 @@ async fn enrol(
     }
     let replies = asked.iter().map(|(&node, partitions)| async move {
         let request = Enrol { view: view.digest, partitions: partitions.clone() };
-        let reply = match node == me {
-            true => answer(core, me, request).await.ok(),
-            false => ask(core, node, &request).await,
+        let reply = if node == me {
+            answer(core, me, request).await.ok()
+        } else {
+            ask(core, node, &request).await
         };
         partitions.iter().zip(reply.map(|reply| reply.stamps).unwrap_or_default())
     });

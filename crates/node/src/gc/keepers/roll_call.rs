@@ -79,12 +79,14 @@ async fn denials(
     node: NodeId,
     partitions: &[u32],
 ) -> Option<Vec<(u32, Round)>> {
-    let request = RollCall { view: view.digest, partitions: partitions.to_vec() };
-    match is_up(core, &node) && core.peers.is_connected(node) {
-        _ if node == core.cluster.me.id => Some(Vec::new()),
-        true => Some(ask(core, node, &request).await?.denied),
-        false => planted::is(Bug::SilentKeeperStruckOff)
-            .then(|| partitions.iter().map(|it| (*it, Round::default())).collect()),
+    if node == core.cluster.me.id {
+        Some(Vec::new())
+    } else if is_up(core, &node) && core.peers.is_connected(node) {
+        let request = RollCall { view: view.digest, partitions: partitions.to_vec() };
+        Some(ask(core, node, &request).await?.denied)
+    } else {
+        planted::is(Bug::SilentKeeperStruckOff)
+            .then(|| partitions.iter().map(|it| (*it, Round::default())).collect())
     }
 }
 

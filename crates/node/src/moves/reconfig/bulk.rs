@@ -171,9 +171,10 @@ impl Reconfiguration {
         let core = &self.core;
         let view = core.cluster.view();
         let partitions = view.membership.partitions();
-        let marks = match planted::is(Bug::GcCopyUnmarked) {
-            true => core.partitions.durable(partition),
-            false => reply.marks,
+        let marks = if planted::is(Bug::GcCopyUnmarked) {
+            core.partitions.durable(partition)
+        } else {
+            reply.marks
         };
         let end = match reply.complete {
             true => CopyProgress::Complete,
@@ -252,11 +253,7 @@ impl Reconfiguration {
         };
         let table = &core.partitions;
         // Either side may have an old disk, and detects it here.
-        let promised = match table.is_behind(partition, &theirs) {
-            true => table.promise(partition, &theirs).await,
-            false => table.check_disk_current(partition, &theirs),
-        };
-        promised.map_err(|error| failure(&error))?;
+        table.promise_if_behind(partition, &theirs).await.map_err(|error| failure(&error))?;
         // Marks that are too low cost a retry, marks that are too high let removed versions return.
         let marks = table.durable(partition);
         let bytes_max = core.background.piece(PIECE_BYTES).min(bytes_max as usize).max(1);

@@ -218,9 +218,10 @@ impl Proposal<'_> {
             }
             promised.push(voter);
             // A node with a new disk does not count as a replica.
-            let is_member = match voter == me {
-                true => core.partitions.look(partition, |part| part.rules.is_sealed()),
-                false => members.homes.contains(&voter) && !gone.nodes.contains(&voter),
+            let is_member = if voter == me {
+                core.partitions.look(partition, |part| part.rules.is_sealed())
+            } else {
+                members.homes.contains(&voter) && !gone.nodes.contains(&voter)
             };
             if is_member {
                 promises.sealed.push(voter);

@@ -229,7 +229,8 @@ async fn delete(
     unnamed: Vec<Bytes>,
 ) -> Result<bool, StorageError> {
     let (sender, deleted) = oneshot::channel();
-    let (partitions, records) = (core.partitions.clone(), core.replica.records.clone());
+    let partitions = core.partitions.clone();
+    let records = core.replica.records.clone();
     let apply: Apply = Box::new(move |tx| {
         let mut changes = Vec::new();
         let held = partitions.holds(partition.0);

@@ -171,12 +171,9 @@ impl AntiEntropy {
             if request.urgent { PLACES_MAX } else { core.background.piece(PLACES_MAX) };
         let asked = &request.asked[..places_max.min(request.asked.len())];
         for asked in asked {
-            let (partition, table) = (partition_at(core, asked.position), &core.partitions);
+            let partition = partition_at(core, asked.position);
             // The marks reveal if one of the two nodes has an old disk, whichever of them asks.
-            let promised = match table.is_behind(partition, &asked.marks) {
-                true => table.promise(partition, &asked.marks).await,
-                false => table.check_disk_current(partition, &asked.marks),
-            };
+            let promised = core.partitions.promise_if_behind(partition, &asked.marks).await;
             promised.map_err(|error| Failure::not_done(FailureCode::Storage, error.to_string()))?;
         }
         let (asked, bodies) = (asked.to_vec(), request.bodies);

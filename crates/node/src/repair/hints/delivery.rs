@@ -230,7 +230,8 @@ fn may_deliver(core: &Core, target: NodeId) -> bool {
 /// Whether the new disk of `target` is not yet a replica of the key. It goes if the former disk
 /// returns, so it must not get the last copy of a write.
 fn is_refilling(core: &Core, target: NodeId, key: &Key) -> bool {
-    let (view, members) = (core.cluster.view(), core.partitions.members(key.partition));
+    let view = core.cluster.view();
+    let members = core.partitions.members(key.partition);
     with_fate(&view, &members, Fate::Missing).any(|replica| replica.node == target)
         && !planted::is(Bug::HintLeftToNewDisk)
 }

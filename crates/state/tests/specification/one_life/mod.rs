@@ -184,6 +184,14 @@ fn emptied_life_brings_no_setting_into_a_later_one() {
 }
 
 #[test]
+fn removal_spares_an_increment_that_its_read_has_found_expired() {
+    let prolonged = [(0, INCR), (0, Collect), (1, Send(Expire, Own(3)))];
+    let expired = [(0, Send(Add, OwnWindow(1))), (0, Wait), (0, ReadEarly)];
+    let removed = [(1, Send(Remove("x"), Unset))];
+    assert_eq!(run(&[&prolonged[..], &expired, &removed].concat()).result(), [(2, Some(2))]);
+}
+
+#[test]
 fn rounds_forget_a_map_however_it_has_ended() {
     let lasting = Send(Assign("y"), Never);
     for [first, end] in [[LOGIN, Wait], [lasting, Send(Remove("y"), Unset)], [lasting, DELETE]] {

@@ -1,4 +1,4 @@
-//! What a reader may get from a map with one life, told from the writes that it has heard of.
+//! The allowed reads of a map with one life, derived from the writes that a replica has heard of.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,8 +48,8 @@ impl<'a> Heard<'a> {
     }
 
     fn settings(self) -> impl Iterator<Item = &'a Write> {
-        let (ended, replaced) =
-            (self.ended(), self.writes().fold(0, |all, it| all | it.1.replaces));
+        let ended = self.ended();
+        let replaced = self.writes().fold(0, |all, it| all | it.1.replaces);
         let left = self.writes().filter(move |(number, _)| replaced >> number & 1 == 0);
         left.map(|(_, it)| it).filter(move |it| it.setting.is_some() && it.life >= ended)
     }

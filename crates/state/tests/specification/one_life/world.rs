@@ -137,7 +137,7 @@ impl World {
         self.check_reads(at);
     }
 
-    /// What a reader of all replicas gets: each item, with the periods that it has left.
+    /// The result of a read of all replicas: each item, with the periods that it has left.
     pub(super) fn result(&mut self) -> Vec<(usize, Option<u64>)> {
         self.agree();
         let left = |ms: u64| (ms != FOREVER_MS).then(|| ms / PERIOD_MS - self.now_ms / PERIOD_MS);
@@ -168,7 +168,8 @@ impl World {
         let latest = self.writes.iter().map(|it| it.life).max().unwrap_or(0);
         for time in [self.now_ms, self.end_of(1), self.end_of(2)] {
             for replica in [&self.replicas[at], &forwards, &backwards] {
-                let (heard, shown) = (self.heard(replica.heard), replica.shown(time));
+                let heard = self.heard(replica.heard);
+                let shown = replica.shown(time);
                 heard.check_bounds(&shown, time, latest);
                 let is_freed = self.has_freed && shown.is_empty();
                 if !self.has_joined_lives && !is_freed {
@@ -256,7 +257,8 @@ impl World {
     }
 
     fn send(&mut self, at: usize, edit: Edit, ttl: Ttl) {
-        let (number, now_ms) = (self.writes.len(), self.now_ms);
+        let number = self.writes.len();
+        let now_ms = self.now_ms;
         let (read, read_ms) = match edit {
             Edit::Add | Edit::AddWithId | Edit::Expire | Edit::Touch => Default::default(),
             _ => self.early.take().unwrap_or_else(|| (self.replicas[at].clone(), now_ms)),
@@ -264,7 +266,8 @@ impl World {
         let operation = self.operation(edit, ttl, &read.state, read_ms);
         let is_default = matches!(ttl, Ttl::Unset | Ttl::Bucket(_) | Ttl::BucketWindow(_));
         let (found, written) = self.apply(at, &operation, is_default);
-        let (life_read, items_read) = (MapLife::of(read.state.context()), read.shown(read_ms));
+        let life_read = MapLife::of(read.state.context());
+        let items_read = read.shown(read_ms);
         let life_found = MapLife::of(found.state.context());
         let is_alive = !found.shown(now_ms).is_empty();
         let receipt = match written {
@@ -379,7 +382,8 @@ impl World {
     }
 
     fn operation(&self, edit: Edit, ttl: Ttl, read: &State, read_ms: u64) -> Operation {
-        let (id, amount) = (ChangeId::new(self.now_ms, 0), 1_i64 << self.writes.len());
+        let id = ChangeId::new(self.now_ms, 0);
+        let amount = 1_i64 << self.writes.len();
         let delivery = if edit == Edit::Add { Delivery::Once } else { Delivery::WithId };
         let mut change = Change::new(id, delivery);
         change.expiry = match ttl {
@@ -388,14 +392,17 @@ impl World {
             Ttl::Own(periods) | Ttl::Bucket(periods) => MapExpiry::Sliding(self.end_of(periods)),
             Ttl::OwnWindow(it) | Ttl::BucketWindow(it) => MapExpiry::Window(self.end_of(it)),
         };
+        // A client can name only the elements that it was shown.
+        let shown =
+            if read.visible_at(read_ms).next().is_some() { read } else { &State::default() };
         let mut change = match (edit, change.expiry) {
             (Edit::Touch, MapExpiry::Sliding(until_ms)) => return Operation::Touch(until_ms),
             (Edit::Delete, _) => {
                 return Operation::Put(Put::delete(id.into(), read.context_at(read_ms)));
             }
             (Edit::Add | Edit::AddWithId, _) => change.increment("x", amount),
-            (Edit::Assign(it), _) => change.replacing(read, &[it]).assign(it, amount.to_string()),
-            (Edit::Remove(field), _) => change.replacing(read, &[field]),
+            (Edit::Assign(it), _) => change.replacing(shown, &[it]).assign(it, amount.to_string()),
+            (Edit::Remove(field), _) => change.replacing(shown, &[field]),
             (Edit::Replace, _) => change.assign("y", amount.to_string()),
             (Edit::Expire | Edit::Touch, _) => change,
         };
