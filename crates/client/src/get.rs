@@ -173,6 +173,9 @@ impl Get {
     /// Says that the read serves a write with this `w`, or with the bucket's. If fewer than the
     /// bucket's `r` replicas answer within a quarter of the time, `w` replicas are enough, so that
     /// the read does not fail where the write can succeed. With [`r`](Get::r) this has no effect.
+    ///
+    /// In a bucket with `delete_wins` or `one_life`, the read also asks up to `w` replicas if fewer
+    /// could miss a delete. The write would otherwise be dropped as a late one.
     pub fn for_write(mut self, w: Option<u8>) -> Get {
         (self.is_for_write, self.w) = (true, w);
         self
@@ -185,6 +188,19 @@ impl Get {
         let bucket = view.buckets().get(&self.bucket);
         let r = self.w.unwrap_or(bucket.w.max(bucket.pr)).max(self.pr.unwrap_or(0)).max(1);
         (r < bucket.r).then_some(r)
+    }
+
+    /// The number of replicas that a write must read, if it is above the bucket's `r`.
+    fn larger_r(&self) -> Option<u8> {
+        (self.is_for_write && self.r.is_none()).then_some(())?;
+        let view = self.inner.view();
+        let buckets = view.buckets();
+        let drops_late = buckets.delete_wins(&self.bucket) || buckets.one_life(&self.bucket);
+        let quorum = self.inner.quorum.unwrap_or_else(|| buckets.quorum(&self.bucket));
+        let bucket = buckets.get(&self.bucket);
+        let may_miss = view.membership().replicas().saturating_sub(bucket.w);
+        let r = may_miss.saturating_add(1).min(self.w.unwrap_or(bucket.w));
+        (drops_late && quorum == Quorum::None && bucket.r < r).then_some(r)
     }
 
     async fn run_or_with(mut self, r: u8) -> Result<Fetched, Error> {
@@ -294,7 +310,8 @@ impl IntoFuture for Get {
     type Output = Result<Fetched, Error>;
     type IntoFuture = Pin<Box<dyn Future<Output = Result<Fetched, Error>> + Send>>;
 
-    fn into_future(self) -> Self::IntoFuture {
+    fn into_future(mut self) -> Self::IntoFuture {
+        self.r = self.larger_r().or(self.r);
         if let Some(r) = self.smaller_r() {
             return Box::pin(self.run_or_with(r));
         }
