@@ -39,6 +39,8 @@ pub(crate) struct Known<'a> {
     /// The time of the latest version, which may be a deletion.
     time_ms: u64,
     concurrent_delete: bool,
+    /// Whether it is a map whose lifetime a client has set, and may have shortened.
+    has_own_lifetime: bool,
     /// The ttl of its bucket.
     ttl_ms: Option<u64>,
     /// When the export began, or 0.
@@ -84,6 +86,7 @@ impl<'a> Known<'a> {
             seen,
             time_ms,
             concurrent_delete: fetched.concurrent_delete,
+            has_own_lifetime: fetched.has_own_lifetime,
             ttl_ms,
             export_ms,
         }
@@ -137,10 +140,14 @@ impl<'a> Known<'a> {
     /// The expiry of the `missing` versions, if the key differs from `entry` only by a touch that
     /// the export has and the cluster lacks.
     fn missed_touch(&self, entry: &Entry, missing: &[&Version]) -> Option<u64> {
-        // Otherwise a client may have written the same value again, to end it sooner.
-        let is_older = |version: &&Version| match self.has_seen(&version.dot) {
-            true => self.siblings.iter().any(|held| held.dot == version.dot),
-            false => self.time_ms < self.export_ms,
+        // Otherwise a client may have written the same value or a lifetime, to end the key sooner.
+        let is_older = |version: &&Version| {
+            if self.has_seen(&version.dot) {
+                let is_held = self.siblings.iter().any(|held| held.dot == version.dot);
+                is_held && (!self.has_own_lifetime || self.time_ms < self.export_ms)
+            } else {
+                self.time_ms < self.export_ms
+            }
         };
         let lifetime @ Lifetime::UntilMs(until_ms) = missing.first()?.lifetime else { return None };
         let is_touch =
@@ -272,6 +279,7 @@ mod tests {
             seen,
             time_ms,
             concurrent_delete: false,
+            has_own_lifetime: false,
             ttl_ms: None,
             export_ms: 0,
         };

@@ -48,6 +48,10 @@ fn map_is_shortened_deleted_and_exported() {
     }
     assert_eq!([hours(&fleet, "copy/own"), hours(&fleet, "copy/default")], [Some(2), Some(20)]);
 
+    dyn_("map remove m/own absent --ttl 1h").ok();
+    fleet.run(&["import", &fleet.text("export")]).ok();
+    assert_eq!(hours(&fleet, "m/own"), Some(1));
+
     dyn_("bucket drop m --confirm m").ok();
     assert_eq!(report(&fleet, "bucket show m")["one_life"], false);
 }
