@@ -12,8 +12,9 @@ use crate::{output, text};
 /// How long a map lives after a change.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct MapLifetime {
-    /// Let the whole key live at least this long after the change, for example 30m. With the word
-    /// `none`, the whole key loses its expiry, also its older fields [default: the bucket's]
+    /// Let the whole key live at least this long after the change, for example 30m; in a bucket
+    /// with `one_life`, exactly this long. With the word `none`, the whole key loses its expiry,
+    /// also its older fields [default: the bucket's]
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<Lifetime>,
     /// Let the key expire this long after its first change; later changes do not prolong it. The

@@ -61,8 +61,10 @@ pub(crate) struct Draft<'a> {
     pub(crate) is_overwritten: bool,
     /// Whether an operation has looked at that data, if it is no map.
     pub(crate) is_conditional: bool,
-    /// Whether a `GETDEL` or `RENAME` takes the data away, so that even a map must be unchanged.
+    /// Whether a command such as `GETDEL` takes the data, so that even a map must be unchanged.
     pub(crate) is_taken: bool,
+    /// Whether `lifetime` is the default of a renamed map.
+    pub(crate) is_default: bool,
     /// Whether there was an `EXPIRE`, even one without an effect.
     pub(crate) has_expire: bool,
     /// The lifetime that an `EXPIRE` with `NX` has named, even without an effect.
@@ -85,6 +87,7 @@ impl<'a> Draft<'a> {
             is_overwritten: false,
             is_conditional: false,
             is_taken: false,
+            is_default: false,
             has_expire: false,
             first_lifetime: None,
             only_prolongs: true,
@@ -95,6 +98,7 @@ impl<'a> Draft<'a> {
     /// Returns a reply for each operation.
     pub(crate) fn run(&mut self, operations: &[Operation]) -> Vec<Reply> {
         let mut weight = 0;
+        let mut has_shown_found = false;
         let run = |operation: &Operation| {
             if weight > REPLY_BYTES_MAX {
                 return too_long();
@@ -102,7 +106,10 @@ impl<'a> Draft<'a> {
             let is_expire = matches!(operation, Operation::Expire(..));
             self.is_conditional |= !self.is_overwritten && !operation.overwrites() && !is_expire;
             self.has_expire |= is_expire;
+            has_shown_found |= !self.is_replaced && operation.shows_data();
             let reply = self.apply(operation).unwrap_or_else(|error| error);
+            // The end of the life would also drop the changes that the reply has missed.
+            self.is_taken |= self.rules.one_life && has_shown_found && self.is_replaced;
             self.is_overwritten |= operation.overwrites() && reply.code().is_none();
             weight += reply.weight();
             reply
@@ -155,10 +162,12 @@ impl<'a> Draft<'a> {
             Operation::IncrementField(name, amount) => {
                 self.add(name, *amount, "hash value is not an integer")?
             }
-            Operation::Become(data, life) => {
-                // A plain put would lose against the delete of a `RENAME` in the other direction.
+            Operation::Become { data, life, is_default } => {
+                // A plain write would lose against the delete of a `RENAME` of this key.
                 self.is_conditional = true;
+                self.is_taken |= self.rules.one_life;
                 self.replace(data.clone(), *life);
+                self.is_default = *is_default;
                 OK
             }
             Operation::DeleteCopied { writes, expires_ms } => {
@@ -225,7 +234,7 @@ impl<'a> Draft<'a> {
     fn has_default(&self) -> bool {
         let is_own =
             self.lifetime.map_or(self.found.has_own_lifetime, |it| it != Lifetime::OfBucket);
-        self.has_one_life() && !is_own
+        self.has_one_life() && (self.is_default || !is_own)
     }
 
     /// The expiry that `life` stands for, and how a write names it.
@@ -243,6 +252,7 @@ impl<'a> Draft<'a> {
 
     fn replace(&mut self, data: Data, life: Life) {
         (self.expires_ms, self.lifetime) = self.resolve(life);
+        self.is_default &= life == Life::Kept;
         let has_ended = life != Life::Kept && self.expires_ms <= self.found.now_ms;
         (self.data, self.is_replaced) = (if has_ended { Data::Absent } else { data }, true);
         let fields = self.fields().into_iter().flatten();
@@ -280,6 +290,7 @@ impl<'a> Draft<'a> {
             }
         }
         (self.expires_ms, self.lifetime) = new;
+        self.is_default = false;
         Ok(())
     }
 

@@ -133,7 +133,9 @@ impl Keyspace<'_> {
                     NEVER => Life::Unlimited,
                     ms => Life::Until(ms as i64),
                 };
-                self.run_one(Keyed::one(to, Operation::Become(found.data, life))).await?;
+                let is_default = !found.has_own_lifetime;
+                let copy = Operation::Become { data: found.data, life, is_default };
+                self.run_one(Keyed::one(to, copy)).await?;
                 is_copied = true;
                 let delete = Keyed::one(from, Operation::DeleteCopied { writes, expires_ms });
                 if self.run_one(delete).await? == Reply::Integer(1) {

@@ -82,7 +82,12 @@ pub(crate) enum Operation {
     DeleteFields(Vec<Bytes>),
     IncrementField(Bytes, i64),
     /// The first half of `RENAME`.
-    Become(Data, Life),
+    Become {
+        data: Data,
+        life: Life,
+        /// Whether no client has set that life.
+        is_default: bool,
+    },
     /// The second half. Its reply is 0 if the key has changed since it was copied.
     DeleteCopied {
         writes: u128,
@@ -122,8 +127,15 @@ impl Operation {
             Operation::Set { life, only, returns_old, .. } => {
                 *life != Life::Kept && *only == Only::default() && !returns_old
             }
-            other => matches!(other, Operation::Become(..) | Operation::Discard),
+            other => matches!(other, Operation::Become { .. } | Operation::Discard),
         }
+    }
+
+    /// Whether its reply tells the data of the key.
+    pub(crate) fn shows_data(&self) -> bool {
+        use Operation::{GetDelete, GetExpire, Increment, IncrementField, Read, Set};
+        matches!(self, Read(_) | GetDelete | GetExpire(_) | Increment(_) | IncrementField(..))
+            || matches!(self, Set { returns_old: true, .. })
     }
 
     /// Whether it has given the key an expiry, if it has got this reply.

@@ -17,14 +17,14 @@ pub(crate) enum Write {
     Change { clears: bool, edits: BTreeMap<Bytes, Edit>, lifetime: Lifetime, rank: Rank },
 }
 
-/// Which lifetime of a map gives way to that of a change.
+/// How the lifetime of a change competes with the one that the map has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rank {
-    /// With `one_life` any, and otherwise a shorter one.
+    /// It replaces a shorter one. With `one_life`, it replaces a longer one, too.
     Sliding,
-    /// With `one_life` that of the bucket, and otherwise none.
+    /// It applies only to a map without one. With `one_life`, it also replaces that of the bucket.
     Window,
-    /// Like that of the bucket.
+    /// It counts like that of the bucket.
     Default,
 }
 
@@ -116,7 +116,9 @@ fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Write {
 
 fn lifetime_of_one_life(draft: &Draft<'_>, clears: bool) -> (Lifetime, Rank) {
     let had_own = draft.found.has_own_lifetime;
+    let lasts_despite_ttl = draft.expires_ms == NEVER && draft.rules.ttl_ms.is_some();
     match (draft.lifetime, draft.first_lifetime) {
+        (Some(lifetime), _) if draft.is_default => (lifetime, Rank::Default),
         // The map was emptied and filled again, so its lifetime has gone.
         (Some(Lifetime::OfBucket), _) if had_own && !clears => {
             (draft.rules.ttl_ms.map_or(Lifetime::Unlimited, Lifetime::ForMs), Rank::Sliding)
@@ -130,6 +132,8 @@ fn lifetime_of_one_life(draft: &Draft<'_>, clears: bool) -> (Lifetime, Rank) {
         }
         // The map may end before the write, and `EXPIRE NX` must then apply to the new one.
         (None, Some(first)) => (first, Rank::Window),
+        // The `ttl` of the bucket is only for new maps.
+        (None, None) if lasts_despite_ttl && !had_own => (Lifetime::Unlimited, Rank::Default),
         (None, None) => (Lifetime::OfBucket, Rank::Sliding),
     }
 }
@@ -159,12 +163,16 @@ mod tests {
     use crate::draft::Rules;
     use crate::found::Found;
 
-    fn run<'a>(found: &'a Found, commands: &'static str, one_life: bool) -> Draft<'a> {
+    /// A semicolon parts jobs, and a comma the commands of one `MULTI`.
+    fn run<'a>(found: &'a Found, jobs: &'static str, one_life: bool) -> Draft<'a> {
         let mut draft = Draft::new(found, Rules { ttl_ms: None, value_bytes_max: 10, one_life });
-        for command in commands.split_terminator("; ") {
+        let operation = |command: &'static str| {
             let words = Vec::from_iter(command.split(' ').map(Bytes::from));
             let Ok(Command::Keyed(mut keyed)) = parse(&words) else { panic!("{command}") };
-            draft.run(&[keyed.operations.remove(0).1]);
+            keyed.operations.remove(0).1
+        };
+        for job in jobs.split_terminator("; ") {
+            draft.run(&Vec::from_iter(job.split(", ").map(operation)));
         }
         draft
     }
@@ -211,6 +219,22 @@ mod tests {
             ("", "hset k a 1; hdel k a", ""),
         ] {
             assert_eq!(writes(before, commands, true), expected, "{before}; {commands}");
+        }
+    }
+
+    #[test]
+    fn map_with_one_life_ends_unchanged_if_a_reply_shows_it() {
+        let counter = "incr k";
+        for (commands, expected) in [
+            ("get k, del k", "delete if"),
+            ("incr k, expire k 0", "delete if"),
+            ("set k 0 get", "delete if, clear"),
+            ("hgetall k, del k, hset k a 1", "delete if, clear"),
+            ("del k, get k", "delete"),
+            ("incr k; set k 0", "clear"),
+            ("set k 0; get k, set k 1", "clear"),
+        ] {
+            assert_eq!(writes(counter, commands, true), expected, "{commands}");
         }
     }
 

@@ -2,6 +2,7 @@
 
 import os
 import random
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -19,6 +20,8 @@ class Limiters(unittest.TestCase):
     def setUpClass(cls):
         cls.nodes = Cluster(cls)
         cls.nodes.run("bucket set daily delete_wins=true one_life=true ttl=1d")
+        cls.nodes.run("bucket set quick delete_wins=true one_life=true r=1")
+        cls.nodes.run("bucket set later delete_wins=true one_life=true")
         cls.nodes.run("bucket set older delete_wins=true")
 
     def connect(self, bucket, node="n1"):
@@ -78,6 +81,39 @@ class Limiters(unittest.TestCase):
             other.send("HSET", key, "b", 2)
             if [one.reply(), other.reply()] == [1, 1]:
                 self.assertEqual(one("HKEYS", key), [b"b"])
+
+    def test_renamed_hash_is_not_lost_to_a_rename_of_its_target(self):
+        one, other = self.connect("redis"), self.connect("redis", "n2")
+        rng = random.Random(1)
+        for turn in range(USERS):
+            keys = first, middle, last = [f"{name}{turn}" for name in ("first", "middle", "last")]
+            one("HSET", first, "new", 1)
+            one("HSET", middle, "old", 1)
+            other.send("RENAME", middle, last)
+            time.sleep(rng.random() * 0.008)
+            if [one("RENAME", first, middle), other.reply()] == ["OK", "OK"]:
+                self.assertIn([b"new"], [one("HKEYS", key) for key in keys])
+
+    def test_write_after_a_delete_counts_with_a_small_read_quorum(self):
+        redis = self.connect("quick")
+        for key in range(3 * USERS):
+            replies = [redis(f"HSET {key} old 1"), redis(f"DEL {key}"), redis(f"HSET {key} new 1")]
+            if not any(isinstance(reply, Error) for reply in replies):
+                until(lambda key=key: redis("HKEYS", key) == [b"new"])
+
+    def test_ttl_of_the_bucket_leaves_older_hashes_alone(self):
+        redis = self.connect("later")
+        redis("HSET lasting a 1")
+        self.nodes.run("bucket set later ttl=1h")
+        until(lambda: [redis("DEL new"), redis("HSET new a 1"), redis("TTL new")][-1] > 0)
+        self.assertEqual((redis("HSET lasting b 2"), redis("TTL lasting")), (1, -1))
+
+    def test_renamed_counter_still_takes_its_window(self):
+        redis = self.connect("daily")
+        self.assertEqual([redis("INCR d"), redis("RENAME d e"), redis("INCR e")], [1, "OK", 2])
+        self.assertEqual([redis("EXPIRE e 600 NX"), redis("RENAME e f")], [1, "OK"])
+        self.assertEqual(redis("EXPIRE f 9000 NX"), 0)
+        self.assertAlmostEqual(redis("TTL f"), 550, delta=50)
 
 
 class Cut(unittest.TestCase):

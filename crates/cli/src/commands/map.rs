@@ -18,7 +18,8 @@ use crate::{fields, json, output, text};
 ///
 /// A map has fields, each with a value or a quantity. A set is a map whose values are empty.
 /// Concurrent changes make no siblings: increments add up, and an assignment or a removal replaces
-/// only what it has read. In a bucket with a ttl, each change prolongs the whole map.
+/// only what it has read. In a bucket with a ttl, each change prolongs the whole map. With
+/// `one_life`, it does not prolong a lifetime that --ttl or --window has set.
 #[derive(Debug, Args)]
 pub(crate) struct Map {
     #[command(subcommand)]

@@ -82,12 +82,19 @@ pub(super) fn enter(state: &mut State, change: &Change, facts: &Facts) -> Option
     if was_absent && facts.now.is_some_and(|now| is_over(state, now.latest_ms)) {
         state.learn(state.map_life().after_end());
     }
+    let had_life = state.map_life().is_open();
     open(state, life_read(change).is_some(), facts).then(|| {
         // A change that clears a map from before the property takes no lifetime over.
-        let inherited = || Setting::covering(state.elements().filter(|_| !clears));
-        let present = state.setting().unwrap_or_else(inherited);
-        after(present, change.expiry, facts.is_default)
+        let kept = || state.elements().filter(|_| !clears);
+        // If a caller has removed the lifetime of such a map, no default gives it a new one.
+        let is_own = !had_life && facts.is_default && kept().any(has_removed_expiry);
+        let inherited = || Setting { is_own, ..Setting::covering(kept()) };
+        after(state.setting().unwrap_or_else(inherited), change.expiry, facts.is_default)
     })
+}
+
+fn has_removed_expiry(element: &Version) -> bool {
+    element.expires_ms() == Some(FOREVER_MS)
 }
 
 /// Makes sure that the map has a life that has not expired. Returns `false` if the bucket begins

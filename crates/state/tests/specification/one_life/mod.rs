@@ -226,6 +226,21 @@ fn older_map_takes_its_expiry_into_its_first_life() {
 }
 
 #[test]
+fn older_map_whose_lifetime_was_removed_gets_none_from_its_bucket() {
+    for (is_default, expected) in [(true, None), (false, Some(70))] {
+        let mut state = State::default();
+        change(&mut state, 1, false, MapExpiry::Sliding(50), "a");
+        change(&mut state, 2, false, MapExpiry::Never, "b");
+        let mut next = Change::new(ChangeId::new(3, 0), Delivery::WithId).assign("c", "1");
+        next.expiry = MapExpiry::Window(70);
+        let mut facts = Facts::at(3);
+        (facts.one_life, facts.is_default) = (true, is_default);
+        state.write(&Operation::Change(next), &facts, Actor(1, 3)).unwrap();
+        assert_eq!(expiries(&state, 4), [expected; 3]);
+    }
+}
+
+#[test]
 fn map_after_the_property_is_not_ended_by_the_life_before_it() {
     let mut state = State::default();
     change(&mut state, 1, true, MapExpiry::Sliding(10), "a");
