@@ -269,7 +269,7 @@ impl Rules<'_> {
                 }
                 Kind::Decide
             }
-            Kind::Decide if sender.version > 0 && sender.version % 2 == 0 => Kind::Remove,
+            Kind::Decide if sender.version > 0 && sender.version.is_multiple_of(2) => Kind::Remove,
             Kind::Decide | Kind::Remove => return Some(()),
         };
         require(answered == self.state.wanted_under(sender.history, sender.epoch))?;
