@@ -34,6 +34,9 @@ const DELIVERED_WITHIN: Duration = Duration::from_secs(60);
 /// Time limit for read repair. A read waits two seconds for slow replicas.
 const REPAIRED_WITHIN: Duration = Duration::from_secs(5);
 
+/// Time limit for the reads that watchers have just begun.
+const IDLE_WITHIN: Duration = Duration::from_secs(1);
+
 /// Maximum number of reads of each key until the home replicas are equal.
 const READS_UNTIL_EQUAL: usize = 4;
 
@@ -89,7 +92,7 @@ pub(crate) async fn heal_and_read(
             what: format!("{} repairs in the second round", repairs[1]),
         });
     }
-    nothing_is_left_behind(world)?;
+    nothing_is_left_behind(world).await?;
     let gets = std::mem::take(&mut lock(&history).gets);
     // Keep the last read of each key.
     let before = gets.len() - keys.len();
@@ -242,14 +245,20 @@ fn homes_are_equal(
     Ok(())
 }
 
-/// Checks that no node still counts requests in progress.
-fn nothing_is_left_behind(world: &World) -> Result<(), Violation> {
-    match world.gauges("requests_in_flight").into_iter().find(|(_, count)| *count > 0) {
-        Some((node, count)) => Err(Violation {
-            promise: "every request ends",
-            key: None,
-            what: format!("{node} still counts {count} requests in progress"),
-        }),
-        None => Ok(()),
+/// Checks that at some moment no node counts a request in progress. Watchers still read keys, so
+/// one look could meet a request that has just begun.
+async fn nothing_is_left_behind(world: &World) -> Result<(), Violation> {
+    let until = Instant::now() + IDLE_WITHIN;
+    let busy = || world.gauges("requests_in_flight").into_iter().find(|(_, count)| *count > 0);
+    while let Some((node, count)) = busy() {
+        if Instant::now() >= until {
+            return Err(Violation {
+                promise: "every request ends",
+                key: None,
+                what: format!("{node} still counts {count} requests in progress"),
+            });
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
+    Ok(())
 }

@@ -31,7 +31,7 @@ fn random_plans_keep_every_promise() {
 }
 
 /// Seeds whose plans have found bugs.
-const PAST_FAILURES: [u64; 16] = [
+const PAST_FAILURES: [u64; 17] = [
     // Every home denied a put that was still on its way, and it was written twice.
     1040,
     // A retry found its own version and another home's, and did not report a possible duplicate.
@@ -68,6 +68,8 @@ const PAST_FAILURES: [u64; 16] = [
     5000029,
     // A damaged record was healed without a replica whose writes failed, and lost a delete.
     258970566833148,
+    // A mistake of the checker: it took a watcher's get of 2 ms ago for one that never ends.
+    219643480316855,
 ];
 
 #[test]
