@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::command::{Join, Keyed};
 use crate::draft::Draft;
-use crate::operation::{Life, NEVER, Operation};
+use crate::operation::{Data, Life, NEVER, Operation};
 use crate::queues::Queues;
 use crate::reply::{OK, REPLY_BYTES_MAX, Reply, TRY_AGAIN, error, too_long};
 use crate::store::{Key, time_left};
@@ -133,7 +133,7 @@ impl Keyspace<'_> {
                     NEVER => Life::Unlimited,
                     ms => Life::Until(ms as i64),
                 };
-                let is_default = !found.has_own_lifetime;
+                let is_default = matches!(found.data, Data::Map(_)) && !found.has_own_lifetime;
                 let copy = Operation::Become { data: found.data, life, is_default };
                 self.run_one(Keyed::one(to, copy)).await?;
                 is_copied = true;

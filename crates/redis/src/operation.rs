@@ -85,7 +85,7 @@ pub(crate) enum Operation {
     Become {
         data: Data,
         life: Life,
-        /// Whether no client has set that life.
+        /// Whether it is a map whose life no client has set.
         is_default: bool,
     },
     /// The second half. Its reply is 0 if the key has changed since it was copied.

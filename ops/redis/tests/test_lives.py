@@ -114,6 +114,8 @@ class Limiters(unittest.TestCase):
         self.assertEqual([redis("EXPIRE e 600 NX"), redis("RENAME e f")], [1, "OK"])
         self.assertEqual(redis("EXPIRE f 9000 NX"), 0)
         self.assertAlmostEqual(redis("TTL f"), 550, delta=50)
+        self.assertEqual([redis("SET text 1 EX 900"), redis("RENAME text f")], ["OK", "OK"])
+        self.assertEqual(redis("EXPIRE f 9000 NX"), 0)
 
 
 class Cut(unittest.TestCase):
