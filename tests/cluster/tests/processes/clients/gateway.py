@@ -213,6 +213,8 @@ def python_step(op, bucket, key, arguments, ttl=None, window=None, touch=None, *
             return {"number": fields.increment(field, int(amount))}
         case ["insert", member]:
             fields.add(member)
+        case ["assign", field, value] if options:
+            fields.change(assign={field: value}, **options)
         case ["clear"]:
             fields.change(clear=True)
         case _:

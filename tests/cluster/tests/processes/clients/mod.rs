@@ -20,9 +20,10 @@ use serde_json::{Value, json};
 
 use crate::{DYN, hosts::until, load::connect, survival::runtime};
 
-const BUCKETS: [(&str, &str); 2] = [
+const BUCKETS: [(&str, &str); 3] = [
     ("daily", r#"{"ttl":"1d"}"#),
     ("logins", r#"{"ttl":"1d","delete_wins":true,"require_context":true}"#),
+    ("lives", r#"{"ttl":"1d","one_life":true}"#),
 ];
 
 const HOUR_MS: u64 = 3_600_000;
