@@ -157,11 +157,13 @@ pub fn run(command: &mut Command) -> CommandOutput {
     }
 }
 
-/// Repeats a command of `dyn` while its short `--timeout` passes before a node has answered.
+/// Repeats a command of `dyn` while its short `--timeout` passes before a node has answered, or a
+/// silent node leaves its outcome unknown.
 ///
 /// # Panics
 /// After [`WAIT_MAX`].
 pub fn until_answered(mut run: impl FnMut() -> CommandOutput) -> CommandOutput {
+    const UNKNOWN: i32 = 5;
     const NO_CONNECTION: i32 = 6;
     let give_up = Instant::now() + WAIT_MAX;
     loop {
@@ -170,6 +172,7 @@ pub fn until_answered(mut run: impl FnMut() -> CommandOutput) -> CommandOutput {
         // With another exit code, "no answer" is what a node says about its peers.
         let is_unanswered = says("allow a longer timeout")
             || says("no node can be reached")
+            || (output.code == Some(UNKNOWN) && says("no answer for"))
             || (output.code == Some(NO_CONNECTION) && says("no answer"));
         if !is_unanswered {
             return output;

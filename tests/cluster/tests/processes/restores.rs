@@ -2,7 +2,10 @@
 
 use std::fs;
 
-use dynkv_tests::{process::run, wait::eventually};
+use dynkv_tests::{
+    process::{run, until_answered},
+    wait::eventually,
+};
 
 use crate::{
     backup::{check_all, filled},
@@ -156,7 +159,8 @@ fn no_backup_serves_without_most_hosts() {
     (0..4).for_each(|node| fleet.start_node(node));
     (0..4).for_each(|node| _ = fleet.process(node).wait_for("waiting"));
     fleet.write_cluster_file();
-    fleet.run(&["put", "b/k", "x", "--blind", "-w", "1", "--dw", "1"]).fails(3, "same backup");
+    until_answered(|| fleet.run(&["put", "b/k", "x", "--blind", "-w", "1", "--dw", "1"]))
+        .fails(3, "same backup");
 
     fleet.start_node(4);
     for node in [0, 1, 4] {
