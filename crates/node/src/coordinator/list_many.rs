@@ -13,10 +13,11 @@ use dynkv_proto::{
 };
 use dynkv_ring::{NodeId, PartitionId, Position};
 use futures_util::{
-    StreamExt,
+    FutureExt, StreamExt,
     future::join_all,
     stream::{self, FuturesUnordered},
 };
+use tokio::time::sleep;
 use tracing::{Span, debug_span};
 
 use crate::{
@@ -63,6 +64,12 @@ struct Part {
     held: BTreeMap<Blob, Vec<(Digest, bool)>>,
 }
 
+impl Part {
+    fn has_its_answers(&self) -> bool {
+        self.awaited.is_empty() && self.wanted.is_met(&self.counted)
+    }
+}
+
 /// One page in progress.
 struct Listing<'a> {
     core: &'a Core,
@@ -100,6 +107,9 @@ async fn page(
 
 impl Listing<'_> {
     /// Asks enough replicas of these partitions, and others in place of those that fail.
+    ///
+    /// A replica that takes half of the time left is overdue, and another one is asked as well. Its
+    /// answer still counts: if all disks are slow, the next replica would not be done in time.
     async fn gather(&mut self, partitions: Vec<u32>) -> Result<(), Failure> {
         let (core, context) = (self.core, self.context);
         let ask = if self.request.all_replicas { Ask::All } else { Ask::Enough };
@@ -114,14 +124,28 @@ impl Listing<'_> {
             self.parts.insert(partition, part);
         }
         let (mut answers, mut unplanned) = (FuturesUnordered::new(), partitions);
+        let mut overdue = FuturesUnordered::new();
         loop {
             for (node, partitions) in self.plan(&unplanned) {
                 let (question, patience) = self.question(&partitions);
+                let asked = (node, partitions.clone());
+                overdue.push(sleep(context.time_left() / 2).map(|()| asked));
                 answers.push(async move {
                     (node, partitions, replica_page(core, context, node, question, patience).await)
                 });
             }
-            let Some((node, partitions, answer)) = answers.next().await else { return Ok(()) };
+            if answers.is_empty() || self.parts.values().all(Part::has_its_answers) {
+                return Ok(());
+            }
+            let (node, partitions, answer) = tokio::select! {
+                biased;
+                Some(answered) = answers.next() => answered,
+                Some((node, partitions)) = overdue.next() => {
+                    self.count(node, &partitions, None);
+                    unplanned = partitions;
+                    continue;
+                }
+            };
             let answer = answer.inspect_err(|error| tracing::debug!(%node, error, "cannot list"));
             self.count(node, &partitions, answer.ok());
             unplanned = partitions;
@@ -291,8 +315,8 @@ async fn replica_page(
         return page.map_err(|error| error.to_string());
     }
     let frame = Frame::new(&question, Bytes::new());
-    // Half of the time left: the other half is for other home replicas.
-    let timeout = context.time_left() / 2;
+    // The rest is for reading the keys on which the replicas differ.
+    let timeout = context.time_left() * 7 / 8;
     let answer = core.peers.call_with(node, Class::Foreground, frame, timeout, patience).await;
     answer.and_then(|frame| Ok(frame.message()?)).map_err(|error| error.to_string())
 }

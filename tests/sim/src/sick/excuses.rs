@@ -45,8 +45,6 @@ pub(super) fn excuse(
 pub(super) fn slowness(Row { fault, layout, quorum, .. }: Row, operation: Operation) -> u32 {
     let stays_near = quorum.is_regional() && operation != Operation::Condition;
     match (fault, layout) {
-        // Both of the next two reasons apply.
-        (Fault::ReadsSlow, Layout::Near | Layout::Far) if operation == Operation::List => 12 + 8,
         (Fault::ReadsSlow, _) => 12,
         // A page waits for all partitions that the join has sealed.
         (_, Layout::Near | Layout::Far)

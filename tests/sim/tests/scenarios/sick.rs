@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use dynkv_client::{Client, Error};
+use clap::ValueEnum;
+use dynkv_client::{Client, Error, Quorum};
 use dynkv_ring::{NodeId, Position};
 use dynkv_sim::{
     data,
-    sick::{Fault, Layout, Operation, Row},
+    sick::{Cell, Fault, Layout, Operation, Row},
     world::{World, simulate},
 };
 use futures_util::future::join_all;
@@ -28,10 +29,15 @@ fn cut_leaves_one_change_unknown() {
 fn join_beside_a_full_disk_stops_no_request() {
     let row = Row::new(Fault::DiskFull, Layout::Home, 1);
     let cells = row.run(&[Operation::Put, Operation::Join]);
-    assert!(
-        cells.iter().all(|cell| matches!(cell, dynkv_sim::sick::Cell::Right { .. })),
-        "{cells:?}"
-    );
+    assert!(cells.iter().all(|cell| matches!(cell, Cell::Right { .. })), "{cells:?}");
+}
+
+/// Beside all other operations, a replica needs more than half of the time for its page.
+#[test]
+fn listing_keeps_the_page_of_an_overdue_replica() {
+    let row = Row { quorum: Quorum::Majority, ..Row::new(Fault::ReadsSlow, Layout::Near, 1) };
+    let cells = row.run(Operation::value_variants());
+    assert!(!cells.iter().any(|cell| matches!(cell, Cell::Failed(_))), "{cells:?}");
 }
 
 /// Starts hosts of two nodes, and kills all hosts but the first `left`.
