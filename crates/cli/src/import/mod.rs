@@ -66,8 +66,9 @@ pub(crate) struct Entry {
     pub(crate) versions: Vec<Version>,
     /// Whether a delete lies beside them, such as a logout that their writers had not seen.
     pub(crate) concurrent_delete: bool,
-    /// Whether it is an exported map whose lifetime a caller had set, in a bucket with `one_life`.
-    pub(crate) has_own_lifetime: bool,
+    /// The time of its latest change, if it is an exported map whose lifetime a caller had set, in
+    /// a bucket with `one_life`. 0 if the export does not name that time.
+    pub(crate) own_lifetime_ms: Option<u64>,
 }
 
 /// A value, and what an export says about it.
@@ -152,7 +153,7 @@ impl Entry {
     /// Whether the lifetime of its map must rank like that of a bucket with `one_life`.
     pub(crate) fn has_default_lifetime(&self) -> bool {
         let names_none = self.lifetime() == Some(Lifetime::OfBucket);
-        !self.has_own_lifetime && (names_none || self.is_exported() && !self.has_ttl())
+        self.own_lifetime_ms.is_none() && (names_none || self.is_exported() && !self.has_ttl())
     }
 
     /// Whether a version names a lifetime that counts from the import.

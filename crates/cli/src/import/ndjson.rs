@@ -144,6 +144,7 @@ struct Line {
     concurrent_delete: bool,
     #[serde(default)]
     own_lifetime: bool,
+    changed_ms: Option<Number>,
     // `dyn get --json` prints these as well. They describe the read.
     context: Option<IgnoredAny>,
     replicas: Option<IgnoredAny>,
@@ -250,11 +251,13 @@ fn parse_line(line: &[u8], target: &Target) -> Result<Entry, ItemError> {
     for version in &versions {
         target.check(&address, version.value.len() as u64)?;
     }
+    let changed_ms = line.changed_ms.map_or(Some(0), |ms| parse_ms(&ms.to_string()));
+    let changed_ms = changed_ms.ok_or_else(|| syntax("changed_ms is no time"))?;
     let entry = Entry {
         address,
         versions,
         concurrent_delete: line.concurrent_delete,
-        has_own_lifetime: line.own_lifetime,
+        own_lifetime_ms: line.own_lifetime.then_some(changed_ms),
     };
     let is_fixed = entry.is_exported() && !entry.has_ttl();
     if entry.is_map() && !is_fixed && entry.lifetime().is_none() {

@@ -144,7 +144,7 @@ impl<'a> Known<'a> {
         let is_older = |version: &&Version| {
             if self.has_seen(&version.dot) {
                 let is_held = self.siblings.iter().any(|held| held.dot == version.dot);
-                is_held && (!self.has_own_lifetime || self.time_ms < self.export_ms)
+                is_held && (!self.has_own_lifetime || Some(self.time_ms) < entry.own_lifetime_ms)
             } else {
                 self.time_ms < self.export_ms
             }
@@ -254,7 +254,7 @@ mod tests {
             address,
             versions: text.split(' ').map(version).collect(),
             concurrent_delete: false,
-            has_own_lifetime: false,
+            own_lifetime_ms: None,
         }
     }
 
@@ -287,6 +287,39 @@ mod tests {
         assert_eq!(decision, expected, "{exported} into {held}, seen {time_ms}");
         if decision == Decision::Newer {
             assert_eq!(decide(&entry(exported), &known, true), Decision::Write);
+        }
+    }
+
+    #[test]
+    fn own_lifetime_is_prolonged_only_by_a_later_one() {
+        let meta = BTreeMap::new();
+        let held = Held {
+            dot: Some(dot("a")),
+            value: b"a",
+            content_type: "",
+            meta: &meta,
+            expires_ms: Some(600),
+            element: None,
+        };
+        let known = Known {
+            siblings: vec![held],
+            seen: [dot("a")].into_iter().collect(),
+            time_ms: 20,
+            concurrent_delete: false,
+            has_own_lifetime: true,
+            ttl_ms: None,
+            // The files of a stopped node are older than their export.
+            export_ms: 90,
+        };
+        let mut exported = entry("a5");
+        exported.versions[0].lifetime = Lifetime::UntilMs(9000);
+        for (own_lifetime_ms, expected) in [
+            (None, Decision::Newer),
+            (Some(10), Decision::Newer),
+            (Some(30), Decision::Touch(9000)),
+        ] {
+            exported.own_lifetime_ms = own_lifetime_ms;
+            assert_eq!(decide(&exported, &known, false), expected, "{own_lifetime_ms:?}");
         }
     }
 

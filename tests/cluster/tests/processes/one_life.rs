@@ -39,6 +39,7 @@ fn map_is_shortened_deleted_and_exported() {
     let export = dyn_("export m").ok();
     assert!(export.starts_with(r#"{"dynkv_export":5,"#), "{export}");
     assert_eq!(export.matches(r#""own_lifetime":true"#).count(), 1);
+    assert_eq!(export.matches(r#""changed_ms":1"#).count(), 1);
     fs::write(fleet.path("export"), export).unwrap();
     fleet.run(&["import", &fleet.text("export"), "--bucket", "copy"]).ok();
     assert_eq!(report(&fleet, "bucket show copy")["one_life"], true);

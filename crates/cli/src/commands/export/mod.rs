@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use dynkv_admin::export::{Keys, Options, Step};
-use dynkv_client::proto::{Buckets, check_bucket_name};
+use dynkv_client::proto::{Buckets, ContextToken, check_bucket_name};
 use dynkv_client::{Client, Fetched};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -297,6 +297,8 @@ impl Run {
         let mut line = json::exported(address, fetched);
         if fetched.has_own_lifetime && self.client.view().buckets().one_life(&address.bucket) {
             line["own_lifetime"] = true.into();
+            let token = ContextToken::decode(fetched.context.as_bytes());
+            line["changed_ms"] = token.map_or(0, |token| token.time.wall_ms()).into();
         }
         let written = self.writer.line(&line).await?;
         self.bar.inc(written as u64);

@@ -154,7 +154,7 @@ impl Rows {
                             address,
                             versions: vec![version],
                             concurrent_delete: false,
-                            has_own_lifetime: false,
+                            own_lifetime_ms: None,
                         })
                     });
                     return Some(Item { place: current.named(place), read_bytes, entry });
