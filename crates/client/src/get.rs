@@ -410,8 +410,8 @@ pub struct Fetched {
     /// collection after the bucket's `grace_ms`. An `lww` bucket keeps only the later of the two,
     /// and never reports it.
     pub concurrent_delete: bool,
-    /// Whether the key is a map in a bucket with `one_life`, and a caller has set its lifetime. The
-    /// bucket's `ttl` then leaves it alone.
+    /// In a bucket with `one_life`, whether the key is a map whose lifetime a caller has set or
+    /// removed. The bucket's `ttl` then leaves it alone.
     pub has_own_lifetime: bool,
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    ChangeId, Delivery, EditMap, EditMapReply, Element, FailureCode, Feature, Frame, Hops,
+    ChangeId, Delivery, Digest, EditMap, EditMapReply, Element, FailureCode, Feature, Frame, Hops,
     Lifetime, Restore, Version,
 };
 use dynkv_ring::{PartitionId, Position};
@@ -60,6 +60,7 @@ pub struct ChangeMap {
     is_window: bool,
     is_default: bool,
     is_at_leader: bool,
+    expected_tag: Option<Digest>,
     retry: bool,
     r: Option<u8>,
     pr: Option<u8>,
@@ -86,6 +87,7 @@ impl ChangeMap {
             is_window: false,
             is_default: false,
             is_at_leader: false,
+            expected_tag: None,
             retry: false,
             r: None,
             pr: None,
@@ -193,6 +195,16 @@ impl ChangeMap {
         self
     }
 
+    /// Fails with [`FailureCode::Context`] unless the key still has this
+    /// [tag](crate::Fetched::tag). It needs the feature `one_life`.
+    ///
+    /// Only the [leader](ChangeMap::at_leader) checks the tag, after it has read a majority. So
+    /// unlike with a conditional put, two writers can pass across regions or in a failover.
+    pub fn expect_tag(mut self, tag: Digest) -> ChangeMap {
+        self.expected_tag = Some(tag);
+        self.at_leader()
+    }
+
     /// The id of this change. Default: one with the time of the cluster. With an id of the caller,
     /// a map that remembers 5,000 changes refuses it.
     pub fn id(mut self, id: ChangeId) -> ChangeMap {
@@ -284,6 +296,9 @@ impl ChangeMap {
         let has_lifetime = self.lifetime != Lifetime::OfBucket || self.is_window;
         if has_lifetime || self.delivery == Some(Delivery::Once) {
             self.inner.ensure_enabled(Feature::Counters, deadline).await?;
+        }
+        if self.expected_tag.is_some() {
+            self.inner.ensure_enabled(Feature::OneLife, deadline).await?;
         }
         if self.context.is_none() && (self.clears || !self.replaced.is_empty()) {
             if self.retry {
@@ -429,6 +444,7 @@ impl ChangeMap {
         });
         (message.lifetime, message.is_window) = (self.lifetime, self.is_window);
         message.is_default = self.is_default;
+        message.expected_tag = self.expected_tag;
         if let Some((replaced, values)) = &self.restored {
             message.change.covered = replaced.to_wire().into();
             body = Restore::body(id, &std::mem::take(&mut message.change.elements), values);

@@ -1,7 +1,7 @@
 //! The messages of [`Feature::Counters`](crate::Feature::Counters): touches, and changes of maps
 //! with a lifetime or without an id.
 
-use crate::{ChangeMap, Delivery, FullGetReply, Get, Lifetime, PutReply, array::message};
+use crate::{ChangeMap, Delivery, Digest, FullGetReply, Get, Lifetime, PutReply, array::message};
 
 /// The field of a key that is just one counter.
 pub const COUNTER_FIELD: &str = dynkv_state::COUNTER_FIELD;
@@ -19,6 +19,8 @@ message! {
         is_window: bool,
         /// Whether the lifetime ranks like that of the bucket, in a map with one life.
         is_default: bool = false,
+        /// The tag that the coordinator's copy must have. It needs the feature `one_life`.
+        expected_tag: Option<Digest> = None,
     }
 }
 
@@ -31,6 +33,7 @@ impl EditMap {
             lifetime: Lifetime::OfBucket,
             is_window: false,
             is_default: false,
+            expected_tag: None,
         }
     }
 }

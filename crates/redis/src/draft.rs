@@ -61,8 +61,10 @@ pub(crate) struct Draft<'a> {
     pub(crate) is_overwritten: bool,
     /// Whether an operation has looked at that data, if it is no map.
     pub(crate) is_conditional: bool,
-    /// Whether a command such as `GETDEL` takes the data, so that even a map must be unchanged.
+    /// Whether a `GETDEL` or `RENAME` takes the data away, so that even a map must be unchanged.
     pub(crate) is_taken: bool,
+    /// Whether a map with one life must be unchanged, because its end would lose a write.
+    pub(crate) is_guarded: bool,
     /// Whether `lifetime` is the default of a renamed map.
     pub(crate) is_default: bool,
     /// Whether there was an `EXPIRE`, even one without an effect.
@@ -87,6 +89,7 @@ impl<'a> Draft<'a> {
             is_overwritten: false,
             is_conditional: false,
             is_taken: false,
+            is_guarded: false,
             is_default: false,
             has_expire: false,
             first_lifetime: None,
@@ -109,7 +112,7 @@ impl<'a> Draft<'a> {
             has_shown_found |= !self.is_replaced && operation.shows_data();
             let reply = self.apply(operation).unwrap_or_else(|error| error);
             // The end of the life would also drop the changes that the reply has missed.
-            self.is_taken |= self.rules.one_life && has_shown_found && self.is_replaced;
+            self.is_guarded |= self.rules.one_life && has_shown_found && self.is_replaced;
             self.is_overwritten |= operation.overwrites() && reply.code().is_none();
             weight += reply.weight();
             reply
@@ -163,9 +166,10 @@ impl<'a> Draft<'a> {
                 self.add(name, *amount, "hash value is not an integer")?
             }
             Operation::Become { data, life, is_default } => {
+                self.check_bytes(data.bytes())?;
                 // A plain write would lose against the delete of a `RENAME` of this key.
                 self.is_conditional = true;
-                self.is_taken |= self.rules.one_life;
+                self.is_guarded |= self.rules.one_life;
                 self.replace(data.clone(), *life);
                 self.is_default = *is_default;
                 OK

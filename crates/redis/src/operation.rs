@@ -38,6 +38,15 @@ impl Data {
         }
     }
 
+    /// The size that counts against the bucket's `value_bytes_max`.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Data::Absent => 0,
+            Data::Value(value) => value.bytes.len(),
+            Data::Map(fields) => fields.values().map(Bytes::len).sum(),
+        }
+    }
+
     pub(crate) fn exists(&self) -> bool {
         !matches!(self, Data::Absent)
     }

@@ -14,7 +14,17 @@ pub(crate) enum Write {
     Delete { is_conditional: bool },
     Put { value: Value, lifetime: Lifetime, is_conditional: bool },
     Touch(Lifetime),
-    Change { clears: bool, edits: BTreeMap<Bytes, Edit>, lifetime: Lifetime, rank: Rank },
+    Change(Change),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Change {
+    pub(crate) clears: bool,
+    pub(crate) edits: BTreeMap<Bytes, Edit>,
+    pub(crate) lifetime: Lifetime,
+    pub(crate) rank: Rank,
+    /// Whether the leader refuses it if the key has changed since the read.
+    pub(crate) is_guarded: bool,
 }
 
 /// How the lifetime of a change competes with the one that the map has.
@@ -29,7 +39,7 @@ pub(crate) enum Rank {
 }
 
 /// At most one write. But a delete must come first if a value replaces a map, or a map a value. So
-/// it must if a map is taken and written again, because a change has no condition.
+/// it must if a map is taken and written again, because only a delete has an exact condition.
 pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
     let Draft { found, is_replaced, expires_ms, .. } = *draft;
     let was_map = matches!(found.data, Data::Map(_));
@@ -44,18 +54,21 @@ pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
         }
     }
     let delete = |is_conditional| Write::Delete { is_conditional };
+    let edited = || Write::Change(with_default(draft, draft.edits.clone()));
     let changed = |edits| {
         let deletes = if was_map { draft.is_taken } else { found.data.exists() };
-        deletes.then(|| delete(true)).into_iter().chain([change(draft, edits)]).collect()
+        let change = change(draft, edits);
+        if deletes {
+            vec![delete(true), Write::Change(change)]
+        } else {
+            vec![Write::Change(Change { is_guarded: draft.is_guarded, ..change })]
+        }
     };
     match &draft.data {
-        Data::Absent if !is_replaced => {
-            Vec::from_iter(was_map.then(|| with_default(draft, draft.edits.clone())))
-        }
-        Data::Map(_) if was_map && counts_anew(draft) => {
-            vec![delete(draft.is_taken), with_default(draft, draft.edits.clone())]
-        }
-        Data::Absent => vec![delete(if was_map { draft.is_taken } else { draft.is_conditional })],
+        Data::Absent if !is_replaced => Vec::from_iter(was_map.then(edited)),
+        Data::Map(_) if was_map && counts_anew(draft) => vec![delete(draft.is_taken), edited()],
+        Data::Absent if was_map => vec![delete(draft.is_taken || draft.is_guarded)],
+        Data::Absent => vec![delete(draft.is_conditional)],
         Data::Value(value) if was_map && found.data.string().is_some() && is_plain(value) => {
             changed([(COUNTER_FIELD.into(), Edit::Assign(value.bytes.clone()))].into())
         }
@@ -77,9 +90,9 @@ fn counts_anew(draft: &Draft<'_>) -> bool {
 
 /// A change that leaves the lifetime of a map alone. A new map gets that of the bucket, which must
 /// not slide with each change.
-fn with_default(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Write {
+fn with_default(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Change {
     let rank = if draft.rules.ttl_ms.is_some() { Rank::Window } else { Rank::Sliding };
-    Write::Change { clears: false, edits, lifetime: Lifetime::OfBucket, rank }
+    Change { clears: false, edits, lifetime: Lifetime::OfBucket, rank, is_guarded: false }
 }
 
 /// Whether the field of a counter can hold all of this value.
@@ -101,7 +114,7 @@ fn put(draft: &Draft<'_>, value: &Value, is_conditional: bool) -> Write {
     Write::Put { value, lifetime: draft.lifetime.unwrap_or(kept), is_conditional }
 }
 
-fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Write {
+fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Change {
     let clears = draft.is_replaced && matches!(draft.found.data, Data::Map(_));
     let (lifetime, rank) = if draft.rules.one_life {
         lifetime_of_one_life(draft, clears)
@@ -111,7 +124,7 @@ fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Write {
     if lifetime == Lifetime::OfBucket && !clears {
         return with_default(draft, edits);
     }
-    Write::Change { clears, edits, lifetime, rank }
+    Change { clears, edits, lifetime, rank, is_guarded: false }
 }
 
 fn lifetime_of_one_life(draft: &Draft<'_>, clears: bool) -> (Lifetime, Rank) {
@@ -190,10 +203,12 @@ mod tests {
             Write::Put { value, .. } if value.meta.contains_key(RANK) => "put if ranked",
             Write::Put { .. } => "put if",
             Write::Touch(_) => "touch",
-            Write::Change { clears: true, .. } => "clear",
-            Write::Change { rank: Rank::Window, .. } => "change window",
-            Write::Change { lifetime: Lifetime::UntilMs(_), .. } => "change until",
-            Write::Change { .. } => "change",
+            Write::Change(Change { clears: true, is_guarded: true, .. }) => "clear if",
+            Write::Change(Change { is_guarded: true, .. }) => "change if",
+            Write::Change(Change { clears: true, .. }) => "clear",
+            Write::Change(Change { rank: Rank::Window, .. }) => "change window",
+            Write::Change(Change { lifetime: Lifetime::UntilMs(_), .. }) => "change until",
+            Write::Change(_) => "change",
         });
         Vec::from_iter(names).join(", ")
     }
@@ -228,8 +243,9 @@ mod tests {
         for (commands, expected) in [
             ("get k, del k", "delete if"),
             ("incr k, expire k 0", "delete if"),
-            ("set k 0 get", "delete if, clear"),
-            ("hgetall k, del k, hset k a 1", "delete if, clear"),
+            ("set k 0 get", "clear if"),
+            ("hgetall k, del k, hset k a 1", "clear if"),
+            ("getdel k, incr k", "delete if, clear"),
             ("del k, get k", "delete"),
             ("incr k; set k 0", "clear"),
             ("set k 0; get k, set k 1", "clear"),

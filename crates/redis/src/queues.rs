@@ -137,8 +137,7 @@ async fn attempt(
     let Some(deadline) = batch.iter().map(|job| job.deadline).min() else { return Ok(()) };
     let key = Key { client, bucket, name, deadline };
     let only_adds = batch.iter().all(|job| job.operations[0].only_adds());
-    let get = if only_adds { key.get().before_put() } else { key.get().witnessed() };
-    let read = get.for_write(None).await.map_err(|error| Failure::Other(error.into()))?;
+    let read = key.read_for_write(only_adds).await.map_err(|error| Failure::Other(error.into()))?;
     refuse(batch, |job| match job.peer.has_left() {
         true => Err(error("the client has closed its side: keep it open until the reply")),
         false if Instant::now() < deadline => Ok(()),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::draft::{Edit, Rules};
 use crate::found::Found;
-use crate::plan::{Rank, Write};
+use crate::plan::{Change, Rank, Write};
 use crate::reply::{Reply, TRY_AGAIN, UNKNOWN};
 
 /// No step of a command begins with less time, because its outcome would likely be unknown.
@@ -86,6 +86,16 @@ impl Key<'_> {
         self.client.get(self.bucket, self.name.clone()).timeout(self.left())
     }
 
+    /// The read before a write. A reply that depends on the key needs the bucket's whole `r`.
+    pub(crate) async fn read_for_write(&self, only_adds: bool) -> Result<Fetched, Error> {
+        if only_adds {
+            return self.get().before_put().for_write(None).await;
+        }
+        let view = self.client.view();
+        let properties = view.buckets().get(self.bucket);
+        self.get().witnessed().for_write(Some(properties.w.max(properties.r))).await
+    }
+
     /// A reply cannot show that no home replica has answered, so "absent" needs one.
     pub(crate) async fn read(&self) -> Result<Found, Error> {
         Ok(self.found(&self.get().witnessed().await?))
@@ -159,7 +169,7 @@ impl Key<'_> {
                 };
                 put.lifetime(lifetime).timeout(left).await
             }
-            Write::Change { clears, edits, lifetime, rank } => {
+            Write::Change(Change { clears, edits, lifetime, rank, is_guarded }) => {
                 // A value that was read is deleted by now, so there is nothing to replace.
                 let mut elements = read.clone();
                 elements.siblings.retain(|sibling| sibling.element.is_some());
@@ -167,6 +177,7 @@ impl Key<'_> {
                 elements.context = context.clone();
                 let mut change = client.change(*bucket, name).context(&elements.map()?.context);
                 change = if clears { change.clear() } else { change };
+                change = if is_guarded { change.expect_tag(read.tag()) } else { change };
                 change = match rank {
                     Rank::Sliding => change,
                     Rank::Window => change.as_window(),

@@ -40,11 +40,19 @@ impl Setting {
     }
 }
 
+/// Whether a caller has removed the lifetime of this element of a map without one life.
+pub(crate) fn has_removed_expiry(element: &Version) -> bool {
+    element.expires_ms() == Some(FOREVER_MS)
+}
+
 impl State {
-    /// Whether the key is a map whose lifetime a caller has set, in a bucket with
-    /// [`one_life`](crate::Facts::one_life). The lifetime of its bucket then leaves it alone.
+    /// In a bucket with [`one_life`](crate::Facts::one_life), whether the key is a map whose
+    /// lifetime a caller has set or removed. The lifetime of its bucket then leaves it alone.
     pub fn has_own_lifetime(&self) -> bool {
-        self.setting().is_some_and(|setting| setting.is_own)
+        match self.setting() {
+            Some(setting) => setting.is_own,
+            None => self.elements().any(has_removed_expiry),
+        }
     }
 
     /// The [context](State::context) that a reader gets at `now_ms`. A change with it is no late

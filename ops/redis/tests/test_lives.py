@@ -23,6 +23,8 @@ class Limiters(unittest.TestCase):
         cls.nodes.run("bucket set quick delete_wins=true one_life=true r=1")
         cls.nodes.run("bucket set later delete_wins=true one_life=true")
         cls.nodes.run("bucket set older delete_wins=true")
+        cls.nodes.run("bucket set moved delete_wins=true ttl=1h")
+        cls.nodes.run("bucket set small delete_wins=true one_life=true value_bytes_max=2000")
 
     def connect(self, bucket, node="n1"):
         wire = self.nodes.connect(node)
@@ -93,6 +95,48 @@ class Limiters(unittest.TestCase):
             time.sleep(rng.random() * 0.008)
             if [one("RENAME", first, middle), other.reply()] == ["OK", "OK"]:
                 self.assertIn([b"new"], [one("HKEYS", key) for key in keys])
+
+    def test_hashes_that_are_renamed_onto_one_key_do_not_mix(self):
+        one, other = self.connect("redis"), self.connect("redis", "n2")
+        mixed = 0
+        for turn in range(40):
+            for name in ("a", "b", "target")[: 2 + turn % 2]:
+                one("HSET", f"{name}{turn}", name, 1)
+            one.send(f"RENAME a{turn} target{turn}")
+            other.send(f"RENAME b{turn} target{turn}")
+            if [one.reply(), other.reply()] == ["OK", "OK"]:
+                mixed += one(f"HKEYS target{turn}") not in ([b"a"], [b"b"])
+        # A starved leader can be passed over.
+        self.assertLess(mixed, 3)
+
+    def test_one_of_two_resets_gets_the_count(self):
+        one, other = self.connect("redis"), self.connect("redis", "n2")
+        outcomes = []
+        for turn in range(USERS):
+            one(f"INCRBY reset{turn} 5")
+            one.send(f"SET reset{turn} 0 GET")
+            time.sleep(turn % 5 / 1000)
+            outcomes.append({other(f"SET reset{turn} 0 GET"), one.reply()})
+        self.assertNotIn("is deleted", str(outcomes))
+        certain = [it for it in outcomes if not any(isinstance(reply, Error) for reply in it)]
+        self.assertGreater(len(certain), USERS / 2)
+        self.assertLess(sum(it != {b"0", b"5"} for it in certain), USERS / 20, certain)
+
+    def test_refused_replacement_keeps_the_hash(self):
+        redis, half = self.connect("small"), "x" * 1500
+        redis("HSET h kept 1")
+        reply = in_multi(redis, "HGETALL h", "DEL h", f"HSET h a {half}", f"HSET h b {half}")
+        self.assertIn("the limit is 2000", str(reply))
+        self.assertEqual(redis("HKEYS h"), [b"kept"])
+
+    def test_removed_lifetime_outlasts_the_property_and_a_rename(self):
+        redis = self.connect("moved")
+        self.assertEqual([redis("INCR p"), redis("PERSIST p")], [1, 1])
+        self.nodes.run("bucket set moved one_life=true")
+        until(lambda: [redis("INCR probe"), redis("EXPIRE probe 600")][-1] == 1)
+        self.assertEqual(redis("RENAME p q"), "OK")
+        self.nodes.run("map assign moved/q field 1")
+        self.assertEqual(redis("TTL q"), -1)
 
     def test_write_after_a_delete_counts_with_a_small_read_quorum(self):
         redis = self.connect("quick")

@@ -113,7 +113,7 @@ class Gateways(unittest.TestCase):
                     wire(command)
             replies = race((self.one, "EXEC"), (self.other, "EXEC"))
             self.assertLess(str(replies).count("b'100'"), 2, replies)
-            if not any(isinstance(reply, Error) for reply in replies):
+            if "UNKNOWN" not in str(replies) and "TRYAGAIN" not in str(replies):
                 amounts = [taken for taken, _ in replies] + [surely(self.one, "GET k")]
                 self.assertEqual(sum(int(amount or 0) for amount in amounts), 102, replies)
 
@@ -142,6 +142,14 @@ class Gateways(unittest.TestCase):
         self.nodes.resume("n3")
         for _ in range(ROUNDS):
             self.assertEqual(surely(after, "EXPIRE login 900"), 0)
+
+    def test_delete_needs_the_read_quorum_of_its_bucket(self):
+        self.nodes.run("bucket set wide delete_wins=true r=3 w=1")
+        until(lambda: [self.one("AUTH wide", self.nodes.password), self.one("SET k v")][-1] == "OK")
+        self.nodes.pause("n3")
+        self.addCleanup(self.nodes.resume, "n3")
+        self.assertEqual(surely(self.one, "SET other v"), "OK")
+        self.assertRegex(str(self.one("DEL absent")), "^TRYAGAIN")
 
     def test_sessions_outlast_a_killed_or_paused_host(self):
         nodes = self.nodes

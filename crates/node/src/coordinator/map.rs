@@ -38,6 +38,7 @@ pub(super) fn change(
     change.replaced = replaced
         .map_err(|error| failure(&context.view, FailureCode::Invalid, error.to_string()))?;
     change.expiry = map_expiry(core, context, &request)?;
+    change.expected_tag = request.expected_tag;
     change.counts = matches!(reply, Reply::Quantities);
     // Clients of 0.1.2 get no quantities, and name no fields.
     change.is_partial = !change.counts;

@@ -83,9 +83,9 @@ impl WriteError {
                     FailureCode::SiblingLimit
                 }
                 Refusal::ContextLimit { .. } => FailureCode::TooLarge,
-                Refusal::Forgotten | Refusal::Joined | Refusal::Map(MapError::Ended) => {
-                    FailureCode::Context
-                }
+                Refusal::Forgotten | Refusal::Joined => FailureCode::Context,
+                // `Condition` would tell the client that no earlier attempt was applied.
+                Refusal::Map(MapError::Ended | MapError::Changed) => FailureCode::Context,
                 Refusal::ExpiredBytes { .. } => FailureCode::Quorum,
                 Refusal::Condition => FailureCode::Condition,
                 Refusal::Counter => FailureCode::Overloaded,

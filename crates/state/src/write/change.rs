@@ -46,6 +46,8 @@ pub(super) fn check(state: &State, change: &Change, facts: &Facts) -> Result<(),
         Err(MapError::Busy.into())
     } else if facts.now.is_none() && state.has_expiry() && !change.elements.is_empty() {
         Err(MapError::NoTime.into())
+    } else if is_new && change.expected_tag.is_some_and(|it| it != state.tag_at(facts.now_ms())) {
+        Err(MapError::Changed.into())
     } else if is_new && visible().any(|field| field.is_none()) {
         Err(MapError::IsValue.into())
     } else if is_new && facts.exceeds_quota && !change.elements.iter().all(only_counts) {

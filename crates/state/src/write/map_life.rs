@@ -8,7 +8,8 @@ use dynkv_vclock::{CausalContext, Dot};
 
 use crate::{
     Actor, Change, FOREVER_MS, Facts, MapError, MapExpiry, MapLife, Refusal, State, Version,
-    Writer, one_life::Setting,
+    Writer,
+    one_life::{Setting, has_removed_expiry},
 };
 
 /// The setting that a map must have after a write.
@@ -91,10 +92,6 @@ pub(super) fn enter(state: &mut State, change: &Change, facts: &Facts) -> Option
         let inherited = || Setting { is_own, ..Setting::covering(kept()) };
         after(state.setting().unwrap_or_else(inherited), change.expiry, facts.is_default)
     })
-}
-
-fn has_removed_expiry(element: &Version) -> bool {
-    element.expires_ms() == Some(FOREVER_MS)
 }
 
 /// Makes sure that the map has a life that has not expired. Returns `false` if the bucket begins

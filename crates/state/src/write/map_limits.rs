@@ -81,6 +81,8 @@ pub enum MapError {
     NoTime,
     #[error("the map has expired or was deleted since it was read: read it again")]
     Ended,
+    #[error("the key has changed since it was read: read it again")]
+    Changed,
     #[error(
         "{what} would have {bytes} bytes, the limit is {limit}: leave out some of its siblings"
     )]

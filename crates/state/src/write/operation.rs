@@ -114,6 +114,9 @@ pub struct Change {
     pub expiry: MapExpiry,
     /// Whether the writer gets the new quantities, and an overflow is refused.
     pub counts: bool,
+    /// Change the map only if this replica's copy has this [tag](State::tag_at). Unlike with
+    /// [`Put::if_tag`], two replicas can each let a change pass.
+    pub expected_tag: Option<Digest>,
 }
 
 impl Change {
@@ -128,6 +131,7 @@ impl Change {
             elements: Vec::new(),
             expiry: MapExpiry::Kept,
             counts: true,
+            expected_tag: None,
         }
     }
 

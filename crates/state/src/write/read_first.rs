@@ -24,6 +24,8 @@ impl Operation {
             Operation::Touch(_) | Operation::Put(Put { if_tag: Some(_), .. }) => {
                 Some(ReadFirst::Quorum)
             }
+            // The writer may have got its tag from this replica alone.
+            Operation::Change(Change { expected_tag: Some(_), .. }) => Some(ReadFirst::Majority),
             // A lifetime concerns all elements, also those that this replica has missed.
             Operation::Change(Change {
                 expiry: MapExpiry::Sliding(_) | MapExpiry::Window(_),

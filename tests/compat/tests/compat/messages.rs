@@ -12,6 +12,10 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{pins::Pins, placement::id, wire::context};
 
+/// Two values in CBOR.
+const FALSE: u8 = 0xf4;
+const NULL: u8 = 0xf6;
+
 #[derive(Default)]
 struct Source {
     number: u8,
@@ -103,9 +107,13 @@ fn message<M: Message + PartialEq + Debug>(pins: &mut Pins, name: &str, message:
 
 /// Pins a message without its last field, a flag that is off and that an earlier release lacks.
 fn without_flag<M: Message + PartialEq + Debug>(pins: &mut Pins, name: &str, message: &M) {
-    let mut released = message.to_header();
-    assert_eq!(released.pop(), Some(0xf4));
-    released[0] -= 1;
+    without(pins, name, message, &[FALSE]);
+}
+
+/// Pins a message without its last fields, each of which is one byte of `last`.
+fn without<M: Message + PartialEq + Debug>(pins: &mut Pins, name: &str, message: &M, last: &[u8]) {
+    let mut released = message.to_header().strip_suffix(last).unwrap().to_vec();
+    released[0] -= last.len() as u8;
     assert_eq!(M::from_header(&released).as_ref(), Ok(message));
     pins.text(name, format!("{} {}", M::KIND, data_encoding::HEXLOWER.encode(&released)));
 }
@@ -416,9 +424,11 @@ fn messages_keep_their_numbers_and_bytes() {
     let source = &mut Source::default();
     let mut edit = EditMap::new(Sample::sample(source));
     (edit.lifetime, edit.is_window) = (Lifetime::ForMs(1), true);
-    without_flag(&mut pins, "EditMap", &edit);
+    without(&mut pins, "EditMap", &edit, &[FALSE, NULL]);
     edit.is_default = true;
-    message(&mut pins, "EditMap with a default lifetime", edit);
+    without(&mut pins, "EditMap with a default lifetime", &edit, &[NULL]);
+    edit.expected_tag = Some(Digest(2));
+    message(&mut pins, "EditMap with a tag", edit);
     part(&mut pins, "deliveries", [Delivery::WithId, Delivery::WithIdUnlessBusy, Delivery::Once]);
     let quantities = vec![("f".into(), Some(-1))];
     message(&mut pins, "EditMapReply", EditMapReply::new(Sample::sample(source), quantities));

@@ -230,13 +230,44 @@ fn older_map_whose_lifetime_was_removed_gets_none_from_its_bucket() {
     for (is_default, expected) in [(true, None), (false, Some(70))] {
         let mut state = State::default();
         change(&mut state, 1, false, MapExpiry::Sliding(50), "a");
+        assert!(!state.has_own_lifetime());
         change(&mut state, 2, false, MapExpiry::Never, "b");
+        assert!(state.has_own_lifetime());
         let mut next = Change::new(ChangeId::new(3, 0), Delivery::WithId).assign("c", "1");
         next.expiry = MapExpiry::Window(70);
         let mut facts = Facts::at(3);
         (facts.one_life, facts.is_default) = (true, is_default);
         state.write(&Operation::Change(next), &facts, Actor(1, 3)).unwrap();
         assert_eq!(expiries(&state, 4), [expected; 3]);
+    }
+}
+
+#[test]
+fn change_with_a_tag_needs_the_key_that_was_read() {
+    let mut facts = Facts::at(5);
+    facts.one_life = true;
+    let write = |state: &mut State, operation| state.write(operation, &facts, Actor(2, 0));
+    let mut read = State::default();
+    change(&mut read, 1, true, MapExpiry::Kept, "a");
+    let mut replace = Change::new(ChangeId::new(5, 0), Delivery::WithId).assign("new", "1");
+    replace.seen = read.context_at(5);
+    replace.expected_tag = Some(read.tag_at(5));
+    let replace = Operation::Change(replace);
+    assert_eq!(replace.always_reads(), Some(ReadFirst::Majority));
+    let delete = Operation::Put(Put::delete(PutId(1), read.context_at(5)));
+
+    let mut changed = read.clone();
+    change(&mut changed, 2, true, MapExpiry::Kept, "b");
+    // Without the tag, the change would be acknowledged as a late one.
+    let mut deleted = read.clone();
+    write(&mut deleted, &delete).unwrap();
+    for mut state in [changed, deleted] {
+        assert_eq!(write(&mut state, &replace), Err(MapError::Changed.into()));
+    }
+    for effect in [Effect::Change, Effect::Repeated] {
+        assert_eq!(write(&mut read, &replace).unwrap().effect, effect);
+        let fields = read.visible_at(5).map(|(_, it)| Element::of(it).unwrap().field);
+        assert_eq!(Vec::from_iter(fields), ["new"]);
     }
 }
 
