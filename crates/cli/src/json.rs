@@ -57,6 +57,12 @@ pub(crate) fn exported_state(address: &Address, state: &State, now_ms: u64) -> V
     exported_key(address, siblings.collect(), state.has_concurrent_delete(now_ms))
 }
 
+/// Adds to such a line that a caller has chosen the lifetime of this map with one life.
+pub(crate) fn add_own_lifetime(line: &mut Value, changed_ms: u64) {
+    line["own_lifetime"] = true.into();
+    line["changed_ms"] = changed_ms.into();
+}
+
 fn exported_key(address: &Address, siblings: Value, concurrent_delete: bool) -> Value {
     let mut line = of_key(&address.bucket, &address.key, json!({"siblings": siblings}));
     if concurrent_delete {

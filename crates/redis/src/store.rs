@@ -93,6 +93,7 @@ impl Key<'_> {
         }
         let view = self.client.view();
         let properties = view.buckets().get(self.bucket);
+        // With a `w` of at least `r`, `for_write` may ask more replicas, but never fewer.
         self.get().witnessed().for_write(Some(properties.w.max(properties.r))).await
     }
 

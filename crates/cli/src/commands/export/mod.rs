@@ -296,9 +296,8 @@ impl Run {
         self.writer.need(format::of_key(versions, fetched.concurrent_delete));
         let mut line = json::exported(address, fetched);
         if fetched.has_own_lifetime && self.client.view().buckets().one_life(&address.bucket) {
-            line["own_lifetime"] = true.into();
             let token = ContextToken::decode(fetched.context.as_bytes());
-            line["changed_ms"] = token.map_or(0, |token| token.time.wall_ms()).into();
+            json::add_own_lifetime(&mut line, token.map_or(0, |token| token.time.wall_ms()));
         }
         let written = self.writer.line(&line).await?;
         self.bar.inc(written as u64);

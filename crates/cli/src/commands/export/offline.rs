@@ -124,8 +124,7 @@ pub(super) fn write_keys<T>(
             let address = Address { bucket, key: key.into() };
             let mut line = json::exported_state(&address, &state, time_ms);
             if has_one_life && state.has_own_lifetime() {
-                line["own_lifetime"] = true.into();
-                line["changed_ms"] = state.latest_time().wall_ms().into();
+                json::add_own_lifetime(&mut line, state.latest_time().wall_ms());
             }
             writeln!(out, "{line}")?;
         }
