@@ -155,7 +155,8 @@ async fn fallback_serves_while_two_homes_are_down() {
     let client = cluster.client(Role::Writer).await;
     stop_all(&mut cluster, &homes[1..]).await;
 
-    let stored = client.put("b", "k", "v").await.unwrap();
+    // If the home replica were slow for a moment, the client would also ask a fallback to lead.
+    let stored = put_at(&cluster, homes[0], &put("b", "k", 1, b"v")).await;
     assert_eq!((stored.replicas, stored.homes), (2, 1));
     // Each of the two fallbacks keeps the hint for one home replica.
     for &home in &homes[1..] {

@@ -109,7 +109,9 @@ async fn requests_have_their_answers() {
         ("GET", "/", &[], "", 200, "/v1/batch"),
         ("GET", "/livez", &[], "", 200, "true"),
         ("GET", "/readyz", &[], "", 200, "\"ready\":true"),
-        ("GET", "/metrics", &[], "", 200, "dynkv_requests_total{node=\"n3\",operation="),
+        // The client prefers the fastest node, so some may have coordinated nothing.
+        ("GET", "/metrics", &[], "", 200, "dynkv_requests_total{node=\"n"),
+        ("GET", "/metrics", &[], "", 200, "dynkv_requests_in_flight{node=\"n3\"}"),
         ("GET", "/metrics", &[], "", 200, "dynkv_http_requests_total"),
         // Only `dyn` makes reports.
         ("GET", "/v1/status", &[], "", 501, "no_reports"),
@@ -119,7 +121,8 @@ async fn requests_have_their_answers() {
         let shown = format!("{:?}\n{}", answer.headers, answer.text());
         let is_expected =
             shown.contains(expected) || shown.replace("\\\"", "\"").contains(expected);
-        assert!(answer.status == *status && is_expected, "{method} {target}: {answer:?}");
+        let got = answer.status;
+        assert!(got == *status && is_expected, "{method} {target}, {expected}: {got} {shown}");
         if answer.status >= 400 && !target.starts_with("/readyz") {
             let problem = answer.json();
             assert_eq!(answer.header("content-type"), "application/problem+json");

@@ -121,7 +121,13 @@ async fn diff_shows_each_difference_until_it_is_repaired() {
         let first = reader.diff(n1, n2).keys(1).await.unwrap();
         let partition =
             reader.diff(n1, n2).partition(here.keys.first().map_or(0, |key| key.partition)).await;
-        if here.keys.len() == 3 && there.keys.len() == 3 && first.more {
+        // A repair in one direction leaves a difference, but not the one that was made.
+        let is_intact = |found: &[DiffKey]| {
+            found.len() == 3
+                && found.iter().all(|it| keys.iter().any(|key| key.as_bytes() == &it.key[..]))
+                && found.iter().any(|it| it.relation == Relation::Concurrent)
+        };
+        if is_intact(&here.keys) && is_intact(&there.keys) && first.more {
             seen = Some((keys, here, there, first, partition.unwrap()));
             break;
         }
