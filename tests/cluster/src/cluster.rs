@@ -386,6 +386,11 @@ impl Cluster {
         let admin = self.client(Role::Admin).await;
         let entry = admin.propose(bucket_change(bucket, properties).to_change(), Vec::new()).await;
         entry.unwrap_or_else(|error| panic!("{bucket} {properties}: {error}"));
+        self.wait_until_known(&admin).await;
+    }
+
+    /// Waits until all running nodes know the changes that this client has proposed.
+    pub async fn wait_until_known(&self, admin: &Client) {
         let digest = admin.view().digest();
         for node in self.running() {
             eventually("every node knows the change", async || {

@@ -128,8 +128,9 @@ async fn put_beyond_the_sibling_limit_is_refused() {
     let cluster = Cluster::start(3).await;
     cluster.set_bucket("b", "siblings_max=3").await;
     let client = cluster.client(Role::Writer).await;
+    // Any replica may coordinate the next put, and judges the limit by its own copy.
     for value in ["one", "two", "three"] {
-        client.put("b", "k", value).await.unwrap();
+        client.put("b", "k", value).w(3).await.unwrap();
     }
     let error = assert_refused(client.put("b", "k", "four").await, FailureCode::SiblingLimit);
     assert!(error.to_string().contains("get it, merge them, and put"), "{error}");
@@ -148,7 +149,7 @@ async fn siblings_beyond_the_message_size_are_refused() {
     // An unoptimised build needs more time for megabytes.
     let put = |bytes| client.put("b", "k", vec![0; bytes]).timeout(WAIT_MAX);
     for bytes in [6_000_000, 6_000_001] {
-        put(bytes).await.unwrap();
+        put(bytes).w(3).await.unwrap();
     }
     let error = assert_refused(put(6_000_002).await, FailureCode::SiblingLimit);
     assert!(error.to_string().contains("get it, merge them, and put"), "{error}");

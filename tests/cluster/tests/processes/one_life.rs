@@ -7,10 +7,10 @@ use crate::{
     fleet::Fleet,
 };
 
-/// The hours that a map has left.
+/// The time that a map has left, to the nearest hour.
 fn hours(fleet: &Fleet, key: &str) -> Option<u64> {
     let left_ms = report(fleet, &format!("get {key}"))["siblings"][0]["ttl_ms"].as_u64();
-    left_ms.map(|ms| ms.div_ceil(3_600_000))
+    left_ms.map(|ms| (ms + 1_800_000) / 3_600_000)
 }
 
 #[test]
