@@ -196,7 +196,8 @@ impl ChangeMap {
     }
 
     /// Fails with [`FailureCode::Context`] unless the key still has this
-    /// [tag](crate::Fetched::tag). It needs the feature `one_life`.
+    /// [tag](crate::Fetched::tag). It needs the feature `one_life`, and is refused together with
+    /// [`restore`](ChangeMap::restore).
     ///
     /// Only the [leader](ChangeMap::at_leader) checks the tag, after it has read a majority. So
     /// unlike with a conditional put, two writers can pass across regions or in a failover.
@@ -298,6 +299,10 @@ impl ChangeMap {
             self.inner.ensure_enabled(Feature::Counters, deadline).await?;
         }
         if self.expected_tag.is_some() {
+            if self.restored.is_some() {
+                let message = "a restore cannot expect a tag: leave out one of them";
+                return Err(Error::refused(FailureCode::Invalid, message));
+            }
             self.inner.ensure_enabled(Feature::OneLife, deadline).await?;
         }
         if self.context.is_none() && (self.clears || !self.replaced.is_empty()) {

@@ -63,7 +63,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) is_conditional: bool,
     /// Whether a `GETDEL` or `RENAME` takes the data away, so that even a map must be unchanged.
     pub(crate) is_taken: bool,
-    /// Whether a map with one life must be unchanged, because its end would lose a write.
+    /// Whether a map with one life must be unchanged, because the result depends on all its writes.
     pub(crate) is_guarded: bool,
     /// Whether `lifetime` is the default of a renamed map.
     pub(crate) is_default: bool,
@@ -130,6 +130,8 @@ impl<'a> Draft<'a> {
                     return Ok(old.unwrap_or(Reply::Nil));
                 }
                 self.check_bytes(value.len())?;
+                // The life of a counter goes on, so an increment would outlast a plain write.
+                self.is_guarded |= self.has_one_life() && *life == Life::Kept;
                 self.replace(
                     Data::Value(Value { bytes: value.clone(), ..Value::default() }),
                     *life,

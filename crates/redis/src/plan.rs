@@ -115,7 +115,9 @@ fn put(draft: &Draft<'_>, value: &Value, is_conditional: bool) -> Write {
 }
 
 fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Change {
-    let clears = draft.is_replaced && matches!(draft.found.data, Data::Map(_));
+    // `KEEPTTL` only assigns. A new map would get the expiry that was read, and miss a later one.
+    let clears =
+        draft.is_replaced && draft.lifetime.is_some() && matches!(draft.found.data, Data::Map(_));
     let (lifetime, rank) = if draft.rules.one_life {
         lifetime_of_one_life(draft, clears)
     } else {
@@ -138,11 +140,6 @@ fn lifetime_of_one_life(draft: &Draft<'_>, clears: bool) -> (Lifetime, Rank) {
         }
         (Some(lifetime), first) if first == Some(lifetime) && !had_own => (lifetime, Rank::Window),
         (Some(lifetime), _) => (lifetime, Rank::Sliding),
-        (None, _) if clears => {
-            let kept = Some(draft.expires_ms).filter(|ms| *ms != NEVER);
-            let rank = if had_own { Rank::Sliding } else { Rank::Default };
-            (kept.map_or(Lifetime::Unlimited, Lifetime::UntilMs), rank)
-        }
         // The map may end before the write, and `EXPIRE NX` must then apply to the new one.
         (None, Some(first)) => (first, Rank::Window),
         // The `ttl` of the bucket is only for new maps.
@@ -162,7 +159,7 @@ fn lifetime_of_elements(
         // `OfBucket` would pass on the old expiry, or add that of the bucket.
         (_, NEVER) if clears || draft.rules.ttl_ms.is_some() => Lifetime::Unlimited,
         (Some(lifetime), _) => lifetime,
-        (None, ms @ ..NEVER) if clears || needs_expiry || draft.found.is_uneven => {
+        (None, ms @ ..NEVER) if draft.is_replaced || needs_expiry || draft.found.is_uneven => {
             Lifetime::UntilMs(ms)
         }
         (None, _) => Lifetime::OfBucket,
@@ -244,6 +241,7 @@ mod tests {
             ("get k, del k", "delete if"),
             ("incr k, expire k 0", "delete if"),
             ("set k 0 get", "clear if"),
+            ("set k 0 keepttl", "change if"),
             ("hgetall k, del k, hset k a 1", "clear if"),
             ("getdel k, incr k", "delete if, clear"),
             ("del k, get k", "delete"),
@@ -277,6 +275,8 @@ mod tests {
             ("", "incr k; expire k 100; expire k 5", "change"),
             ("", "expire k 5; hdel k a", ""),
             (counter, "set k 2", "clear"),
+            (counter, "set k 2 keepttl", "change until"),
+            ("incr k", "set k 2 keepttl", "change"),
             (counter, "incr k", "change until"),
             (counter, "hset k a 1; expire k 200 nx", "change until"),
             (counter, "hset k a 1", "change"),

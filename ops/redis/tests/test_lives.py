@@ -122,6 +122,21 @@ class Limiters(unittest.TestCase):
         self.assertGreater(len(certain), USERS / 2)
         self.assertLess(sum(it != {b"0", b"5"} for it in certain), USERS / 20, certain)
 
+    def test_reset_with_keepttl_keeps_a_concurrent_lifetime(self):
+        for bucket in "redis", "daily", "older":
+            one, other = self.connect(bucket), self.connect(bucket, "n2")
+            outcomes = []
+            for turn in range(40):
+                one(f"INCRBY kept{turn} 5")
+                one.send(f"SET kept{turn} 0 KEEPTTL")
+                time.sleep(turn % 5 / 2000)
+                if [other(f"EXPIRE kept{turn} 900"), one.reply()] == [1, "OK"]:
+                    outcomes.append((one(f"GET kept{turn}"), 0 < one(f"TTL kept{turn}") <= 901))
+            self.assertGreater(len(outcomes), 20, bucket)
+            # Without `one_life`, the two miss each other while a starved leader is passed over.
+            allowed = 2 if bucket == "older" else 0
+            self.assertLessEqual(sum(it != (b"0", True) for it in outcomes), allowed, outcomes)
+
     def test_refused_replacement_keeps_the_hash(self):
         redis, half = self.connect("small"), "x" * 1500
         redis("HSET h kept 1")
@@ -160,6 +175,31 @@ class Limiters(unittest.TestCase):
         self.assertAlmostEqual(redis("TTL f"), 550, delta=50)
         self.assertEqual([redis("SET text 1 EX 900"), redis("RENAME text f")], ["OK", "OK"])
         self.assertEqual(redis("EXPIRE f 9000 NX"), 0)
+
+
+class Copies(unittest.TestCase):
+    def test_export_of_a_stale_node_undoes_no_shortening(self):
+        nodes, other = Cluster(type(self)), Dev(type(self))
+        keys, redis, imported = ("hash", "string"), nodes.connect(), other.connect()
+
+        def load(node, into):
+            export = nodes.run(f"export --from {node} redis", (5,))
+            self.assertEqual(export.count('"siblings"'), len(keys), export)
+            (into.folder / "export").write_text(export)
+            into.run("import export", (5,))
+
+        nodes.run("map assign redis/hash user ada --ttl 6h -w 3")
+        nodes.run("put redis/string ada --ttl 6h -w 3")
+        nodes.stop("n3")
+        for key in keys:
+            until(lambda key=key: redis("EXPIRE", key, 900) == 1)
+        load("n3", nodes)
+        self.assertLessEqual(max(redis("TTL", key) for key in keys), 901)
+        nodes.stop("n1")
+        for node in "n1", "n3":
+            load(node, other)
+            for key in keys:
+                self.assertIn(imported("TTL", key), range(1, 902), (node, key))
 
 
 class Cut(unittest.TestCase):

@@ -146,7 +146,7 @@ impl Import {
                 timeout: self.connection.timeout().unwrap_or(TIMEOUT),
                 replace_newer: self.replace_newer,
                 missing_is_deleted: is_origin && !self.replace_newer && !self.restore_missing,
-                export_ms: header.map_or(0, |header| header.time_ms),
+                export_ms: header.map_or(0, Header::data_ms),
                 started,
             };
             let entries = items(target.clone()).map_err(read())?;

@@ -34,7 +34,7 @@ const START_LINES: usize = 50;
 const START_BYTES: u64 = 1024 * 1024;
 
 /// The first line of an export.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 pub(crate) struct Header {
     dynkv_export: u32,
     /// The default lifetimes of buckets.
@@ -54,7 +54,9 @@ pub(crate) struct Header {
     pub(crate) quorums: BTreeMap<String, Quorum>,
     /// When the export began.
     #[serde(default)]
-    pub(crate) time_ms: u64,
+    time_ms: u64,
+    /// Present if it was made from the files of one node.
+    copy_of: Option<IgnoredAny>,
     /// The properties of buckets, as `dyn bucket show --json` prints them.
     #[serde(default)]
     pub(crate) buckets: Vec<Map<String, Value>>,
@@ -63,6 +65,11 @@ pub(crate) struct Header {
 }
 
 impl Header {
+    /// The time of its data, or 0. The files of a node can be much older than their export.
+    pub(crate) fn data_ms(&self) -> u64 {
+        if self.copy_of.is_some() { 0 } else { self.time_ms }
+    }
+
     /// The header for an import of the bucket `from` into `to`. `from` is `None` if the export has
     /// no entries.
     pub(crate) fn renamed(mut self, from: Option<&str>, to: &str) -> Header {

@@ -43,7 +43,7 @@ pub(crate) struct Known<'a> {
     has_own_lifetime: bool,
     /// The ttl of its bucket.
     ttl_ms: Option<u64>,
-    /// When the export began, or 0.
+    /// The time of the exported data, or 0.
     export_ms: u64,
 }
 
@@ -308,7 +308,6 @@ mod tests {
             concurrent_delete: false,
             has_own_lifetime: true,
             ttl_ms: None,
-            // The files of a stopped node are older than their export.
             export_ms: 90,
         };
         let mut exported = entry("a5");

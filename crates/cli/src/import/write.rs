@@ -27,7 +27,7 @@ pub(crate) struct Writer<'a> {
     /// Whether an exported version that the cluster lacks was deleted: see
     /// [`origin`](super::origin).
     pub(crate) missing_is_deleted: bool,
-    /// When the export began, in milliseconds since 1970, or 0.
+    /// The time of the exported data, in milliseconds since 1970, or 0.
     pub(crate) export_ms: u64,
     /// When the import began.
     pub(crate) started: Instant,

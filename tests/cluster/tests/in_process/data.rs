@@ -69,7 +69,7 @@ async fn bucket_ttl_is_a_default_for_later_puts() {
     let ttl = |ms| BucketTtl { bucket: "s".into(), ttl_ms: Some(ms) }.to_change();
     assert_refused(admin.propose(ttl(0), vec![]).await, FailureCode::Invalid);
     admin.propose(ttl(3_600_000), vec![]).await.unwrap();
-    cluster.wait_until_ready().await;
+    cluster.wait_until_known(&admin).await;
     admin.put("s", "after", "v").await.unwrap();
     admin.put("s", "kept", "v").lifetime(Lifetime::Unlimited).await.unwrap();
     let expiry = async |key| admin.get("s", key).await.unwrap().siblings[0].expires_ms;
@@ -236,6 +236,9 @@ async fn bad_changes_are_refused_and_full_maps_shrink() {
     cart().insert("7").await.unwrap();
     cart().remove("8").insert("more").await.unwrap();
     assert_refused(cart().insert("").await, FailureCode::Invalid);
+    let full = client.get("carts", "k").await.unwrap();
+    let restore = cart().insert("7").restore(&full.context, Vec::new()).expect_tag(full.tag());
+    assert!(assert_refused(restore.await, FailureCode::Invalid).to_string().contains("a tag"));
     assert_refused(cart().insert("x".repeat(257)).await, FailureCode::Invalid);
     assert_refused(cart().assign("7", vec![0; 2 << 20]).await, FailureCode::MapFull);
     let future = ChangeId::new(u64::MAX, 0);
