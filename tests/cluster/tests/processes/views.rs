@@ -66,7 +66,7 @@ fn each_view_of_many_hosts_fits_a_screen() {
     let mut hosts = Vec::from_iter((1..=count).map(|number| shop.start(number, "")));
     hosts.iter_mut().for_each(|host| wait_for(host, "listens", 2));
     let create = steps.rsplit_once("dyn ").unwrap().1;
-    shop.run(create).ok();
+    shop.found(create).ok();
     let import = |bucket: &str| {
         let rows = String::from_iter((0..200).map(|key| format!("{key},{}\n", "x".repeat(9000))));
         fs::write(shop.dir.path().join("rows.csv"), format!("k,v\n{rows}")).unwrap();
