@@ -33,8 +33,10 @@ impl State {
         self.siblings().values().filter_map(Version::freeable_at_ms).min().unwrap_or(0)
     }
 
-    /// Whether all versions are hollow, and have replaced or deleted nothing. A replica that lacks
-    /// such a state shows the same values with it and without it, unless the last write wins.
+    /// Whether all versions are hollow values that have replaced or deleted nothing. A replica that
+    /// lacks such a state shows the same values with it and without it, unless the last write wins.
+    ///
+    /// A map always tells something, because its elements can get an expiry without a new dot.
     pub fn tells_nothing(&self) -> bool {
         let context = self.context();
         let counters = context.vector().filter(|(actor, _)| !Lives::is_entry(actor));
@@ -43,7 +45,7 @@ impl State {
         dots == self.siblings().len() as u64
             && Lives::of(context).ended == 0
             && self.map_life().ended == 0
-            && self.siblings().values().all(|it| it.is_hollow() || it.is_setting())
+            && self.siblings().values().all(|it| it.is_hollow() && !it.is_element())
     }
 
     /// One bit for each version, the lowest first, which is set if the version is hollow. Empty if

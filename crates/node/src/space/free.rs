@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_merkle::Span;
-use dynkv_proto::{Conflict, Feature, TreePosition};
+use dynkv_proto::{Feature, TreePosition};
 use dynkv_ring::{NodeId, Position};
 use tokio::{
     sync::oneshot,
@@ -16,7 +16,6 @@ use tokio::{
 };
 
 use crate::{
-    cluster::View,
     core::{Core, placement::is_up},
     replica::{
         Replica,
@@ -253,7 +252,6 @@ impl Pass<'_> {
         }
         let (sender, written) = oneshot::channel();
         let (replica, cutoff_ms) = (self.core.replica.clone(), self.cutoff_ms);
-        let view = self.core.cluster.view();
         let apply: Apply = Box::new(move |tx| {
             let (mut freed, mut changes, mut outcome) = (0, Vec::new(), Ok(()));
             let mut records = Vec::new();
@@ -261,7 +259,7 @@ impl Pass<'_> {
                 let bytes = match due {
                     Due::Record(at) => free_record(&replica, tx, &at, cutoff_ms, &mut records),
                     Due::Hint(target, key) => {
-                        free_hint(&replica, &view, tx, (target, &key), cutoff_ms, &mut changes)
+                        free_hint(&replica, tx, (target, &key), cutoff_ms, &mut changes)
                     }
                 };
                 keep(&mut outcome, readable(bytes).map(|bytes| freed += bytes.unwrap_or(0)));
@@ -329,10 +327,9 @@ fn free_record(
     Ok(freed)
 }
 
-/// Like [`free_record`]. Removes a hint that has nothing left to tell its target.
+/// Like [`free_record`]. The hint stays, because its target may not know of the expiry.
 fn free_hint(
     replica: &Replica,
-    view: &View,
     tx: &mut Transaction<'_>,
     (target, record_key): (NodeId, &Bytes),
     cutoff_ms: u64,
@@ -342,12 +339,6 @@ fn free_hint(
     let Some(hint) = hints.get(tx, record_key, &target)? else { return Ok(0) };
     let mut state = hint.record.decode_state()?;
     let freed = state.free_expired(cutoff_ms);
-    let is_lww = |(bucket, _): (String, _)| view.buckets.get(&bucket).conflict == Conflict::Lww;
-    // In an lww bucket, a version also replaces the concurrent ones that it has not met yet.
-    if state.tells_nothing() && !parse_record_key(record_key).is_none_or(is_lww) {
-        changes.push(hints.remove(tx, record_key, target, &hint));
-        return Ok(freed);
-    }
     if freed > 0 {
         let record = Record { state: state.encode(), local_actor: hint.record.local_actor };
         changes.push(hints.shorten(tx, record_key, target, &hint, record));

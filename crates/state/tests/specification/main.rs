@@ -4,6 +4,7 @@ mod history;
 mod logouts;
 mod one_life;
 mod reference;
+mod savings;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,6 +16,7 @@ use proptest::{
     sample::select,
     test_runner::{RngSeed, TestError, TestRunner},
 };
+use savings::Past;
 use world::{
     How::*,
     Step::{self, *},
@@ -175,6 +177,45 @@ fn all_histories_of_four_steps() {
 #[ignore = "a long search: `.ci/run searches`"]
 fn many_long_random_histories() {
     random_histories(30_000);
+}
+
+fn check_savings(bucket: Bucket, history: &[(usize, Step)]) {
+    let mut world = World::new(bucket, 2);
+    let mut pasts: [Past; 2] = Default::default();
+    for &(at, step) in history {
+        world.take(at, step);
+        if step == Collect {
+            pasts.iter_mut().for_each(Past::forget);
+        }
+        world.check_savings(&mut pasts);
+    }
+}
+
+#[test]
+fn savings_forget_nothing_of_two_writes() {
+    for &bucket in BUCKETS {
+        for writes in [OF_VALUES, OF_MAPS] {
+            for &first in writes {
+                for &second in writes.iter().chain(OF_BOTH) {
+                    check_savings(bucket, &[(0, first), (0, second)]);
+                }
+            }
+        }
+    }
+}
+
+proptest! {
+    /// Values, maps and counters.
+    #[test]
+    fn savings_forget_nothing(
+        bucket in select(BUCKETS),
+        history in prop_oneof![
+            vec((0..2_usize, select([OF_BOTH, OF_VALUES].concat())), 0..12),
+            vec((0..2_usize, select([OF_BOTH, OF_MAPS].concat())), 0..12),
+        ],
+    ) {
+        check_savings(bucket, &history);
+    }
 }
 
 const LOGIN: Step = Send(Put, Unset, Plain);

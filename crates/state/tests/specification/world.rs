@@ -10,6 +10,7 @@ use dynkv_state::{
 use crate::{
     history::{Answer, Bucket, Kind, Read, Ttl, Write, Writes},
     reference::{check_asking, check_read, check_refusal, check_write},
+    savings::Past,
 };
 
 /// Lifetimes end at multiples of this time. Each step takes one millisecond.
@@ -192,6 +193,13 @@ impl World {
         backwards.merge(&first, self.facts.conflict);
         let digest = |it: &Replica| State::digest(&it.state.encode());
         assert!(forwards == backwards || digest(&forwards) == digest(&backwards), "no convergence");
+    }
+
+    /// Shows the state of each replica to its `Past`.
+    pub(crate) fn check_savings(&self, pasts: &mut [Past]) {
+        for (replica, past) in self.replicas.iter().zip(pasts) {
+            past.check(&replica.state, self.facts.conflict, self.now_ms);
+        }
     }
 
     fn end_of(&self, periods: u64) -> u64 {

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dynkv_client::Client;
 use dynkv_node::storage::Space;
+use dynkv_ring::Position;
 use tokio::time::sleep;
 
 use crate::{
@@ -100,7 +101,7 @@ pub fn expired_bytes_go_while_a_member_is_sick(seed: u64) -> Result<(), Violatio
                 expect("a node tells what waits for a member", found, &expected)?;
                 hints += kept.hints;
             }
-            expect("hints keep what may change an answer", hints.to_string(), "4")?;
+            expect("a hollow hint stays until it is delivered", hints.to_string(), "6")?;
             world.start(2);
             sleep(PASS).await;
             expect(promise, on_disk(&world, 2, &NAMES), "lasting long")?;
@@ -120,6 +121,33 @@ pub fn expired_bytes_go_while_a_member_is_sick(seed: u64) -> Result<(), Violatio
         world.hosts[2].disk.set_sickness(None);
         let claim = client.put("b", "short", "again").if_absent().await;
         expect("a hollow version has no tag", format!("{:?}", claim.err()), "None")
+    })
+}
+
+/// Two home replicas miss the first lifetime of a map. The map expires, and the third home replica
+/// loses its disk. So only the hints of the fallbacks know of that lifetime.
+///
+/// # Errors
+/// The map is back when the two replicas have returned.
+pub fn expired_map_outlasts_a_lost_disk(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut world = World::new(seed, 5);
+        world.create_cluster(8, 3, 0).await;
+        let client = world.client(Duration::from_secs(20)).await;
+        sleep(Duration::from_secs(5)).await;
+        client.change("b", "map").assign("old", value("old")).w(3).dw(3).await.expect("no faults");
+        let homes = client.view().ring().replicas(Position::of("b", b"map")).to_vec();
+        let homes = Vec::from_iter((0..5).filter(|node| homes.contains(&world.hosts[*node].id)));
+        homes[1..].iter().for_each(|node| world.kill(*node));
+        sleep(Duration::from_secs(10)).await;
+        let change = client.change("b", "map").assign("new", value("new")).ttl(TTL);
+        change.w(3).dw(3).await.expect("a home replica and two fallbacks");
+        sleep(FREED_AFTER).await;
+        world.kill(homes[0]);
+        world.hosts[homes[0]].disk.wipe();
+        homes.iter().for_each(|node| world.start(*node));
+        sleep(2 * PASS).await;
+        expect("an expired map stays expired", read(&client, "map", 3).await, "")
     })
 }
 

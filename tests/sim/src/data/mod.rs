@@ -38,7 +38,8 @@ pub use self::{
         clocks_return_from_the_future,
     },
     hollow::{
-        expired_bytes_go_while_a_member_is_sick, minority_of_clocks_frees_nothing,
+        expired_bytes_go_while_a_member_is_sick, expired_map_outlasts_a_lost_disk,
+        minority_of_clocks_frees_nothing,
         touch_leaves_hollow_copies_alone, touched_copy_fills_hollow_ones,
     },
     joins::{busy_counter_is_joined, counters_outlast_restarts},

@@ -40,12 +40,12 @@ fn metric_names_the_cause_of_overdue_garbage() {
 }
 
 #[test]
-fn hollow_hint_stays_only_if_it_replaces_a_value() {
+fn hollow_hint_stays_until_it_is_delivered() {
     for seed in first_seeds(4) {
-        assert_eq!(aging::replica_misses_expired_values(seed, 3), ([50, 0], 0));
+        assert_eq!(aging::replica_misses_expired_values(seed, 3), ([50, 50], 0));
         let ([replacing, new], old_values) = aging::replica_misses_expired_values(seed, 5);
-        assert!(replacing > 10, "{replacing}");
-        assert_eq!((new, old_values), (0, 0));
+        assert!(replacing > 10 && new > 10, "{replacing}, {new}");
+        assert_eq!(old_values, 0);
     }
 }
 

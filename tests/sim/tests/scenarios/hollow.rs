@@ -18,6 +18,11 @@ fn expired_bytes_go_while_a_member_is_sick() {
 }
 
 #[test]
+fn expired_map_outlasts_a_lost_disk() {
+    passes(data::expired_map_outlasts_a_lost_disk, 3);
+}
+
+#[test]
 fn minority_of_clocks_frees_nothing() {
     passes(data::minority_of_clocks_frees_nothing, 1);
 }

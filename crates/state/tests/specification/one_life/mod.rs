@@ -19,6 +19,8 @@ use world::{
     World,
 };
 
+use crate::savings::Past;
+
 const INCR: Step = Send(Add, Unset);
 const DELETE: Step = Send(Delete, Unset);
 const LOGIN: Step = Send(Assign("y"), Own(1));
@@ -94,6 +96,23 @@ fn random_histories(cases: u32) {
         Ok(())
     });
     result.unwrap();
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    #[test]
+    fn savings_forget_nothing(history in vec((0..2_usize, select(STEPS)), 0..12)) {
+        let mut world = World::new(3);
+        let mut pasts: [Past; 3] = Default::default();
+        for (at, step) in history {
+            world.take(at, step);
+            if matches!(step, Collect | JoinAll) {
+                pasts.iter_mut().for_each(Past::forget);
+            }
+            world.check_savings(&mut pasts);
+        }
+    }
 }
 
 #[test]

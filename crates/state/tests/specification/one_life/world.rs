@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dynkv_state::*;
 
 use super::reference::{Heard, Set, Setting, Write};
+use crate::savings::Past;
 
 /// Lifetimes end at multiples of this time. Each step takes one millisecond.
 const PERIOD_MS: u64 = 1000;
@@ -142,6 +143,13 @@ impl World {
         self.agree();
         let left = |ms: u64| (ms != FOREVER_MS).then(|| ms / PERIOD_MS - self.now_ms / PERIOD_MS);
         self.replicas[0].shown(self.now_ms).into_iter().map(|(item, ms)| (item, left(ms))).collect()
+    }
+
+    /// Shows the state of each replica to its `Past`.
+    pub(super) fn check_savings(&self, pasts: &mut [Past]) {
+        for (replica, past) in self.replicas.iter().zip(pasts) {
+            past.check(&replica.state, Conflict::Siblings, self.now_ms);
+        }
     }
 
     pub(super) fn is_forgotten(&self) -> bool {
