@@ -54,7 +54,7 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
         // Hints survive a restart.
         let obstacles = obstacles.filter(|it| !matches!(it, Obstacle::Hints(_)));
         verdict.reasons.extend(obstacles.map(|text| format!("{node}: {text}")));
-        if reply.view != survey.view.digest() {
+        if reply.view != survey.view.digest() && !holdings.is_settled(&node) {
             verdict.reasons.push(format!("{node}: a change of the cluster is still spreading"));
         }
     }

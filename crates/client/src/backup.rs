@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynkv_proto::{
-    Blob, CreateSnapshotReply, Digest, FailureCode, Frame, FreezeReply, HoldingReply,
+    Basis, Blob, CreateSnapshotReply, Digest, FailureCode, Frame, FreezeReply, HoldingReply,
     SnapshotsReply,
 };
 use dynkv_ring::NodeId;
@@ -16,13 +16,13 @@ use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::Error;
 use crate::admin::{Recipient, ask, into_future};
 use crate::attempts::RetryPolicy;
 use crate::holdings::{Replies, combine, reply_of};
 use crate::inner::{Inner, deadline};
 use crate::maintenance::ask_node;
 use crate::request::Answer;
+use crate::{ClusterView, Error};
 
 /// A request for the buckets that contain keys. Created by
 /// [`Client::list_buckets`](crate::Client::list_buckets); await it to send it.
@@ -93,14 +93,15 @@ impl ListBuckets {
         let (mut earlier, mut repetitions) = (BTreeSet::new(), 0);
         let mut listed = Vec::new();
         loop {
-            let (asked, view) = (members(), self.inner.view().digest());
+            let asked = members();
+            let view = self.inner.view();
             let Some((mut names, reports)) = self.clone().ask_members(until).await? else {
                 continue;
             };
             names.buckets.extend(earlier);
             let knew_members = asked == members();
             let has_all = names.unanswered.is_empty();
-            let is_decided = are_still(&self.inner, &reports, view) || names.complete && !has_all;
+            let is_decided = are_still(&self.inner, &reports, &view) || names.complete && !has_all;
             if knew_members && is_decided {
                 return Ok(names);
             }
@@ -147,7 +148,7 @@ impl ListBuckets {
                 () = until_silent(&inner, &open), if has_news => {
                     has_news = false;
                     judge(&inner, &mut names, &reports, timeout).await;
-                    let has_moved = !are_still(&inner, &reports, view.digest());
+                    let has_moved = !are_still(&inner, &reports, &view);
                     if !names.complete && has_moved && Instant::now() < until {
                         return Ok(None);
                     } else if !names.complete {
@@ -229,10 +230,14 @@ async fn until_silent(inner: &Arc<Inner>, nodes: &[NodeId]) {
     }
 }
 
-/// Whether no partition has moved while the nodes listed, and all have had the history `view`.
-fn are_still(inner: &Inner, reports: &Reports, view: Digest) -> bool {
-    let is_still = |it: &Report| it.is_steady && it.reply.is_placed && it.reply.view == view;
-    inner.view().digest() == view && reports.values().all(is_still)
+/// Whether no partition has moved while the nodes listed, and all have known the members of `view`.
+fn are_still(inner: &Inner, reports: &Reports, view: &ClusterView) -> bool {
+    let basis_of = |view: &ClusterView| Basis::of(view.history(), view.buckets());
+    let basis = basis_of(view);
+    let is_still = |Report { reply, is_steady }: &Report| {
+        *is_steady && reply.is_placed && reply.has_members_of(view.digest(), &basis)
+    };
+    basis_of(&inner.view()).members == basis.members && reports.values().all(is_still)
 }
 
 /// Decides whether the nodes that have replied have every acknowledged write.
@@ -263,6 +268,12 @@ async fn held_buckets(
     let mut reply = reply_of(inner, node, deadline(inner, timeout)).await?;
     // That is news of other nodes.
     before.laggards.clone_from(&reply.laggards);
+    before.former_disks.clone_from(&reply.former_disks);
+    // A change of a bucket moves no partition.
+    if reply.basis.as_ref().is_some_and(|basis| before.has_members_of(reply.view, basis)) {
+        before.view = reply.view;
+        before.basis.clone_from(&reply.basis);
+    }
     let is_steady = reply == before;
     reply.is_serving &= before.is_serving;
     reply.is_refilling |= before.is_refilling;

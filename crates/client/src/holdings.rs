@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynkv_proto::{
-    Answer, FailureCode, FormerQuorums, Holding, HoldingReply, Holdings, Redundancy, Status,
+    Answer, Basis, FailureCode, FormerQuorums, Holding, HoldingReply, Holdings, Redundancy, Status,
     Transfers,
 };
 use dynkv_ring::{NodeId, PartitionId};
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
 use crate::admin::Recipient;
@@ -58,19 +60,30 @@ impl Client {
     /// Readers of all writes need this, because their coordinators count with the present quorums.
     pub async fn rules_out_former_quorums(&self, bucket: &str, timeout: Duration) -> Answer {
         let view = self.view();
-        if FormerQuorums::fold(view.history(), view.membership()).stages() == 0 {
+        let former = FormerQuorums::fold(view.history(), view.membership());
+        if former.stages() == 0 {
             return Answer::Yes;
         }
-        // Usually a node lists only itself as a laggard, and a silent member delays nothing.
-        let until = deadline(&self.inner, Some(timeout));
-        let first = ask_node(&self.inner, &Recipient::AnyNode, until, Read, &Holding::of([])).await;
-        let knows_all = |reply: HoldingReply| {
-            reply.view == view.digest() && reply.laggards.is_some_and(|all| all.len() <= 1)
-        };
-        if first.is_ok_and(knows_all) {
-            return Answer::Yes;
-        }
+        // Usually the first two replies vouch for all members, and a silent one delays nothing.
         let members = Vec::from_iter(view.membership().members().map(|it| it.member.id));
+        let basis = Basis::of(view.history(), view.buckets());
+        let until = deadline(&self.inner, Some(timeout));
+        let ask = async |node: &NodeId| {
+            ask_node(&self.inner, &Recipient::Node(*node), until, Read, &Holding::of([])).await
+        };
+        let mut replies = FuturesUnordered::from_iter(members.iter().map(ask));
+        let mut lagging = members.clone();
+        while let Some(reply) = replies.next().await {
+            let reply = reply.ok().filter(|reply| reply.has_members_of(view.digest(), &basis));
+            let Some(laggards) = reply.and_then(|reply| reply.laggards) else { continue };
+            lagging.retain(|node| laggards.iter().any(|(laggard, _)| laggard == node));
+            // A node always lists itself. But it cannot tell what a former disk has missed.
+            lagging.retain(|node| laggards.len() > 1 || former.stages_before_disk(node) > 0);
+            if lagging.is_empty() {
+                return Answer::Yes;
+            }
+        }
+        drop(replies);
         let holdings = self.holdings(&members, timeout).await;
         holdings.rules_out_former_quorums(&[bucket], &holdings.out_of_touch())
     }
@@ -103,7 +116,7 @@ async fn complete(inner: &Arc<Inner>, mut replies: Replies, timeout: Option<Dura
     combine(inner, &replies, timeout).await
 }
 
-/// Combines the replies under the longest history. Those of nodes that are behind do not count.
+/// Combines the replies under the merge of all histories.
 pub(crate) async fn combine(
     inner: &Arc<Inner>,
     replies: &Replies,

@@ -107,6 +107,11 @@ impl Client {
         let replies = join_all(members.iter().map(|node| self.redundancy(*node, timeout))).await;
         let answering = members.iter().zip(&replies).filter(|(_, reply)| reply.is_ok());
         let answering: Vec<NodeId> = answering.map(|(node, _)| *node).collect();
+        // Before the holdings: a node that reaches a peer counts only after the check of its disk.
+        let mut unconnected = Vec::new();
+        if replies.iter().all(|reply| reply.as_ref().is_ok_and(|it| it.obstacles.is_empty())) {
+            unconnected = self.missing_connections(&members, timeout).await;
+        }
         let holdings = self.holdings(&answering, timeout).await;
         let mut losses =
             if nodes.is_empty() { members.chunks(1) } else { nodes.chunks(nodes.len()) };
@@ -126,15 +131,17 @@ impl Client {
                 }
                 Err(error) => vec![format!("its state is unknown: {error}")],
                 Ok(reply) if reply.is_refilling => vec![REFILLING.into()],
-                Ok(reply) if reply.obstacles.is_empty() && reply.view != view.digest() => {
-                    vec!["a change of the cluster is still spreading".into()]
+                Ok(reply) if reply.obstacles.is_empty() && !holdings.is_settled(node) => {
+                    vec![
+                        "it has just started, or a change of the cluster is still spreading".into(),
+                    ]
                 }
                 Ok(reply) => reply.obstacles,
             };
             reasons.extend(of_node.iter().map(|reason| format!("{node}: {reason}")));
         }
         if reasons.is_empty() {
-            reasons = self.missing_connections(&members, timeout).await;
+            reasons = unconnected;
         }
         // Without any other obstacle, this one ends by itself.
         if reasons.is_empty() && losses.any(|lost| holdings.awaits_voucher(lost)) {

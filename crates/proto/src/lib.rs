@@ -153,7 +153,9 @@ pub use gc_batch::{
 pub use health::{Health, HealthReply, Warning, WarningKind};
 pub use hints::{DrainHints, DrainHintsReply, HintEntry, HintTotals, Hints, HintsReply};
 pub use history::{HISTORY_FILL_OF_BUCKETS, history_fill};
-pub use holdings::{Answer, FormerQuorums, Holding, HoldingReply, Holdings, Placement};
+pub use holdings::{
+    Answer, Basis, FormerQuorums, Holding, HoldingReply, Holdings, Placement, QuorumRule,
+};
 pub use ids::{Stamp, TreePosition};
 pub use inspect::{
     Diff, DiffKey, DiffReply, DiffSide, FullInspectKey, FullInspectKeyReply, InspectKey,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dynkv_client::proto::RedundancyReply;
+use dynkv_client::proto::{Holder, RedundancyReply};
 
 use super::Problem;
 use super::Severity::{Critical, Warning};
@@ -38,4 +38,18 @@ pub(super) fn of_disks(rows: &[NodeAnswer<RedundancyReply>]) -> Vec<Problem> {
         }));
     }
     problems
+}
+
+/// No partition waits for these disks, because the other replicas have moved on without them.
+pub(super) fn of_missed(disks: &[Holder]) -> Option<Problem> {
+    let nodes = Vec::from_iter(disks.iter().map(|disk| disk.node.as_str()));
+    let problem = format!(
+        "the former disks of {} were replaced before they had caught up with the cluster's growth, and may have the only copies of some writes: backups and exports are incomplete",
+        nodes.join(", ")
+    );
+    let help = format!(
+        "start these nodes on their former data directories. Only if the disks are gone for good: `dyn cluster accept-loss {}`",
+        nodes.join(" ")
+    );
+    (!nodes.is_empty()).then(|| Problem::of(Warning, "data_lost", None, problem, help))
 }

@@ -136,6 +136,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     let Survey { view, status, health, hints, transfers, redundancy, .. } = survey;
     let mut problems = disks::of_disks(redundancy);
     let disks_are_missing = problems.iter().any(|problem| problem.severity == Severity::Critical);
+    problems.extend(disks::of_missed(survey.holdings.missed_disks()));
     problems.extend(removed::of_removed(survey));
     problems.extend(of_nodes(view.digest(), view.features(), status, health));
     problems.extend(of_slow(&survey.live, status));

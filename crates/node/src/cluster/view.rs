@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, sync::OnceLock};
 
 use dynkv_proto::{
-    Buckets, Digest, Failure, FailureCode, Features, FormerQuorums, PackedHistory, Recoveries,
-    are_keepers_limited, are_regions_ready, has_n_changed,
+    Basis, Buckets, Digest, Failure, FailureCode, Features, FormerQuorums, PackedHistory,
+    Recoveries, are_keepers_limited, are_regions_ready, has_n_changed,
 };
 use dynkv_ring::{Departure, History, Layout, Membership, NodeId, most_hosts};
 
@@ -17,6 +17,7 @@ pub(crate) struct View {
     pub(crate) history: History,
     /// The history for clients, once one has asked for it.
     pub(crate) packed: OnceLock<PackedHistory>,
+    basis: OnceLock<Basis>,
     pub(crate) membership: Membership,
     pub(crate) buckets: Buckets,
     pub(crate) features: Features,
@@ -64,6 +65,11 @@ impl View {
         Err(Failure { view: self.digest, ..Failure::not_done(code, message) })
     }
 
+    /// The part of the history on which verdicts rest.
+    pub(crate) fn basis(&self) -> &Basis {
+        self.basis.get_or_init(|| Basis::of(&self.history, &self.buckets))
+    }
+
     /// Whether packing the history saves a datagram or more.
     pub(crate) fn is_long(&self) -> bool {
         self.history.len() >= 64
@@ -93,6 +99,7 @@ impl View {
             has_n_changed: has_n_changed(&membership),
             former_quorums: FormerQuorums::fold(&history, &membership),
             packed: OnceLock::new(),
+            basis: OnceLock::new(),
             history,
             membership,
             buckets,

@@ -30,7 +30,7 @@ use crate::{
     cluster::{NotServing, View, disk},
     core::{Core, placement::losses::is_awaited},
     membership::MembershipChanges,
-    partitions::{MergeError, Written},
+    partitions::{DiskCheck, MergeError, Written},
     peers::PeerError,
     replica::record::partition_prefix,
     support::{
@@ -61,6 +61,9 @@ impl Admission {
     pub(crate) async fn run(self: Arc<Self>) {
         let core = &self.core;
         meet_most_hosts(core).await;
+        if !core.cluster.is_admitted() {
+            core.partitions.note_check(DiskCheck::ByAdmission);
+        }
         while !core.cluster.is_admitted() {
             let mut changes = core.cluster.subscribe();
             match self.admit().await {
@@ -175,13 +178,9 @@ impl Admission {
         let stored = core.transact(move |core, _| {
             let view = core.cluster.view();
             let named = view.membership.member(&request.node).and_then(|state| state.disk);
-            let (marks, history) = if confirms {
-                Default::default()
-            } else {
-                (core.partitions.all_written(), view.history.to_bytes())
-            };
-            let marks =
-                marks.into_iter().map(|(partition, marks)| PartitionMarks { partition, marks });
+            let history = if confirms { Vec::new() } else { view.history.to_bytes() };
+            let marks = core.partitions.all_written().into_iter();
+            let marks = marks.map(|(partition, marks)| PartitionMarks { partition, marks });
             let reply =
                 AdmitReply { marks: marks.collect(), history: history.into(), is_newcomer: false };
             (named == Some(request.disk)).then_some(reply)
@@ -212,8 +211,21 @@ async fn meet_most_hosts(core: &Core) {
     }
 }
 
-/// Asks all other members to confirm that they know no newer disk of this node. This node serves a
-/// partition only when enough of its replicas have confirmed that.
+/// Whether this node has made sure, as far as it can, that its disk is no old copy. Until then, no
+/// verdict may count on the disk.
+pub(crate) fn is_disk_checked(core: &Core, view: &View) -> bool {
+    let me = core.cluster.me.id;
+    let host = |node: &NodeId| view.membership.member(node).map(|state| state.member.host_id());
+    // The other nodes of this host may have been rolled back with it.
+    let members = view.membership.members().map(|state| state.member.id);
+    let peers = Vec::from_iter(members.filter(|node| host(node) != host(&me)));
+    let connected = peers.iter().copied().filter(|node| core.peers.is_connected(*node));
+    core.partitions.is_disk_checked(&peers, &Vec::from_iter(connected))
+}
+
+/// Asks all other members to confirm that they know no newer disk of this node, and no round that
+/// this disk has missed. This node serves a partition only when enough of its replicas have
+/// confirmed that.
 ///
 /// Returns when the history names another disk of this node. This disk must then stop serving,
 /// because the other members count its data as lost.
@@ -240,15 +252,25 @@ async fn confirm(core: &Core) {
                 .peers
                 .request::<AdmitReply>(other, Class::Background, frame, CALL_TIMEOUT)
                 .await;
-            answer.ok().filter(|(reply, _)| !reply.is_newcomer).map(|_| other)
+            answer
+                .ok()
+                .filter(|(reply, _)| !reply.is_newcomer)
+                .map(|(reply, _)| (other, reply.marks))
         });
         // Each answer counts at once, because a silent member takes seconds to fail.
         let mut asked: FuturesUnordered<_> = asked.collect();
         while let Some(answer) = asked.next().await {
-            let Some(other) = answer else { continue };
-            core.partitions.confirmed_by(other);
-            confirmed.insert(other);
+            let Some((other, marks)) = answer else { continue };
+            let shows_old_disk = |it: &PartitionMarks| {
+                let compared = core.partitions.check_disk_current(it.partition, &it.marks);
+                matches!(compared, Err(MergeError::OldDisk(_)))
+            };
+            if !marks.iter().any(shows_old_disk) {
+                core.partitions.confirmed_by(other);
+                confirmed.insert(other);
+            }
         }
+        core.partitions.note_check(DiskCheck::AllAsked);
         match all {
             true => changes.changed().await,
             false => drop(timeout(WAIT_MAX, changes.changed()).await),

@@ -2,17 +2,17 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
 };
 
-use dynkv_partition::Disk;
+use dynkv_partition::{Disk, Seat};
 use dynkv_proto::Round;
 use dynkv_ring::{Founding, Membership, NodeId, PartitionId};
 
 use crate::{
     partitions::{
         members::{Members, founding_ring},
-        seats::Seats,
+        seats::{DiskCheck, Seats},
         stored::{Stored, StoredVote},
         table::{Part, Partitions, Table},
     },
@@ -93,8 +93,28 @@ impl Partitions {
         self.changed.notify();
     }
 
+    pub(crate) fn note_check(&self, check: DiskCheck) {
+        let seats = &mut self.table.write().seats;
+        seats.check = seats.check.max(check);
+    }
+
+    /// Whether enough of these `peers` have confirmed this disk, or all that are `connected`.
+    pub(crate) fn is_disk_checked(&self, peers: &[NodeId], connected: &[NodeId]) -> bool {
+        let table = self.table.read();
+        let seats = &table.seats;
+        let has_confirmed = |peer: &NodeId| seats.confirmed_by.contains(peer);
+        let is_seated = |at: &u32| seats.among(&table.part(*at).members) != Seat::Unconfirmed;
+        let suffice = || peers.iter().any(has_confirmed) && table.held.iter().all(is_seated);
+        let is_checked = match seats.check {
+            DiskCheck::Begun => peers.is_empty() || suffice(),
+            DiskCheck::AllAsked => suffice() || connected.iter().all(has_confirmed),
+            DiskCheck::ByAdmission => true,
+        };
+        is_checked && !self.is_old.load(Ordering::SeqCst)
+    }
+
     /// Notes that `node` has answered, since this run began, that it knows no later disk of this
-    /// node.
+    /// node, and no round that this disk has missed.
     pub(crate) fn confirmed_by(&self, node: NodeId) {
         // The version stays, because a confirmation moves no partition.
         let mut table = self.table.write();

@@ -17,6 +17,7 @@ mod voting;
 pub(crate) use self::{
     marks::{MergeError, Written},
     members::Members,
+    seats::DiskCheck,
     standing::Standing,
     stored::MARKS,
     table::{Part, Partitions},

@@ -11,6 +11,16 @@ use crate::{
     support::planted::{self, Bug},
 };
 
+/// How far a node has come in the check of its disk since its start.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum DiskCheck {
+    Begun,
+    /// Each member has answered, or has failed to.
+    AllAsked,
+    /// The disk is admitted in this run, and that includes the check.
+    ByAdmission,
+}
+
 /// The facts from which a [`Seat`] follows.
 pub(super) struct Seats {
     pub(super) me: NodeId,
@@ -18,13 +28,22 @@ pub(super) struct Seats {
     pub(super) first_disk: Option<u64>,
     /// The nodes of this node's region, once the regions are ready.
     pub(super) near: BTreeSet<NodeId>,
-    /// Nodes that have confirmed, since this run began, that they know no later disk of this node.
+    /// Nodes that have confirmed, since this run began, that they know no later disk of this node,
+    /// and no round that this disk has missed.
     pub(super) confirmed_by: BTreeSet<NodeId>,
+    pub(super) check: DiskCheck,
 }
 
 impl Seats {
     pub(super) fn new(me: NodeId, disk: u64) -> Seats {
-        Seats { me, disk, first_disk: None, near: BTreeSet::new(), confirmed_by: BTreeSet::new() }
+        Seats {
+            me,
+            disk,
+            first_disk: None,
+            near: BTreeSet::new(),
+            confirmed_by: BTreeSet::new(),
+            check: DiskCheck::Begun,
+        }
     }
 
     pub(super) fn among(&self, members: &Members) -> Seat {

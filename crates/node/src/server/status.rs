@@ -19,7 +19,7 @@ use crate::{
     },
     gc::GarbageCollector,
     membership::gossip::others,
-    moves::redundancy::Laggards,
+    moves::{admission::is_disk_checked, redundancy::Laggards},
     peers::expiry_s,
     repair::anti_entropy::AntiEntropy,
     space::set_size_metrics,
@@ -99,7 +99,7 @@ pub(super) fn status(core: &Core, started: Instant, gc_paused: String) -> Status
 pub(super) fn holding(core: &Core, laggards: &Laggards, request: &Holding) -> HoldingReply {
     let (view, storage) = (core.cluster.view(), &*core.replica.storage);
     // Before the mark of a refill, which a new disk gets just before it begins to serve.
-    let is_serving = core.cluster.serving(&view).is_ok();
+    let is_serving = core.cluster.serving(&view).is_ok() && is_disk_checked(core, &view);
     let mut reply = match &request.partitions {
         Some(partitions) => core.partitions.report(partitions.iter()),
         None => core.partitions.report(core.partitions.own().into_iter().map(|it| it.0)),
@@ -110,7 +110,8 @@ pub(super) fn holding(core: &Core, laggards: &Laggards, request: &Holding) -> Ho
     reply.is_restored = core.cluster.is_admitted()
         && core.cluster.awaits_most_hosts()
         && core.cluster.refused().is_none();
-    reply.laggards = Some(laggards.list(&view));
+    reply.basis = Some(view.basis().clone());
+    laggards.report(&view, &mut reply);
     reply
 }
 

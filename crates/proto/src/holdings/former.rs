@@ -18,7 +18,11 @@ pub(super) struct Counting {
 
 /// The stages of a cluster after which its quorums became larger, the oldest first.
 #[derive(Clone, Debug, Default)]
-pub struct FormerQuorums(Vec<Counting>);
+pub struct FormerQuorums {
+    stages: Vec<Counting>,
+    /// For each node that has changed its disk, the number of stages before the latest change.
+    before_disk: BTreeMap<NodeId, u32>,
+}
 
 /// The nodes on the ring at one point of the history.
 #[derive(Default)]
@@ -72,8 +76,14 @@ impl FormerQuorums {
         let ignored = BTreeSet::from_iter(membership.ignored().iter().map(|it| &it.entry));
         let mut replay = Replay::default();
         let mut stages = Vec::new();
+        let mut before_disk = BTreeMap::new();
         let mut latest: Option<Counting> = None;
         for entry in history.entries().filter(|entry| !ignored.contains(entry)) {
+            if let Change::Disk { node, disk } = entry.change()
+                && membership.member(node).is_some_and(|state| state.first_disk != Some(*disk))
+            {
+                before_disk.insert(*node, stages.len() as u32);
+            }
             if !replay.apply(entry.change()) {
                 continue;
             }
@@ -82,17 +92,22 @@ impl FormerQuorums {
                 before.replicas < now.replicas || before.counts_nodes && !now.counts_nodes
             }));
         }
-        FormerQuorums(stages)
+        FormerQuorums { stages, before_disk }
     }
 
     /// The number of stages.
     pub fn stages(&self) -> u32 {
-        self.0.len() as u32
+        self.stages.len() as u32
+    }
+
+    /// The number of stages that had ended when a member last changed its disk; 0 if it never has.
+    pub fn stages_before_disk(&self, node: &NodeId) -> u32 {
+        self.before_disk.get(node).copied().unwrap_or(0)
     }
 
     /// The most lenient counting of a member that has left only the first `passed` stages behind.
     pub(super) fn after(&self, passed: u32) -> Option<Counting> {
-        self.0.iter().copied().skip(passed as usize).reduce(|one, other| Counting {
+        self.stages.iter().copied().skip(passed as usize).reduce(|one, other| Counting {
             replicas: one.replicas.min(other.replicas),
             counts_nodes: one.counts_nodes || other.counts_nodes,
         })
@@ -100,6 +115,6 @@ impl FormerQuorums {
 
     /// The number of replicas in the latest stage that had at most `replicas`.
     pub(super) fn replicas_up_to(&self, replicas: usize) -> Option<usize> {
-        self.0.iter().map(|stage| stage.replicas).rfind(|former| *former <= replicas)
+        self.stages.iter().map(|stage| stage.replicas).rfind(|former| *former <= replicas)
     }
 }

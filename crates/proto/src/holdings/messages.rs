@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use dynkv_ring::NodeId;
 
+use super::Basis;
 use crate::{Configuration, Digest, Holder, PartitionSet, array::message};
 
 message! {
@@ -28,7 +29,8 @@ message! {
     HOLDING_REPLY, HoldingReply {
         /// The digest of its history.
         view: Digest,
-        /// Whether it serves requests.
+        /// Whether it serves requests. From 0.1.7 on, a node that has just started says so only
+        /// after it has checked its disk with its peers.
         is_serving: bool,
         /// Whether its disk replaces a lost one, and the lost copies are not all made again.
         is_refilling: bool,
@@ -49,6 +51,11 @@ message! {
         /// each with the number of stages that it has passed. A node does not watch itself. `None`
         /// before 0.1.6.
         laggards: Option<Vec<(NodeId, u32)>> = None,
+        /// The part of its history on which verdicts rest. `None` before 0.1.7.
+        basis: Option<Basis> = None,
+        /// The laggards that it has last seen with another disk: that disk, and the number of
+        /// stages that the member had passed with it.
+        former_disks: Vec<(Holder, u32)> = Vec::new(),
     }
 }
 
@@ -71,6 +78,12 @@ impl HoldingReply {
     /// Whether the node serves, or has all its data and only waits for other restored hosts.
     pub fn has_usable_disk(&self) -> bool {
         self.is_serving || self.is_restored
+    }
+
+    /// Whether the node knows the same members, disks and regions as a history with this digest and
+    /// this basis. A node before 0.1.7 must have that very history.
+    pub fn has_members_of(&self, view: Digest, basis: &Basis) -> bool {
+        self.view == view || self.basis.as_ref().is_some_and(|own| own.members == basis.members)
     }
 
     /// The configurations, except for malformed ones.

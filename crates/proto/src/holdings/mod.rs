@@ -3,6 +3,7 @@
 //! The ring says only where partitions should be. `docs/internals/protocols/verdicts.md` has the
 //! rules.
 
+mod basis;
 mod former;
 mod messages;
 #[cfg(test)]
@@ -15,6 +16,7 @@ use dynkv_quorum::Hosts;
 use dynkv_ring::{History, Membership, NodeId, PartitionId};
 
 pub use self::{
+    basis::{Basis, QuorumRule},
     former::FormerQuorums,
     messages::{Holding, HoldingReply},
     verdicts::Answer,
@@ -38,10 +40,17 @@ pub struct Holdings {
     recoveries: Recoveries,
     hosts: Hosts<NodeId>,
     former: FormerQuorums,
-    /// The replies that count: those of members with this history that serve, or were restored.
+    /// The quorums of the nodes that have other ones than this history.
+    other_rules: Vec<QuorumRule>,
+    /// The replies that count: those of nodes that know the same members, and serve or were
+    /// restored.
     replies: BTreeMap<NodeId, HoldingReply>,
     /// The nodes that have answered, but whose disks are not admitted or must not be used.
     unusable: BTreeSet<NodeId>,
+    /// The nodes that have answered, but know other members.
+    disagreeing: BTreeSet<NodeId>,
+    /// See [`Holdings::missed_disks`].
+    missed_disks: Vec<Holder>,
     /// By partition; `None` if no reply tells its replicas.
     placements: Vec<Option<Placement>>,
 }
@@ -81,9 +90,15 @@ impl Holdings {
         let view = Digest(u128::from_be_bytes(history.digest()));
         let unusable = replies.iter().filter(|(_, reply)| !reply.has_usable_disk());
         let unusable = unusable.map(|(node, _)| *node).collect();
-        replies.retain(|node, reply| {
-            reply.has_usable_disk() && reply.view == view && membership.member(node).is_some()
-        });
+        replies.retain(|node, reply| reply.has_usable_disk() && membership.member(node).is_some());
+        let buckets = Buckets::fold(&membership);
+        let basis = Basis::of(history, &buckets);
+        let disagreeing = replies.iter().filter(|(_, reply)| !reply.has_members_of(view, &basis));
+        let disagreeing: BTreeSet<NodeId> = disagreeing.map(|(node, _)| *node).collect();
+        replies.retain(|node, _| !disagreeing.contains(node));
+        let others = replies.values().filter_map(|reply| reply.basis.as_ref());
+        let others = others.filter(|other| other.quorums != basis.quorums);
+        let other_rules = QuorumRule::distinct(others.flat_map(|other| other.rules.clone()));
         let mut told: BTreeMap<u32, Vec<(NodeId, Configuration)>> = BTreeMap::new();
         for (node, reply) in &replies {
             for configuration in reply.configurations() {
@@ -94,13 +109,16 @@ impl Holdings {
         let tell_all = replies.len() == membership.members().len()
             && replies.values().all(|reply| reply.is_in_memory.is_some());
         let mut holdings = Holdings {
-            buckets: Buckets::fold(&membership),
+            buckets,
+            other_rules,
             recoveries: Recoveries::fold(history),
             hosts: quorum_hosts(&membership, &Features::fold(&membership)),
             former: FormerQuorums::fold(history, &membership),
             membership,
             replies,
             unusable,
+            disagreeing,
+            missed_disks: Vec::new(),
             placements: Vec::new(),
         };
         let place = |partition: PartitionId| {
@@ -110,7 +128,34 @@ impl Holdings {
             (are_all_placed || !told.is_empty()).then_some(placement)
         };
         holdings.placements = holdings.membership.partitions().ids().map(place).collect();
+        let members = holdings.membership.members().map(|state| &state.member.id);
+        holdings.missed_disks = members.filter_map(|node| holdings.missed_disk(node)).collect();
         holdings
+    }
+
+    /// The missing disk of `node` that has not passed the stages of its time, by any reply.
+    fn missed_disk(&self, node: &NodeId) -> Option<Holder> {
+        let noted = self.replies.values().flat_map(|reply| &reply.former_disks);
+        let noted = noted.filter(|(disk, _)| disk.node == *node);
+        let passed = noted.clone().map(|(_, passed)| *passed).max()?.max(self.passed(node));
+        let mut missing = noted.map(|(disk, _)| disk).filter(|it| self.fate(it) == Fate::Missing);
+        missing.next().filter(|_| passed < self.former.stages_before_disk(node)).cloned()
+    }
+
+    /// The most stages that any reply has seen a member pass with its present disk.
+    fn passed(&self, node: &NodeId) -> u32 {
+        let passed = self.replies.values().filter_map(|reply| {
+            let laggard = reply.laggards.as_ref()?.iter().find(|(id, _)| id == node);
+            Some(laggard.map_or(u32::MAX, |(_, passed)| *passed))
+        });
+        passed.max().unwrap_or(0)
+    }
+
+    /// The disks that members have lost before they had caught up with a growth. Each may have
+    /// writes that its member has acknowledged alone. It is missed until it returns, or until an
+    /// operator gives it up.
+    pub fn missed_disks(&self) -> &[Holder] {
+        &self.missed_disks
     }
 
     /// The latest of the configurations that nodes have `told`, or else that of the ring.
@@ -162,13 +207,10 @@ impl Holdings {
 
     /// The names of the buckets that were set, after the empty name. That stands for all others.
     pub fn buckets(&self) -> Vec<&str> {
-        let set = self.buckets.iter().map(|(name, _)| name);
-        let set = set.filter(|name| self.buckets.is_set(name));
-        let named = self.buckets.quorums().map(|(name, _)| name);
-        BTreeSet::from_iter(set.chain(named).chain([""])).into_iter().collect()
+        basis::set_buckets(&self.buckets)
     }
 
-    /// The reply of a member, if it serves and has the same history.
+    /// The reply of a member, if it serves and knows the same members.
     pub fn reply(&self, node: &NodeId) -> Option<&HoldingReply> {
         self.replies.get(node).filter(|reply| reply.is_serving)
     }

@@ -2,7 +2,10 @@ use dynkv_quorum::{Contact, Counting};
 use dynkv_ring::{Change, Entry, Founding, FoundingId, Layout, Member, PartitionCount};
 
 use super::*;
-use crate::{BucketQuorum, Feature, FeatureChange, Quorum, lacks_majority};
+use crate::{
+    BucketChange, BucketQuorum, BucketTtl, Feature, FeatureChange, Quorum, RecoveryChange,
+    Revocation, lacks_majority,
+};
 
 fn ids<T: FromIterator<NodeId>>(names: &str) -> T {
     names.split_whitespace().map(|name| name.parse().unwrap()).collect()
@@ -54,6 +57,17 @@ impl Cluster {
         self
     }
 
+    /// The nodes that have replied so far miss this change.
+    fn then(mut self, change: Change) -> Cluster {
+        let time = self.history.latest_time().unwrap() + 1;
+        let issuer = match change {
+            Change::Disk { node, .. } => node,
+            _ => "a".parse().unwrap(),
+        };
+        self.history.insert(Entry::new(time, issuer, change).unwrap()).unwrap();
+        self
+    }
+
     /// These nodes say that `holders` have all partitions.
     fn told(mut self, nodes: &str, epoch: u64, holders: &str) -> Cluster {
         let holders = ids::<Vec<_>>(holders).into_iter().map(|node| Holder { node, disk: 0 });
@@ -61,6 +75,8 @@ impl Cluster {
         let mut reply = HoldingReply::new((0..8).map(of));
         reply.view = Digest(u128::from_be_bytes(self.history.digest()));
         (reply.is_serving, reply.is_in_memory) = (true, Some(false));
+        let buckets = Buckets::fold(&Membership::fold(&self.history));
+        reply.basis = Some(Basis::of(&self.history, &buckets));
         self.replies.extend(ids::<Vec<_>>(nodes).into_iter().map(|node| (node, reply.clone())));
         self
     }
@@ -112,6 +128,60 @@ fn host_counts_once_only_after_it_has_caught_up() {
     assert_eq!(grown().has_all(""), "unknown");
     assert_eq!(with_laggards("b1 b2 c"), "unknown");
     assert_eq!(with_laggards("a1 a2 c"), "yes");
+}
+
+fn set_w(w: &str) -> Change {
+    let mut change = BucketChange::new("b");
+    change.set("w", w).unwrap();
+    change.to_change()
+}
+
+#[test]
+fn only_a_change_of_members_voids_a_reply() {
+    let missed = |change| Cluster::new("a b c d", 3).told("a b d", 0, "a b c").then(change);
+    let ttl = BucketTtl { bucket: "b".into(), ttl_ms: Some(1) }.to_change();
+    let revocation = Revocation::Client { name: "app".into(), until_s: 1 }.to_change();
+    for change in [ttl.clone(), revocation, set_w("3")] {
+        assert_eq!(missed(change).has_all("b"), "yes");
+    }
+    assert_eq!(missed(Change::Leave("d".parse().unwrap())).has_all("b"), "unknown");
+    let of_old_nodes = missed(ttl).with("a b", |reply| reply.basis = None);
+    assert_eq!(of_old_nodes.has_all("b"), "unknown");
+}
+
+#[test]
+fn quorums_of_each_reply_count() {
+    let raised = |behind: &str, others: &str| {
+        let cluster = Cluster::new("a b c", 3).then(set_w("1")).told(behind, 0, "a b c");
+        cluster.then(set_w("2")).told(others, 0, "a b c").has_all("b")
+    };
+    assert_eq!([raised("", "a b"), raised("b", "a"), raised("b", "a c")], ["yes", "no", "yes"]);
+}
+
+#[test]
+fn disk_that_has_missed_a_growth_is_missed() {
+    let a: NodeId = "a".parse().unwrap();
+    let former = Holder { node: a, disk: Holder::FIRST_DISK };
+    // Each of b and c has seen a pass so many of the two stages with its former disk.
+    let missed = |then: Option<RecoveryChange>, passed: [u32; 2]| {
+        let grown = Cluster::new("a", 3).joined("b").joined("c");
+        let changes = [Change::Disk { node: a, disk: 5 }].into_iter();
+        let changes = changes.chain(then.map(|change| change.to_change()));
+        let mut cluster = changes.fold(grown, Cluster::then).told("a b c", 2, "a b c");
+        for (node, passed) in ["b", "c"].into_iter().zip(passed) {
+            cluster = cluster.with(node, |reply| {
+                reply.laggards = Some(vec![(a, 0)]);
+                reply.former_disks = vec![(former.clone(), passed)];
+            });
+        }
+        let holdings = cluster.holdings();
+        (holdings.missed_disks().len(), word(&holdings.has_all_writes(&[""], &ids("a b c"))))
+    };
+    assert_eq!(missed(None, [0, 1]), (1, "unknown"));
+    assert_eq!(missed(None, [0, 2]), (0, "yes"));
+    let accepted = RecoveryChange::LossAccepted(vec![former.clone()]);
+    let returned = RecoveryChange::Returned { node: a, was: 9, disk: 5 };
+    assert_eq!([accepted, returned].map(|change| missed(Some(change), [0, 0])), [(0, "yes"); 2]);
 }
 
 #[test]

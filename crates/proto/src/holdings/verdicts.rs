@@ -1,11 +1,11 @@
 //! The questions that [`Holdings`] answers.
 
-use std::{collections::BTreeSet, fmt};
+use std::collections::BTreeSet;
 
 use dynkv_quorum::Groups;
 use dynkv_ring::{NodeId, PartitionId};
 
-use super::{ByHost, Holdings, Placement, former::Counting};
+use super::{ByHost, Holdings, Placement, QuorumRule, former::Counting};
 use crate::{Fate, Holder, Quorum, are_keepers_limited, most_replicas, waits_for_disks};
 
 /// The answer to a question about copies. Only a yes may count as complete, or delete anything.
@@ -30,26 +30,6 @@ impl Answer {
     }
 }
 
-/// The quorums of a bucket.
-struct Rule<'a> {
-    bucket: &'a str,
-    named: Quorum,
-    w: usize,
-    /// The greater of `r` and `w`.
-    replicas: usize,
-    /// The greater of `pr` and `pw`.
-    homes: usize,
-}
-
-impl fmt::Display for Rule<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.bucket {
-            "" => f.write_str("a bucket with default properties"),
-            name => write!(f, "bucket '{name}'"),
-        }
-    }
-}
-
 impl Holdings {
     /// Whether the records and hints of the `asked` nodes have every acknowledged write of these
     /// [buckets](Holdings::buckets) that any member has.
@@ -57,6 +37,9 @@ impl Holdings {
     /// They do if the other disks cannot form a write quorum. Those include fallbacks, lost disks,
     /// and the disks of asked nodes that do not serve or are being refilled.
     pub fn has_all_writes(&self, buckets: &[&str], asked: &BTreeSet<NodeId>) -> Answer {
+        if let Some(why) = self.why_disks_are_missed() {
+            return Answer::Unknown(why);
+        }
         let members = self.membership.members().map(|state| state.member.id);
         let (present, absent): (Vec<_>, Vec<_>) = members.partition(|it| asked.contains(it));
         let doubtful = Vec::from_iter(present.into_iter().filter(|it| self.doubt(it).is_some()));
@@ -105,6 +88,9 @@ impl Holdings {
     /// Whether the `absent` members can have acknowledged no write of these buckets by a
     /// [former quorum](crate::FormerQuorums), which they may not have outgrown.
     pub fn rules_out_former_quorums(&self, buckets: &[&str], absent: &[NodeId]) -> Answer {
+        if let Some(why) = self.why_disks_are_missed() {
+            return Answer::Unknown(why);
+        }
         let lagging = absent.iter().filter_map(|node| Some((*node, self.former_counting(node)?)));
         let lagging = Vec::from_iter(lagging);
         let Some(replicas) = lagging.iter().map(|(_, former)| former.replicas).min() else {
@@ -128,11 +114,19 @@ impl Holdings {
         })
     }
 
+    fn why_disks_are_missed(&self) -> Option<String> {
+        let nodes = names(self.missed_disks.iter().map(|disk| &disk.node));
+        (!nodes.is_empty()).then(|| {
+            format!("the former disks of {nodes} may have writes from before the cluster grew (see `dyn diag`)")
+        })
+    }
+
     /// Whether a backup without these members would be incomplete only until another member has
     /// seen them catch up. Nodes before 0.1.6 are left out, because they do not vouch.
     pub fn awaits_voucher(&self, nodes: &[NodeId]) -> bool {
         let vouches = |node: &NodeId| self.reply(node).is_some_and(|it| it.laggards.is_some());
         nodes.iter().all(vouches)
+            && self.missed_disks.is_empty()
             && self.replies.keys().any(|other| !nodes.contains(other) && vouches(other))
             && self.rules_out_former_quorums(&self.buckets(), nodes) != Answer::Yes
     }
@@ -141,11 +135,7 @@ impl Holdings {
     fn former_counting(&self, node: &NodeId) -> Option<Counting> {
         // A node acknowledges nothing before the history names its disk.
         self.membership.member(node)?.disk?;
-        let passed = self.replies.values().filter_map(|reply| {
-            let laggard = reply.laggards.as_ref()?.iter().find(|(id, _)| id == node);
-            Some(laggard.map_or(u32::MAX, |(_, passed)| *passed))
-        });
-        self.former.after(passed.max().unwrap_or(0))
+        self.former.after(self.passed(node))
     }
 
     /// The number at which coordinators cap `w`. While a partition gains replicas, an absent node
@@ -159,11 +149,11 @@ impl Holdings {
     /// `w` is capped at `replicas`. `pw` does not help, because former replicas count as fallbacks.
     fn met_rule<'a>(
         &self,
-        rules: &'a [Rule<'a>],
+        rules: &'a [QuorumRule],
         placement: &Placement,
         out: &[NodeId],
         (count, replicas): (usize, usize),
-    ) -> Option<&'a Rule<'a>> {
+    ) -> Option<&'a QuorumRule> {
         let homes = placement.homes();
         rules.iter().find(|rule| {
             count >= rule.w.min(replicas).max(1)
@@ -175,7 +165,10 @@ impl Holdings {
     /// on a home replica, or in a hint.
     pub fn is_at_rest(&self) -> Answer {
         let members = || self.membership.members().map(|state| &state.member.id);
-        let is_silent = |it: &&NodeId| !self.has_report_of(it) && !self.unusable.contains(it);
+        let has_answered = |it: &NodeId| {
+            self.has_report_of(it) || self.unusable.contains(it) || self.disagreeing.contains(it)
+        };
+        let is_silent = |it: &&NodeId| !has_answered(it);
         let silent = names(members().filter(is_silent));
         if !silent.is_empty() {
             return Answer::Unknown(format!("{silent} did not answer"));
@@ -183,13 +176,23 @@ impl Holdings {
         if self.replies.values().any(|reply| !reply.is_placed) {
             return Answer::No("partitions are moving (see `dyn transfers`)".into());
         }
-        members().find_map(|node| self.doubt(node)).map_or(Answer::Yes, Answer::No)
+        let doubt = members().find_map(|node| self.doubt(node));
+        doubt.or_else(|| self.why_disks_are_missed()).map_or(Answer::Yes, Answer::No)
+    }
+
+    /// Whether a member has all its data, knows the same members, and knows of no move. It can then
+    /// have missed only changes of buckets and credentials.
+    pub fn is_settled(&self, node: &NodeId) -> bool {
+        self.reply(node).is_some_and(|reply| reply.is_placed && !reply.is_refilling)
     }
 
     /// Why the disk of a member may lack writes that this member has acknowledged.
     fn doubt(&self, node: &NodeId) -> Option<String> {
         match self.reply(node) {
-            None => Some(format!("{node} does not serve, or has another history")),
+            None if self.disagreeing.contains(node) => {
+                Some(format!("a change of the cluster has not reached {node}"))
+            }
+            None => Some(format!("{node} does not serve, or has just started")),
             Some(reply) => {
                 reply.is_refilling.then(|| format!("the disk of {node} is being refilled"))
             }
@@ -238,7 +241,8 @@ impl Holdings {
     /// Whether the nodes that are `up` take a write from `region` with this named quorum and the
     /// default `w`, in each partition whose replicas are known.
     pub fn can_write(&self, named: Quorum, region: Option<&str>, up: &BTreeSet<NodeId>) -> bool {
-        let (rule, hosts) = (Rule { named, ..self.rules(&[""]).remove(0) }, self.by_host(up).len());
+        let rule = QuorumRule { named, ..QuorumRule::of(&self.buckets, "") };
+        let hosts = self.by_host(up).len();
         self.iter().all(|(partition, placement)| {
             let left = self.left(placement, |it| up.contains(it));
             hosts.max(left.len()) >= rule.w.min(placement.holders.len())
@@ -314,16 +318,12 @@ impl Holdings {
         first.map_or(Answer::Yes, |partition| Answer::Unknown(uncertain(partition)))
     }
 
-    /// One rule for each distinct combination of quorums.
-    fn rules<'a>(&self, buckets: &[&'a str]) -> Vec<Rule<'a>> {
-        let rule = |&bucket: &&'a str| {
-            let (it, named) = (self.buckets.get(bucket), self.buckets.quorum(bucket));
-            let (replicas, homes) = (it.r.max(it.w).into(), it.pr.max(it.pw).into());
-            Rule { bucket, named, w: it.w.into(), replicas, homes }
-        };
-        let mut seen = BTreeSet::new();
-        let is_new = |it: &Rule<'_>| seen.insert((it.named.name(), it.w, it.replicas, it.homes));
-        buckets.iter().map(rule).filter(is_new).collect()
+    /// One rule for each distinct combination of quorums. A node with other quorums may apply any
+    /// of its own to these buckets.
+    fn rules(&self, buckets: &[&str]) -> Vec<QuorumRule> {
+        let own = buckets.iter().map(|bucket| QuorumRule::of(&self.buckets, bucket));
+        let others = if buckets.is_empty() { &[][..] } else { &self.other_rules };
+        QuorumRule::distinct(own.chain(others.iter().cloned()))
     }
 
     /// The acknowledgements that these nodes can give: the `chosen` ones among the `homes`, and a
@@ -348,7 +348,7 @@ impl Holdings {
     /// Why the replicas that are `left` miss the named quorum of a write from `region`.
     fn unmet(
         &self,
-        rule: &Rule<'_>,
+        rule: &QuorumRule,
         (partition, placement): (PartitionId, &Placement),
         region: Option<&str>,
         left: &[NodeId],

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynkv_node::storage::Space;
-use dynkv_proto::{BucketTtl, Lifetime, NodeInfo, Revocation};
+use dynkv_proto::{BucketQuorum, BucketTtl, Lifetime, NodeInfo, Quorum, Revocation};
 use dynkv_ring::{Change, Member, NodeId};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -114,13 +114,25 @@ async fn propose(probe: &Probe, change: Change, nodes: Vec<NodeInfo>) -> Judged 
     probe.waited("a proposal", sent, PROPOSAL_MAX)
 }
 
+/// Sends the sick member the properties of a new bucket, as its own gateway would. If it is cut
+/// off, it has another history than the other members for as long as the fault lasts.
+async fn set_up_tenant(probe: &Probe, number: usize) {
+    let bucket = format!("tenant{number}");
+    let change = if number.is_multiple_of(2) {
+        BucketTtl { bucket, ttl_ms: Some(3_600_000) }.to_change()
+    } else {
+        BucketQuorum::new(bucket, Quorum::Majority).to_change()
+    };
+    drop(probe.client().propose(change, Vec::new()).to(probe.sick[0]).timeout(SPREAD_MAX).await);
+}
+
 /// Each round gives a bucket another ttl, which the puts of another client must get.
 pub(super) async fn bucket(probe: &Probe) -> Judged {
     let round = async |number: usize| {
         let (bucket, hours) = (format!("bucket{}", number / 2), number as u64 + 1);
         let ttl = BucketTtl { bucket: bucket.clone(), ttl_ms: Some(hours * 3_600_000) };
         propose(probe, ttl.to_change(), Vec::new()).await?;
-        sleep(SPREAD_MAX).await;
+        tokio::join!(sleep(SPREAD_MAX), set_up_tenant(probe, number));
         for key in (0..4).map(|nth| format!("k{number}-{nth}")) {
             probe.done("a put", probe.clients[1].put(&bucket, key.clone(), "v")).await?;
             let read = probe.done("a get", probe.clients[1].get(&bucket, key)).await?;

@@ -87,7 +87,7 @@ pub enum Operation {
     Import,
     /// The requests of `dyn import` for a map with increments, which need all its replicas.
     Increments,
-    /// A bucket gets properties, and others later.
+    /// A bucket gets properties, and others later. The sick member sets up further buckets.
     Bucket,
     /// A client's certificate is revoked.
     Revoke,

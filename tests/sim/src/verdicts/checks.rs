@@ -17,7 +17,7 @@ use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 
 use super::{
-    Case, Findings, Layout,
+    Case, Difference, Findings, Layout,
     stage::{BUCKET, LATE, Stage, TIMEOUT, Write, in_region, key_in, partitions},
 };
 
@@ -49,6 +49,9 @@ impl Findings {
 
 pub(super) async fn run(case: &Case) -> Findings {
     let (mut stage, mut findings) = (Stage::new(case).await, Findings::default());
+    if case.has_rollback {
+        Box::pin(stage.check_rollback(&mut findings)).await;
+    }
     if case.has_slow_reads {
         stage.add_cold_keys().await;
         stage.check_gets(&mut findings).await;
@@ -58,13 +61,20 @@ pub(super) async fn run(case: &Case) -> Findings {
         stage.world.hosts.iter().for_each(|host| host.disk.set_reads_wait(Duration::ZERO));
     }
     let former_disks = stage.keep_former_disks().await;
+    stage.prepare_difference().await;
     stage.begin_move().await;
     let (operator, stopped) = (stage.operator.clone(), stage.stopped());
     let (removable, restartable) = tokio::join!(
         Box::pin(operator.removal_obstacles(&stopped, TIMEOUT)),
         Box::pin(restart::check(&operator, &stopped)),
     );
-    stage.write_apart_and_stop().await;
+    let apart = stage.write_apart().await;
+    Box::pin(stage.check_difference(&apart, &mut findings)).await;
+    // A verdict knows the quorums and the members only as the nodes that answer know them.
+    if matches!(case.difference, Some(Difference::Quorum | Difference::Members)) {
+        return findings;
+    }
+    stage.stop(apart).await;
 
     // Seals, lost disks and a node that takes no hints prevent writes that were possible before.
     let holders = stage.holders();

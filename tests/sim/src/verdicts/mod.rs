@@ -6,16 +6,18 @@
 //! disks. The experiment refutes a wrong yes by a missing write or a failed request, and a wrong no
 //! by their absence. It shares no rule with that code.
 
+mod apart;
 pub(crate) mod audit;
 mod checks;
 mod returns;
+mod rollback;
 mod stage;
 
 use clap::Args;
 use dynkv_proto::Quorum;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-pub use self::returns::Return;
+pub use self::{apart::Difference, returns::Return};
 use crate::{
     batch::{cores, in_parallel},
     report::Coverage,
@@ -145,6 +147,10 @@ pub struct Case {
     pub stopped: Vec<usize>,
     /// The disks on which they start again.
     pub returns: Option<Return>,
+    /// How the histories of the two sides differ during the cut.
+    pub difference: Option<Difference>,
+    /// Whether a node first starts on an old copy of its disk.
+    pub has_rollback: bool,
 }
 
 /// The result of a [`Case`].
@@ -169,6 +175,8 @@ impl Case {
             cut_at_ms: 2_000,
             stopped,
             returns: None,
+            difference: None,
+            has_rollback: false,
         }
     }
 
@@ -193,11 +201,21 @@ impl Case {
         };
         let mut returns = vec![None, Some(Return::Empty), Some(Return::Restored)];
         returns.extend(layout.is_settled().then_some(Some(Return::Old)));
+        let mut differences = vec![None];
+        // A later plan would be refused, because it names a history that no running node has.
+        if !matches!(layout, Layout::Split | Layout::Spreading) {
+            differences.push(Some(Difference::Tenants));
+        }
+        if layout == Layout::Six {
+            differences.extend([Some(Difference::Quorum), Some(Difference::Members)]);
+        }
         Case {
             has_defaults: quorum == Quorum::None || random.random_bool(0.3),
             has_slow_reads: random.random_bool(0.2),
             cut_at_ms: random.random_range(1_500..12_000),
             returns: returns[random.random_range(0..returns.len())],
+            difference: differences[random.random_range(0..differences.len())],
+            has_rollback: layout.is_settled() && layout != Layout::Split && random.random_bool(0.3),
             ..Case::new(seed, layout, quorum, &stopped)
         }
     }

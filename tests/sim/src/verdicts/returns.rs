@@ -86,8 +86,10 @@ impl Stage<'_> {
         if is_apart {
             pairs.push(("export", self.export().await));
         }
-        // With the end of a refill, the writes that only the former disk had are given up.
-        let are_awaited = self.case.stopped.iter().all(|node| self.is_unfilled(*node));
+        // With the end of a refill, the writes that only the former disk had are given up. But
+        // only an operator gives up those that a node has acknowledged by outgrown quorums.
+        let are_awaited = matches!(self.case.layout, Layout::Spreading | Layout::Doubling)
+            || self.case.stopped.iter().all(|node| self.is_unfilled(*node));
         let has_hidden = self.writes.iter().any(|write| write.is_hidden);
         let is_inconclusive = !is_apart || has_hidden || !self.case.layout.is_settled();
         for (verdict, (objection, flaw)) in pairs {

@@ -270,8 +270,9 @@ impl Stage<'_> {
         self.has_just_moved = is_at_rest && self.holders() != holders;
     }
 
-    /// Cuts the nodes of the case off, writes all that they accept by themselves, and stops them.
-    pub(super) async fn write_apart_and_stop(&mut self) {
+    /// Cuts the nodes of the case off, and writes all that they accept by themselves. Returns the
+    /// client on their side.
+    pub(super) async fn write_apart(&mut self) -> Client {
         let case = self.case;
         let mut seeds = self.world.addresses();
         if case.layout == Layout::Split {
@@ -298,6 +299,20 @@ impl Stage<'_> {
             }
         }
         self.writes.extend(join_all(puts).await.into_iter().flatten());
+        apart
+    }
+
+    /// Mends the links between the operator and the nodes that are cut off.
+    pub(super) fn let_operator_reach_all(&self) {
+        for node in self.sides().0 {
+            self.world.network.mend(node, self.operator_at);
+            self.world.network.mend(self.operator_at, node);
+        }
+    }
+
+    /// Stops the nodes of the case and their client, and mends the cut.
+    pub(super) async fn stop(&mut self, apart: Client) {
+        let case = self.case;
         case.stopped.iter().for_each(|node| self.world.kill(*node));
         apart.close().await;
         self.world.network.clear();

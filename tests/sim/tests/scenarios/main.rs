@@ -23,6 +23,7 @@ mod large;
 mod late;
 mod listing;
 mod membership;
+mod missed_disks;
 mod network;
 mod processes;
 mod regions;

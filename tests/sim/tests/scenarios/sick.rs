@@ -32,6 +32,13 @@ fn join_beside_a_full_disk_stops_no_request() {
     assert!(cells.iter().all(|cell| matches!(cell, Cell::Right { .. })), "{cells:?}");
 }
 
+#[test]
+fn buckets_of_a_cut_off_member_stop_no_export() {
+    let row = Row::new(Fault::CutFromNodes, Layout::Unrelated, 1);
+    let cells = row.run(&[Operation::Export, Operation::Bucket]);
+    assert!(cells.iter().all(|cell| matches!(cell, Cell::Right { .. })), "{cells:?}");
+}
+
 /// Beside all other operations, a replica needs more than half of the time for its page.
 #[test]
 fn listing_keeps_the_page_of_an_overdue_replica() {

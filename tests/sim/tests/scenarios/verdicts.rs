@@ -8,7 +8,7 @@ use dynkv_ring::{Change, PartitionId, Position};
 use dynkv_sim::{
     copies::Copies,
     regions::{self, EAST, ROUND_TRIP, WEST},
-    verdicts::{Case, Layout, Return},
+    verdicts::{Case, Difference, Layout, Return},
     world::{World, simulate},
 };
 use tokio::time::{sleep, timeout};
@@ -151,6 +151,39 @@ fn node_that_has_missed_the_end_of_a_rise_is_missed() {
 fn grown_cluster_can_spare_its_first_host() {
     let expected = ["backup yes", "export yes", "bucket list yes"];
     check(|seed| Case::new(seed, Layout::Grown, Quorum::None, &[0, 1]), &expected);
+}
+
+#[test]
+fn empty_disk_does_not_stand_for_one_that_has_missed_a_growth() {
+    let expected = ["backup after the admission no", "bucket list after the admission no"];
+    check(returning(Layout::Spreading, &[0, 3], Return::Empty), &expected);
+    check(returning(Layout::Doubling, &[2], Return::Restored), &expected);
+}
+
+fn differing(difference: Difference) -> impl Fn(u64) -> Case {
+    move |seed| Case {
+        difference: Some(difference),
+        ..Case::new(seed, Layout::Six, Quorum::None, &[2])
+    }
+}
+
+#[test]
+fn bucket_of_a_cut_off_host_changes_no_verdict() {
+    let expected = ["backup of both sides yes", "bucket list of both sides yes", "backup yes"];
+    check(differing(Difference::Tenants), &expected);
+}
+
+#[test]
+fn quorums_and_members_of_a_cut_off_host_count() {
+    check(differing(Difference::Quorum), &["backup of both sides yes", "backup of one side no"]);
+    check(differing(Difference::Members), &["backup of both sides no"]);
+}
+
+#[test]
+fn old_copy_of_a_disk_never_counts() {
+    let case =
+        |seed| Case { has_rollback: true, ..Case::new(seed, Layout::Six, Quorum::None, &[0]) };
+    check(case, &["removable after a rollback no", "holder after a rollback no", "removable yes"]);
 }
 
 #[test]

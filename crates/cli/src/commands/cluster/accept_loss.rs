@@ -34,6 +34,7 @@ impl AcceptLoss {
         let survey = Survey::take(&client).await;
         let answers = survey.redundancy.iter().filter_map(NodeAnswer::answered);
         let mut awaited: Vec<_> = answers.flat_map(|(_, reply)| reply.awaited.clone()).collect();
+        awaited.extend_from_slice(survey.holdings.missed_disks());
         awaited.sort_by_key(|disk| (disk.node, disk.disk));
         awaited.dedup();
         let mut others: BTreeSet<NodeId> = awaited.iter().map(|disk| disk.node).collect();

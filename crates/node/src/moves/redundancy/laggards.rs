@@ -1,8 +1,9 @@
 //! Notes which members have outgrown the former, smaller quorums of the cluster.
 //!
 //! Invariant: a member has passed a stage only if it can no longer acknowledge a write with the
-//! quorums of that stage, and has handed on the writes that it has acknowledged so. A lost note
-//! only makes verdicts more cautious. See `docs/internals/protocols/verdicts.md`.
+//! quorums of that stage, and has handed on the writes that it has acknowledged so. If it has lost
+//! a disk before that, it passes only after the disk has returned or was given up.
+//! See `docs/internals/protocols/verdicts.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,8 +13,9 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Frame, Holder, Holding, HoldingReply, Request, Status, Transfers};
+use dynkv_proto::{Frame, Holder, Holding, HoldingReply, Holdings, Request, Status, Transfers};
 use dynkv_ring::{NodeId, PartitionId};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -21,7 +23,10 @@ use crate::{
     cluster::View,
     core::{
         Core,
-        placement::{holder, is_up},
+        placement::{
+            has_its_disk, holder, is_up,
+            losses::{Fate, fate},
+        },
     },
     support::storage::{Space, write_durably},
 };
@@ -46,9 +51,21 @@ impl Laggards {
         Laggards { core, passed: Mutex::new(passed.unwrap_or_default()) }
     }
 
+    /// Adds the laggards and their former disks to a reply.
+    pub(crate) fn report(&self, view: &View, reply: &mut HoldingReply) {
+        let laggards = self.list(view);
+        let passed = self.passed.lock();
+        let former = |(node, _): &(NodeId, u32)| {
+            let (disk, stages) = *passed.get(node)?;
+            Some((Holder { node: *node, disk }, stages)).filter(|(it, _)| !has_its_disk(view, it))
+        };
+        reply.former_disks = laggards.iter().filter_map(former).collect();
+        reply.laggards = Some(laggards);
+    }
+
     /// The members that have not passed all stages, each with the number that it has passed. This
     /// node is among them, because only the others vouch for it.
-    pub(crate) fn list(&self, view: &View) -> Vec<(NodeId, u32)> {
+    fn list(&self, view: &View) -> Vec<(NodeId, u32)> {
         let passed = self.passed.lock();
         let lagging = |Holder { node, disk }: Holder| {
             // A new disk begins with the configurations of the founding.
@@ -60,40 +77,95 @@ impl Laggards {
         members.filter_map(|node| lagging(holder(view, &node)?)).collect()
     }
 
-    /// Asks the laggards that are up, until the node stops.
+    /// Notes the disks of the laggards, and asks those that are up, until the node stops.
     pub(crate) async fn run(self: Arc<Self>) {
         let core = &self.core;
         let mut changes = core.cluster.subscribe();
         loop {
             changes.mark_unchanged();
             let view = core.cluster.view();
-            let mut laggards = self.list(&view);
-            laggards.retain(|(node, _)| *node != core.cluster.me.id);
+            let laggards = self.list(&view).into_iter().map(|(node, _)| node);
+            let laggards = Vec::from_iter(laggards.filter(|node| *node != core.cluster.me.id));
             if laggards.is_empty() {
                 changes.changed().await;
                 continue;
             }
-            // While its own configurations are too small, those of the others are, too.
-            let own = core.partitions.report(0..view.membership.partitions().get());
-            if core.cluster.serving(&view).is_ok() && has_present_quorums(&view, &own) {
-                self.ask(&view, laggards.into_iter().map(|(node, _)| node)).await;
+            if core.cluster.serving(&view).is_ok() {
+                self.note(&view, self.unnoted_disks(&view, &laggards)).await;
+                // While its own configurations are too small, those of the others are, too.
+                let own = core.partitions.report(0..view.membership.partitions().get());
+                if has_present_quorums(&view, &own) {
+                    self.note(&view, self.ask(&view, laggards).await).await;
+                }
             }
             sleep(PERIOD).await;
         }
     }
 
-    async fn ask(&self, view: &View, laggards: impl Iterator<Item = NodeId>) {
+    /// The present disks of these laggards that are not noted yet. A disk that has replaced another
+    /// one after the growth is left out, and so is one whose former disk is still missed.
+    fn unnoted_disks(&self, view: &View, laggards: &[NodeId]) -> Passed {
+        let passed = self.passed.lock();
+        let unnoted = |&node: &NodeId| {
+            // A node acknowledges nothing before the history names its disk.
+            view.membership.member(&node)?.disk?;
+            let before_disk = view.former_quorums.stages_before_disk(&node);
+            let stays = |&(disk, stages): &(u64, u32)| match fate(view, &Holder { node, disk }) {
+                Fate::Present => true,
+                Fate::Missing => stages < before_disk,
+                _ => false,
+            };
+            let is_due =
+                before_disk < view.former_quorums.stages() && !passed.get(&node).is_some_and(stays);
+            holder(view, &node).filter(|_| is_due).map(|present| (node, (present.disk, 0)))
+        };
+        laggards.iter().filter_map(unnoted).collect()
+    }
+
+    /// Returns the laggards that have passed now, and the missed disks that other nodes know of.
+    async fn ask(&self, view: &View, mut laggards: Vec<NodeId>) -> Passed {
         let stages = view.former_quorums.stages();
+        let passed = |node: &NodeId| self.passed.lock().get(node).map_or(0, |(_, stages)| *stages);
+        laggards.retain(|node| is_up(&self.core, node));
         let mut news = Passed::new();
-        for node in laggards.filter(|node| is_up(&self.core, node)) {
+        if laggards.iter().any(|node| passed(node) < view.former_quorums.stages_before_disk(node)) {
+            for Holder { node, disk } in self.missed_disks(view).await {
+                laggards.retain(|laggard| *laggard != node);
+                if self.passed.lock().get(&node).is_none_or(|(noted, _)| *noted != disk) {
+                    news.insert(node, (disk, 0));
+                }
+            }
+        }
+        for node in laggards {
             // Unless its former disk had passed, that may have writes which no other disk has.
-            let may_refill = self.passed.lock().get(&node).is_some_and(|seen| seen.1 >= stages);
+            let may_refill = passed(&node) >= stages;
             if let Some(Holder { disk, .. }) = holder(view, &node)
                 && has_caught_up(&self.core, view, node, may_refill).await == Some(true)
             {
                 news.insert(node, (disk, stages));
             }
         }
+        news
+    }
+
+    /// The missed disks by the notes of all members that are up. This node may be too new to have
+    /// seen such a disk, or may have been down when it passed.
+    async fn missed_disks(&self, view: &View) -> Vec<Holder> {
+        let core = &self.core;
+        let me = core.cluster.me.id;
+        let members = view.membership.members().map(|state| state.member.id);
+        let others = members.filter(|node| *node != me && is_up(core, node));
+        let asked = others.map(async |node| Some((node, ask(core, node, Holding::of([])).await?)));
+        let mut replies = BTreeMap::from_iter(join_all(asked).await.into_iter().flatten());
+        let mut own = HoldingReply::default();
+        own.view = view.digest;
+        own.is_serving = true;
+        self.report(view, &mut own);
+        replies.insert(me, own);
+        Holdings::new(&view.history, view.membership.clone(), replies).missed_disks().to_vec()
+    }
+
+    async fn note(&self, view: &View, news: Passed) {
         if news.is_empty() {
             return;
         }
@@ -130,7 +202,7 @@ async fn has_caught_up(core: &Core, view: &View, node: NodeId, may_refill: bool)
     Some(
         holding.is_serving
             && (may_refill || !holding.is_refilling)
-            && holding.view == view.digest
+            && holding.has_members_of(view.digest, view.basis())
             && has_present_quorums(view, &holding)
             && ask(core, node, Status { reserved: 1 }).await?.hints == 0
             && ask(core, node, Transfers { reserved: 0 }).await?.to_give_up == 0,

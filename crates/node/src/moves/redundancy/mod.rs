@@ -28,6 +28,7 @@ use crate::{
         Core,
         placement::{all_placed, losses},
     },
+    moves::admission::is_disk_checked,
     repair::anti_entropy::AntiEntropy,
     support::{
         data_dir::DataDir,
@@ -41,6 +42,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
+const UNCHECKED: &str = "it has just started, and has yet to check its disk with its peers";
 const HINTS_UNKNOWN: &str = "it does not know its hints at the moment";
 /// A refill that keeps meeting this obstacle asks all members about all partitions.
 const FORMER_KEEPERS: &str = "it lists former keepers";
@@ -123,7 +125,10 @@ impl RedundancyWatch {
             !matches!(problem, DiskProblem::NearlyFull { .. } | DiskProblem::MemoryFull { .. })
         });
         let obstacles = [
-            core.cluster.serving(&view).err().map(|reason| reason.to_string()),
+            match core.cluster.serving(&view) {
+                Ok(()) => (!is_disk_checked(core, &view)).then(|| UNCHECKED.into()),
+                Err(reason) => Some(reason.to_string()),
+            },
             disk_problem.map(|problem| problem.to_string()),
             (!all_placed(core) || core.partitions.has_unlisted_data()).then(|| moves.into()),
         ];
