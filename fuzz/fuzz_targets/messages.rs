@@ -32,6 +32,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     BucketSizes BucketSizesReply
     Redundancy RedundancyReply DiskUse DiskUseReply Holding HoldingReply Expiring ExpiringReply
     Compact CompactReply
+    TrackEmptying TrackEmptyingReply
     Refill GcOffer GcOfferReply Enrol EnrolReply RollCall RollCallReply KeeperList KeeperListReply
     GcAskKeeper GcAskKeeperReply
     BucketLoad BucketLoadReply KeyLoad KeyLoadReply

@@ -7,11 +7,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dynkv_proto::{AttemptTimes, ContextToken, FailureCode};
-use dynkv_ring::PartitionId;
+use dynkv_proto::{AttemptTimes, ContextToken, FailureCode, TrackEmptying, TrackEmptyingReply};
+use dynkv_ring::{NodeId, PartitionId};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::Instant;
 
+use crate::admin::Recipient;
+use crate::attempts::RetryPolicy;
+use crate::inner::deadline;
+use crate::maintenance::ask_node;
 use crate::request::Target;
 use crate::{Client, Error, Fetched};
 
@@ -66,6 +70,20 @@ impl Client {
             check(times, Some(met_ms))?;
         }
         self.check_attempt(times)
+    }
+
+    /// Tells a node of the beginning or the end of an emptying, or asks whether it may go on.
+    ///
+    /// # Errors
+    /// [`Error`] if the node does not answer within `timeout`, or is older than 0.1.7.
+    pub async fn track_emptying(
+        &self,
+        node: NodeId,
+        request: &TrackEmptying,
+        timeout: Duration,
+    ) -> Result<TrackEmptyingReply, Error> {
+        let until = deadline(&self.inner, Some(timeout));
+        ask_node(&self.inner, &Recipient::Node(node), until, RetryPolicy::Read, request).await
     }
 
     /// Asks all members for the time, and corrects the estimate if it is behind. Returns as soon as

@@ -54,6 +54,7 @@ mod counters;
 mod data;
 mod delete_wins;
 mod disk_use;
+mod emptying;
 mod expiring;
 mod expiry;
 mod failure;
@@ -125,6 +126,7 @@ pub use dynkv_state::{
     PutId, RESERVED_META_PREFIX, Replaced, State, TALLIES_MAX, TALLY_START, Version, VersionHeader,
     display_dot, parse_dot, tag_of, value_hash,
 };
+pub use emptying::{EmptyingStep, TrackEmptying, TrackEmptyingReply};
 pub use expiring::{Expiring, ExpiringCredential, ExpiringReply};
 pub use expiry::{BUCKET_TTL_KIND, BucketTtl, Lifetime, LifetimeError, TTL_MS_MAX};
 pub use failure::{Failure, FailureCode, Outcome};

@@ -1,9 +1,9 @@
-//! Stops an emptying whose caller may have given it up.
+//! Stops an emptying that begins late, or stands still for longer than its caller waits.
 //!
-//! Invariant: a key is deleted only if it was read before the caller could have given up. The
-//! caller waits until its deadline, and then about as long for each further sign of progress. So
-//! the lease begins with the deadline, and only a time that other machines confirm prolongs it.
-//! This machine's clocks may have stood still. See `docs/internals/protocols/late-attempts.md`.
+//! The caller waits until its deadline, and then about as long for each further sign of progress.
+//! So the lease begins with the deadline, and only a time that other machines confirm prolongs it.
+//! This machine's clocks may have stood still. The lease cannot tell whether the progress reaches
+//! the caller: the tickets protect the writes after a repetition.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -26,7 +26,7 @@ impl Lease {
         Lease(times.and_then(|times| times.deadline_ms).map(AtomicU64::new))
     }
 
-    /// The times of a request under this lease. The caller repeats nothing before its end.
+    /// The times of a request under this lease.
     pub(super) fn times(&self) -> Option<AttemptTimes> {
         let until_ms = self.0.as_ref()?.load(Ordering::Relaxed);
         Some(AttemptTimes::new(until_ms, Some(until_ms)))

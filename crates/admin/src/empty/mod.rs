@@ -6,31 +6,23 @@
 
 mod hints;
 mod lease;
+mod run;
+mod tickets;
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use dynkv_client::proto::{
-    AttemptTimes, BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND,
-    BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins,
-    BucketOneLife, BucketQuorum, BucketQuota, BucketTtl, FailureCode, Feature, FeatureDisabled,
-    check_bucket_name,
+    AttemptTimes, Basis, Digest, FailureCode, Feature, FeatureDisabled, check_bucket_name,
 };
-use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
-use futures_util::StreamExt;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
 use serde::Serialize;
 
 use self::lease::Lease;
+use self::run::Run;
+use self::tickets::{Stop, Tickets};
 use crate::error::AdminError;
-use crate::nodes::{
-    ANSWER_WITHIN, NodeAnswer, answer_time, ask_each, check_founded, late_after_change, member_ids,
-};
-
-/// A run stops after this many consecutive failures: the cause is the cluster, not the keys.
-const FAILURES_IN_A_ROW_MAX: u32 = 50;
+use crate::nodes::{NodeAnswer, answer_time, ask_each, check_founded, member_ids};
 
 /// The keys to delete, and how.
 #[derive(Clone, Debug)]
@@ -114,7 +106,8 @@ impl Emptying {
     }
 
     /// Deletes the keys, and calls `report` after each one. Later puts may stay. Dropping the
-    /// future stops the run; repeating it also deletes the puts since.
+    /// future stops the run; repeating it also deletes the puts since. Once a run is complete, no
+    /// earlier run over these keys deletes anything that is written afterwards.
     ///
     /// # Errors
     /// [`AdminError`] if the run is refused. Nothing was deleted then.
@@ -123,9 +116,12 @@ impl Emptying {
         client: &Client,
         mut report: impl FnMut(&Progress),
     ) -> Result<Emptied, AdminError> {
-        self.check(client).await?;
-        let lease = Lease::new(self.times);
-        let begun_ms = lease.check(client).await.map_err(self.refused())?;
+        // The tickets precede the check of the deadline, after which the caller may repeat the run.
+        let (checked, tickets) = tokio::join!(self.check(client), Tickets::take(client, self));
+        checked?;
+        let tickets = tickets.map_err(self.refused())?;
+        let run = Run { emptying: self, client, lease: Lease::new(self.times), tickets };
+        let begun_ms = run.lease.check(client).await.map_err(self.refused())?;
         let mut progress = Progress::default();
         let report = |latest: &Progress| {
             progress.clone_from(latest);
@@ -133,39 +129,39 @@ impl Emptying {
         };
         tokio::select! {
             biased;
-            () = lease.until_ended(client, begun_ms) => {}
-            emptied = self.run_under(&lease, client, report) => return emptied,
+            () = run.lease.until_ended(client, begun_ms) => {}
+            emptied = self.carry_out(&run, report) => return emptied,
         }
         let reason = Some("the run has stood still beyond the deadline of its caller".into());
         Ok(Emptied { complete: false, progress, dropped: false, reason })
     }
 
-    async fn run_under(
+    async fn carry_out(
         &self,
-        lease: &Lease,
-        client: &Client,
+        run: &Run<'_>,
         report: impl FnMut(&Progress),
     ) -> Result<Emptied, AdminError> {
+        let client = run.client;
         let before = client.view();
         let mut reason = match why_moving(client).await {
             None => self.wait_for_hints(client).await,
             reason => reason,
         };
-        let progress = self.delete_all(client, lease, &mut reason, report).await?;
-        if reason.is_none() {
-            reason = why_moving(client).await;
-        }
-        if reason.is_none() {
-            reason = match client.refresh().await {
-                Ok(after) if member_entries(&after) == member_entries(&before) => None,
-                Ok(_) => Some("the members or their disks have changed meanwhile".into()),
-                Err(error) => Some(format!("the members may have changed meanwhile: {error}")),
-            };
+        let (progress, stop) = run.delete_all(&mut reason, report).await?;
+        match stop {
+            // That run began after this one, so it has done all that this one had to do.
+            Some(Stop::Overtaken) => reason = client.refresh().await.err().map(|it| it.to_string()),
+            Some(stop) => reason = Some(stop.to_string()),
+            None if reason.is_none() => reason = why_changed(client, &before).await,
+            None => {}
         }
         if reason.is_none() && self.drops {
-            let reset = self.reset(client, lease).await.err();
+            let reset = run.reset().await.err();
             reason =
                 reset.map(|error| format!("the bucket may still have its properties: {error}"));
+        }
+        if reason.is_none() {
+            reason = run.tickets.end().await;
         }
         let complete = reason.is_none();
         Ok(Emptied { complete, progress, dropped: complete && self.drops, reason })
@@ -195,116 +191,6 @@ impl Emptying {
         }
         join_all(waits).await.into_iter().flatten().next()
     }
-
-    /// Once there is a `reason`, the run cannot be complete. It then uses the bucket's quorums, so
-    /// that no request waits for a node that is down.
-    async fn delete_all(
-        &self,
-        client: &Client,
-        lease: &Lease,
-        reason: &mut Option<String>,
-        mut report: impl FnMut(&Progress),
-    ) -> Result<Progress, AdminError> {
-        let list = client.list(&self.bucket).prefix(self.prefix.clone()).timeout(self.timeout);
-        let mut list = if reason.is_none() { list.all_replicas() } else { list };
-        let (mut keys, mut deletes) = (VecDeque::<Vec<u8>>::new(), FuturesUnordered::new());
-        let (mut progress, mut is_listed, mut failures) = (Progress::default(), false, 0);
-        while failures < FAILURES_IN_A_ROW_MAX {
-            while deletes.len() < self.concurrency.max(1)
-                && let Some(key) = keys.pop_front()
-            {
-                deletes.push(self.delete(client, lease, key, reason.is_none()));
-            }
-            let problem = tokio::select! {
-                Some(deleted) = deletes.next() => {
-                    progress.deleted += u64::from(matches!(deleted, Ok(true)));
-                    progress.failed += u64::from(deleted.is_err());
-                    failures = if deleted.is_ok() { 0 } else { failures + 1 };
-                    report(&progress);
-                    match deleted {
-                        Ok(_) => continue,
-                        Err(error) if is_forbidden(&error) && progress.deleted == 0 => {
-                            return Err(self.refused()(error));
-                        }
-                        Err(error) => format!("a key may be left: {error}"),
-                    }
-                }
-                page = list.next(), if !is_listed && keys.is_empty() => match page {
-                    None => {
-                        is_listed = true;
-                        continue;
-                    }
-                    Some(Ok(page)) => {
-                        keys.extend(page.keys.into_iter().map(Vec::from));
-                        if page.complete {
-                            continue;
-                        }
-                        format!("a home replica of partition {} did not answer", page.partition)
-                    }
-                    Some(Err(error)) => {
-                        failures += 1;
-                        format!("a partition could not be listed: {error}")
-                    }
-                },
-                else => break,
-            };
-            reason.get_or_insert(problem);
-        }
-        Ok(progress)
-    }
-
-    /// Returns whether the key had a value.
-    async fn delete(
-        &self,
-        client: &Client,
-        lease: &Lease,
-        key: Vec<u8>,
-        asks_all: bool,
-    ) -> Result<bool, Error> {
-        let get = client.get(&self.bucket, key.clone()).timeout(self.timeout);
-        let read = if asks_all { get.all_but(0) } else { get }.await?;
-        if read.is_absent() {
-            return Ok(false);
-        }
-        lease.check_after(client, &read).await?;
-        let mut delete = client.delete(&self.bucket, key).context(&read.context);
-        // In an `lww` bucket, the delete takes its timestamp only at its coordinator.
-        if let Some(times) = lease.times() {
-            delete = delete.attempt_times(times);
-        }
-        delete.timeout(self.timeout).await?;
-        Ok(true)
-    }
-
-    /// Adds no entry to the history that would change nothing: its size is limited.
-    async fn reset(&self, client: &Client, lease: &Lease) -> Result<(), Error> {
-        lease.check(client).await?;
-        let view = client.view();
-        if view.buckets().ttl_ms(&self.bucket).is_some() {
-            let change = BucketTtl { bucket: self.bucket.clone(), ttl_ms: None };
-            client.propose(change.to_change(), vec![]).await?;
-        }
-        if view.buckets().delete_wins(&self.bucket) {
-            let change = BucketDeleteWins::new(&*self.bucket, false);
-            client.propose(change.to_change(), vec![]).await?;
-        }
-        if view.buckets().one_life(&self.bucket) {
-            client.propose(BucketOneLife::new(&*self.bucket, false).to_change(), vec![]).await?;
-        }
-        if view.buckets().quota_bytes(&self.bucket).is_some() {
-            client.propose(BucketQuota::new(&*self.bucket, None).to_change(), vec![]).await?;
-        }
-        let default = view.buckets().quorum("");
-        if view.buckets().quorum(&self.bucket) != default {
-            client.propose(BucketQuorum::new(&*self.bucket, default).to_change(), vec![]).await?;
-        }
-        if view.buckets().is_set(&self.bucket) {
-            let change = BucketChange::dropping(&*self.bucket, view.membership().replicas());
-            client.propose(change.to_change(), vec![]).await?;
-        }
-        late_after_change(client, ANSWER_WITHIN).await;
-        Ok(())
-    }
 }
 
 fn errors<T>(rows: Vec<NodeAnswer<T>>) -> Vec<Error> {
@@ -321,21 +207,19 @@ async fn why_moving(client: &Client) -> Option<String> {
     Box::pin(client.holdings(&members, answer_time(client))).await.is_at_rest().objection()
 }
 
-/// The number of entries in the history that are not about buckets. Entries are never removed.
-fn member_entries(view: &ClusterView) -> usize {
-    let is_of_bucket = |change: &Change| {
-        matches!(
-            change,
-            Change::Other {
-                kind: BUCKET_CHANGE_KIND
-                    | BUCKET_TTL_KIND
-                    | BUCKET_DELETE_WINS_KIND
-                    | BUCKET_ONE_LIFE_KIND
-                    | BUCKET_QUOTA_KIND
-                    | BUCKET_QUORUM_KIND,
-                ..
-            }
-        )
-    };
-    view.history().entries().filter(|entry| !is_of_bucket(entry.change())).count()
+/// Why a partition may have moved since the view `before`.
+async fn why_changed(client: &Client, before: &ClusterView) -> Option<String> {
+    if let Some(why) = why_moving(client).await {
+        return Some(why);
+    }
+    match client.refresh().await {
+        Ok(after) if members_of(&after) == members_of(before) => None,
+        Ok(_) => Some("the members or their disks have changed meanwhile".into()),
+        Err(error) => Some(format!("the members may have changed meanwhile: {error}")),
+    }
+}
+
+/// Changes if the members or their disks do.
+fn members_of(view: &ClusterView) -> Digest {
+    Basis::of(view.history(), view.buckets()).members
 }

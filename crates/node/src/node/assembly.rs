@@ -26,7 +26,7 @@ use crate::{
     peers::{Peers, gossip::GossipState},
     repair::{anti_entropy::AntiEntropy, heal::Healer, hints::HintDelivery, trees::TreeUpkeep},
     replica::{Replica, hints::Hints, trees::Trees},
-    server::Server,
+    server::{Emptyings, Server},
     snapshots::SnapshotService,
     space::{DiskReport, count_partitions, follow_quotas, free_expired_values},
     support::{
@@ -145,6 +145,7 @@ fn subsystems(core: Arc<Core>, seeds: &[String]) -> Server {
         disk_report: Arc::new(DiskReport::new(core.clone(), gc.clone())),
         snapshots: Arc::new(SnapshotService::new(core.clone())),
         watches: Arc::new(Watches::new(core.clone())),
+        emptyings: Emptyings::default(),
         gc,
         gossip,
         membership,

@@ -4,6 +4,7 @@ mod access;
 mod answer;
 mod audit;
 mod compact;
+mod emptyings;
 mod inspect_key;
 mod replica;
 mod resizing;
@@ -25,11 +26,11 @@ use dynkv_proto::{
 use tokio::time::Instant;
 use tracing::Span;
 
-pub(crate) use self::status::metrics;
 use self::{
     access::{admit, check_right},
     answer::{bare, decode, inline, send, spawned},
 };
+pub(crate) use self::{emptyings::Emptyings, status::metrics};
 use crate::{
     coordinator::{Coordinated, Coordinator},
     core::{Core, placement::exchange, transfers::Transfers},
@@ -64,6 +65,7 @@ pub(crate) struct Server {
     pub(crate) disk_report: Arc<DiskReport>,
     pub(crate) snapshots: Arc<SnapshotService>,
     pub(crate) watches: Arc<Watches>,
+    pub(crate) emptyings: Emptyings,
     /// When the node was started.
     pub(crate) started: Instant,
     /// Names the node in detailed logs. Otherwise it is disabled, because entering it for each
@@ -249,6 +251,10 @@ impl Server {
             },
 
             HINTS, Inspect => inline(frame, responder, |request| self.hints.list(&request)),
+            TRACK_EMPTYING, Inspect => inline(frame, responder, |request: proto::TrackEmptying| {
+                check_right(peer, Right::Write(&request.bucket))?;
+                self.emptyings.track(request, || core.env.random()).map(bare)
+            }),
             DRAIN_HINTS, Administer => {
                 inline(frame, responder, |request: DrainHints| {
                     Ok(bare(self.hints.drain(&request)))

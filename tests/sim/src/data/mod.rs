@@ -39,8 +39,8 @@ pub use self::{
     },
     hollow::{
         expired_bytes_go_while_a_member_is_sick, expired_map_outlasts_a_lost_disk,
-        minority_of_clocks_frees_nothing,
-        touch_leaves_hollow_copies_alone, touched_copy_fills_hollow_ones,
+        minority_of_clocks_frees_nothing, touch_leaves_hollow_copies_alone,
+        touched_copy_fills_hollow_ones,
     },
     joins::{busy_counter_is_joined, counters_outlast_restarts},
     journal::Journal,
@@ -62,7 +62,8 @@ pub use self::{
         sick_member_changes_no_lifetime,
     },
     removals::{
-        Removal, emptying_goes_on_after_a_pause, removal_arrives_after_a_pause,
+        Removal, emptying_goes_on_after_a_pause, emptying_is_overtaken,
+        emptying_spares_no_timestamp, removal_arrives_after_a_pause,
         slow_emptying_outlasts_its_deadline,
     },
     replaced::replaced_leader_lets_one_writer_win,

@@ -186,6 +186,80 @@ pub fn emptying_goes_on_after_a_pause(seed: u64, conflict: &str) -> Result<(), V
     })
 }
 
+/// An emptying gets so little time that its repetition overtakes it, and the caller then writes all
+/// keys and sets a ttl. The seed chooses the step at which the first run stands still, whether it
+/// has a deadline, whether it drops the bucket, and whether all nodes restart meanwhile.
+///
+/// # Errors
+/// The first emptying undoes some of that, or is incomplete without a cause.
+pub fn emptying_is_overtaken(seed: u64, conflict: &str) -> Result<(), Violation> {
+    simulate(async {
+        let [has_deadline, drops, restarts] = [1, 2, 4].map(|bit| seed & bit != 0);
+        let mut change = BucketChange::new("b");
+        change.set("conflict", conflict).expect("a good property");
+        let mut stage = Stage::new(seed, [change.to_change()]).await;
+        let [gateway, other] = [0, 1].map(|at| stage.clients[at].clone());
+        write_all(&other, "first").await;
+        let mut again = Emptying::new("b");
+        again.drops = drops;
+        let mut emptying = again.clone();
+        if has_deadline {
+            // The lease outlasts the repetition, as if the run had prolonged it.
+            let now_ms = times_of(&gateway).await.repeat_after_ms;
+            emptying.times = Some(AttemptTimes::new(now_ms, Some(now_ms + 3_600_000)));
+        }
+        let deleted = Cell::new(0);
+        let mut first = Box::pin(emptying.run(&gateway, |it| deleted.set(it.deleted)));
+        while deleted.get() <= 20 + seed {
+            let step = tokio::time::timeout(Duration::from_millis(1), &mut first).await;
+            assert!(step.is_err(), "the emptying has ended before its repetition");
+        }
+        if restarts {
+            (0..3).for_each(|node| stage.world.kill(node));
+            (0..3).for_each(|node| stage.world.start(node));
+            sleep(5 * SECOND).await;
+        }
+        let again = again.run(&other, |_| {}).await.expect("no faults");
+        assert!(again.complete, "{again:?}");
+        write_all(&other, "later").await;
+        let ttl = BucketTtl { bucket: "b".into(), ttl_ms: Some(3_600_000) };
+        other.propose(ttl.to_change(), Vec::new()).await.expect("no faults");
+        let first = first.await.expect("no faults");
+        sleep(2 * SECOND).await;
+        check_all(&other).await?;
+        let view = other.refresh().await.expect("no faults");
+        expect(NO_LATE_ATTEMPT, format!("{:?}", view.buckets().ttl_ms("b")), "Some(3600000)")?;
+        let is_complete = (!drops && !restarts).to_string();
+        expect("an overtaken emptying is complete", first.complete.to_string(), &is_complete)
+    })
+}
+
+/// All clocks were an hour ahead when the keys were written.
+///
+/// # Errors
+/// An emptying is incomplete, or leaves a key.
+pub fn emptying_spares_no_timestamp(seed: u64, conflict: &str) -> Result<(), Violation> {
+    simulate(async {
+        let mut change = BucketChange::new("b");
+        change.set("conflict", conflict).expect("a good property");
+        let stage = Stage::new(seed, [change.to_change()]).await;
+        let [gateway, other] = [0, 1].map(|at| stage.clients[at].clone());
+        (0..3).for_each(|node| stage.world.set_skew(node, 3_600_000));
+        sleep(20 * SECOND).await;
+        for key in 0..KEYS {
+            other.put("b", format!("k{key}"), "first").await.expect("no faults");
+        }
+        (0..3).for_each(|node| stage.world.set_skew(node, 0));
+        sleep(20 * SECOND).await;
+        let mut emptying = Emptying::new("b");
+        emptying.times = Some(times_of(&gateway).await);
+        let emptied = emptying.run(&gateway, |_| {}).await.expect("no faults");
+        let again = Emptying::new("b").run(&other, |_| {}).await.expect("no faults");
+        let found = (emptied.reason, emptied.progress.deleted, again.progress.deleted);
+        expect("a complete emptying leaves no key", format!("{found:?}"), "(None, 200, 0)")
+    })
+}
+
 /// An emptying takes many times as long as its caller waits for progress.
 ///
 /// # Errors

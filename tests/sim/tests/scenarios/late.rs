@@ -74,3 +74,20 @@ fn pause_ends_an_emptying_but_slowness_does_not() {
     }
     data::slow_emptying_outlasts_its_deadline(1).unwrap();
 }
+
+#[test]
+fn overtaken_emptying_deletes_no_later_write() {
+    for conflict in ["siblings", "lww"] {
+        for seed in 0..8 {
+            let verdict = data::emptying_is_overtaken(seed, conflict);
+            assert!(verdict.is_ok(), "{conflict}, seed {seed}: {verdict:?}");
+        }
+    }
+}
+
+#[test]
+fn wrong_clocks_keep_no_key_from_an_emptying() {
+    for conflict in ["siblings", "lww"] {
+        data::emptying_spares_no_timestamp(1, conflict).unwrap();
+    }
+}

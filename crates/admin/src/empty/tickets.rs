@@ -1,0 +1,106 @@
+//! Stops an emptying once a later one over the same keys is complete.
+//!
+//! Invariant: a run deletes only what it has read before a member confirmed its ticket, and it is
+//! complete only after all members have voided the tickets of earlier runs. So no run deletes a
+//! write that was sent after a later run was complete. This needs no clock, and no sign from the
+//! caller. See `docs/internals/protocols/late-attempts.md`.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use dynkv_client::proto::{EmptyingStep, FailureCode, TrackEmptying, TrackEmptyingReply};
+use dynkv_client::ring::NodeId;
+use dynkv_client::{Client, Error};
+use tokio::time::Instant;
+
+use super::{Emptying, errors, is_forbidden};
+use crate::nodes::{NodeAnswer, Question, answer_time, ask_each, member_ids};
+
+/// Why a run must not delete what it has just read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Stop {
+    #[error("a later emptying of these keys is complete")]
+    Overtaken,
+    #[error("no member knows of this run any more, so a later one may be complete")]
+    Forgotten,
+}
+
+/// The tickets that the members have given a run.
+pub(super) struct Tickets<'a> {
+    client: &'a Client,
+    emptying: &'a Emptying,
+    /// The quickest member comes first.
+    given: Vec<(NodeId, u64)>,
+    /// The index of the ticket that was confirmed last.
+    confirmed: AtomicUsize,
+    /// Whether the members that have answered are all older than 0.1.7.
+    are_unknown: bool,
+}
+
+impl<'a> Tickets<'a> {
+    /// Asks each member for a ticket. Fails only if the client may not empty the bucket.
+    pub(super) async fn take(
+        client: &'a Client,
+        emptying: &'a Emptying,
+    ) -> Result<Tickets<'a>, Error> {
+        let confirmed = AtomicUsize::new(0);
+        let mut tickets =
+            Tickets { client, emptying, given: Vec::new(), confirmed, are_unknown: false };
+        let mut rows = tickets.tell_all(EmptyingStep::Begin).await;
+        rows.sort_by_key(|row| row.answered().map(|(_, (_, arrived))| *arrived));
+        let answers = rows.iter().filter_map(NodeAnswer::answered);
+        tickets.given = answers.filter_map(|(node, (it, _))| Some((node, it.ticket?))).collect();
+        let errors = errors(rows);
+        tickets.are_unknown = tickets.given.is_empty() && errors.iter().any(is_of_old_node);
+        errors.into_iter().find(is_forbidden).map_or(Ok(tickets), Err)
+    }
+
+    /// Has one member confirm that no later run is complete.
+    pub(super) async fn check(&self) -> Result<(), Stop> {
+        let first = self.confirmed.load(Ordering::Relaxed);
+        for at in (first..self.given.len()).chain(0..first) {
+            let (node, _) = self.given[at];
+            // A later run does not tell a node that has left.
+            if self.client.view().membership().member(&node).is_none() {
+                continue;
+            }
+            match self.tell(node, EmptyingStep::Ask).await {
+                Ok((reply, _)) if reply.is_overtaken => return Err(Stop::Overtaken),
+                Ok((reply, _)) if reply.ticket.is_some() => {
+                    self.confirmed.store(at, Ordering::Relaxed);
+                    return Ok(());
+                }
+                _ => {}
+            }
+        }
+        if self.are_unknown { Ok(()) } else { Err(Stop::Forgotten) }
+    }
+
+    /// Voids the tickets of earlier runs. Returns why one of them may go on.
+    pub(super) async fn end(&self) -> Option<String> {
+        self.tell_all(EmptyingStep::End).await.into_iter().find_map(|row| {
+            let error = row.answer.err().filter(|error| !is_of_old_node(error))?;
+            Some(format!("{} may let an earlier emptying go on: {error}", row.node))
+        })
+    }
+
+    async fn tell_all(&self, step: EmptyingStep) -> Vec<NodeAnswer<(TrackEmptyingReply, Instant)>> {
+        let members = member_ids(&self.client.view());
+        ask_each(self.client, &members, |node| self.tell(node, step)).await
+    }
+
+    /// Returns the reply, and when it has arrived.
+    fn tell(&self, node: NodeId, step: EmptyingStep) -> Question<(TrackEmptyingReply, Instant)> {
+        let Emptying { bucket, prefix, .. } = self.emptying;
+        let mut request = TrackEmptying::new(step, bucket, prefix.clone().into());
+        request.ticket = self.given.iter().find(|(giver, _)| *giver == node).map(|(_, it)| *it);
+        let client = self.client.clone();
+        Box::pin(async move {
+            let reply = client.track_emptying(node, &request, answer_time(&client)).await?;
+            Ok((reply, Instant::now()))
+        })
+    }
+}
+
+fn is_of_old_node(error: &Error) -> bool {
+    error.code() == Some(FailureCode::UnknownKind)
+}

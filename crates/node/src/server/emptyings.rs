@@ -1,0 +1,121 @@
+//! The emptyings that may still be running (`docs/internals/protocols/late-attempts.md`).
+//!
+//! Invariant: this node confirms a ticket only if no later run over the same keys has ended here.
+//! To forget a ticket is always safe, so the tickets are kept in memory.
+
+use std::collections::VecDeque;
+
+use dynkv_proto::{
+    EmptyingStep, Failure, FailureCode, KEY_BYTES_MAX, TrackEmptying, TrackEmptyingReply,
+    check_bucket_name,
+};
+use parking_lot::Mutex;
+
+/// Beyond this number of runs that have not ended as complete, the oldest is forgotten.
+const RUNS_MAX: usize = 1024;
+
+struct Run {
+    ticket: u64,
+    bucket: String,
+    prefix: Vec<u8>,
+    is_overtaken: bool,
+}
+
+/// The runs in the order in which they have begun.
+#[derive(Default)]
+pub(crate) struct Emptyings(Mutex<VecDeque<Run>>);
+
+impl Emptyings {
+    /// `random` draws a ticket, which no earlier process of this node may have given out.
+    pub(super) fn track(
+        &self,
+        request: TrackEmptying,
+        random: impl FnOnce() -> u64,
+    ) -> Result<TrackEmptyingReply, Failure> {
+        let TrackEmptying { step, bucket, prefix, ticket, .. } = request;
+        let invalid = |message: String| Failure::not_done(FailureCode::Invalid, message);
+        check_bucket_name(&bucket).map_err(|error| invalid(error.to_string()))?;
+        if prefix.len() > KEY_BYTES_MAX as usize {
+            return Err(invalid(format!("a prefix has at most {KEY_BYTES_MAX} bytes")));
+        }
+        let mut runs = self.0.lock();
+        let at = runs.iter().position(|run| Some(run.ticket) == ticket);
+        let is_covered = |run: &Run| run.bucket == bucket && run.prefix.starts_with(&prefix);
+        let mut reply = TrackEmptyingReply::default();
+        match (step, at) {
+            (EmptyingStep::Begin, _) => {
+                if runs.len() == RUNS_MAX {
+                    runs.pop_front();
+                }
+                let ticket = random();
+                runs.push_back(Run {
+                    ticket,
+                    bucket,
+                    prefix: prefix.to_vec(),
+                    is_overtaken: false,
+                });
+                reply.ticket = Some(ticket);
+            }
+            (EmptyingStep::End, Some(at)) => {
+                runs.remove(at);
+                for earlier in runs.iter_mut().take(at) {
+                    earlier.is_overtaken |= is_covered(earlier);
+                }
+            }
+            // Any of these runs may have begun before the one that has ended.
+            (EmptyingStep::End, None) => runs.retain(|run| !is_covered(run)),
+            (_, Some(at)) => {
+                reply.ticket = ticket;
+                reply.is_overtaken = runs[at].is_overtaken;
+            }
+            (_, None) => {}
+        }
+        Ok(reply)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use EmptyingStep::{Ask, Begin, End};
+
+    /// The ticket of a run is its number.
+    fn track(all: &Emptyings, step: EmptyingStep, keys: &str, number: u64) -> &'static str {
+        let (bucket, prefix) = keys.split_once('/').unwrap();
+        let mut request = TrackEmptying::new(step, bucket, prefix.to_owned().into());
+        request.ticket = Some(number);
+        let reply = all.track(request, || number).unwrap();
+        match (reply.ticket, reply.is_overtaken) {
+            (None, _) => "forgotten",
+            (Some(_), false) => "running",
+            (Some(_), true) => "overtaken",
+        }
+    }
+
+    const RUNS: [&str; 6] = ["b/", "b/x", "b/xy", "c/x", "b/x", "b/x"];
+
+    fn after_end_of(number: u64) -> String {
+        let all = Emptyings::default();
+        (0..).zip(RUNS).for_each(|(number, keys)| _ = track(&all, Begin, keys, number));
+        track(&all, End, "b/x", number);
+        Vec::from_iter((0..).zip(RUNS).map(|(number, keys)| track(&all, Ask, keys, number)))
+            .join(" ")
+    }
+
+    #[test]
+    fn end_overtakes_the_earlier_runs_that_it_covers() {
+        assert_eq!(after_end_of(4), "running overtaken overtaken running forgotten running");
+    }
+
+    #[test]
+    fn end_of_an_unknown_run_voids_all_that_it_covers() {
+        assert_eq!(after_end_of(9), "running forgotten forgotten running forgotten forgotten");
+    }
+
+    #[test]
+    fn oldest_run_is_forgotten_at_the_limit() {
+        let all = Emptyings::default();
+        (0..=RUNS_MAX as u64).for_each(|number| _ = track(&all, Begin, "b/", number));
+        assert_eq!([0, 1].map(|number| track(&all, Ask, "b/", number)), ["forgotten", "running"]);
+    }
+}

@@ -1,0 +1,51 @@
+//! The request by which a complete emptying stops the earlier ones.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Blob, array::message};
+
+message! {
+    /// Tells a node of the beginning or the end of an emptying, or asks whether it may go on. Nodes
+    /// before 0.1.7 refuse it.
+    TRACK_EMPTYING, TrackEmptying => TrackEmptyingReply {
+        /// What the node shall do.
+        step: EmptyingStep,
+        /// The bucket.
+        bucket: String,
+        /// The first bytes of the keys that the run deletes.
+        prefix: Blob,
+        /// The ticket that this node has given the run, if it has.
+        ticket: Option<u64>,
+    }
+}
+
+impl TrackEmptying {
+    /// A request without a ticket.
+    pub fn new(step: EmptyingStep, bucket: impl Into<String>, prefix: Blob) -> TrackEmptying {
+        TrackEmptying { step, bucket: bucket.into(), prefix, ticket: None }
+    }
+}
+
+/// A step of [`TrackEmptying`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum EmptyingStep {
+    /// Give the run a ticket.
+    Begin,
+    /// Tell what has become of the ticket.
+    Ask,
+    /// The run is complete. It overtakes the earlier runs all of whose keys it has covered.
+    End,
+}
+
+message! {
+    /// What a node knows of an emptying.
+    #[derive(Default)]
+    TRACK_EMPTYING_REPLY, TrackEmptyingReply {
+        /// The ticket of the run. `None` if the node has forgotten the run, or never knew it.
+        ticket: Option<u64>,
+        /// Whether a run that began later has deleted all of its keys.
+        is_overtaken: bool,
+    }
+}
