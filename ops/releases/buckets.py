@@ -1,9 +1,10 @@
-"""The ways in which clients use the bucket `b` during an upgrade.
+"""The ways in which clients use the buckets during an upgrade.
 
 Each looks like a bucket of plain values, so that one writer can check them all.
 """
 
 import importlib
+import json
 import ssl
 import sys
 from collections import Counter
@@ -13,6 +14,8 @@ from typing import Any, Protocol
 from cluster import ANSWERED, ATTEMPTS_MAX, EARLY, WITHOUT_COUNTERS, Cluster, checkout, expect, wait
 
 TTL_MS = 3_600_000
+# The bucket whose maps have one life. The other ways use the bucket `b`.
+LIVES = "hashes"
 
 
 class Bucket(Protocol):
@@ -253,6 +256,34 @@ class Maps:
         """See `Bucket`."""
         self.client.clear_map(key)
         del self.puts[key]
+
+
+class MapsWithOneLife:
+    """Maps that each put shortens, and that a late change does not bring back after a delete."""
+
+    def __init__(self, cluster: Cluster, dyn: Path) -> None:
+        self.cluster = cluster
+        self.dyn = dyn
+
+    def get(self, key: str) -> str | None:
+        """Also checks that all fields have the shortened lifetime."""
+        siblings = self.cluster.get(f"{LIVES}/{key}", self.dyn)["siblings"]
+        is_short = all(sibling["ttl_ms"] <= 2 * TTL_MS for sibling in siblings)
+        expect(f"whether {key} is shortened", is_short, wanted=True)
+        values = [sibling["value"] for sibling in siblings if sibling["field"] != "puts"]
+        return " and ".join(values) or None
+
+    def put(self, key: str, value: str) -> None:
+        """See `Bucket`."""
+        self.cluster.run(f"map assign {LIVES}/{key} value {value} --ttl {9 * TTL_MS}ms", self.dyn)
+        self.cluster.run(f"map increment {LIVES}/{key} puts --ttl {TTL_MS}ms", self.dyn)
+
+    def delete(self, key: str) -> None:
+        """See `Bucket`."""
+        read = json.loads(self.cluster.run(f"map get {LIVES}/{key} --json", self.dyn))
+        self.cluster.run(f"delete {LIVES}/{key}", self.dyn)
+        late = f"map assign {LIVES}/{key} seen late --context {read['context']}"
+        self.cluster.run(late, self.dyn)
 
 
 class Counters:

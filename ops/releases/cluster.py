@@ -18,6 +18,7 @@ COMMITS = {
     "0.1.3": "830bb09",
     "0.1.4": "be465a4",
     "0.1.5": "58adac9",
+    "0.1.6": "e0ca06b",
 }
 # These lack expiry, conditions, maps and revocations, and their stores have the old layout.
 EARLY = ("0.1.0", "0.1.1")
@@ -25,6 +26,8 @@ EARLY = ("0.1.0", "0.1.1")
 WITHOUT_COUNTERS = (*EARLY, "0.1.2")
 # These lack sums of tallies and the Redis port.
 WITHOUT_REDIS = (*WITHOUT_COUNTERS, "0.1.3", "0.1.4")
+# These lack maps with one life.
+WITHOUT_ONE_LIFE = (*WITHOUT_REDIS, "0.1.5")
 NODES = ["n1", "n2", "n3", "n4", "n5"]
 PARTITIONS = 64
 REPLICAS = 3

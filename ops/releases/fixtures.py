@@ -15,6 +15,7 @@ from cluster import (
     EARLY,
     NODES,
     WITHOUT_COUNTERS,
+    WITHOUT_ONE_LIFE,
     WITHOUT_REDIS,
     Cluster,
     build,
@@ -185,7 +186,7 @@ def fill(cluster: Cluster) -> None:
     is_recent = cluster.release not in EARLY
     has_counters = cluster.release not in WITHOUT_COUNTERS
     has_redis = cluster.release not in WITHOUT_REDIS
-    has_lives = has_redis and cluster.release != "0.1.5"
+    has_lives = cluster.release not in WITHOUT_ONE_LIFE
     cluster.create(NODES[:4])
     if is_recent:
         recover(cluster)

@@ -16,8 +16,19 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from buckets import Bucket, of_dyn, of_python
-from cluster import COMMITS, EARLY, NODES, REPLICAS, Cluster, build, checkout, expect, wait
+from buckets import LIVES, Bucket, MapsWithOneLife, of_dyn, of_python
+from cluster import (
+    COMMITS,
+    EARLY,
+    NODES,
+    REPLICAS,
+    WITHOUT_ONE_LIFE,
+    Cluster,
+    build,
+    checkout,
+    expect,
+    wait,
+)
 from features import use_features
 from nodes import ROOT
 from port import of_redis
@@ -93,8 +104,14 @@ def one_by_one(cluster: Cluster, new: Path) -> list[Writer]:
         Writer("new-dyn", of_dyn(cluster, new)),
         Writer("old-python", of_python(cluster)),
     ]
+    if release not in WITHOUT_ONE_LIFE:
+        cluster.run(f"bucket set {LIVES} one_life=true pr=2 pw=2")
+        for writer, dyn in zip(writers, (old, new), strict=False):
+            writer.buckets.append(MapsWithOneLife(cluster, dyn))
     if cluster.redis_ports:
         cluster.run("bucket set redis delete_wins=true pr=2 pw=2")
+        if release not in WITHOUT_ONE_LIFE:
+            cluster.run("bucket set redis one_life=true")
         writers.append(Writer("redis", of_redis(cluster)))
     steps = [("n1", new), ("n2", new), ("n2", old), *((node, new) for node in cluster.names[1:])]
     with load(writers) as step:

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::{DYN, fleet::Fleet, redis_client::RedisClient, survival::runtime};
 
-const RELEASES: [&str; 6] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5"];
+const RELEASES: [&str; 7] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6"];
 
 /// The fixtures that a checkout has written between two releases.
 const FORMATS: [&str; 7] =
@@ -32,6 +32,7 @@ fn format_of(fixture: &str) -> u64 {
         "0.1.3" => 5,
         "0.1.4" => 6,
         "0.1.5" => 7,
+        "0.1.6" => 8,
         _ => fixture.strip_prefix("format-").expect("the format of a release").parse().unwrap(),
     }
 }
@@ -541,6 +542,9 @@ fn restore_snapshots(release: &str) {
     }
     if format_of(release) >= 7 {
         use_sum(&fleet, "views/joined");
+    }
+    if format_of(release) >= 8 {
+        use_lives(&fleet, "first");
     }
     if has_redis(release) {
         use_redis(&fleet, &["first"]);
