@@ -6,6 +6,7 @@ use std::{net::IpAddr, time::Duration};
 
 use dynkv_client::Client;
 use dynkv_node::storage::Space;
+use dynkv_proto::BucketTtl;
 use dynkv_ring::{Change, Membership, NodeId, PartitionId, Position};
 use tokio::time::sleep;
 
@@ -369,5 +370,38 @@ pub fn round_passes_an_unrelated_refill(seed: u64) -> Verdict {
         stage.delete(&stage.doomed).await;
         assert!(stage.is_refilling(wiped).await);
         ensure(!stage.is_stored(&stage.doomed), "tombstones go while all keepers are up")
+    })
+}
+
+/// A fallback leaves, while a new bucket is set up every second. Rounds wait until a roll call has
+/// struck it off the list.
+///
+/// # Errors
+/// The tombstone stays.
+pub fn roll_call_passes_new_buckets(seed: u64) -> Verdict {
+    simulate(async {
+        let mut stage = Stage::new(seed, 12).await;
+        let client = stage.client.clone();
+        let set_up_buckets = async {
+            for tenant in 0.. {
+                let change = BucketTtl { bucket: format!("tenant-{tenant}"), ttl_ms: Some(60_000) };
+                // The node that is asked may have left.
+                drop(client.propose(change.to_change(), Vec::new()).await);
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        let collect = async {
+            let leaver = stage.world.hosts[stage.keepers()[8]].id;
+            client.propose(Change::Leave(leaver), Vec::new()).await.expect("no faults");
+            sleep(2 * SETTLE).await;
+            stage.world.stop_departed();
+            stage.delete(&stage.doomed).await;
+            ensure(!stage.is_stored(&stage.doomed), "changes of buckets stop no collection")
+        };
+        tokio::select! {
+            biased;
+            verdict = collect => verdict,
+            () = set_up_buckets => unreachable!("buckets are set up for ever"),
+        }
     })
 }

@@ -193,6 +193,17 @@ impl<'a> Batches<'a> {
         batch
     }
 
+    /// Leaves the keys that are no longer due to a later pass: those of `batch`, and those that
+    /// were found for later batches.
+    pub(super) fn retain(&mut self, batch: &mut Batch, is_due: impl Fn(&GcKey) -> bool) {
+        for (_, keys) in &mut batch.rounds {
+            keys.retain(&is_due);
+        }
+        for source in &mut self.sources {
+            source.found.retain(&is_due);
+        }
+    }
+
     /// Leaves the rest of a partition to the next pass.
     pub(super) fn skip(&mut self, partition: u32) {
         self.sources.retain(|source| source.walk.partition() != partition);

@@ -73,7 +73,8 @@ impl GarbageCollector {
                 continue;
             }
             let searches_all = searched_all_at.is_none_or(|at| at.elapsed() >= period_of(&view));
-            let reading = self.pass(&view, &self.partitions(&view, searches_all)).await;
+            let partitions = self.partitions(&view, searches_all);
+            let reading = self.pass(view, &partitions).await;
             let ended_at = Instant::now();
             let all_at = searched_all_at.filter(|_| !searches_all).unwrap_or(ended_at);
             searched_all_at = Some(all_at);
@@ -90,10 +91,7 @@ impl GarbageCollector {
     /// The partitions that this node issues rounds for: all, or only those with expired keys.
     fn partitions(&self, view: &View, searches_all: bool) -> Vec<u32> {
         let core = &self.core;
-        let is_issued = |partition: &u32| {
-            let members = core.partitions.members(PartitionId(*partition));
-            members.homes.first() == Some(&core.cluster.me.id)
-        };
+        let is_issued = |partition: &u32| is_issuer(core, *partition);
         let mut partitions = core.replica.records.ending.take_due(expected_cutoff_ms(core));
         if searches_all {
             partitions = (0..view.membership.partitions().get()).filter(is_issued).collect();
@@ -122,20 +120,22 @@ impl GarbageCollector {
     }
 
     /// Collects the garbage of these sorted partitions. Returns the time for which it has searched.
-    async fn pass(&self, view: &View, partitions: &[u32]) -> Duration {
+    ///
+    /// Each batch runs under the latest view, because members refuse the rounds of any other.
+    async fn pass(&self, mut view: Arc<View>, partitions: &[u32]) -> Duration {
         let core = &self.core;
         self.drain_pool().await;
         if !partitions.is_empty() {
             // The first batch shows whether a clock is still behind.
             self.delays.set_clock_lag_ms(0);
         }
-        let walks = partitions.iter().filter_map(|partition| Walk::new(view, *partition));
+        let walks = partitions.iter().filter_map(|partition| Walk::new(&view, *partition));
         let mut batches = Batches::new(walks, &self.delays);
         let mut debt = Debt::new(core);
         let mut running = FuturesUnordered::new();
         let mut paused = Vec::new();
         loop {
-            let urgency = debt.update(core, view, partitions.len());
+            let urgency = debt.update(core, &view, partitions.len());
             let mut ended = Vec::new();
             if running.len() < urgency.batches && batches.has_next() {
                 let gap = if running.is_empty() { Duration::ZERO } else { urgency.gap() };
@@ -143,17 +143,30 @@ impl GarbageCollector {
                     if !gap.is_zero() {
                         sleep(gap).await;
                     }
-                    batches.next(core, view, urgency).await
+                    batches.next(core, &view, urgency).await
                 };
                 let mut batch = beside(gather, &mut running, &mut ended).await;
-                let all_wait = disk_that_may_return(core, view).is_some();
+                let searched = std::mem::replace(&mut view, core.cluster.view());
+                if searched.digest != view.digest {
+                    // The keys were chosen by the former grace periods.
+                    let grace_ms =
+                        |view: &View, key: &GcKey| view.buckets.get(&key.bucket).grace_ms;
+                    batches
+                        .retain(&mut batch, |key| grace_ms(&view, key) <= grace_ms(&searched, key));
+                }
+                let is_serving = core.cluster.serving(&view).is_ok();
+                let is_foreign = |(it, _): &mut (u32, _)| !is_serving || !is_issuer(core, *it);
+                for (partition, _) in batch.rounds.extract_if(.., is_foreign) {
+                    batches.skip(partition);
+                }
+                let all_wait = disk_that_may_return(core, &view).is_some();
                 let waits =
-                    |(it, _): &mut (u32, _)| all_wait || absent(core, view, &[*it]).is_some();
+                    |(it, _): &mut (u32, _)| all_wait || absent(core, &view, &[*it]).is_some();
                 for (partition, _) in batch.rounds.extract_if(.., waits) {
                     paused.push(partition);
                     batches.skip(partition);
                 }
-                running.push(self.run_batch(view, batch));
+                running.push(self.run_batch(view.clone(), batch));
             } else {
                 let Some(partitions) = running.next().await else { break };
                 ended = partitions;
@@ -168,12 +181,12 @@ impl GarbageCollector {
     }
 
     /// Runs a batch, or leaves it to the pool. Returns its partitions.
-    async fn run_batch(&self, view: &View, batch: Batch) -> Vec<u32> {
+    async fn run_batch(&self, view: Arc<View>, batch: Batch) -> Vec<u32> {
         let partitions = Vec::from_iter(batch.rounds.iter().map(|(partition, _)| *partition));
         // The pool would not tell this node why its garbage is overdue.
         let may_pool = self.delays.longest().is_none_or(|it| it.overdue_ms <= USUAL_MS_MAX);
-        if !(partitions.is_empty() || may_pool && self.offer(view, &batch).await) {
-            self.delays.note_outcome(collect(&self.core, view, batch.rounds).await);
+        if !(partitions.is_empty() || may_pool && self.offer(&view, &batch).await) {
+            self.delays.note_outcome(collect(&self.core, &view, batch.rounds).await);
         }
         partitions
     }
@@ -248,6 +261,10 @@ async fn beside(
             batch = &mut gather => return batch,
         }
     }
+}
+
+fn is_issuer(core: &Core, partition: u32) -> bool {
+    core.partitions.members(PartitionId(partition)).homes.first() == Some(&core.cluster.me.id)
 }
 
 fn period_of(view: &View) -> Duration {

@@ -94,6 +94,69 @@ pub fn rate_across_regions(seed: u64) -> f64 {
     })
 }
 
+/// Three nodes collect tombstones beside a client, while a new bucket is set up every second.
+/// Returns the rounds that have begun, and those that were decided.
+pub fn rounds_beside_new_buckets(seed: u64) -> (u64, u64) {
+    simulate(async {
+        let stage = slow_collection(seed).await;
+        let client = &stage.clients[0];
+        let mut tenants = 0..120;
+        while records_of_b(&stage.world) > 0 {
+            let tenant = tenants.next().expect("the tombstones go within two minutes");
+            let change = BucketTtl { bucket: format!("tenant-{tenant}"), ttl_ms: Some(60_000) };
+            client.propose(change.to_change(), Vec::new()).await.expect(NO_FAULTS);
+            write_for(client, SECOND).await;
+        }
+        let counters = stage.world.counters();
+        (counters["gc_rounds"], counters["gc_decided"])
+    })
+}
+
+/// The grace period grows during a pass. Returns the tombstones just after that, and much later.
+pub fn tombstones_after_a_longer_grace(seed: u64) -> [usize; 2] {
+    simulate(async {
+        let stage = slow_collection(seed).await;
+        let client = &stage.clients[0];
+        while stage.world.counters().get("gc_decided").is_none_or(|rounds| *rounds == 0) {
+            write_for(client, SECOND / 10).await;
+        }
+        client.propose(grace(3_600_000), Vec::new()).await.expect(NO_FAULTS);
+        // Rounds that were decided before the change still end.
+        write_for(client, SECOND / 2).await;
+        let before = records_of_b(&stage.world);
+        sleep(30 * SECOND).await;
+        [before, records_of_b(&stage.world)]
+    })
+}
+
+/// Tombstones have just become due, and slow disks make a pass take some seconds.
+async fn slow_collection(seed: u64) -> Stage {
+    let stage = Stage::new(seed, []).await;
+    let client = &stage.clients[0];
+    for_each(0..4_000, async |key| put_and_delete(client, key).await).await;
+    sleep(5 * SECOND).await;
+    let slow = Speed { sync: SECOND / 20, ..Speed::USUAL };
+    stage.world.hosts.iter().for_each(|host| host.disk.set_speed(slow));
+    write_for(client, SECOND).await;
+    client.propose(grace(0), Vec::new()).await.expect(NO_FAULTS);
+    stage
+}
+
+/// Keeps the nodes busy, so that their batches are small.
+async fn write_for(client: &Client, time: Duration) {
+    let until = Instant::now() + time;
+    while Instant::now() < until {
+        client.put("other", "k", "v").w(3).replacing().await.expect(NO_FAULTS);
+        sleep(SECOND / 100).await;
+    }
+}
+
+/// The records of the bucket `b` on the first node.
+fn records_of_b(world: &World) -> usize {
+    let stored = world.hosts[0].disk.content(Space::Records, &[]);
+    stored.iter().filter(|(key, _)| key[2..].starts_with(b"\x01b")).count()
+}
+
 /// Clients delete several times as many keys as one small batch after the other removes. Returns
 /// the records of a node after each third of that time.
 pub fn garbage_under_full_load(seed: u64) -> [usize; 3] {

@@ -11,6 +11,20 @@ fn distance_does_not_slow_collection_down() {
 }
 
 #[test]
+fn new_buckets_end_few_rounds() {
+    for seed in first_seeds(3) {
+        let (begun, decided) = aging::rounds_beside_new_buckets(seed);
+        assert!(4 * (begun - decided) < begun, "{decided} of {begun} rounds were decided");
+    }
+}
+
+#[test]
+fn longer_grace_period_holds_within_a_pass() {
+    let [before, after] = aging::tombstones_after_a_longer_grace(1);
+    assert!(before > 2_000 && after == before, "{before} {after}");
+}
+
+#[test]
 #[ignore = "takes half a minute"]
 fn collection_keeps_up_with_deletes() {
     let [first, second, third] = aging::garbage_under_full_load(1);

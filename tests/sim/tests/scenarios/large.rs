@@ -80,3 +80,8 @@ fn new_disk_copies_from_the_last_replica() {
 fn round_passes_an_unrelated_refill() {
     keepers::round_passes_an_unrelated_refill(1).unwrap();
 }
+
+#[test]
+fn roll_call_passes_new_buckets() {
+    keepers::roll_call_passes_new_buckets(1).unwrap();
+}
