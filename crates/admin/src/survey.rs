@@ -17,7 +17,7 @@ use crate::nodes::{
     NodeAnswer, NodeStatus, Question, Round, answer_time, ask_each, glance_time, holdings,
     member_ids, members,
 };
-use crate::problems::{may_miss_puts, silent_seeds};
+use crate::problems::silent_seeds;
 use crate::snapshots::{self, SnapshotsReport};
 use crate::usage::{self, Usage};
 
@@ -51,8 +51,6 @@ pub struct Survey {
     pub(crate) expiring: Vec<NodeAnswer<Vec<ExpiringCredential>>>,
     /// The seeds of this client that lead to no node. Only a diagnosis looks for them.
     pub(crate) silent_seeds: Vec<String>,
-    /// The buckets with keys, if a diagnosis has found that the default quorums do not overlap.
-    pub(crate) buckets: BTreeSet<String>,
     /// The sizes of all buckets. Only a diagnosis asks for them.
     pub(crate) sizes: Option<Usage>,
 }
@@ -119,7 +117,6 @@ impl Survey {
             snapshots,
             expiring: Vec::new(),
             silent_seeds: Vec::new(),
-            buckets: BTreeSet::new(),
             sizes: None,
         }
     }
@@ -132,19 +129,10 @@ impl Survey {
             let client = client.clone();
             Box::pin(async move { client.expiring(node, limit).await })
         });
-        let buckets = async {
-            may_miss_puts(view.buckets(), "", view.ring()).then_some(())?;
-            Some(client.list_buckets().timeout(limit).await.ok()?.buckets)
-        };
         let sizes = Box::pin(async { timeout(limit, usage::report(client, &[])).await.ok()?.ok() });
-        let (survey, expiring, silent_seeds, buckets, sizes) = tokio::join!(
-            Box::pin(Survey::take(client)),
-            expiring,
-            silent_seeds(client),
-            buckets,
-            sizes
-        );
-        Survey { expiring, silent_seeds, buckets: buckets.unwrap_or_default(), sizes, ..survey }
+        let (survey, expiring, silent_seeds, sizes) =
+            tokio::join!(Box::pin(Survey::take(client)), expiring, silent_seeds(client), sizes);
+        Survey { expiring, silent_seeds, sizes, ..survey }
     }
 }
 

@@ -26,7 +26,6 @@ pub(crate) use self::access::silent_seeds;
 pub use self::data::{hint_store, of_copies};
 pub use self::garbage::SHORT_GRACE_MS;
 pub use self::nodes::{of_nodes, of_slow};
-pub(crate) use self::settings::may_miss_puts;
 pub use self::settings::of_zones;
 pub use self::waiting::Waiting;
 use crate::nodes::NodeAnswer;
@@ -152,7 +151,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
         problems.extend(settings::of_regions(view.membership()));
         problems.extend(of_zones(view.ring()));
         problems.extend(settings::of_buckets(view.buckets(), view.ring()));
-        problems.extend(settings::of_overlaps(view, &survey.buckets));
+        problems.extend(settings::of_overlaps(view, survey.sizes.as_ref()));
         problems.extend(settings::of_history(view.history()));
     }
     problems.extend(survey.quotas.iter().flat_map(settings::of_quotas));

@@ -166,7 +166,7 @@ pub(super) fn of_buckets(buckets: &Buckets, ring: &Ring) -> Vec<Problem> {
 }
 
 /// Whether the read quorum of a bucket need not overlap its write quorum.
-pub(crate) fn may_miss_puts(buckets: &Buckets, bucket: &str, ring: &Ring) -> bool {
+fn may_miss_puts(buckets: &Buckets, bucket: &str, ring: &Ring) -> bool {
     let (it, replicas) =
         (buckets.get(bucket), usize::from(ring.replica_count()).min(ring.members().len()));
     usize::from(it.r) + usize::from(it.w) <= replicas && buckets.quorum(bucket) == Quorum::None
@@ -178,12 +178,13 @@ fn has_default_numbers(buckets: &Buckets, bucket: &str) -> bool {
 }
 
 /// The buckets whose default `r` and `w` are too small for the number of replicas, as one problem.
-pub(super) fn of_overlaps(view: &ClusterView, with_keys: &BTreeSet<String>) -> Option<Problem> {
+pub(super) fn of_overlaps(view: &ClusterView, sizes: Option<&Usage>) -> Option<Problem> {
     let buckets = view.buckets();
     let set = buckets.iter().map(|(name, _)| name).filter(|name| buckets.is_set(name));
     let named = buckets.quorums().map(|(name, _)| name).filter(|name| !name.is_empty());
-    let mut names =
-        BTreeSet::from_iter(set.chain(named).chain(with_keys.iter().map(String::as_str)));
+    let counted = sizes.into_iter().flat_map(|usage| &usage.buckets);
+    let with_keys = counted.filter(|(_, size)| size.keys > 0).map(|(name, _)| name.as_str());
+    let mut names = BTreeSet::from_iter(set.chain(named).chain(with_keys));
     names.retain(|it| has_default_numbers(buckets, it) && may_miss_puts(buckets, it, view.ring()));
     let first = shell_word(names.first()?);
     let text = format!(

@@ -1,10 +1,11 @@
 //! Lists the keys of a bucket in one partition, and the buckets of all partitions.
 
-use std::{collections::BTreeSet, ops::ControlFlow};
+use std::{collections::BTreeSet, ops::ControlFlow, time::Duration};
 
 use bytes::Bytes;
 use dynkv_proto::{KEY_BYTES_MAX, ListBucketsReply, ListedKey};
 use dynkv_ring::PartitionId;
+use tokio::{task::yield_now, time::Instant};
 
 use crate::{
     replica::{
@@ -14,8 +15,14 @@ use crate::{
     support::storage::{Space, StorageError},
 };
 
-/// Records read for one page of bucket names. Each costs a seek, some ten microseconds.
-const BUCKET_SEEKS: usize = 128;
+/// Records read in one piece of a search for bucket names. Each may cost a seek, some ten
+/// microseconds. Other requests run between the pieces.
+const SEARCH_PIECE_RECORDS: usize = 128;
+
+/// A page of bucket names takes no further piece after so many pieces, names or this time.
+const SEARCH_PIECES_MAX: usize = 128;
+const SEARCH_NAMES_MAX: usize = 128;
+const SEARCH_TIME_MAX: Duration = Duration::from_millis(50);
 
 /// Bytes of records read for one page. The store reads values together with their keys, and other
 /// requests wait meanwhile.
@@ -71,44 +78,61 @@ impl Replica {
 
     /// A page of the buckets that have a live key on this node, whatever the partition. `after` is
     /// [`ListBucketsReply::next`] of the previous page.
-    ///
-    /// The keys of a bucket are neighbours within a partition. So one live key is enough, and the
-    /// next seek skips the others.
-    pub(crate) fn buckets(
+    pub(crate) async fn buckets(
         &self,
         after: Option<Bytes>,
         now_ms: u64,
     ) -> Result<ListBucketsReply, StorageError> {
-        let (mut buckets, mut bytes) = (BTreeSet::new(), 0);
-        let mut from = after.unwrap_or_default();
-        for _ in 0..BUCKET_SEEKS {
-            if bytes >= PAGE_BYTES {
-                break;
-            }
-            let mut first = None;
+        let until = Instant::now() + SEARCH_TIME_MAX;
+        let mut buckets = BTreeSet::new();
+        let mut next = self.search_buckets(after.unwrap_or_default(), now_ms, &mut buckets)?;
+        for _ in 1..SEARCH_PIECES_MAX {
+            let has_room = buckets.len() < SEARCH_NAMES_MAX && Instant::now() < until;
+            let Some(from) = next.take_if(|_| has_room) else { break };
+            yield_now().await;
+            next = self.search_buckets(from, now_ms, &mut buckets)?;
+        }
+        Ok(ListBucketsReply { buckets: buckets.into_iter().collect(), next: next.map(Into::into) })
+    }
+
+    /// Adds the buckets in one piece of the records. Returns where the next piece begins.
+    ///
+    /// The keys of a bucket are neighbours within a partition. So one live key is enough, and the
+    /// next seek skips the others.
+    fn search_buckets(
+        &self,
+        mut from: Bytes,
+        now_ms: u64,
+        buckets: &mut BTreeSet<String>,
+    ) -> Result<Option<Bytes>, StorageError> {
+        let is_full = |records, bytes| records >= SEARCH_PIECE_RECORDS || bytes >= PAGE_BYTES;
+        let mut records = 0;
+        let mut bytes = 0;
+        while !is_full(records, bytes) {
+            let mut next = Ok(None);
             self.storage.scan(Space::Records, &[], &from, &mut |stored, value| {
-                first = Some((stored, value));
+                records += 1;
+                bytes += value.len();
+                let Some((bucket, key)) = parse_record_key(&stored) else {
+                    next = Err(StorageError::Damaged { reason: "the key of a record".into() });
+                    return ControlFlow::Break(());
+                };
+                // A damaged record is that of a key, which the other replicas may have.
+                let is_live = || list_entry(&key, value, now_ms).map_or(true, |entry| entry.live);
+                if buckets.contains(&bucket) || is_live() {
+                    buckets.insert(bucket);
+                    next = Ok(Some(next_prefix(&stored[..stored.len() - key.len()])));
+                } else if is_full(records, bytes) {
+                    next = Ok(Some([&stored[..], &[0]].concat().into()));
+                } else {
+                    return ControlFlow::Continue(());
+                }
                 ControlFlow::Break(())
             })?;
-            let Some((stored, value)) = first else {
-                return Ok(ListBucketsReply { buckets: buckets.into_iter().collect(), next: None });
-            };
-            let Some((bucket, key)) = parse_record_key(&stored) else {
-                return Err(StorageError::Damaged { reason: "the key of a record".into() });
-            };
-            bytes += value.len();
-            // A damaged record is that of a key, which the other replicas may have.
-            let is_live = || list_entry(&key, value, now_ms).map_or(true, |entry| entry.live);
-            from = if buckets.contains(&bucket) || is_live() {
-                let after_bucket = next_prefix(&stored[..stored.len() - key.len()]);
-                buckets.insert(bucket);
-                after_bucket
-            } else {
-                [&stored[..], &[0]].concat().into()
-            };
+            let Some(next) = next? else { return Ok(None) };
+            from = next;
         }
-        let next = Some(from.into());
-        Ok(ListBucketsReply { buckets: buckets.into_iter().collect(), next })
+        Ok(Some(from))
     }
 }
 
@@ -183,10 +207,10 @@ mod tests {
             .expect("a store in memory");
     }
 
-    fn buckets(replica: &Replica) -> (Vec<String>, usize) {
+    async fn buckets(replica: &Replica) -> (Vec<String>, usize) {
         let (mut names, mut pages, mut after) = (BTreeSet::new(), 0, None);
         loop {
-            let page = replica.buckets(after, 0).expect("a store in memory");
+            let page = replica.buckets(after, 0).await.expect("a store in memory");
             names.extend(page.buckets);
             pages += 1;
             match page.next {
@@ -196,19 +220,32 @@ mod tests {
         }
     }
 
-    #[test]
-    fn buckets_with_live_keys_are_found() {
+    #[tokio::test(start_paused = true)]
+    async fn buckets_with_live_keys_are_found() {
         let replica = replica();
-        assert_eq!(buckets(&replica), (vec![], 1));
-        for number in 0..300 {
+        assert_eq!(buckets(&replica).await, (vec![], 1));
+        for number in 0..20_000 {
             store(&replica, "deleted", format!("k{number}"), None);
-            store(&replica, "many", format!("k{number}"), Some(3));
         }
-        store(&replica, "many2", "k".into(), Some(3));
+        for number in 0..300 {
+            store(&replica, "many", format!("k{number}"), Some(3));
+            store(&replica, "many2", format!("k{number}"), None);
+        }
+        store(&replica, "many2", "z".into(), Some(3));
         store(&replica, "é", "k".into(), Some(3));
-        let (names, pages) = buckets(&replica);
+        let (names, pages) = buckets(&replica).await;
         assert_eq!(names, ["many", "many2", "é"]);
-        assert!(pages > 1, "a page is bounded");
+        assert_eq!(pages, 2, "a page is bounded, but passes thousands of tombstones");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn page_has_a_limited_number_of_names() {
+        let replica = replica();
+        for number in 0..600 {
+            store(&replica, &format!("b{number}"), "k".into(), Some(3));
+        }
+        let (names, pages) = buckets(&replica).await;
+        assert_eq!((names.len(), pages), (600, 5));
     }
 
     #[test]

@@ -240,8 +240,9 @@ impl Server {
                 request.buckets.iter().try_for_each(|name| check_right(peer, Right::Read(name)))?;
                 bucket_sizes(core, &request).map(bare)
             }),
-            LIST_BUCKETS, Inspect => inline(frame, responder, |request| {
-                Ok((replica::list_buckets(core, request)?.0, resizing::replica_counts(core)))
+            LIST_BUCKETS, Inspect => spawned(core, frame, responder, |core, request| async move {
+                let (page, _) = replica::list_buckets(&core, request).await?;
+                Ok((page, resizing::replica_counts(&core)))
             }),
             INSPECT_KEY, Connect => {
                 inline(frame, responder, |request: InspectKey| {

@@ -305,7 +305,7 @@ pub(super) async fn list_many(
     Ok((page.map_err(|error| storage_failure(&core, &error))?, Bytes::new()))
 }
 
-pub(super) fn list_buckets(
+pub(super) async fn list_buckets(
     core: &Core,
     request: ListBuckets,
 ) -> Result<(ListBucketsReply, Bytes), Failure> {
@@ -314,6 +314,7 @@ pub(super) fn list_buckets(
     let page = core
         .replica
         .buckets(after, core.passed_ms())
+        .await
         .map_err(|error| storage_failure(core, &error))?;
     Ok((page, Bytes::new()))
 }

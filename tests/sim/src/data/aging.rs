@@ -333,3 +333,28 @@ pub fn bytes_of_former_buckets(seed: u64) -> usize {
         (PackedHistory::new(&known.history().to_bytes()).0.len() - before) / BUCKETS
     })
 }
+
+/// The times of a diagnosis by a client that is far from three of six nodes: with one live key,
+/// and with tombstones beside it. Checks that the diagnosis names the bucket of that key.
+pub fn diagnoses_across_regions(seed: u64) -> [Duration; 2] {
+    simulate(async {
+        let mut world = World::new(seed, 6);
+        world.create_cluster(8, 6, 0).await;
+        let client = world.client(20 * SECOND).await;
+        sleep(10 * SECOND).await;
+        for node in WEST {
+            world.network.move_far(world.hosts[node].address.ip(), ROUND_TRIP);
+        }
+        client.put("live", "k", "v").w(6).await.expect(NO_FAULTS);
+        let diagnose = async || {
+            sleep(10 * SECOND).await;
+            let begun = Instant::now();
+            let problems = format!("{:?}", dynkv_admin::problems::report(&client).await);
+            assert!(problems.contains("in 1 bucket: live"), "{problems}");
+            begun.elapsed()
+        };
+        let before = diagnose().await;
+        for_each(0..2_000, async |key| put_and_delete(&client, key).await).await;
+        [before, diagnose().await]
+    })
+}

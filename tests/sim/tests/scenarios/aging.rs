@@ -82,3 +82,9 @@ fn former_bucket_costs_a_new_client_few_bytes() {
     let bytes = aging::bytes_of_former_buckets(1);
     assert!(bytes < 25, "{bytes}");
 }
+
+#[test]
+fn tombstones_do_not_slow_a_diagnosis_down() {
+    let [before, after] = aging::diagnoses_across_regions(1);
+    assert!(after <= before * 5 / 4, "{before:?} {after:?}");
+}
