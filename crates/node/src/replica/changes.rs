@@ -58,6 +58,8 @@ struct Log {
     /// The position of the next entry.
     end: u64,
     entries: VecDeque<Entry>,
+    /// Entries before this position are not saved, because their keys may have been erased.
+    saved_from: u64,
     bytes: usize,
     /// The polls that wait, by prefix.
     waiting: BTreeMap<Bytes, Vec<Waiter>>,
@@ -95,7 +97,15 @@ pub(crate) enum Found {
 impl Log {
     fn new(id: u64, end: u64, entries: VecDeque<Entry>) -> Log {
         let bytes = entries.iter().map(|(.., key)| ENTRY_BYTES + key.len()).sum();
-        Log { id, end, entries, bytes, waiting: BTreeMap::new(), used_at: Instant::now() }
+        Log {
+            id,
+            end,
+            entries,
+            saved_from: 0,
+            bytes,
+            waiting: BTreeMap::new(),
+            used_at: Instant::now(),
+        }
     }
 
     /// The entries from `position` on. `None` if the log does not have that position.
@@ -239,13 +249,22 @@ impl Changes {
         Some((log.end, log.since(position).map(|entries| entries.cloned().collect())))
     }
 
-    /// Copies all logs.
+    /// Keeps the present entries off the disk. Wakes all polls, so that those of quiet prefixes
+    /// pass these entries, too.
+    pub(crate) fn keep_off_disk(&self) {
+        for log in self.logs.lock().values_mut() {
+            log.saved_from = log.end;
+        }
+        self.wake_all();
+    }
+
+    /// Copies all logs, as far as they may be saved.
     pub(crate) fn save(&self) -> Vec<SavedLog> {
         let saved = |(bucket, log): (&String, &Log)| SavedLog {
             bucket: bucket.clone(),
             id: log.id,
             end: log.end,
-            entries: log.entries.clone(),
+            entries: log.entries.iter().filter(|(at, ..)| *at >= log.saved_from).cloned().collect(),
         };
         self.logs.lock().iter().map(saved).collect()
     }
@@ -374,6 +393,22 @@ mod tests {
             _ => None,
         };
         assert_eq!([0, 1, one.1, other.1].map(keys), [Some(2), Some(1), Some(1), None]);
+    }
+
+    #[test]
+    fn unsaved_entries_are_a_gap_in_the_next_run() {
+        let before = changes();
+        note(&before, "erased");
+        before.keep_off_disk();
+        note(&before, "later");
+        let keys = |changes: &Changes, position| match changes.find(&poll(""), position, 9, false) {
+            Found::Keys(keys, _) => Some(keys.len()),
+            _ => None,
+        };
+        assert_eq!(keys(&before, 0), Some(2));
+        let after = Changes::new(Arc::new(Metrics::new()));
+        after.restore(before.save().remove(0), 1 << 40);
+        assert_eq!([keys(&after, 0), keys(&after, 1)], [None, Some(1)]);
     }
 
     #[tokio::test(start_paused = true)]

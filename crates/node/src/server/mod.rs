@@ -267,6 +267,9 @@ impl Server {
                 Ok(bare(self.trees.start_verification(request.rate_bytes)?))
             }),
             COMPACT, Administer => inline(frame, responder, |request: proto::Compact| {
+                if request.number.is_none() {
+                    self.watches.keep_off_disk();
+                }
                 Ok(bare(compact::compact(core, &request)))
             }),
             VERIFY_STATUS, Inspect => inline(frame, responder, |_: VerifyStatus| {

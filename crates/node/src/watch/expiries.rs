@@ -82,6 +82,8 @@ struct Bucket {
     /// None of them begins with another.
     prefixes: BTreeSet<Bytes>,
     prefix_bytes: usize,
+    /// The prefixes that may name an erased key, because no poll has had them since the erasure.
+    unsaved: BTreeSet<Bytes>,
     scans: VecDeque<Scan>,
     schedule: Schedule,
 }
@@ -156,6 +158,7 @@ impl Bucket {
             logged_ms,
             prefixes: BTreeSet::new(),
             prefix_bytes: 0,
+            unsaved: BTreeSet::new(),
             scans: VecDeque::new(),
             schedule: Schedule::default(),
         }
@@ -171,6 +174,7 @@ impl Bucket {
         for longer in longer.cloned().collect::<Vec<_>>() {
             self.prefix_bytes -= ENTRY_BYTES + longer.len();
             self.prefixes.remove(&longer);
+            self.unsaved.remove(&longer);
         }
         self.prefix_bytes += ENTRY_BYTES + prefix.len();
         self.prefixes.insert(prefix.clone());
@@ -225,6 +229,7 @@ impl Expiries {
     pub(super) fn cover(&self, bucket: &str, log: u64, prefix: &[u8]) {
         let share = PREFIX_BYTES_MAX / self.buckets.lock().len().max(1);
         self.with(bucket, log, |bucket| {
+            bucket.unsaved.remove(prefix);
             if !bucket.covers(prefix) {
                 let fits = bucket.prefix_bytes + ENTRY_BYTES + prefix.len() <= share;
                 bucket.add_prefix(Bytes::copy_from_slice(if fits { prefix } else { &[] }), None);
@@ -232,9 +237,21 @@ impl Expiries {
         });
     }
 
+    /// Keeps the present prefixes off the disk, unless a poll names them again.
+    pub(super) fn keep_off_disk(&self) {
+        for bucket in self.buckets.lock().values_mut() {
+            bucket.unsaved.clone_from(&bucket.prefixes);
+        }
+    }
+
     pub(super) fn save(&self) -> BTreeMap<String, SavedExpiries> {
         let saved = |(name, bucket): (&String, &Bucket)| {
-            let prefixes = bucket.prefixes.iter().cloned().map(Blob).collect();
+            // The whole bucket stands for an unsaved prefix, whose watch may still resume.
+            let prefixes = if bucket.unsaved.is_empty() {
+                bucket.prefixes.iter().cloned().map(Blob).collect()
+            } else {
+                vec![Blob::default()]
+            };
             (name.clone(), SavedExpiries { prefixes, logged_ms: bucket.complete_ms() })
         };
         self.buckets.lock().iter().map(saved).collect()

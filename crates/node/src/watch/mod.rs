@@ -94,6 +94,12 @@ impl Watches {
         }
     }
 
+    /// Makes sure that no key from before this call is saved. Called when an operator erases data.
+    pub(crate) fn keep_off_disk(&self) {
+        self.expiries.keep_off_disk();
+        self.changes().keep_off_disk();
+    }
+
     fn changes(&self) -> &Changes {
         &self.core.replica.records.changes
     }

@@ -2,6 +2,9 @@
 //!
 //! Saved logs are valid only if no record has changed since. So the next change deletes them, and
 //! only the very next run loads them: a run of 0.1.2 in between would not have deleted them.
+//!
+//! The logs name keys. So that `dyn compact` erases those, a run deletes the saved logs when it
+//! starts, and saves nothing from before that command.
 
 use std::time::Duration;
 
@@ -64,6 +67,14 @@ pub(super) fn load(core: &Core, expiries: &Expiries) -> bool {
     let Ok(Some(bytes)) = core.replica.storage.get(Space::Meta, SAVED_LOGS) else { return false };
     let (records, me) = (&core.replica.records, &core.cluster.me);
     records.guard_saved_logs();
+    if !planted::is(Bug::WatchLogOfEarlierRun) {
+        let delete: Apply = Box::new(|tx| {
+            tx.delete(Space::Meta, SAVED_LOGS.into());
+            Box::new(drop)
+        });
+        // After a failure, the next change of a record deletes them.
+        drop(core.replica.storage.submit(Durability::Memory, delete));
+    }
     let Ok(saved) = ciborium::from_reader::<Saved, _>(&bytes[..]) else { return false };
     let is_of_last_run = (saved.disk, saved.boot.wrapping_add(1)) == (me.disk, me.boot);
     if !is_of_last_run && !planted::is(Bug::WatchLogOfEarlierRun) {

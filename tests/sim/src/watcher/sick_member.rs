@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_client::{Client, WatchEvent};
+use dynkv_node::storage::Space;
 use dynkv_proto::{PutId, WatchStart};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -326,6 +327,64 @@ pub fn rolling_restart_replays_nothing(seed: u64) -> Result<(), Violation> {
         let changes: Vec<_> = watchers.0.iter().map(|it| it.copy.lock().changes).collect();
         require(changes == [24; 2], NO_REPLAY, format!("the watchers got {changes:?} changes"))?;
         undisturbed(&watchers.0)
+    })
+}
+
+/// A watched key is deleted, collected and erased. Then the nodes restart in turn. Two watchers of
+/// other prefixes run all the time. A third one has watched that key, and misses its delete.
+///
+/// # Errors
+/// A disk names the key, a running watcher resets, or the third one keeps the key.
+pub fn erased_key_stays_off_the_disks(seed: u64) -> Result<(), Violation> {
+    const KEY: &str = "user/alice";
+    let check_disks = |world: &World| {
+        let spaces = [Space::Records, Space::Meta, Space::Hints, Space::Digests];
+        let disks = world.hosts.iter().flat_map(|host| spaces.map(|space| (&host.disk, space)));
+        let mut entries = disks.flat_map(|(disk, space)| disk.content(space, &[]));
+        let names_key = |bytes: &Bytes| bytes.windows(KEY.len()).any(|it| it == KEY.as_bytes());
+        let found = entries.find(|(key, value)| names_key(key) || names_key(value));
+        require(found.is_none(), "an erased key is on no disk", format!("{found:?}"))
+    };
+    simulate(async {
+        let (mut world, client, mut watchers) = watched(seed, 0).await?;
+        // A watch of the whole bucket would replace the other prefixes.
+        watchers.0[0].stop();
+        for index in 0..3 {
+            world.kill(index);
+            world.start(index);
+        }
+        sleep(seconds(10)).await;
+        let mut watchers = ["user/b", "k", KEY].map(|prefix| {
+            let mut watcher = Watcher::new(&world, [&client; 2], BUCKET, prefix);
+            watcher.start(Manner::Steady, seed);
+            watcher
+        });
+        let puts = write(&client, KEY, false).await;
+        arrives(&watchers[2..], KEY, &puts, Instant::now() + seconds(10)).await?;
+        sleep(seconds(1)).await;
+        watchers[2].stop();
+        write(&client, KEY, true).await;
+        sleep(seconds(20)).await;
+        // The node loads a log that names the key, and no record changes afterwards.
+        world.stop(0).await;
+        world.start(0);
+        sleep(seconds(10)).await;
+        check_disks(&world)?;
+        for host in &world.hosts {
+            client.compact(host.id, None, seconds(5)).await.expect("no faults");
+        }
+        sleep(seconds(1)).await;
+        for index in 0..3 {
+            world.stop(index).await;
+            check_disks(&world)?;
+            world.start(index);
+            sleep(seconds(3)).await;
+        }
+        let puts = write(&client, "user/bob", false).await;
+        arrives(&watchers[..1], "user/bob", &puts, Instant::now() + WITHIN).await?;
+        watchers[2].start(Manner::Steady, seed);
+        arrives(&watchers[2..], KEY, &BTreeSet::new(), Instant::now() + seconds(30)).await?;
+        undisturbed(&watchers[..2])
     })
 }
 

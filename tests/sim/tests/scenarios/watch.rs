@@ -57,6 +57,11 @@ fn rolling_restart_replays_nothing() {
 }
 
 #[test]
+fn erased_key_stays_off_the_disks() {
+    passes(1..3, sick_member::erased_key_stays_off_the_disks);
+}
+
+#[test]
 fn lone_value_ends_with_its_node() {
     passes(1..3, sick_member::lone_value_ends_with_its_node);
 }
