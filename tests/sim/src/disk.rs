@@ -247,6 +247,13 @@ impl Disk {
         state.current = snapshot.1.clone();
     }
 
+    /// Stores an entry, as if an earlier run had written it.
+    pub fn insert(&self, space: Space, key: Bytes, value: Bytes) {
+        let mut state = self.state();
+        state.synced.insert((space, key.clone()), value.clone());
+        state.current.insert((space, key), value);
+    }
+
     /// Flips a bit in about one of `one_in` entries of `space`. Returns the number of damaged
     /// entries.
     pub fn flip_bits(&self, space: Space, one_in: u32) -> usize {

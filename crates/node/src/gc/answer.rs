@@ -425,6 +425,7 @@ impl Replica {
                 tracing::debug!(%error, "garbage was not removed");
             }
         }
+        self.forget_copy_at(tx, partition, keys.iter().map(|key| &key.at.record));
         Ok(changes)
     }
 

@@ -10,10 +10,12 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::{
     partitions::MergeError,
     replica::{
-        record::{Incoming, RecordAt},
+        record::{Incoming, RecordAt, name_of},
         store::Replica,
     },
-    support::storage::{Apply, Done, Durability, Purpose, Space, StorageError, write_durably},
+    support::storage::{
+        Apply, Done, Durability, Purpose, Space, StorageError, Transaction, write_durably,
+    },
 };
 
 /// The prefix of the keys in [`Space::Meta`] that tell how far the copies of partitions have come.
@@ -51,6 +53,22 @@ impl Replica {
             write_durably(&*self.storage, vec![(Space::Meta, key, None)]).await?;
         }
         Ok(())
+    }
+
+    /// Forgets an interrupted copy if it has ended at one of these collected records, so that
+    /// the key can leave the disk. A comparison finds what the copy lacks.
+    pub(crate) fn forget_copy_at<'a>(
+        &self,
+        tx: &mut Transaction<'_>,
+        partition: u32,
+        mut collected: impl Iterator<Item = &'a Bytes>,
+    ) {
+        let key = copied_key(partition);
+        if let Ok(Some(through)) = tx.get(Space::Meta, &key)
+            && collected.any(|record| name_of(record) == through)
+        {
+            tx.delete(Space::Meta, key);
+        }
     }
 
     /// Merges copied states in one transaction, each by the rules for a state that another replica

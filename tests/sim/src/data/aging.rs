@@ -358,3 +358,24 @@ pub fn diagnoses_across_regions(seed: u64) -> [Duration; 2] {
         [before, diagnose().await]
     })
 }
+
+/// A node has finished an interrupted copy by a comparison, so its disk still notes the last copied
+/// key. That key is deleted and collected. Returns the number of such notes before and after.
+pub fn notes_of_a_copy_that_name_a_deleted_key(seed: u64) -> [usize; 2] {
+    simulate(async {
+        let mut stage = Stage::new(seed, [grace(0)]).await;
+        let client = stage.clients[0].clone();
+        let stored = client.put("b", "alice", "v").w(3).await.expect(NO_FAULTS);
+        stage.world.stop(0).await;
+        let disk = stage.world.hosts[0].disk.clone();
+        let (record, _) = disk.content(Space::Records, &[]).remove(0);
+        let (partition, name) = record.split_at(2);
+        disk.insert(Space::Meta, [b"copied/", partition].concat().into(), name.to_vec().into());
+        stage.world.start(0);
+        sleep(10 * SECOND).await;
+        let before = disk.content(Space::Meta, b"copied/").len();
+        client.delete("b", "alice").context(&stored.context).await.expect(NO_FAULTS);
+        sleep(20 * SECOND).await;
+        [before, disk.content(Space::Meta, b"copied/").len()]
+    })
+}

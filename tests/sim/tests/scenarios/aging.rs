@@ -88,3 +88,8 @@ fn tombstones_do_not_slow_a_diagnosis_down() {
     let [before, after] = aging::diagnoses_across_regions(1);
     assert!(after <= before * 5 / 4, "{before:?} {after:?}");
 }
+
+#[test]
+fn interrupted_copy_keeps_no_collected_key() {
+    assert_eq!(aging::notes_of_a_copy_that_name_a_deleted_key(1), [1, 0]);
+}
