@@ -32,6 +32,9 @@ const BACKLOG_FRACTION: usize = 8;
 /// A page or a batch takes no more keys once their names have this many bytes.
 pub(super) const BYTES_MAX: usize = 256 * 1024;
 
+/// [`Garbage::since_ms`] of a state that has no version, and therefore no time.
+const NO_TIME_MS: u64 = 1;
+
 /// A walk through the index of one partition.
 pub(super) struct Walk {
     partition: u32,
@@ -118,7 +121,8 @@ impl Walk {
                 continue;
             }
             let Some((bucket, key)) = parse_record_key(&record) else { continue };
-            self.overdue_ms = self.overdue_ms.max(overdue_ms(view, &bucket, summary.garbage, now));
+            let grace_ms = view.buckets.get(&bucket).grace_ms;
+            self.overdue_ms = self.overdue_ms.max(overdue_ms(summary.garbage, grace_ms, now));
             if is_cut_off(cutoff_ms) || is_due(view, &bucket, summary.garbage, now) {
                 bytes += bucket.len() + key.len();
                 keys.push(GcKey { bucket, key: key.into(), digest: summary.digest });
@@ -132,14 +136,15 @@ impl Walk {
     }
 }
 
-/// For how long a round could have removed some of this garbage.
-fn overdue_ms(view: &View, bucket: &str, garbage: Garbage, now: Option<ClusterTime>) -> u64 {
-    let after = |since_ms: u64, wait_ms: u64| match (since_ms, now) {
-        (1.., Some(now)) => now.earliest_ms.saturating_sub(since_ms.saturating_add(wait_ms)),
+/// For how long a round could have removed some of this garbage, as far as its age is known.
+fn overdue_ms(garbage: Garbage, grace_ms: u64, now: Option<ClusterTime>) -> u64 {
+    let after = |since_ms: u64, wait_ms: u64| match now {
+        Some(now) if since_ms > NO_TIME_MS => {
+            now.earliest_ms.saturating_sub(since_ms.saturating_add(wait_ms))
+        }
         _ => 0,
     };
-    after(garbage.since_ms, view.buckets.get(bucket).grace_ms)
-        .max(after(garbage.first_cutoff_ms, CUTOFF_MARGIN_MS))
+    after(garbage.since_ms, grace_ms).max(after(garbage.first_cutoff_ms, CUTOFF_MARGIN_MS))
 }
 
 /// Whether a record has only tombstones, and ids of changes.
@@ -174,4 +179,26 @@ pub(super) fn is_due(
     let (Garbage { since_ms, .. }, Some(now)) = (garbage, now) else { return false };
     let is_old = since_ms.saturating_add(view.buckets.get(bucket).grace_ms) <= now.earliest_ms;
     since_ms > 0 && (is_old || since_ms > now.latest_ms.saturating_add(CLOCK_ERROR_MS_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use dynkv_proto::{Actor, ChangeId, State};
+    use dynkv_vclock::CausalContext;
+
+    use super::*;
+    use crate::replica::garbage::garbage_in;
+
+    #[test]
+    fn state_without_versions_is_as_old_as_its_change() {
+        let changed_ms = 1_800_000_000_000;
+        let mut removed = CausalContext::default();
+        removed.insert(dynkv_vclock::Dot { actor: Actor(1, 1), counter: 1 });
+        let garbage = garbage_in(&State::of_change(ChangeId::new(changed_ms, 0), removed, &[]));
+        assert_eq!(garbage.since_ms, NO_TIME_MS);
+        let overdue_at =
+            |ms| overdue_ms(garbage, 1000, Some(ClusterTime { earliest_ms: ms, latest_ms: ms }));
+        assert_eq!(overdue_at(changed_ms), 0);
+        assert_eq!(overdue_at(garbage.first_cutoff_ms + CUTOFF_MARGIN_MS + 7), 7);
+    }
 }
