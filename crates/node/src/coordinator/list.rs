@@ -10,9 +10,10 @@ use dynkv_proto::{
 };
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::{
-    StreamExt,
+    FutureExt, StreamExt,
     stream::{self, FuturesUnordered},
 };
+use tokio::time::sleep;
 
 use crate::{
     coordinator::{
@@ -89,31 +90,42 @@ async fn page(
         Err(error) => errors.push(format!("{}: {error}", core.cluster.me.id)),
     }
     let mut homes = homes.into_iter();
-    loop {
-        let batch = wanted.further(&listed, || homes.next());
-        if batch.is_empty() {
+    let mut awaited = Vec::new();
+    let mut answers = FuturesUnordered::new();
+    let mut overdue = FuturesUnordered::new();
+    while !wanted.is_met(&listed) {
+        let batch = wanted.further(&[&listed[..], &awaited].concat(), || homes.next());
+        let has_spare = homes.as_slice().iter().any(|spare| core.peers.is_reachable(*spare));
+        let patience = if has_spare { Patience::WhileHeard } else { Patience::Full };
+        for home in batch {
+            awaited.push(home);
+            overdue.push(sleep(context.time_left() / 2).map(move |()| home));
+            answers.push(async move {
+                (home, remote_page(core, context, request, limit, (home, patience)).await)
+            });
+        }
+        if answers.is_empty() {
             break;
         }
-        let patience = match homes.as_slice().iter().any(|spare| core.peers.is_reachable(*spare)) {
-            true => Patience::WhileHeard,
-            false => Patience::Full,
-        };
-        let mut asked: FuturesUnordered<_> = batch
-            .into_iter()
-            .map(|home| async move {
-                (home, remote_page(core, context, request, limit, (home, patience)).await)
-            })
-            .collect();
-        while let Some((home, answer)) = asked.next().await {
-            match answer {
-                Ok(page) => {
-                    pages.push(page);
-                    listed.push(home);
+        // Another replica is asked beside an overdue one, whose answer still counts: if all
+        // replicas are slow, the next one would not be done in time.
+        let home = tokio::select! {
+            biased;
+            Some((home, answer)) = answers.next() => {
+                match answer {
+                    Ok(page) => {
+                        pages.push(page);
+                        listed.push(home);
+                    }
+                    Err(error) => errors.push(error),
                 }
-                Err(error) => errors.push(error),
+                home
             }
-        }
+            Some(home) = overdue.next() => home,
+        };
+        awaited.retain(|other| *other != home);
     }
+    drop(answers);
     // A client would repeat a failure until its deadline, for each partition that waits.
     if pages.is_empty() && !losses::waits(&context.view, &context.members) {
         let message = format!(
@@ -212,8 +224,8 @@ async fn remote_page(
         limit,
     };
     let frame = Frame::new(&question, Bytes::new());
-    // Half of the time left: the other half is for another home replica.
-    let timeout = context.time_left() / 2;
+    // The rest is for reading the keys on which the replicas differ.
+    let timeout = context.time_left() * 7 / 8;
     let answer = core.peers.call_with(home, Class::Foreground, frame, timeout, patience).await;
     let answer = answer.and_then(|frame| Ok(frame.message::<ReplicaListReply>()?));
     let reply = answer.map_err(|error| format!("{home}: {error}"))?;

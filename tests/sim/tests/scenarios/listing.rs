@@ -4,7 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use dynkv_client::{Client, List};
+use dynkv_net::{Class, Expect};
 use dynkv_node::storage::Space;
+use dynkv_proto::{Frame, ListReply};
 use dynkv_ring::{Change, Position};
 use dynkv_sim::world::{World, simulate};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -210,5 +212,36 @@ fn listing_without_enough_replicas_says_so() {
                 assert!(!list.is_complete());
             }
         }
+    });
+}
+
+/// Both other replicas answer only after more than half of the time of the request.
+#[test]
+fn late_replica_completes_the_page_of_a_partition() {
+    simulate(async {
+        let mut world = World::new(9, 3);
+        world.create_cluster(4, 3, 0).await;
+        sleep(Duration::from_secs(5)).await;
+        let endpoint = world.non_member();
+        let host = &world.hosts[0];
+        let connection = endpoint.connect(host.address, Expect::Node(host.id)).await.unwrap();
+        let request = dynkv_proto::List {
+            bucket: BUCKET.into(),
+            partition: 0,
+            prefix: Default::default(),
+            after: None,
+            limit: 10,
+            timeout_ms: 2_000,
+            hops: Default::default(),
+        };
+        let frame = Frame::new(&request, Bytes::new());
+        let pause = async {
+            (1..3).for_each(|node| world.set_paused(node, true));
+            sleep(Duration::from_millis(1_300)).await;
+            (1..3).for_each(|node| world.set_paused(node, false));
+        };
+        let call = connection.call(Class::Background, frame, Duration::from_secs(5));
+        let ((), answer) = tokio::join!(pause, call);
+        assert!(answer.unwrap().message::<ListReply>().unwrap().complete);
     });
 }
