@@ -418,3 +418,16 @@ pub(crate) fn write_tree(tree: &Path, count: usize) {
         std::fs::write(folder.join(format!("f{number}")), format!("file {number}")).unwrap();
     }
 }
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+#[cfg(target_os = "linux")]
+fn dev_runs_under_valgrind() {
+    let home = Home::new();
+    let valgrind = || command("valgrind", home.dir.path());
+    if valgrind().arg("--version").output().is_err() {
+        return dynkv_tests::skip("valgrind is not installed");
+    }
+    let args = ["--quiet", "--tool=none", DYN, "dev", "--json"];
+    Process::start(valgrind().args(args)).wait_for("ready");
+}
