@@ -10,12 +10,13 @@
 use std::{ops::ControlFlow, sync::Arc, time::Duration, vec::IntoIter};
 
 use bytes::Bytes;
-use dynkv_proto::VerifyPhase;
+use dynkv_proto::{Conflict, VerifyPhase};
 use dynkv_ring::PartitionCount;
-use tokio::time::sleep;
+use tokio::{sync::oneshot, time::sleep};
 
 use crate::{
     core::Core,
+    partitions::MergeError,
     replica::{
         Replica,
         hints::check::{Checked, check_page},
@@ -168,9 +169,17 @@ impl Walk {
             let Ok((verified, rest)) = core.read_apart(Work::TreeUpkeep, verify).await else {
                 return Step::Blocked;
             };
-            for (record, checked) in verified {
+            for (key, found) in verified {
+                let checked = match found {
+                    Ok(Found::Whole(bytes)) => Ok((bytes, true)),
+                    Ok(Found::Damaged) => Ok((0, false)),
+                    Ok(Found::OnlyEntry) => {
+                        is_lost(&core.replica, &key).await.map(|is_lost| (0, !is_lost))
+                    }
+                    Err(error) => Err(error.into()),
+                };
                 match checked {
-                    Ok((bytes, whole)) => observer.record(&record, bytes, whole),
+                    Ok((bytes, whole)) => observer.record(&key.record, bytes, whole),
                     Err(error) => {
                         observer.error(format!("a record of partition {partition}: {error}"));
                     }
@@ -227,8 +236,17 @@ impl Walk {
     }
 }
 
-/// The key of a record, and what [`verify_record`] found.
-type Verified = (Bytes, Result<(u64, bool), StorageError>);
+/// What [`verify_record`] has found.
+#[derive(Debug, PartialEq, Eq)]
+enum Found {
+    /// A record of this length, which is 0 if it was removed meanwhile.
+    Whole(u64),
+    Damaged,
+    /// The index entry without its record. [`is_lost`] tells what that means.
+    OnlyEntry,
+}
+
+type Verified = (Key, Result<Found, StorageError>);
 
 /// Verifies the records that the index names, until they have [`CHUNK_BYTES`]. Also returns the
 /// remaining entries.
@@ -242,19 +260,22 @@ fn verify_some(
         && let Some(entry) = entries.next()
     {
         let Some((bucket, key)) = parse_record_key(&entry.record) else { continue };
-        let found = verify_record(replica, &Key::new(bucket, key, partitions), entry.summary);
-        read_bytes += found.as_ref().map_or(0, |(bytes, _)| *bytes);
-        verified.push((entry.record, found));
+        let key = Key::new(bucket, key, partitions);
+        let found = verify_record(replica, &key, entry.summary);
+        if let Ok(Found::Whole(bytes)) = found {
+            read_bytes += bytes;
+        }
+        verified.push((key, found));
     }
     (verified, entries)
 }
 
-/// Reads and verifies a record that the index names. Returns its length, and whether it is whole.
+/// Reads and verifies a record that the index names.
 fn verify_record(
     replica: &Arc<Replica>,
     key: &Key,
     indexed: RecordSummary,
-) -> Result<(u64, bool), StorageError> {
+) -> Result<Found, StorageError> {
     match replica.read_intact(key) {
         Ok(Some(record)) => {
             // Usually, the record was written in the meantime. Otherwise the check corrects the
@@ -262,34 +283,30 @@ fn verify_record(
             if summary_of(&record)? != indexed.coarse() {
                 replica.check(key);
             }
-            Ok((record.stored_bytes(), true))
+            Ok(Found::Whole(record.stored_bytes()))
         }
         // The read has noted a damaged record for repair.
-        Err(StorageError::Damaged { .. } | StorageError::Newer { .. }) => Ok((0, false)),
-        Ok(None) => {
-            let is_missing = is_missing(replica, key, indexed)?;
-            if is_missing {
-                replica.damaged.note(&key.record);
-            }
-            Ok((0, !is_missing))
-        }
+        Err(StorageError::Damaged { .. } | StorageError::Newer { .. }) => Ok(Found::Damaged),
+        Ok(None) => match replica.trees.committed_summary(&key.at())? {
+            Some(_) => Ok(Found::OnlyEntry),
+            None => Ok(Found::Whole(0)),
+        },
         Err(error) => Err(error),
     }
 }
 
-/// Whether a record that a get has not found is lost, and was not collected meanwhile.
+/// Whether the index names a record that does not exist. If so, the record is noted for repair.
 ///
-/// A get can see half of a batch: the record is gone, and its index entry is not yet. A scan sees
-/// only whole batches. So if a scan lacks the record, too, a collection has also removed the entry.
-fn is_missing(replica: &Replica, key: &Key, indexed: RecordSummary) -> Result<bool, StorageError> {
-    let (record, mut is_stored) = (&key.record, false);
-    let next = [&record[..], &[0]].concat();
-    replica.storage.scan_keys_before(Space::Records, record, record, &next, &mut |_| {
-        is_stored = true;
-        ControlFlow::Break(())
-    })?;
-    let entry = replica.trees.committed_summary(&key.at())?;
-    Ok(!is_stored && entry.is_some_and(|entry| entry.digest == indexed.digest))
+/// A transaction decides, because other reads can see half of a batch: a collected record is gone,
+/// and its index entry is not yet.
+async fn is_lost(replica: &Arc<Replica>, key: &Key) -> Result<bool, MergeError> {
+    let (sender, checked) = oneshot::channel();
+    replica.merge_checked(key, None, Conflict::Siblings, |outcome| drop(sender.send(outcome)))?;
+    match checked.await.unwrap_or(Err(StorageError::Closed.into())) {
+        Ok(_) => Ok(false),
+        Err(MergeError::Storage(StorageError::Damaged { .. })) => Ok(true),
+        Err(error) => Err(error),
+    }
 }
 
 /// Records that were listed and looked up in the index.
@@ -342,4 +359,36 @@ fn look_up_records(
         }
     }
     Listed { records: names.len(), bytes, next, errors }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        replica::{
+            repair::tests::{key, merge, replica, state},
+            trees::index::{index_key, place_of},
+        },
+        support::storage::write_durably,
+    };
+
+    #[tokio::test]
+    async fn half_of_a_removal_is_no_damage() {
+        for is_removal in [true, false] {
+            let replica = replica();
+            let key = key(1);
+            let delete = async |space, key| {
+                write_durably(&*replica.storage, vec![(space, key, None)]).await.unwrap();
+            };
+            merge(&replica, &key, state(&[1])).unwrap();
+            let indexed = replica.trees.committed_summary(&key.at()).unwrap().unwrap();
+            delete(Space::Records, key.record.clone()).await;
+            assert_eq!(verify_record(&replica, &key, indexed).unwrap(), Found::OnlyEntry);
+            if is_removal {
+                delete(Space::Digests, index_key(place_of(&key.at()), &key.record)).await;
+            }
+            assert_eq!(is_lost(&replica, &key).await.unwrap(), !is_removal);
+            assert_eq!(replica.damaged.contains(&key.record), !is_removal);
+        }
+    }
 }

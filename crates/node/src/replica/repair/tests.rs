@@ -59,7 +59,7 @@ pub(crate) fn version(value: &[u8]) -> Version {
 }
 
 /// A state with one version of each of these actors.
-fn state(actors: &[u8]) -> Incoming {
+pub(crate) fn state(actors: &[u8]) -> Incoming {
     let mut state = State::default();
     for actor in actors {
         let value = version(&[*actor, 1, 2, 3]);
