@@ -98,7 +98,7 @@ impl Compact {
             }
             let undone = if undone.is_empty() { "unrepaired replicas" } else { &undone };
             Err(CliError::Unknown(format!(
-                "the files of {undone} may still hold deleted values: see `dyn diag`, then repeat"
+                "the files of {undone} may still hold deleted values: see the output and `dyn diag`, then repeat"
             )))
         })
     }

@@ -25,12 +25,37 @@ const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// The free space that is kept for deletes, repairs and compactions: this part of the disk, and at
 /// most this many bytes. The unflushed memtables are added, because their files are yet to be
 /// written. Up to the limit, so are the files of hints: the engine compacts those without looking
-/// at the free space, and fails for good if that runs out.
+/// at the free space, and fails if that runs out.
 const RESERVE_PART: u64 = 10;
 const RESERVE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
+/// No merge takes the last bytes: this part of the reserve, and at most this many. Deletes go on in
+/// them until the merge has noticed the shortage and has removed its files.
+const LAST_PART: u64 = 8;
+const LAST_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
 /// Written and synced to find out whether a disk accepts writes.
 const TEST_BYTES: usize = 64 * 1024;
+
+/// The free space that a merge may use.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Budget {
+    /// Only the space beyond the reserve.
+    Spare,
+    /// Also the reserve, except its last bytes. For sweeps, which free more than they write, and
+    /// for merges without which deletes would stop.
+    Reserve,
+}
+
+/// What the store is yet to write, even if it accepts no new values.
+pub(super) struct Needs {
+    /// The size of all memtables.
+    pub(super) unflushed_bytes: u64,
+    /// The size of the files of hints.
+    pub(super) hint_bytes: u64,
+    /// The output of the merges without which deletes would stop.
+    pub(super) urgent_bytes: u64,
+}
 
 pub(super) struct Health {
     opened: Instant,
@@ -40,7 +65,12 @@ pub(super) struct Health {
     backlog_percent: AtomicU8,
     free_bytes: AtomicU64,
     reserve_bytes: AtomicU64,
+    /// The part of the reserve that no merge may use.
+    last_bytes: AtomicU64,
     failure: Mutex<Option<DiskProblem>>,
+    /// The size of an imagined disk that holds only the store.
+    #[cfg(test)]
+    pub(super) disk_bytes: Mutex<Option<u64>>,
 }
 
 impl Health {
@@ -51,7 +81,10 @@ impl Health {
             backlog_percent: AtomicU8::new(0),
             free_bytes: AtomicU64::new(u64::MAX),
             reserve_bytes: AtomicU64::new(0),
+            last_bytes: AtomicU64::new(0),
             failure: Mutex::new(None),
+            #[cfg(test)]
+            disk_bytes: Mutex::new(None),
         }
     }
 
@@ -129,7 +162,7 @@ impl Health {
     /// The margin is as large as the reserve of an empty store.
     pub(super) fn has_spare_space(&self, directory: &Path) -> bool {
         let reserve = self.reserve_bytes.load(Ordering::Relaxed);
-        space(directory).is_none_or(|(free, total)| free >= reserve + reserve_bytes(total, 0))
+        self.space(directory).is_none_or(|(free, total)| free >= reserve + reserve_bytes(total, 0))
     }
 
     pub(super) fn problem(&self) -> Option<DiskProblem> {
@@ -140,14 +173,30 @@ impl Health {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// Takes note of the free space. `unflushed_bytes` is the size of all memtables, and
-    /// `hint_bytes` that of the files of hints.
-    pub(super) fn measure(&self, directory: &Path, unflushed_bytes: u64, hint_bytes: u64) {
-        if let Some((free, total)) = space(directory) {
-            let reserve = reserve_bytes(total, hint_bytes) + unflushed_bytes;
-            self.free_bytes.store(free, Ordering::Relaxed);
-            self.reserve_bytes.store(reserve, Ordering::Relaxed);
+    /// The free space that a merge with this budget must leave.
+    pub(super) fn kept_bytes(&self, budget: Budget) -> u64 {
+        match budget {
+            Budget::Spare => self.reserve_bytes.load(Ordering::Relaxed),
+            Budget::Reserve => self.last_bytes.load(Ordering::Relaxed),
         }
+    }
+
+    /// Takes note of the free space.
+    pub(super) fn measure(&self, directory: &Path, needs: &Needs) {
+        let Some((free, total)) = self.space(directory) else { return };
+        let last = (reserve_bytes(total, 0) / LAST_PART).min(LAST_BYTES_MAX);
+        let reserve = reserve_bytes(total, needs.hint_bytes).max(last + needs.urgent_bytes);
+        self.free_bytes.store(free, Ordering::Relaxed);
+        self.reserve_bytes.store(reserve + needs.unflushed_bytes, Ordering::Relaxed);
+        self.last_bytes.store(last + needs.unflushed_bytes, Ordering::Relaxed);
+    }
+
+    fn space(&self, directory: &Path) -> Option<(u64, u64)> {
+        #[cfg(test)]
+        if let Some(total) = *self.disk_bytes.lock() {
+            return Some((total.saturating_sub(super::occupied_bytes(directory)), total));
+        }
+        space(directory)
     }
 
     /// Converts the outcome of a write, and takes note of a failure. The engine accepts no more

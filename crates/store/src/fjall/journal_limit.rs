@@ -78,12 +78,12 @@ pub(super) fn journals(directory: &Path) -> Vec<u64> {
 /// Makes the engine delete its oldest journal, if all have more than `bytes` together.
 ///
 /// A compaction may drop a marker before the other key spaces are flushed. The journal then stays
-/// until the next call.
+/// until the next call. So it does if the disk has no room for the flushes.
 pub(super) fn release_oldest(levels: &Levels, bytes: u64) -> fjall::Result<()> {
     let Some(oldest) = Files::list(&levels.directory).oldest_beyond(bytes) else { return Ok(()) };
     let engine = &levels.engine;
     for (spaces, needs_marker) in STEPS {
-        if !oldest.exists() || levels.has_ended() {
+        if !oldest.exists() || levels.has_ended() || !levels.can_flush(spaces) {
             break;
         }
         // Another sealed memtable would slow down the writes.

@@ -66,6 +66,11 @@ impl LiveBytes {
         self.stale_hints.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
+    /// Makes the number of stale bytes unknown, because the hints were not compacted after all.
+    pub(super) fn forget_stale_hints(&self) {
+        self.stale_hints.store(u64::MAX, Ordering::Relaxed);
+    }
+
     pub(super) fn set(&self, bytes: u64) {
         self.bytes.store(bytes, Ordering::Relaxed);
     }

@@ -7,16 +7,14 @@ use std::{
     io,
     iter::Peekable,
     path::PathBuf,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
 };
 
 use lsm_tree::{
     AbstractTree, AnyTree, Slice, Table, ValueType,
     compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict},
 };
+use thiserror::Error;
 
 use crate::fjall::reader::Outlook;
 
@@ -29,6 +27,18 @@ thread_local! {
     static NEXT: Cell<Option<Hook>> = const { Cell::new(None) };
 }
 
+/// The error of a merge that its hook has stopped. The engine's state is as before that merge.
+#[derive(Debug, Error)]
+#[error("the merge was stopped; no data is affected")]
+pub(super) struct Stopped;
+
+impl Stopped {
+    pub(super) fn has_caused(error: &fjall::Error) -> bool {
+        let fjall::Error::Storage(lsm_tree::Error::Io(error)) = error else { return false };
+        error.get_ref().is_some_and(|cause| cause.is::<Stopped>())
+    }
+}
+
 pub(super) struct Hook {
     /// The keys whose values go to new blob files, in order.
     moved: Peekable<Box<dyn Iterator<Item = Slice> + Send>>,
@@ -36,17 +46,17 @@ pub(super) struct Hook {
     folders: [(PathBuf, u64); 2],
     synced_bytes: BTreeMap<PathBuf, u64>,
     step_bytes: usize,
-    stopping: Arc<AtomicBool>,
+    must_stop: Box<dyn Fn() -> bool + Send>,
     outlook: Arc<Outlook>,
 }
 
 impl Hook {
-    /// For a merge into `level` that empties these blob files.
+    /// For a merge into `level` that empties these blob files. It calls `must_stop` at each step.
     pub(super) fn new(
         tree: &AnyTree,
         level: usize,
         emptied: BTreeSet<u64>,
-        stopping: Arc<AtomicBool>,
+        must_stop: impl Fn() -> bool + Send + 'static,
         outlook: Arc<Outlook>,
     ) -> Hook {
         let (version, folder) = (tree.current_version(), &tree.tree_config().path);
@@ -68,7 +78,7 @@ impl Hook {
             ],
             synced_bytes: BTreeMap::new(),
             step_bytes: 0,
-            stopping,
+            must_stop: Box::new(must_stop),
             outlook,
         }
     }
@@ -105,8 +115,8 @@ fn blob_file(pointer: &[u8]) -> Option<u64> {
 impl CompactionFilter for Hook {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
         if self.step_bytes >= STEP_BYTES {
-            if self.stopping.load(Ordering::Relaxed) {
-                return Err(io::Error::other("the node stops; no data is affected").into());
+            if (self.must_stop)() {
+                return Err(io::Error::other(Stopped).into());
             }
             self.step_bytes = 0;
             self.write_back();

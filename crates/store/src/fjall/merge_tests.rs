@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::{prelude::*, rngs::StdRng};
 
-use super::{merges::LAST, tests::open_with, *};
+use super::{health::Budget, merges::LAST, tests::open_with, *};
 use crate::write_durably;
 
-fn store_of(storage: &FjallStorage) -> Arc<Store> {
+pub(super) fn store_of(storage: &FjallStorage) -> Arc<Store> {
     let levels = storage.levels.upgrade().unwrap();
     Store::new(levels, storage.live.clone(), storage.markers.clone(), Arc::default())
 }
@@ -17,7 +17,7 @@ fn sweep(storage: &FjallStorage) {
 }
 
 /// Repeats `step` until it returns something, for at most two minutes.
-fn eventually<T>(mut step: impl FnMut() -> Option<T>) -> T {
+pub(super) fn eventually<T>(mut step: impl FnMut() -> Option<T>) -> T {
     let attempts = (0..6_000).map(|_| {
         std::thread::sleep(Duration::from_millis(20));
         step()
@@ -107,7 +107,7 @@ async fn scans_make_the_markers_go_also_after_a_restart() {
     }
 }
 
-fn records(view: &dyn View) -> BTreeMap<Bytes, Bytes> {
+pub(super) fn records(view: &dyn View) -> BTreeMap<Bytes, Bytes> {
     let mut found = BTreeMap::new();
     let mut visit = |key, value| {
         found.insert(key, value);
@@ -190,7 +190,10 @@ async fn concurrent_merges_and_restarts_change_no_value() {
             let level = random.random_range(0..LAST);
             threads.push(std::thread::spawn(move || match step % 20 {
                 0 => store.sweep().unwrap(),
-                _ => assert!(levels.sink(Space::Records, level, BTreeSet::new(), |all| all)),
+                _ => {
+                    let emptied = BTreeSet::new();
+                    assert!(levels.sink(Space::Records, level, emptied, Budget::Spare, |all| all));
+                }
             }));
             if threads.len() > 8 {
                 threads.remove(0).join().unwrap();
@@ -215,8 +218,7 @@ async fn abandoned_merge_loses_nothing() {
         storage.flush(Space::Records);
     }
     let (records_before, keyspace) = (records(&*storage.view().unwrap()), storage.engine().records);
-    let stopping = Arc::new(AtomicBool::new(true));
-    merge_hook::Hook::new(&keyspace.tree, LAST, BTreeSet::new(), stopping, storage.outlook.clone())
+    merge_hook::Hook::new(&keyspace.tree, LAST, BTreeSet::new(), || true, storage.outlook.clone())
         .during(|| keyspace.major_compact())
         .unwrap_err();
     drop((keyspace, storage));

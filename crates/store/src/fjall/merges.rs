@@ -8,6 +8,7 @@
 
 use std::{
     collections::BTreeSet,
+    io,
     panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
     sync::{
@@ -26,9 +27,9 @@ use crate::{
     Space,
     fjall::{
         engine::{Engine, join, spawn},
-        health::Health,
+        health::{Budget, Health},
         layout::LARGE,
-        merge_hook::Hook,
+        merge_hook::{Hook, Stopped},
         reader::Outlook,
     },
 };
@@ -45,6 +46,9 @@ const FLUSHES_MAX: usize = 6;
 const LEVEL_BYTES: u64 = 24 * 1024 * 1024;
 const GROWTH: u64 = 5;
 
+/// How long to wait for the end of a compaction that the engine has begun.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The levels of a store.
 pub(super) struct Levels {
     pub(super) engine: Engine,
@@ -53,8 +57,8 @@ pub(super) struct Levels {
     pub(super) outlook: Arc<Outlook>,
     locks: [[Mutex<()>; LAST + 1]; Space::ALL.len()],
     /// The disk space that running merges may need.
-    promised_bytes: AtomicU64,
-    stopping: Arc<AtomicBool>,
+    pub(super) promised_bytes: AtomicU64,
+    stopping: AtomicBool,
 }
 
 impl Levels {
@@ -88,61 +92,190 @@ impl Levels {
         version.level(level).expect("a tree has all levels").size()
     }
 
-    /// The space for another merge. Its files are complete before the old ones are deleted.
-    pub(super) fn room(&self) -> u64 {
-        (self.health.free_bytes() / 10 * 9)
-            .saturating_sub(self.promised_bytes.load(Ordering::Relaxed))
+    /// Whether this module compacts the key space, and not the engine.
+    pub(super) fn has_own_merges(&self, space: Space) -> bool {
+        self.engine.has_blobs() && LARGE.contains(&space)
     }
 
-    fn is_due(&self, space: Space, level: usize) -> bool {
-        if level == 0 {
-            return self.engine.keyspace(space).l0_table_count() >= FLUSHES_MAX;
+    /// Whether the level can become the next one without being written again.
+    fn can_move(&self, space: Space, level: usize) -> bool {
+        (1..LAST - 1).contains(&level) && self.bytes(space, level + 1) == 0
+    }
+
+    /// The size of the tables that [`sink`](Levels::sink) would read.
+    pub(super) fn input_bytes(&self, space: Space, level: usize) -> u64 {
+        if self.can_move(space, level) {
+            return 0;
         }
-        let bytes = self.bytes(space, level);
-        bytes >= LEVEL_BYTES * GROWTH.pow(level as u32 - 1)
-            && bytes + self.bytes(space, level + 1) <= self.room()
+        self.bytes(space, level) + self.bytes(space, level + 1)
+    }
+
+    /// The budget for the merge of a level, if that merge is due and fits.
+    fn due(&self, space: Space, level: usize) -> Option<Budget> {
+        if level > 0 {
+            let is_full = self.bytes(space, level) >= LEVEL_BYTES * GROWTH.pow(level as u32 - 1);
+            let is_due = is_full && self.fits(self.input_bytes(space, level), Budget::Spare);
+            return is_due.then_some(Budget::Spare);
+        }
+        let budget = if self.is_urgent(space) { Budget::Reserve } else { Budget::Spare };
+        let is_full = self.engine.keyspace(space).l0_table_count() >= FLUSHES_MAX;
+        (is_full && self.has_free(self.input_bytes(space, 0), budget)).then_some(budget)
     }
 
     /// Merges a level into the next one, and moves live values out of the blob files `emptied`.
     ///
-    /// `writes` gets the size of both levels, and returns how much the merge may write. Returns
-    /// whether the merge has run. If it fails, the store has failed.
+    /// `writes` gets the size of the input, and returns how much the merge may write. Returns
+    /// whether the merge is done. After an error of the disk or the engine, the store has failed.
     pub(super) fn sink(
-        &self,
+        self: &Arc<Self>,
         space: Space,
         level: usize,
         emptied: BTreeSet<u64>,
+        budget: Budget,
         writes: impl FnOnce(u64) -> u64,
     ) -> bool {
-        // The lower lock first: it may be held for minutes.
-        let locks = &self.locks[space as usize];
-        let _locked = (locks[level + 1].lock(), locks[level].lock());
-        let below = self.bytes(space, level + 1);
-        let bytes = writes(self.bytes(space, level) + below);
-        // Without merges of level 0, even deletes would stop.
-        if self.has_ended() || level > 0 && bytes > self.room() {
-            return false;
-        }
         let tree = &self.engine.keyspace(space).tree;
-        let unused = self.engine.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
-        let (from, to) = (level as u8, level as u8 + 1);
-        self.promised_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let merged = catch_unwind(AssertUnwindSafe(|| {
-            if below == 0 && (1..LAST - 1).contains(&level) {
-                return Ok(tree.compact(Arc::new(MoveDown(from, to)), unused)?);
+        let merge = || {
+            // The lower lock first: it may be held for minutes.
+            let locks = &self.locks[space as usize];
+            let _locked = (locks[level + 1].lock(), locks[level].lock());
+            let bytes = writes(self.input_bytes(space, level));
+            // Writes wait for merges of level 0, so these do not give way to longer ones.
+            let fits =
+                if level == 0 { self.has_free(bytes, budget) } else { self.fits(bytes, budget) };
+            if self.has_ended() || !fits {
+                return Ok(false);
             }
-            Hook::new(tree, level + 1, emptied, self.stopping.clone(), self.outlook.clone())
+            let unused = self.engine.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
+            let (from, to) = (level as u8, level as u8 + 1);
+            if self.can_move(space, level) {
+                tree.compact(Arc::new(MoveDown(from, to)), unused)?;
+                return Ok(true);
+            }
+            let _promise = Promise::new(&self.promised_bytes, bytes);
+            self.hook(space, level + 1, emptied, budget)
                 .during(|| tree.compact(Arc::new(PullDown(from, to)), unused))?;
             // An idle store would keep the old files.
-            if level > 1 { self.engine.release_old_versions() } else { Ok(()) }
-        }));
-        self.promised_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        let is_done = matches!(merged, Ok(Ok(())));
-        if !is_done && !self.has_ended() {
-            tracing::error!(target: LOG_TARGET, ?merged, "a compaction has failed");
-            drop(self.health.note(&self.directory, Err(fjall::Error::Poisoned)));
+            if level > 1 || !self.has_free(bytes, Budget::Spare) {
+                self.engine.release_old_versions()?;
+            }
+            Ok(true)
+        };
+        let merged = catch_unwind(AssertUnwindSafe(|| self.clean_up(space, merge())));
+        if let Ok(Ok(is_done)) = merged {
+            return is_done;
         }
-        is_done
+        if !self.has_ended() {
+            tracing::error!(target: LOG_TARGET, ?merged, "a compaction has failed");
+            // Any other error may stem from a bad block.
+            let error = merged.ok().and_then(Result::err).filter(is_disk_full);
+            drop(self.health.note(&self.directory, Err(error.unwrap_or(fjall::Error::Poisoned))));
+        }
+        false
+    }
+
+    /// Merges all levels of a key space that the engine compacts, into at most `bytes`. Returns
+    /// whether the merge is done.
+    pub(super) fn compact(
+        self: &Arc<Self>,
+        space: Space,
+        bytes: u64,
+        budget: Budget,
+    ) -> fjall::Result<bool> {
+        if self.has_ended() || !self.fits(bytes, budget) {
+            return Ok(false);
+        }
+        let merged = {
+            let _locked = self.locks[space as usize][LAST].lock();
+            let _promise = Promise::new(&self.promised_bytes, bytes);
+            self.hook(space, LAST, BTreeSet::new(), budget)
+                .during(|| self.engine.keyspace(space).major_compact())
+        };
+        if let Err(error) = &merged
+            && is_disk_full(error)
+        {
+            self.remove_unfinished(space);
+        }
+        self.clean_up(space, merged.map(|()| true))
+    }
+
+    fn hook(
+        self: &Arc<Self>,
+        space: Space,
+        level: usize,
+        emptied: BTreeSet<u64>,
+        budget: Budget,
+    ) -> Hook {
+        let levels = self.clone();
+        let must_stop = move || levels.has_ended() || !levels.has_free(0, budget);
+        Hook::new(
+            &self.engine.keyspace(space).tree,
+            level,
+            emptied,
+            must_stop,
+            self.outlook.clone(),
+        )
+    }
+
+    /// Removes the files of a stopped merge, which then only counts as not done.
+    fn clean_up(&self, space: Space, merged: fjall::Result<bool>) -> fjall::Result<bool> {
+        if !merged.as_ref().is_err_and(Stopped::has_caused) {
+            return merged;
+        }
+        if !self.has_ended() {
+            tracing::warn!(target: LOG_TARGET, "a merge has stopped, to leave room for deletes");
+            self.remove_unfinished(space);
+        }
+        Ok(false)
+    }
+
+    /// Waits until each merge and flush of the key space that is running now has ended.
+    pub(super) fn wait_for_writers(&self, space: Space) -> io::Result<()> {
+        for lock in &self.locks[space as usize] {
+            drop(lock.lock());
+        }
+        drop(self.engine.keyspace(space).tree.get_flush_lock());
+        if self.has_own_merges(space) {
+            return Ok(());
+        }
+        // The engine has one worker, so the next compaction that ends is the present one.
+        let database = &self.engine.database;
+        let completed = database.compactions_completed();
+        let until = Instant::now() + ENGINE_TIMEOUT;
+        while database.active_compactions() > 0 && database.compactions_completed() == completed {
+            if Instant::now() >= until {
+                return Err(io::Error::other("the engine is still compacting"));
+            }
+            sleep(Duration::from_millis(10));
+        }
+        Ok(())
+    }
+}
+
+fn is_disk_full(error: &fjall::Error) -> bool {
+    let (fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error))) = error
+    else {
+        return false;
+    };
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Counts the output of a merge as promised while the merge runs.
+struct Promise<'a> {
+    promised_bytes: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl Promise<'_> {
+    fn new(promised_bytes: &AtomicU64, bytes: u64) -> Promise<'_> {
+        promised_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Promise { promised_bytes, bytes }
+    }
+}
+
+impl Drop for Promise<'_> {
+    fn drop(&mut self) {
+        self.promised_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -164,10 +297,12 @@ impl Merges {
         for (space, running) in LARGE.into_iter().zip(&mut self.running) {
             for (level, thread) in running.iter_mut().enumerate() {
                 if thread.as_ref().is_none_or(JoinHandle::is_finished)
-                    && self.levels.is_due(space, level)
+                    && let Some(budget) = self.levels.due(space, level)
                 {
                     let levels = self.levels.clone();
-                    let merge = move || _ = levels.sink(space, level, BTreeSet::new(), |all| all);
+                    let merge = move || {
+                        levels.sink(space, level, BTreeSet::new(), budget, |all| all);
+                    };
                     *thread = spawn("dynkv-merge", merge).ok();
                 }
             }

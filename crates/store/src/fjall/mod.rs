@@ -27,10 +27,14 @@ mod reader;
 mod reclaim;
 mod remains;
 mod rewrite;
+mod room;
+#[cfg(test)]
+mod room_tests;
 mod synced;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod unfinished;
 mod writer;
 
 pub use self::options::FjallOptions;

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{
         Arc,
         mpsc::{RecvTimeoutError, Sender, channel},
@@ -16,10 +16,10 @@ use lsm_tree::Memtable;
 use parking_lot::Mutex;
 
 use crate::{
-    DiskProblem, Purpose, StorageError,
+    DiskProblem, Purpose, Space, StorageError,
     fjall::{
         engine::{Engine, spawn},
-        health::{Health, test_write},
+        health::test_write,
         journal_limit::{JournalLimit, JournalSize},
         memtables::Memtables,
         merges::{Levels, Merges},
@@ -50,17 +50,14 @@ impl Monitor {
         options: &FjallOptions,
     ) -> Result<Monitor, StorageError> {
         let levels = store.levels.clone();
-        let Levels { engine, directory, health, .. } = &*levels;
-        health.measure(directory, unflushed_bytes(engine), engine.hints.disk_space());
+        levels.measure();
         let (stop, stopped) = channel();
         let mut observer = Observer {
-            engine: engine.clone(),
-            health: health.clone(),
+            levels: levels.clone(),
             full_since: None,
             stalled_since: None,
             test_at: None,
         };
-        let directory = directory.to_owned();
         let mut reclaimer = Reclaimer::new(store);
         let (mut merges, mut in_use) = (Merges::new(levels.clone()), InUse::default());
         let mut journal_limit = JournalLimit::new(levels.clone(), journals.clone());
@@ -68,10 +65,10 @@ impl Monitor {
         let outlook = levels.outlook.clone();
         let thread = spawn("dynkv-disk", move || {
             while stopped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
-                memtables.measure(&observer.engine, &observer.health);
-                observer.observe(&directory);
+                memtables.measure(&levels.engine, &levels.health);
+                observer.observe();
                 outlook.note_disk(bytes_from_disk().unwrap_or_default());
-                in_use.update(&observer.engine);
+                in_use.update(&levels.engine);
                 merges.start_due();
                 journal_limit.enforce();
                 reclaimer.reclaim_if_useful();
@@ -117,14 +114,8 @@ impl InUse {
     }
 }
 
-/// The size of the current memtables, whose files are yet to be written.
-fn unflushed_bytes(engine: &Engine) -> u64 {
-    engine.keyspaces().map(|keyspace| keyspace.tree.active_memtable().size()).sum()
-}
-
 struct Observer {
-    engine: Engine,
-    health: Arc<Health>,
+    levels: Arc<Levels>,
     /// When it was logged that the disk is nearly full; `None` if it is not.
     full_since: Option<Instant>,
     /// When it was logged that the disk completes no writes; `None` if it does.
@@ -134,34 +125,41 @@ struct Observer {
 }
 
 impl Observer {
-    fn observe(&mut self, directory: &Path) {
-        self.health.measure(
-            directory,
-            unflushed_bytes(&self.engine),
-            self.engine.hints.disk_space(),
-        );
+    fn observe(&mut self) {
+        self.levels.measure();
         self.report();
-        if !self.health.has_failed() {
+        if !self.levels.health.has_failed() {
             return;
         }
         let now = Instant::now();
         let test_at = self.test_at.get_or_insert(now + RETRY_PERIOD);
-        if now >= *test_at {
-            *test_at = now + RETRY_PERIOD;
-            if self.health.check_space(Purpose::NewValue).is_ok() && test_write(directory).is_ok() {
-                self.health.set_can_reopen();
+        if now < *test_at {
+            return;
+        }
+        *test_at = now + RETRY_PERIOD;
+        if !self.can_reopen() {
+            // The merge or flush that has filled the disk may have left its files.
+            for space in Space::ALL {
+                self.levels.remove_unfinished(space);
             }
         }
+        if self.can_reopen() {
+            self.levels.health.set_can_reopen();
+        }
+    }
+
+    fn can_reopen(&self) -> bool {
+        self.levels.has_room_to_reopen() && test_write(&self.levels.directory).is_ok()
     }
 
     /// Logs when the disk becomes nearly full or stalls, and when that ends. Failures are logged
     /// where they happen.
     fn report(&mut self) {
-        let space = self.health.check_space(Purpose::NewValue);
+        let space = self.levels.health.check_space(Purpose::NewValue);
         if let Some(seconds) = note(&mut self.full_since, space.err()) {
             tracing::info!(target: LOG_TARGET, seconds, "the disk is no longer nearly full");
         }
-        let refused = self.health.refuses_all();
+        let refused = self.levels.health.refuses_all();
         let stalled = refused.filter(|problem| {
             matches!(problem, DiskProblem::Stalled { .. } | DiskProblem::Backlog { .. })
         });

@@ -5,13 +5,12 @@
 //! [markers](super::markers) and [rewrites](super::rewrite) the store, one job at a time.
 
 use std::{
-    collections::BTreeSet,
     fs,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    thread::JoinHandle,
+    thread::{JoinHandle, sleep},
     time::{Duration, Instant},
 };
 
@@ -23,6 +22,7 @@ use crate::{
     Purpose, Space,
     fjall::{
         engine::{join, journal_bytes, spawn},
+        health::Budget,
         journal_limit::{ONE_JOURNAL_BYTES, release_oldest},
         layout::LARGE,
         live::LiveBytes,
@@ -64,6 +64,13 @@ const MARKERS_PAUSE_MIN: Duration = Duration::from_secs(2);
 
 /// Where the engine compacts by itself, markers are removed only from key spaces up to this size.
 const MARKERS_FILE_BYTES_MAX: u64 = 64 * MIB;
+
+/// About the size of a marker in a table.
+const MARKER_BYTES: u64 = 32;
+
+/// How often a merge without room waits for the deletion of merged files, and how long each time.
+const ROOM_WAITS: u32 = 6;
+const ROOM_PAUSE: Duration = Duration::from_millis(300);
 
 pub(super) struct Reclaimer {
     store: Arc<Store>,
@@ -178,21 +185,28 @@ impl Store {
         // The engine may have deleted a journal since.
         let left = self.left_bytes.fetch_min(dead, Ordering::Relaxed).min(dead);
         let Levels { engine, health, .. } = &*self.levels;
-        let tables: u64 = (0..=LAST).map(|level| self.levels.bytes(Space::Records, level)).sum();
         dead >= left + worth
             && dead >= if engine.has_blobs() { tolerated } else { live }
-            && self.levels.room() >= live.min(tables)
+            && self.levels.fits(live.min(self.levels.table_bytes(Space::Records)), Budget::Reserve)
             && health.refuses_all().is_none()
     }
 
+    /// About the size of these key spaces' tables after a flush and a merge of all levels.
+    pub(super) fn merged_bytes(&self, spaces: &[Space]) -> u64 {
+        let of =
+            |space: &Space| self.levels.table_bytes(*space) + self.levels.memtable_bytes(*space);
+        spaces.iter().map(of).sum::<u64>().min(self.live.get())
+    }
+
     /// The key spaces whose markers are to be removed now.
-    fn with_costly_markers(&self) -> Vec<Space> {
+    pub(super) fn with_costly_markers(&self) -> Vec<Space> {
         let Levels { engine, health, .. } = &*self.levels;
         let may_run = Instant::now() >= *self.markers_at.lock() && health.refuses_all().is_none();
         let is_due = |space: &Space| {
             self.markers.are_worth_a_merge(engine, *space)
-                && (self.has_own_merges(*space)
+                && (self.levels.has_own_merges(*space)
                     || engine.keyspace(*space).disk_space() <= MARKERS_FILE_BYTES_MAX)
+                && self.levels.fits(self.merged_bytes(&[*space]), Budget::Spare)
         };
         Space::ALL.into_iter().filter(|space| may_run && is_due(space)).collect()
     }
@@ -201,7 +215,9 @@ impl Store {
         let (begun, engine) = (Instant::now(), &self.levels.engine);
         let merge = || {
             self.flush(spaces)?;
-            spaces.iter().try_for_each(|space| self.merge_levels(*space, false).map(drop))?;
+            for space in spaces {
+                self.merge_levels(*space, false, Budget::Spare)?;
+            }
             engine.release_old_versions()
         };
         let merged = merge();
@@ -220,29 +236,60 @@ impl Store {
         Ok(())
     }
 
-    /// Whether [`merges`](super::merges) compacts the key space, and not the engine.
-    fn has_own_merges(&self, space: Space) -> bool {
-        self.levels.engine.has_blobs() && LARGE.contains(&space)
+    /// Waits while `bytes` may come to fit: running merges hold room, and the files that a merge
+    /// has replaced are deleted a moment after its end.
+    pub(super) fn wait_for_room(&self, bytes: u64, budget: Budget) -> fjall::Result<()> {
+        let levels = &self.levels;
+        let mut waits = 0;
+        while waits < ROOM_WAITS && !levels.has_ended() && !levels.fits(bytes, budget) {
+            if levels.promised_bytes() == 0 {
+                levels.engine.release_old_versions()?;
+                waits += 1;
+            }
+            sleep(ROOM_PAUSE);
+        }
+        Ok(())
+    }
+
+    /// Merges a level into the next one, and empties these blob files. Returns whether there was
+    /// room.
+    pub(super) fn sink(
+        &self,
+        space: Space,
+        level: usize,
+        emptied: &[StaleFile],
+        budget: Budget,
+    ) -> fjall::Result<bool> {
+        let levels = &self.levels;
+        let markers = levels.engine.keyspace(space).tree.tombstone_count();
+        let kept_markers = if level + 1 == LAST { 0 } else { markers };
+        let moved: u64 = emptied.iter().map(|file| file.live_bytes).sum();
+        let writes = |input: u64| input.min(self.live.get() + kept_markers * MARKER_BYTES) + moved;
+        self.wait_for_room(writes(levels.input_bytes(space, level)), budget)?;
+        let numbers = emptied.iter().map(|file| file.number).collect();
+        Ok(levels.sink(space, level, numbers, budget, writes))
     }
 
     /// Merges all levels into the last one. If `is_forced`, it rewrites that level even if nothing
     /// would change. Returns whether there was room for all merges.
-    pub(super) fn merge_levels(&self, space: Space, is_forced: bool) -> fjall::Result<bool> {
+    pub(super) fn merge_levels(
+        &self,
+        space: Space,
+        is_forced: bool,
+        budget: Budget,
+    ) -> fjall::Result<bool> {
         let (levels, keyspace) = (&self.levels, self.levels.engine.keyspace(space));
         let mut has_room = true;
-        if self.has_own_merges(space) {
+        if levels.has_own_merges(space) {
             // The engine can move a flushed table into the last level, together with its markers.
             let is_forced = is_forced || keyspace.tree.tombstone_count() > 0;
             for level in 0..LAST {
                 if levels.bytes(space, level) > 0 || is_forced && level == LAST - 1 {
-                    let writes = |all: u64| all.min(self.live.get());
-                    has_room &= levels.sink(space, level, BTreeSet::new(), writes);
+                    has_room &= self.sink(space, level, &[], budget)?;
                 }
             }
-        } else if self.can_compact(space) {
-            keyspace.major_compact()?;
         } else {
-            has_room = false;
+            has_room = self.compact(space, budget)?;
         }
         self.markers.note_left(space, keyspace.tree.tombstone_count());
         Ok(has_room)
@@ -255,15 +302,16 @@ impl Store {
         self.flush(&Space::ALL)?;
         release_oldest(levels, ONE_JOURNAL_BYTES)?;
         for space in LARGE {
-            self.merge_levels(space, false)?;
+            self.merge_levels(space, false, Budget::Reserve)?;
         }
         if engine.has_blobs() {
-            self.rewrite_blobs(if self.is_full() { STALE_PERCENT_IF_FULL } else { STALE_PERCENT })?;
+            let percent = if self.is_full() { STALE_PERCENT_IF_FULL } else { STALE_PERCENT };
+            self.rewrite_blobs(percent, Budget::Reserve)?;
         }
-        self.merge_levels(Space::Meta, false)?;
+        self.merge_levels(Space::Meta, false, Budget::Reserve)?;
         // Last, because they may need the room that the records have given back.
-        if self.can_compact(Space::Hints) && self.has_stale_hints() {
-            engine.hints.major_compact()?;
+        if self.has_stale_hints() && !self.compact(Space::Hints, Budget::Reserve)? {
+            self.live.forget_stale_hints();
         }
         engine.release_old_versions()?;
         levels.wait_for_flushes(&Space::ALL, FLUSH_TIMEOUT);
@@ -273,10 +321,19 @@ impl Store {
         Ok(())
     }
 
-    fn can_compact(&self, space: Space) -> bool {
-        let bytes = self.levels.engine.keyspace(space).disk_space();
-        let fits = bytes <= FILE_BYTES_MAX && bytes.min(self.live.get()) <= self.levels.room();
-        fits && !self.levels.has_ended()
+    /// Whether the key space is too large for [`compact`](Store::compact).
+    pub(super) fn is_too_large(&self, space: Space) -> bool {
+        !self.levels.has_own_merges(space) && self.levels.table_bytes(space) > FILE_BYTES_MAX
+    }
+
+    /// Merges all levels of a key space that the engine compacts. Returns whether that is done.
+    fn compact(&self, space: Space, budget: Budget) -> fjall::Result<bool> {
+        if self.is_too_large(space) {
+            return Ok(false);
+        }
+        let bytes = self.levels.table_bytes(space).min(self.live.get());
+        self.wait_for_room(bytes, budget)?;
+        self.levels.compact(space, bytes, budget)
     }
 
     /// Whether hints were delivered, or many were overwritten or made hollow. Otherwise a
@@ -289,27 +346,28 @@ impl Store {
 
     /// Empties the blob files of which at least `percent` are stale. Returns whether there was room
     /// for all of them.
-    pub(super) fn rewrite_blobs(&self, percent: u64) -> fjall::Result<bool> {
+    pub(super) fn rewrite_blobs(&self, percent: u64, budget: Budget) -> fjall::Result<bool> {
         let levels = &self.levels;
         let mut stale = self.stale_files(percent);
         // Only a later merge drops the files that a merge has emptied.
-        while levels.sink(Space::Records, 0, BTreeSet::new(), |all| all) && !stale.is_empty() {
+        while self.sink(Space::Records, 0, &[], budget)? && !stale.is_empty() {
             levels.engine.release_old_versions()?;
             let version = levels.engine.records.tree.current_version();
             stale.retain(move |file| version.blob_files.contains_key(file.number));
-            let room = levels.room().saturating_sub(levels.bytes(Space::Records, LAST));
+            let Some(first) = stale.pop() else { break };
+            let tables = levels.bytes(Space::Records, LAST);
+            self.wait_for_room(tables + first.live_bytes, budget)?;
+            let room = levels.room(budget).saturating_sub(tables);
             // The engine may begin to compact the hints at any time.
             let room = room - levels.engine.hints.disk_space().min(room / 4 * 3);
             let bytes_max = (self.live.get() / PASSES).max(128 * MIB).min(room / 2);
-            let (mut emptied, mut bytes) = (BTreeSet::new(), 0);
+            let mut bytes = first.live_bytes;
+            let mut emptied = vec![first];
             while let Some(file) = stale.pop_if(|file| bytes + file.live_bytes <= bytes_max) {
-                emptied.insert(file.number);
                 bytes += file.live_bytes;
+                emptied.push(file);
             }
-            if emptied.is_empty() {
-                break;
-            }
-            if !levels.sink(Space::Records, LAST - 1, emptied, |all| all + bytes) {
+            if !self.sink(Space::Records, LAST - 1, &emptied, budget)? {
                 return Ok(false);
             }
         }
@@ -335,7 +393,7 @@ impl Store {
     }
 }
 
-struct StaleFile {
+pub(super) struct StaleFile {
     number: u64,
     percent: u64,
     live_bytes: u64,

@@ -10,13 +10,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fjall::AbstractTree;
+use fjall::{AbstractTree, Keyspace};
 use parking_lot::Mutex;
 
 use crate::{
     Rewrite, Space,
     fjall::{
         engine::{CLOCK_KEY, Engine, file_bytes, reason},
+        health::Budget,
         journal_limit::{ONE_JOURNAL_BYTES, journals, release_oldest},
         merges::Levels,
         reclaim::{FLUSH_TIMEOUT, Store},
@@ -31,9 +32,15 @@ const PADDING_BYTES: usize = 1024 * 1024;
 /// After each step, the disk is left to the clients for so many times as long.
 const PADDING_PAUSE_FACTOR: u32 = 3;
 
+/// The room that a run needs besides that for the tables. It holds the filled journal and its
+/// flushes at first, and later the copy of a blob file.
+const WORK_BYTES: u64 = 2 * ONE_JOURNAL_BYTES;
+
 /// How long a step waits for the engine, or for scans that use old files, and its pause meanwhile.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
+
+const STOPPED: &str = "the run has stopped before its end";
 
 /// Files with their sizes.
 type Files = Vec<(PathBuf, u64)>;
@@ -98,8 +105,16 @@ impl Store {
     fn replace_all_files(&self) -> fjall::Result<()> {
         let (levels, engine) = (&self.levels, &self.levels.engine);
         let seqno = engine.database.seqno();
-        if levels.room() < 3 * ONE_JOURNAL_BYTES {
-            return Err(self.lacks_room());
+        if self.is_too_large(Space::Hints) {
+            return Err(self.failure("the node has too many hints: see `dyn hints list`"));
+        }
+        if Space::ALL.into_iter().any(|space| self.is_too_large(space)) {
+            let why = "the store is too large for its old layout: see `dyn node convert`";
+            return Err(self.failure(why));
+        }
+        self.wait_for_room(self.needed_bytes(), Budget::Spare)?;
+        if !levels.has_free(self.needed_bytes(), Budget::Spare) {
+            return Err(self.lacks_room("the run has not begun"));
         }
         self.replace_journals()?;
         self.wait("a snapshot still reads the old values", || {
@@ -109,17 +124,17 @@ impl Store {
         // Later files get only the values that the merges keep, or that clients have written since.
         let mut old = files_of(engine)?;
         for space in Space::ALL {
-            if !self.merge_levels(space, true)? {
-                return Err(self.lacks_room());
+            if !self.merge_levels(space, true, Budget::Spare)? {
+                return Err(self.lacks_room(STOPPED));
             }
         }
-        if engine.has_blobs() && !self.rewrite_blobs(0)? {
-            return Err(self.lacks_room());
+        if engine.has_blobs() && !self.rewrite_blobs(0, Budget::Spare)? {
+            return Err(self.lacks_room(STOPPED));
         }
         self.wait("a snapshot still reads an old file, or a value in it is damaged", || {
-            if engine.has_blobs() {
-                // Only a later merge drops the blob files that a merge has emptied.
-                levels.sink(Space::Records, 0, Default::default(), |all| all);
+            // Only a later merge drops the blob files that a merge has emptied.
+            if engine.has_blobs() && !self.sink(Space::Records, 0, &[], Budget::Spare)? {
+                return Err(self.lacks_room(STOPPED));
             }
             engine.release_old_versions()?;
             old.retain(|(path, _)| !matches!(path.try_exists(), Ok(false)));
@@ -137,6 +152,10 @@ impl Store {
             if next.exists() || levels.has_ended() {
                 break;
             }
+            // A step goes to the journal and to a table.
+            if !levels.has_free(2 * PADDING_BYTES as u64, Budget::Spare) {
+                return Err(self.lacks_room(STOPPED));
+            }
             let begun = Instant::now();
             engine.meta.insert(CLOCK_KEY, &padding[..])?;
             engine.seal(&engine.meta)?;
@@ -144,6 +163,9 @@ impl Store {
             sleep((begun.elapsed() * PADDING_PAUSE_FACTOR).min(PAUSE));
         }
         self.wait("the engine keeps an old journal", || {
+            if !levels.has_free(0, Budget::Spare) {
+                return Err(self.lacks_room(STOPPED));
+            }
             release_oldest(levels, 0)?;
             Ok(journals(&levels.directory).into_iter().min() > Some(present))
         })
@@ -165,16 +187,29 @@ impl Store {
         Ok(())
     }
 
-    fn lacks_room(&self) -> fjall::Error {
-        let free = mebibytes(self.levels.health.free_bytes());
-        if self.levels.engine.has_blobs() {
-            return self.failure(&format!("{free} of free space are too few for the new files"));
-        }
-        self.failure(&format!("the store is too large for its old layout, or for {free} of space"))
+    /// The room that a run needs beyond the reserve.
+    fn needed_bytes(&self) -> u64 {
+        self.merged_bytes(&Space::ALL) + WORK_BYTES
+    }
+
+    fn lacks_room(&self, what: &str) -> fjall::Error {
+        let health = &self.levels.health;
+        self.levels.measure();
+        let reserve = health.kept_bytes(Budget::Spare);
+        self.failure(&format!(
+            "{what}, because the disk is too full. A run needs {} of free space, including the reserve of {} for deletes, and {} are free. Enlarge the volume, or make room outside the data directory",
+            mebibytes(self.needed_bytes() + reserve),
+            mebibytes(reserve),
+            mebibytes(health.free_bytes()),
+        ))
     }
 
     fn failure(&self, why: &str) -> fjall::Error {
-        let why = if self.levels.has_ended() { "the store has failed, or is closing" } else { why };
+        let why = match self.levels.health.refuses_all() {
+            Some(problem) if self.levels.health.has_failed() => problem.to_string(),
+            _ if self.levels.has_ended() => "the store is closing".into(),
+            _ => why.into(),
+        };
         io::Error::other(why).into()
     }
 }
@@ -185,10 +220,17 @@ fn files_of(engine: &Engine) -> io::Result<Files> {
     for keyspace in engine.keyspaces() {
         // The next merge would miss the files of a flush in progress.
         let _no_flush = keyspace.tree.get_flush_lock();
-        for folder in ["tables"].into_iter().chain(keyspace.is_kv_separated().then_some("blobs")) {
-            for entry in fs::read_dir(keyspace.path().join(folder))? {
-                files.push(sized(entry?.path()));
-            }
+        files.extend(files_in(keyspace)?.into_iter().map(sized));
+    }
+    Ok(files)
+}
+
+/// The tables and blob files in the folder of a key space, also unfinished ones.
+pub(super) fn files_in(keyspace: &Keyspace) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for folder in ["tables"].into_iter().chain(keyspace.is_kv_separated().then_some("blobs")) {
+        for entry in fs::read_dir(keyspace.path().join(folder))? {
+            files.push(entry?.path());
         }
     }
     Ok(files)
