@@ -9,7 +9,7 @@ import shutil
 import struct
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 #: The ioctl with which ext4 and xfs stop all writing. Both of its modes drop the cached data.
@@ -27,18 +27,19 @@ def run(*words: object) -> None:
 class Disk:
     """A new file system of the type `kind`, mounted at the new folder `path`."""
 
-    def __init__(self, path: Path, kind: str) -> None:
+    def __init__(self, path: Path, kind: str, size: int) -> None:
         self.path = path
+        self.size = size
         self.volume = path.with_suffix(".volume")
         self.image = self.volume / "image"
         self.path.mkdir()
         self.volume.mkdir()
-        run("mount", "-t", "tmpfs", "-o", f"size={BYTES}", "none", self.volume)
-        run("truncate", "-s", BYTES, self.image)
+        run("mount", "-t", "tmpfs", "-o", f"size={size}", "none", self.volume)
+        run("truncate", "-s", size, self.image)
         run(f"mkfs.{kind}", "-q", "-b", "size=4096" if kind == "xfs" else 4096, self.image)
         run("mount", "-o", "loop", self.image, path)
         # The image has holes only where the file system has free blocks.
-        run("fallocate", "-l", BYTES, self.image)
+        run("fallocate", "-l", size, self.image)
         run("fstrim", path)
 
     def cut(self, mode: int) -> None:
@@ -67,7 +68,7 @@ class Disk:
             yield
         finally:
             limit.write_text(usual)
-            run("mount", "-o", f"remount,size={BYTES}", self.volume)
+            run("mount", "-o", f"remount,size={self.size}", self.volume)
 
     def shrink_volume(self) -> None:
         """Leaves no free space in the volume. An attempt fails if a write has come in between."""
@@ -76,6 +77,18 @@ class Disk:
             if subprocess.call(["mount", "-o", size, self.volume], stderr=subprocess.DEVNULL) == 0:
                 return
         raise RuntimeError(f"{self.volume} keeps growing, and cannot be filled")
+
+    def leave_free(self, free_bytes: int) -> None:
+        """Resizes a file that takes the other space. With 0, not even the root user can write."""
+        with (self.path / "ballast").open("ab", buffering=0) as ballast:
+            size = ballast.tell() + shutil.disk_usage(self.path).free - free_bytes
+            ballast.truncate(min(ballast.tell(), max(size, 0)))
+            with suppress(OSError):
+                os.posix_fallocate(ballast.fileno(), 0, size)
+                while free_bytes == 0:
+                    ballast.write(bytes(4096))
+            # ext4 reuses freed blocks only after a commit.
+            os.fsync(ballast.fileno())
 
     def close(self) -> None:
         """Frees the loop device and the memory."""

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from disk import Disk
+from disk import BYTES, Disk
 from nodes import Nodes
 
 WAIT_S = 120
@@ -43,6 +43,8 @@ class Machines(Nodes):
     def __init__(self, dyn: Path, folder: Path, kind: str) -> None:
         super().__init__(dyn, folder, OPTIONS, keeps_logs=True)
         self.kind = kind
+        #: The size of new disks.
+        self.disk_bytes = BYTES
         self.names: list[str] = []
         self.disks: dict[str, Disk] = {}
         #: The latest command of each process.
@@ -58,7 +60,7 @@ class Machines(Nodes):
 
     def add_disk(self, name: str) -> Disk:
         """Mounts a new disk at the folder `name`."""
-        self.disks[name] = Disk(self.folder / name, self.kind)
+        self.disks[name] = Disk(self.folder / name, self.kind, self.disk_bytes)
         return self.disks[name]
 
     def add_nodes(self, count: int) -> None:

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
 from disk import COMMIT_NAMES, COMMIT_NOTHING
+from full import full
 from machines import Machines, WrongError, wait
 
 MODES = (COMMIT_NAMES, COMMIT_NOTHING)
@@ -190,4 +191,4 @@ def compact(machines: Machines, is_short: bool) -> str:
     return f"cuts: {rounds}, keys: {len(machines.acknowledged)}"
 
 
-SCENES = {it.__name__: it for it in (method, first, errors, recovery, backup, load, compact)}
+SCENES = {it.__name__: it for it in (method, first, errors, recovery, backup, load, compact, full)}
