@@ -39,7 +39,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn run(core: Arc<Core>, membership: Arc<MembershipChanges>) {
     until_limited(&core, &membership).await;
     let (mut digest, mut preferring, mut turns) = (Digest::default(), BTreeSet::new(), 0_u64);
-    let mut member_changes = 0;
+    let mut members = Digest::default();
     loop {
         let view = core.cluster.view();
         if core.cluster.serving(&view).is_ok() {
@@ -48,8 +48,8 @@ pub(crate) async fn run(core: Arc<Core>, membership: Arc<MembershipChanges>) {
                 preferring = wanting(&view, core.cluster.me.id);
                 // Nodes refuse another history, so a roll call waits until a change of members has
                 // spread. Buckets may change so often that it would wait for ever.
-                let latest = count_member_changes(&view);
-                if std::mem::replace(&mut member_changes, latest) != latest {
+                if members != view.basis().members {
+                    members = view.basis().members;
                     turns = 0;
                 }
             }
@@ -65,10 +65,6 @@ pub(crate) async fn run(core: Arc<Core>, membership: Arc<MembershipChanges>) {
         }
         sleep(PERIOD).await;
     }
-}
-
-fn count_member_changes(view: &View) -> usize {
-    view.history.entries().filter(|entry| !matches!(entry.change(), Change::Other { .. })).count()
 }
 
 /// Waits for the limit. The first member that is up adds it, once the cluster is large enough.
