@@ -16,7 +16,11 @@ from pathlib import Path
 SHUTDOWN = 0x8004587D
 COMMIT_NAMES, COMMIT_NOTHING = 1, 2
 BYTES = 640 << 20
+#: The nodes run as root, so ext4 must keep no blocks for root that a usual node could not use.
+MKFS_OPTIONS = {"ext4": "-b 4096 -m 0", "xfs": "-b size=4096"}
 REMOUNTS_MAX = 50
+#: xfs refuses to allocate all free bytes in one call.
+ALLOCATION_MARGIN = 8 << 20
 
 
 def run(*words: object) -> None:
@@ -36,7 +40,7 @@ class Disk:
         self.volume.mkdir()
         run("mount", "-t", "tmpfs", "-o", f"size={size}", "none", self.volume)
         run("truncate", "-s", size, self.image)
-        run(f"mkfs.{kind}", "-q", "-b", "size=4096" if kind == "xfs" else 4096, self.image)
+        run(f"mkfs.{kind}", "-q", *MKFS_OPTIONS[kind].split(), self.image)
         run("mount", "-o", "loop", self.image, path)
         # The image has holes only where the file system has free blocks.
         run("fallocate", "-l", size, self.image)
@@ -79,16 +83,21 @@ class Disk:
         raise RuntimeError(f"{self.volume} keeps growing, and cannot be filled")
 
     def leave_free(self, free_bytes: int) -> None:
-        """Resizes a file that takes the other space. With 0, not even the root user can write."""
+        """Resizes a file that takes the other space. With 0, no block is left."""
         with (self.path / "ballast").open("ab", buffering=0) as ballast:
-            size = ballast.tell() + shutil.disk_usage(self.path).free - free_bytes
-            ballast.truncate(min(ballast.tell(), max(size, 0)))
-            with suppress(OSError):
-                os.posix_fallocate(ballast.fileno(), 0, size)
-                while free_bytes == 0:
-                    ballast.write(bytes(4096))
-            # ext4 reuses freed blocks only after a commit.
+            left = max(free_bytes, ALLOCATION_MARGIN)
+            growth = shutil.disk_usage(self.path).free - left
+            if growth > 0:
+                os.posix_fallocate(ballast.fileno(), ballast.tell(), growth)
+            else:
+                ballast.truncate(max(ballast.tell() + growth, 0))
             os.fsync(ballast.fileno())
+            # A sync can release further blocks.
+            for _ in range(3 if free_bytes == 0 else 0):
+                with suppress(OSError):
+                    while True:
+                        ballast.write(bytes(4096))
+                os.fsync(ballast.fileno())
 
     def close(self) -> None:
         """Frees the loop device and the memory."""

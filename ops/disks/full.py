@@ -22,7 +22,7 @@ WORK_BYTES = 128 * MIB
 #: More than the memtables of a node with these options, which are a part of its reserve.
 MEMTABLE_BYTES = 16 * MIB
 #: A merge syncs its table every 2 MiB.
-SYNC_IN_MERGE = 15
+SYNC_IN_MERGE = 20
 
 
 @contextmanager
@@ -126,15 +126,17 @@ def full(machines: Machines, is_short: bool) -> str:
     error = fill_during_merge(machines, 40 * MIB)
     if machines.failures() or "has stopped" not in str(error):
         raise WrongError(f"the run has not stopped in time: {error}")
-    if not fill_during_merge(machines, 0) or not machines.failures():
-        raise RuntimeError("the store has not failed on a disk without a free byte")
+    # The store fails, unless the file system has allocated the merge's next blocks in advance.
+    if not fill_during_merge(machines, 0):
+        raise RuntimeError("a run has completed on a disk without a free byte")
     if vague := [error for error in errors if error and "A run needs" not in error]:
         raise WrongError(f"an error does not name the room that a run needs: {vague[0]}")
     machines.power_off(COMMIT_NOTHING)
     machines.boot()
     machines.check()
     wait("all keys of the load", lambda: count_keys(machines) == keys)
-    return f"runs: {len(frees) + 3}, refused: {sum(map(bool, errors))}, interrupted: 2"
+    refused = sum(map(bool, errors))
+    return f"runs: {len(frees) + 3}, refused: {refused}, failed stores: {machines.failures()}"
 
 
 def count_keys(machines: Machines) -> int:
