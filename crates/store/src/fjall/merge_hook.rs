@@ -3,6 +3,7 @@
 use std::{
     cell::Cell,
     collections::{BTreeMap, BTreeSet},
+    fmt,
     fs::{self, File},
     io,
     iter::Peekable,
@@ -28,9 +29,16 @@ thread_local! {
 }
 
 /// The error of a merge that its hook has stopped. The engine's state is as before that merge.
-#[derive(Debug, Error)]
-#[error("the merge was stopped; no data is affected")]
+#[derive(Error)]
+#[error("the node has stopped the merge; no data is affected")]
 pub(super) struct Stopped;
+
+/// The engine logs its errors in this form.
+impl fmt::Debug for Stopped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
 
 impl Stopped {
     pub(super) fn has_caused(error: &fjall::Error) -> bool {

@@ -40,7 +40,7 @@ const LOG_TARGET: &str = "dynkv_node::storage::fjall::merges";
 pub(super) const LAST: usize = 6;
 
 /// Level 0 is full with so many flushed tables.
-const FLUSHES_MAX: usize = 6;
+pub(super) const FLUSHES_MAX: usize = 6;
 
 /// Level 1 is full at this size, and each further level at [`GROWTH`] times that of the last.
 const LEVEL_BYTES: u64 = 24 * 1024 * 1024;
@@ -117,9 +117,8 @@ impl Levels {
             let is_due = is_full && self.fits(self.input_bytes(space, level), Budget::Spare);
             return is_due.then_some(Budget::Spare);
         }
-        let budget = if self.is_urgent(space) { Budget::Reserve } else { Budget::Spare };
-        let is_full = self.engine.keyspace(space).l0_table_count() >= FLUSHES_MAX;
-        (is_full && self.has_free(self.input_bytes(space, 0), budget)).then_some(budget)
+        let fits = || self.has_free(self.input_bytes(space, 0), Budget::Reserve);
+        (self.is_urgent(space) && fits()).then_some(Budget::Reserve)
     }
 
     /// Merges a level into the next one, and moves live values out of the blob files `emptied`.

@@ -12,12 +12,9 @@ use crate::{
     fjall::{
         health::{Budget, Needs},
         layout::LARGE,
-        merges::{LAST, Levels},
+        merges::{FLUSHES_MAX, LAST, Levels},
     },
 };
-
-/// With so many tables in level 0, its merge is urgent: soon even deletes would have to wait.
-const FLUSHES_URGENT: usize = 12;
 
 /// What a flush writes besides the entries of its memtable.
 const FLUSH_EXTRA_BYTES: u64 = 1024 * 1024;
@@ -34,9 +31,10 @@ impl Levels {
         self.health.measure(&self.directory, &needs);
     }
 
-    /// Whether deletes depend on a merge of level 0 by [`merges`](super::merges).
+    /// Whether [`merges`](super::merges) must merge level 0. That merge only grows while it waits,
+    /// and in the end even deletes would wait for it.
     pub(super) fn is_urgent(&self, space: Space) -> bool {
-        self.has_own_merges(space) && self.engine.keyspace(space).l0_table_count() >= FLUSHES_URGENT
+        self.has_own_merges(space) && self.engine.keyspace(space).l0_table_count() >= FLUSHES_MAX
     }
 
     /// Whether the disk has room for `bytes` now, whatever running merges are yet to write.

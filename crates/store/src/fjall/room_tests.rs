@@ -196,10 +196,10 @@ async fn urgent_merge_keeps_its_room_from_new_values() {
     let (storage, levels) = filled(dir.path()).await;
     let records = &levels.engine.records;
     leave_free(&levels, 0);
-    for _ in 0..12 {
-        add_table(&storage, 0..1_000, 500).await;
+    for _ in 0..6 {
+        add_table(&storage, 0..2_000, 500).await;
     }
-    assert_eq!(records.l0_table_count(), 12);
+    assert_eq!(records.l0_table_count(), 6);
     // More than a tenth of the disk, but too little for the merge.
     leave_free(&levels, 4 * MIB);
     assert!(storage.check_space(Purpose::NewValue).is_err());
