@@ -107,7 +107,7 @@ impl Emptying {
 
     /// Deletes the keys, and calls `report` after each one. Later puts may stay. Dropping the
     /// future stops the run; repeating it also deletes the puts since. Once a run is complete, no
-    /// earlier run over these keys deletes anything that is written afterwards.
+    /// run that has begun earlier, with this prefix or a longer one, deletes a later write.
     ///
     /// # Errors
     /// [`AdminError`] if the run is refused. Nothing was deleted then.

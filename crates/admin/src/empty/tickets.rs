@@ -6,6 +6,7 @@
 //! caller. See `docs/internals/protocols/late-attempts.md`.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use dynkv_client::proto::{EmptyingStep, FailureCode, TrackEmptying, TrackEmptyingReply};
 use dynkv_client::ring::NodeId;
@@ -20,8 +21,8 @@ use crate::nodes::{NodeAnswer, Question, answer_time, ask_each, member_ids};
 pub(super) enum Stop {
     #[error("a later emptying of these keys is complete")]
     Overtaken,
-    #[error("no member knows of this run any more, so a later one may be complete")]
-    Forgotten,
+    #[error("no member confirms that this is the latest emptying of these keys")]
+    Unconfirmed,
 }
 
 /// The tickets that the members have given a run.
@@ -57,13 +58,16 @@ impl<'a> Tickets<'a> {
     /// Has one member confirm that no later run is complete.
     pub(super) async fn check(&self) -> Result<(), Stop> {
         let first = self.confirmed.load(Ordering::Relaxed);
-        for at in (first..self.given.len()).chain(0..first) {
+        let mut order = (first..self.given.len()).chain(0..first).peekable();
+        while let Some(at) = order.next() {
             let (node, _) = self.given[at];
+            let is_last = order.peek().is_none();
+            let timeout = if is_last { self.emptying.timeout } else { answer_time(self.client) };
             // A later run does not tell a node that has left.
             if self.client.view().membership().member(&node).is_none() {
                 continue;
             }
-            match self.tell(node, EmptyingStep::Ask).await {
+            match self.tell(node, EmptyingStep::Ask, timeout).await {
                 Ok((reply, _)) if reply.is_overtaken => return Err(Stop::Overtaken),
                 Ok((reply, _)) if reply.ticket.is_some() => {
                     self.confirmed.store(at, Ordering::Relaxed);
@@ -72,7 +76,7 @@ impl<'a> Tickets<'a> {
                 _ => {}
             }
         }
-        if self.are_unknown { Ok(()) } else { Err(Stop::Forgotten) }
+        if self.are_unknown { Ok(()) } else { Err(Stop::Unconfirmed) }
     }
 
     /// Voids the tickets of earlier runs. Returns why one of them may go on.
@@ -85,17 +89,23 @@ impl<'a> Tickets<'a> {
 
     async fn tell_all(&self, step: EmptyingStep) -> Vec<NodeAnswer<(TrackEmptyingReply, Instant)>> {
         let members = member_ids(&self.client.view());
-        ask_each(self.client, &members, |node| self.tell(node, step)).await
+        ask_each(self.client, &members, |node| self.tell(node, step, answer_time(self.client)))
+            .await
     }
 
     /// Returns the reply, and when it has arrived.
-    fn tell(&self, node: NodeId, step: EmptyingStep) -> Question<(TrackEmptyingReply, Instant)> {
+    fn tell(
+        &self,
+        node: NodeId,
+        step: EmptyingStep,
+        timeout: Duration,
+    ) -> Question<(TrackEmptyingReply, Instant)> {
         let Emptying { bucket, prefix, .. } = self.emptying;
         let mut request = TrackEmptying::new(step, bucket, prefix.clone().into());
         request.ticket = self.given.iter().find(|(giver, _)| *giver == node).map(|(_, it)| *it);
         let client = self.client.clone();
         Box::pin(async move {
-            let reply = client.track_emptying(node, &request, answer_time(&client)).await?;
+            let reply = client.track_emptying(node, &request, timeout).await?;
             Ok((reply, Instant::now()))
         })
     }

@@ -44,7 +44,7 @@ pub(super) fn of_disks(rows: &[NodeAnswer<RedundancyReply>]) -> Vec<Problem> {
 pub(super) fn of_missed(disks: &[Holder]) -> Option<Problem> {
     let nodes = Vec::from_iter(disks.iter().map(|disk| disk.node.as_str()));
     let problem = format!(
-        "the former disks of {} were replaced before they had caught up with the cluster's growth, and may have the only copies of some writes: backups and exports are incomplete",
+        "the former disks of {} were replaced before they had caught up with the cluster's growth, and may have the only copies of some writes: backups, exports and emptyings are incomplete",
         nodes.join(", ")
     );
     let help = format!(

@@ -247,15 +247,17 @@ async fn confirm(core: &Core) {
         let others: Vec<NodeId> = members.filter(|id| !confirmed.contains(id)).collect();
         let all = others.is_empty();
         let asked = others.into_iter().map(|other| async move {
+            let was_connected = core.peers.is_connected(other);
             let frame = Frame::new(&Admit { node: me, disk }, Bytes::from_static(&[1]));
             let answer = core
                 .peers
                 .request::<AdmitReply>(other, Class::Background, frame, CALL_TIMEOUT)
                 .await;
-            answer
-                .ok()
-                .filter(|(reply, _)| !reply.is_newcomer)
-                .map(|(reply, _)| (other, reply.marks))
+            let reply = answer.ok().map(|(reply, _)| reply).filter(|reply| !reply.is_newcomer);
+            if reply.is_none() && was_connected && core.peers.is_connected(other) {
+                core.partitions.note_unable(other);
+            }
+            Some((other, reply?.marks))
         });
         // Each answer counts at once, because a silent member takes seconds to fail.
         let mut asked: FuturesUnordered<_> = asked.collect();

@@ -98,16 +98,22 @@ impl Partitions {
         seats.check = seats.check.max(check);
     }
 
-    /// Whether enough of these `peers` have confirmed this disk, or all that are `connected`.
+    /// Notes that `node` is connected but confirms nothing, for example because its disk has failed.
+    pub(crate) fn note_unable(&self, node: NodeId) {
+        self.table.write().seats.unable.insert(node);
+    }
+
+    /// Whether enough of these `peers` have confirmed this disk, or all `connected` ones that can.
     pub(crate) fn is_disk_checked(&self, peers: &[NodeId], connected: &[NodeId]) -> bool {
         let table = self.table.read();
         let seats = &table.seats;
         let has_confirmed = |peer: &NodeId| seats.confirmed_by.contains(peer);
+        let is_done = |peer: &NodeId| has_confirmed(peer) || seats.unable.contains(peer);
         let is_seated = |at: &u32| seats.among(&table.part(*at).members) != Seat::Unconfirmed;
         let suffice = || peers.iter().any(has_confirmed) && table.held.iter().all(is_seated);
         let is_checked = match seats.check {
             DiskCheck::Begun => peers.is_empty() || suffice(),
-            DiskCheck::AllAsked => suffice() || connected.iter().all(has_confirmed),
+            DiskCheck::AllAsked => suffice() || connected.iter().all(is_done),
             DiskCheck::ByAdmission => true,
         };
         is_checked && !self.is_old.load(Ordering::SeqCst)

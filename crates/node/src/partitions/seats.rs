@@ -31,6 +31,8 @@ pub(super) struct Seats {
     /// Nodes that have confirmed, since this run began, that they know no later disk of this node,
     /// and no round that this disk has missed.
     pub(super) confirmed_by: BTreeSet<NodeId>,
+    /// Nodes that were connected, and have given no confirmation all the same.
+    pub(super) unable: BTreeSet<NodeId>,
     pub(super) check: DiskCheck,
 }
 
@@ -42,6 +44,7 @@ impl Seats {
             first_disk: None,
             near: BTreeSet::new(),
             confirmed_by: BTreeSet::new(),
+            unable: BTreeSet::new(),
             check: DiskCheck::Begun,
         }
     }

@@ -133,13 +133,15 @@ impl Holdings {
         holdings
     }
 
-    /// The missing disk of `node` that has not passed the stages of its time, by any reply.
+    /// The missing disk of `node`, if by all replies it may still have acknowledged writes alone.
     fn missed_disk(&self, node: &NodeId) -> Option<Holder> {
         let noted = self.replies.values().flat_map(|reply| &reply.former_disks);
         let noted = noted.filter(|(disk, _)| disk.node == *node);
         let passed = noted.clone().map(|(_, passed)| *passed).max()?.max(self.passed(node));
-        let mut missing = noted.map(|(disk, _)| disk).filter(|it| self.fate(it) == Fate::Missing);
-        missing.next().filter(|_| passed < self.former.stages_before_disk(node)).cloned()
+        let counting = self.former.after(passed)?;
+        let was_alone = counting.replicas == 1 || counting.counts_nodes;
+        let missing = noted.map(|(disk, _)| disk).find(|it| self.fate(it) == Fate::Missing);
+        missing.filter(|_| was_alone && passed < self.former.stages_before_disk(node)).cloned()
     }
 
     /// The most stages that any reply has seen a member pass with its present disk.

@@ -177,7 +177,9 @@ fn disk_that_has_missed_a_growth_is_missed() {
         let holdings = cluster.holdings();
         (holdings.missed_disks().len(), word(&holdings.has_all_writes(&[""], &ids("a b c"))))
     };
-    assert_eq!(missed(None, [0, 1]), (1, "unknown"));
+    assert_eq!(missed(None, [0, 0]), (1, "unknown"));
+    // In the second stage, each write had two copies.
+    assert_eq!(missed(None, [0, 1]), (0, "yes"));
     assert_eq!(missed(None, [0, 2]), (0, "yes"));
     let accepted = RecoveryChange::LossAccepted(vec![former.clone()]);
     let returned = RecoveryChange::Returned { node: a, was: 9, disk: 5 };

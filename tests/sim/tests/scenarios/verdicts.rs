@@ -7,6 +7,7 @@ use dynkv_proto::{BucketQuorum, Quorum};
 use dynkv_ring::{Change, PartitionId, Position};
 use dynkv_sim::{
     copies::Copies,
+    disk::Sickness,
     regions::{self, EAST, ROUND_TRIP, WEST},
     verdicts::{Case, Difference, Layout, Return},
     world::{World, simulate},
@@ -184,6 +185,24 @@ fn old_copy_of_a_disk_never_counts() {
     let case =
         |seed| Case { has_rollback: true, ..Case::new(seed, Layout::Six, Quorum::None, &[0]) };
     check(case, &["removable after a rollback no", "holder after a rollback no", "removable yes"]);
+}
+
+/// The other node stays connected, but can never confirm the disk.
+#[test]
+fn restarted_node_counts_beside_a_hanging_disk() {
+    simulate(async {
+        let (mut world, limit) = (World::new(1, 2), Duration::from_secs(3));
+        world.create_cluster(8, 3, 0).await;
+        let client = world.client(limit).await;
+        sleep(limit).await;
+        world.hosts[1].disk.set_sickness(Some(Sickness::Hanging));
+        world.kill(0);
+        world.start(0);
+        sleep(4 * limit).await;
+        let nodes = [0, 1].map(|node| world.hosts[node].id);
+        let holdings = client.holdings(&nodes, limit).await;
+        assert_eq!(holdings.has_all_writes(&[""], &[nodes[0]].into()).objection(), None);
+    });
 }
 
 #[test]
