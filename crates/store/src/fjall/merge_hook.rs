@@ -43,7 +43,7 @@ impl fmt::Debug for Stopped {
 impl Stopped {
     pub(super) fn has_caused(error: &fjall::Error) -> bool {
         let fjall::Error::Storage(lsm_tree::Error::Io(error)) = error else { return false };
-        error.get_ref().is_some_and(|cause| cause.is::<Stopped>())
+        matches!(error.get_ref(), Some(cause) if cause.is::<Stopped>())
     }
 }
 
