@@ -71,7 +71,9 @@ impl Stage<'_> {
         findings.compare("backup of both sides", objection, flaw, !is_settled);
         match difference {
             Difference::Tenants => {
-                let (objection, flaw) = Box::pin(self.bucket_list()).await;
+                // The list need not have a bucket whose keys are all in hints.
+                let (objection, flaw) =
+                    Box::pin(self.bucket_list_of(|it| self.is_a_record(it))).await;
                 findings.compare("bucket list of both sides", objection, flaw, !is_settled);
             }
             Difference::Quorum => self.check_raised_quorum(apart, others, findings).await,

@@ -174,9 +174,15 @@ impl Stage<'_> {
     }
 
     pub(super) async fn bucket_list(&self) -> Pair {
+        self.bucket_list_of(|_| true).await
+    }
+
+    /// Only the `promised` writes count.
+    pub(super) async fn bucket_list_of(&self, promised: impl Fn(&Write) -> bool) -> Pair {
         let overview = usage::overview(&self.operator, &[], TIMEOUT).await;
         let names = overview.expect("a node answers").names;
-        let missing = self.writes.iter().find(|it| !names.buckets.contains(&it.bucket));
+        let missing =
+            self.writes.iter().find(|it| promised(it) && !names.buckets.contains(&it.bucket));
         ((!names.complete).then(|| "not complete".into()), lack(missing))
     }
 

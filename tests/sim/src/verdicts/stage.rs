@@ -350,12 +350,20 @@ impl Stage<'_> {
     }
 
     /// Whether a member that runs has the write, as a record or as a hint.
-    pub(super) fn is_on_a_running_disk(&self, Write { bucket, key, .. }: &Write) -> bool {
+    pub(super) fn is_on_a_running_disk(&self, write: &Write) -> bool {
+        self.is_a_record(write) || self.is_in(Space::Hints, write)
+    }
+
+    /// Whether a member that runs has the write as a record.
+    pub(super) fn is_a_record(&self, write: &Write) -> bool {
+        self.is_in(Space::Records, write)
+    }
+
+    fn is_in(&self, space: Space, Write { bucket, key, .. }: &Write) -> bool {
         let (name, up) = (format!("{bucket}{key}").into_bytes(), self.up());
         let disks = self.world.hosts.iter().filter(|host| up.contains(&host.id));
-        let spaces =
-            disks.flat_map(|it| [Space::Records, Space::Hints].map(|at| it.disk.content(at, &[])));
-        spaces.flatten().any(|(stored, _)| stored.windows(name.len()).any(|part| part == name))
+        let mut entries = disks.flat_map(|it| it.disk.content(space, &[]));
+        entries.any(|(stored, _)| stored.windows(name.len()).any(|part| part == name))
     }
 
     /// Starts the stopped members on empty disks. Returns whether a partition then waits.
