@@ -124,6 +124,13 @@ impl Client {
                 answer => answer.objection(),
             }
         }));
+        // The present disk may have the missed store, which the node has set aside.
+        let missed = holdings.missed_disks().iter().map(|disk| disk.node);
+        for node in missed.filter(|node| nodes.is_empty() || nodes.contains(node)) {
+            reasons.push(format!(
+                "{node}: its former disk may have the only copies of some writes: see `dyn diag`"
+            ));
+        }
         for (node, reply) in members.iter().zip(replies) {
             let of_node = match reply {
                 Err(Error::Connect { .. }) => {

@@ -466,6 +466,8 @@ def _no_answer(
     gateway: _Gateway, error: Exception, request: Request, outcome: str
 ) -> RequestError:
     repeat = "Repeat it with the same put_id, if the error has one."
+    if request.is_leased:
+        repeat = "It may still be running: repeat it before you write new keys."
     advice = repeat if outcome == "unknown" else "Check the address."
     what, put_id = "does not answer", request.put_id
     if request.is_once and outcome == "unknown":

@@ -19,10 +19,12 @@ use futures_util::future::join_all;
 use serde::Serialize;
 
 use self::lease::Lease;
-use self::run::Run;
+use self::run::{Hindrance, Run};
 use self::tickets::{Stop, Tickets};
 use crate::error::AdminError;
 use crate::nodes::{NodeAnswer, answer_time, ask_each, check_founded, member_ids};
+
+const OVERTAKEN_DROP: &str = "a later emptying is complete, so the present properties stay: change them with `dyn bucket set`, because a repetition would also delete the keys written since";
 
 /// The keys to delete, and how.
 #[derive(Clone, Debug)]
@@ -156,9 +158,10 @@ impl Emptying {
             None => {}
         }
         if reason.is_none() && self.drops {
-            let reset = run.reset().await.err();
-            reason =
-                reset.map(|error| format!("the bucket may still have its properties: {error}"));
+            reason = run.reset().await.err().map(|hindrance| match hindrance {
+                Hindrance::Stop(Stop::Overtaken) => OVERTAKEN_DROP.into(),
+                other => format!("the bucket may still have its properties: {other}"),
+            });
         }
         if reason.is_none() {
             reason = run.tickets.end().await;

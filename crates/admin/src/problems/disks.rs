@@ -48,7 +48,7 @@ pub(super) fn of_missed(disks: &[Holder]) -> Option<Problem> {
         nodes.join(", ")
     );
     let help = format!(
-        "start these nodes on their former data directories. Only if the disks are gone for good: `dyn cluster accept-loss {}`",
+        "start these nodes on their former data directories. If a node sets that store aside, save it with `dyn snapshot fetch`, then run `dyn export --from` and `dyn import`. Only after that, or if the disks are gone for good: `dyn cluster accept-loss {}`",
         nodes.join(" ")
     );
     (!nodes.is_empty()).then(|| Problem::of(Warning, "data_lost", None, problem, help))

@@ -24,6 +24,10 @@ pub fn of_nodes(
     rows: &[NodeStatus],
     health: &[NodeAnswer<HealthReply>],
 ) -> Vec<Problem> {
+    // The client has merged all histories, so a single node can make it differ from all others.
+    let views = Vec::from_iter(rows.iter().flat_map(|row| &row.answer).map(|status| status.view));
+    let is_common = |view: &Digest| views.iter().filter(|it| *it == view).count() * 2 > rows.len();
+    let common_view = views.iter().copied().find(is_common).unwrap_or(view);
     let known = NodeFeatures::all(rows);
     let members: Vec<NodeId> = rows.iter().map(|row| row.info.id).collect();
     let missed = |row: &NodeStatus| {
@@ -49,7 +53,7 @@ pub fn of_nodes(
         let worse = members.iter().zip(&missed).filter(|(_, count)| *count > missed_here);
         let worse: Vec<NodeId> = worse.map(|(other, _)| *other).collect();
         problems.extend(of_peers(status, &members, &worse));
-        if status.view != view {
+        if status.view != common_view {
             problems.push(Problem::of(
                 Advice,
                 "view",

@@ -88,8 +88,11 @@ impl Deletion {
                 output::json(&json::merged(head, json!(emptied)))?;
             }
             if let Some(reason) = emptied.reason {
+                let has_advice = reason.contains("`dyn bucket set`");
+                let advice =
+                    if has_advice { "" } else { ": see `dyn diag`, then repeat the command" };
                 return Err(CliError::Unknown(format!(
-                    "incomplete: deleted {deleted} of bucket {}, but {reason}: see `dyn status`, then repeat the command",
+                    "incomplete: deleted {deleted} of bucket {}, but {reason}{advice}",
                     self.bucket
                 )));
             }

@@ -130,6 +130,11 @@ fn loss_is_reported_until_it_is_accepted() {
             let missed = Survey::take(&operator).await.holdings.missed_disks().to_vec();
             let nodes = Vec::from_iter(missed.iter().map(|disk| disk.node));
             assert_eq!(nodes, FIRST_HOST.map(|node| world.hosts[node].id));
+            let obstacles = operator.removal_obstacles(&nodes[..1], TIMEOUT).await;
+            assert!(
+                matches!(&obstacles[..], [only] if only.contains("former disk")),
+                "{obstacles:?}"
+            );
             operator.accept_loss(missed).await.unwrap();
             sleep(SETTLE).await;
             assert_eq!(verdicts(&operator).await, (false, true, true, 0));

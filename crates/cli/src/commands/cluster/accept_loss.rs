@@ -44,7 +44,7 @@ impl AcceptLoss {
         let is_unknown = |node: &&NodeId| awaited.iter().all(|disk| disk.node != **node);
         if let Some(node) = self.nodes.iter().find(is_unknown) {
             return Err(CliError::Refused(format!(
-                "no partition waits for a disk of {node}, so nothing was changed; awaited are those of: {}",
+                "no disk of {node} is missing, so nothing was changed; missing are those of: {}",
                 names(&others)
             )));
         }
@@ -56,7 +56,7 @@ impl AcceptLoss {
         wait_until_known(&client).await;
         output::line(match others.is_empty() {
             _ if !is_awaited => format!("the loss is accepted; `dyn diag` now warns of stranded writes on {}", names(&stranded)),
-            false => format!("the loss is accepted; partitions still wait for the disks of {}", names(&others)),
+            false => format!("the loss is accepted; the disks of {} are still missing", names(&others)),
             true => "the loss is accepted: the partitions continue with what is left, and `dyn import` of an export restores missing keys".into(),
         })?;
         Ok(Exit::Ok)

@@ -326,9 +326,7 @@ impl Run {
         if !complete {
             let advice = match self.r {
                 Some(_) => "keep the file: `dyn import` accepts it",
-                None => {
-                    "see `dyn status`, then repeat it; -r 1 saves what the surviving nodes have"
-                }
+                None => "see `dyn diag`, then repeat it; -r 1 saves what the surviving nodes have",
             };
             return Err(CliError::Unknown(format!(
                 "the export is not complete, with {keys}: {}; {advice}",

@@ -78,7 +78,7 @@ impl Backup {
             None => Ok(Exit::Ok),
             Some(why) if report.finished => {
                 output::note(text::one_line(&format!(
-                    "the backup {} is kept, but is incomplete, because {why}: see `dyn diag`, and make another backup when these nodes work",
+                    "the backup {} is kept, but is incomplete, because {why}: see `dyn diag`, and make another backup when the cause is gone",
                     report.folder
                 )));
                 Ok(if self.scheduled { Exit::Problems } else { Exit::Unknown })
