@@ -88,7 +88,7 @@ mod tests {
     use dynkv_vclock::CausalContext;
 
     use super::*;
-    use crate::{Actor, Blob, ChangeId, Conflict, Element};
+    use crate::{Actor, Blob, ChangeId, Conflict, Element, PutId};
 
     /// Nine values, an empty one and an increment, which all expire at 10.
     fn map() -> State {
@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn only_a_first_write_can_tell_nothing() {
-        let milk = map().siblings().values().next().unwrap().clone();
+        let mut milk = Version::new(PutId(1), "milk");
+        milk.set_expires_ms(Some(10));
         let mut state = State::default();
         let mut put = |actor| {
             let context = state.context().clone();

@@ -26,7 +26,8 @@ pub fn of_nodes(
 ) -> Vec<Problem> {
     // The client has merged all histories, so a single node can make it differ from all others.
     let views = Vec::from_iter(rows.iter().flat_map(|row| &row.answer).map(|status| status.view));
-    let is_common = |view: &Digest| views.iter().filter(|it| *it == view).count() * 2 > rows.len();
+    let half = (rows.len() / 2).max(1);
+    let is_common = |view: &Digest| views.iter().filter(|it| *it == view).count() > half;
     let common_view = views.iter().copied().find(is_common).unwrap_or(view);
     let known = NodeFeatures::all(rows);
     let members: Vec<NodeId> = rows.iter().map(|row| row.info.id).collect();

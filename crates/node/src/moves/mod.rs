@@ -6,7 +6,8 @@
 //! Each part uses only parts in lower rows.
 //!
 //! ```text
-//! admission reconfig redundancy
+//! reconfig redundancy
+//! admission
 //! ```
 
 pub(crate) mod admission;

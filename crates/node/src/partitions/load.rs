@@ -98,7 +98,7 @@ impl Partitions {
         seats.check = seats.check.max(check);
     }
 
-    /// Notes that `node` is connected but confirms nothing, for example because its disk has failed.
+    /// Notes that `node` is connected but confirms nothing, as with a failed disk.
     pub(crate) fn note_unable(&self, node: NodeId) {
         self.table.write().seats.unable.insert(node);
     }

@@ -279,7 +279,10 @@ fn doubtful_disk_proves_nothing() {
     assert_eq!(two().has_all(""), "yes");
     assert_eq!(two().with("b", |it| it.is_refilling = true).has_all(""), "unknown");
     assert_eq!(two().with("b", |it| it.is_serving = false).has_all(""), "unknown");
-    assert_eq!(two().with("b", |it| it.view = Digest(1)).has_all(""), "unknown");
+    assert_eq!(
+        two().with("b", |it| (it.view, it.basis) = (Digest(1), None)).has_all(""),
+        "unknown"
+    );
     assert_eq!(two().with("b", |it| it.sealed = (3..4).collect()).has_all(""), "unknown");
     assert_eq!(two().with("a b", |it| it.disks.clear()).has_all(""), "unknown");
 }

@@ -159,8 +159,10 @@ fn emptying_waits_for_a_put_in_hints() {
         home.json(&["dev", "start", replica]);
     }
     let empty = || home.json(&["bucket", "empty", "b", "--confirm", "b"]);
-    let stalled = runtime().block_on(eventually("all members answer", async || {
-        Some(empty()).filter(|run| !run["reason"].to_string().contains("did not answer"))
+    let stalled = runtime().block_on(eventually("all members count", async || {
+        let is_early =
+            |reason: String| reason.contains("did not answer") || reason.contains("just started");
+        Some(empty()).filter(|run| !is_early(run["reason"].to_string()))
     }));
     assert!(stalled["reason"].to_string().contains("still keeps hints"), "{stalled}");
     home.json(&["dev", "heal"]);

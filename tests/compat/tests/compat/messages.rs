@@ -6,13 +6,14 @@
 use std::{collections::BTreeMap, fmt::Debug};
 
 use dynkv_proto::*;
-use dynkv_ring::{FoundingId, Member, NodeId, PartitionCount};
+use dynkv_ring::{FoundingId, History, Member, NodeId, PartitionCount};
 use dynkv_vclock::{CausalContext, HybridTime};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{pins::Pins, placement::id, wire::context};
 
-/// Two values in CBOR.
+/// Three values in CBOR.
+const EMPTY: u8 = 0x80;
 const FALSE: u8 = 0xf4;
 const NULL: u8 = 0xf6;
 
@@ -377,15 +378,21 @@ fn messages_keep_their_numbers_and_bytes() {
     let members = vec![Holder { node: id("n1"), disk: 3 }];
     let mut held = HoldingReply::new([Configuration { partition: 1, epoch: 2, members }]);
     (held.is_serving, held.is_in_memory, held.sealed) = (true, Some(true), (1..2).collect());
-    // Release 0.1.5 lacks the last two fields.
-    let mut released = held.to_header();
-    assert_eq!(released.split_off(released.len() - 2), [0xf4, 0xf6]);
-    released[0] -= 2;
-    assert_eq!(HoldingReply::from_header(&released).as_ref(), Ok(&held));
-    let released = data_encoding::HEXLOWER.encode(&released);
-    pins.text("HoldingReply", format!("{} {released}", HoldingReply::KIND));
+    // Release 0.1.5 lacks the last four fields, and 0.1.6 the last two.
+    without(&mut pins, "HoldingReply", &held, &[FALSE, NULL, NULL, EMPTY]);
     (held.is_restored, held.laggards) = (true, Some(vec![(id("n2"), 4)]));
-    message(&mut pins, "HoldingReply with laggards", held);
+    without(&mut pins, "HoldingReply with laggards", &held, &[NULL, EMPTY]);
+    held.basis = Some(Basis::of(&History::new(), &Buckets::default()));
+    held.former_disks = vec![(Holder { node: id("n2"), disk: 5 }, 6)];
+    message(&mut pins, "HoldingReply with a basis", held);
+    for step in [EmptyingStep::Begin, EmptyingStep::Ask, EmptyingStep::End] {
+        let mut track = TrackEmptying::new(step, "b", "p".into());
+        track.ticket = Some(1);
+        message(&mut pins, &format!("TrackEmptying {step:?}"), track);
+    }
+    let mut tracked = TrackEmptyingReply::default();
+    tracked.ticket = Some(1);
+    message(&mut pins, "TrackEmptyingReply", tracked);
     let (mut used, mut told, mut listed) =
         (ExpiringCredential::default(), Expiring::default(), ExpiringReply::default());
     (used.expiry_s, used.issued_s, used.name, used.is_token) = (2, 1, "a".into(), true);

@@ -44,7 +44,7 @@ impl AcceptLoss {
         let is_unknown = |node: &&NodeId| awaited.iter().all(|disk| disk.node != **node);
         if let Some(node) = self.nodes.iter().find(is_unknown) {
             return Err(CliError::Refused(format!(
-                "no disk of {node} is missing, so nothing was changed; missing are those of: {}",
+                "nothing waits for a disk of {node}, so nothing was changed; the missing disks are those of: {}",
                 names(&others)
             )));
         }
