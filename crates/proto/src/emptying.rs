@@ -8,7 +8,7 @@ message! {
     /// Tells a node of the beginning or the end of an emptying, or asks whether it may go on. Nodes
     /// before 0.1.7 refuse it.
     TRACK_EMPTYING, TrackEmptying => TrackEmptyingReply {
-        /// What the node shall do.
+        /// The step that the run has reached.
         step: EmptyingStep,
         /// The bucket.
         bucket: String,
@@ -40,7 +40,7 @@ pub enum EmptyingStep {
 }
 
 message! {
-    /// What a node knows of an emptying.
+    /// The state of an emptying at one node.
     #[derive(Default)]
     TRACK_EMPTYING_REPLY, TrackEmptyingReply {
         /// The ticket of the run. `None` if the node has forgotten the run, or never knew it.

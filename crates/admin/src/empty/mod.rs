@@ -71,6 +71,14 @@ pub struct Emptied {
     pub reason: Option<String>,
 }
 
+impl Emptied {
+    /// Whether a later emptying has kept this run from resetting the properties. A repetition
+    /// would then delete keys that were written after that emptying.
+    pub fn is_overtaken_drop(&self) -> bool {
+        self.reason.as_deref() == Some(OVERTAKEN_DROP)
+    }
+}
+
 impl Emptying {
     /// For all keys of `bucket`.
     pub fn new(bucket: impl Into<String>) -> Emptying {

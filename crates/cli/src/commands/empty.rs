@@ -87,10 +87,12 @@ impl Deletion {
                 let head = json!({"bucket": self.bucket, "took_ms": took_ms});
                 output::json(&json::merged(head, json!(emptied)))?;
             }
-            if let Some(reason) = emptied.reason {
-                let has_advice = reason.contains("`dyn bucket set`");
-                let advice =
-                    if has_advice { "" } else { ": see `dyn diag`, then repeat the command" };
+            if let Some(reason) = &emptied.reason {
+                let advice = if emptied.is_overtaken_drop() {
+                    ""
+                } else {
+                    ": see `dyn diag`, then repeat the command"
+                };
                 return Err(CliError::Unknown(format!(
                     "incomplete: deleted {deleted} of bucket {}, but {reason}{advice}",
                     self.bucket

@@ -145,7 +145,7 @@ fn subsystems(core: Arc<Core>, seeds: &[String]) -> Server {
         disk_report: Arc::new(DiskReport::new(core.clone(), gc.clone())),
         snapshots: Arc::new(SnapshotService::new(core.clone())),
         watches: Arc::new(Watches::new(core.clone())),
-        emptyings: Emptyings::default(),
+        emptyings: Emptyings::new(core.metrics.emptyings_forgotten.clone()),
         gc,
         gossip,
         membership,

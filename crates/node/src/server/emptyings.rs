@@ -10,6 +10,7 @@ use dynkv_proto::{
     check_bucket_name,
 };
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 
 /// Beyond this number of runs that have not ended as complete, the oldest is forgotten.
 const RUNS_MAX: usize = 1024;
@@ -22,10 +23,17 @@ struct Run {
 }
 
 /// The runs in the order in which they have begun.
-#[derive(Default)]
-pub(crate) struct Emptyings(Mutex<VecDeque<Run>>);
+pub(crate) struct Emptyings {
+    runs: Mutex<VecDeque<Run>>,
+    /// Counts the runs that are forgotten at [`RUNS_MAX`].
+    forgotten: Counter,
+}
 
 impl Emptyings {
+    pub(crate) fn new(forgotten: Counter) -> Emptyings {
+        Emptyings { runs: Mutex::default(), forgotten }
+    }
+
     /// `random` draws a ticket, which no earlier process of this node may have given out.
     pub(super) fn track(
         &self,
@@ -38,7 +46,7 @@ impl Emptyings {
         if prefix.len() > KEY_BYTES_MAX as usize {
             return Err(invalid(format!("a prefix has at most {KEY_BYTES_MAX} bytes")));
         }
-        let mut runs = self.0.lock();
+        let mut runs = self.runs.lock();
         let at = runs.iter().position(|run| Some(run.ticket) == ticket);
         let is_covered = |run: &Run| run.bucket == bucket && run.prefix.starts_with(&prefix);
         let mut reply = TrackEmptyingReply::default();
@@ -46,6 +54,7 @@ impl Emptyings {
             (EmptyingStep::Begin, _) => {
                 if runs.len() == RUNS_MAX {
                     runs.pop_front();
+                    self.forgotten.inc();
                 }
                 let ticket = random();
                 runs.push_back(Run {
@@ -95,7 +104,7 @@ mod tests {
     const RUNS: [&str; 6] = ["b/", "b/x", "b/xy", "c/x", "b/x", "b/x"];
 
     fn after_end_of(number: u64) -> String {
-        let all = Emptyings::default();
+        let all = Emptyings::new(Counter::default());
         (0..).zip(RUNS).for_each(|(number, keys)| _ = track(&all, Begin, keys, number));
         track(&all, End, "b/x", number);
         Vec::from_iter((0..).zip(RUNS).map(|(number, keys)| track(&all, Ask, keys, number)))
@@ -114,8 +123,9 @@ mod tests {
 
     #[test]
     fn oldest_run_is_forgotten_at_the_limit() {
-        let all = Emptyings::default();
+        let all = Emptyings::new(Counter::default());
         (0..=RUNS_MAX as u64).for_each(|number| _ = track(&all, Begin, "b/", number));
         assert_eq!([0, 1].map(|number| track(&all, Ask, "b/", number)), ["forgotten", "running"]);
+        assert_eq!(all.forgotten.get(), 1);
     }
 }

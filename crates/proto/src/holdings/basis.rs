@@ -15,7 +15,7 @@ use crate::{
 };
 
 array! {
-    /// What a history says about the disks that can hold a write.
+    /// The parts of a history that decide which disks can hold a write.
     pub Basis {
         /// The digest of all entries except those about buckets and credentials.
         members: Digest,

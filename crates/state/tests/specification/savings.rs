@@ -38,7 +38,7 @@ impl Past {
     }
 }
 
-/// What may be left of `state`.
+/// The smaller states that a replica may keep in place of `state`.
 fn savings(state: &State, conflict: Conflict, now_ms: u64) -> Vec<(&'static str, State)> {
     let mut hollow = state.clone();
     hollow.free_expired(now_ms);

@@ -47,7 +47,7 @@ pub(super) enum Budget {
     Reserve,
 }
 
-/// What the store is yet to write, even if it accepts no new values.
+/// The bytes that the store is yet to write, even if it accepts no new values.
 pub(super) struct Needs {
     /// The size of all memtables.
     pub(super) unflushed_bytes: u64,

@@ -146,7 +146,8 @@ impl Levels {
                 return Ok(false);
             }
             let unused = self.engine.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
-            let (from, to) = (level as u8, level as u8 + 1);
+            let from = level as u8;
+            let to = from + 1;
             if self.can_move(space, level) {
                 tree.compact(Arc::new(MoveDown(from, to)), unused)?;
                 return Ok(true);

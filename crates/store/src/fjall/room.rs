@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// What a flush writes besides the entries of its memtable.
+/// The bytes that a flush writes besides the entries of its memtable.
 const FLUSH_EXTRA_BYTES: u64 = 1024 * 1024;
 
 impl Levels {

@@ -236,7 +236,7 @@ impl Walk {
     }
 }
 
-/// What [`verify_record`] has found.
+/// The result of [`verify_record`].
 #[derive(Debug, PartialEq, Eq)]
 enum Found {
     /// A record of this length, which is 0 if it was removed meanwhile.

@@ -154,6 +154,7 @@ metrics! {
     watch_keys_sent: Counter = Counter::default(), "Changed and listed keys sent to watches";
     watch_gaps: Counter = Counter::default(), "Polls that could not continue from their position, so that their watch lists all keys again";
     watch_refused: Counter = Counter::default(), "Requests of watches refused at the limit of polls, logs or memory";
+    emptyings_forgotten: Counter = Counter::default(), "Unfinished emptyings that this node has forgotten, because it remembers only the latest 1,024";
     put_ids: Gauge = Gauge::default(), "Put ids remembered for retries";
     history_entries: Gauge = Gauge::default(), "Entries of the membership history";
     history_fill: Gauge<f64, AtomicU64> = Gauge::default(), "The share of its room that the history uses: from 0.75 on, changes of buckets are refused";
