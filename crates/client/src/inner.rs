@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use dynkv_net::slack::slack;
 use dynkv_proto::{Digest, FullClockReply, PutId, Quorum};
 use dynkv_ring::{NodeId, PartitionId};
 use parking_lot::{Mutex, RwLock};
@@ -184,7 +185,7 @@ impl Drop for Shared {
 /// The deadline of a request with this `timeout`, or with the client's default.
 pub(crate) fn deadline(inner: &Inner, timeout: Option<Duration>) -> Instant {
     let now = Instant::now();
-    let timeout = timeout.unwrap_or(inner.options.timeout);
+    let timeout = timeout.unwrap_or(inner.options.timeout).saturating_add(slack());
     // An `Instant` cannot express "never". A day is long enough.
     now.checked_add(timeout).unwrap_or(now + Duration::from_secs(24 * 60 * 60))
 }

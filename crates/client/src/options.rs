@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use dynkv_net::slack::slack;
+
 /// Options of a [`Client`](crate::Client). The defaults suit most programs.
 ///
 /// ```
@@ -29,7 +31,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Options {
         Options {
-            timeout: Duration::from_secs(5),
+            timeout: Duration::from_secs(5) + 2 * slack(),
             refresh_interval: Duration::from_secs(10),
             net: dynkv_net::Options::default(),
             seed: None,

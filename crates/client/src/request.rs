@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dynkv_net::slack::slack;
 use dynkv_net::{CallError, Class, Connection};
 use dynkv_proto::{
     Digest, Failure, FailureCode, Feature, FeatureDisabled, Frame, Message, Quorum, Scope,
@@ -240,7 +241,9 @@ impl Inner {
     ) -> Result<Connection, AttemptError> {
         let limit = match routing.target {
             Target::Node(_) => limit,
-            Target::Any | Target::Partition(_) | Target::Leader(_) => limit.min(CONNECT_PATIENCE),
+            Target::Any | Target::Partition(_) | Target::Leader(_) => {
+                limit.min(CONNECT_PATIENCE + slack())
+            }
         };
         let address = view.node(&node).map(|info| info.address.as_str());
         self.pool.connection(node, address, limit).await.map_err(AttemptError::NotSent)

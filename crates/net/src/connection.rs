@@ -16,6 +16,7 @@ use crate::call_stream::{CallStreams, describe};
 use crate::credential::{Credential, GRACE, RevocationList};
 use crate::name::PeerName;
 use crate::options::Options;
+use crate::slack::slack;
 use crate::verify::CertificateError;
 use crate::wire::{Class, FrameReader, Lane, close_code, too_large};
 
@@ -145,6 +146,7 @@ impl Connection {
         if let Some((length, length_max)) = too_large(&frame, self.0.frame_bytes_max) {
             return Err(CallError::TooLarge { length, length_max });
         }
+        let timeout = timeout.saturating_add(slack());
         self.0.streams[usize::from(Lane::of(class, &frame).byte())].call(frame, timeout).await
     }
 

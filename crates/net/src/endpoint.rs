@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dynkv_ring::FoundingId;
@@ -16,11 +16,11 @@ use socket2::{Domain, Protocol, Socket, Type};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::budget::ByteBudget;
 use crate::call_stream::CallStream;
-use crate::closed_socket::ClosedSocket;
+use crate::closable_socket::ClosableSocket;
 use crate::connect::{AttemptError, ConnectError};
 use crate::connection::{Connection, canonical, close_for};
 use crate::credential::{Credential, RevocationList};
@@ -40,9 +40,6 @@ use crate::wire::{FrameReader, Lane, close_code};
 /// The size of the kernel's send and receive buffers, in bytes. Large enough for a burst from many
 /// peers, whose datagrams would be lost otherwise. The system may grant less.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
-
-/// How often a closing endpoint checks whether its socket has been released.
-const RELEASE_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Makes the socket of an endpoint from the opened one: see [`Endpoint::bind_wrapped`].
 pub type WrapSocket = Box<dyn FnOnce(Arc<dyn AsyncUdpSocket>) -> Arc<dyn AsyncUdpSocket> + Send>;
@@ -106,8 +103,7 @@ struct Inner {
     /// For new connections: see [`Endpoint::allow_direct`].
     allows_direct: AtomicBool,
     local_addr: SocketAddr,
-    /// The socket that quinn owns. Shows when quinn has released it.
-    socket: Weak<dyn AsyncUdpSocket>,
+    socket: Arc<ClosableSocket>,
     /// Closes with the endpoint. The running `serve` futures are inside.
     gate: Arc<Gate>,
     /// Shared by all connections that the endpoint serves.
@@ -202,11 +198,12 @@ impl Endpoint {
             })
             .transpose()?;
         let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        let weak_socket = Arc::downgrade(&socket);
+        let socket = Arc::new(ClosableSocket::new(socket));
         let config = options.endpoint(serves.then_some(&identity));
         let serving = server.clone();
-        let quinn = quinn::Endpoint::new_with_abstract_socket(config, serving, socket, runtime)
-            .map_err(|source| BindError::from_io(unknown, source))?;
+        let quinn =
+            quinn::Endpoint::new_with_abstract_socket(config, serving, socket.clone(), runtime)
+                .map_err(|source| BindError::from_io(unknown, source))?;
         let local_addr =
             quinn.local_addr().map_err(|source| BindError::from_io(unknown, source))?;
         let budget = ByteBudget::new(options.request_bytes_max);
@@ -220,7 +217,7 @@ impl Endpoint {
             keep_alive: Mutex::default(),
             allows_direct: AtomicBool::new(false),
             local_addr,
-            socket: weak_socket,
+            socket,
             gate,
             budget,
             founding: Foundings::default(),
@@ -457,32 +454,16 @@ impl Endpoint {
     /// Closes the endpoint and all its connections.
     ///
     /// Accepts no further requests, but waits at most
-    /// [`drain_timeout_ms`](Options::drain_timeout_ms) for the answers to earlier ones. A node's
-    /// port is free when this returns, unless a [`Connection`] still exists.
+    /// [`drain_timeout_ms`](Options::drain_timeout_ms) for the answers to earlier ones. The port
+    /// is free when this returns.
     pub async fn close(&self) {
-        let Inner { quinn, options, local_addr, socket, gate, .. } = &*self.0;
+        let Inner { quinn, options, socket, gate, .. } = &*self.0;
         gate.close();
         // After the timeout, unanswered requests fail on the caller's side.
         let _ = timeout(options.drain_timeout(), gate.empty()).await;
         quinn.close(close_code::DONE, b"shutting down");
         let _ = timeout(options.drain_timeout(), quinn.wait_idle()).await;
-        // Twice, because quinn also keeps the previous socket, for late datagrams. Rebinding fails
-        // only for sockets without an address.
-        let closed_socket = Arc::new(ClosedSocket(*local_addr));
-        for _ in 0..2 {
-            let _ = quinn.rebind_abstract(closed_socket.clone());
-        }
-        if !self.identity().name().is_node() {
-            // A client's port will not be bound again, so there is no need to wait.
-            return;
-        }
-        // The connections' tasks release the socket when they run next.
-        let released = async {
-            while socket.strong_count() > 0 {
-                sleep(RELEASE_CHECK_INTERVAL).await;
-            }
-        };
-        let _ = timeout(options.drain_timeout(), released).await;
+        socket.close();
     }
 }
 

@@ -90,7 +90,7 @@ mod call_error;
 mod call_stream;
 mod calls;
 pub mod certs;
-mod closed_socket;
+mod closable_socket;
 mod connect;
 mod connection;
 mod credential;
@@ -108,6 +108,8 @@ mod resolve;
 mod right;
 mod serve;
 mod silence;
+#[doc(hidden)]
+pub mod slack;
 mod tls;
 mod verify;
 mod versions;

@@ -11,6 +11,7 @@ use ring::hmac;
 use dynkv_proto::FRAME_PREFIX_BYTES;
 
 use crate::identity::Identity;
+use crate::slack::slack;
 use crate::wire::Lane;
 
 /// How many bytes a peer may send on a stream before we read them.
@@ -80,15 +81,16 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Options {
+        let slack_ms = slack().as_millis() as u32;
         Options {
             frame_bytes_max: 64 * 1024 * 1024,
             in_flight_max: 1024,
             queue_bytes_max: 64 * 1024 * 1024,
             request_bytes_max: 1024 * 1024 * 1024,
             connections_max: 4096,
-            idle_timeout_ms: 3000,
+            idle_timeout_ms: 3000 + slack_ms,
             keep_alive_ms: 1000,
-            connect_timeout_ms: 2000,
+            connect_timeout_ms: 2000 + slack_ms,
             drain_timeout_ms: 500,
             quic_seed: None,
         }

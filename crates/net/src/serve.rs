@@ -20,6 +20,7 @@ use crate::credential::{Credential, GRACE, RevocationList};
 use crate::gate::Gate;
 use crate::name::PeerName;
 use crate::options::Options;
+use crate::slack::slack;
 use crate::verify::CertificateError;
 use crate::versions::{self, THIRD_LANE_WAIT, TWO_LANES};
 use crate::wire::{
@@ -188,7 +189,7 @@ pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service,
                 let Ok((send, recv)) = incoming else { break false };
                 // A peer sends no request before its second lane is answered.
                 if send.id().index() == 1 {
-                    third = tokio::time::timeout(THIRD_LANE_WAIT, quinn.accept_bi()).await.ok();
+                    third = tokio::time::timeout(THIRD_LANE_WAIT + slack(), quinn.accept_bi()).await.ok();
                     if third.is_none() {
                         versions::refuse(&quinn, TWO_LANES);
                         break false;

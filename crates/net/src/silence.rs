@@ -9,7 +9,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::{Class, connection::Connection};
+use crate::{Class, connection::Connection, slack::slack};
 
 /// The shortest time between a request and its first check. QUIC delays acknowledgements by up to
 /// 25 ms.
@@ -101,7 +101,7 @@ impl SilenceWatch {
 fn interval(connection: &Connection) -> Duration {
     let usual = CHECK_MIN.max(connection.rtt() * CHECK_RTTS);
     if usual <= CHECK_MAX {
-        return usual;
+        return usual + slack();
     }
-    usual.min(CHECK_MAX.max(connection.rtt_min() * CHECK_RTTS))
+    usual.min(CHECK_MAX.max(connection.rtt_min() * CHECK_RTTS)) + slack()
 }

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use dynkv_net::slack::slack;
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use dynkv_ring::NodeId;
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
@@ -90,7 +91,7 @@ pub(super) async fn withdraw(
         let others = homes.iter().filter(|home| **home != me);
         let others = others.filter(|home| core.peers.is_reachable(**home));
         if let Some(usual) = others.map(|home| core.peers.write_latency(*home)).max() {
-            sleep(LATE_MIN.max(usual * LATE_FACTOR)).await;
+            sleep(LATE_MIN.max(usual * LATE_FACTOR) + slack()).await;
             if !decided.swap(true, Ordering::SeqCst) {
                 let message = format!(
                     "the disk of node {me} is slow, so nothing was written: see `dyn diag`"

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use dynkv_net::slack::slack;
 use dynkv_ring::NodeId;
 
 use crate::{
@@ -23,7 +24,7 @@ pub(super) const FALLBACK_DELAY: Duration = Duration::from_millis(70);
 
 /// Whether `home` is silent, or has left a request unanswered for so long that it hangs.
 pub(super) fn is_silent_or_hangs(core: &Core, home: NodeId, waited: Duration) -> bool {
-    waited >= HANGS_AFTER
+    waited >= HANGS_AFTER + slack()
         || home != core.cluster.me.id && core.peers.is_silent(home)
         || planted::is(Bug::FallbackForSlowReplica)
 }

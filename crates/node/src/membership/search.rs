@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use dynkv_net::slack::slack;
 use dynkv_net::{Class, Connection, Expect};
 use dynkv_proto::{Frame, NodeInfo, Removals, View as ViewRequest, ViewReply, kinds};
 use dynkv_ring::History;
@@ -121,7 +122,7 @@ impl MembershipChanges {
         };
         let late = || Err(format!("no answer within {} ms", SEED_TIMEOUT.as_millis()));
         let (id, ViewReply { history, nodes, .. }) =
-            timeout(SEED_TIMEOUT, asked).await.unwrap_or_else(|_| late())?;
+            timeout(SEED_TIMEOUT + slack(), asked).await.unwrap_or_else(|_| late())?;
         let info = nodes.iter().find(|info| info.id == id).cloned();
         let info = info.ok_or_else(|| format!("{id} does not say where it is"))?;
         let me = &core.cluster.me;

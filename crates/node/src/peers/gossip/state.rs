@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_gossip::{Config, Effect, Gossip, GrowSet, Incarnation, Latest};
+use dynkv_net::slack::slack;
 use dynkv_proto::{Announcement, Configuration, DecodeError, FeatureSet, NodeInfo, NodeLoad};
 use dynkv_ring::{Entry, History, NodeId, PartitionId};
 use parking_lot::{Mutex, MutexGuard};
@@ -82,7 +83,9 @@ impl GossipState {
                 .map
                 .insert(partition, Latest { version: epoch, value: Holders(members) });
         }
-        let gossip = Gossip::new(Config::default(), Id(id), run, [], (entries, configurations));
+        let mut config = Config::default();
+        config.detector.pause += slack();
+        let gossip = Gossip::new(config, Id(id), run, [], (entries, configurations));
         let identity = Identity::new(nonce);
         let inner = Inner { gossip, outbox: Vec::new(), identity, announcement, loaded: None };
         let gossiper = GossipState {
