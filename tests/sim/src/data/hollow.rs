@@ -50,6 +50,18 @@ async fn read(client: &Client, key: &'static str, r: u8) -> String {
     values.collect::<Vec<_>>().join(" ")
 }
 
+/// The hints for n3 on the other nodes. A key has two if both have coordinated a write of it.
+async fn hinted(world: &World, client: &Client) -> Vec<String> {
+    let mut all = Vec::new();
+    for node in [0, 1].map(|node| world.hosts[node].id) {
+        let listed = client.hints(node).target(world.hosts[2].id).await.expect("the node runs");
+        let keys = listed.hints.iter().map(|hint| String::from_utf8_lossy(&hint.key));
+        all.extend(keys.map(|key| format!("{node}:{key}")));
+    }
+    all.sort();
+    all
+}
+
 /// n3 is down, nearly full, or an hour ahead or behind, and stays so. The seed chooses the fault.
 /// Clients write a value, a sibling and a map with short lifetimes, and one with a long one.
 ///
@@ -78,6 +90,7 @@ pub fn expired_bytes_go_while_a_member_is_sick(seed: u64) -> Result<(), Violatio
         let gone = client.put("b", "gone", "v").await.expect("two replicas");
         client.delete("b", "gone").context(&gone.context).await.expect("two replicas");
         sleep(Duration::from_secs(5)).await;
+        let hinted_before = hinted(&world, client).await.join(" ");
         if fault == 1 {
             // The notes about expiries are lost, and so is the clock of n3.
             for node in [0, 1] {
@@ -93,6 +106,9 @@ pub fn expired_bytes_go_while_a_member_is_sick(seed: u64) -> Result<(), Violatio
             expect(promise, on_disk(&world, node, &NAMES), "lasting long")?;
         }
         if !world.is_up(2) {
+            let keys = ["both", "gone", "long", "map", "short"];
+            let lacking = Vec::from_iter(keys.into_iter().filter(|it| !hinted_before.contains(it)));
+            expect("each key that a home replica misses has a hint", lacking.join(" "), "")?;
             let mut hints = 0;
             for (node, _) in world.running() {
                 let kept = client.disk_use(node, TTL).await.expect("the node runs");
@@ -101,7 +117,9 @@ pub fn expired_bytes_go_while_a_member_is_sick(seed: u64) -> Result<(), Violatio
                 expect("a node tells what waits for a member", found, &expected)?;
                 hints += kept.hints;
             }
-            expect("a hollow hint stays until it is delivered", hints.to_string(), "6")?;
+            let left = hinted(&world, client).await;
+            expect("a hollow hint stays until it is delivered", left.join(" "), &hinted_before)?;
+            expect("a node counts its hints", hints.to_string(), &left.len().to_string())?;
             world.start(2);
             sleep(PASS).await;
             expect(promise, on_disk(&world, 2, &NAMES), "lasting long")?;
