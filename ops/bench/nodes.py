@@ -58,6 +58,8 @@ class Nodes:
         self.options = options
         self.host = host
         self.keeps_logs = keeps_logs
+        #: Further environment variables for all commands.
+        self.variables: dict[str, str] = {}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         #: The address of each node that has run, and that of the first node of each process.
         self.addresses: dict[str, str] = {}
@@ -74,7 +76,7 @@ class Nodes:
         done = subprocess.run(
             [str(dyn or self.dyn), *words.split()],
             cwd=self.folder,
-            env={**os.environ, "DYN_CLUSTER": "admin.toml"},
+            env={**os.environ, **self.variables, "DYN_CLUSTER": "admin.toml"},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -105,6 +107,7 @@ class Nodes:
             self.processes[name] = subprocess.Popen(
                 [str(dyn or self.dyn), *words.split()],
                 cwd=self.folder,
+                env={**os.environ, **self.variables},
                 stdin=subprocess.DEVNULL,
                 stdout=out,
                 stderr=log if self.keeps_logs else None,

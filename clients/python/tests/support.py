@@ -8,7 +8,7 @@ import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
-from test_store import binary, dynkv
+from test_store import WITH_SLACK, binary, dynkv
 
 __all__ = ["PATIENCE_S", "Dev", "dynkv", "together", "until"]
 
@@ -17,16 +17,17 @@ PATIENCE_S = 120
 
 
 class Dev:
-    """`dyn dev`, until the tests of a class have ended."""
+    """`dyn dev`, until the tests of a class have ended. Tests of cuts need `real_limits`."""
 
-    def __init__(self, tests, *options):
+    def __init__(self, tests, *options, real_limits=False):
         if not binary():
             raise AssertionError("there is no `dyn`: run `cargo build`, or set DYN")
         folder = tempfile.TemporaryDirectory()
         tests.addClassCleanup(folder.cleanup)
         self._dir = folder.name
         command = [binary(), "dev", "--json", "--dir", self._dir, "--http-port", "0", *options]
-        process = subprocess.Popen(command, stdout=subprocess.PIPE)
+        variables = None if real_limits else WITH_SLACK
+        process = subprocess.Popen(command, stdout=subprocess.PIPE, env=variables)
         tests.addClassCleanup(process.stdout.close)
         tests.addClassCleanup(process.wait)
         tests.addClassCleanup(process.kill)

@@ -40,17 +40,6 @@ class LosesAnswers(http.server.BaseHTTPRequestHandler):
     do_GET = do_PUT = do_POST = answer
 
 
-def is_done(change):
-    """False after an unknown outcome, which a busy machine can cause. A refusal is raised."""
-    try:
-        change()
-    except dynkv.RequestError as error:
-        if error.outcome != "unknown":
-            raise
-        return False
-    return True
-
-
 class Data(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -104,17 +93,16 @@ class Data(unittest.TestCase):
             cart = self.recipe("A cart")["cart"]
         self.assertIn(f"# {printed.getvalue()}", README)
 
-        # With 48 ids the map would be busy. Changes would go without one, and not be repeated.
         def shop(writer):
-            for number in range(4):
+            for number in range(10):
                 cart.increment(f"{writer}.{number}")
                 cart.increment("milk")
                 if number % 2:
                     cart.remove(f"{writer}.{number - 1}")
 
         together(4, shop)
-        kept = {f"{writer}.{number}": 1 for writer in range(4) for number in (1, 3)}
-        self.assertEqual(cart.read().quantities, kept | {"milk": 18})
+        kept = {f"{writer}.{number}": 1 for writer in range(4) for number in range(1, 10, 2)}
+        self.assertEqual(cart.read().quantities, kept | {"milk": 42})
 
     def test_quota_refuses_a_put_for_certain(self):
         self.dev.send("PUT", "/v1/buckets/small", {"quota": "1KiB"})
@@ -166,8 +154,8 @@ class Data(unittest.TestCase):
 
     def test_counter_recipe_counts_each_addition_once(self):
         count = self.recipe("A counter")["count"]
-        done = sum(together(8, lambda _: sum(map(is_done, [lambda: count("home")] * 50))))
-        self.assertIn(self.store.bucket("views").counter("home").get(), range(max(1, done), 401))
+        together(8, lambda _: [count("home") for _ in range(50)])
+        self.assertEqual(self.store.bucket("views").counter("home").get(), 400)
 
     def test_rate_limit_recipe_refuses_beyond_its_limit(self):
         recipe = self.recipe("A rate limit")
@@ -179,12 +167,8 @@ class Data(unittest.TestCase):
 
     def test_update_recipe_hands_out_each_number_once(self):
         take = self.recipe("A value that is computed from the old one")["take"]
-        taken = []
-        together(8, lambda _: [is_done(lambda: taken.append(take("tea"))) for _ in range(50)])
-        self.assertEqual(len(set(taken)), len(taken))
-        self.assertLessEqual(set(taken), set(range(400)))
-        # A leader that stalls can leave one outcome of each thread unknown.
-        self.assertGreaterEqual(len(taken), 400 - 2 * 8)
+        counts = together(8, lambda _: [take("tea") for _ in range(50)])
+        self.assertEqual(sorted(one for part in counts for one in part), list(range(400)))
 
     def test_touch_prolongs_only_what_exists(self):
         bucket = self.store.bucket("touched")
@@ -232,8 +216,8 @@ class Data(unittest.TestCase):
 
     def test_field_counts_beyond_a_thousand_increments(self):
         cart = self.store.bucket("busy").map("cart")
-        done = sum(together(4, lambda _: sum(map(is_done, [lambda: cart.increment("n")] * 275))))
-        self.assertIn(cart.read().quantities["n"], range(max(1001, done), 1101))
+        together(4, lambda _: [cart.increment("n") for _ in range(275)])
+        self.assertEqual(cart.read().quantities["n"], 1100)
 
     def test_lost_answer_of_an_addition_is_final(self):
         lossy = self.lossy(self.dev.url).bucket("retried").counter("once")

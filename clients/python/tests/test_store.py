@@ -15,6 +15,8 @@ import dynkv
 
 ROOT = Path(__file__).parents[3]
 START_S = 60
+# With this environment, a node may stall for 3 s: see docs/internals/testing.md.
+WITH_SLACK = os.environ | {"DYNKV_TEST_SLACK_MS": "3000"}
 
 
 def binary():
@@ -41,7 +43,9 @@ class RealStore(unittest.TestCase):
         folder = tempfile.TemporaryDirectory()
         cls.addClassCleanup(folder.cleanup)
         cls.process = subprocess.Popen(
-            [binary(), "dev", "--json", "--dir", folder.name], stdout=subprocess.PIPE
+            [binary(), "dev", "--json", "--dir", folder.name],
+            stdout=subprocess.PIPE,
+            env=WITH_SLACK,
         )
         cls.addClassCleanup(cls.process.stdout.close)
         cls.addClassCleanup(cls.process.wait)

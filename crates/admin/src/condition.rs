@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dynkv_client::net::slack::slack;
 use dynkv_client::proto::{FailureCode, PeerStatus, StatusReply};
 use dynkv_client::ring::{Change, MemberState, Membership, NodeId, Status};
 use dynkv_client::{Client, ClusterView, Error};
@@ -119,7 +120,8 @@ fn is_slow(node: NodeId, others: &[&StatusReply]) -> bool {
         let peer = peer(one, other.node.id);
         one.node.id != other.node.id && peer.is_none_or(|it| it.connected && !it.is_slow())
     };
-    others.iter().all(|other| peer(other, node).is_some_and(PeerStatus::is_slow))
+    let is_long = |it: &PeerStatus| it.is_slow() && Duration::from_micros(it.rtt_us) > slack();
+    others.iter().all(|other| peer(other, node).is_some_and(is_long))
         && others.iter().any(|one| others.iter().any(|other| is_quick(one, other)))
 }
 

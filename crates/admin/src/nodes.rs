@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use dynkv_client::net::ConnectError;
+use dynkv_client::net::slack::slack;
 use dynkv_client::proto::{FailureCode, Holdings, NodeInfo, PeerStatus, RunState, StatusReply};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error, net};
@@ -206,7 +207,7 @@ pub(crate) async fn holdings(client: &Client, rows: &[NodeStatus]) -> Holdings {
 
 /// Waits until all nodes that answer know the latest change. Returns those that exceed `limit`.
 pub async fn late_after_change(client: &Client, limit: Duration) -> Vec<NodeId> {
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + limit + slack();
     loop {
         // Each time anew: another change may have been made since.
         let view = client.refresh().await.unwrap_or_else(|_| client.view());

@@ -31,6 +31,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Options {
         Options {
+            // Each of two attempts must outlast the slack.
             timeout: Duration::from_secs(5) + 2 * slack(),
             refresh_interval: Duration::from_secs(10),
             net: dynkv_net::Options::default(),

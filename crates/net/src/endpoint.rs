@@ -57,6 +57,7 @@ pub type WrapSocket = Box<dyn FnOnce(Arc<dyn AsyncUdpSocket>) -> Arc<dyn AsyncUd
 ///
 /// use dynkv_net::certs::{CertificateAuthority, Validity};
 /// use dynkv_net::{Class, Endpoint, Expect, Identity, Options, PeerName, Responder, Role};
+/// # dynkv_net::slack::set_slack(Duration::from_secs(30));
 /// use dynkv_proto::{Frame, Metrics};
 ///
 /// let ca = CertificateAuthority::create("shop")?;

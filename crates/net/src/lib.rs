@@ -7,6 +7,7 @@
 //!
 //! use dynkv_net::certs::{CertificateAuthority, Validity};
 //! use dynkv_net::{Class, Endpoint, Expect, Identity, Options, PeerName, Responder, Role};
+//! # dynkv_net::slack::set_slack(Duration::from_secs(30));
 //! use dynkv_proto::{Frame, Metrics, MetricsReply};
 //!
 //! // The cluster's CA issues a certificate for each node and client. No others can connect.

@@ -129,6 +129,7 @@ mod tests {
 
     #[tokio::test]
     async fn all_addresses_of_a_host_are_tried() {
+        crate::slack::set_slack(Duration::from_secs(3));
         let ca = CertificateAuthority::create("c1").unwrap();
         let identity = |name: PeerName| {
             let issued = ca.issue(&name, Validity::default()).unwrap();

@@ -189,7 +189,8 @@ pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service,
                 let Ok((send, recv)) = incoming else { break false };
                 // A peer sends no request before its second lane is answered.
                 if send.id().index() == 1 {
-                    third = tokio::time::timeout(THIRD_LANE_WAIT + slack(), quinn.accept_bi()).await.ok();
+                    let wait = THIRD_LANE_WAIT + slack();
+                    third = tokio::time::timeout(wait, quinn.accept_bi()).await.ok();
                     if third.is_none() {
                         versions::refuse(&quinn, TWO_LANES);
                         break false;

@@ -349,7 +349,7 @@ mod tests {
         assert!(*background.lane(Work::Joining).free_at.lock() <= Instant::now() + PAUSE_MAX);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn pieces_are_small_beside_clients() {
         let background = background(10);
         assert_eq!([1, 128].map(|max| background.piece(max)), [1, 128]);

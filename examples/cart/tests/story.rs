@@ -96,6 +96,7 @@ impl Node {
 
 /// Starts a node and connects two clients to it.
 async fn start(conflict: Conflict) -> (Endpoint, Client, Client) {
+    net::slack::set_slack(std::time::Duration::from_secs(3));
     let ca = CertificateAuthority::create(CLUSTER).unwrap();
     let id = "n1".parse().unwrap();
     let issued = ca.issue(&PeerName::node(CLUSTER, id).unwrap(), Validity::default()).unwrap();

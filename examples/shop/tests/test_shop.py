@@ -84,9 +84,11 @@ class Device(Browser):
 
 
 class Shop(unittest.TestCase):
+    real_limits = False
+
     @classmethod
     def setUpClass(cls):
-        cls.dev = Dev(cls, "--nodes", "4")
+        cls.dev = Dev(cls, "--nodes", "4", real_limits=cls.real_limits)
         cls.dev.send("PUT", "/v1/buckets/shop-sessions", {"delete_wins": True})
         listener = socket.create_server(("127.0.0.1", 0))
         cls.addClassCleanup(listener.close)
@@ -102,59 +104,6 @@ class Shop(unittest.TestCase):
         server = subprocess.Popen(command, env=os.environ | settings, pass_fds=[listener.fileno()])
         cls.addClassCleanup(server.wait)
         cls.addClassCleanup(server.terminate)
-
-    def setUp(self):
-        # Otherwise a node that is merely slow is replaced by a fallback, and reads can be stale.
-        self.require_homes(2)
-
-    def require_homes(self, count):
-        for bucket in ("shop-sessions", "shop-carts", "shop-views"):
-            self.dev.send("PUT", f"/v1/buckets/{bucket}", {"pr": count, "pw": count})
-
-    def test_carts_and_sessions_outlast_a_crash_and_a_cut(self):
-        devices = [Device(self.port, name, side) for name in ("ann", "bob") for side in "ab"]
-        done, ended = threading.Event(), []
-        self.require_homes(0)
-        with ThreadPoolExecutor(12) as pool:
-            try:
-                running = [pool.submit(device.shop, done) for device in devices]
-
-                def phase():
-                    goal = max(device.rounds for device in devices) + ROUNDS_IN_A_PHASE
-                    running.append(pool.submit(self.session_expires, False))
-                    ended.extend(self.logout_amid_requests(False) for _ in range(2))
-                    until(lambda: all(device.rounds >= goal for device in devices), "shopping")
-
-                self.dev.act(action="stop", node="n3")
-                phase()
-                self.dev.act(action="start", node="n3")
-                for one, other in itertools.product(["n1", "n2"], ["n3", "n4"]):
-                    self.dev.act(action="cut", **{"from": one, "to": other})
-                phase()
-                self.dev.act(action="heal")
-            finally:
-                done.set()
-            for task in running:
-                task.result()
-        self.dev.heal()
-        self.require_homes(2)
-
-        for first, second in (devices[:2], devices[2:]):
-            self.check_cart(first, second)
-        self.assertEqual([browser.look() for browser in ended], [None] * len(ended))
-
-    def check_cart(self, first, second):
-        items, _ = first.look()
-        milk = items.pop("milk")
-        added, removed = first.added | second.added, first.removed | second.removed
-        uncertain = first.uncertain | second.uncertain
-        self.assertEqual(added - removed - uncertain - items.keys(), set(), "lost")
-        self.assertEqual(removed & items.keys(), set(), "back")
-        self.assertEqual(items.keys() - added - uncertain, set(), "of another cart")
-        self.assertEqual(set(items.values()), {1}, "added twice")
-        self.assertGreaterEqual(milk, first.milk_min + second.milk_min)
-        self.assertLessEqual(milk, first.milk_max + second.milk_max)
-        self.assertGreaterEqual(len(removed), ROUNDS_IN_A_PHASE)
 
     def session_expires(self, is_healthy):
         """Requests prolong the session beyond its first end. Without them it ends."""
@@ -184,6 +133,58 @@ class Shop(unittest.TestCase):
             self.assertIsNone(browser.look())
         return browser
 
+
+class Faults(Shop):
+    real_limits = True
+
+    def test_carts_and_sessions_outlast_a_crash_and_a_cut(self):
+        devices = [Device(self.port, name, side) for name in ("ann", "bob") for side in "ab"]
+        done, ended = threading.Event(), []
+        with ThreadPoolExecutor(12) as pool:
+            try:
+                running = [pool.submit(device.shop, done) for device in devices]
+
+                def phase():
+                    goal = max(device.rounds for device in devices) + ROUNDS_IN_A_PHASE
+                    running.append(pool.submit(self.session_expires, False))
+                    ended.extend(self.logout_amid_requests(False) for _ in range(2))
+                    until(lambda: all(device.rounds >= goal for device in devices), "shopping")
+
+                self.dev.act(action="stop", node="n3")
+                phase()
+                self.dev.act(action="start", node="n3")
+                for one, other in itertools.product(["n1", "n2"], ["n3", "n4"]):
+                    self.dev.act(action="cut", **{"from": one, "to": other})
+                phase()
+                self.dev.act(action="heal")
+            finally:
+                done.set()
+            for task in running:
+                task.result()
+        self.dev.heal()
+        # Otherwise a node that is merely slow is replaced by a fallback, and reads can be stale.
+        for bucket in ("shop-sessions", "shop-carts", "shop-views"):
+            self.dev.send("PUT", f"/v1/buckets/{bucket}", {"pr": 2, "pw": 2})
+
+        for first, second in (devices[:2], devices[2:]):
+            self.check_cart(first, second)
+        self.assertEqual([browser.look() for browser in ended], [None] * len(ended))
+
+    def check_cart(self, first, second):
+        items, _ = first.look()
+        milk = items.pop("milk")
+        added, removed = first.added | second.added, first.removed | second.removed
+        uncertain = first.uncertain | second.uncertain
+        self.assertEqual(added - removed - uncertain - items.keys(), set(), "lost")
+        self.assertEqual(removed & items.keys(), set(), "back")
+        self.assertEqual(items.keys() - added - uncertain, set(), "of another cart")
+        self.assertEqual(set(items.values()), {1}, "added twice")
+        self.assertGreaterEqual(milk, first.milk_min + second.milk_min)
+        self.assertLessEqual(milk, first.milk_max + second.milk_max)
+        self.assertGreaterEqual(len(removed), ROUNDS_IN_A_PHASE)
+
+
+class Healthy(Shop):
     def test_sessions_end_on_time_and_with_a_logout(self):
         with ThreadPoolExecutor(1) as pool:
             expiry = pool.submit(self.session_expires, True)
@@ -193,7 +194,7 @@ class Shop(unittest.TestCase):
 
     def test_a_look_prolongs_the_cart_and_a_remembered_session(self):
         browser = Browser(self.port, "fay")
-        until(lambda: browser.send("/add", item="tea")[0] == 303, "an addition")
+        self.assertEqual(browser.send("/add", item="tea")[0], 303)
         with dynkv.connect(self.dev.url, timeout_s=PATIENCE_S) as store:
             cart, key = store.bucket("shop-carts").map("fay"), browser.cookie.split("=")[1]
             self.assertAlmostEqual(cart.read().ttl_s, 30 * 24 * 3600, delta=600)
@@ -201,14 +202,13 @@ class Shop(unittest.TestCase):
                 first = read().expires_ms
                 until(lambda r=read, ms=first: browser.look() and r().expires_ms > ms, "a touch")
 
-    def test_each_view_counts_at_most_once(self):
+    def test_each_view_counts_once(self):
         with dynkv.connect(self.dev.url, timeout_s=PATIENCE_S) as store:
             views = store.bucket("shop-views").counter("home")
-            self.dev.heal()
             before = views.get()
             pages = together(4, lambda _: [Browser(self.port).send("/")[1] for _ in range(10)])
             shown = sum("Views of this page" in page for part in pages for page in part)
-            self.assertIn(views.get() - before, range(max(1, shown), 41))
+            self.assertEqual((shown, views.get() - before), (40, 40))
 
     def test_login_replaces_the_session(self):
         old = Browser(self.port, "eve")

@@ -17,6 +17,8 @@ from nodes import HTTP, ROOT, Nodes
 DYN = Path(os.environ.get("DYN", ROOT / "target/debug/dyn"))
 # Only a test that fails waits this long.
 PATIENCE_S = 60
+# With this variable, a node may stall for 3 s: see docs/internals/testing.md.
+SLACK = {"DYNKV_TEST_SLACK_MS": "3000"}
 
 
 class Error(str):
@@ -72,11 +74,14 @@ class Wire:
 
 
 class Servers(Nodes):
-    """Processes that end with the tests of a class."""
+    """Processes that end with the tests of a class. Pauses and cuts need `real_limits`."""
 
-    def __init__(self, tests, options=""):
+    def __init__(self, tests, options="", real_limits=False):
         folder = tempfile.TemporaryDirectory()
         super().__init__(DYN, Path(folder.name), options, keeps_logs=True)
+        self.real_limits = real_limits
+        if not real_limits:
+            self.variables |= SLACK
         self.later = tests.addClassCleanup
         self.later(folder.cleanup)
         self.later(self.close)
@@ -100,8 +105,8 @@ class Servers(Nodes):
 class Dev(Servers):
     """`dyn dev`."""
 
-    def __init__(self, tests, options=""):
-        super().__init__(tests)
+    def __init__(self, tests, options="", real_limits=False):
+        super().__init__(tests, real_limits=real_limits)
         self.spawn("dev", f"dev --json --dir dev --http-port 0 --redis 127.0.0.1:0 {options}")
         self.ready = self.event("dev", "ready")
         (self.folder / "admin.toml").symlink_to(self.ready["cluster_file"])
@@ -113,8 +118,8 @@ class Dev(Servers):
 class Cluster(Servers):
     """Three processes with TLS, and the buckets `redis` and `app`."""
 
-    def __init__(self, tests):
-        super().__init__(tests, f"{HTTP} --redis 127.0.0.1:0")
+    def __init__(self, tests, real_limits=False):
+        super().__init__(tests, f"{HTTP} --redis 127.0.0.1:0", real_limits)
         self.start_cluster(3, "--partitions 16")
         for bucket in "redis", "app":
             self.run(f"bucket set {bucket} delete_wins=true one_life=true")
@@ -130,6 +135,7 @@ class Cluster(Servers):
         return wire
 
     def pause(self, node):
+        assert self.real_limits
         self.processes[node].send_signal(signal.SIGSTOP)
         os.waitpid(self.processes[node].pid, os.WUNTRACED)
 

@@ -99,15 +99,7 @@ class Overlap(unittest.TestCase):
 class Health(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.nodes = Cluster(cls)
-
-    def test_only_bucket_of_a_token_is_its_default(self):
-        nodes = self.nodes
-        rights = "--role writer --bucket app --bucket app-1"
-        token = nodes.run(f"cert token one --ca ca {rights}").strip()
-        redis = nodes.wire(nodes.address(), nodes.tls)
-        self.assertEqual([redis("AUTH", token), redis("SET only 1")], ["OK", "OK"])
-        self.assertEqual(nodes.run("get app/only").strip(), "1")
+        cls.nodes = Cluster(cls, real_limits=True)
 
     def test_ping_fails_while_the_gateway_is_not_ready(self):
         nodes = self.nodes

@@ -33,14 +33,12 @@ class Limiters(unittest.TestCase):
 
     def test_each_counter_gets_its_lifetime(self):
         def log_in(wire, key, rng):
-            """Returns whether each command has had a certain outcome."""
             replies = []
             for _ in range(3):
                 replies.append(wire("DEL" if (succeeds := rng.random() < 0.3) else "INCR", key))
                 if replies[-1] == 1 and not succeeds:
                     replies.append(wire("EXPIRE", key, 900))
-            self.assertNotIn("shortened", str(replies))
-            return not any(isinstance(reply, Error) for reply in replies)
+            self.assertEqual([reply for reply in replies if isinstance(reply, Error)], [])
 
         for bucket in "redis", "daily", "older":
             wires = [self.connect(bucket, node) for node in ("n1", "n2", "n3") * 2]
@@ -48,9 +46,8 @@ class Limiters(unittest.TestCase):
             with ThreadPoolExecutor(len(wires)) as pool:
                 for user in range(USERS):
                     rngs = [random.Random(f"{user} {it}") for it in range(len(wires))]
-                    if all(list(pool.map(log_in, wires, [f"u{user}"] * len(wires), rngs))):
-                        lives[user] = wires[0]("TTL", f"u{user}")
-            self.assertGreater(len(lives), USERS / 2)
+                    list(pool.map(log_in, wires, [f"u{user}"] * len(wires), rngs))
+                    lives[user] = wires[0]("TTL", f"u{user}")
             wrong = {user: ttl for user, ttl in lives.items() if ttl == -1 or ttl > 900}
             self.assertEqual(wrong, {}, bucket)
 
@@ -81,8 +78,7 @@ class Limiters(unittest.TestCase):
             one("HSET", key, "a", 1)
             one.send("HDEL", key, "a")
             other.send("HSET", key, "b", 2)
-            if [one.reply(), other.reply()] == [1, 1]:
-                self.assertEqual(one("HKEYS", key), [b"b"])
+            self.assertEqual([one.reply(), other.reply(), one("HKEYS", key)], [1, 1, [b"b"]])
 
     def test_renamed_hash_is_not_lost_to_a_rename_of_its_target(self):
         one, other = self.connect("redis"), self.connect("redis", "n2")
@@ -93,49 +89,37 @@ class Limiters(unittest.TestCase):
             one("HSET", middle, "old", 1)
             other.send("RENAME", middle, last)
             time.sleep(rng.random() * 0.008)
-            if [one("RENAME", first, middle), other.reply()] == ["OK", "OK"]:
-                self.assertIn([b"new"], [one("HKEYS", key) for key in keys])
+            self.assertEqual([one("RENAME", first, middle), other.reply()], ["OK", "OK"])
+            self.assertIn([b"new"], [one("HKEYS", key) for key in keys])
 
     def test_hashes_that_are_renamed_onto_one_key_do_not_mix(self):
         one, other = self.connect("redis"), self.connect("redis", "n2")
-        mixed = 0
         for turn in range(40):
             for name in ("a", "b", "target")[: 2 + turn % 2]:
                 one("HSET", f"{name}{turn}", name, 1)
             one.send(f"RENAME a{turn} target{turn}")
             other.send(f"RENAME b{turn} target{turn}")
-            if [one.reply(), other.reply()] == ["OK", "OK"]:
-                mixed += one(f"HKEYS target{turn}") not in ([b"a"], [b"b"])
-        # A starved leader can be passed over.
-        self.assertLess(mixed, 3)
+            self.assertEqual([one.reply(), other.reply()], ["OK", "OK"])
+            self.assertIn(one(f"HKEYS target{turn}"), ([b"a"], [b"b"]))
 
     def test_one_of_two_resets_gets_the_count(self):
         one, other = self.connect("redis"), self.connect("redis", "n2")
-        outcomes = []
         for turn in range(USERS):
             one(f"INCRBY reset{turn} 5")
             one.send(f"SET reset{turn} 0 GET")
             time.sleep(turn % 5 / 1000)
-            outcomes.append({other(f"SET reset{turn} 0 GET"), one.reply()})
-        self.assertNotIn("is deleted", str(outcomes))
-        certain = [it for it in outcomes if not any(isinstance(reply, Error) for reply in it)]
-        self.assertGreater(len(certain), USERS / 2)
-        self.assertLess(sum(it != {b"0", b"5"} for it in certain), USERS / 20, certain)
+            self.assertEqual({other(f"SET reset{turn} 0 GET"), one.reply()}, {b"0", b"5"})
 
     def test_reset_with_keepttl_keeps_a_concurrent_lifetime(self):
         for bucket in "redis", "daily", "older":
             one, other = self.connect(bucket), self.connect(bucket, "n2")
-            outcomes = []
             for turn in range(40):
                 one(f"INCRBY kept{turn} 5")
                 one.send(f"SET kept{turn} 0 KEEPTTL")
                 time.sleep(turn % 5 / 2000)
-                if [other(f"EXPIRE kept{turn} 900"), one.reply()] == [1, "OK"]:
-                    outcomes.append((one(f"GET kept{turn}"), 0 < one(f"TTL kept{turn}") <= 901))
-            self.assertGreater(len(outcomes), 20, bucket)
-            # Without `one_life`, the two miss each other while a starved leader is passed over.
-            allowed = 2 if bucket == "older" else 0
-            self.assertLessEqual(sum(it != (b"0", True) for it in outcomes), allowed, outcomes)
+                self.assertEqual([other(f"EXPIRE kept{turn} 900"), one.reply()], [1, "OK"])
+                self.assertEqual(one(f"GET kept{turn}"), b"0", bucket)
+                self.assertIn(one(f"TTL kept{turn}"), range(1, 902), bucket)
 
     def test_refused_replacement_keeps_the_hash(self):
         redis, half = self.connect("small"), "x" * 1500
@@ -157,8 +141,8 @@ class Limiters(unittest.TestCase):
         redis = self.connect("quick")
         for key in range(3 * USERS):
             replies = [redis(f"HSET {key} old 1"), redis(f"DEL {key}"), redis(f"HSET {key} new 1")]
-            if not any(isinstance(reply, Error) for reply in replies):
-                until(lambda key=key: redis("HKEYS", key) == [b"new"])
+            self.assertEqual([reply for reply in replies if isinstance(reply, Error)], [])
+            until(lambda key=key: redis("HKEYS", key) == [b"new"])
 
     def test_ttl_of_the_bucket_leaves_older_hashes_alone(self):
         redis = self.connect("later")
@@ -204,7 +188,7 @@ class Copies(unittest.TestCase):
 
 class Cut(unittest.TestCase):
     def test_logout_and_lifetimes_outlast_a_cut(self):
-        dev = Dev(type(self), "--regions east,west")
+        dev = Dev(type(self), "--regions east,west", real_limits=True)
         dev.run("bucket set redis quorum=local delete_wins=true one_life=true")
         east, west = dev.connect("east"), dev.connect("west")
         for key in "ended", "again", "shortened":

@@ -153,6 +153,14 @@ class Access(unittest.TestCase):
         self.assertRaises(ConnectionError, redis.reply)
         self.assertIn("revoked", nodes.wire(nodes.address(), nodes.tls)("AUTH", token))
 
+    def test_only_bucket_of_a_token_is_its_default(self):
+        nodes = self.nodes
+        rights = "--role writer --bucket app --bucket app-1"
+        token = nodes.run(f"cert token one --ca ca {rights}").strip()
+        redis = nodes.wire(nodes.address(), nodes.tls)
+        self.assertEqual([redis("AUTH", token), redis("SET only 1")], ["OK", "OK"])
+        self.assertEqual(nodes.run("get app/only").strip(), "1")
+
     def test_only_development_prepares_a_bucket(self):
         redis = self.nodes.connect()
         redis("SELECT 2")

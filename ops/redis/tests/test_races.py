@@ -19,7 +19,7 @@ def race(*calls):
 
 
 def surely(wire, command):
-    """Repeats a command whose repetition does no harm. A starved node can seem silent."""
+    """Repeats a command whose repetition does no harm, while a fault lasts."""
     for _ in range(5):
         if not isinstance(reply := wire(command), Error):
             return reply
@@ -52,10 +52,12 @@ def keep_sessions(test, wires, begin_fault):
     return lasts
 
 
-class Gateways(unittest.TestCase):
+class TwoGateways(unittest.TestCase):
+    real_limits = False
+
     @classmethod
     def setUpClass(cls):
-        cls.nodes = Cluster(cls)
+        cls.nodes = Cluster(cls, cls.real_limits)
 
     def setUp(self):
         self.one, self.other = self.pair()
@@ -63,18 +65,20 @@ class Gateways(unittest.TestCase):
     def pair(self):
         return self.nodes.connect("n1"), self.nodes.connect("n2")
 
+
+class Gateways(TwoGateways):
     def outcomes(self, before, first, second, look):
         """For each round, the replies of a race, and what the key holds afterwards."""
         for _ in range(ROUNDS):
             for command in "DEL k", *before:
-                surely(self.one, command)
+                self.assertNotIsInstance(self.one(command), Error)
             yield *race((self.one, first), (self.other, second)), self.one(look)
 
     def test_expire_undoes_no_delete(self):
         for before in ["SET k v EX 500"], ["HSET k f v", "EXPIRE k 500"], ["HSET k f v"]:
             for expire in "EXPIRE k 100", "EXPIRE k 900":
                 for _, deleted, exists in self.outcomes(before, expire, "DEL k", "EXISTS k"):
-                    self.assertTrue(exists == 0 or isinstance(deleted, Error), (before, expire))
+                    self.assertEqual((deleted, exists), (1, 0), (before, expire))
 
     def test_expire_undoes_no_set(self):
         for _, stored, value in self.outcomes(["SET k old"], "EXPIRE k 900", "SET k new", "GET k"):
@@ -82,13 +86,12 @@ class Gateways(unittest.TestCase):
 
     def test_first_expire_covers_a_concurrent_field(self):
         outcomes = self.outcomes(["HSET k a 1"], "EXPIRE k 900", "HSET k a 2", "TTL k")
-        # A starved leader can be passed over.
-        self.assertLess(sum(ttl < 0 for *_, ttl in outcomes), 3)
+        self.assertGreater(min(ttl for *_, ttl in outcomes), 0)
 
     def test_each_window_of_a_limiter_begins_with_1(self):
         for _ in range(ROUNDS * 10):
-            if (count := surely(self.one, "INCR window")) == 1:
-                surely(self.one, "PEXPIRE window 10")
+            if (count := self.one("INCR window")) == 1:
+                self.assertEqual(self.one("PEXPIRE window 10"), 1)
             self.assertGreater(count, 0)
         until(lambda: self.one("EXISTS window") == 0)
 
@@ -101,21 +104,19 @@ class Gateways(unittest.TestCase):
     def test_one_of_two_wins(self):
         for before, command in (["SET k v"], "DEL k"), ([], "SETNX k v"):
             for *replies, _ in self.outcomes(before, command, command, "PING"):
-                self.assertTrue(replies.count(1) == 1 or "UNKNOWN" in str(replies), replies)
+                self.assertCountEqual(replies, [0, 1])
 
     def test_one_of_two_takes_a_counter(self):
         for _ in range(ROUNDS):
-            surely(self.one, "DEL k")
-            if self.one("INCRBY k 100") != 100:
-                continue
+            self.one("DEL k")
+            self.assertEqual(self.one("INCRBY k 100"), 100)
             for wire in self.one, self.other:
                 for command in "MULTI", "GETDEL k", "INCR k":
                     wire(command)
             replies = race((self.one, "EXEC"), (self.other, "EXEC"))
             self.assertLess(str(replies).count("b'100'"), 2, replies)
-            if "UNKNOWN" not in str(replies) and "TRYAGAIN" not in str(replies):
-                amounts = [taken for taken, _ in replies] + [surely(self.one, "GET k")]
-                self.assertEqual(sum(int(amount or 0) for amount in amounts), 102, replies)
+            amounts = [taken for taken, _ in replies] + [self.one("GET k")]
+            self.assertEqual(sum(int(amount or 0) for amount in amounts), 102, replies)
 
     def test_increments_count_once(self):
         wires = [self.nodes.connect(node) for node in ("n1", "n2", "n3") * 4]
@@ -125,12 +126,12 @@ class Gateways(unittest.TestCase):
             replies = []
             for number in range(ROUNDS):
                 replies += race((self.one, f"EXPIRE {key} {9000 - 9 * number}"), *calls)[1:]
-            numbers = [it for it in replies if isinstance(it, int)]
-            uncounted = int(self.one("GET", key)) - len(numbers)
-            self.assertIn(uncounted, range(str(replies).count("UNKNOWN") + 1))
-            # The replies of a counter can repeat while a starved node is passed over.
-            self.assertGreater(len(set(numbers)), len(replies) * 0.75)
-            self.assertTrue(key == "counter" or len(set(numbers)) == len(numbers))
+            self.assertCountEqual(replies, range(1, len(replies) + 1))
+            self.assertEqual(int(self.one("GET", key)), len(replies))
+
+
+class Faults(TwoGateways):
+    real_limits = True
 
     def test_paused_gateway_undoes_no_logout(self):
         stuck, after = self.nodes.connect("n3"), self.nodes.connect("n3")
@@ -167,7 +168,7 @@ class Gateways(unittest.TestCase):
 class Regions(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.dev = Dev(cls, "--regions east,west")
+        cls.dev = Dev(cls, "--regions east,west", real_limits=True)
         cls.dev.run("bucket set redis quorum=local delete_wins=true one_life=true")
         cls.east, cls.west = cls.dev.connect("east"), cls.dev.connect("west")
 

@@ -226,9 +226,12 @@ impl Browser {
             if let Some(answer) = HttpAnswer::parse(&answer) {
                 return Ok(answer);
             }
-            match stream.read(&mut part)? {
-                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                length => answer.extend_from_slice(&part[..length]),
+            match stream.read(&mut part) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(length) => answer.extend_from_slice(&part[..length]),
+                // A pause of this process interrupts a read that has a time limit.
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
             }
         }
     }

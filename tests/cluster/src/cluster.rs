@@ -19,8 +19,9 @@ use dynkv_ring::{
 use tempfile::TempDir;
 
 use crate::{
+    limits,
     peer::Peer,
-    wait::{eventually, in_time},
+    wait::{WAIT_MAX, eventually, in_time},
 };
 
 /// Name of every test cluster.
@@ -74,6 +75,7 @@ impl Cluster {
     /// Starts nodes with certain protocol features, which wait for the founding. Later nodes get
     /// the same features.
     pub async fn unfounded_with(nodes: usize, features: FeatureSet) -> Cluster {
+        limits::raise();
         let ca = CertificateAuthority::create(CLUSTER).expect("a good name");
         let dir = tempfile::tempdir().expect("a temporary directory");
         let partitions = PartitionCount::new(PARTITIONS).expect("a power of two");
@@ -359,8 +361,10 @@ impl Cluster {
     }
 
     async fn connect_to_as(&self, node: NodeId, at: SocketAddr, name: &PeerName) -> Peer {
-        let endpoint =
-            Endpoint::client(self.identity(name), Options::default()).expect("a free port");
+        let wait_ms = WAIT_MAX.as_millis() as u32;
+        let options =
+            Options { connect_timeout_ms: wait_ms, idle_timeout_ms: wait_ms, ..Options::default() };
+        let endpoint = Endpoint::client(self.identity(name), options).expect("a free port");
         let connected = endpoint.connect(at, Expect::Node(node)).await;
         let connection = connected.unwrap_or_else(|error| panic!("{node}: {error}"));
         Peer::new(endpoint, connection)

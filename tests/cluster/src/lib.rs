@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod files;
 pub mod grpc;
 pub mod http;
+pub mod limits;
 pub mod peer;
 pub mod process;
 mod skip;

@@ -6,6 +6,9 @@ use dynkv_proto::{Failure, Frame, Get, Hops, Message, Put, PutId, Request, kinds
 
 use crate::wait::WAIT_MAX;
 
+/// The time limit of a get or put. The node answers before [`WAIT_MAX`] has passed.
+const TIMEOUT_MS: u32 = 30_000;
+
 /// A connection to one node.
 #[derive(Debug)]
 pub struct Peer {
@@ -65,7 +68,7 @@ pub fn get(bucket: &str, key: impl Into<Bytes>) -> Get {
         key: key.into().into(),
         r: None,
         pr: None,
-        timeout_ms: 5000,
+        timeout_ms: TIMEOUT_MS,
         hops: Hops(0),
         trace: false,
     }
@@ -86,7 +89,7 @@ pub fn put(bucket: &str, key: impl Into<Bytes>, put_id: u128, value: &[u8]) -> P
         w: None,
         dw: None,
         pw: None,
-        timeout_ms: 5000,
+        timeout_ms: TIMEOUT_MS,
         hops: Hops(0),
         tried: None,
         attempt: 0,

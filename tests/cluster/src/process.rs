@@ -7,10 +7,15 @@ use std::{
     process::{Child, Command, ExitStatus, Stdio},
     sync::mpsc::{Receiver, RecvTimeoutError, channel},
     thread::{self, JoinHandle},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
-use crate::wait::{POLL_INTERVAL, WAIT_MAX};
+use dynkv_net::slack;
+
+use crate::{limits, wait::POLL_INTERVAL};
+
+/// Time limit of a wait for a process. One command can wait for a whole move of partitions.
+pub const PROCESS_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// A child process. Dropping it kills the process.
 #[derive(Debug)]
@@ -44,7 +49,7 @@ impl Process {
     /// Waits for a line on stdout that contains `text`.
     ///
     /// # Panics
-    /// If the process ends first, or after [`WAIT_MAX`].
+    /// If the process ends first, or after [`PROCESS_WAIT_MAX`].
     pub fn wait_for(&mut self, text: &str) -> String {
         self.wait_unless_ended(text).unwrap_or_else(|| {
             let (status, errors) = self.wait_for_exit();
@@ -54,7 +59,7 @@ impl Process {
 
     /// Like [`wait_for`](Process::wait_for), but returns `None` if the process ends before.
     pub(crate) fn wait_unless_ended(&mut self, text: &str) -> Option<String> {
-        let give_up = Instant::now() + WAIT_MAX;
+        let give_up = Instant::now() + PROCESS_WAIT_MAX;
         loop {
             match self.lines.recv_timeout(give_up.saturating_duration_since(Instant::now())) {
                 Ok(line) if line.contains(text) => return Some(line),
@@ -91,6 +96,8 @@ impl Process {
     /// # Panics
     /// If that fails.
     pub fn signal(&self, signal: &str) {
+        let has_real_limits = slack::slack().is_zero();
+        assert!(signal != "STOP" || has_real_limits, "a test of a pause calls `keep_real_limits`");
         // The standard library can only send SIGKILL.
         let sent =
             Command::new("kill").args(["-s", signal]).arg(self.child.id().to_string()).status();
@@ -112,7 +119,7 @@ impl Process {
     /// Waits until the process ends by itself. Returns its exit status and its stderr.
     ///
     /// # Panics
-    /// After [`WAIT_MAX`].
+    /// After [`PROCESS_WAIT_MAX`].
     pub fn wait_for_exit(&mut self) -> (ExitStatus, String) {
         let status = wait(&mut self.child);
         let errors =
@@ -141,7 +148,7 @@ pub struct CommandOutput {
 /// Runs a command to its end.
 ///
 /// # Panics
-/// If it takes longer than [`WAIT_MAX`].
+/// If it takes longer than [`PROCESS_WAIT_MAX`].
 pub fn run(command: &mut Command) -> CommandOutput {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
@@ -154,30 +161,6 @@ pub fn run(command: &mut Command) -> CommandOutput {
         code: status.code(),
         stdout,
         stderr: String::from_utf8_lossy(&stderr).into_owned(),
-    }
-}
-
-/// Repeats a command of `dyn` while its short `--timeout` passes before a node has answered, or a
-/// silent node leaves its outcome unknown.
-///
-/// # Panics
-/// After [`WAIT_MAX`].
-pub fn until_answered(mut run: impl FnMut() -> CommandOutput) -> CommandOutput {
-    const UNKNOWN: i32 = 5;
-    const NO_CONNECTION: i32 = 6;
-    let give_up = Instant::now() + WAIT_MAX;
-    loop {
-        let output = run();
-        let says = |text| output.stderr.contains(text);
-        // With another exit code, "no answer" is what a node says about its peers.
-        let is_unanswered = says("allow a longer timeout")
-            || says("no node can be reached")
-            || (output.code == Some(UNKNOWN) && says("no answer for"))
-            || (output.code == Some(NO_CONNECTION) && says("no answer"));
-        if !is_unanswered {
-            return output;
-        }
-        assert!(Instant::now() < give_up, "no node has answered within {WAIT_MAX:?}: {output:?}");
     }
 }
 
@@ -216,23 +199,25 @@ impl CommandOutput {
     }
 }
 
-/// A command with its own home directory, and without variables that would select another cluster.
+/// A command with its own home directory and the [`limits`] of this test, and without variables
+/// that would select another cluster.
 pub fn command(program: impl AsRef<OsStr>, home: &std::path::Path) -> Command {
     let mut command = Command::new(program);
     command.env_remove("DYN_CLUSTER").env_remove("DYN_LOG").env("NO_COLOR", "1");
     command.env("HOME", home).env("XDG_DATA_HOME", home.join("data"));
+    command.env(slack::VARIABLE, limits::raise().as_millis().to_string());
     command
 }
 
 fn wait(child: &mut Child) -> ExitStatus {
-    let give_up = Instant::now() + WAIT_MAX;
+    let give_up = Instant::now() + PROCESS_WAIT_MAX;
     loop {
         if let Some(status) = child.try_wait().expect("a child can be waited for") {
             return status;
         }
         if Instant::now() > give_up {
             let _ = child.kill();
-            panic!("process {} has not ended within {WAIT_MAX:?}", child.id());
+            panic!("process {} has not ended within {PROCESS_WAIT_MAX:?}", child.id());
         }
         thread::sleep(POLL_INTERVAL);
     }

@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use dynkv_client::net::slack::slack;
 use dynkv_client::proto::{FailureCode, RunState, TakeSnapshot};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, Error};
@@ -75,8 +76,10 @@ pub(super) async fn take_set(
     freeze_within: Duration,
 ) -> Result<(Vec<NodeAnswer<()>>, Vec<NodeId>), AdminError> {
     let limit = answer_time(client);
-    let frozen =
-        ask_each(client, nodes, |node| client.freeze(node, FREEZE).timeout(freeze_within)).await;
+    let frozen = ask_each(client, nodes, |node| {
+        client.freeze(node, FREEZE + slack()).timeout(freeze_within)
+    })
+    .await;
     let frozen = check_refused("snapshot create", frozen)?;
     let frozen: Vec<NodeId> = frozen.iter().filter_map(|row| Some(row.answered()?.0)).collect();
     let request = TakeSnapshot::new(name.into(), set, frozen);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynkv_net::slack::set_slack;
 use dynkv_net::{
     CallError, Class, Connection, Endpoint, Expect, Handler, Options, PeerName, Responder, Role,
     SilenceWatch,
@@ -149,7 +150,10 @@ async fn blocked_node_is_silent_and_gets_no_late_request() {
             let _ = stopped.await;
         });
     });
+    // Only the connection gets a slack: the calls below need their exact limits.
+    set_slack(LONG);
     let (_client, connection) = connect(&cluster, &endpoint.await.unwrap()).await;
+    set_slack(Duration::ZERO);
 
     let watch = SilenceWatch::new(&connection);
     let first = begin(&connection);

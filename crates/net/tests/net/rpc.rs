@@ -397,6 +397,21 @@ async fn closed_endpoint_frees_its_port() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn connection_keeps_no_port_after_the_close() {
+    let cluster = Cluster::new();
+    let [node, other] = ["n1", "n2"].map(|id| cluster.node(id, Options::default(), echo));
+    let connection = node.endpoint.connect(other.addr(), Expect::AnyNode).await.unwrap();
+    other.endpoint.close().await;
+    // The task of the connection has ended by then, but its handle still holds quinn's socket.
+    while node.endpoint.open_connections() > 0 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    node.endpoint.close().await;
+    std::net::UdpSocket::bind(node.addr()).expect("the port is free");
+    drop(connection);
+}
+
+#[tokio::test(start_paused = true)]
 async fn request_beyond_the_byte_budget_is_refused() {
     let cluster = Cluster::new();
     let options = Options { request_bytes_max: 1 << 20, ..Options::default() };

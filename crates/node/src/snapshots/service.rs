@@ -3,6 +3,7 @@
 use std::{fs, io, ops::ControlFlow, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use dynkv_net::slack::slack;
 use dynkv_proto::{
     CreateSnapshotReply, Failure, FailureCode, Freeze, FreezeReply, RunState, SnapshotInfo,
     SnapshotsReply, TakeSnapshot, is_snapshot_name,
@@ -139,7 +140,7 @@ impl SnapshotService {
 
     /// Stops all writing until [`create`](SnapshotService::create), or until the time is over.
     pub(crate) async fn freeze(&self, request: Freeze) -> Result<FreezeReply, Failure> {
-        let limit = Duration::from_millis(request.timeout_ms.into()).min(FREEZE_MAX);
+        let limit = Duration::from_millis(request.timeout_ms.into()).min(FREEZE_MAX + slack());
         let (began, frozen) = oneshot::channel();
         let storage = &self.core.replica.storage;
         let frozen = match storage.freeze(limit, began) {

@@ -23,7 +23,7 @@ class Program(unittest.TestCase):
         self.check(REDIS_URL=url, REDIS_CA=ca, NODE_EXTRA_CA_CERTS=ca)
 
     def check_in_two_regions(self):
-        dev = Dev(self, "--regions east,west")
+        dev = Dev(self, "--regions east,west", real_limits=True)
         dev.run("bucket set redis quorum=local delete_wins=true one_life=true")
         east, west = (f"redis://{dev.ready['redis_ports'][it]}" for it in ("east", "west"))
         folder = str(dev.folder / "dev")

@@ -124,11 +124,6 @@ async fn one_of_racing_writers_wins() {
         });
         let refusals: Vec<_> = join_all(writes).await.into_iter().filter_map(Result::err).collect();
         let refusals: Vec<_> = refusals.iter().map(|no| (no.code, no.outcome)).collect();
-        // On a busy machine, a leader can stall for long enough to count as silent.
-        if refusals.iter().any(|(code, _)| *code != FailureCode::Condition) {
-            assert!(refusals.len() >= 3, "two have won: {refusals:?}");
-            continue;
-        }
         assert_eq!(refusals, [(FailureCode::Condition, Outcome::NotDone); 3]);
         assert_eq!(client.get(bucket, key.to_string()).await.unwrap().siblings.len(), 1);
     }
@@ -146,21 +141,14 @@ async fn eight_writers_with_50_increments_reach_400() {
     };
     for bucket in ["b", "lww"] {
         let client = cluster.client(Role::Writer).await;
-        // On a busy machine, a leader can stall for long enough to leave an outcome unknown.
         let writer = async |_| {
-            let mut unknown = 0;
             for _ in 0..50 {
                 let update = client.update(bucket, "count", move |it| (count(it) + 1).to_string());
-                if let Err(error) = update.timeout(WAIT_MAX).await {
-                    assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
-                    unknown += 1;
-                }
+                update.timeout(WAIT_MAX).await.unwrap();
             }
-            unknown
         };
-        let unknown: usize = join_all((0..8).map(writer)).await.into_iter().sum();
-        let last = count(&client.get(bucket, "count").await.unwrap());
-        assert!((400 - unknown..=400).contains(&last), "{last}, {unknown} unknown");
+        join_all((0..8).map(writer)).await;
+        assert_eq!(count(&client.get(bucket, "count").await.unwrap()), 400);
     }
 }
 
@@ -200,9 +188,8 @@ async fn concurrent_changes_of_a_cart_merge() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client(Role::Writer).await;
     let cart = || client.change("carts", "k");
-    // With 48 ids the map would be busy. Changes would go without one, and not be repeated.
     let writer = async |writer| {
-        for item in 0..7 {
+        for item in 0..10 {
             let name = format!("{writer}.{item}");
             cart().assign(&name, "1").increment("total", 1).await.unwrap();
             if item > 0 {
@@ -211,7 +198,7 @@ async fn concurrent_changes_of_a_cart_merge() {
         }
     };
     join_all((0..3).map(writer)).await;
-    let expected = [("0.0", 1), ("1.0", 1), ("2.0", 1), ("total", 21)];
+    let expected = [("0.0", 1), ("1.0", 1), ("2.0", 1), ("total", 30)];
     assert_eq!(quantities(&client, "k").await, expected.map(|(name, n)| (name.into(), n)));
 
     let seen = client.get("carts", "k").await.unwrap().map().unwrap().context;

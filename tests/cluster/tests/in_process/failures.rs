@@ -12,8 +12,7 @@ use dynkv_tests::{
 };
 
 use crate::support::{
-    assert_nodes_refuse, counter, give_version, read, sorted_values, values,
-    wait_until_background_runs,
+    assert_refused, counter, give_version, read, sorted_values, values, wait_until_background_runs,
 };
 
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -64,10 +63,10 @@ async fn requests_succeed_with_one_of_three_nodes_down() {
         })
         .await;
     }
-    assert_nodes_refuse(|| client.get("b", "a").r(3).timeout(SHORT), FailureCode::Quorum).await;
+    assert_refused(client.get("b", "a").r(3).timeout(SHORT).await, FailureCode::Quorum);
     for _ in 0..3 {
-        let put = || client.put("b", "never", "v").w(3).timeout(SHORT);
-        assert_nodes_refuse(put, FailureCode::Quorum).await;
+        let put = client.put("b", "never", "v").w(3).timeout(SHORT);
+        assert_refused(put.await, FailureCode::Quorum);
     }
     assert!(client.get("b", "never").await.unwrap().is_absent());
 }
@@ -254,6 +253,14 @@ fn socket_at(port: u16) -> Option<String> {
     rows.find(|row| row[1] == address).map(|row| row[9].to_owned())
 }
 
+/// Whether this process has the socket. The table of the system does not tell: a child of another
+/// test has copies of all descriptors until it starts its program.
+fn is_open(inode: &str) -> bool {
+    let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+    let mut files = descriptors.filter_map(|entry| entry.path().read_link().ok());
+    files.any(|file| file.as_os_str() == format!("socket:[{inode}]").as_str())
+}
+
 #[tokio::test]
 async fn stopped_node_frees_its_port() {
     use dynkv_node::{Node, NodeConfig, StartError};
@@ -263,6 +270,7 @@ async fn stopped_node_frees_its_port() {
     let before = cluster.node(node).info().clone();
     let port = cluster.node(node).local_addr().port();
     let socket = eventually("the socket is listed", async || socket_at(port)).await;
+    assert!(is_open(&socket));
     // These crashes leave handshakes without an answer.
     cluster.crash(id("n2"));
     cluster.crash(id("n3"));
@@ -272,7 +280,7 @@ async fn stopped_node_frees_its_port() {
     })
     .await;
     cluster.stop(node).await;
-    assert_ne!(socket_at(port), Some(socket), "the port must be free at once");
+    assert!(!is_open(&socket), "the port must be free at once");
     let identity = cluster.identity(&PeerName::node(CLUSTER, node).unwrap());
     let config = NodeConfig::new(cluster.data_dir(node), before.address.parse().unwrap(), identity);
     let again = eventually("the node starts", async || match Node::start(config.clone()).await {

@@ -14,7 +14,7 @@ use dynkv_tests::{
     wait::{eventually, in_time},
 };
 
-use crate::support::{assert_nodes_refuse, assert_refused, read};
+use crate::support::{assert_refused, read};
 
 #[tokio::test]
 async fn nothing_is_served_before_the_founding() {
@@ -24,8 +24,8 @@ async fn nothing_is_served_before_the_founding() {
     assert!(error.to_string().contains("dyn status"), "{error}");
     assert_refused(client.put("b", "k", "v").await, FailureCode::NotServing);
     let change = dynkv_tests::cluster::bucket_change("b", "r=1").to_change();
-    let propose = || client.propose(change.clone(), Vec::new()).timeout(Duration::from_millis(500));
-    assert_nodes_refuse(propose, FailureCode::NotServing).await;
+    let proposed = client.propose(change, Vec::new()).timeout(Duration::from_millis(500)).await;
+    assert_refused(proposed, FailureCode::NotServing);
     let mut list = client.list("b");
     assert_refused(list.next().await.unwrap(), FailureCode::NotServing);
     assert!(!list.is_complete());

@@ -102,11 +102,6 @@ async fn one_of_racing_writers_wins() {
         let mut condition = " if-none-match=*".to_owned();
         for round in 0..6 {
             let (statuses, read) = race(condition).await;
-            // On a busy machine, a leader can stall for long enough to leave an outcome unknown.
-            if statuses.contains(&504) {
-                assert!(statuses.iter().filter(|it| **it == 200).count() <= 1, "{statuses:?}");
-                break;
-            }
             let mut expected = [412; 8];
             expected[read.text().parse::<usize>().unwrap()] = 200;
             assert_eq!(statuses, expected, "{key}, round {round}");
@@ -117,7 +112,7 @@ async fn one_of_racing_writers_wins() {
         }
         // This condition holds for every writer, also after a lost race.
         let statuses = race(" if-match=*".into()).await.0;
-        assert!(statuses.iter().all(|status| [200, 504].contains(status)), "{key}: {statuses:?}");
+        assert_eq!(statuses, [200; 8], "{key}");
     }
 }
 

@@ -15,9 +15,7 @@ use dynkv_tests::{
     wait::eventually,
 };
 
-use crate::support::{
-    assert_nodes_refuse, assert_refused, read, sorted_values, wait_until_background_runs,
-};
+use crate::support::{assert_refused, read, sorted_values, wait_until_background_runs};
 
 /// For requests that the client library would repeat until their timeout.
 const SHORT: Duration = Duration::from_millis(500);
@@ -155,8 +153,7 @@ async fn fallback_serves_while_two_homes_are_down() {
     let client = cluster.client(Role::Writer).await;
     stop_all(&mut cluster, &homes[1..]).await;
 
-    // If the home replica were slow for a moment, the client would also ask a fallback to lead.
-    let stored = put_at(&cluster, homes[0], &put("b", "k", 1, b"v")).await;
+    let stored = client.put("b", "k", "v").await.unwrap();
     assert_eq!((stored.replicas, stored.homes), (2, 1));
     // Each of the two fallbacks keeps the hint for one home replica.
     for &home in &homes[1..] {
@@ -223,8 +220,8 @@ async fn fallbacks_serve_while_all_homes_are_down() {
     }
     // Only two nodes are left.
     let short_put = || client.put("b", "k", "x").timeout(SHORT);
-    assert_nodes_refuse(|| short_put().w(3), FailureCode::Quorum).await;
-    let error = assert_nodes_refuse(|| short_put().pw(1), FailureCode::Quorum).await;
+    assert_refused(short_put().w(3).await, FailureCode::Quorum);
+    let error = assert_refused(short_put().pw(1).await, FailureCode::Quorum);
     assert!(error.to_string().contains("0 of the 1 home replicas"), "{error}");
     for &home in &homes {
         eventually("every home's are kept", async || {

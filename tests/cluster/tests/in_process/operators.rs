@@ -335,8 +335,8 @@ async fn verification_finds_and_heals_damage() {
     cluster.restart(n3).await;
     cluster.wait_until_ready().await;
     let whole = eventually("all is healed", async || {
-        admin.refresh().await.ok()?;
-        admin.verify(n2).await.ok()?;
+        admin.refresh().await.unwrap();
+        admin.verify(n2).await.unwrap();
         let run = verified(&admin, n2).await;
         (run.damaged == run.healed && run.hints_damaged == 0).then_some(run)
     })

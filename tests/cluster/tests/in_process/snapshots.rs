@@ -37,14 +37,11 @@ async fn fill(client: &Client, byte: u8) {
     client.put("b", "large", value).context(&context).w(3).timeout(LIMIT).await.unwrap();
 }
 
-/// Takes a snapshot of one moment. A busy machine may need several attempts.
+/// Takes a snapshot of one moment.
 async fn snapshot(client: &Client, name: &str) {
-    eventually("the files show one moment", async || {
-        delete(client, &nodes(), name, false).await.unwrap();
-        let taken = take(client, &nodes(), name, &Progress::default()).await.unwrap();
-        (taken.complete && taken.one_moment).then_some(())
-    })
-    .await;
+    delete(client, &nodes(), name, false).await.unwrap();
+    let taken = take(client, &nodes(), name, &Progress::default()).await.unwrap();
+    assert!(taken.complete && taken.one_moment, "{taken:?}");
 }
 
 async fn fetch_all(client: &Client, name: &str, to: &Path) -> Result<FetchReport, AdminError> {

@@ -10,7 +10,7 @@ use dynkv_proto::{
 use dynkv_ring::NodeId;
 use dynkv_tests::{
     cluster::{CLUSTER, Cluster},
-    wait::{eventually, in_time},
+    wait::in_time,
 };
 use dynkv_vclock::{CausalContext, HybridTime};
 
@@ -52,22 +52,6 @@ pub(crate) fn assert_refused<T: std::fmt::Debug>(
     assert_eq!((error.code(), error.outcome()), (Some(code), Outcome::NotDone), "{error}");
     assert!(!error.to_string().contains('\n'), "more than one line: {error}");
     error
-}
-
-/// Like [`assert_refused`], for a request that the client tries until its short time limit. On a
-/// busy machine that limit can pass before a node has answered, and the request is then repeated.
-pub(crate) async fn assert_nodes_refuse<T: std::fmt::Debug, R>(
-    request: impl Fn() -> R,
-    code: FailureCode,
-) -> Error
-where
-    R: IntoFuture<Output = Result<T, Error>>,
-{
-    let answered = eventually("a node answers in time", async || match request().await {
-        Err(error) if matches!(error.code(), None | Some(FailureCode::Timeout)) => None,
-        result => Some(result),
-    });
-    assert_refused(answered.await, code)
 }
 
 /// Stores a version on one node only. Each number makes another version.

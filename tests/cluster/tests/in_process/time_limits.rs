@@ -13,6 +13,7 @@ use dynkv_ring::{Change, Entry, History};
 use dynkv_tests::{
     cluster::{CLUSTER, Cluster, id, loopback},
     http::{request, start_gateway},
+    limits::SLACK,
     wait::eventually,
 };
 
@@ -61,7 +62,8 @@ pub(crate) async fn fake_node(
 #[tokio::test]
 async fn read_and_write_share_one_time_limit() {
     let (sender, limits_ms) = mpsc::channel();
-    let file = fake_node(Duration::from_secs(1), move |put| {
+    // The write gets the time that the read has left, and a slack of its own.
+    let file = fake_node(Duration::from_secs(1) + SLACK, move |put| {
         sender.send(put.timeout_ms).unwrap();
         FailureCode::Forbidden
     });

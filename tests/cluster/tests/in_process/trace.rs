@@ -13,6 +13,8 @@ use dynkv_tests::{
     wait::eventually,
 };
 
+use crate::support::assert_refused;
+
 /// Whether `node` has done something that contains `text`.
 fn has(trace: &Trace, node: Option<NodeId>, text: &str) -> bool {
     trace.steps().iter().any(|step| step.node == node && step.text.contains(text))
@@ -52,13 +54,9 @@ async fn trace_names_the_coordinator_and_what_each_replica_did() {
     assert!(has(&trace, Some(n3), "cannot be reached"), "{trace:?}");
     assert!(trace.steps().iter().any(|step| step.text.contains("hint for n3")), "{trace:?}");
     // The steps of a failed request say what failed.
-    let trace = eventually("a node refuses the get in time", async || {
-        let trace = Trace::default();
-        let strict = client.get("b", "k").r(3).pr(3).timeout(Duration::from_millis(500));
-        let error = strict.trace(&trace).await.expect_err("one replica is missing");
-        (error.code() == Some(FailureCode::Quorum)).then_some(trace)
-    })
-    .await;
+    let trace = Trace::default();
+    let strict = client.get("b", "k").r(3).pr(3).timeout(Duration::from_millis(500));
+    assert_refused(strict.trace(&trace).await, FailureCode::Quorum);
     assert!(has(&trace, Some(n3), "cannot be reached"), "{trace:?}");
     assert!(has(&trace, None, "has no result from"), "{trace:?}");
 }

@@ -3,21 +3,11 @@
 use dynkv_tests::process::{command, run};
 use serde_json::Value;
 
-use crate::{DYN, hosts::until};
+use crate::DYN;
 
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn bench_measures_a_temporary_cluster() {
-    // On a busy machine, a node may stall for so long that the client leaves it. A change without
-    // an id is then unknown, and a repeated put may be stored twice. The benchmark reports both.
-    until("a run has no errors and no siblings", || {
-        let phases = measure();
-        phases.iter().all(|phase| phase["errors"] == 0 && phase["siblings"] == 0)
-    });
-}
-
-/// Runs the benchmark, and checks what no stall of a node changes. Returns its phases.
-fn measure() -> Vec<Value> {
     let home = tempfile::tempdir().unwrap();
     let args = "bench --dev --json --seconds 0.5 --keys 300 --phases load,a,c,assign,count --dir";
     let ran = run(command(DYN, home.path()).args(args.split(' ')).arg(home.path()));
@@ -41,14 +31,13 @@ fn measure() -> Vec<Value> {
                 positive(&phase["latency_us"][operation][figure], figure);
             }
         }
-        if phase["errors"] != 0 {
-            assert_eq!(operations, ["change"], "{phase:#}");
-            assert_eq!(phase["errors"], phase["errors_unknown"], "{phase:#}");
-            assert!(phase["first_error"].to_string().contains("no answer for"), "{phase:#}");
-        }
+        assert_eq!(
+            (phase["errors"].as_u64(), phase["siblings"].as_u64()),
+            (Some(0), Some(0)),
+            "{phase:#}"
+        );
     }
     let left: Vec<_> =
         home.path().read_dir().unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert!(!left.iter().any(|name| name.to_string_lossy().contains("bench")), "{left:?}");
-    phases.clone()
 }

@@ -8,6 +8,7 @@ use dynkv_http::grpc::generated::{GetReply, GetRequest};
 use dynkv_tests::{
     grpc::{Http2, frame},
     http::{HttpAnswer, exchange},
+    limits::keep_real_limits,
     process::{Process, command, run},
     wait::{eventually, in_time},
 };
@@ -250,6 +251,7 @@ async fn refused_upload_may_take_its_time() {
 #[tokio::test]
 #[ignore = "`.ci/run clusters`"]
 async fn missed_deadlines_leave_the_connection_open() {
+    keep_real_limits();
     const MISSED: u32 = 10_000;
     const CANCEL: u32 = 8;
     let (_home, dev, at) = start();

@@ -4,6 +4,7 @@ use std::{fs, process::Command};
 
 use dynkv_tests::{
     browser::{Browser, keys},
+    limits::keep_real_limits,
     process::{CommandOutput, Process, command, run},
 };
 use serde_json::{Value, json};
@@ -70,6 +71,7 @@ impl Console {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn console_shows_a_node_that_stops_is_cut_off_and_returns() {
+    keep_real_limits();
     let Some(console) = Console::start() else { return };
     let browser = &console.browser;
     let places = ["Stop n2", "Stop n3"].map(|label| console.place_of(label));
@@ -113,6 +115,7 @@ fn console_shows_a_node_that_stops_is_cut_off_and_returns() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn headline_diag_and_puts_agree() {
+    keep_real_limits();
     if !namespaces::run_isolated("console::headline_diag_and_puts_agree", Isolation::FileSystems) {
         return;
     }

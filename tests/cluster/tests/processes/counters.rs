@@ -12,6 +12,7 @@ use std::{
 };
 
 use dynkv_proto::Outcome;
+use dynkv_tests::limits::keep_real_limits;
 use dynkv_tests::wait::{WAIT_MAX, eventually};
 use tokio::task::JoinSet;
 
@@ -37,20 +38,12 @@ fn long_context_is_read_from_a_file() {
     let field = |number: usize| format!("{number:0256}");
     runtime().block_on(async {
         let client = connect(&fleet.cluster_file()).await;
-        // In small steps, because a change without an id is not repeated on a slow machine.
         for first in (0..900).step_by(30) {
             let mut change = client.change("b", "k").without_id().timeout(WAIT_MAX);
             for at in first..first + 30 {
                 change = change.increment(field(at), 3).increment(field(at), -1);
             }
-            // A busy node carries the change out after its client has given up.
-            if let Err(error) = change.await {
-                eventually(&format!("the change arrives ({error})"), async || {
-                    let map = run(&fleet, "map get b/k").stdout;
-                    String::from_utf8_lossy(&map).contains(&field(first)).then_some(())
-                })
-                .await;
-            }
+            change.await.unwrap();
         }
     });
     let run = |line: &str| run(&fleet, &format!("{line} --timeout 60s"));
@@ -144,6 +137,7 @@ fn counters_count_up_and_down() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn dyn_changes_a_map_that_is_full_of_ids() {
+    keep_real_limits();
     let mut fleet = Fleet::start();
     fleet.kill(2);
     runtime().block_on(async {
@@ -188,6 +182,7 @@ struct Sums {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn counter_survives_kills_of_its_coordinator() {
+    keep_real_limits();
     let mut fleet = Fleet::start();
     let place = report(&fleet, "ring locate views/home");
     let first = place["home_replicas"][0]["node"].as_str().unwrap();

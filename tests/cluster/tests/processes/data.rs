@@ -3,6 +3,7 @@
 use std::fs;
 
 use dynkv_tests::{
+    limits::keep_real_limits,
     process::{CommandOutput, Process, command},
     wait::eventually,
 };
@@ -141,6 +142,7 @@ fn export_preserves_expiry_and_maps() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn emptying_waits_for_a_put_in_hints() {
+    keep_real_limits();
     let home = Home::new();
     let args = ["dev", "--json", "--nodes", "4"];
     let mut dev = Process::start(command(DYN, home.dir.path()).args(args));

@@ -12,7 +12,7 @@ use dynkv_net::{
 };
 use dynkv_tests::{
     files::copy_folder,
-    process::{CommandOutput, Process, command, run, until_answered},
+    process::{CommandOutput, Process, command, run},
     wait::{POLL_INTERVAL, WAIT_MAX},
 };
 use serde_json::Value;
@@ -215,7 +215,7 @@ fn bad_input_is_explained_in_one_line() {
     let with = |file: &ClusterFile| {
         file.save(&other).unwrap();
         let other = other.to_str().unwrap();
-        until_answered(|| home.run(&["get", "b/k", "--timeout", "2s", "--cluster", other]))
+        home.run(&["get", "b/k", "--timeout", "2s", "--cluster", other])
     };
     assert_eq!(with(&file).stdout, b"kept");
     with(&ClusterFile { cluster: "prod".into(), ..file.clone() }).fails(2, "names cluster 'prod'");

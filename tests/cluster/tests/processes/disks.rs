@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::Command, time::Duration};
 
-use dynkv_tests::{process::run, wait::eventually};
+use dynkv_tests::{limits::keep_real_limits, process::run, wait::eventually};
 use serde_json::Value;
 
 use crate::{
@@ -92,6 +92,7 @@ impl Drop for Frozen {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn hanging_disk_is_reported_and_avoided() {
+    keep_real_limits();
     let test = "disks::hanging_disk_is_reported_and_avoided";
     if !namespaces::run_isolated(test, Isolation::FileSystems) {
         return;

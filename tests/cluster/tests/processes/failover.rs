@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dynkv_tests::limits::keep_real_limits;
 use tokio::task::JoinSet;
 
 use crate::{fleet::Fleet, load::connect, survival::runtime};
@@ -115,6 +116,7 @@ impl Waits {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn failing_node_delays_no_client() {
+    keep_real_limits();
     let mut fleet = Fleet::start();
     let file = fleet.cluster_file();
     watch(file.clone(), || {}).check("none");
@@ -139,6 +141,7 @@ fn failing_node_delays_no_client() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn failing_leader_delays_no_conditional_write() {
+    keep_real_limits();
     let mut fleet = Fleet::start();
     let file = fleet.cluster_file();
     watch_puts(file.clone(), true, || fleet.process(0).signal("STOP")).check("leader paused");

@@ -2,6 +2,7 @@
 
 use dynkv_ring::NodeId;
 use dynkv_tests::cluster::id;
+use dynkv_tests::limits::keep_real_limits;
 
 use crate::{
     fleet::Fleet,
@@ -19,6 +20,7 @@ pub(crate) fn ids() -> [NodeId; 3] {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn failing_nodes_lose_no_write_under_load() {
+    keep_real_limits();
     let mut fleet = Fleet::start();
     let nodes = ids();
     let load = Load::start(fleet.cluster_file());

@@ -57,24 +57,10 @@ impl Shop {
         Process::start(start.args(options.split_whitespace()))
     }
 
-    /// Runs a `cluster create`. On a busy machine, a starting host can answer too late.
-    pub(crate) fn found(&self, create: &str) -> CommandOutput {
-        let give_up = Instant::now() + WAIT_MAX;
-        loop {
-            let told = self.run(create);
-            let is_too_early = ["nothing was founded", "did not answer within"]
-                .iter()
-                .all(|text| told.stderr.contains(text));
-            if !is_too_early || Instant::now() > give_up {
-                return told;
-            }
-        }
-    }
-
     /// Runs the last command that `printed` proposes, with few partitions. Then writes some keys.
     pub(crate) fn create(&self, printed: &str) {
         let create = printed.rsplit_once("dyn ").unwrap().1.replace("--partitions 256", "");
-        self.found(&format!("{create} --partitions 64")).ok();
+        self.run(&format!("{create} --partitions 64")).ok();
         assert!(self.run(&format!("{create} --json")).ok().contains(r#""partitions":64"#));
         for key in 0..KEYS {
             self.run(&format!("put {key} {key} --blind -w 3 --pw 3")).ok();
@@ -148,7 +134,7 @@ fn founding_on_too_few_hosts_is_noted() {
     let steps = shop.init(&[1, 2], "--cores 4").ok();
     let mut hosts = [1, 2].map(|number| shop.start(number, ""));
     hosts.iter_mut().for_each(|host| wait_for(host, "listens", 2));
-    let created = shop.found(&steps.rsplit_once("dyn ").unwrap().1.replace(" 256 ", " 64 "));
+    let created = shop.run(&steps.rsplit_once("dyn ").unwrap().1.replace(" 256 ", " 64 "));
     assert!(created.stderr.contains("3 replicas on 2 hosts share a disk"), "{}", created.stderr);
     created.ok();
 }

@@ -73,25 +73,9 @@ assert last.end.complete and last.deleted == 1, last
 ";
     let watch = include_str!("../../../../docs/watch.md").split("```python\n").nth(1).unwrap();
     let watch = watch.split("```").next().unwrap();
-    // On a busy machine, the one call with a deadline may have to be repeated.
-    let hurried = "store.Get(dynkv.GetRequest(**alice), timeout=1)";
-    let repeating = "
-def in_time(call):
-    while True:
-        try:
-            return call()
-        except grpc.RpcError as error:
-            assert error.code().name in ('DEADLINE_EXCEEDED', 'UNAVAILABLE'), error
-";
-    let first = block("python").replace(hurried, &format!("in_time(lambda: {hurried})"));
-    let example = repeating.to_owned()
-        + &first
-        + data
-        + counters
-        + watch
-        + large_siblings
-        + more_counting
-        + refusals;
+    // The deadline of one call is too short for a busy machine.
+    let first = block("python").replace("timeout=1)", "timeout=60)");
+    let example = first + data + counters + watch + large_siblings + more_counting + refusals;
     std::fs::write(home.path().join("example.py"), example).unwrap();
     let printed = run(command("python3", home.path()).current_dir(&home).arg("example.py")).ok();
     assert_eq!(printed, "eggs, milk\n2\nalice 3 1\nb'front' [b'open']\n");

@@ -14,7 +14,10 @@ use std::{
 use dynkv_client::{Client, ClusterFile, Context};
 use dynkv_proto::Outcome;
 use dynkv_ring::NodeId;
-use dynkv_tests::wait::{POLL_INTERVAL, WAIT_MAX, eventually};
+use dynkv_tests::{
+    limits,
+    wait::{POLL_INTERVAL, WAIT_MAX, eventually},
+};
 use tokio::{
     task::JoinSet,
     time::{Instant, interval, sleep},
@@ -66,7 +69,7 @@ impl Load {
         let (stop, acknowledged) =
             (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let shared = (stop.clone(), acknowledged.clone());
-        let thread = std::thread::spawn(move || {
+        let thread = limits::spawn(move || {
             runtime().block_on(async {
                 let client = connect(&file).await;
                 let mut sessions = JoinSet::new();

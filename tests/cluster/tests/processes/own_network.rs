@@ -4,6 +4,7 @@ use std::fs;
 use std::net::UdpSocket;
 use std::process::Command;
 
+use dynkv_tests::limits::keep_real_limits;
 use dynkv_tests::process::{Process, command, run};
 use dynkv_tests::wait::eventually;
 
@@ -18,6 +19,7 @@ use crate::{
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn known_nodes_need_no_name_server() {
+    keep_real_limits();
     if !run_isolated("own_network::known_nodes_need_no_name_server", Isolation::Both) {
         return;
     }

@@ -1,5 +1,7 @@
 //! Network links that are cut and restored under load.
 
+use dynkv_tests::limits::keep_real_limits;
+
 use crate::{
     faults::{PUTS, ids},
     fleet::Fleet,
@@ -11,6 +13,7 @@ use crate::{
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn cut_links_lose_no_write_under_load() {
+    keep_real_limits();
     if !namespaces::run_isolated(
         "partitions::cut_links_lose_no_write_under_load",
         Isolation::Networks,

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Instant};
 
-use dynkv_tests::{http::request, process::Process, wait::WAIT_MAX};
+use dynkv_tests::{http::request, limits::keep_real_limits, process::Process, wait::WAIT_MAX};
 use serde_json::{Value, json};
 
 use crate::dev::{Home, stop};
@@ -52,6 +52,7 @@ fn crashed_node_returns_and_gets_what_it_missed() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn paused_node_goes_on() {
+    keep_real_limits();
     let home = Home::new();
     let dev = home.dev();
     let told = home.run(&["dev", "pause", "n2"]).ok();
@@ -71,6 +72,7 @@ fn paused_node_goes_on() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn cuts_and_delays_concern_nodes() {
+    keep_real_limits();
     let home = Home::new();
     let _dev = home.dev();
     let told = home.run(&["dev", "cut", "n1", "n2"]).ok();
@@ -106,10 +108,7 @@ fn wiped_and_new_nodes_copy_their_data() {
     }
     home.run(&["dev", "load", "0"]).ok();
     let told = home.run(&["dev", "wipe", "n2"]).ok();
-    // On a busy machine the command stops waiting, and says so.
-    let late = if cfg!(debug_assertions) { "\nafter 45s, " } else { "\nafter 15s, " };
-    let is_done = |told: &str, done| told.contains(done) || told.contains(late);
-    assert!(is_done(&told, "n2 runs with an empty disk\nit has copied its data"), "{told}");
+    assert!(told.contains("n2 runs with an empty disk\nit has copied its data"), "{told}");
     home.run(&["node", "removable", "n1", "--wait"]).ok();
     let versions = home.run(&["ring", "locate", "carts/alice", "--versions"]).ok();
     assert!(versions.contains("all 3 home replicas are equal"), "{versions}");
@@ -119,7 +118,7 @@ fn wiped_and_new_nodes_copy_their_data() {
     let pace = || home.json(&["transfers", "pace", "--node", "n4"])["nodes"][0].clone();
     let is_fast = async || (pace()["background_share"] == 20).then_some(());
     crate::survival::runtime().block_on(dynkv_tests::wait::eventually("n4 has the pace", is_fast));
-    assert!(is_done(&told, "n4 joins the cluster\nit has its share of the data after"), "{told}");
+    assert!(told.contains("n4 joins the cluster\nit has its share of the data after"), "{told}");
     assert_eq!(members(&home.json(&["ring", "show"]), "members", "node").len(), 4);
     stop(dev);
     let mut dev = home.start_dev();
@@ -170,6 +169,7 @@ async fn playground_is_for_this_machine() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn disk_is_refilled_while_the_others_are_cut_off() {
+    keep_real_limits();
     let home = Home::new();
     let _dev = home.dev();
     home.run(&["put", "carts/alice", "2 apples", "-w", "3"]).ok();

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use dynkv_client::{Client, ClusterFile};
+use dynkv_tests::limits::{self, keep_real_limits};
 use dynkv_tests::process::{CommandOutput, Process, command};
 use dynkv_tests::wait::eventually;
 use futures_util::future::select;
@@ -19,6 +20,13 @@ use crate::hosts::until;
 use crate::survival::runtime;
 
 const PAGE: &str = include_str!("../../../../docs/regions.md");
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+fn regions_are_cut_with_real_limits() {
+    keep_real_limits();
+    dev_runs_two_regions();
+}
 
 #[test]
 fn dev_runs_two_regions() {
@@ -85,7 +93,7 @@ impl Load {
             }
         };
         let until_stopped = async { drop(select(Box::pin(work), stop).await) };
-        let thread = thread::spawn(|| runtime().block_on(until_stopped));
+        let thread = limits::spawn(|| runtime().block_on(until_stopped));
         Load { done, stops, thread }
     }
 

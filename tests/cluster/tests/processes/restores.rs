@@ -2,10 +2,7 @@
 
 use std::fs;
 
-use dynkv_tests::{
-    process::{run, until_answered},
-    wait::eventually,
-};
+use dynkv_tests::{process::run, wait::eventually};
 
 use crate::{
     backup::{check_all, filled},
@@ -159,8 +156,7 @@ fn no_backup_serves_without_most_hosts() {
     (0..4).for_each(|node| fleet.start_node(node));
     (0..4).for_each(|node| _ = fleet.process(node).wait_for("waiting"));
     fleet.write_cluster_file();
-    until_answered(|| fleet.run(&["put", "b/k", "x", "--blind", "-w", "1", "--dw", "1"]))
-        .fails(3, "same backup");
+    fleet.run(&["put", "b/k", "x", "--blind", "-w", "1", "--dw", "1"]).fails(3, "same backup");
 
     fleet.start_node(4);
     for node in [0, 1, 4] {

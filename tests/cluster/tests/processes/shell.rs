@@ -3,7 +3,7 @@
 use std::fs;
 
 use clap::Command;
-use dynkv_tests::process::{self, command, until_answered};
+use dynkv_tests::process::{self, command};
 
 use crate::DYN;
 use crate::documents::check_examples;
@@ -176,6 +176,5 @@ fn views_name_dead_nodes_and_the_last_node_takes_writes() {
     until("n3 is alone", || run(&fleet, "get b/k --timeout 1s").code == Some(3));
     sh(&fleet, "dyn put b/k new -w 1; dyn delete b/gone -w 1; dyn map assign b/m f new -w 1");
     assert_eq!(sh(&fleet, "dyn get b/k b/m b/gone -r 1 || echo $?"), "b/k\tnew\nb/m\tf\tnew\n1\n");
-    until_answered(|| run(&fleet, "put b/k v -w 1 -r 2 --timeout 2s"))
-        .fails(3, "nothing was changed");
+    run(&fleet, "put b/k v -w 1 -r 2 --timeout 2s").fails(3, "nothing was changed");
 }

@@ -5,6 +5,7 @@
 
 use std::time::Instant;
 
+use dynkv_tests::limits::keep_real_limits;
 use dynkv_tests::process::{CommandOutput, Process, command};
 
 use crate::{
@@ -101,6 +102,7 @@ fn check_refusals(fleet: &Fleet, fault: &str) {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn commands_work_beside_a_paused_or_killed_node() {
+    keep_real_limits();
     let mut fleet = Fleet::start();
     let [paused, killed] = ["paused", "killed"].map(|fault| watch(&fleet, fault));
     fleet.process(2).signal("STOP");
@@ -115,6 +117,7 @@ fn commands_work_beside_a_paused_or_killed_node() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn commands_work_beside_a_node_that_is_cut_off() {
+    keep_real_limits();
     let test = "sick::commands_work_beside_a_node_that_is_cut_off";
     if !namespaces::run_isolated(test, Isolation::Networks) {
         return;

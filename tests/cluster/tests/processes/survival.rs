@@ -7,6 +7,7 @@ use std::{
 
 use dynkv_client::{Client, ClusterFile};
 use dynkv_tests::{
+    limits::keep_real_limits,
     process::{Process, command},
     wait::{WAIT_MAX, eventually},
 };
@@ -129,6 +130,7 @@ fn acknowledged_puts_survive_the_crash_of_all_nodes() {
 
 #[test]
 fn hanging_node_delays_no_client() {
+    keep_real_limits();
     let mut fleet = Fleet::start();
     let hung = 2;
     runtime().block_on(async {
@@ -155,6 +157,7 @@ fn hanging_node_delays_no_client() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn hanging_node_is_noticed_and_returns() {
+    keep_real_limits();
     let mut fleet = Fleet::start();
     // There is no client traffic, only requests for the status.
     let seen = |fleet: &Fleet| -> String {

@@ -1,5 +1,7 @@
 //! The commands of the README and of `docs/tour.md`, while `dyn dev` runs.
 
+use dynkv_tests::limits::keep_real_limits;
+
 use crate::DYN;
 use crate::dev::{Home, stop};
 use crate::documents::check_examples;
@@ -25,4 +27,12 @@ fn readme_works_when_typed_in_order() {
         format!("exec 2>&1; dyn() {{ [ $1 != hints ] || {await_hint}; '{DYN}' \"$@\"; }}");
     check_examples(include_str!("../../../../README.md"), &home.path(""), &prepare);
     stop(dev);
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+fn tour_and_readme_work_with_real_limits() {
+    keep_real_limits();
+    tour_shows_what_happens();
+    readme_works_when_typed_in_order();
 }

@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::Path;
 
+use dynkv_tests::limits::keep_real_limits;
 use dynkv_tests::process::{Process, command, run};
 
 use crate::DYN;
@@ -27,6 +28,7 @@ fn screen(home: &Path, cluster_file: Option<&str>, words: &str) -> String {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn node_that_its_peers_reach_is_slow_and_not_down() {
+    keep_real_limits();
     let home = Home::new();
     let dev = home.dev();
     home.run(&["dev", "slow", "n3", "--by", "1s"]).ok();
@@ -45,6 +47,7 @@ fn node_that_its_peers_reach_is_slow_and_not_down() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn hosts_that_have_just_died_are_down() {
+    keep_real_limits();
     let shop = Shop::new();
     let steps = shop.init(&[1, 2, 3], "--cores 4").ok();
     let mut hosts = [1, 2, 3].map(|number| shop.start(number, ""));
@@ -66,7 +69,7 @@ fn each_view_of_many_hosts_fits_a_screen() {
     let mut hosts = Vec::from_iter((1..=count).map(|number| shop.start(number, "")));
     hosts.iter_mut().for_each(|host| wait_for(host, "listens", 2));
     let create = steps.rsplit_once("dyn ").unwrap().1;
-    shop.found(create).ok();
+    shop.run(create).ok();
     let import = |bucket: &str| {
         let rows = String::from_iter((0..200).map(|key| format!("{key},{}\n", "x".repeat(9000))));
         fs::write(shop.dir.path().join("rows.csv"), format!("k,v\n{rows}")).unwrap();

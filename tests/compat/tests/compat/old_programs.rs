@@ -6,7 +6,7 @@ use std::{fs, path::Path, process::Command, time::Duration};
 
 use dynkv_client::{Client, ClusterFile};
 use dynkv_net::certs::{CertificateAuthority, Validity};
-use dynkv_net::{Identity, PeerName, Role};
+use dynkv_net::{Identity, PeerName, Role, slack};
 use dynkv_node::{Node, NodeConfig};
 use dynkv_proto::{Feature, HeldReply};
 use dynkv_ring::{Change, Founding, FoundingId, Member};
@@ -16,6 +16,9 @@ use crate::placement::id;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// The old programs have short time limits, which a busy machine can pass.
+const SLACK: Duration = Duration::from_secs(3);
+
 /// The output of a program, which must succeed.
 fn run(home: &Path, program: &str, arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_old-program"))
@@ -23,6 +26,7 @@ fn run(home: &Path, program: &str, arguments: &[&str]) -> String {
         .current_dir(home)
         .env("PROGRAM", program)
         .env("XDG_DATA_HOME", home)
+        .env(slack::VARIABLE, SLACK.as_millis().to_string())
         .env_remove("DYN_CLUSTER")
         .output()
         .unwrap();
@@ -56,6 +60,7 @@ fn examples_run_to_their_last_table() {
 
 /// Three nodes that wait for their founding.
 async fn start(home: &Path) -> (Vec<Node>, Founding, ClusterFile) {
+    slack::set_slack(SLACK);
     let ca = CertificateAuthority::create("shop").unwrap();
     let mut nodes = Vec::new();
     for name in ["a", "b", "c"] {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dynkv_client::Client;
+use dynkv_client::net::slack::slack;
 use dynkv_client::proto::{DiffReply, HintsReply, StatusReply, TransfersReply};
 use dynkv_client::ring::NodeId;
 use tokio::time::{Instant, sleep};
@@ -40,10 +41,12 @@ pub(super) async fn wait_for(
     rest: &Rest,
 ) -> Result<Duration, String> {
     let begun = Instant::now();
+    // A move is many steps, and each of them may stall.
+    let wait_max = WAIT_MAX + 60 * slack();
     loop {
         let Some(missing) = missing(client, state, rest).await else { return Ok(begun.elapsed()) };
-        if begun.elapsed() >= WAIT_MAX {
-            let waited = text::duration(WAIT_MAX.as_millis() as u64);
+        if begun.elapsed() >= wait_max {
+            let waited = text::duration(wait_max.as_millis() as u64);
             return Err(format!("after {waited}, {missing}"));
         }
         sleep(POLL_INTERVAL).await;

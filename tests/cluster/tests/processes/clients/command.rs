@@ -42,7 +42,6 @@ pub(super) fn run(home: &Path, step: &Value) -> Value {
         (_, Some(1)) => json!({"error": "absent"}),
         (_, Some(2)) => json!({"error": "invalid"}),
         (_, Some(3)) => json!({"error": "refused"}),
-        (_, Some(5)) => json!({"error": "unknown"}),
         _ => json!({"error": ran.stderr}),
     }
 }

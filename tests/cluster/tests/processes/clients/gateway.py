@@ -23,10 +23,6 @@ class RefusedError(Exception):
     """The gateway has answered with this error code."""
 
 
-def reason(code, outcome):
-    return "unknown" if outcome == "unknown" else code
-
-
 def given(**members):
     return {name: value for name, value in members.items() if value is not None}
 
@@ -45,7 +41,7 @@ def http_step(op, bucket, key, arguments, context=None, if_absent=False, **optio
         answer = json.load(connection.getresponse())
         connection.close()
         if "code" in answer:
-            raise RefusedError(reason(answer["code"], answer["outcome"]))
+            raise RefusedError(answer["code"])
         return answer
 
     def get(**members):
@@ -111,8 +107,7 @@ def grpc_step(op, bucket, key, arguments, ttl=None, window=None, touch=None, **o
             request = message(bucket=bucket, key=key.encode(), **given(**fields))
             return getattr(stub, method)(request, timeout=WAIT_S)
         except grpc.RpcError as error:
-            told = dict(error.trailing_metadata())
-            raise RefusedError(reason(told["dynkv-code"], told["dynkv-outcome"])) from error
+            raise RefusedError(dict(error.trailing_metadata())["dynkv-code"]) from error
 
     lifetime = given(ttl_ms=millis(ttl), window_ms=millis(window), no_expiry=ttl == "none" or None)
     match op, *arguments:
@@ -229,5 +224,5 @@ for step in sys.stdin:
     except RefusedError as error:
         result = {"error": str(error)}
     except dynkv.RequestError as error:
-        result = {"error": reason(error.code, error.outcome)}
+        result = {"error": error.code}
     print(json.dumps(result), flush=True)

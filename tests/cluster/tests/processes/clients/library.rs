@@ -5,7 +5,7 @@ use dynkv_client::{
     typed::{parse_tag, parse_ttl},
 };
 use dynkv_http::json::fetched;
-use dynkv_proto::{Lifetime, Outcome};
+use dynkv_proto::Lifetime;
 use serde_json::{Value, json};
 
 use super::{text, values};
@@ -18,9 +18,6 @@ pub(super) async fn run(client: &Client, step: &Value) -> Value {
         _ => change(client, address, step).await,
     };
     answer.unwrap_or_else(|error| {
-        if error.outcome() == Outcome::Unknown {
-            return json!({"error": "unknown"});
-        }
         let code = error.code().map(|code| format!("{code:?}").to_lowercase());
         json!({"error": code.unwrap_or_else(|| error.to_string())})
     })

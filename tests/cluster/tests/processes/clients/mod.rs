@@ -2,8 +2,7 @@
 //!
 //! A client gets a step as JSON: `op`, `bucket`, `key`, `arguments`, and the step's options. Its
 //! answer has one of `error`, `number`, `values` and `fields`, or none of them. The answer to a
-//! read also has `ttl_ms`, `context`, `tag` and `concurrent_delete`, as far as they apply. The
-//! `error` is `unknown` if the step may have been carried out.
+//! read also has `ttl_ms`, `context`, `tag` and `concurrent_delete`, as far as they apply.
 
 mod command;
 mod gateway;
@@ -18,7 +17,7 @@ use dynkv_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{DYN, hosts::until, load::connect, survival::runtime};
+use crate::{DYN, load::connect, survival::runtime};
 
 const BUCKETS: [(&str, &str); 3] = [
     ("daily", r#"{"ttl":"1d"}"#),
@@ -69,27 +68,20 @@ fn compare(client: &str, mut run: impl FnMut(&Value) -> Value) -> Vec<String> {
         if lacking.split(' ').any(|name| name == client) {
             continue;
         }
-        // On a busy machine, a node may be silent for so long that a client calls a write unknown.
-        // That write must not be repeated, so the section begins again with another key.
-        let mut attempt = 0;
-        until(&format!("{client} knows all outcomes after line {number}"), || {
-            attempt += 1;
-            let address = json!({"bucket": bucket, "key": format!("{client}-{number}-{attempt}")});
-            run_section(client, &section[1..], &address, &mut run, &mut wrong)
-        });
+        let address = json!({"bucket": bucket, "key": format!("{client}-{number}")});
+        wrong.extend(run_section(client, &section[1..], &address, &mut run));
     }
     wrong
 }
 
-/// Runs the steps of one key, and adds those with another result to `wrong`. Returns false at the
-/// first unknown outcome.
+/// Runs the steps of one key. Returns those with another result.
 fn run_section(
     client: &str,
     lines: &[(usize, &str)],
     address: &Value,
     run: &mut impl FnMut(&Value) -> Value,
-    wrong: &mut Vec<String>,
-) -> bool {
+) -> Vec<String> {
+    let mut wrong = Vec::new();
     let mut read = Value::Null;
     for (number, line) in lines {
         let (words, expected) = line.split_once(" -> ").expect("a step and its result");
@@ -99,9 +91,6 @@ fn run_section(
             thread::sleep(POLL_INTERVAL);
             answer = run(&step);
         }
-        if answer["error"] == "unknown" {
-            return false;
-        }
         if show(&answer) != expected {
             wrong.push(format!("line {number}, {line}: {client} says {}", show(&answer)));
         }
@@ -109,7 +98,7 @@ fn run_section(
             read = answer;
         }
     }
-    true
+    wrong
 }
 
 /// Adds the words of a line to `step`. `read` is the answer to the latest read.

@@ -19,6 +19,7 @@ use dynkv_sim::{
     checker::{Circumstances, check},
     history::{History, PutOutcome},
 };
+use dynkv_tests::limits::keep_real_limits;
 use rand::{prelude::*, rngs::StdRng};
 
 use self::{
@@ -37,6 +38,7 @@ fn setting(name: &str, default: u64) -> u64 {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn promises_hold_under_faults() {
+    keep_real_limits();
     let seed = setting("DYNKV_FAULTS_SEED", 1);
     let until = Instant::now() + Duration::from_secs(setting("DYNKV_FAULTS_SECONDS", 0));
     let mut world = World::start();
@@ -60,8 +62,7 @@ fn late_attempt_undoes_no_later_write() {
             for waits in [true, false] {
                 let route = Route { gateway: 0, protocol };
                 let late = Late { bucket, route, held_deletes, later_deletes, waits };
-                // A busy machine may let a write time out.
-                let later = (0..10).find_map(|_| runtime().block_on(session.deliver_late(late)));
+                let later = runtime().block_on(session.deliver_late(late));
                 cases.push((late, later.unwrap_or_else(|| panic!("writes fail: {late:?}"))));
             }
         }

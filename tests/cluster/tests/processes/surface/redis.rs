@@ -130,9 +130,7 @@ fn read_metrics(shell: &mut Shell, http: &str) {
     let answer = runtime().block_on(request(http.parse().unwrap(), "GET", "/metrics", &[], ""));
     for line in answer.text().lines() {
         let series = line.split(' ').next().unwrap();
-        // Only a busy machine lets a command fail.
-        let is_optional = series.contains("le=") || series.contains("Failed");
-        if series.contains("operation=\"Redis") && !is_optional {
+        if series.contains("operation=\"Redis") && !series.contains("le=") {
             shell.facts.add("metric", series);
         }
     }
