@@ -58,6 +58,10 @@ const PERIOD_PER_MEMBER: Duration = Duration::from_millis(125);
 /// replicas, and limits their rate.
 const CROWDED_PAUSE: Duration = Duration::from_millis(500);
 
+/// The pause after a batch that was refused as a whole. While a change of the history spreads,
+/// members refuse every batch at once, and its keys then wait for the next pass.
+const REFUSED_PAUSE: Duration = Duration::from_millis(200);
+
 impl GarbageCollector {
     /// Collects garbage until the node stops.
     pub(crate) async fn run(self: Arc<Self>) {
@@ -186,7 +190,13 @@ impl GarbageCollector {
         // The pool would not tell this node why its garbage is overdue.
         let may_pool = self.delays.longest().is_none_or(|it| it.overdue_ms <= USUAL_MS_MAX);
         if !(partitions.is_empty() || may_pool && self.offer(&view, &batch).await) {
-            self.delays.note_outcome(collect(&self.core, &view, batch.rounds).await);
+            let outcome = collect(&self.core, &view, batch.rounds).await;
+            let is_refused = |it: &u32| outcome.hindered.contains(&(*it, OverdueCause::Refusal));
+            let are_all_refused = partitions.iter().all(is_refused);
+            self.delays.note_outcome(outcome);
+            if are_all_refused {
+                sleep(REFUSED_PAUSE).await;
+            }
         }
         partitions
     }
