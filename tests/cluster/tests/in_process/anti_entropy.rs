@@ -65,13 +65,9 @@ fn moved(cluster: &Cluster) -> u64 {
 }
 
 /// The values that one node holds of a key.
-async fn held(
-    cluster: &Cluster,
-    node: NodeId,
-    key: &'static str,
-) -> Result<Vec<String>, FailureCode> {
+async fn held(cluster: &Cluster, node: NodeId, key: &str) -> Result<Vec<String>, FailureCode> {
     let peer = cluster.connect(node, Role::Reader).await;
-    let answer = peer.ask(&Get { r: Some(1), ..get("b", key) }, Bytes::new()).await;
+    let answer = peer.ask(&Get { r: Some(1), ..get("b", key.to_owned()) }, Bytes::new()).await;
     answer.map(|(reply, body)| sorted_values(&reply, body)).map_err(|failure| failure.code)
 }
 
@@ -127,23 +123,34 @@ async fn wiped_node_is_refilled_without_traffic() {
 #[tokio::test]
 async fn only_missing_states_are_sent() {
     let cluster = started().await;
-    let before = moved(&cluster);
-    give_version(&cluster, id("n1"), "k", 7, "alone").await;
-    give_version(&cluster, id("n1"), "new", 8, "alone").await;
-
-    let found = cluster.node(id("n2")).compare_with(id("n1"), 10).await.unwrap();
-    let keys: Vec<_> = found.iter().map(|found| &found.key[..]).collect();
-    assert_eq!(keys, [&b"k"[..], b"new"]);
-    assert!(found[0].here.is_some() && found[0].there.is_some());
-    assert!(found[1].here.is_none() && found[1].there.is_some());
-    let found = cluster.node(id("n1")).compare_with(id("n2"), 10).await.unwrap();
-    assert!(found[1].here.is_some() && found[1].there.is_none());
-    assert!(cluster.node(id("n2")).compare_with(id("n3"), 10).await.unwrap().is_empty());
+    let [n1, n2, n3] = nodes();
+    let differences = async |here, there| cluster.node(here).compare_with(there, 10).await.unwrap();
+    let mut keys = KEYS.into_iter();
+    // If the periodic repair comes before the comparisons, they are repeated with other keys.
+    let (before, old, new, [at_n2, at_n1, without_n1]) = loop {
+        let old = keys.next().expect("comparisons that precede the repair");
+        let new = format!("{old} new");
+        let (before, unrepaired) = (moved(&cluster), roots(&cluster, n1));
+        give_version(&cluster, n1, old, 7, "alone").await;
+        give_version(&cluster, n1, &new, 8, "alone").await;
+        let found =
+            [differences(n2, n1).await, differences(n1, n2).await, differences(n2, n3).await];
+        if [n2, n3].iter().all(|node| roots(&cluster, *node) == unrepaired) {
+            break (before, old, new, found);
+        }
+        equal(&cluster).await;
+    };
+    let keys: Vec<_> = at_n2.iter().map(|found| &found.key[..]).collect();
+    assert_eq!(keys, [old.as_bytes(), new.as_bytes()]);
+    assert!(at_n2[0].here.is_some() && at_n2[0].there.is_some());
+    assert!(at_n2[1].here.is_none() && at_n2[1].there.is_some());
+    assert!(at_n1[1].here.is_some() && at_n1[1].there.is_none());
+    assert!(without_n1.is_empty());
 
     equal(&cluster).await;
     for node in nodes() {
-        assert_eq!(held(&cluster, node, "k").await.unwrap(), ["alone", "kept"]);
-        assert_eq!(held(&cluster, node, "new").await.unwrap(), ["alone"]);
+        assert_eq!(held(&cluster, node, old).await.unwrap(), ["alone", "kept"]);
+        assert_eq!(held(&cluster, node, &new).await.unwrap(), ["alone"]);
     }
     // Two keys go to two nodes. If both nodes of a pair compare at the same time, more states are
     // sent. The forty equal keys are not sent.

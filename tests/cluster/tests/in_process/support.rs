@@ -58,7 +58,7 @@ pub(crate) fn assert_refused<T: std::fmt::Debug>(
 pub(crate) async fn give_version(
     cluster: &Cluster,
     node: NodeId,
-    key: &'static str,
+    key: &str,
     number: u64,
     value: &'static str,
 ) {

@@ -17,7 +17,7 @@ use dynkv_tests::process::{Process, run};
 const INSIDE: &str = "DYNKV_TEST_NAMESPACE";
 
 /// Lifetime of a namespace whose test was killed, in seconds.
-const HOLD_S: &str = "300";
+const HOLD_S: &str = "1800";
 
 /// What a test has for itself.
 pub(crate) enum Isolation {
