@@ -38,11 +38,9 @@ const SLOW_MIN: Duration = Duration::from_millis(100);
 
 /// How many requests may go to another node because the first one is slow, in percent of the
 /// answers, and how many at once. So they never multiply the load of a cluster that is overloaded.
+/// A new client has the whole allowance, because its first requests may all meet one sick node.
 const EXTRA_PERCENT: u32 = 10;
 const EXTRA_MAX: u32 = 20;
-/// A new client has this many, because its first request may meet a node that is cut off.
-const EXTRA_FIRST: u32 = 3;
-
 /// Whether the client is connected to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reach {
@@ -100,7 +98,7 @@ pub(crate) struct Health {
 
 impl Default for Health {
     fn default() -> Health {
-        Health { nodes: BTreeMap::new(), extra_percent: 100 * EXTRA_FIRST }
+        Health { nodes: BTreeMap::new(), extra_percent: 100 * EXTRA_MAX }
     }
 }
 
@@ -317,8 +315,8 @@ mod tests {
         let now = Instant::now();
         let mut health = Health::default();
         let may = |health: &mut Health, waited, extra| health.may_overtake(node(1), waited, extra);
-        (0..EXTRA_FIRST).for_each(|_| assert!(may(&mut health, SLOW_MIN, ms(0))));
-        assert!(!may(&mut health, ms(9000), ms(0)), "a new client has few extra requests");
+        (0..EXTRA_MAX).for_each(|_| assert!(may(&mut health, SLOW_MIN, ms(0))));
+        assert!(!may(&mut health, ms(9000), ms(0)), "the allowance of a new client is used up");
         (0..50).for_each(|_| health.answered(node(1), ms(20), now));
         assert!(!may(&mut health, ms(159), ms(0)));
         assert!(!may(&mut health, ms(160), ms(1)));

@@ -7,6 +7,7 @@ use dynkv_client::{Client, Error, Quorum};
 use dynkv_ring::{NodeId, Position};
 use dynkv_sim::{
     data,
+    disk::Sickness,
     sick::{Cell, Fault, Layout, Operation, Row},
     world::{World, simulate},
 };
@@ -45,6 +46,24 @@ fn listing_keeps_the_page_of_an_overdue_replica() {
     let row = Row { quorum: Quorum::Majority, ..Row::new(Fault::ReadsSlow, Layout::Near, 1) };
     let cells = row.run(Operation::value_variants());
     assert!(!cells.iter().any(|cell| matches!(cell, Cell::Failed(_))), "{cells:?}");
+}
+
+/// The member is not silent, so each put that leaves it uses up the client's allowance of hedges.
+#[test]
+fn first_puts_of_a_client_pass_a_hanging_disk() {
+    for sick in 0..3 {
+        simulate(async {
+            let mut world = World::new(1, 3);
+            world.create_cluster(16, 3, 0).await;
+            let client = world.client(Duration::from_secs(5)).await;
+            sleep(Duration::from_secs(12)).await;
+            world.hosts[sick].disk.set_sickness(Some(Sickness::Hanging));
+            let sent = Instant::now();
+            let puts = join_all(keys().map(|key| client.put("b", key, "v").into_future())).await;
+            assert!(puts.iter().all(Result::is_ok), "{puts:?}");
+            assert!(sent.elapsed() < Duration::from_secs(1), "{:?}", sent.elapsed());
+        });
+    }
 }
 
 /// Starts hosts of two nodes, and kills all hosts but the first `left`.
