@@ -18,7 +18,8 @@ pub struct Peer {
 }
 
 impl Peer {
-    pub(crate) fn new(endpoint: Endpoint, connection: Connection) -> Peer {
+    /// Takes a connection, and the endpoint that has opened it.
+    pub fn new(endpoint: Endpoint, connection: Connection) -> Peer {
         Peer { connection, _endpoint: endpoint }
     }
 

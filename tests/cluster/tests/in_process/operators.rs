@@ -4,21 +4,24 @@ use std::{ops::ControlFlow, time::Duration};
 
 use bytes::Bytes;
 use dynkv_client::Client;
-use dynkv_net::Role;
+use dynkv_net::{Expect, Role};
 use dynkv_node::storage::{FjallOptions, FjallStorage, Space, Storage, write_durably};
 use dynkv_proto::{
     Actor, Conflict, DiffKey, FailureCode, PutId, Relation, RepairRun, RunState, State, VerifyRun,
     Version, value_hash,
 };
 use dynkv_ring::NodeId;
+use dynkv_sim::world::{World, simulate};
 use dynkv_tests::{
     cluster::{Cluster, id},
-    peer::put,
+    peer::{Peer, put},
     wait::eventually,
 };
 use dynkv_vclock::{CausalContext, HybridTime};
 
-use crate::support::{assert_refused, counter, merge_state, wait_until_background_runs};
+use crate::support::{
+    assert_refused, counter, merge_state, send_state, wait_until_background_runs,
+};
 
 /// The nodes' own comparisons may repair a difference before the test sees it. Then the test tries
 /// again.
@@ -67,12 +70,16 @@ async fn verified(client: &Client, node: NodeId) -> VerifyRun {
 /// Waits until all nodes have built their trees.
 async fn built(cluster: &Cluster, client: &Client) {
     for node in cluster.running() {
-        eventually("all trees are built", async || {
-            let reply = client.trees(node.id()).await.unwrap_or_else(|error| panic!("{error}"));
-            (reply.building == 0 && reply.partitions > 0).then_some(())
-        })
-        .await;
+        built_at(client, node.id()).await;
     }
+}
+
+async fn built_at(client: &Client, node: NodeId) {
+    eventually("all trees are built", async || {
+        let reply = client.trees(node).await.unwrap_or_else(|error| panic!("{error}"));
+        (reply.building == 0 && reply.partitions > 0).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -97,115 +104,113 @@ async fn trees_are_returned_in_pages() {
     assert_refused(client.trees(node).partition(16).await, FailureCode::Invalid);
 }
 
-#[tokio::test]
-async fn diff_shows_each_difference_until_it_is_repaired() {
-    let cluster = Cluster::start(3).await;
-    let admin = cluster.client(Role::Admin).await;
-    let reader = cluster.client(Role::Reader).await;
-    built(&cluster, &reader).await;
-    let [n1, n2, n3] = ["n1", "n2", "n3"].map(id);
-    let mut seen = None;
-    for attempt in 0..ATTEMPTS {
-        let keys = ["concurrent", "missing", "older"].map(|name| format!("{name} {attempt}"));
-        let base = after(&State::default(), 1);
-        for node in [n1, n2, n3] {
-            merge_state(&cluster, node, &keys[0], &base).await;
-            merge_state(&cluster, node, &keys[2], &base).await;
-        }
-        merge_state(&cluster, n1, &keys[0], &after(&base, 2)).await;
-        merge_state(&cluster, n2, &keys[0], &after(&base, 3)).await;
-        merge_state(&cluster, n1, &keys[1], &base).await;
-        merge_state(&cluster, n1, &keys[2], &after(&base, 2)).await;
-        let here = reader.diff(n1, n2).keys(100).await.unwrap();
-        let there = reader.diff(n2, n1).keys(100).await.unwrap();
-        let first = reader.diff(n1, n2).keys(1).await.unwrap();
-        let partition =
-            reader.diff(n1, n2).partition(here.keys.first().map_or(0, |key| key.partition)).await;
-        // A repair in one direction leaves a difference, but not the one that was made.
-        let is_intact = |found: &[DiffKey]| {
-            found.len() == 3
-                && found.iter().all(|it| keys.iter().any(|key| key.as_bytes() == &it.key[..]))
-                && found.iter().any(|it| it.relation == Relation::Concurrent)
-        };
-        if is_intact(&here.keys) && is_intact(&there.keys) && first.more {
-            seen = Some((keys, here, there, first, partition.unwrap()));
-            break;
-        }
+/// A simulated cluster whose nodes repair no difference by themselves, and an admin.
+async fn without_anti_entropy() -> (World, Client) {
+    let mut world = World::new(1, 3);
+    world.anti_entropy = false;
+    world.create_cluster(16, 3, 0).await;
+    let admin = world.client(Duration::from_secs(5)).await;
+    for host in &world.hosts {
+        built_at(&admin, host.id).await;
     }
-    let (keys, mut here, mut there, first, one) = seen.expect("seen before it was mended");
-    for reply in [&mut here, &mut there] {
-        assert_eq!((reply.shared, reply.skipped.len(), reply.more), (16, 0, false));
-        let partitions: Vec<u32> = reply.keys.iter().map(|key| key.partition).collect();
-        assert!(partitions.is_sorted() && partitions.iter().all(|at| reply.differing.contains(at)));
-        reply.keys.sort_by(|a, b| a.key.cmp(&b.key));
-    }
-    let [concurrent, missing, older] = keys.each_ref().map(String::as_bytes);
-    let expected =
-        |missed, behind| [(concurrent, Relation::Concurrent), (missing, missed), (older, behind)];
-    assert_eq!(relations(&here.keys), expected(Relation::MissingThere, Relation::OlderThere));
-    assert_eq!(relations(&there.keys), expected(Relation::MissingHere, Relation::OlderHere));
-    assert!(here.keys[1].here.is_some() && here.keys[1].there.is_none());
-    let sides = (here.keys[2].here.as_ref().unwrap(), here.keys[2].there.as_ref().unwrap());
-    assert!(
-        sides.0.digest != sides.1.digest && sides.0.bytes > sides.1.bytes && sides.0.versions == 1
-    );
-    assert_eq!(first.keys.len(), 1);
-    assert!(one.shared == 1 && one.keys.is_empty());
-
-    // With three nodes, each is a replica of every partition.
-    let run = admin.repair(n1).partition(here.keys[0].partition).await.unwrap();
-    assert!(run.started && run.run.partition == Some(here.keys[0].partition));
-    repaired(&admin, n1).await;
-    admin.repair(n1).await.unwrap();
-    let run = repaired(&admin, n1).await;
-    assert_eq!((run.number, run.state, run.compared, run.comparisons), (2, RunState::Done, 32, 32));
-    assert_eq!((run.errors, run.last_errors.len()), (0, 0));
-    let after = reader.diff(n1, n2).keys(100).await.unwrap();
-    assert!(after.differing.is_empty() && after.keys.is_empty(), "{after:?}");
-    assert_eq!(reader.repair_status(n2).await.unwrap().run, None);
+    (world, admin)
 }
 
-#[tokio::test]
-async fn repair_reports_progress_and_can_be_stopped() {
-    let cluster = Cluster::start(3).await;
-    let admin = cluster.client(Role::Admin).await;
-    built(&cluster, &admin).await;
-    let (n1, n2) = (id("n1"), id("n2"));
-    let mut told = None;
-    for attempt in 0..ATTEMPTS {
-        merge_state(&cluster, n1, &format!("here {attempt}"), &after(&State::default(), 1)).await;
-        merge_state(&cluster, n2, &format!("there {attempt}"), &after(&State::default(), 1)).await;
+/// Like [`merge_state`], in a simulated cluster.
+async fn give(world: &mut World, node: NodeId, key: &str, state: &State) {
+    let other = world.hosts.iter().find(|it| it.id != node).expect("another node").id;
+    let address = world.hosts.iter().find(|it| it.id == node).expect("a member").address;
+    let endpoint = world.endpoint_of(other);
+    let connection = endpoint.connect(address, Expect::Node(node)).await.expect("the node runs");
+    send_state(&Peer::new(endpoint, connection), key, state).await;
+}
+
+#[test]
+fn diff_shows_each_difference_until_it_is_repaired() {
+    simulate(async {
+        let (mut world, admin) = without_anti_entropy().await;
+        let [n1, n2, n3] = ["n1", "n2", "n3"].map(id);
+        let keys = ["concurrent", "missing", "older"];
+        let base = after(&State::default(), 1);
+        for node in [n1, n2, n3] {
+            give(&mut world, node, "concurrent", &base).await;
+            give(&mut world, node, "older", &base).await;
+        }
+        give(&mut world, n1, "concurrent", &after(&base, 2)).await;
+        give(&mut world, n2, "concurrent", &after(&base, 3)).await;
+        give(&mut world, n1, "missing", &base).await;
+        give(&mut world, n1, "older", &after(&base, 2)).await;
+        let mut here = admin.diff(n1, n2).keys(100).await.unwrap();
+        let mut there = admin.diff(n2, n1).keys(100).await.unwrap();
+        let first = admin.diff(n1, n2).keys(1).await.unwrap();
+        let one = admin.diff(n1, n2).partition(here.keys[0].partition).await.unwrap();
+        for reply in [&mut here, &mut there] {
+            assert_eq!((reply.shared, reply.skipped.len(), reply.more), (16, 0, false));
+            let partitions: Vec<u32> = reply.keys.iter().map(|key| key.partition).collect();
+            assert!(
+                partitions.is_sorted() && partitions.iter().all(|at| reply.differing.contains(at))
+            );
+            reply.keys.sort_by(|a, b| a.key.cmp(&b.key));
+        }
+        let [concurrent, missing, older] = keys.map(str::as_bytes);
+        let expected = |missed, behind| {
+            [(concurrent, Relation::Concurrent), (missing, missed), (older, behind)]
+        };
+        assert_eq!(relations(&here.keys), expected(Relation::MissingThere, Relation::OlderThere));
+        assert_eq!(relations(&there.keys), expected(Relation::MissingHere, Relation::OlderHere));
+        assert!(here.keys[1].here.is_some() && here.keys[1].there.is_none());
+        let sides = (here.keys[2].here.as_ref().unwrap(), here.keys[2].there.as_ref().unwrap());
+        assert!(
+            sides.0.digest != sides.1.digest
+                && sides.0.bytes > sides.1.bytes
+                && sides.0.versions == 1
+        );
+        assert_eq!((first.keys.len(), first.more), (1, true));
+        assert!(one.shared == 1 && one.keys.is_empty());
+
+        // With three nodes, each is a replica of every partition.
+        let run = admin.repair(n1).partition(here.keys[0].partition).await.unwrap();
+        assert!(run.started && run.run.partition == Some(here.keys[0].partition));
+        repaired(&admin, n1).await;
         admin.repair(n1).await.unwrap();
         let run = repaired(&admin, n1).await;
-        assert_eq!((run.state, run.errors), (RunState::Done, 0), "{run:?}");
-        if run.pulled > 0 && run.pushed > 0 {
-            told = Some(run);
-            break;
-        }
-    }
-    let run = told.expect("a repair that came first");
-    assert!(run.differences >= 2 && run.bytes > 0 && run.took_ms <= run.age_ms, "{run:?}");
+        assert_eq!(
+            (run.number, run.state, run.compared, run.comparisons),
+            (2, RunState::Done, 32, 32)
+        );
+        assert_eq!((run.errors, run.last_errors.len()), (0, 0));
+        let after = admin.diff(n1, n2).keys(100).await.unwrap();
+        assert!(after.differing.is_empty() && after.keys.is_empty(), "{after:?}");
+        assert_eq!(admin.repair_status(n2).await.unwrap().run, None);
+    });
+}
 
-    assert!(!admin.stop_repair(n1).await.unwrap().stopped, "there is none");
-    let mut stopped = None;
-    for attempt in 0..ATTEMPTS {
-        // Differences that are still there are checked again after half a second, so the repair
-        // lasts long enough.
-        merge_state(&cluster, n1, &format!("again {attempt}"), &after(&State::default(), 1)).await;
+#[test]
+fn repair_reports_progress_and_can_be_stopped() {
+    simulate(async {
+        let (mut world, admin) = without_anti_entropy().await;
+        let (n1, n2, state) = (id("n1"), id("n2"), after(&State::default(), 1));
+        give(&mut world, n1, "here", &state).await;
+        give(&mut world, n2, "there", &state).await;
+        admin.repair(n1).await.unwrap();
+        let run = repaired(&admin, n1).await;
+        assert_eq!((run.state, run.errors, run.pulled), (RunState::Done, 0, 1), "{run:?}");
+        assert!(run.pushed >= 2 && run.differences >= 2, "{run:?}");
+        assert!(run.bytes > 0 && run.took_ms <= run.age_ms, "{run:?}");
+
+        assert!(!admin.stop_repair(n1).await.unwrap().stopped, "there is none");
+        // A difference is checked again after half a second, so the repair lasts long enough.
+        give(&mut world, n1, "again", &state).await;
         let begun = admin.repair(n1).await.unwrap();
         let again = admin.repair(n1).partition(0).await.unwrap();
+        assert_eq!((again.started, again.run.number), (false, begun.run.number));
         let reply = admin.stop_repair(n1).await.unwrap();
-        if !again.started && reply.stopped {
-            assert_eq!(again.run.number, begun.run.number);
-            stopped = reply.run;
-            break;
-        }
-    }
-    let run = stopped.expect("stopped while it was under way");
-    assert_eq!(run.state, RunState::Stopped);
-    assert_eq!(admin.repair_status(n1).await.unwrap().run.unwrap().took_ms, run.took_ms);
-    admin.repair(n1).await.unwrap();
-    assert_eq!(repaired(&admin, n1).await.state, RunState::Done);
+        let run = reply.run.unwrap();
+        assert_eq!((reply.stopped, run.state), (true, RunState::Stopped));
+        assert_eq!(admin.repair_status(n1).await.unwrap().run.unwrap().took_ms, run.took_ms);
+        admin.repair(n1).await.unwrap();
+        assert_eq!(repaired(&admin, n1).await.state, RunState::Done);
+    });
 }
 
 #[tokio::test]
@@ -244,6 +249,7 @@ async fn repair_and_verification_need_the_admin_role() {
         assert!(client.repair_status(node).await.unwrap().run.is_none());
         assert!(client.verify_status(node).await.unwrap().run.is_none());
         client.inspect_key(node, "b", "k").await.unwrap();
+        client.diff(node, id("n1")).await.unwrap();
     }
 }
 

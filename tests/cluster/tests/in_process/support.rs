@@ -10,6 +10,7 @@ use dynkv_proto::{
 use dynkv_ring::NodeId;
 use dynkv_tests::{
     cluster::{CLUSTER, Cluster},
+    peer::Peer,
     wait::in_time,
 };
 use dynkv_vclock::{CausalContext, HybridTime};
@@ -80,6 +81,14 @@ pub(crate) async fn give_version(
 
 /// Sends a state to one node, as another node would, and lets it merge the state.
 pub(crate) async fn merge_state(cluster: &Cluster, node: NodeId, key: &str, state: &State) {
+    let other = cluster.running().find(|other| other.id() != node).expect("another node runs").id();
+    let peer =
+        cluster.connect_as(node, &PeerName::node(CLUSTER, other).expect("a good name")).await;
+    send_state(&peer, key, state).await;
+}
+
+/// Sends a state over a connection that has the certificate of a node.
+pub(crate) async fn send_state(peer: &Peer, key: &str, state: &State) {
     let request = ReplicaPut {
         bucket: "b".into(),
         key: key.to_owned().into(),
@@ -87,9 +96,6 @@ pub(crate) async fn merge_state(cluster: &Cluster, node: NodeId, key: &str, stat
         durable: true,
         hint_for: None,
     };
-    let other = cluster.running().find(|other| other.id() != node).expect("another node runs").id();
-    let peer =
-        cluster.connect_as(node, &PeerName::node(CLUSTER, other).expect("a good name")).await;
     peer.ask(&request, state.encode()).await.unwrap_or_else(|failure| panic!("{key}: {failure}"));
 }
 
