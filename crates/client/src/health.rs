@@ -37,10 +37,11 @@ const SLOW_FACTOR: u32 = 8;
 const SLOW_MIN: Duration = Duration::from_millis(100);
 
 /// How many requests may go to another node because the first one is slow, in percent of the
-/// answers, and how many at once. So they never multiply the load of a cluster that is overloaded.
-/// A new client has the whole allowance, because its first requests may all meet one sick node.
+/// answers, and how many a client saves up. So lasting clients never multiply the load of a cluster
+/// that is overloaded. A new client starts with all: its first requests may meet one sick node.
 const EXTRA_PERCENT: u32 = 10;
 const EXTRA_MAX: u32 = 20;
+
 /// Whether the client is connected to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reach {

@@ -23,6 +23,7 @@ use crate::{
         batch::{Batch, Batches, round_size},
         candidates::{Walk, expected_cutoff_ms, is_due},
         overdue::USUAL_MS_MAX,
+        refusals::Refusals,
         rounds::collect,
         service::GarbageCollector,
         urgency::Debt,
@@ -57,10 +58,6 @@ const PERIOD_PER_MEMBER: Duration = Duration::from_millis(125);
 /// The pause before the rounds for crowded maps. It lets the change that asked for them reach all
 /// replicas, and limits their rate.
 const CROWDED_PAUSE: Duration = Duration::from_millis(500);
-
-/// The pause after a batch that was refused as a whole. While a change of the history spreads,
-/// members refuse every batch at once, and its keys then wait for the next pass.
-const REFUSED_PAUSE: Duration = Duration::from_millis(200);
 
 impl GarbageCollector {
     /// Collects garbage until the node stops.
@@ -136,6 +133,7 @@ impl GarbageCollector {
         let walks = partitions.iter().filter_map(|partition| Walk::new(&view, *partition));
         let mut batches = Batches::new(walks, &self.delays);
         let mut debt = Debt::new(core);
+        let refusals = Refusals::default();
         let mut running = FuturesUnordered::new();
         let mut paused = Vec::new();
         loop {
@@ -170,7 +168,7 @@ impl GarbageCollector {
                     paused.push(partition);
                     batches.skip(partition);
                 }
-                running.push(self.run_batch(view.clone(), batch));
+                running.push(self.run_batch(view.clone(), batch, &refusals));
             } else {
                 let Some(partitions) = running.next().await else { break };
                 ended = partitions;
@@ -185,7 +183,7 @@ impl GarbageCollector {
     }
 
     /// Runs a batch, or leaves it to the pool. Returns its partitions.
-    async fn run_batch(&self, view: Arc<View>, batch: Batch) -> Vec<u32> {
+    async fn run_batch(&self, view: Arc<View>, batch: Batch, refusals: &Refusals) -> Vec<u32> {
         let partitions = Vec::from_iter(batch.rounds.iter().map(|(partition, _)| *partition));
         // The pool would not tell this node why its garbage is overdue.
         let may_pool = self.delays.longest().is_none_or(|it| it.overdue_ms <= USUAL_MS_MAX);
@@ -194,9 +192,7 @@ impl GarbageCollector {
             let is_refused = |it: &u32| outcome.hindered.contains(&(*it, OverdueCause::Refusal));
             let are_all_refused = partitions.iter().all(is_refused);
             self.delays.note_outcome(outcome);
-            if are_all_refused {
-                sleep(REFUSED_PAUSE).await;
-            }
+            refusals.after_batch(are_all_refused).await;
         }
         partitions
     }

@@ -6,7 +6,7 @@
 //! `issue` decides when to collect. `candidates` finds keys with garbage, `batch` gathers them, and
 //! `pool` joins the small batches of several nodes. `rounds` runs rounds for them through `member`,
 //! and `answer` is a member's part in a round. `urgency` lets a pass keep up with the writers, and
-//! `overdue` tells operators if it does not.
+//! `overdue` tells operators if it does not. `refusals` lets it wait while a change spreads.
 //! `partitions` stores what a member has promised, agreed to and seen decided,
 //! `replica::garbage` removes garbage from a state, and `admission` admits new disks.
 //!
@@ -37,6 +37,7 @@ pub(crate) mod keepers;
 mod member;
 mod overdue;
 mod pool;
+mod refusals;
 mod rounds;
 mod service;
 mod steps;

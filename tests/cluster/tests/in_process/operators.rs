@@ -249,7 +249,7 @@ async fn repair_and_verification_need_the_admin_role() {
         assert!(client.repair_status(node).await.unwrap().run.is_none());
         assert!(client.verify_status(node).await.unwrap().run.is_none());
         client.inspect_key(node, "b", "k").await.unwrap();
-        client.diff(node, id("n1")).await.unwrap();
+        client.diff(node, id("n1")).keys(1).await.unwrap();
     }
 }
 
