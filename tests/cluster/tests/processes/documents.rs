@@ -54,10 +54,21 @@ fn fits(text: &str, pattern: &str) -> bool {
 /// width of a table's columns depends on their contents.
 fn plain(text: &str) -> String {
     let line = |line: &str| {
-        let line = line.replace(" B", "B");
+        let line = without_wait(line).replace(" B", "B");
         line.split_whitespace().map(constant).collect::<Vec<_>>().join(" ")
     };
     text.trim().lines().map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// `line` without the time in `after 2s:`, which on a busy machine can be `after 1m 7s:`.
+fn without_wait(line: &str) -> String {
+    if let Some((before, rest)) = line.split_once(" after ")
+        && let Some((wait, rest)) = rest.split_once(':')
+        && wait.split(' ').all(|part| part.trim_end_matches(['m', 's']).parse::<u32>().is_ok())
+    {
+        return format!("{before} after (wait):{rest}");
+    }
+    line.into()
 }
 
 /// The kind of a word if each run has another one there, or else the word.
@@ -97,4 +108,13 @@ pub(crate) fn check_examples(document: &str, home: &Path, prepare: &str) {
         let real = shell.lines_until(END).join("\n");
         assert!(fits(&plain(&real), &plain(answer)), "{command}\n{real}\ninstead of{answer}");
     }
+}
+
+#[test]
+fn only_the_length_of_a_wait_may_differ() {
+    for wait in ["300ms", "1m", "1m 7s"] {
+        assert_eq!(plain(&format!("done after {wait}: see")), plain("done after 2s: see"));
+    }
+    assert_ne!(plain("done after a while: see"), plain("done after 2s: see"));
+    assert_ne!(plain("done after 1m: stop"), plain("done after 2s: see"));
 }
