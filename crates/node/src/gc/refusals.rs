@@ -39,7 +39,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_first_refusals_in_a_row_pause() {
-        let (refusals, begun) = (Refusals::default(), Instant::now());
+        let refusals = Refusals::default();
+        let begun = Instant::now();
         for _ in 0..1000 {
             refusals.after_batch(true).await;
         }
