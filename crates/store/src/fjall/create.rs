@@ -85,6 +85,9 @@ fn clear(directory: &Path) -> io::Result<()> {
 
 fn publish(directory: &Path) -> io::Result<()> {
     let new = directory.join(CREATING);
+    // The engine begins a journal as 64 MiB of zeros, which the checks would have to read. It cuts
+    // them off when it opens the store, so either length may survive a power cut.
+    File::options().write(true).open(synced::journal_path(&new, 0))?.set_len(0)?;
     // The engine does not sync the names of its key spaces.
     sync_folder(&new.join("keyspaces"))?;
     for name in FILES {
@@ -99,5 +102,21 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_journal_has_nothing_to_read() {
+        let dir = tempfile::tempdir().unwrap();
+        if_missing(dir.path(), &FjallOptions::default()).unwrap();
+        assert_eq!(fs::metadata(dir.path().join("0.jnl")).unwrap().len(), 0);
+        assert!(!is_missing(dir.path()).unwrap());
+
+        fs::remove_file(dir.path().join(synced::FILE)).unwrap();
+        assert!(is_missing(dir.path()).unwrap(), "the creation was interrupted");
     }
 }
