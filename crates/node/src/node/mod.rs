@@ -18,7 +18,7 @@ pub(crate) mod salvage;
 pub use self::config::{HINT_BYTES_MAX, NodeConfig, Parts, StartError};
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-use dynkv_net::{Endpoint, Identity, IdentityError, Options, socket::WrapSocket};
+use dynkv_net::{Endpoint, Identity, IdentityError, Options, slack::slack, socket::WrapSocket};
 use dynkv_proto::{Create, CreateReply, Failure, NodeInfo};
 use dynkv_ring::{History, Member, Membership, NodeId, PartitionId};
 use futures_util::future::join_all;
@@ -193,7 +193,9 @@ impl Node {
         let cache_bytes = config.cache_bytes.unwrap_or(memory.cache_bytes) / 2;
         let options = FjallOptions::of_node(&id, memory.memtable_bytes).with_cache(cache_bytes);
         let storage: Arc<dyn Storage> = match &mut data_dir {
-            Some(data_dir) => Arc::new(prepare_store(data_dir, &options, &env).await?),
+            Some(data_dir) => {
+                Arc::new(prepare_store(data_dir, &options, &env).await?.with_slack(slack()))
+            }
             None => Arc::new(MemoryStorage::with_limit(memory_bytes / 2)),
         };
         let (boot, disk) = data_dir.as_ref().map_or((1, env.random()), |dir| (dir.boot, dir.disk));

@@ -62,6 +62,8 @@ pub(super) struct Health {
     /// When the current call of the engine began, in milliseconds after `opened`, plus 1. 0 while
     /// the writing thread waits for work.
     call_began: AtomicU64,
+    /// What a test adds to [`STALLED_AFTER`], in milliseconds.
+    slack_ms: AtomicU64,
     backlog_percent: AtomicU8,
     free_bytes: AtomicU64,
     reserve_bytes: AtomicU64,
@@ -78,6 +80,7 @@ impl Health {
         Health {
             opened: Instant::now(),
             call_began: AtomicU64::new(0),
+            slack_ms: AtomicU64::new(0),
             backlog_percent: AtomicU8::new(0),
             free_bytes: AtomicU64::new(u64::MAX),
             reserve_bytes: AtomicU64::new(0),
@@ -86,6 +89,10 @@ impl Health {
             #[cfg(test)]
             disk_bytes: Mutex::new(None),
         }
+    }
+
+    pub(super) fn set_slack(&self, slack: Duration) {
+        self.slack_ms.store(slack.as_millis() as u64, Ordering::Relaxed);
     }
 
     fn now_ms(&self) -> u64 {
@@ -132,7 +139,8 @@ impl Health {
             return Some(problem.clone());
         }
         let taken = Duration::from_millis(if began == 0 { 0 } else { self.now_ms() - began });
-        (taken >= STALLED_AFTER).then(|| match self.backlog() {
+        let slack = Duration::from_millis(self.slack_ms.load(Ordering::Relaxed));
+        (taken >= STALLED_AFTER + slack).then(|| match self.backlog() {
             100 => DiskProblem::Backlog { seconds: taken.as_secs() },
             _ => DiskProblem::Stalled { seconds: taken.as_secs() },
         })
@@ -284,6 +292,9 @@ mod tests {
             panic!("the write does not count as stalled");
         };
         assert!((9..=health.opened.elapsed().as_secs()).contains(&seconds), "{seconds}");
+
+        health.set_slack(Duration::from_secs(3600));
+        assert_eq!(health.refuses_all(), None);
     }
 
     #[test]

@@ -183,6 +183,14 @@ impl FjallStorage {
         })
     }
 
+    /// Lets a write take this much longer before the disk counts as stalled. It is for tests on a
+    /// busy machine, and not a part of the released interface.
+    #[doc(hidden)]
+    pub fn with_slack(self, slack: Duration) -> FjallStorage {
+        self.health.set_slack(slack);
+        self
+    }
+
     /// Whether large values are kept apart from their keys, as in every new store.
     pub fn has_blobs(&self) -> bool {
         self.with_engine(|engine| Ok(engine.has_blobs())).unwrap_or_default()
