@@ -61,6 +61,11 @@ def main() -> int:
     source, target = connect("FROM_URL"), connect("TO_URL")
     if "dynkv_version" in source.info() or "dynkv_version" not in target.info():
         raise ValueError("FROM_URL must name a Redis, and TO_URL the port of dynkv")
+    if source.info().get("cluster_enabled"):
+        raise ValueError(
+            "FROM_URL names a node of a Redis Cluster, which has only a part of the keys:"
+            " this script copies only from a Redis without cluster mode"
+        )
     # Keys of an earlier copy may be sessions that have ended since, or those of another database.
     if next(target.scan_iter(), None) is not None:
         raise ValueError("the target has keys: name another database, or empty it with FLUSHDB")

@@ -91,11 +91,11 @@ class Servers(Nodes):
         self.later(wire.close)
         return wire
 
-    def start_redis(self):
+    def start_redis(self, options=""):
         """Starts redis-server, and returns the path of its socket."""
         command = ["redis-server", "--port", "0", "--unixsocket", "socket", "--save", ""]
         self.processes["redis"] = subprocess.Popen(
-            [*command, "--logfile", "redis.log"], cwd=self.folder
+            [*command, "--logfile", "redis.log", *options.split()], cwd=self.folder
         )
         log = self.folder / "redis.log"
         until(lambda: log.exists() and "eady to accept" in log.read_text())

@@ -23,7 +23,7 @@ from django.urls import path
 from redis.backoff import ConstantBackoff
 from redis.exceptions import TryAgainError
 from redis.retry import Retry
-from servers import PATIENCE_S, ROOT, Cluster, Dev, until
+from servers import PATIENCE_S, ROOT, Cluster, Dev, Servers, until
 
 NODE_MODULES = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "tools/node_modules"
 STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
@@ -82,6 +82,12 @@ def setUpModule():
 def needs(file):
     if not file.exists() and not os.environ.get("CI"):
         raise unittest.SkipTest(f"{file} is missing: see .ci/tools")
+
+
+def copy_keys(source, target):
+    env = os.environ | {"FROM_URL": source, "TO_URL": target}
+    script = [sys.executable, ROOT / "ops/redis/copy_keys.py"]
+    return subprocess.run(script, env=env, capture_output=True, text=True, check=False)
 
 
 class Frameworks:
@@ -169,18 +175,12 @@ class OnDev(Frameworks, unittest.TestCase):
         [session] = old("KEYS *")
         old("HSET hash", "f", b"\xff\x00"), old("EXPIRE hash 5000"), old("SET", b"\xfe", b"\x80")
         old("RPUSH list 1"), old("HSET wide", *range(2002))
-        script = [sys.executable, ROOT / "ops/redis/copy_keys.py"]
-
-        def copy(source, target):
-            env = os.environ | {"FROM_URL": source, "TO_URL": target}
-            return subprocess.run(script, env=env, capture_output=True, text=True, check=False)
-
-        told = copy(f"unix://{path}", self.url)
+        told = copy_keys(f"unix://{path}", self.url)
         self.assertEqual((told.returncode, told.stdout), (1, "3 copied, 2 left out\n"), told)
         self.assertRegex(told.stderr, "'list': dynkv has no type list")
         self.assertRegex(told.stderr, "'wide': .*1000 fields")
-        self.assertIn("the target has keys", copy(f"unix://{path}", self.url).stderr)
-        self.assertIn("must name a Redis", copy(self.url, f"unix://{path}").stderr)
+        self.assertIn("the target has keys", copy_keys(f"unix://{path}", self.url).stderr)
+        self.assertIn("must name a Redis", copy_keys(self.url, f"unix://{path}").stderr)
         for command in ["HGETALL hash"], ["GET", b"\xfe"], ["TTL", b"\xfe"], ["GET", session]:
             self.assertEqual(new(*command), old(*command))
         for key in "hash", session:
@@ -188,6 +188,14 @@ class OnDev(Frameworks, unittest.TestCase):
         old("FLUSHDB")
         self.django(self.url)
         self.assertEqual([visit("/me"), visit("/logout"), visit("/me")], ["ada", "", ""])
+
+    def test_copy_refuses_one_shard_of_a_redis_cluster(self):
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            bus = f"--bind 127.0.0.1 --cluster-port {free.getsockname()[1]}"
+        path = Servers(type(self)).start_redis(f"--cluster-enabled yes {bus}")
+        told = copy_keys(f"unix://{path}", self.url)
+        self.assertEqual((told.returncode, told.stdout), (2, ""), told)
+        self.assertIn("Redis Cluster", told.stderr)
 
 
 class WithOverlap(OnDev):
