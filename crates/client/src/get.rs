@@ -56,6 +56,7 @@ pub struct Get {
     purpose: Option<ReadPurpose>,
     witness: Witness,
     is_for_write: bool,
+    is_at_leader: bool,
 }
 
 /// When a home replica must confirm that the key is absent.
@@ -83,6 +84,7 @@ impl Get {
             purpose: None,
             witness: Witness::UnlessAllDown,
             is_for_write: false,
+            is_at_leader: false,
         }
     }
 
@@ -117,6 +119,13 @@ impl Get {
     /// [unknown](crate::Error::Unknown) outcome it can simply be repeated.
     pub fn touch(mut self, lifetime: Lifetime) -> Get {
         self.touch = Some(lifetime);
+        self
+    }
+
+    /// Sends the request to the replica that leads the key's conditional writes, and takes its
+    /// increments. Default: the fastest replica.
+    pub fn at_leader(mut self) -> Get {
+        self.is_at_leader = true;
         self
     }
 
@@ -233,7 +242,7 @@ impl Get {
 
     async fn run(self) -> Result<Fetched, Error> {
         let Get { inner, bucket, key, mut r, mut pr, mut all_but, timeout, trace, .. } = self;
-        let Get { touch, w, purpose, deadline_ms, .. } = self;
+        let Get { touch, w, purpose, deadline_ms, is_at_leader, .. } = self;
         check_key(&bucket, &key)?;
         let deadline = deadline(&inner, timeout);
         inner.ensure_founded(deadline).await?;
@@ -269,8 +278,9 @@ impl Get {
             hops: Hops::default(),
             trace: trace.is_some(),
         };
+        let target = if is_at_leader { Target::Leader } else { Target::Partition };
         let routing = Routing {
-            target: Target::Partition(partition),
+            target: target(partition),
             preferred: None,
             retry: if touch.is_some() { RetryPolicy::Put } else { RetryPolicy::Read },
             class: Class::Foreground,
@@ -452,6 +462,12 @@ impl Fetched {
             },
         );
         of_values || self.has_open_map()
+    }
+
+    /// Whether the key is a map that has one life. Such a map keeps its life after the bucket has
+    /// lost `one_life`. A map from before the property gets one with its next change.
+    pub fn has_one_life(&self) -> bool {
+        self.siblings.iter().any(|sibling| sibling.element.is_some()) && self.has_open_map()
     }
 
     fn has_open_map(&self) -> bool {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     ChangeId, Delivery, Digest, EditMap, EditMapReply, Element, FailureCode, Feature, Frame, Hops,
-    Lifetime, Restore, Version,
+    Lifetime, MapLife, Restore, Version,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::time::Instant;
@@ -61,6 +61,8 @@ pub struct ChangeMap {
     is_default: bool,
     is_at_leader: bool,
     expected_tag: Option<Digest>,
+    is_ordered: bool,
+    is_rewrite: bool,
     retry: bool,
     r: Option<u8>,
     pr: Option<u8>,
@@ -88,6 +90,8 @@ impl ChangeMap {
             is_default: false,
             is_at_leader: false,
             expected_tag: None,
+            is_ordered: false,
+            is_rewrite: false,
             retry: false,
             r: None,
             pr: None,
@@ -136,7 +140,19 @@ impl ChangeMap {
         self
     }
 
-    /// What assignments and removals replace: the context of an earlier read of this map.
+    /// Like [`clear`](ChangeMap::clear), but the map keeps its life, so a concurrent delete still
+    /// ends it. Its lifetime begins anew, as that of a new map.
+    ///
+    /// The change fails with [`FailureCode::Context`] if the [leader](ChangeMap::at_leader) has an
+    /// element that was not read. [Without an id](ChangeMap::without_id), it replaces that element
+    /// instead. Nodes before 0.1.7 just clear the map.
+    pub fn rewrite(mut self) -> ChangeMap {
+        self.is_rewrite = true;
+        self.clear().at_leader()
+    }
+
+    /// What assignments and removals replace: the context of an earlier read of this map. If that
+    /// map has one life, the whole change belongs to this life, also if it only increments.
     pub fn context(mut self, context: &MapContext) -> ChangeMap {
         self.context = Some(context.clone());
         self
@@ -203,6 +219,17 @@ impl ChangeMap {
     /// unlike with a conditional put, two writers can pass across regions or in a failover.
     pub fn expect_tag(mut self, tag: Digest) -> ChangeMap {
         self.expected_tag = Some(tag);
+        self.at_leader()
+    }
+
+    /// Lets the change follow all writes that the [leader](ChangeMap::at_leader) has, instead of
+    /// being merged with them or dropped as a late one. Nodes before 0.1.7 ignore this.
+    ///
+    /// It fails with [`FailureCode::Context`] if the life that was read has ended, or if an
+    /// incremented field has no quantity. It treats the unread elements of a replaced field as
+    /// [`rewrite`](ChangeMap::rewrite) does.
+    pub fn in_order(mut self) -> ChangeMap {
+        self.is_ordered = true;
         self.at_leader()
     }
 
@@ -412,7 +439,9 @@ impl ChangeMap {
         let (view, partition) = (self.inner.view(), self.partition());
         let is_edit = self.restored.is_none() && view.features().is_enabled(Feature::Counters);
         let is_replaced = |field: &str| self.clears || self.replaced.contains(field);
-        let seen = self.context.as_ref().filter(|_| self.clears || !self.replaced.is_empty());
+        let replaces = self.clears || !self.replaced.is_empty();
+        let has_life = |MapContext(seen): &&MapContext| MapLife::of(&seen.token.context).is_open();
+        let seen = self.context.as_ref().filter(|seen| replaces || has_life(seen));
         let covered = seen.map(|MapContext(seen)| match is_edit {
             true => seen.token.clone(),
             // Nodes of 0.1.2 do not read the body.
@@ -450,6 +479,8 @@ impl ChangeMap {
         (message.lifetime, message.is_window) = (self.lifetime, self.is_window);
         message.is_default = self.is_default;
         message.expected_tag = self.expected_tag;
+        message.is_ordered = self.is_ordered;
+        message.is_rewrite = self.is_rewrite;
         if let Some((replaced, values)) = &self.restored {
             message.change.covered = replaced.to_wire().into();
             body = Restore::body(id, &std::mem::take(&mut message.change.elements), values);

@@ -21,6 +21,11 @@ message! {
         is_default: bool = false,
         /// The tag that the coordinator's copy must have. It needs the feature `one_life`.
         expected_tag: Option<Digest> = None,
+        /// Whether the change must follow all writes that its coordinator has, and is otherwise
+        /// refused. Nodes before 0.1.7 ignore it.
+        is_ordered: bool = false,
+        /// Whether a change that clears a map continues its life. Nodes before 0.1.7 end the life.
+        is_rewrite: bool = false,
     }
 }
 
@@ -34,6 +39,8 @@ impl EditMap {
             is_window: false,
             is_default: false,
             expected_tag: None,
+            is_ordered: false,
+            is_rewrite: false,
         }
     }
 }

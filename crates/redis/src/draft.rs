@@ -36,6 +36,15 @@ pub(crate) struct Rules {
     pub(crate) ttl_ms: Option<u64>,
     pub(crate) value_bytes_max: usize,
     pub(crate) one_life: bool,
+    pub(crate) has_regions: bool,
+}
+
+impl Rules {
+    /// Whether the changes of a map have one order. With regions a delete wins instead, and changes
+    /// are merged, because one order would have to wait for the other region.
+    pub(crate) fn is_ordered(self) -> bool {
+        self.one_life && !self.has_regions
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,8 +72,12 @@ pub(crate) struct Draft<'a> {
     pub(crate) is_conditional: bool,
     /// Whether a `GETDEL` or `RENAME` takes the data away, so that even a map must be unchanged.
     pub(crate) is_taken: bool,
-    /// Whether a map with one life must be unchanged, because the result depends on all its writes.
+    /// Whether the key must be unchanged, because a reply depends on the data that was read.
     pub(crate) is_guarded: bool,
+    /// Whether a reply depends on the life that was read, so that no increment may begin another.
+    pub(crate) needs_same_life: bool,
+    /// Whether a reply tells the data that was read.
+    has_shown_found: bool,
     /// Whether `lifetime` is the default of a renamed map.
     pub(crate) is_default: bool,
     /// Whether there was an `EXPIRE`, even one without an effect.
@@ -90,6 +103,8 @@ impl<'a> Draft<'a> {
             is_conditional: false,
             is_taken: false,
             is_guarded: false,
+            needs_same_life: false,
+            has_shown_found: false,
             is_default: false,
             has_expire: false,
             first_lifetime: None,
@@ -101,7 +116,6 @@ impl<'a> Draft<'a> {
     /// Returns a reply for each operation.
     pub(crate) fn run(&mut self, operations: &[Operation]) -> Vec<Reply> {
         let mut weight = 0;
-        let mut has_shown_found = false;
         let run = |operation: &Operation| {
             if weight > REPLY_BYTES_MAX {
                 return too_long();
@@ -109,15 +123,36 @@ impl<'a> Draft<'a> {
             let is_expire = matches!(operation, Operation::Expire(..));
             self.is_conditional |= !self.is_overwritten && !operation.overwrites() && !is_expire;
             self.has_expire |= is_expire;
-            has_shown_found |= !self.is_replaced && operation.shows_data();
+            self.needs_same_life |= matches!(operation, Operation::Read(Read::Ttl { .. }));
+            self.has_shown_found |= !self.is_replaced && operation.shows_data();
             let reply = self.apply(operation).unwrap_or_else(|error| error);
-            // The end of the life would also drop the changes that the reply has missed.
-            self.is_guarded |= self.rules.one_life && has_shown_found && self.is_replaced;
+            // The write would also remove the changes that the reply has missed.
+            self.is_guarded |= self.rules.one_life && self.has_shown_found && self.is_replaced;
+            if operation.writes() && reply.code().is_some() {
+                self.rely_on_found();
+            }
             self.is_overwritten |= operation.overwrites() && reply.code().is_none();
             weight += reply.weight();
             reply
         };
         operations.iter().map(run).collect()
+    }
+
+    /// Notes that a reply comes from the data that was read, and that no node can correct it.
+    fn rely_on_found(&mut self) {
+        self.is_guarded |= self.rules.is_ordered() && !self.is_replaced;
+    }
+
+    /// Notes that a reply depends on whether the key exists, unless an edit has made sure of that.
+    fn rely_on_existence(&mut self) {
+        if self.edits.values().any(|edit| *edit != Edit::Remove) {
+            return;
+        }
+        if self.data.exists() {
+            self.needs_same_life |= self.rules.is_ordered();
+        } else {
+            self.rely_on_found();
+        }
     }
 
     fn apply(&mut self, operation: &Operation) -> Result<Reply, Reply> {
@@ -127,6 +162,7 @@ impl<'a> Draft<'a> {
             Operation::Set { value, life, only, returns_old } => {
                 let old = returns_old.then(|| self.read(&Read::Get)).transpose()?;
                 if if exists { only.nx } else { only.xx } {
+                    self.rely_on_existence();
                     return Ok(old.unwrap_or(Reply::Nil));
                 }
                 self.check_bytes(value.len())?;
@@ -141,6 +177,7 @@ impl<'a> Draft<'a> {
             Operation::GetDelete => self.read(&Read::Get).inspect(|_| self.take())?,
             Operation::GetExpire(life) => {
                 let value = self.read(&Read::Get)?;
+                self.rely_on_existence();
                 self.only_prolongs = false;
                 exists.then(|| self.expire(*life)).transpose()?;
                 value
@@ -151,18 +188,26 @@ impl<'a> Draft<'a> {
                 exists.into()
             }
             Operation::Expire(life, only) => {
-                let (old, (new, named)) = (self.expires_ms, self.resolve(*life));
+                self.rely_on_existence();
+                // `PERSIST` also removes the lifetime of the bucket.
+                let old = if *life == Life::Unlimited { self.expires_ms } else { self.shown_ms() };
+                let (new, named) = self.resolve(*life);
                 if only.nx && new > self.found.now_ms {
                     self.first_lifetime = named;
                 }
-                let is_excluded =
-                    if old == NEVER { only.xx } else { only.nx && !self.has_default() }
-                        || only.gt && new <= old
-                        || only.lt && new >= old;
+                let is_excluded = if old == NEVER { only.xx } else { only.nx }
+                    || only.gt && new <= old
+                    || only.lt && new >= old;
                 self.only_prolongs &= is_excluded || only.gt;
                 (exists && !is_excluded).then(|| self.expire(*life)).transpose()?.is_some().into()
             }
-            Operation::SetFields(pairs) => self.assign(pairs.iter().cloned().collect())?,
+            Operation::SetFields(pairs) => {
+                let reply = self.fill(pairs.iter().cloned().collect())?;
+                for (name, value) in pairs {
+                    self.edit(name, Edit::Assign(value.clone()));
+                }
+                reply
+            }
             Operation::DeleteFields(names) => self.remove(names)?,
             Operation::IncrementField(name, amount) => {
                 self.add(name, *amount, "hash value is not an integer")?
@@ -179,7 +224,7 @@ impl<'a> Draft<'a> {
             Operation::DeleteCopied { writes, expires_ms } => {
                 let is_copied = (self.found.writes, self.expires_ms) == (*writes, *expires_ms)
                     && !self.is_replaced
-                    && self.edits.is_empty();
+                    && !self.has_edits();
                 (!exists || is_copied).then(|| self.take()).is_some().into()
             }
         })
@@ -202,7 +247,7 @@ impl<'a> Draft<'a> {
                 Ok(Some(_)) => "string",
                 Err(_) => "hash",
             }),
-            Read::Ttl { unit_ms } => Reply::Integer(match self.expires_ms {
+            Read::Ttl { unit_ms } => Reply::Integer(match self.shown_ms() {
                 _ if !self.data.exists() => -2,
                 NEVER => -1,
                 ms => ((ms.saturating_sub(self.found.now_ms) + unit_ms / 2) / unit_ms) as i64,
@@ -236,11 +281,13 @@ impl<'a> Draft<'a> {
         self.rules.one_life && matches!(self.data, Data::Map(_))
     }
 
-    /// Whether the key is such a map, and has its lifetime only from the bucket.
-    fn has_default(&self) -> bool {
+    /// The expiry that commands see. A map with one life shows none if it has only that of its
+    /// bucket, so that a rate limiter sets its window.
+    fn shown_ms(&self) -> u64 {
         let is_own =
             self.lifetime.map_or(self.found.has_own_lifetime, |it| it != Lifetime::OfBucket);
-        self.has_one_life() && (self.is_default || !is_own)
+        let has_default = self.rules.ttl_ms.is_some() && (self.is_default || !is_own);
+        if self.has_one_life() && has_default { NEVER } else { self.expires_ms }
     }
 
     /// The expiry that `life` stands for, and how a write names it.
@@ -319,17 +366,25 @@ impl<'a> Draft<'a> {
             Some(Edit::Add(earlier)) => earlier.checked_add(amount),
             Some(_) => None,
         };
-        self.assign(Fields::from([(name.clone(), sum.to_string().into())]))?;
-        self.edits.extend(added.map(|added| (name.clone(), Edit::Add(added))));
+        let digits = Bytes::from(sum.to_string());
+        self.fill(Fields::from([(name.clone(), digits.clone())]))?;
+        self.edit(name, added.map_or(Edit::Assign(digits), Edit::Add));
         Ok(Reply::Integer(sum))
     }
 
-    /// Returns the number of new fields.
-    fn assign(&mut self, new: Fields) -> Result<Reply, Reply> {
+    fn edit(&mut self, name: &Bytes, edit: Edit) {
+        let adds = matches!(edit, Edit::Add(_));
+        if matches!(self.edits.insert(name.clone(), edit), Some(Edit::Add(_))) && !adds {
+            // The write has no increment any more, whose quantity would correct the reply.
+            self.rely_on_found();
+        }
+    }
+
+    /// Puts fields into the data. Returns the number of new ones.
+    fn fill(&mut self, new: Fields) -> Result<Reply, Reply> {
         let old = self.fields()?;
         let added = new.keys().filter(|name| !old.contains_key(*name)).count();
-        let fits = |name: &str| (1..=FIELD_BYTES_MAX).contains(&name.len());
-        if !new.keys().all(|name| str::from_utf8(name).is_ok_and(fits)) {
+        if !new.keys().all(is_field_name) {
             return Err(error(format!(
                 "the name of a field must be UTF-8 of 1 to {FIELD_BYTES_MAX} bytes"
             )));
@@ -338,10 +393,13 @@ impl<'a> Draft<'a> {
             return Err(error(format!("a hash can have {ELEMENTS_MAX} fields: use several keys")));
         }
         self.check_bytes(new.values().map(Bytes::len).sum())?;
-        self.edits.extend(new.iter().map(|(name, it)| (name.clone(), Edit::Assign(it.clone()))));
         if let Data::Map(fields) = &mut self.data {
             fields.extend(new);
         } else {
+            if self.found.has_own_lifetime {
+                // Beside a concurrent field, the map would not have been empty, and would keep it.
+                self.rely_on_found();
+            }
             (self.expires_ms, self.lifetime) = self.resolve(Life::OfBucket);
             self.data = Data::Map(new);
         }
@@ -350,10 +408,19 @@ impl<'a> Draft<'a> {
 
     fn remove(&mut self, names: &[Bytes]) -> Result<Reply, Reply> {
         let before = self.fields()?.len();
+        for name in names.iter().filter(|name| is_field_name(name)) {
+            // Another client may add the field before this write.
+            if self.rules.is_ordered() || self.fields()?.contains_key(name) {
+                self.edit(name, Edit::Remove);
+            }
+        }
         if let Data::Map(fields) = &mut self.data {
-            let removed = names.iter().filter(|name| fields.remove(*name).is_some());
-            self.edits.extend(removed.map(|name| (name.clone(), Edit::Remove)));
+            names.iter().for_each(|name| drop(fields.remove(name)));
             if fields.is_empty() && self.rules.one_life && !self.is_replaced {
+                if self.lifetime.is_some_and(|it| it != Lifetime::OfBucket) {
+                    // Beside a concurrent field, the map would keep the lifetime that it was given.
+                    self.rely_on_found();
+                }
                 // A delete would also end the fields that others add meanwhile.
                 (self.data, self.expires_ms, self.lifetime) = (Data::Absent, NEVER, None);
             } else if fields.is_empty() {
@@ -361,6 +428,12 @@ impl<'a> Draft<'a> {
             }
         }
         Ok(Reply::Integer((before - self.fields()?.len()) as i64))
+    }
+
+    /// Whether an edit changes the fields that were read.
+    pub(crate) fn has_edits(&self) -> bool {
+        let was_found = |name| fields_of(&self.found.data).is_ok_and(|it| it.contains_key(name));
+        self.edits.iter().any(|(name, edit)| *edit != Edit::Remove || was_found(name))
     }
 
     /// The nodes check this, too, but perhaps after the old data was deleted.
@@ -371,6 +444,14 @@ impl<'a> Draft<'a> {
                 "the value has {bytes} bytes, and the bucket allows {limit}: store less, or raise its value_bytes_max"
             ))),
         }
+    }
+
+    /// The string that a touch has prolonged in place of the one that was read. `None` if the new
+    /// one lives longer anyway, so that the touch counts as having come before it.
+    pub(crate) fn prolonged_value(&self, touched: &Found) -> Option<Bytes> {
+        let wanted_ms = self.expires_ms.saturating_sub(self.found.now_ms);
+        let left_ms = touched.expires_ms.saturating_sub(touched.now_ms);
+        touched.data.string().filter(|_| left_ms <= wanted_ms + SLACK_MS).cloned()
     }
 
     /// Counts the concurrent additions, which only the `quantities` of the write show, in a reply.
@@ -402,6 +483,10 @@ fn fields_of(data: &Data) -> Result<&Fields, Reply> {
         Data::Value(_) => Err(wrong_type()),
         Data::Map(fields) => Ok(fields),
     }
+}
+
+fn is_field_name(name: &Bytes) -> bool {
+    (1..=FIELD_BYTES_MAX).contains(&name.len()) && str::from_utf8(name).is_ok()
 }
 
 fn sum(old: Option<&Bytes>, amount: i64, no_integer: &str) -> Result<i64, Reply> {

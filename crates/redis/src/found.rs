@@ -27,7 +27,9 @@ pub(crate) struct Found {
     pub(crate) has_elements: bool,
     /// Whether concurrent changes have left elements with different expiries.
     pub(crate) is_uneven: bool,
-    /// Whether a client has set the lifetime of a map with one life.
+    /// Whether the key is a map with one life, whatever its bucket says now.
+    pub(crate) has_one_life: bool,
+    /// Whether the lifetime of the map counts as one that a client has set.
     pub(crate) has_own_lifetime: bool,
 }
 
@@ -71,6 +73,7 @@ impl Found {
             losers_end_ms: None,
             has_elements: false,
             is_uneven: false,
+            has_one_life: false,
             has_own_lifetime: false,
         }
     }

@@ -49,7 +49,7 @@ pub(crate) struct Keyspace<'a> {
 impl Keyspace<'_> {
     fn key<'a>(&'a self, name: &'a Bytes) -> Key<'a> {
         let (client, deadline) = (self.guest.client(), self.allowance.deadline);
-        Key { client, bucket: self.bucket, name, deadline }
+        Key { client, bucket: self.bucket, name, deadline, is_contended: false }
     }
 
     /// Counts a part of the replies against the memory of the gateway. It does not wait for memory,
@@ -108,7 +108,7 @@ impl Keyspace<'_> {
             return Ok(replies);
         }
         let found = key.read().await?;
-        let replies = Draft::new(&found, key.rules()).run(&operations);
+        let replies = Draft::new(&found, key.rules(&found)).run(&operations);
         self.hold(weight(&replies))?;
         if self.may_write && found.is_untidy(found.expires_ms) {
             // Every plan tidies such a key. If that fails, the next read tries again.

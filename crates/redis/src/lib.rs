@@ -16,6 +16,7 @@ mod request;
 mod scan;
 mod scope;
 mod session;
+mod sharing;
 mod store;
 
 #[doc(hidden)]

@@ -25,6 +25,47 @@ pub(crate) struct Change {
     pub(crate) rank: Rank,
     /// Whether the leader refuses it if the key has changed since the read.
     pub(crate) is_guarded: bool,
+    /// Whether the leader refuses it, instead of dropping it or merging a field that it replaces.
+    pub(crate) is_ordered: bool,
+    /// Whether it clears the map within its life, so that a delete of that life still wins.
+    pub(crate) is_rewrite: bool,
+    /// Whether it belongs to the life that was read. Otherwise it may begin the next one.
+    pub(crate) has_context: bool,
+}
+
+impl Change {
+    fn new(clears: bool, edits: BTreeMap<Bytes, Edit>, lifetime: Lifetime, rank: Rank) -> Change {
+        Change {
+            has_context: clears || edits.values().any(|edit| !matches!(edit, Edit::Add(_))),
+            clears,
+            edits,
+            lifetime,
+            rank,
+            is_guarded: false,
+            is_ordered: false,
+            is_rewrite: false,
+        }
+    }
+
+    /// Whether it has increments, and replaces nothing.
+    pub(crate) fn only_counts(&self) -> bool {
+        let mut edits = self.edits.values();
+        !self.clears && !self.edits.is_empty() && edits.all(|edit| matches!(edit, Edit::Add(_)))
+    }
+
+    /// Adds the checks of a change that is the only write of its plan.
+    fn checked(self, draft: &Draft<'_>) -> Change {
+        let one_life = draft.rules.one_life;
+        // With regions, too, such increments must be refused, and not dropped as a late change.
+        let needs_same_life = one_life && draft.needs_same_life && self.only_counts();
+        Change {
+            is_guarded: draft.is_guarded,
+            is_ordered: draft.rules.is_ordered() || needs_same_life,
+            is_rewrite: one_life && self.clears,
+            has_context: self.has_context || needs_same_life,
+            ..self
+        }
+    }
 }
 
 /// How the lifetime of a change competes with the one that the map has.
@@ -39,11 +80,12 @@ pub(crate) enum Rank {
 }
 
 /// At most one write. But a delete must come first if a value replaces a map, or a map a value. So
-/// it must if a map is taken and written again, because only a delete has an exact condition.
+/// it must if a map is taken and written again, unless its changes have one order: only a delete
+/// has a condition that is exact across regions.
 pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
     let Draft { found, is_replaced, expires_ms, .. } = *draft;
     let was_map = matches!(found.data, Data::Map(_));
-    if !is_replaced && draft.edits.is_empty() && !found.is_untidy(expires_ms) {
+    if !is_replaced && !draft.has_edits() && !found.is_untidy(expires_ms) {
         match draft.lifetime {
             Some(_) if draft.has_one_life() && !draft.only_prolongs => {}
             _ if expires_ms == found.expires_ms => return Vec::new(),
@@ -54,19 +96,23 @@ pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
         }
     }
     let delete = |is_conditional| Write::Delete { is_conditional };
-    let edited = || Write::Change(with_default(draft, draft.edits.clone()));
+    let edited = || with_default(draft, draft.edits.clone());
     let changed = |edits| {
-        let deletes = if was_map { draft.is_taken } else { found.data.exists() };
+        let takes_first = draft.is_taken && !draft.rules.is_ordered();
+        let deletes = if was_map { takes_first } else { found.data.exists() };
         let change = change(draft, edits);
         if deletes {
             vec![delete(true), Write::Change(change)]
         } else {
-            vec![Write::Change(Change { is_guarded: draft.is_guarded, ..change })]
+            vec![Write::Change(change.checked(draft))]
         }
     };
     match &draft.data {
-        Data::Absent if !is_replaced => Vec::from_iter(was_map.then(edited)),
-        Data::Map(_) if was_map && counts_anew(draft) => vec![delete(draft.is_taken), edited()],
+        Data::Absent if !is_replaced && was_map => vec![Write::Change(edited().checked(draft))],
+        Data::Absent if !is_replaced => Vec::new(),
+        Data::Map(_) if was_map && counts_anew(draft) => {
+            vec![delete(draft.is_taken), Write::Change(edited())]
+        }
         Data::Absent if was_map => vec![delete(draft.is_taken || draft.is_guarded)],
         Data::Absent => vec![delete(draft.is_conditional)],
         Data::Value(value) if was_map && found.data.string().is_some() && is_plain(value) => {
@@ -92,7 +138,7 @@ fn counts_anew(draft: &Draft<'_>) -> bool {
 /// not slide with each change.
 fn with_default(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Change {
     let rank = if draft.rules.ttl_ms.is_some() { Rank::Window } else { Rank::Sliding };
-    Change { clears: false, edits, lifetime: Lifetime::OfBucket, rank, is_guarded: false }
+    Change::new(false, edits, Lifetime::OfBucket, rank)
 }
 
 /// Whether the field of a counter can hold all of this value.
@@ -115,9 +161,14 @@ fn put(draft: &Draft<'_>, value: &Value, is_conditional: bool) -> Write {
 }
 
 fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Change {
+    let may_be_map = match draft.found.data {
+        Data::Map(_) => true,
+        // Another client may create the key before this write.
+        Data::Absent => draft.rules.one_life,
+        Data::Value(_) => false,
+    };
     // `KEEPTTL` only assigns. A new map would get the expiry that was read, and miss a later one.
-    let clears =
-        draft.is_replaced && draft.lifetime.is_some() && matches!(draft.found.data, Data::Map(_));
+    let clears = draft.is_replaced && draft.lifetime.is_some() && may_be_map;
     let (lifetime, rank) = if draft.rules.one_life {
         lifetime_of_one_life(draft, clears)
     } else {
@@ -126,7 +177,7 @@ fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Change {
     if lifetime == Lifetime::OfBucket && !clears {
         return with_default(draft, edits);
     }
-    Change { clears, edits, lifetime, rank, is_guarded: false }
+    Change::new(clears, edits, lifetime, rank)
 }
 
 fn lifetime_of_one_life(draft: &Draft<'_>, clears: bool) -> (Lifetime, Rank) {
@@ -167,33 +218,50 @@ fn lifetime_of_elements(
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::command::{Command, parse};
     use crate::draft::Rules;
     use crate::found::Found;
+    use crate::operation::Operation;
+
+    const PLAIN: Rules =
+        Rules { ttl_ms: None, value_bytes_max: 10, one_life: false, has_regions: false };
+    pub(crate) const ORDERED: Rules = Rules { one_life: true, ..PLAIN };
+    pub(crate) const REGIONS: Rules = Rules { has_regions: true, ..ORDERED };
 
     /// A semicolon parts jobs, and a comma the commands of one `MULTI`.
-    fn run<'a>(found: &'a Found, jobs: &'static str, one_life: bool) -> Draft<'a> {
-        let mut draft = Draft::new(found, Rules { ttl_ms: None, value_bytes_max: 10, one_life });
+    pub(crate) fn parse_jobs(jobs: &'static str) -> Vec<Vec<Operation>> {
         let operation = |command: &'static str| {
             let words = Vec::from_iter(command.split(' ').map(Bytes::from));
             let Ok(Command::Keyed(mut keyed)) = parse(&words) else { panic!("{command}") };
             keyed.operations.remove(0).1
         };
-        for job in jobs.split_terminator("; ") {
-            draft.run(&Vec::from_iter(job.split(", ").map(operation)));
+        jobs.split_terminator("; ").map(|job| job.split(", ").map(operation).collect()).collect()
+    }
+
+    fn run<'a>(found: &'a Found, jobs: &'static str, rules: Rules) -> Draft<'a> {
+        let mut draft = Draft::new(found, rules);
+        for job in parse_jobs(jobs) {
+            draft.run(&job);
         }
         draft
     }
 
-    fn writes(before: &'static str, commands: &'static str, one_life: bool) -> String {
+    pub(crate) fn found_after(jobs: &'static str, rules: Rules) -> Found {
         let absent = Found::absent(1_800_000_000_000);
-        let Draft { data, expires_ms, .. } = run(&absent, before, one_life);
+        let Draft { data, expires_ms, .. } = run(&absent, jobs, rules);
         let has_elements = matches!(data, Data::Map(_));
-        let has_own_lifetime = one_life && expires_ms != NEVER;
-        let found = Found { data, expires_ms, has_elements, has_own_lifetime, ..absent };
-        let names = plan(&run(&found, commands, one_life)).into_iter().map(|write| match write {
+        let has_own_lifetime = rules.one_life && expires_ms != NEVER;
+        Found { data, expires_ms, has_elements, has_own_lifetime, ..absent }
+    }
+
+    fn planned(before: &'static str, commands: &'static str, rules: Rules) -> Vec<Write> {
+        plan(&run(&found_after(before, rules), commands, rules))
+    }
+
+    fn writes(before: &'static str, commands: &'static str, rules: Rules) -> String {
+        let names = planned(before, commands, rules).into_iter().map(|write| match write {
             Write::Delete { is_conditional: true } => "delete if",
             Write::Delete { .. } => "delete",
             Write::Put { is_conditional: false, .. } => "put",
@@ -230,7 +298,9 @@ mod tests {
             (counter, "expire k 5; expire k 50 gt", "change"),
             ("", "hset k a 1; hdel k a", ""),
         ] {
-            assert_eq!(writes(before, commands, true), expected, "{before}; {commands}");
+            for rules in [ORDERED, REGIONS] {
+                assert_eq!(writes(before, commands, rules), expected, "{before}; {commands}");
+            }
         }
     }
 
@@ -245,10 +315,56 @@ mod tests {
             ("hgetall k, del k, hset k a 1", "clear if"),
             ("getdel k, incr k", "delete if, clear"),
             ("del k, get k", "delete"),
-            ("incr k; set k 0", "clear"),
+            ("incr k; set k 0", "clear if"),
             ("set k 0; get k, set k 1", "clear"),
         ] {
-            assert_eq!(writes(counter, commands, true), expected, "{commands}");
+            assert_eq!(writes(counter, commands, REGIONS), expected, "{commands}");
+        }
+    }
+
+    #[test]
+    fn one_order_needs_the_key_unchanged_if_no_node_can_correct_a_reply() {
+        let counter = "incr k";
+        let hash = "hset k a 1; expire k 100";
+        for (before, commands, ordered, with_regions) in [
+            (counter, "getdel k, incr k", "clear if", "delete if, clear"),
+            (counter, "setnx k 0, incr k", "change", "change"),
+            ("", "set k 0 xx, incr k", "change if", "change"),
+            ("", "expire k 5, incr k", "change if", "change"),
+            ("", "incr k, expire k 5", "change", "change"),
+            (hash, "expire k 5, hdel k a", "change if", "change"),
+            (hash, "hdel k a, expire k 5", "change if", "change"),
+            (hash, "hincrby k a 1; hset k a 5", "change if", "change"),
+            (hash, "hincrby k a 1; hdel k a", "change if", "change"),
+            (hash, "hdel k a, hset k b 2", "change if", "change"),
+            (hash, "hincrby k a 1; hincrby k a 1; hset k b 2", "change", "change"),
+            (hash, "hdel k b", "", ""),
+            ("", "del k, hset k a 1", "clear", "clear"),
+        ] {
+            let both = [ORDERED, REGIONS].map(|rules| writes(before, commands, rules));
+            assert_eq!(both, [ordered, with_regions], "{before}; {commands}");
+        }
+    }
+
+    #[test]
+    fn change_is_refused_or_dropped_after_the_end_of_its_life() {
+        // With the context, whether it is refused, and whether it is a rewrite.
+        for (commands, rules, expected) in [
+            ("hset k a 2", ORDERED, (true, true, false)),
+            ("hset k a 2", REGIONS, (true, false, false)),
+            ("hincrby k a 1", ORDERED, (false, true, false)),
+            ("hincrby k a 1, expire k 5", ORDERED, (false, true, false)),
+            ("expire k 5, hincrby k a 1", ORDERED, (true, true, false)),
+            ("hincrby k a 1, ttl k", REGIONS, (true, true, false)),
+            ("del k, hset k b 2", ORDERED, (true, true, true)),
+            ("del k, hset k b 2", REGIONS, (true, false, true)),
+            ("del k, hset k b 2", PLAIN, (true, false, false)),
+        ] {
+            let [Write::Change(change)] = &planned("hset k a 1", commands, rules)[..] else {
+                panic!("{commands}")
+            };
+            let found = (change.has_context, change.is_ordered, change.is_rewrite);
+            assert_eq!(found, expected, "{commands}, {rules:?}");
         }
     }
 
@@ -293,7 +409,7 @@ mod tests {
             (hash, "hdel k a", "delete"),
             (hash, "set k 2", "delete if, put"),
         ] {
-            assert_eq!(writes(before, commands, false), expected, "{before}; {commands}");
+            assert_eq!(writes(before, commands, PLAIN), expected, "{before}; {commands}");
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a job is written only if its connection was open after the read. Otherwise a client
 //! could give up a `SET` at a paused gateway, log out at another one, and the `SET` would then read
-//! the logout and replace it. If the read comes before the logout, the logout wins by itself.
+//! the logout and replace it. A job that has read earlier is dropped, or is checked again.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -19,8 +19,9 @@ use tokio::time::{Instant, sleep};
 use crate::draft::{Draft, not_shortened};
 use crate::operation::{Data, NEVER, Operation};
 use crate::plan::plan;
-use crate::reply::{Reply, TRY_AGAIN, UNKNOWN, error};
-use crate::store::{Failure, Key, time_left};
+use crate::reply::{Reply, TRY_AGAIN, UNKNOWN, bulk, error};
+use crate::sharing::run_first_jobs;
+use crate::store::{Failure, Key, Written, time_left};
 
 /// The jobs that share a write.
 const BATCH_MAX: usize = 128;
@@ -86,6 +87,7 @@ impl Queues {
     ) {
         // `alone`: the first jobs, which run one by one, because their common write was refused.
         let (mut jobs, mut alone, mut conflicts) = (VecDeque::from([first]), 0_usize, 0);
+        let mut is_contended = false;
         loop {
             {
                 let mut queues = self.0.lock();
@@ -97,7 +99,7 @@ impl Queues {
             }
             let count = if alone > 0 { 1 } else { jobs.len().min(BATCH_MAX) };
             let mut batch: Vec<Job> = jobs.drain(..count).collect();
-            let failure = attempt(&client, &address, &mut batch).await.err();
+            let failure = attempt(&client, &address, &mut batch, is_contended).await.err();
             match failure {
                 Some(Failure::Changed) => conflicts += 1,
                 Some(Failure::Invalid(_)) if conflicts < INVALID_MAX => conflicts += 1,
@@ -107,6 +109,7 @@ impl Queues {
                 },
                 None => {}
             }
+            is_contended |= conflicts > 0;
             if batch.is_empty() {
                 (alone, conflicts) = (alone.saturating_sub(1), 0);
             } else if conflicts > 1 {
@@ -132,10 +135,11 @@ async fn attempt(
     client: &Client,
     (bucket, name): &Address,
     batch: &mut Vec<Job>,
+    is_contended: bool,
 ) -> Result<(), Failure> {
     refuse(batch, |job| time_left(job.deadline).map(drop));
     let Some(deadline) = batch.iter().map(|job| job.deadline).min() else { return Ok(()) };
-    let key = Key { client, bucket, name, deadline };
+    let key = Key { client, bucket, name, deadline, is_contended };
     let only_adds = batch.iter().all(|job| job.operations[0].only_adds());
     let read = key.read_for_write(only_adds).await.map_err(|error| Failure::Other(error.into()))?;
     refuse(batch, |job| match job.peer.has_left() {
@@ -144,15 +148,17 @@ async fn attempt(
         false => Err(Reply::Error(TRY_AGAIN, "the gateway was paused: repeat it".into())),
     });
     let found = key.found(&read);
-    let mut draft = Draft::new(&found, key.rules());
-    let count = if found.has_elements { sharing_a_change(batch) } else { batch.len() };
-    let replies: Vec<_> = batch[..count].iter().map(|job| draft.run(&job.operations)).collect();
-    let quantities = key.write(&read, plan(&draft)).await?;
+    let jobs = Vec::from_iter(batch.iter().map(|job| &job.operations[..]));
+    let (draft, replies) = run_first_jobs(&found, key.rules(&found), &jobs);
+    let Written { quantities, touched, .. } = key.write(&read, plan(&draft)).await?;
+    let prolonged = touched.and_then(|touched| draft.prolonged_value(&touched));
     let has_kept_life = has_kept_life(&key, &draft).await?;
-    for (job, mut replies) in batch.drain(..count).zip(replies) {
+    for (job, mut replies) in batch.drain(..replies.len()).zip(replies) {
         for (operation, reply) in job.operations.iter().zip(&mut replies) {
             if let Some(corrected) = draft.correct(operation, reply, &quantities) {
                 *reply = corrected;
+            } else if let (Operation::GetExpire(_), Some(value)) = (operation, &prolonged) {
+                *reply = bulk(value.clone());
             } else if has_kept_life && operation.limits_life(reply) {
                 *reply = not_shortened();
             }
@@ -160,13 +166,6 @@ async fn attempt(
         drop(job.replies.send(Ok(replies)));
     }
     Ok(())
-}
-
-/// How many of the first jobs can share a write of a map. A delete shares none: an increment may
-/// outlive it, and would lack the `EXPIRE` that the delete has made needless.
-fn sharing_a_change(batch: &[Job]) -> usize {
-    let deletes = |job: &Job| job.operations.contains(&Operation::Delete);
-    batch.iter().position(deletes).map_or(batch.len(), |at| at.max(1))
 }
 
 /// Whether a map without `one_life` has ignored its first expiry. After `PERSIST`, it has the

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::draft::{Edit, Rules};
 use crate::found::Found;
+use crate::operation::NEVER;
 use crate::plan::{Change, Rank, Write};
 use crate::reply::{Reply, TRY_AGAIN, UNKNOWN};
 
@@ -66,16 +67,34 @@ pub(crate) struct Key<'a> {
     pub(crate) bucket: &'a str,
     pub(crate) name: &'a Bytes,
     pub(crate) deadline: Instant,
+    /// Whether a write of the key has just met that of another gateway.
+    pub(crate) is_contended: bool,
+}
+
+/// What the nodes have answered to a write.
+#[derive(Default)]
+pub(crate) struct Written {
+    /// The context for a further write; `None` if nothing was stored.
+    context: Option<Context>,
+    /// The quantities of the incremented fields.
+    pub(crate) quantities: BTreeMap<String, Option<i64>>,
+    /// The key as a touch has left it, if another write has come between the read and the touch.
+    pub(crate) touched: Option<Found>,
 }
 
 impl Key<'_> {
-    pub(crate) fn rules(&self) -> Rules {
+    pub(crate) fn rules(&self, found: &Found) -> Rules {
         let view = self.client.view();
         Rules {
             ttl_ms: view.buckets().ttl_ms(self.bucket),
             value_bytes_max: view.buckets().get(self.bucket).value_bytes_max as usize,
-            one_life: view.buckets().one_life(self.bucket),
+            one_life: view.buckets().one_life(self.bucket) || found.has_one_life,
+            has_regions: self.has_regions(),
         }
+    }
+
+    fn has_regions(&self) -> bool {
+        !self.client.view().membership().regions().is_empty()
     }
 
     fn left(&self) -> Duration {
@@ -88,13 +107,15 @@ impl Key<'_> {
 
     /// The read before a write. A reply that depends on the key needs the bucket's whole `r`.
     pub(crate) async fn read_for_write(&self, only_adds: bool) -> Result<Fetched, Error> {
+        // Perhaps only the leader has the write that has won.
+        let get = if self.is_contended { self.get().at_leader() } else { self.get() };
         if only_adds {
-            return self.get().before_put().for_write(None).await;
+            return get.before_put().for_write(None).await;
         }
         let view = self.client.view();
         let properties = view.buckets().get(self.bucket);
         // With a `w` of at least `r`, `for_write` may ask more replicas, but never fewer.
-        self.get().witnessed().for_write(Some(properties.w.max(properties.r))).await
+        get.witnessed().for_write(Some(properties.w.max(properties.r))).await
     }
 
     /// A reply cannot show that no home replica has answered, so "absent" needs one.
@@ -104,27 +125,30 @@ impl Key<'_> {
 
     pub(crate) fn found(&self, read: &Fetched) -> Found {
         let found = Found::of(&read.siblings, || now_ms(self.client));
-        Found { has_own_lifetime: read.has_own_lifetime, ..found }
+        let has_one_life = read.has_one_life();
+        // A map from before the property does not tell who has set its expiry, and keeps it.
+        let is_inherited = found.has_elements && !has_one_life && found.expires_ms != NEVER;
+        Found { has_one_life, has_own_lifetime: read.has_own_lifetime || is_inherited, ..found }
     }
 
-    /// Carries out a plan. Returns the quantities of the fields that it has incremented.
+    /// Carries out a plan.
     pub(crate) async fn write(
         &self,
         read: &Fetched,
         writes: Vec<Write>,
-    ) -> Result<BTreeMap<String, Option<i64>>, Failure> {
-        let mut stored: Option<Stored> = None;
+    ) -> Result<Written, Failure> {
+        let mut written = Written::default();
         for write in writes {
-            let context = stored.as_ref().map_or(&read.context, |deleted| &deleted.context);
-            stored = match self.send(read, context, write).await {
-                Err(error) if stored.is_some() => {
+            let context = written.context.as_ref().unwrap_or(&read.context);
+            written = match self.send(read, context, write).await {
+                Err(error) if written.context.is_some() => {
                     let error = Reply::from(error).after("the old data of the key is deleted");
                     return Err(Failure::Other(error));
                 }
                 sent => sent?,
             };
         }
-        Ok(stored.map(|stored| stored.quantities).unwrap_or_default())
+        Ok(written)
     }
 
     /// Gives a map this lifetime.
@@ -136,8 +160,7 @@ impl Key<'_> {
     /// The logout of an expired session is stored, or a slow request would bring it back. With
     /// regions, the condition of the delete finds a login that has not arrived here yet.
     fn has_nothing_to_delete(&self, read: &Fetched) -> bool {
-        let has_regions = !self.client.view().membership().regions().is_empty();
-        read.is_absent() && !read.has_open_life() && !has_regions
+        read.is_absent() && !read.has_open_life() && !self.has_regions()
     }
 
     async fn send(
@@ -145,15 +168,13 @@ impl Key<'_> {
         read: &Fetched,
         context: &Context,
         write: Write,
-    ) -> Result<Option<Stored>, Error> {
+    ) -> Result<Written, Error> {
         let (Key { client, bucket, .. }, name, left) = (self, self.name.clone(), self.left());
         let stored = match write {
-            Write::Touch(lifetime) if self.get().touch(lifetime).await?.is_absent() => {
-                let message = "the key has ended before the touch".into();
-                Err(Error::NotDone { code: FailureCode::Condition, node: None, message })
+            Write::Touch(lifetime) => return self.touch(read, lifetime).await,
+            Write::Delete { .. } if self.has_nothing_to_delete(read) => {
+                return Ok(Written::default());
             }
-            Write::Touch(_) => return Ok(None),
-            Write::Delete { .. } if self.has_nothing_to_delete(read) => return Ok(None),
             Write::Delete { is_conditional } => {
                 let delete = client.delete(*bucket, name).context(context).timeout(left);
                 // At another replica, an increment could outlive the delete without the reply 1.
@@ -170,32 +191,78 @@ impl Key<'_> {
                 };
                 put.lifetime(lifetime).timeout(left).await
             }
-            Write::Change(Change { clears, edits, lifetime, rank, is_guarded }) => {
-                // A value that was read is deleted by now, so there is nothing to replace.
-                let mut elements = read.clone();
-                elements.siblings.retain(|sibling| sibling.element.is_some());
-                // With the context of the read, the change would be a late one of the deleted map.
-                elements.context = context.clone();
-                let mut change = client.change(*bucket, name).context(&elements.map()?.context);
-                change = if clears { change.clear() } else { change };
-                change = if is_guarded { change.expect_tag(read.tag()) } else { change };
-                change = match rank {
-                    Rank::Sliding => change,
-                    Rank::Window => change.as_window(),
-                    Rank::Default => change.as_default(),
-                };
-                for (field, edit) in edits {
-                    let field = String::from_utf8_lossy(&field);
-                    change = match edit {
-                        Edit::Assign(value) => change.assign(field, value),
-                        Edit::Add(amount) => change.increment(field, amount).without_id(),
-                        Edit::Remove => change.remove(field),
-                    };
-                }
-                // At another replica, a concurrent change would miss the first `EXPIRE`.
-                change.at_leader().lifetime(lifetime).timeout(left).await
-            }
+            Write::Change(change) => self.change(read, context, change).await,
         };
-        stored.map(Some)
+        let Stored { context, quantities, .. } = stored?;
+        Ok(Written { context: Some(context), quantities, touched: None })
     }
+
+    async fn touch(&self, read: &Fetched, lifetime: Lifetime) -> Result<Written, Error> {
+        // At another replica, a conditional put could keep the former expiry.
+        let touched = self.get().at_leader().touch(lifetime).await?;
+        if touched.is_absent() {
+            return Err(has_ended());
+        }
+        let touched = (touched.tag() != read.tag()).then(|| self.found(&touched));
+        Ok(Written { touched, ..Written::default() })
+    }
+
+    async fn change(
+        &self,
+        read: &Fetched,
+        context: &Context,
+        plan: Change,
+    ) -> Result<Stored, Error> {
+        let only_counts = plan.only_counts();
+        // At another replica, a concurrent change would miss the first `EXPIRE`.
+        let mut change = self.client.change(self.bucket, self.name.clone()).at_leader();
+        if plan.has_context {
+            // A value that was read is deleted by now, so there is nothing to replace.
+            let mut elements = read.clone();
+            elements.siblings.retain(|sibling| sibling.element.is_some());
+            // With the context of the read, the change would be a late one of the deleted map.
+            elements.context = context.clone();
+            change = change.context(&elements.map()?.context);
+        }
+        if plan.is_rewrite {
+            change = change.rewrite();
+        } else if plan.clears {
+            change = change.clear();
+        }
+        if plan.is_guarded {
+            change = change.expect_tag(read.tag());
+        }
+        if plan.is_ordered {
+            change = change.in_order();
+        }
+        let can_be_refused = plan.is_rewrite || plan.is_ordered && plan.has_context;
+        if self.is_contended && !plan.is_guarded && can_be_refused {
+            // The leader then replaces what the read has missed, instead of refusing the change.
+            change = change.without_id();
+        }
+        change = match plan.rank {
+            Rank::Sliding => change,
+            Rank::Window => change.as_window(),
+            Rank::Default => change.as_default(),
+        };
+        for (field, edit) in plan.edits {
+            let field = String::from_utf8_lossy(&field);
+            change = match edit {
+                Edit::Assign(value) => change.assign(field, value),
+                Edit::Add(amount) => change.increment(field, amount).without_id(),
+                Edit::Remove => change.remove(field),
+            };
+        }
+        let stored = change.lifetime(plan.lifetime).timeout(self.left()).await?;
+        // Nodes before 0.1.7 drop late increments, instead of refusing them.
+        if only_counts && plan.is_ordered && stored.quantities.is_empty() {
+            return Err(has_ended());
+        }
+        Ok(stored)
+    }
+}
+
+fn has_ended() -> Error {
+    let message = "the key has ended since it was read".into();
+    Error::NotDone { code: FailureCode::Condition, node: None, message }
 }

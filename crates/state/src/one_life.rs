@@ -3,9 +3,9 @@
 //! Invariant: the elements of a state belong to its open life, and all have the expiry of the
 //! winning setting. A state without an open life has no setting, and follows the rules of `map`.
 
-use dynkv_vclock::{CausalContext, Siblings};
+use dynkv_vclock::{CausalContext, Dot, Siblings};
 
-use crate::{Actor, FOREVER_MS, MapLife, PutId, State, Version};
+use crate::{Actor, ChangeId, FOREVER_MS, MapLife, PutId, State, Version};
 
 /// A lifetime of a whole map. Of concurrent settings, the greatest wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,12 +17,15 @@ pub(crate) struct Setting {
 }
 
 impl Setting {
+    /// What a new map has before its first change names a lifetime.
+    pub(crate) const NONE: Setting = Setting { is_own: false, until_ms: FOREVER_MS };
+
     fn of(version: &Version) -> Option<Setting> {
         let until_ms = version.is_setting().then(|| version.expires_ms()).flatten()?;
         Some(Setting { is_own: version.has_own_lifetime(), until_ms })
     }
 
-    /// The version that holds it. It gets its time when it is written.
+    /// The version that holds it. It gets its time and its id when it is written.
     pub(crate) fn to_version(self) -> Version {
         let mut version = Version::new(PutId(0), "");
         version.mark_setting();
@@ -84,6 +87,18 @@ impl State {
         self.map_life().is_open().then(|| self.siblings.values().filter_map(Setting::of).max())?
     }
 
+    /// Raises the expiry of the winning setting. It keeps its dot, so whatever replaces the setting
+    /// also replaces an attempt of this prolongation that only another replica has.
+    pub(crate) fn prolong_setting(&mut self, until_ms: u64) {
+        let Some(winner) = self.setting().filter(|it| it.until_ms < until_ms) else { return };
+        self.siblings = std::mem::take(&mut self.siblings).map(|_, mut version| {
+            if Setting::of(&version) == Some(winner) {
+                version.set_expires_ms(Some(until_ms));
+            }
+            version
+        });
+    }
+
     /// Whether the open life has expired at `now_ms`. All replicas with one digest agree on that.
     pub(crate) fn has_expired_life(&self, now_ms: u64) -> bool {
         self.setting().is_some_and(|setting| {
@@ -125,6 +140,36 @@ impl State {
         } else {
             None
         }
+    }
+
+    /// Before a merge, drops the settings of changes whose other attempt has been replaced. Each
+    /// attempt writes under a dot of its coordinator, so the contexts do not cover them.
+    pub(crate) fn drop_replaced_attempts(&mut self, other: &mut State) {
+        let mine = self.attempts_replaced_in(other);
+        let theirs = other.attempts_replaced_in(self);
+        for (state, dots) in [(self, mine), (other, theirs)] {
+            if !dots.is_empty() {
+                state.siblings.retain(|dot, _| !dots.contains(dot));
+            }
+        }
+    }
+
+    /// The settings of changes that `other` knows, and in whose place it has a later setting. The
+    /// latest setting is never among them, so a merge leaves one.
+    fn attempts_replaced_in(&self, other: &State) -> Vec<Dot<Actor>> {
+        let stays =
+            |dot: &Dot<Actor>| self.siblings.get(dot).is_some() || !self.context().contains(dot);
+        let is_replaced = |setting: &Version| {
+            ChangeId::try_from(setting.put_id)
+                .is_ok_and(|id| other.context().contains(&id.first_dot()))
+                && other.settings().all(|(_, it)| it.put_id != setting.put_id)
+                && other.settings().any(|(dot, it)| it.time > setting.time && stays(dot))
+        };
+        self.settings().filter(|(_, it)| is_replaced(it)).map(|(dot, _)| *dot).collect()
+    }
+
+    fn settings(&self) -> impl Iterator<Item = (&Dot<Actor>, &Version)> {
+        self.siblings.iter().filter(|(_, version)| version.is_setting())
     }
 
     /// Gives all elements the expiry of the winning setting. No hollow element is prolonged, and

@@ -198,6 +198,7 @@ impl State {
         let before = self.clone();
         self.drop_outlived(&other);
         other.drop_outlived(&before);
+        self.drop_replaced_attempts(&mut other);
         let merge = self.merge_versions(other, conflict);
         self.settle();
         Merge { changed: *self != before, ..merge }

@@ -1,5 +1,6 @@
 """Hashes and counters have one life. Without `one_life`, counters still get their end."""
 
+import json
 import os
 import random
 import time
@@ -15,6 +16,12 @@ def in_multi(wire, *commands):
     return [wire(command) for command in ("MULTI", *commands, "EXEC")][-1]
 
 
+def left_s(nodes, address):
+    """The lifetime that `dyn` shows for a key, also if it is that of the bucket."""
+    left_ms = json.loads(nodes.run(f"get {address} --json"))["siblings"][0].get("ttl_ms")
+    return left_ms and left_ms / 1000
+
+
 class Limiters(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -24,6 +31,7 @@ class Limiters(unittest.TestCase):
         cls.nodes.run("bucket set later delete_wins=true one_life=true")
         cls.nodes.run("bucket set older delete_wins=true")
         cls.nodes.run("bucket set moved delete_wins=true ttl=1h")
+        cls.nodes.run("bucket set switched delete_wins=true")
         cls.nodes.run("bucket set small delete_wins=true one_life=true value_bytes_max=2000")
 
     def connect(self, bucket, node="n1"):
@@ -60,7 +68,65 @@ class Limiters(unittest.TestCase):
         for key in "a", "b", "c":
             self.assertAlmostEqual(redis("TTL", key), 550, delta=50, msg=key)
         self.assertEqual((redis("DEL a"), redis("INCR a")), (1, 1))
-        self.assertGreater(redis("TTL a"), 86_000)
+        self.assertGreater(left_s(self.nodes, "daily/a"), 86_000)
+
+    def test_ttl_and_expire_agree_that_the_ttl_of_the_bucket_is_no_lifetime(self):
+        redis = self.connect("daily")
+        self.assertEqual([redis("INCRBY rails 1"), redis("TTL rails")], [1, -1])
+        self.assertEqual(in_multi(redis, "HSET fresh a 1", "PTTL fresh"), [1, -1])
+        self.assertEqual([redis("EXPIRE rails 60 XX"), redis("EXPIRE rails 900000 GT")], [0, 0])
+        self.assertEqual(redis("EXPIRE rails 600 NX"), 1)
+        self.assertAlmostEqual(redis("TTL rails"), 550, delta=50)
+        self.assertEqual([redis("PERSIST fresh"), left_s(self.nodes, "daily/fresh")], [1, None])
+
+    def test_multi_tells_the_lifetime_of_the_life_that_it_has_begun(self):
+        redis = self.connect("redis")
+        for _ in range(4 * USERS):
+            count, left_ms = in_multi(redis, "INCR brief", "PTTL brief")
+            self.assertEqual(count == 1, left_ms == -1, (count, left_ms))
+            if left_ms == -1:
+                redis("PEXPIRE brief 20")
+
+    def test_switch_of_the_property_keeps_lifetimes_and_rules(self):
+        def set_property(value):
+            """Waits until the gateway knows the change. Its `ttl` shows that."""
+            ttl_h = 2 if value == "true" else 3
+            self.nodes.run(f"bucket set switched one_life={value} ttl={ttl_h}h")
+            until(lambda: in_multi(redis, "SET probe 1", "TTL probe")[1] == ttl_h * 3600)
+
+        redis, month_s = self.connect("switched"), 30 * 86_400
+        for key in "idle", "changed":
+            in_multi(redis, f"HSET {key} a 1", f"EXPIRE {key} {month_s}")
+        set_property("true")
+        self.assertEqual(in_multi(redis, "HSET changed b 2", "EXPIRE changed 60 NX"), [1, 0])
+        for key in "idle", "changed":
+            self.assertEqual(redis(f"EXPIRE {key} 60 NX"), 0)
+            self.assertAlmostEqual(redis("TTL", key), month_s, delta=600)
+        set_property("false")
+        self.assertEqual(redis("EXPIRE changed 600"), 1)
+        self.assertAlmostEqual(redis("TTL changed"), 550, delta=50)
+
+    def test_late_increment_with_a_context_is_dropped(self):
+        redis = self.connect("redis")
+        redis("HSET late a 1")
+        context = json.loads(self.nodes.run("map get redis/late --json"))["context"]
+        redis("DEL late")
+        self.nodes.run(f"map increment redis/late a --context {context}")
+        self.assertEqual(redis("EXISTS late"), 0)
+        self.nodes.run("map increment redis/late a")
+        self.assertEqual(redis("HGET late a"), b"1")
+
+    def test_touched_map_still_slides_with_its_bucket(self):
+        self.nodes.run("bucket set sliding one_life=true ttl=1h")
+        self.nodes.run("map assign sliding/s user ada")
+        self.nodes.run("touch sliding/s --ttl 2h")
+        self.nodes.run("bucket set sliding ttl=3h")
+
+        def has_slid():
+            self.nodes.run("map assign sliding/s seen now")
+            return left_s(self.nodes, "sliding/s") > 2 * 3600
+
+        until(has_slid)
 
     def test_life_of_a_hash_is_shortened(self):
         one, other = self.connect("redis"), self.connect("redis", "n2")
@@ -135,7 +201,7 @@ class Limiters(unittest.TestCase):
         until(lambda: [redis("INCR probe"), redis("EXPIRE probe 600")][-1] == 1)
         self.assertEqual(redis("RENAME p q"), "OK")
         self.nodes.run("map assign moved/q field 1")
-        self.assertEqual(redis("TTL q"), -1)
+        self.assertEqual((redis("TTL q"), left_s(self.nodes, "moved/q")), (-1, None))
 
     def test_write_after_a_delete_counts_with_a_small_read_quorum(self):
         redis = self.connect("quick")
@@ -148,8 +214,10 @@ class Limiters(unittest.TestCase):
         redis = self.connect("later")
         redis("HSET lasting a 1")
         self.nodes.run("bucket set later ttl=1h")
-        until(lambda: [redis("DEL new"), redis("HSET new a 1"), redis("TTL new")][-1] > 0)
-        self.assertEqual((redis("HSET lasting b 2"), redis("TTL lasting")), (1, -1))
+        until(lambda: in_multi(redis, "SET probe 1", "TTL probe")[1] > 0)
+        self.assertEqual([redis("HSET new a 1"), redis("HSET lasting b 2")], [1, 1])
+        self.assertGreater(left_s(self.nodes, "later/new"), 3000)
+        self.assertEqual((redis("TTL lasting"), left_s(self.nodes, "later/lasting")), (-1, None))
 
     def test_renamed_counter_still_takes_its_window(self):
         redis = self.connect("daily")
@@ -186,7 +254,54 @@ class Copies(unittest.TestCase):
                 self.assertIn(imported("TTL", key), range(1, 902), (node, key))
 
 
+class Repetitions(unittest.TestCase):
+    def test_first_attempt_of_a_prolongation_revives_no_session(self):
+        nodes = Cluster(type(self))
+        nodes.run("map assign redis/s user ada --ttl 10m -w 3")
+        prolong = "map increment redis/s visits --ttl 6h"
+        for node in "n2", "n3":
+            nodes.stop(node)
+        change_id = json.loads(nodes.run(f"{prolong} -w 1 --json"))["id"]
+        nodes.kill("n1")
+        for node in "n2", "n3":
+            nodes.start(node)
+        redis = nodes.connect("n2")
+        until(lambda: redis("HKEYS s") == [b"user"])
+        nodes.run(f"{prolong} --retry-of {change_id}")
+        self.assertEqual(redis("PEXPIRE s 200"), 1)
+        until(lambda: redis("EXISTS s") == 0)
+        nodes.start("n1")
+        nodes.event("n1", "serving")
+        self.assertEqual(nodes.run("get redis/s -r 3", (1,)), "")
+
+
 class Cut(unittest.TestCase):
+    def test_logout_ends_a_session_that_the_other_region_has_rewritten(self):
+        dev = Dev(type(self), "--regions east,west", real_limits=True)
+        dev.run("bucket set redis quorum=local delete_wins=true one_life=true")
+        east, west = dev.connect("east"), dev.connect("west")
+
+        def save(key, field):
+            commands = f"DEL {key}", f"HSET {key} {field} 1", f"EXPIRE {key} 900"
+            until(lambda: "TRYAGAIN" not in str(in_multi(east, *commands)))
+
+        def rewrite_and_log_out(key):
+            save(key, "second")
+            self.assertEqual(east("HKEYS", key), [b"second"])
+            until(lambda: not str(west("DEL", key)).startswith("TRYAGAIN"))
+
+        keys = [f"session{number}" for number in range(10)]
+        for key in keys:
+            save(key, "first")
+        until(lambda: west("EXISTS", *keys) == len(keys))
+        for key in keys[:5]:
+            rewrite_and_log_out(key)
+        dev.run("dev cut east west --dir dev")
+        for key in keys[5:]:
+            rewrite_and_log_out(key)
+        until(lambda: "are up to date" in dev.run("dev heal --dir dev"))
+        self.assertEqual([east("EXISTS", *keys), west("EXISTS", *keys)], [0, 0])
+
     def test_logout_and_lifetimes_outlast_a_cut(self):
         dev = Dev(type(self), "--regions east,west", real_limits=True)
         dev.run("bucket set redis quorum=local delete_wins=true one_life=true")

@@ -6,7 +6,7 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from servers import Cluster, Dev, Error, until
+from servers import PATIENCE_S, Cluster, Dev, Error, until
 
 ROUNDS = 40
 
@@ -117,6 +117,69 @@ class Gateways(TwoGateways):
             self.assertLess(str(replies).count("b'100'"), 2, replies)
             amounts = [taken for taken, _ in replies] + [self.one("GET k")]
             self.assertEqual(sum(int(amount or 0) for amount in amounts), 102, replies)
+
+    def test_collected_hash_loses_no_field(self):
+        def add(name, wire):
+            return [wire(f"HSET collected {name}{number} 1") for number in range(150)]
+
+        def collect():
+            for command in "MULTI", "HGETALL collected", "DEL collected":
+                collector(command)
+            return collector("EXEC")[0][::2]
+
+        collector, fields = self.nodes.connect("n3"), []
+        with ThreadPoolExecutor(2) as pool:
+            writers = [pool.submit(add, *it) for it in (("a", self.one), ("b", self.other))]
+            while not all(writer.done() for writer in writers):
+                fields += collect()
+                time.sleep(0.03)
+        self.assertEqual([writer.result() for writer in writers], [[1] * 150] * 2)
+        sent = [f"{name}{number}".encode() for name in "ab" for number in range(150)]
+        self.assertCountEqual(fields + collect(), sent)
+
+    def test_replacements_of_an_absent_hash_do_not_merge(self):
+        for _ in range(ROUNDS):
+            self.one("DEL k")
+            for wire, field in (self.one, "a"), (self.other, "b"):
+                for command in "MULTI", "DEL k", f"HSET k {field} 1", "EXPIRE k 900":
+                    wire(command)
+            race((self.one, "EXEC"), (self.other, "EXEC"))
+            self.assertIn(self.one("HKEYS k"), ([b"a"], [b"b"]))
+
+    def test_busy_key_makes_progress(self):
+        def send(wire, commands):
+            return [wire(command) for _ in range(ROUNDS // 4) for command in commands]
+
+        wires = [self.nodes.connect(f"n{1 + number % 3}") for number in range(32)]
+        for commands in (
+            ["HSET busy a 1"],
+            ["HSET busy a 1", "HINCRBY busy a 1", "HDEL busy a"],
+            ["MULTI", "DEL busy", "HSET busy a 1", "EXPIRE busy 900", "EXEC"],
+        ):
+            with ThreadPoolExecutor(len(wires)) as pool:
+                replies = list(pool.map(send, wires, [commands] * len(wires)))
+            self.assertNotRegex(str(replies), "TRYAGAIN|UNKNOWN|ERR", commands)
+
+    def test_increments_starve_no_other_write(self):
+        def count(wire, command):
+            deadline = time.monotonic() + PATIENCE_S
+            while not is_done.is_set() and time.monotonic() < deadline:
+                self.assertNotIsInstance(wire(command), Error)
+
+        wires = [self.nodes.connect(f"n{1 + number % 3}") for number in range(31)]
+        for increment, commands in (
+            ("INCR hits", ["SET hits 0", "GETEX hits EX 900"]),
+            ("HINCRBY sums a 1", ["HSET sums a 0", "HDEL sums a"]),
+            ("HINCRBY sums a 1", ["MULTI", "DEL sums", "HSET sums b 1", "EXEC"]),
+        ):
+            self.one(increment)
+            is_done = threading.Event()
+            with ThreadPoolExecutor(len(wires)) as pool:
+                counters = [pool.submit(count, wire, increment) for wire in wires]
+                replies = [self.one(command) for _ in range(ROUNDS // 4) for command in commands]
+                is_done.set()
+            self.assertEqual([counter.result() for counter in counters], [None] * len(wires))
+            self.assertNotRegex(str(replies), "TRYAGAIN|UNKNOWN|ERR", commands)
 
     def test_increments_count_once(self):
         wires = [self.nodes.connect(node) for node in ("n1", "n2", "n3") * 4]

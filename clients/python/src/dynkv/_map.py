@@ -143,7 +143,8 @@ class Map(Generic[T]):
         """Makes several edits together, in the order of these parameters.
 
         Returns the new quantities of the incremented fields. Without the cluster's feature
-        `counters`, and at gateways before 0.1.3, it returns none.
+        `counters`, and at gateways before 0.1.3, it returns none. Neither does a change that
+        `one_life` drops, because its context comes from before a delete.
 
         put_id, context: from a RequestError whose outcome is unknown, to repeat the same edits.
         """

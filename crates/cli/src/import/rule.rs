@@ -144,7 +144,8 @@ impl<'a> Known<'a> {
         let is_older = |version: &&Version| {
             if self.has_seen(&version.dot) {
                 let is_held = self.siblings.iter().any(|held| held.dot == version.dot);
-                is_held && (!self.has_own_lifetime || Some(self.time_ms) < entry.own_lifetime_ms)
+                // A touch leaves the time of a map alone, and a shortening does not.
+                is_held && (!self.has_own_lifetime || Some(self.time_ms) <= entry.own_lifetime_ms)
             } else {
                 self.time_ms < self.export_ms
             }
@@ -315,6 +316,7 @@ mod tests {
         for (own_lifetime_ms, expected) in [
             (None, Decision::Newer),
             (Some(10), Decision::Newer),
+            (Some(20), Decision::Touch(9000)),
             (Some(30), Decision::Touch(9000)),
         ] {
             exported.own_lifetime_ms = own_lifetime_ms;

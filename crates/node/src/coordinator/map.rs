@@ -39,6 +39,8 @@ pub(super) fn change(
         .map_err(|error| failure(&context.view, FailureCode::Invalid, error.to_string()))?;
     change.expiry = map_expiry(core, context, &request)?;
     change.expected_tag = request.expected_tag;
+    change.is_ordered = request.is_ordered;
+    change.is_rewrite = request.is_rewrite;
     change.counts = matches!(reply, Reply::Quantities);
     // Clients of 0.1.2 get no quantities, and name no fields.
     change.is_partial = !change.counts;

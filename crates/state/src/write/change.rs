@@ -14,6 +14,7 @@ use crate::{
         map_expiry::counted_at_ms,
         map_life::{self, Wanted},
         map_limits::{self, Size},
+        order,
         tallies::{OwnDots, check_reset},
     },
 };
@@ -52,20 +53,31 @@ pub(super) fn check(state: &State, change: &Change, facts: &Facts) -> Result<(),
         Err(MapError::IsValue.into())
     } else if is_new && facts.exceeds_quota && !change.elements.iter().all(only_counts) {
         Err(Refusal::Quota)
-    } else if is_new && !map_life::is_late(state, change) {
-        map_life::check(state, change, facts)?;
-        let fields = change.replaced.as_ref().map(|it| &it.fields[..]);
-        check_reset(state, &covered(state, change), fields, facts)
+    } else if is_new {
+        check_context(state, change, facts)
     } else {
         Ok(())
     }
 }
 
+/// Refuses a new change because of what has happened since its writer's read.
+fn check_context(state: &State, change: &Change, facts: &Facts) -> Result<(), Refusal> {
+    order::check_life(state, change, facts.now_ms())?;
+    if map_life::is_late(state, change) {
+        return Ok(());
+    }
+    map_life::check(state, change, facts)?;
+    order::check_fields(state, change, facts.now_ms())?;
+    let fields = change.replaced.as_ref().map(|it| &it.fields[..]);
+    check_reset(state, &covered(state, change), fields, facts)
+}
+
 /// The dots that a change removes.
 fn covered<'a>(state: &State, change: &'a Change) -> Cow<'a, CausalContext<Actor>> {
+    let seen = order::replaceable(state, change);
     match &change.replaced {
-        Some(replaced) => Cow::Owned(replaced.within(&change.seen, state)),
-        None => Cow::Borrowed(&change.seen),
+        Some(replaced) => Cow::Owned(replaced.within(&seen, state)),
+        None => seen,
     }
 }
 
@@ -139,7 +151,8 @@ pub(super) fn apply(
         id.first_dot()
     };
     if let Some(wanted) = wanted {
-        wanted.write(&mut state, seen, writer)?;
+        let id = Some(*id).filter(|_| change.delivery != Delivery::Once);
+        wanted.write(&mut state, id, seen, writer)?;
     }
     let size = Size::of(&state, now_ms);
     if !is_known {
@@ -149,10 +162,15 @@ pub(super) fn apply(
         }
     }
     let counted = if change.counts { &elements[..] } else { &[] };
+    let quantities = quantities(&state, counted_at_ms(expires_ms, now), counted, is_known)?;
+    // Since the read, another writer has assigned a text to an incremented field.
+    if change.is_ordered && !is_known && quantities.iter().any(|(_, it)| it.is_none()) {
+        return Err(MapError::Changed.into());
+    }
     let receipt = Receipt {
         effect: if is_known { Effect::Repeated } else { Effect::Change },
         dot: Some(dot),
-        quantities: quantities(&state, counted_at_ms(expires_ms, now), counted, is_known)?,
+        quantities,
         tallies: size.counted_tallies(),
         tallies_max: size.tallies_max(facts),
         ..Receipt::default()
@@ -195,7 +213,7 @@ pub(super) fn restore(
     state.map_life().replace_in(&mut seen);
     merge_change(&mut state, Siblings::from_parts(seen.clone(), versions).into(), facts.conflict)?;
     if let Some(setting) = setting {
-        Wanted { setting, is_renewed: true }.write(&mut state, &seen, writer)?;
+        Wanted { setting, is_renewed: true }.write(&mut state, Some(id), &seen, writer)?;
     }
     let effect = if is_known { Effect::Repeated } else { Effect::Change };
     let applied =

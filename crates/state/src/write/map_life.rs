@@ -4,11 +4,11 @@
 //! Invariant: a change that has read an element of a life adds nothing once that life has ended or
 //! expired. A life that begins has a higher number than all known and all forgotten ones.
 
-use dynkv_vclock::{CausalContext, Dot};
+use dynkv_vclock::{CausalContext, HybridTime};
 
 use crate::{
-    Actor, Change, FOREVER_MS, Facts, MapError, MapExpiry, MapLife, Refusal, State, Version,
-    Writer,
+    Actor, Change, ChangeId, FOREVER_MS, Facts, MapError, MapExpiry, MapLife, PutId, Refusal,
+    State, Version, Writer,
     one_life::{Setting, has_removed_expiry},
 };
 
@@ -26,7 +26,7 @@ pub(super) fn applies(state: &State, change: &Change, facts: &Facts) -> bool {
 }
 
 /// The life of which the writer has read an element.
-fn life_read(change: &Change) -> Option<u64> {
+pub(super) fn life_read(change: &Change) -> Option<u64> {
     let read = MapLife::of(&change.seen);
     (read.is_open() && !read.was_absent).then_some(read.begun)
 }
@@ -55,7 +55,10 @@ pub(super) fn check(state: &State, change: &Change, facts: &Facts) -> Result<(),
     if sets_lifetime && facts.now.is_none() && state.has_expiry() {
         return Err(MapError::NoTime);
     }
-    let removes = change.replaced.is_some() || !change.seen.is_empty();
+    let removes = match &change.replaced {
+        Some(replaced) => !replaced.fields.is_empty(),
+        None => !change.seen.is_empty(),
+    };
     let only_sets = sets_lifetime && !facts.is_default && !removes;
     let needs_life =
         if change.elements.is_empty() { only_sets } else { life_read(change).is_some() };
@@ -71,9 +74,8 @@ pub(super) fn enter(state: &mut State, change: &Change, facts: &Facts) -> Option
         return None;
     }
     let read = MapLife::of(&change.seen);
-    let clears = change.replaced.is_none() && !change.is_partial && !change.seen.is_empty();
     let is_foreign = is_foreign(state, change, facts);
-    let ended = if clears { read.next() } else { read.ended };
+    let ended = if change.clears() && !change.is_rewrite { read.next() } else { read.ended };
     state.learn(MapLife { ended, ..MapLife::default() });
     if change.elements.is_empty() && (is_foreign || !state.shows_map(facts.now_ms())) {
         return None;
@@ -84,14 +86,34 @@ pub(super) fn enter(state: &mut State, change: &Change, facts: &Facts) -> Option
         state.learn(state.map_life().after_end());
     }
     let had_life = state.map_life().is_open();
-    open(state, life_read(change).is_some(), facts).then(|| {
-        // A change that clears a map from before the property takes no lifetime over.
-        let kept = || state.elements().filter(|_| !clears);
-        // If a caller has removed the lifetime of such a map, no default gives it a new one.
-        let is_own = !had_life && facts.is_default && kept().any(has_removed_expiry);
-        let inherited = || Setting { is_own, ..Setting::covering(kept()) };
-        after(state.setting().unwrap_or_else(inherited), change.expiry, facts.is_default)
-    })
+    if !open(state, life_read(change).is_some(), facts) {
+        return None;
+    }
+    let present = if change.clears() && (change.is_rewrite || state.setting().is_none()) {
+        Setting::NONE
+    } else if let Some(setting) = state.setting() {
+        setting
+    } else {
+        let is_own = !had_life && inherits_own(state, change, facts);
+        Setting { is_own, ..Setting::covering(state.elements()) }
+    };
+    let wanted = after(present, change.expiry, facts.is_default);
+    Some(Wanted { is_renewed: wanted.is_renewed || change.is_rewrite, ..wanted })
+}
+
+/// Whether the lifetime of a map from before the property counts as a caller's own.
+///
+/// The map does not tell where its expiry came from. It is a default only for a change that slides
+/// with the bucket's `ttl`, because the map would otherwise expire while it is in use.
+fn inherits_own(state: &State, change: &Change, facts: &Facts) -> bool {
+    if state.elements().any(has_removed_expiry) {
+        // No default gives it a new lifetime, but a caller's window does.
+        return facts.is_default;
+    }
+    let slides = facts.is_default && matches!(change.expiry, MapExpiry::Sliding(_));
+    // Without the time, a removal does not name the bucket's `ttl`.
+    let may_slide = slides || facts.now.is_none();
+    !may_slide && Setting::covering(state.elements()).until_ms != FOREVER_MS
 }
 
 /// Makes sure that the map has a life that has not expired. Returns `false` if the bucket begins
@@ -131,34 +153,53 @@ fn after(present: Setting, expiry: MapExpiry, is_default: bool) -> Wanted {
     Wanted { setting, is_renewed: until_ms.is_some() && !is_default }
 }
 
-/// The setting of a touch. `None` if it prolongs nothing.
-pub(super) fn touch(state: &State, until_ms: u64, now_ms: u64, facts: &Facts) -> Option<Wanted> {
-    let present = state.setting()?;
-    (state.shows_map(now_ms) && !is_over(state, now_ms) && present.until_ms < until_ms)
-        .then(|| after(present, MapExpiry::Sliding(until_ms), facts.is_default))
+/// Prolongs the present setting. It stays a default, or a caller's own.
+pub(super) fn touch(state: &mut State, until_ms: u64, now_ms: u64, facts: &Facts) {
+    let applies = state.setting().is_some_and(|present| !(present.is_own && facts.is_default));
+    if applies && state.shows_map(now_ms) && !is_over(state, now_ms) {
+        state.prolong_setting(until_ms);
+        state.settle();
+    }
 }
 
 impl Wanted {
-    /// Replaces the settings of `state`, if it has elements. Returns the dot of a new setting.
-    ///
-    /// That is never a dot of a change's id: two attempts of a change may find different lives.
+    /// Gives `state` this setting, if it has elements. `id` names a change that may be repeated.
     pub(super) fn write(
         self,
         state: &mut State,
+        id: Option<ChangeId>,
         seen: &CausalContext<Actor>,
         writer: &mut dyn Writer,
-    ) -> Result<Option<Dot<Actor>>, Refusal> {
-        let is_needed = self.is_renewed || state.setting() != Some(self.setting);
-        let mut dot = None;
-        if is_needed && state.elements().next().is_some() {
+    ) -> Result<(), Refusal> {
+        if state.elements().next().is_none() {
+            return Ok(());
+        }
+        let Wanted { setting, is_renewed } = self;
+        let is_kept = |it: Setting| it.is_own == setting.is_own && it.until_ms <= setting.until_ms;
+        if !is_renewed && state.setting().is_some_and(is_kept) {
+            state.prolong_setting(setting.until_ms);
+        } else {
+            // Never a dot of the id: two attempts of a change may find different lives.
             let actor = writer.actor(state.context(), seen);
-            let time = writer.time_after(state.latest_time());
-            let version = Version { time, ..self.setting.to_version() };
+            let time = writer.time_after(state.latest_time()).max(earliest_time(setting, state));
+            let put_id = id.map_or(PutId(0), PutId::from);
+            let version = Version { time, put_id, ..setting.to_version() };
             state.siblings.retain(|_, version| !version.is_setting());
             let written = state.siblings.put(actor, &CausalContext::new(), version);
-            dot = Some(written.map_err(|_| Refusal::Counter)?.dot);
+            written.map_err(|_| Refusal::Counter)?;
         }
         state.settle();
-        Ok(dot)
+        Ok(())
+    }
+}
+
+/// The earliest time of a new setting. A shortening gets a later millisecond than the state,
+/// because an import tells it from a missed touch by that.
+fn earliest_time(new: Setting, state: &State) -> HybridTime {
+    let latest = state.latest_time();
+    if state.setting().is_some_and(|it| it.is_own && new.until_ms < it.until_ms) {
+        HybridTime::from_parts(latest.wall_ms() + 1, 0)
+    } else {
+        latest
     }
 }

@@ -11,6 +11,7 @@ mod map_expiry;
 mod map_life;
 mod map_limits;
 mod operation;
+mod order;
 mod put;
 mod read_first;
 mod refusal;
@@ -142,7 +143,7 @@ impl State {
             Operation::Put(put) => put::apply(self, put, facts, writer),
             Operation::Change(change) => change::apply(self, change, facts, writer),
             Operation::Restore(id, versions) => change::restore(self, *id, versions, facts, writer),
-            Operation::Touch(until_ms) => touch(self, *until_ms, facts, writer),
+            Operation::Touch(until_ms) => Ok(touch(self, *until_ms, facts)),
         }
     }
 
@@ -167,20 +168,12 @@ impl State {
     }
 }
 
-fn touch(
-    mut state: State,
-    until_ms: u64,
-    facts: &Facts,
-    writer: &mut dyn Writer,
-) -> Result<Applied, Refusal> {
+fn touch(mut state: State, until_ms: u64, facts: &Facts) -> Applied {
     let now_ms = facts.now_ms().max(facts.merged_at_ms);
     state.touch(now_ms, until_ms, false);
-    let setting = match map_life::touch(&state, until_ms, now_ms, facts) {
-        Some(wanted) => wanted.write(&mut state, &CausalContext::new(), writer)?,
-        None => None,
-    };
+    map_life::touch(&mut state, until_ms, now_ms, facts);
     // Even an unchanged state is replicated: an earlier attempt may have reached only this replica.
     let expires = state.visible_at(now_ms).any(|(_, version)| version.expires_ms().is_some());
     let dot = state.visible_at(now_ms).next().filter(|_| expires).map(|(dot, _)| *dot);
-    Ok(Applied::new(state, Receipt { dot: setting.or(dot), ..Receipt::default() }))
+    Applied::new(state, Receipt { dot, ..Receipt::default() })
 }

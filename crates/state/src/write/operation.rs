@@ -117,6 +117,13 @@ pub struct Change {
     /// Change the map only if this replica's copy has this [tag](State::tag_at). Unlike with
     /// [`Put::if_tag`], two replicas can each let a change pass.
     pub expected_tag: Option<Digest>,
+    /// Whether the change must follow all writes that this replica has. It is refused if the map
+    /// that the writer has read has ended, or if a replaced field has an element that it has not
+    /// read. With [`Delivery::Once`], it replaces that element instead.
+    pub is_ordered: bool,
+    /// Whether a change that clears a map with one life continues that life, so that a delete of it
+    /// still wins. It treats unread elements as an [ordered](Change::is_ordered) change does.
+    pub is_rewrite: bool,
 }
 
 impl Change {
@@ -132,7 +139,14 @@ impl Change {
             expiry: MapExpiry::Kept,
             counts: true,
             expected_tag: None,
+            is_ordered: false,
+            is_rewrite: false,
         }
+    }
+
+    /// Whether it replaces the whole map.
+    pub(super) fn clears(&self) -> bool {
+        self.replaced.is_none() && !self.is_partial && (self.is_rewrite || !self.seen.is_empty())
     }
 
     /// Removes what the state `read` has of these fields. A further call replaces this one.

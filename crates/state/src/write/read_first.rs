@@ -43,6 +43,7 @@ pub(super) fn needed(
     facts: &Facts,
     checked: &Result<Option<Receipt>, Refusal>,
 ) -> Option<ReadFirst> {
+    use MapError::{Changed, Ended, IsValue};
     use Refusal::{Forgotten, IsMap, Joined, Map, Quota};
     if facts.merged != Merged::NotAsked {
         return None;
@@ -52,7 +53,7 @@ pub(super) fn needed(
     }
     let is_open = matches!(
         checked,
-        Ok(None) | Err(Forgotten | IsMap | Map(MapError::IsValue | MapError::Ended) | Quota)
+        Ok(None) | Err(Forgotten | IsMap | Map(IsValue | Ended | Changed) | Quota)
     );
     if !is_open || operation.always_reads().is_some() {
         return operation.always_reads();

@@ -431,11 +431,13 @@ fn messages_keep_their_numbers_and_bytes() {
     let source = &mut Source::default();
     let mut edit = EditMap::new(Sample::sample(source));
     (edit.lifetime, edit.is_window) = (Lifetime::ForMs(1), true);
-    without(&mut pins, "EditMap", &edit, &[FALSE, NULL]);
+    without(&mut pins, "EditMap", &edit, &[FALSE, NULL, FALSE, FALSE]);
     edit.is_default = true;
-    without(&mut pins, "EditMap with a default lifetime", &edit, &[NULL]);
+    without(&mut pins, "EditMap with a default lifetime", &edit, &[NULL, FALSE, FALSE]);
     edit.expected_tag = Some(Digest(2));
-    message(&mut pins, "EditMap with a tag", edit);
+    without(&mut pins, "EditMap with a tag", &edit, &[FALSE, FALSE]);
+    edit.is_ordered = true;
+    message(&mut pins, "EditMap in order", edit);
     part(&mut pins, "deliveries", [Delivery::WithId, Delivery::WithIdUnlessBusy, Delivery::Once]);
     let quantities = vec![("f".into(), Some(-1))];
     message(&mut pins, "EditMapReply", EditMapReply::new(Sample::sample(source), quantities));

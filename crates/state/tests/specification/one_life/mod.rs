@@ -1,6 +1,8 @@
 //! Checks maps with one life against [`reference`], and the cases that shaped their rules.
 
+mod order;
 mod reference;
+mod switch;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -36,6 +38,7 @@ const STEPS: &[Step] = &[
     Send(Remove("x"), Unset),
     Send(Remove("y"), Own(2)),
     Send(Replace, Unset),
+    Send(Rewrite, Bucket(2)),
     Send(Expire, Own(1)),
     Send(Expire, Own(3)),
     Send(Expire, Never),
@@ -43,6 +46,7 @@ const STEPS: &[Step] = &[
     Send(Touch, Bucket(3)),
     DELETE,
     Repeat,
+    Retry,
     ReadEarly,
     Pull(1),
     Pull(2),
@@ -165,6 +169,38 @@ fn later_setting_shortens_and_a_concurrent_longer_one_wins() {
 }
 
 #[test]
+fn later_setting_replaces_all_attempts_of_a_prolongation() {
+    for edit in [Expire, Touch] {
+        let repeated = [(0, LOGIN), (1, Pull(2)), (0, Send(edit, Own(3))), (1, Retry)];
+        let ended = [(1, Send(Expire, Own(1))), (1, Wait)];
+        assert_eq!(run(&[&repeated[..], &ended].concat()).result(), [], "{edit:?}");
+    }
+}
+
+#[test]
+fn touched_map_goes_on_sliding_with_its_bucket() {
+    let touched = [(0, Send(Assign("y"), Bucket(1))), (0, Send(Touch, Own(2)))];
+    for edit in [Touch, Expire] {
+        let history = [&touched[..], &[(0, Send(edit, Bucket(3)))]].concat();
+        assert_eq!(run(&history).result(), [(0, Some(3))], "{edit:?}");
+    }
+}
+
+#[test]
+fn delete_ends_a_rewrite_beyond_a_cut() {
+    let rewritten = [(0, LOGIN), (1, Pull(2)), (0, Send(Rewrite, Bucket(2)))];
+    assert_eq!(run(&rewritten).result(), [(1, Some(2))]);
+    assert_eq!(run(&[&rewritten[..], &[(1, DELETE)]].concat()).result(), []);
+}
+
+#[test]
+fn rewrites_of_an_absent_map_do_not_merge() {
+    let rewrite = (0, Send(Rewrite, Bucket(2)));
+    let history = [(0, ReadEarly), (0, INCR), rewrite];
+    assert_eq!(run(&history).result(), [(0, None)]);
+}
+
+#[test]
 fn longer_setting_revives_all_of_a_freed_map_or_nothing() {
     let before = [(0, LOGIN), (0, INCR), (1, Pull(2)), (1, Send(Expire, Own(3)))];
     let freed = [(0, Wait), (0, FreeBytes)];
@@ -233,12 +269,40 @@ fn expiries(state: &State, now_ms: u64) -> Vec<Option<u64>> {
 }
 
 #[test]
+fn later_setting_replaces_all_attempts_of_a_login() {
+    let mut replicas = <[State; 2]>::default();
+    let mut login = Change::new(ChangeId::new(1, 0), Delivery::WithId).assign("user", "ada");
+    login.expiry = MapExpiry::Sliding(900);
+    for (now_ms, state) in (1..).zip(&mut replicas) {
+        let mut facts = Facts::at(now_ms);
+        facts.one_life = true;
+        state.write(&Operation::Change(login.clone()), &facts, Actor(2, now_ms)).unwrap();
+    }
+    for shortened_at in 0..2 {
+        let mut replicas = replicas.clone();
+        change(&mut replicas[shortened_at], 3, true, MapExpiry::Sliding(10), "seen");
+        let [mut merged, other] = replicas;
+        merged.merge(other, Conflict::Siblings);
+        assert_eq!(expiries(&merged, 4), [Some(10); 2]);
+    }
+}
+
+#[test]
+fn shortening_has_a_later_millisecond_than_its_map() {
+    let mut state = State::default();
+    change(&mut state, 5, true, MapExpiry::Sliding(900), "a");
+    let before_ms = state.latest_time().wall_ms();
+    change(&mut state, 4, true, MapExpiry::Sliding(10), "b");
+    assert_eq!(state.latest_time().wall_ms(), before_ms + 1);
+}
+
+#[test]
 fn older_map_takes_its_expiry_into_its_first_life() {
     let mut state = State::default();
     change(&mut state, 1, false, MapExpiry::Sliding(50), "a");
     let stale = state.clone();
     change(&mut state, 2, true, MapExpiry::Kept, "b");
-    assert_eq!((expiries(&state, 3), state.has_own_lifetime()), (vec![Some(50); 2], false));
+    assert_eq!((expiries(&state, 3), state.has_own_lifetime()), (vec![Some(50); 2], true));
     change(&mut state, 3, true, MapExpiry::Sliding(20), "c");
     state.merge(stale, Conflict::Siblings);
     assert_eq!(expiries(&state, 4), [Some(20); 3]);

@@ -20,6 +20,10 @@ pub(super) struct Write {
     pub(super) removes: Set,
     /// The settings that it replaces.
     pub(super) replaces: Set,
+    /// The settings that it prolongs, and until when.
+    pub(super) prolongs: (Set, u64),
+    /// The other attempts of its change. What replaces one of their settings replaces this one.
+    pub(super) attempts: Set,
     pub(super) ends_below: u64,
 }
 
@@ -47,21 +51,34 @@ impl<'a> Heard<'a> {
         self.unremoved().filter(move |(_, it)| it.life >= ended)
     }
 
-    fn settings(self) -> impl Iterator<Item = &'a Write> {
-        let ended = self.ended();
+    fn settings(self) -> impl Iterator<Item = (usize, Setting)> {
         let replaced = self.writes().fold(0, |all, it| all | it.1.replaces);
-        let left = self.writes().filter(move |(number, _)| replaced >> number & 1 == 0);
-        left.map(|(_, it)| it).filter(move |it| it.setting.is_some() && it.life >= ended)
+        let is_left = move |(number, it): &(usize, &Write)| {
+            replaced & (1 << number | it.attempts) == 0 && it.life >= self.ended()
+        };
+        self.writes().filter(is_left).filter_map(move |(number, it)| {
+            let (is_own, until_ms) = it.setting?;
+            let prolongations = self.writes().map(|(_, it)| it.prolongs);
+            let later = prolongations.filter(|(settings, _)| settings >> number & 1 == 1);
+            Some((number, (is_own, later.map(|(_, ms)| ms).fold(until_ms, u64::max))))
+        })
     }
 
     /// Own settings win against defaults, and then the longer one wins.
     pub(super) fn setting(self) -> Option<Setting> {
-        self.settings().filter_map(|it| it.setting).max()
+        self.settings().map(|(_, setting)| setting).max()
+    }
+
+    /// The writes that have the winning setting.
+    pub(super) fn winners(self) -> Set {
+        let winners = self.settings().filter(|(_, setting)| Some(*setting) == self.setting());
+        winners.fold(0, |all, (number, _)| all | 1 << number)
     }
 
     /// Whether several lives have joined, or will.
     pub(super) fn has_several_lives(self) -> bool {
-        let writes = self.items().map(|(_, it)| it).chain(self.settings());
+        let settings = self.settings().map(|(number, _)| &self.0[number]);
+        let writes = self.items().map(|(_, it)| it).chain(settings);
         writes.map(|it| it.life).collect::<BTreeSet<_>>().len() > 1
     }
 

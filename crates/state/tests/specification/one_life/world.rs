@@ -18,6 +18,8 @@ pub(super) enum Edit {
     Remove(&'static str),
     /// Clears the map, and assigns a field.
     Replace,
+    /// The same within the life of the map.
+    Rewrite,
     /// Only the lifetime.
     Expire,
     Touch,
@@ -41,6 +43,8 @@ pub(super) enum Step {
     Send(Edit, Ttl),
     /// The latest change with an id arrives again, at a replica that has it.
     Repeat,
+    /// The write before this step has only set a lifetime, and its client tries another replica.
+    Retry,
     ReadEarly,
     Pull(usize),
     FreeBytes,
@@ -89,6 +93,8 @@ pub(super) struct World {
     /// A replica and the time at which a client has read it.
     early: Option<(Replica, u64)>,
     repeatable: Option<(usize, Operation)>,
+    /// The latest write, if it has only set a lifetime.
+    retriable: Option<(Edit, Ttl, Operation)>,
     is_connected: bool,
     has_joined_lives: bool,
     has_freed: bool,
@@ -108,6 +114,7 @@ impl World {
             writes: Vec::new(),
             early: None,
             repeatable: None,
+            retriable: None,
             is_connected: false,
             has_joined_lives: false,
             has_freed: false,
@@ -118,9 +125,11 @@ impl World {
     /// Takes a step, and checks the result.
     pub(super) fn take(&mut self, at: usize, step: Step) {
         self.now_ms += 1;
+        let retriable = self.retriable.take();
         match step {
             Step::Send(edit, ttl) => self.send(at, edit, ttl),
             Step::Repeat => self.repeat(at),
+            Step::Retry => retriable.into_iter().for_each(|sent| self.retry(at, sent)),
             Step::ReadEarly => self.early = Some((self.replicas[at].clone(), self.now_ms)),
             Step::Pull(ahead) => {
                 let other = self.replicas[(at + ahead) % self.replicas.len()].clone();
@@ -242,6 +251,18 @@ impl World {
         }
     }
 
+    fn retry(&mut self, at: usize, (edit, ttl, operation): (Edit, Ttl, Operation)) {
+        let first = self.writes.len() - 1;
+        self.attempt(at, edit, ttl, operation, Default::default());
+        self.retriable = None;
+        if let [one, other] = &mut self.writes[first..] {
+            one.attempts = 1 << (first + 1);
+            other.attempts = 1 << first;
+            // If only one attempt has met the map, merges decide which of them counts.
+            self.has_joined_lives |= one.setting.is_some() != other.setting.is_some();
+        }
+    }
+
     /// Does what a node does with an attempt. Also returns the replica as the write has found it.
     fn apply(
         &mut self,
@@ -265,13 +286,25 @@ impl World {
     }
 
     fn send(&mut self, at: usize, edit: Edit, ttl: Ttl) {
-        let number = self.writes.len();
-        let now_ms = self.now_ms;
         let (read, read_ms) = match edit {
             Edit::Add | Edit::AddWithId | Edit::Expire | Edit::Touch => Default::default(),
-            _ => self.early.take().unwrap_or_else(|| (self.replicas[at].clone(), now_ms)),
+            _ => self.early.take().unwrap_or_else(|| (self.replicas[at].clone(), self.now_ms)),
         };
         let operation = self.operation(edit, ttl, &read.state, read_ms);
+        self.attempt(at, edit, ttl, operation, (read, read_ms));
+    }
+
+    /// Carries out an operation whose writer has `read` this, and notes what it must have done.
+    fn attempt(
+        &mut self,
+        at: usize,
+        edit: Edit,
+        ttl: Ttl,
+        operation: Operation,
+        (read, read_ms): (Replica, u64),
+    ) {
+        let number = self.writes.len();
+        let now_ms = self.now_ms;
         let is_default = matches!(ttl, Ttl::Unset | Ttl::Bucket(_) | Ttl::BucketWindow(_));
         let (found, written) = self.apply(at, &operation, is_default);
         let life_read = MapLife::of(read.state.context());
@@ -279,8 +312,12 @@ impl World {
         let life_found = MapLife::of(found.state.context());
         let is_alive = !found.shown(now_ms).is_empty();
         let receipt = match written {
+            Ok(Receipt { effect: Effect::Repeated, .. }) | Err(Refusal::Joined) => return,
             Ok(receipt) => receipt,
-            Err(Refusal::Joined) => return,
+            Err(Refusal::Map(MapError::Changed)) => {
+                let has_missed = found.heard & !read.heard != 0;
+                return assert!(edit == Edit::Rewrite && has_missed, "a refusal");
+            }
             Err(Refusal::Map(MapError::Ended)) => {
                 let is_known = life_found.begun == life_read.begun;
                 let is_right = match edit {
@@ -309,6 +346,9 @@ impl World {
             if write.adds.is_some() || is_alive && !is_foreign && edit != Edit::Delete {
                 self.add_setting(&mut write, edit, ttl, &found);
             }
+            if edit == Edit::Rewrite {
+                write.replaces |= read.heard;
+            }
         }
         self.replicas[at].heard |= 1 << number;
         let counts = write.adds.is_some_and(|(_, is_increment)| is_increment);
@@ -316,11 +356,15 @@ impl World {
         self.writes.push(write);
         let shown = self.replicas[at].shown(now_ms);
         assert!(!adds || shown.contains_key(&number), "an addition does not count");
+        assert!(!adds || edit != Edit::Rewrite || shown.len() == 1, "a rewrite is merged");
         if counts {
             let of_field = shown.keys().filter(|it| self.writes[**it].adds.unwrap().0 == "x");
             let quantity = self.replicas[at].state.fields_at(now_ms)["x"].quantity();
             assert_eq!(receipt.quantities, [("x".into(), quantity)]);
             assert!(is_alive || of_field.count() == 1, "a new life is not empty");
+        }
+        if matches!(edit, Edit::Expire | Edit::Touch) {
+            self.retriable = Some((edit, ttl, operation.clone()));
         }
         if !matches!(edit, Edit::Add | Edit::Touch | Edit::Delete) {
             self.repeatable = Some((number, operation));
@@ -338,7 +382,7 @@ impl World {
         write.adds = match edit {
             Edit::Add | Edit::AddWithId => Some(("x", true)),
             Edit::Assign(field) => Some((field, false)),
-            Edit::Replace => Some(("y", false)),
+            Edit::Replace | Edit::Rewrite => Some(("y", false)),
             _ => None,
         };
         write.removes = match edit {
@@ -350,7 +394,7 @@ impl World {
                 let items = read.shown(read_ms).into_keys().chain(held).filter(is_named);
                 items.fold(0, |all, item| all | 1 << item)
             }
-            Edit::Replace | Edit::Delete => read.heard,
+            Edit::Replace | Edit::Rewrite | Edit::Delete => read.heard,
             _ => 0,
         };
     }
@@ -358,15 +402,17 @@ impl World {
     /// The table of the protocol's page.
     fn add_setting(&self, write: &mut Write, edit: Edit, ttl: Ttl, found: &Replica) {
         let begins = write.life != MapLife::of(found.state.context()).begun;
-        let present = self.heard(found.heard).setting().filter(|_| !begins);
+        let present =
+            self.heard(found.heard).setting().filter(|_| !begins && edit != Edit::Rewrite);
         let (is_own, until_ms) = present.unwrap_or((false, FOREVER_MS));
         let expires = until_ms != FOREVER_MS;
+        let prolonged = match ttl {
+            Ttl::Own(periods) if edit == Edit::Touch => Some(periods),
+            Ttl::Bucket(periods) if !is_own && expires => Some(periods),
+            _ => None,
+        };
         let new: Option<Setting> = match ttl {
-            Ttl::Own(periods) | Ttl::Bucket(periods)
-                if edit == Edit::Touch && self.end_of(periods) <= until_ms =>
-            {
-                None
-            }
+            _ if edit == Edit::Touch => None,
             Ttl::Never => Some((true, FOREVER_MS)),
             Ttl::Own(periods) => Some((true, self.end_of(periods))),
             _ if is_own => None,
@@ -374,10 +420,7 @@ impl World {
             Ttl::Bucket(periods) | Ttl::BucketWindow(periods) if !expires => {
                 Some((false, self.end_of(periods)))
             }
-            Ttl::Bucket(periods) => {
-                Some((false, self.end_of(periods))).filter(|it| it.1 > until_ms)
-            }
-            Ttl::Unset | Ttl::BucketWindow(_) => None,
+            Ttl::Unset | Ttl::Bucket(_) | Ttl::BucketWindow(_) => None,
         };
         if let Ttl::OwnWindow(periods) | Ttl::Bucket(periods) | Ttl::BucketWindow(periods) = ttl {
             write.possible_ms = self.has_joined_lives.then(|| self.end_of(periods));
@@ -386,6 +429,9 @@ impl World {
             && self.heard(found.heard).items().all(|(item, _)| write.removes >> item & 1 == 1);
         write.setting = new.or(present.is_none().then_some((false, FOREVER_MS)));
         write.setting = write.setting.filter(|_| !is_emptied);
+        if let Some(periods) = prolonged.filter(|_| !is_emptied) {
+            write.prolongs = (self.heard(found.heard).winners(), self.end_of(periods));
+        }
         write.replaces = if write.setting.is_some() { found.heard } else { 0 };
     }
 
@@ -411,10 +457,11 @@ impl World {
             (Edit::Add | Edit::AddWithId, _) => change.increment("x", amount),
             (Edit::Assign(it), _) => change.replacing(shown, &[it]).assign(it, amount.to_string()),
             (Edit::Remove(field), _) => change.replacing(shown, &[field]),
-            (Edit::Replace, _) => change.assign("y", amount.to_string()),
+            (Edit::Replace | Edit::Rewrite, _) => change.assign("y", amount.to_string()),
             (Edit::Expire | Edit::Touch, _) => change,
         };
         change.seen = read.context_at(read_ms);
+        change.is_rewrite = edit == Edit::Rewrite;
         Operation::Change(change)
     }
 }

@@ -1,0 +1,86 @@
+//! Chooses the waiting jobs of a key that share one write. No I/O.
+
+use crate::draft::{Draft, Rules};
+use crate::found::Found;
+use crate::operation::{Data, Operation};
+use crate::plan::plan;
+use crate::reply::Reply;
+
+/// A draft, and the replies to each job that it has run.
+type Ran<'a> = (Draft<'a>, Vec<Vec<Reply>>);
+
+fn run_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Operation]]) -> Ran<'a> {
+    let mut draft = Draft::new(found, rules);
+    let replies = jobs.iter().map(|job| draft.run(job)).collect();
+    (draft, replies)
+}
+
+/// Runs the first job, and as many further ones as can share its write.
+pub(crate) fn run_first_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Operation]]) -> Ran<'a> {
+    if matches!(found.data, Data::Value(_)) && !found.has_elements {
+        return run_jobs(found, rules, jobs);
+    }
+    let mut draft = Draft::new(found, rules);
+    let mut replies = Vec::new();
+    for (at, job) in jobs.iter().enumerate() {
+        let is_alone = found.has_elements && deletes_alone(job, rules);
+        if is_alone && at > 0 {
+            break;
+        }
+        let was_guarded = draft.is_guarded;
+        replies.push(draft.run(job));
+        // The increments of other gateways can starve a guarded write, so no job gets a guard that
+        // it would not need by itself.
+        if draft.is_guarded && !was_guarded && at > 0 {
+            return run_jobs(found, rules, &jobs[..at]);
+        }
+        let needs_no_write = draft.is_guarded && !was_guarded && plan(&draft).is_empty();
+        // Together with later jobs, a delete would become a rewrite, which ends no life.
+        let has_deleted = found.has_elements && draft.is_replaced && !draft.data.exists();
+        if is_alone || needs_no_write || has_deleted {
+            break;
+        }
+    }
+    (draft, replies)
+}
+
+/// Whether the job deletes a map, and must not share that write. Without `one_life`, an increment
+/// could outlive the delete, and lack the `EXPIRE` of an earlier job. With regions, the guard of an
+/// earlier job would make the delete wait for the other region.
+fn deletes_alone(job: &[Operation], rules: Rules) -> bool {
+    if rules.is_ordered() {
+        job.last() == Some(&Operation::Delete)
+    } else {
+        job.contains(&Operation::Delete)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::tests::{ORDERED, REGIONS, found_after, parse_jobs};
+
+    #[test]
+    fn jobs_share_a_write_unless_that_adds_a_guard_or_hides_a_delete() {
+        let counter = "incr k";
+        let hash = "hset k a text";
+        let rewrites = "del k, hset k a 1; del k, hset k b 1";
+        for (before, jobs, rules, expected) in [
+            (counter, "incr k; incr k; set k 0; incr k", ORDERED, 2),
+            (counter, "set k 0; incr k; set k 1 get", ORDERED, 3),
+            (counter, "getdel k; incr k", ORDERED, 1),
+            (counter, "incr k; del k", ORDERED, 1),
+            (counter, "incr k; expire k 0", REGIONS, 1),
+            (hash, "hincrby k a 1; hset k b 1", ORDERED, 1),
+            (hash, "hset k b 1; hincrby k b 1; hdel k b", ORDERED, 3),
+            (hash, rewrites, ORDERED, 2),
+            (hash, rewrites, REGIONS, 1),
+            ("set k 1", "incr k; getdel k; setnx k 1; setnx k 2", ORDERED, 4),
+        ] {
+            let parsed = parse_jobs(jobs);
+            let found = found_after(before, rules);
+            let slices = Vec::from_iter(parsed.iter().map(Vec::as_slice));
+            assert_eq!(run_first_jobs(&found, rules, &slices).1.len(), expected, "{jobs}");
+        }
+    }
+}
