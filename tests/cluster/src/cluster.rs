@@ -218,9 +218,7 @@ impl Cluster {
 
     /// Asks a node for its hints.
     pub async fn hints(&self, node: NodeId) -> HintsReply {
-        let peer = self.connect(node, Role::Reader).await;
-        let answer = peer.ask(&Hints { target: None, after: None, limit: 0 }, Bytes::new()).await;
-        answer.unwrap_or_else(|failure| panic!("{node}: {failure}")).0
+        ask_hints(&self.connect(node, Role::Reader).await).await
     }
 
     /// Number of hints for `target` on all running nodes.
@@ -239,9 +237,14 @@ impl Cluster {
 
     /// Waits until no running node has hints.
     pub async fn wait_until_drained(&self) {
+        // A handshake for each question would take most of the thread that the nodes run on.
+        let mut peers = Vec::new();
+        for node in self.running() {
+            peers.push(self.connect(node.id(), Role::Reader).await);
+        }
         eventually("all hints are delivered", async || {
-            for node in self.running() {
-                if !self.hints(node.id()).await.totals.is_empty() {
+            for peer in &peers {
+                if !ask_hints(peer).await.totals.is_empty() {
                     return None;
                 }
             }
@@ -403,6 +406,11 @@ impl Cluster {
             .await;
         }
     }
+}
+
+async fn ask_hints(peer: &Peer) -> HintsReply {
+    let answer = peer.ask(&Hints { target: None, after: None, limit: 0 }, Bytes::new()).await;
+    answer.unwrap_or_else(|failure| panic!("{failure}")).0
 }
 
 /// A change of bucket properties (`"r=1 conflict=lww"`).
