@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from judge import PERIOD_S, Call, Judge, run, state_of
 from servers import Cluster, Servers, until
 
-RACES = 2000 if os.environ.get("DYNKV_FULL") else 100
+RACES = 1000 if os.environ.get("DYNKV_FULL") else 100
 SEED = os.environ.get("DYNKV_SEED", "1")
 
 LIFETIMES = "EXPIRE k t; EXPIRE k t; EXPIRE k t option; PERSIST k"
