@@ -144,8 +144,8 @@ impl ChangeMap {
     /// ends it. Its lifetime begins anew, as that of a new map.
     ///
     /// The change fails with [`FailureCode::Context`] if the [leader](ChangeMap::at_leader) has an
-    /// element that was not read. [Without an id](ChangeMap::without_id), it replaces that element
-    /// instead. Nodes before 0.1.7 just clear the map.
+    /// element that was not read. If both changes are [without an id](ChangeMap::without_id), it
+    /// replaces that element instead. Nodes before 0.1.7 just clear the map.
     pub fn rewrite(mut self) -> ChangeMap {
         self.is_rewrite = true;
         self.clear().at_leader()

@@ -78,6 +78,8 @@ pub(crate) struct Draft<'a> {
     pub(crate) needs_same_life: bool,
     /// Whether a reply tells the data that was read.
     has_shown_found: bool,
+    /// Whether the latest edit has added a field, so that the map exists whatever was read.
+    is_filled: bool,
     /// Whether `lifetime` is the default of a renamed map.
     pub(crate) is_default: bool,
     /// Whether there was an `EXPIRE`, even one without an effect.
@@ -105,6 +107,7 @@ impl<'a> Draft<'a> {
             is_guarded: false,
             needs_same_life: false,
             has_shown_found: false,
+            is_filled: false,
             is_default: false,
             has_expire: false,
             first_lifetime: None,
@@ -145,7 +148,7 @@ impl<'a> Draft<'a> {
 
     /// Notes that a reply depends on whether the key exists, unless an edit has made sure of that.
     fn rely_on_existence(&mut self) {
-        if self.edits.values().any(|edit| *edit != Edit::Remove) {
+        if self.is_filled {
             return;
         }
         if self.data.exists() {
@@ -374,6 +377,7 @@ impl<'a> Draft<'a> {
 
     fn edit(&mut self, name: &Bytes, edit: Edit) {
         let adds = matches!(edit, Edit::Add(_));
+        self.is_filled = edit != Edit::Remove;
         if matches!(self.edits.insert(name.clone(), edit), Some(Edit::Add(_))) && !adds {
             // The write has no increment any more, whose quantity would correct the reply.
             self.rely_on_found();

@@ -107,7 +107,7 @@ impl Queues {
                     Some("ERR" | "OOM") if batch.len() > 1 => alone = batch.len(),
                     _ => refuse(&mut batch, |_| Err(error.clone())),
                 },
-                None => {}
+                None => conflicts = 0,
             }
             is_contended |= conflicts > 0;
             if batch.is_empty() {

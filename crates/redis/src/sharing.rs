@@ -22,6 +22,8 @@ pub(crate) fn run_first_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Opera
     }
     let mut draft = Draft::new(found, rules);
     let mut replies = Vec::new();
+    // The jobs before this one have changed nothing, and are not in the draft.
+    let mut first = 0;
     for (at, job) in jobs.iter().enumerate() {
         let is_alone = found.has_elements && deletes_alone(job, rules);
         if is_alone && at > 0 {
@@ -31,10 +33,17 @@ pub(crate) fn run_first_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Opera
         replies.push(draft.run(job));
         // The increments of other gateways can starve a guarded write, so no job gets a guard that
         // it would not need by itself.
-        if draft.is_guarded && !was_guarded && at > 0 {
-            return run_jobs(found, rules, &jobs[..at]);
+        let has_new_guard = draft.is_guarded && !was_guarded;
+        if has_new_guard && at > first {
+            replies.pop();
+            return (run_jobs(found, rules, &jobs[first..at]).0, replies);
         }
-        let needs_no_write = draft.is_guarded && !was_guarded && plan(&draft).is_empty();
+        let needs_no_write = has_new_guard && plan(&draft).is_empty();
+        if needs_no_write && draft.edits.is_empty() {
+            draft = Draft::new(found, rules);
+            first = at + 1;
+            continue;
+        }
         // Together with later jobs, a delete would become a rewrite, which ends no life.
         let has_deleted = found.has_elements && draft.is_replaced && !draft.data.exists();
         if is_alone || needs_no_write || has_deleted {
@@ -71,7 +80,9 @@ mod tests {
             (counter, "getdel k; incr k", ORDERED, 1),
             (counter, "incr k; del k", ORDERED, 1),
             (counter, "incr k; expire k 0", REGIONS, 1),
-            (hash, "hincrby k a 1; hset k b 1", ORDERED, 1),
+            (hash, "hincrby k a 1; hset k b 1", ORDERED, 2),
+            ("", "expire k 5; getex k ex 5; incr k; set k 0", ORDERED, 3),
+            ("", "incr k, hdel k value; incr k", ORDERED, 1),
             (hash, "hset k b 1; hincrby k b 1; hdel k b", ORDERED, 3),
             (hash, rewrites, ORDERED, 2),
             (hash, rewrites, REGIONS, 1),
@@ -80,7 +91,9 @@ mod tests {
             let parsed = parse_jobs(jobs);
             let found = found_after(before, rules);
             let slices = Vec::from_iter(parsed.iter().map(Vec::as_slice));
-            assert_eq!(run_first_jobs(&found, rules, &slices).1.len(), expected, "{jobs}");
+            let (draft, replies) = run_first_jobs(&found, rules, &slices);
+            assert_eq!(replies.len(), expected, "{jobs}");
+            assert!(expected == 1 || !found.has_elements || !draft.is_guarded, "{jobs}");
         }
     }
 }

@@ -67,7 +67,7 @@ pub(crate) struct Key<'a> {
     pub(crate) bucket: &'a str,
     pub(crate) name: &'a Bytes,
     pub(crate) deadline: Instant,
-    /// Whether a write of the key has just met that of another gateway.
+    /// Whether a write has met that of another gateway since the queue of the key was empty.
     pub(crate) is_contended: bool,
 }
 

@@ -147,21 +147,41 @@ fn contains(state: &Bytes, written: &Bytes, dot: Dot<Actor>) -> bool {
     let [Ok(state), Ok(written)] = [state, written].map(|it| State::decode(it.clone())) else {
         return false;
     };
-    let mut expiries = written.siblings().iter().filter_map(|(dot, written)| {
+    // The elements of a map with one life follow its setting, and so can be shortened.
+    let has_life = MapLife::of(written.context()).is_open();
+    let only_rising = written.siblings().iter().filter(|(_, it)| !has_life || it.is_setting());
+    let mut expiries = only_rising.filter_map(|(dot, written)| {
         Some((state.siblings().get(dot)?.expires_ms(), written.expires_ms()))
     });
-    // The lifetime of a map with one life has a dot, and can be shortened.
-    let has_life = MapLife::of(written.context()).is_open();
-    state.context().contains(&dot)
-        && (has_life || expiries.all(|(found, written)| found >= written))
+    state.context().contains(&dot) && expiries.all(|(found, written)| found >= written)
 }
 
 #[cfg(test)]
 mod tests {
     use dynkv_proto::{PutId, Version};
+    use dynkv_state::{Change, ChangeId, Delivery, Facts, MapExpiry, Operation};
     use dynkv_vclock::CausalContext;
 
     use super::*;
+
+    #[test]
+    fn only_a_touched_or_a_shortened_map_stands_for_a_touch() {
+        let mut facts = Facts::at(1);
+        facts.one_life = true;
+        let set_lifetime = |until_ms| {
+            let mut change = Change::new(ChangeId::new(until_ms, 0), Delivery::WithId);
+            change.expiry = MapExpiry::Sliding(until_ms);
+            Operation::Change(change.assign("field", "value"))
+        };
+        let mut state = State::default();
+        let writes = [set_lifetime(1000), Operation::Touch(2000), set_lifetime(500)];
+        let [(untouched, _), (touched, dot), (shortened, _)] = writes.map(|operation| {
+            let receipt = state.write(&operation, &facts, Actor(1, 0)).unwrap();
+            (state.encode(), receipt.dot.unwrap())
+        });
+        assert!(contains(&touched, &touched, dot) && contains(&shortened, &touched, dot));
+        assert!(!contains(&untouched, &touched, dot));
+    }
 
     #[test]
     fn untouched_copy_does_not_stand_for_a_touch() {

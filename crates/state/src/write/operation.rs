@@ -119,7 +119,7 @@ pub struct Change {
     pub expected_tag: Option<Digest>,
     /// Whether the change must follow all writes that this replica has. It is refused if the map
     /// that the writer has read has ended, or if a replaced field has an element that it has not
-    /// read. With [`Delivery::Once`], it replaces that element instead.
+    /// read. If both writes have [`Delivery::Once`], it replaces that element instead.
     pub is_ordered: bool,
     /// Whether a change that clears a map with one life continues that life, so that a delete of it
     /// still wins. It treats unread elements as an [ordered](Change::is_ordered) change does.

@@ -8,18 +8,25 @@ use std::borrow::Cow;
 
 use dynkv_vclock::CausalContext;
 
-use crate::{Actor, Change, Delivery, MapError, State, write::map_life};
+use crate::{
+    Actor, Change, ChangeId, Delivery, MapError, State,
+    write::{map_life, writer_context::isolated},
+};
 
 /// The dots that a change may replace.
 ///
-/// An ordered change or a rewrite without an id also replaces what its writer has not read, so that
-/// other writers cannot starve it. With an id, it could be a delayed attempt, and would then remove
-/// what its writer has added after the repetition.
+/// An ordered change or a rewrite without an id also replaces unread writes without an id, so that
+/// the writers of a busy map cannot starve it. Other unread writes stay out of its reach: it may be
+/// delayed, and they may be those that its client has sent after giving it up.
 pub(super) fn replaceable<'a>(state: &State, change: &'a Change) -> Cow<'a, CausalContext<Actor>> {
     let replaces = change.replaced.is_some() || change.clears();
     let mut seen = Cow::Borrowed(&change.seen);
     if (change.is_ordered || change.is_rewrite) && change.delivery == Delivery::Once && replaces {
-        seen.to_mut().merge(state.context());
+        let has_no_id = |actor: &Actor| ChangeId::of(actor).is_none();
+        let vector = state.context().vector().filter(|(actor, _)| has_no_id(actor));
+        let vector = vector.map(|(actor, counter)| (*actor, counter));
+        let dots = isolated(state.context()).filter(|dot| has_no_id(&dot.actor));
+        seen.to_mut().merge(&CausalContext::from_parts(vector, dots));
     }
     seen
 }

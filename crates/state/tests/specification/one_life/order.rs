@@ -59,20 +59,26 @@ fn ordered_change_is_refused_only_if_a_merge_would_have_no_order() {
 }
 
 #[test]
-fn change_without_an_id_replaces_what_it_has_not_read() {
+fn change_without_an_id_replaces_only_unread_writes_without_an_id() {
     for (is_rewrite, expected) in [(false, &["a", "b"][..]), (true, &["a"])] {
         let mut read = State::default();
         write(&mut read, &ASSIGN(&State::default(), ChangeId::new(1, 0))).unwrap();
         let mut state = read.clone();
-        for (id, writes) in (2..).zip([ASSIGN_TEXT, ASSIGN, INCREMENT, ASSIGN_OTHER]) {
-            write(&mut state, &writes(&read, ChangeId::new(id, 0))).unwrap();
-        }
+        let without_id = Change::new(ChangeId::new(0, 0), Delivery::Once);
+        let unread = without_id.clone().assign("a", "2").increment("a", 1).increment("b", 1);
+        write(&mut state, &Operation::Change(unread)).unwrap();
 
-        let mut change = Change::new(ChangeId::new(0, 0), Delivery::Once).replacing(&read, &["a"]);
+        let mut change = without_id.replacing(&read, &["a"]);
         change.replaced.take_if(|_| is_rewrite);
         change.is_rewrite = is_rewrite;
         change.is_ordered = !is_rewrite;
-        write(&mut state, &Operation::Change(change.assign("a", "7"))).unwrap();
+        let change = Operation::Change(change.assign("a", "7"));
+
+        let mut with_id = state.clone();
+        write(&mut with_id, &ASSIGN(&state, ChangeId::new(2, 0))).unwrap();
+        assert_eq!(write(&mut with_id, &change), Err(MapError::Changed.into()));
+
+        write(&mut state, &change).unwrap();
         let fields = state.fields_at(5);
         assert_eq!(Vec::from_iter(fields.keys()), expected);
         assert_eq!((fields["a"].values.len(), fields["a"].quantity()), (1, Some(7)));
