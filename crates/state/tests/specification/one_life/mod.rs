@@ -178,6 +178,13 @@ fn later_setting_replaces_all_attempts_of_a_prolongation() {
 }
 
 #[test]
+fn attempt_in_an_ended_life_takes_no_setting_from_the_next() {
+    let replaced = [(0, INCR), (1, Pull(2)), (1, Send(Replace, Unset))];
+    let repeated = [(1, Send(Expire, Own(1))), (0, Retry), (0, Send(Expire, Own(3)))];
+    assert_eq!(run(&[&replaced[..], &repeated].concat()).result(), [(1, Some(1))]);
+}
+
+#[test]
 fn touched_map_goes_on_sliding_with_its_bucket() {
     let touched = [(0, Send(Assign("y"), Bucket(1))), (0, Send(Touch, Own(2)))];
     for edit in [Touch, Expire] {

@@ -53,8 +53,12 @@ impl<'a> Heard<'a> {
 
     fn settings(self) -> impl Iterator<Item = (usize, Setting)> {
         let replaced = self.writes().fold(0, |all, it| all | it.1.replaces);
+        // An ended life takes no setting from a later one, in which another attempt has counted.
+        let living = self.writes().filter(|(_, it)| it.life >= self.ended());
+        let replaced_by_living = living.fold(0, |all, it| all | it.1.replaces);
         let is_left = move |(number, it): &(usize, &Write)| {
-            replaced & (1 << number | it.attempts) == 0 && it.life >= self.ended()
+            let is_replaced = replaced >> number & 1 == 1 || replaced_by_living & it.attempts != 0;
+            !is_replaced && it.life >= self.ended()
         };
         self.writes().filter(is_left).filter_map(move |(number, it)| {
             let (is_own, until_ms) = it.setting?;
