@@ -154,14 +154,25 @@ impl State {
         }
     }
 
-    /// The settings of changes that `other` knows, and in whose place it has a later setting. The
-    /// latest setting is never among them, so a merge leaves one.
+    /// Notes that an attempt of the change `id` has decided on the lifetime, with a dot after those
+    /// of its elements. These are no proof, because a removal lists them without the setting.
+    pub(crate) fn note_attempt(&mut self, id: ChangeId) {
+        let actor = id.first_dot().actor;
+        let dot = Dot::new(actor, self.context().counter(&actor) + 1);
+        self.siblings.discard(&CausalContext::from_iter([dot]));
+    }
+
+    /// The settings of changes of which `other` has had an attempt, and in whose place it has a
+    /// later setting. The latest setting is never among them, so a merge leaves one.
     fn attempts_replaced_in(&self, other: &State) -> Vec<Dot<Actor>> {
         let stays =
             |dot: &Dot<Actor>| self.siblings.get(dot).is_some() || !self.context().contains(dot);
+        let has_had = |id: ChangeId| {
+            let actor = id.first_dot().actor;
+            other.context().contains(&Dot::new(actor, self.context().counter(&actor).max(2)))
+        };
         let is_replaced = |setting: &Version| {
-            ChangeId::try_from(setting.put_id)
-                .is_ok_and(|id| other.context().contains(&id.first_dot()))
+            ChangeId::try_from(setting.put_id).is_ok_and(has_had)
                 && other.settings().all(|(_, it)| it.put_id != setting.put_id)
                 && other.settings().any(|(dot, it)| it.time > setting.time && stays(dot))
         };

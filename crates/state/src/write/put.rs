@@ -107,6 +107,8 @@ pub(super) fn apply(
     let actor = writer.actor(state.context(), &covered);
     let (written, discarded) =
         state.put(actor, &covered, version, facts.conflict).map_err(|_| Refusal::Counter)?;
+    // A delete of the lower of two joined lives removes its setting from the other's elements.
+    state.settle();
     let encoded = state.encode();
     check_bytes(plain_dots(&state, now_ms).count(), &encoded)?;
     if !put.version.tombstone {

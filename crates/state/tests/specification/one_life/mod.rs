@@ -185,6 +185,30 @@ fn attempt_in_an_ended_life_takes_no_setting_from_the_next() {
 }
 
 #[test]
+fn later_setting_replaces_an_attempt_whose_repetition_has_kept_the_lifetime() {
+    let apart = [(0, INCR), (1, Pull(2)), (1, Send(Expire, Own(2)))];
+    let repeated = [(0, Send(Expire, OwnWindow(3))), (1, Retry)];
+    let ended = [(1, Send(Expire, Own(1))), (1, Wait)];
+    assert_eq!(run(&[&apart[..], &repeated, &ended].concat()).result(), []);
+}
+
+#[test]
+fn removal_of_an_element_does_not_replace_the_setting_of_its_change() {
+    let emptied = [(0, Send(Replace, Unset)), (0, Send(Remove("x"), Unset)), (0, Collect)];
+    let removed = [(0, LOGIN), (0, ReadEarly), (2, Send(Remove("y"), Own(2)))];
+    let rewritten = [(1, Send(Rewrite, Bucket(2)))];
+    assert_eq!(run(&[&emptied[..], &removed, &rewritten].concat()).result(), [(4, Some(1))]);
+}
+
+#[test]
+fn delete_of_the_lower_life_takes_its_setting_from_the_higher() {
+    let lower = [(2, Send(Add, BucketWindow(2))), (2, ReadEarly)];
+    let joined = [(1, Send(AddWithId, Bucket(1))), (1, Pull(1)), (1, DELETE)];
+    assert_eq!(run(&[&lower[..], &joined].concat()).result(), [(1, Some(1))]);
+    assert_eq!(run(&[&lower[..], &joined, &[(0, Wait), (1, INCR)]].concat()).result(), [(3, None)]);
+}
+
+#[test]
 fn touched_map_goes_on_sliding_with_its_bucket() {
     let touched = [(0, Send(Assign("y"), Bucket(1))), (0, Send(Touch, Own(2)))];
     for edit in [Touch, Expire] {
