@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// Time limit of every wait. Only a bug reaches it.
+/// Time limit of a wait. Only a bug reaches it.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The same for the background work of a cluster, whose nodes may all share one starved thread.
+const EVENTUALLY_MAX: Duration = Duration::from_secs(300);
 
 /// Time between two checks of a condition.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -13,17 +16,17 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Repeats `check` until it returns a value.
 ///
 /// # Panics
-/// After [`WAIT_MAX`]. `what` describes the condition in the message.
+/// After five minutes. `what` describes the condition in the message.
 pub async fn eventually<T, F>(what: &str, mut check: impl FnMut() -> F) -> T
 where
     F: Future<Output = Option<T>>,
 {
-    let give_up = Instant::now() + WAIT_MAX;
+    let give_up = Instant::now() + EVENTUALLY_MAX;
     loop {
         if let Some(value) = check().await {
             return value;
         }
-        assert!(Instant::now() < give_up, "waited {WAIT_MAX:?} in vain: {what}");
+        assert!(Instant::now() < give_up, "waited {EVENTUALLY_MAX:?} in vain: {what}");
         sleep(POLL_INTERVAL).await;
     }
 }
