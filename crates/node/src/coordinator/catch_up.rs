@@ -1,8 +1,11 @@
 //! Merges the copies of other replicas into this node's, for writes that depend on them.
 
+use std::time::Duration;
+
+use dynkv_net::slack::slack;
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use dynkv_state::{ReadFirst, State};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::{
     coordinator::{
@@ -13,12 +16,21 @@ use crate::{
         request::{Context, cluster_time, effective_properties, failure, wait_for_next_members},
     },
     core::{Core, placement::is_up},
-    replica::record::{Incoming, Key, Place},
+    partitions::MergeError,
+    replica::{
+        hints::HintError,
+        record::{Incoming, Key, Place},
+    },
     support::planted::{self, Bug},
 };
 
 /// With more expired versions than this, a write reads all regions, so that it may drop them.
 const EXPIRED_MAX: usize = 64;
+
+/// A write waits this long for its replicas to promise a round of garbage collection, and reads
+/// them again after each pause.
+const ROUND_PATIENCE: Duration = Duration::from_millis(100);
+const ROUND_PAUSE: Duration = Duration::from_millis(5);
 
 /// Carries out the read that a write needs. Returns whether a majority has answered.
 pub(super) async fn read_first(
@@ -43,26 +55,29 @@ async fn catch_up(
     key: &Key,
     needs_majority: bool,
 ) -> Result<bool, Failure> {
-    let (is_whole, homes, merged) = loop {
+    let (is_whole, widens) = loop {
         let r_min = if needs_majority { majority(context) } else { 1 };
         let need = read_quorum(&effective_properties(context, |it| it.r = it.r.max(r_min))?);
         core.replica.records.cache.evict(&key.record);
         let mut read = Read::new(core, context, key, need);
         match read.until_met().await {
-            Ok(()) => {
-                let is_whole = context.witnesses().are_met(|it| read.has_copy_of(it));
-                break (is_whole, read.homes_to_report(), read.merged);
-            }
+            Ok(()) => {}
             Err(Missed::Failed(failure)) => return Err(failure),
             Err(Missed::Sealed(sealed)) => {
                 drop(read);
                 wait_for_next_members(core, context, key.partition, sealed).await;
+                continue;
             }
         }
+        let is_whole = context.witnesses().are_met(|it| read.has_copy_of(it));
+        let homes = read.homes_to_report();
+        let merged = read.into_merged();
+        context.homes_read = homes;
+        let widens = !is_whole && should_read_everywhere(core, context, &merged.state);
+        if store_read(core, context, key, merged).await? {
+            break (is_whole, widens);
+        }
     };
-    context.homes_read = homes;
-    let widens = !is_whole && should_read_everywhere(core, context, &merged.state);
-    store_read(core, context, key, merged).await?;
     if !widens {
         return Ok(is_whole);
     }
@@ -86,31 +101,50 @@ fn should_read_everywhere(core: &Core, context: &Context, state: &State) -> bool
         && context.witnesses().are_met(|home| is_up(core, home))
 }
 
-/// Merges the result of a read into this node's copy.
+/// Merges the result of a read into this node's copy. `false`: the read must be repeated.
 pub(super) async fn store_read(
     core: &Core,
     context: &mut Context,
     key: &Key,
     merged: MergedRead,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     if merged.state.has_expiry() {
         cluster_time(core, &context.view)?;
     }
-    let (place, is_stored) = (context.place(core.cluster.me.id), merged.different().is_empty());
+    let (place, is_stored) = (context.place(core.cluster.me.id), merged.is_own());
     if is_stored && (place == Place::Home || merged.own.is_none()) {
-        return Ok(());
+        return Ok(true);
     }
-    let view = context.view.clone();
-    let again = |reason: String| failure(&view, FailureCode::Stale, format!("{reason}: try again"));
-    let marks =
-        merged.marks().ok_or_else(|| again("garbage collection overtook the read".into()))?;
+    let Some(marks) = merged.marks() else {
+        return wait_for_round(context).await.map(|()| false);
+    };
     let incoming = Incoming::new(merged.state.encode(), merged.state, marks);
     forget_older(context, &incoming);
     if is_stored {
         depend_on(core, context, incoming);
-        return Ok(());
+        return Ok(true);
     }
-    merge_here(core, context, key, incoming).await.map_err(|error| again(error.to_string()))
+    match merge_here(core, context, key, incoming).await {
+        Ok(()) => Ok(true),
+        Err(HintError::Refused(MergeError::Behind(_))) => {
+            wait_for_round(context).await.map(|()| false)
+        }
+        Err(error) => {
+            Err(failure(&context.view, FailureCode::Stale, format!("{error}: try again")))
+        }
+    }
+}
+
+/// Pauses after a round of garbage collection has overtaken a read. That happens in a healthy
+/// cluster, so a refusal would take the write to another replica, and out of its leader's order.
+async fn wait_for_round(context: &mut Context) -> Result<(), Failure> {
+    let waited = context.overtaken_at.get_or_insert_with(Instant::now).elapsed();
+    if waited >= (ROUND_PATIENCE + slack()).min(context.time_left()) {
+        let message = "garbage collection overtook the read: try again".into();
+        return Err(failure(&context.view, FailureCode::Stale, message));
+    }
+    sleep(ROUND_PAUSE).await;
+    Ok(())
 }
 
 /// Like [`catch_up`] from a majority, but it fails only if the write needs that many home replicas

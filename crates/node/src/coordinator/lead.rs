@@ -8,6 +8,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use dynkv_net::slack::slack;
 use dynkv_proto::{Ballot, Conflict, Digest, Failure, FailureCode, PutId, State, majority};
 use dynkv_ring::NodeId;
 use dynkv_vclock::HybridTime;
@@ -22,7 +23,7 @@ use crate::{
         merged_read::MergedRead,
         promises::PromiseRound,
         read::{Missed, Read},
-        replicate::{Claims, late_after},
+        replicate::{Claims, LATE_MIN, late_after},
         request::{
             Context, cluster_time, effective_properties, failure, follow_members, unknown,
             wait_for_next_members,
@@ -310,20 +311,26 @@ impl Leader<'_> {
         let (core, patience) = (self.core, self.patience());
         let Leader { context, write, earlier, .. } = self;
         write.new.permit = Some(permit.clone());
-        let until = patience.map_or(context.deadline, |patience| Instant::now() + patience);
+        let begun = Instant::now();
+        let until = patience.map_or(context.deadline, |patience| begun + patience);
         let written = async {
-            store_read(core, context, &write.key, merged).await?;
-            write_locally(core, context, write, earlier.is_uncertain).await
+            if !store_read(core, context, &write.key, merged).await? {
+                return Ok(None);
+            }
+            write_locally(core, context, write, earlier.is_uncertain).await.map(Some)
         };
         match (timeout_at(until, written).await, permit.revoke()) {
-            (Ok(Ok(written)), PermitState::Used(before)) => Ok(Some((written, before))),
-            (Ok(_), PermitState::Missed) => Ok(None),
+            (Ok(Ok(Some(written))), PermitState::Used(before)) => Ok(Some((written, before))),
+            (Ok(Ok(None)), _) | (Ok(_), PermitState::Missed) => Ok(None),
             (Ok(Err(failure)), _) => {
                 core.replica.promises.release(write.key.position, permit.ballot);
                 Err(failure)
             }
             (_, state) => {
-                *core.replica.promises.disk_late_at.lock() = Some(Instant::now());
+                // One hurried request must not send all others to the next leader.
+                if begun.elapsed() >= LATE_MIN {
+                    *core.replica.promises.disk_late_at.lock() = Some(Instant::now());
+                }
                 Err(self.disk_is_late(matches!(state, PermitState::Used(_))))
             }
         }
@@ -362,7 +369,7 @@ impl Leader<'_> {
         let is_other =
             |home: &NodeId| *home != core.cluster.me.id && core.peers.is_reachable(*home);
         (self.write.new.attempt.number == 0 && homes.iter().any(is_other))
-            .then(|| late_after(core, &self.context, self.write.bytes))
+            .then(|| late_after(core, &self.context, self.write.bytes) + slack())
     }
 
     fn check_disk(&self) -> Result<(), Failure> {

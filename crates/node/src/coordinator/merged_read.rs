@@ -100,6 +100,12 @@ impl MergedRead {
         marks.reduce(|a, b| a?.merged(b?)).flatten()
     }
 
+    /// Whether the other replicas have added nothing to this node's state.
+    pub(super) fn is_own(&self) -> bool {
+        self.answers.iter().all(|answer| answer.state.is_none())
+            || self.own_state.as_ref() == Some(&self.state)
+    }
+
     /// The nodes whose state differs from this node's.
     pub(super) fn different(&self) -> Vec<dynkv_ring::NodeId> {
         let different = self.answers.iter().filter(|answer| answer.state.is_some());

@@ -123,6 +123,7 @@ impl Coordinator {
             has_one_life: false,
             sealed: Vec::new(),
             homes_read: 0,
+            overtaken_at: None,
             bases: Vec::new(),
             write_queue: self.write_queue.clone(),
             trace,

@@ -317,7 +317,7 @@ impl<'a> Read<'a> {
             key: self.key.key.clone().into(),
             stamp: Stamp(self.context.members.epoch, self.core.replica.stamp(self.key).1),
             have: self.merged.own,
-            promise: false,
+            promise: self.context.overtaken_at.is_some(),
         };
         let (core, timeout) = (self.core, self.context.time_left());
         let round = self.round.filter(|_| contact.node == contact.slot);

@@ -52,7 +52,7 @@ use crate::{
 /// A home replica is late after this multiple of the slowest home replica's usual latency, within
 /// the bounds below. A fallback replaces a late one if it is silent or hangs.
 const LATE_FACTOR: u32 = 4;
-const LATE_MIN: Duration = Duration::from_millis(100);
+pub(super) const LATE_MIN: Duration = Duration::from_millis(100);
 const LATE_MAX: Duration = Duration::from_secs(1);
 
 /// A home replica has this much more time for each byte of the state.

@@ -120,6 +120,8 @@ pub(crate) struct Context {
     pub(crate) sealed: Vec<NodeId>,
     /// The number of home replicas that have answered the read before a write.
     pub(crate) homes_read: u8,
+    /// When a round of garbage collection first overtook such a read.
+    pub(crate) overtaken_at: Option<Instant>,
     /// The results of such reads, and the states with an earlier attempt of the write.
     pub(crate) bases: Vec<Basis>,
     /// Where puts wait until this node has time for them.

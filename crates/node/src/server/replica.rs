@@ -212,6 +212,9 @@ pub(super) async fn promise_and_read(
     Promise { get, ballot, if_tag, tombstone, .. }: Promise,
 ) -> Result<(PromiseReply, Bytes), Failure> {
     let (key, ..) = key(&core, get.bucket.clone(), get.key.0.clone())?;
+    if get.promise {
+        promise(&core, &get.bucket, &get.key, get.stamp).await?;
+    }
     let failed = |error| storage_failure(&core, &error);
     let mut promised = None;
     if core.replica.check_writable(tombstone).is_ok() {

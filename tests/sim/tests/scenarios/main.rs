@@ -21,6 +21,7 @@ mod hints;
 mod hollow;
 mod large;
 mod late;
+mod leader;
 mod listing;
 mod membership;
 mod missed_disks;
