@@ -108,6 +108,7 @@ pub(super) async fn store_read(
     key: &Key,
     merged: MergedRead,
 ) -> Result<bool, Failure> {
+    let overtaken_at = context.overtaken_at.take();
     if merged.state.has_expiry() {
         cluster_time(core, &context.view)?;
     }
@@ -116,7 +117,7 @@ pub(super) async fn store_read(
         return Ok(true);
     }
     let Some(marks) = merged.marks() else {
-        return wait_for_round(context).await.map(|()| false);
+        return wait_for_round(context, overtaken_at).await.map(|()| false);
     };
     let incoming = Incoming::new(merged.state.encode(), merged.state, marks);
     forget_older(context, &incoming);
@@ -127,7 +128,7 @@ pub(super) async fn store_read(
     match merge_here(core, context, key, incoming).await {
         Ok(()) => Ok(true),
         Err(HintError::Refused(MergeError::Behind(_))) => {
-            wait_for_round(context).await.map(|()| false)
+            wait_for_round(context, overtaken_at).await.map(|()| false)
         }
         Err(error) => {
             Err(failure(&context.view, FailureCode::Stale, format!("{error}: try again")))
@@ -137,8 +138,8 @@ pub(super) async fn store_read(
 
 /// Pauses after a round of garbage collection has overtaken a read. That happens in a healthy
 /// cluster, so a refusal would take the write to another replica, and out of its leader's order.
-async fn wait_for_round(context: &mut Context) -> Result<(), Failure> {
-    let waited = context.overtaken_at.get_or_insert_with(Instant::now).elapsed();
+async fn wait_for_round(context: &mut Context, since: Option<Instant>) -> Result<(), Failure> {
+    let waited = context.overtaken_at.insert(since.unwrap_or_else(Instant::now)).elapsed();
     if waited >= (ROUND_PATIENCE + slack()).min(context.time_left()) {
         let message = "garbage collection overtook the read: try again".into();
         return Err(failure(&context.view, FailureCode::Stale, message));

@@ -120,7 +120,7 @@ pub(crate) struct Context {
     pub(crate) sealed: Vec<NodeId>,
     /// The number of home replicas that have answered the read before a write.
     pub(crate) homes_read: u8,
-    /// When a round of garbage collection first overtook such a read.
+    /// Since when a round of garbage collection keeps such a read from being stored.
     pub(crate) overtaken_at: Option<Instant>,
     /// The results of such reads, and the states with an earlier attempt of the write.
     pub(crate) bases: Vec<Basis>,
