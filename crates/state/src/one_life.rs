@@ -154,11 +154,10 @@ impl State {
         }
     }
 
-    /// Notes that an attempt of the change `id` has decided on the lifetime, with a dot after those
-    /// of its elements. These are no proof, because a removal lists them without the setting.
-    pub(crate) fn note_attempt(&mut self, id: ChangeId) {
-        let actor = id.first_dot().actor;
-        let dot = Dot::new(actor, self.context().counter(&actor) + 1);
+    /// Notes an attempt of the change `id`, with a dot after those of its `versions`. These are no
+    /// proof, because a removal lists them without the setting.
+    pub(crate) fn note_attempt(&mut self, id: ChangeId, versions: usize) {
+        let dot = Dot { counter: versions.max(1) as u64 + 1, ..id.first_dot() };
         self.siblings.discard(&CausalContext::from_iter([dot]));
     }
 

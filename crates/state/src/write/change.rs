@@ -97,6 +97,7 @@ pub(super) fn apply(
 ) -> Result<Applied, Refusal> {
     let is_known = is_known(&state, change);
     let late = (!is_known && map_life::is_late(&state, change)).then(|| without_effect(change));
+    let has_life = late.is_none() && map_life::applies(&state, change, facts);
     let change = late.as_ref().unwrap_or(change);
     let Change { id, seen, replaced, elements, .. } = change;
     let mut now = facts.now.unwrap_or_default();
@@ -148,6 +149,9 @@ pub(super) fn apply(
             version
         });
         merge_change(&mut state, new.into(), facts.conflict)?;
+        if has_life {
+            state.note_attempt(*id, elements.len());
+        }
         id.first_dot()
     };
     if let Some(wanted) = wanted {
@@ -209,10 +213,12 @@ pub(super) fn restore(
     let is_new_map = !is_known && versions.elements().next().is_some();
     let setting = (is_new_map && facts.one_life && map_life::open(&mut state, false, facts))
         .then(|| Setting { is_own: !facts.is_default, ..Setting::covering(versions.elements()) });
+    let count = versions.siblings().len();
     let (mut seen, versions) = Siblings::from(versions).into_parts();
     state.map_life().replace_in(&mut seen);
     merge_change(&mut state, Siblings::from_parts(seen.clone(), versions).into(), facts.conflict)?;
     if let Some(setting) = setting {
+        state.note_attempt(id, count);
         Wanted { setting, is_renewed: true }.write(&mut state, Some(id), &seen, writer)?;
     }
     let effect = if is_known { Effect::Repeated } else { Effect::Change };

@@ -188,9 +188,6 @@ impl Wanted {
             let written = state.siblings.put(actor, &CausalContext::new(), version);
             written.map_err(|_| Refusal::Counter)?;
         }
-        if let Some(id) = id {
-            state.note_attempt(id);
-        }
         state.settle();
         Ok(())
     }

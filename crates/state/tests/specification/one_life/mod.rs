@@ -319,6 +319,27 @@ fn later_setting_replaces_all_attempts_of_a_login() {
 }
 
 #[test]
+fn later_setting_replaces_an_attempt_whose_repetition_has_found_no_element() {
+    let write = |state: &mut State, now_ms, change: &Change| {
+        let mut facts = Facts::at(now_ms);
+        facts.one_life = true;
+        state.write(&Operation::Change(change.clone()), &facts, Actor(2, now_ms)).unwrap();
+    };
+    let mut other = State::default();
+    change(&mut other, 1, true, MapExpiry::Kept, "x");
+    let mut failed = other.clone();
+    let mut prolongation = Change::new(ChangeId::new(2, 0), Delivery::WithId);
+    prolongation.expiry = MapExpiry::Sliding(900);
+    write(&mut failed, 2, &prolongation);
+    let removal = Change::new(ChangeId::new(3, 0), Delivery::WithId).replacing(&other, &["x"]);
+    write(&mut other, 3, &removal);
+    write(&mut other, 4, &prolongation);
+    change(&mut other, 5, true, MapExpiry::Sliding(10), "y");
+    other.merge(failed, Conflict::Siblings);
+    assert_eq!(expiries(&other, 6), [Some(10)]);
+}
+
+#[test]
 fn shortening_has_a_later_millisecond_than_its_map() {
     let mut state = State::default();
     change(&mut state, 5, true, MapExpiry::Sliding(900), "a");
