@@ -63,6 +63,7 @@ pub(super) async fn run(case: &Case) -> Findings {
     let former_disks = stage.keep_former_disks().await;
     stage.prepare_difference().await;
     stage.begin_move().await;
+    let holders_at_cut = stage.holders();
     let (operator, stopped) = (stage.operator.clone(), stage.stopped());
     let (removable, restartable) = tokio::join!(
         Box::pin(operator.removal_obstacles(&stopped, TIMEOUT)),
@@ -80,6 +81,11 @@ pub(super) async fn run(case: &Case) -> Findings {
     let holders = stage.holders();
     let has_hidden = stage.writes.iter().any(|write| write.is_hidden);
     let may_lag = has_hidden || stage.has_just_moved;
+    // If a move ends just before the cut or later, no member sees the stopped nodes catch up.
+    let is_unvouched = may_lag || holders != holders_at_cut;
+    let fears_lone_writes = |objection: &Option<String>| {
+        is_unvouched && objection.as_ref().is_some_and(|why| why.contains("alone"))
+    };
     let is_blurred = |stage: &Stage<'_>| {
         use Layout::{Leaving, Memory, Refilling, Replacing};
         matches!(case.layout, Memory | Leaving | Replacing | Refilling)
@@ -95,12 +101,12 @@ pub(super) async fn run(case: &Case) -> Findings {
         let is_unknown = objection.as_ref().is_some_and(|why| why.contains("cannot tell"));
         let is_excused = is_unknown && !case.layout.is_settled() && case.stopped.len() > 1;
         // An export need not have the writes of fallbacks, but it may say that it lacks them.
-        // Just after a move, no member can know that the stopped nodes have caught up.
-        let is_alone = may_lag && objection.as_ref().is_some_and(|why| why.contains("alone"));
+        let is_alone = fears_lone_writes(&objection);
         findings.compare(verdict, objection, flaw, is_excused || is_alone || is_blurred(&stage));
     }
     let (objection, flaw) = Box::pin(stage.bucket_list()).await;
-    findings.compare("bucket list", objection, flaw, may_lag || is_blurred(&stage));
+    let is_excused = may_lag || fears_lone_writes(&objection);
+    findings.compare("bucket list", objection, flaw, is_excused || is_blurred(&stage));
     stage.check_gets(&mut findings).await;
 
     let mut failures = BTreeMap::new();
@@ -183,7 +189,8 @@ impl Stage<'_> {
         let names = overview.expect("a node answers").names;
         let missing =
             self.writes.iter().find(|it| promised(it) && !names.buckets.contains(&it.bucket));
-        ((!names.complete).then(|| "not complete".into()), lack(missing))
+        let objection = names.objection.unwrap_or_else(|| "not complete".into());
+        ((!names.complete).then_some(objection), lack(missing))
     }
 
     /// Plans to replace the stopped nodes.

@@ -33,6 +33,15 @@ fn new_hosts_are_not_enough_before_the_move_ends() {
     check(case, &["backup no", "export no", "bucket list no", "plan no"]);
 }
 
+/// The move ends after the cut, so no member sees the stopped nodes catch up.
+#[test]
+fn list_of_buckets_doubts_nodes_that_have_missed_the_end_of_a_move() {
+    let case = Case::new(1_625_072_301, Layout::Growing, Quorum::Majority, &[1, 0]);
+    let findings = Case { cut_at_ms: 5407, ..case }.run();
+    assert_eq!(findings.wrong, [""; 0]);
+    assert!(findings.answers.iter().any(|it| it == "bucket list no, unchecked"), "{findings:?}");
+}
+
 /// At that moment, only the wiped node knows of its new disk.
 #[test]
 fn restart_waits_for_a_new_disk() {
