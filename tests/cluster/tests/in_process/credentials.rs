@@ -10,9 +10,10 @@ use dynkv_client::{Client, Error};
 use dynkv_http::{Options, grpc::generated::GetRequest};
 use dynkv_net::{
     Class, ConnectError, Credential, Endpoint, Expect, Identity, PeerName, Refusal, Role,
-    certs::Validity,
+    certs::{CertificateAuthority, Validity},
 };
 use dynkv_proto::{FailureCode, Feature, FeatureSet, Frame, Revocation, Status};
+use dynkv_sim::world::{World, simulate};
 use dynkv_tests::{
     cluster::{CLUSTER, Cluster, client_name, id},
     grpc::{Http2, frame},
@@ -175,25 +176,34 @@ async fn streams_end_with_their_credentials() {
     assert_eq!(send(&cluster, at, &kept, "GET", "/v1/kv/b/k", "").await.unwrap().status, 404);
 }
 
-#[tokio::test]
-async fn gateway_of_a_node_that_was_down_starts_with_the_revocations() {
-    let mut cluster = Cluster::start(3).await;
-    let (admin, n3) = (cluster.client(Role::Admin).await, id("n3"));
-    for _ in 0..3 {
-        let token = cluster.ca().token(&client_name(Role::Writer), Validity::days(1)).unwrap();
-        let token = Credential::read_all(&token).unwrap().remove(0);
-        cluster.stop(n3).await;
-        let revocation = Revocation::Serial(token.serial().into());
-        for node in ["n1", "n2"] {
-            admin.propose(revocation.to_change(), vec![]).to(id(node)).await.unwrap();
+/// In simulated time, because the node waits only a second for the other members.
+#[test]
+fn gateway_of_a_node_that_was_down_starts_with_the_revocations() {
+    simulate(async {
+        let mut world = World::new(1, 3);
+        world.create_cluster(16, 3, 0).await;
+        let admin = world.client(Duration::from_secs(5)).await;
+        // The gateway reaches its node long before the other members do.
+        for host in &world.hosts[..2] {
+            world.network.slow_down(host.address.ip(), Duration::from_millis(50));
         }
-        cluster.restart(n3).await;
-        // As the gateway in the node's process connects.
-        let own = endpoint(cluster.identity(&PeerName::node(CLUSTER, n3).unwrap()));
-        let seeds = vec![cluster.node(n3).local_addr().to_string()];
-        let gateway = Client::with_endpoint(own, seeds, dynkv_client::Options::default());
-        assert!(gateway.await.unwrap().revocations().check(&token).is_err());
-    }
+        let ca = CertificateAuthority::create(CLUSTER).unwrap();
+        for _ in 0..3 {
+            let token = ca.token(&client_name(Role::Writer), Validity::days(1)).unwrap();
+            let token = Credential::read_all(&token).unwrap().remove(0);
+            world.stop(2).await;
+            let revocation = Revocation::Serial(token.serial().into());
+            for node in ["n1", "n2"] {
+                admin.propose(revocation.to_change(), vec![]).to(id(node)).await.unwrap();
+            }
+            world.start(2);
+            // As the gateway in the node's process connects.
+            let own = world.endpoint_of(id("n3"));
+            let seeds = vec![world.hosts[2].address.to_string()];
+            let gateway = Client::with_endpoint(own, seeds, dynkv_client::Options::default());
+            assert!(gateway.await.unwrap().revocations().check(&token).is_err());
+        }
+    });
 }
 
 #[tokio::test]
