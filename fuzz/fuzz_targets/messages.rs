@@ -35,7 +35,7 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     TrackEmptying TrackEmptyingReply
     Refill GcOffer GcOfferReply Enrol EnrolReply RollCall RollCallReply KeeperList KeeperListReply
     GcAskKeeper GcAskKeeperReply
-    BucketLoad BucketLoadReply KeyLoad KeyLoadReply
+    BucketLoad BucketLoadReply KeyLoad KeyLoadReply InspectPartition InspectPartitionReply
     TakeSnapshot StoresAside StoresAsideReply BeginFetch BeginFetchReply FetchPiece FetchPieceReply
     EndFetch NoteBackup NotedReply DeleteSnapshot DeleteSnapshotReply
     GcAskBatch GcAskBatchReply GcDecideBatch GcDropBatch GcPrepareBatch GcVotesReply

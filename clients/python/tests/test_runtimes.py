@@ -195,7 +195,7 @@ class Wire(unittest.TestCase):
 
     def test_line_break_in_a_header_is_refused(self):
         url = self.gateway()
-        self.assertRaisesRegex(ValueError, "Authorization", self.bucket, url, token="a\n")
+        self.assertRaisesRegex(ValueError, "Authorization", self.bucket, url, token="a\nA: b")
         self.assertRaises(ValueError, self.bucket(url).put, "k", b"", context="c\r\nA: b")
         self.assertEqual(self.server.connections, [])
 

@@ -80,6 +80,11 @@ class Repetition(unittest.TestCase):
         self.assertNotIn("Dynkv-Put-Id", second)
         self.assertEqual((second["Dynkv-Context"], body), ("c1", b"1"))
 
+    def test_token_may_end_with_the_line_break_of_its_file(self):
+        gateway = self.gateway((200, STORED))
+        self.bucket(gateway.url, token="abc\r\n").put("k", 1, context="c1")
+        self.assertEqual(gateway.requests[0][2]["Authorization"], "Bearer abc")
+
     def test_attempts_have_times_of_the_cluster(self):
         gateway = self.gateway(None, (200, STORED), (200, STORED))
         gateway.time_ms = 5000

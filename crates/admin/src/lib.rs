@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod apart;
 pub mod bucket;
 mod bucket_names;
 pub mod condition;

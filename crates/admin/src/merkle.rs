@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dynkv_client::Client;
-use dynkv_client::proto::{DiffKey, DiffReply, DiffSide, Relation, TreesReply};
+use dynkv_client::proto::{DiffKey, DiffReply, DiffSide, FailureCode, Relation, TreesReply};
 use dynkv_client::ring::{Membership, NodeId};
+use dynkv_client::{Client, Error};
 use serde::Serialize;
 
+use crate::apart;
 use crate::condition::Condition;
 use crate::error::AdminError;
 use crate::hosts::nodes_of;
@@ -18,7 +19,7 @@ use crate::nodes::{
 use crate::report::reports;
 
 /// Compares one partition, or all that both nodes store, and lists up to `keys` keys that differ.
-/// Nothing is repaired.
+/// Nothing is repaired. The nodes need not reach each other.
 pub async fn report(
     client: &Client,
     [node, peer]: [NodeId; 2],
@@ -49,7 +50,19 @@ pub async fn report(
     if let Some(limit) = keys {
         diff = diff.keys(limit);
     }
-    let reply = diff.await.map_err(AdminError::of(what))?;
+    let reply = match diff.await {
+        Err(Error::NotDone { code: FailureCode::NoAnswer, message, .. }) => {
+            let failed = format!("{what}: {message}. From this machine");
+            let compared = Box::pin(apart::compare(client, [node, peer], partition, keys));
+            let compared = tokio::time::timeout(timeout, compared).await.map_err(|_| {
+                AdminError::Refused(format!(
+                    "{failed}, it has taken too long: allow more time, or ask for one partition"
+                ))
+            })?;
+            compared.map_err(|error| AdminError::Refused(format!("{failed}: {error}")))?
+        }
+        reply => reply.map_err(AdminError::of(what))?,
+    };
     Ok(Differences::of(&reply, peer, keys.is_some()))
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynkv_client::Client;
-use dynkv_client::proto::{Obstacle, RedundancyReply};
+use dynkv_client::proto::{Answer, Holdings, Obstacle, RedundancyReply, Warning, WarningKind};
 use dynkv_client::ring::NodeId;
+use dynkv_client::{Client, ClusterView};
 
-use crate::nodes::{NodeAnswer, NodeStatus, PeerState, answer_time, peer_state};
+use crate::nodes::{NodeAnswer, NodeStatus, PeerState, answer_time, member_ids, peer_state};
 use crate::survey::Survey;
 use crate::text;
 
@@ -29,17 +29,17 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
     let unfit = unfit(&survey, nodes);
     let members = survey.status.iter().map(|row| row.info.id);
     let left = members.filter(|node| !nodes.contains(node) && !unfit.contains_key(node)).collect();
-    let (holdings, mut verdict) = (&survey.holdings, Verdict::default());
-    let (buckets, regions) = (holdings.buckets(), survey.view.membership().regions());
-    let mut concerned = BTreeSet::from_iter(nodes.iter().map(|node| regions.of(node)));
-    concerned.extend(nodes.is_empty().then_some(None));
-    let objection = |region| holdings.serves(&buckets, region, &left).objection();
-    verdict.reasons.extend(concerned.into_iter().find_map(objection));
-    let stale = holdings.has_all_writes(&buckets, &left).objection();
+    let holdings = &survey.holdings;
+    let mut verdict = Verdict::default();
+    verdict
+        .reasons
+        .extend(service(&survey.view, holdings, nodes, &left).find_map(Answer::objection));
+    let stale = holdings.has_all_writes(&holdings.buckets(), &left).objection();
     verdict.warnings.extend(stale.map(|why| format!("sloppy reads may be stale meanwhile: {why}")));
     if !verdict.reasons.is_empty() {
         verdict.reasons.extend(unfit.iter().map(|(node, why)| format!("{node}: {why}")));
     }
+    verdict.reasons.extend(with_unusable_files(&survey, nodes));
     // A partition that moves may have other replicas by the time of the restart.
     let replies = survey.redundancy.iter().filter_map(NodeAnswer::answered);
     // The others may not have heard of a new disk yet, for which partitions are about to move.
@@ -81,6 +81,47 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
         }
     }
     verdict
+}
+
+/// Why requests fail while `nodes` are away, even if all other members are up.
+pub async fn outage(client: &Client, nodes: &[NodeId]) -> Option<String> {
+    let view = client.view();
+    let members = member_ids(&view);
+    let holdings = client.holdings(&members, answer_time(client)).await;
+    let left = members.into_iter().filter(|node| !nodes.contains(node)).collect();
+    service(&view, &holdings, nodes, &left).find_map(|answer| match answer {
+        Answer::No(why) => Some(why),
+        _ => None,
+    })
+}
+
+/// For each region of the `absent` nodes, whether the nodes that are `left` serve its clients.
+fn service(
+    view: &ClusterView,
+    holdings: &Holdings,
+    absent: &[NodeId],
+    left: &BTreeSet<NodeId>,
+) -> impl Iterator<Item = Answer> {
+    let regions = view.membership().regions();
+    let mut concerned = BTreeSet::from_iter(absent.iter().map(|node| regions.of(node)));
+    concerned.extend(absent.is_empty().then_some(None));
+    concerned.into_iter().map(|region| holdings.serves(&holdings.buckets(), region, left))
+}
+
+/// The `restarting` nodes that could not reload their files, and so would not come back.
+fn with_unusable_files(survey: &Survey, restarting: &[NodeId]) -> Vec<String> {
+    let is_fatal = |warning: &&Warning| match warning.kind {
+        WarningKind::Settings => true,
+        // Other warnings of this kind are about the expiry.
+        WarningKind::Certificate => warning.text.contains("was not reloaded"),
+        _ => false,
+    };
+    let mut reasons = Vec::new();
+    for (node, health) in survey.health.iter().filter_map(NodeAnswer::answered) {
+        let fatal = health.warnings.iter().find(is_fatal).filter(|_| restarting.contains(&node));
+        reasons.extend(fatal.map(|warning| format!("{node}: {}", warning.text)));
+    }
+    reasons
 }
 
 /// The members that cannot stand in for the `restarting` nodes, each with the reason.

@@ -56,10 +56,13 @@ impl Address {
     }
 }
 
-/// `BUCKET/KEY` for messages.
+/// `BUCKET/KEY` for messages, in quotes if it has a blank that would not show otherwise.
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.bucket, show_key(&self.key))
+        let key = with_visible_blanks(&show_key(&self.key));
+        let has_blank = [&self.bucket, &key].iter().any(|part| part.trim() != **part);
+        let quote = if has_blank { "'" } else { "" };
+        write!(f, "{quote}{}/{key}{quote}", self.bucket)
     }
 }
 
@@ -76,6 +79,25 @@ pub(crate) fn show_key(key: &[u8]) -> String {
         shown.push_str("...");
     }
     printable(&shown)
+}
+
+/// Escapes the characters that look like a single space, or like nothing. A message on one line
+/// would also drop repeated spaces.
+fn with_visible_blanks(text: &str) -> String {
+    let mut shown = String::new();
+    for letter in text.chars() {
+        let is_hidden = match letter {
+            ' ' => shown.ends_with(' '),
+            '\u{ad}' | '\u{200b}' | '\u{2060}' | '\u{feff}' => true,
+            _ => letter.is_whitespace(),
+        };
+        if is_hidden {
+            shown.extend(letter.escape_unicode());
+        } else {
+            shown.push(letter);
+        }
+    }
+    shown
 }
 
 /// A key in full for a table cell or a terminal: its text, or hexadecimal if that is asked for.
@@ -135,6 +157,21 @@ mod tests {
         assert!(show_key(&[0xff; 1024]).len() < 100);
         assert_eq!(key_cell(b"\x1b\xff", false), "\\u{1b}\u{fffd}");
         assert_eq!(key_cell(b"\x1b\xff", true), "1bff");
+    }
+
+    #[test]
+    fn blanks_show_in_messages() {
+        for (text, shown) in [
+            ("users/anna b", "users/anna b"),
+            ("users/anna ", "'users/anna '"),
+            ("users/ anna", "'users/ anna'"),
+            (" users/anna", "' users/anna'"),
+            ("users/anna  b", r"users/anna \u{20}b"),
+            ("users/anna\u{a0}", r"users/anna\u{a0}"),
+            ("users/\u{200b}anna", r"users/\u{200b}anna"),
+        ] {
+            assert_eq!(Address::parse(text, false).unwrap().to_string(), shown);
+        }
     }
 
     proptest! {

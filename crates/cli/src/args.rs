@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap::{FromArgMatches, Parser, Subcommand};
+use dynkv_client::proto::BucketChange;
 
 use crate::commands;
 use crate::daemon::logging::{self, LogOptions};
@@ -147,7 +148,32 @@ pub(crate) fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
     if command.get_arguments().any(|it| it.get_help_heading() == Some("Connection")) {
         args[1..end].rotate_left(first - 1);
     }
-    Cli::from_arg_matches(&root.try_get_matches_from(args)?)
+    let is_bucket_set = typed.starts_with("bucket set ");
+    let matches = root.try_get_matches_from(&args).map_err(|error| match error.kind() {
+        ErrorKind::UnknownArgument if is_bucket_set => property_with_dashes(error, &args),
+        _ => error,
+    });
+    Cli::from_arg_matches(&matches?)
+}
+
+/// The error for `--ttl 1h` in place of `ttl=1h`.
+fn property_with_dashes(error: clap::Error, args: &[OsString]) -> clap::Error {
+    let option = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    let property = option.trim_start_matches('-').replace('-', "_");
+    let others = ["ttl", "delete_wins", "one_life", "quorum"];
+    if !BucketChange::PROPERTIES.iter().chain(&others).any(|it| *it == property) {
+        return error;
+    }
+    let mut words = args.iter().map(|word| word.to_string_lossy());
+    let attached = words.find_map(|word| Some(word.strip_prefix(&option)?.to_owned()));
+    let value = match attached.as_deref().unwrap_or_default().trim_start_matches('=') {
+        "" => words.next().filter(|it| !it.starts_with('-') && !it.contains('=')),
+        value => Some(value.to_owned().into()),
+    };
+    let is_flag = ["delete_wins", "one_life", "require_context"].contains(&&*property);
+    let value = value.unwrap_or(if is_flag { "true" } else { "VALUE" }.into());
+    let message = format!("{option} is no option, but a property: write {property}={value}");
+    clap::Error::raw(ErrorKind::UnknownArgument, message)
 }
 
 /// Prints help and versions to stdout. Usage errors go to stderr on one line, like all other
@@ -174,7 +200,7 @@ fn usage_message(error: &clap::Error) -> String {
     if error.kind() == ErrorKind::InvalidUtf8 {
         return "an argument is not UTF-8: give such a key with --key-hex, and such a value as @FILE or - (stdin)".into();
     }
-    let text = error.to_string();
+    let text = error.to_string().replace("invalid digit found in string", "write a whole number");
     if text.contains("argument '--prefix'") && text.contains("dyn delete") {
         return "delete has no --prefix: use `dyn bucket empty BUCKET --prefix TEXT`".into();
     }
@@ -188,7 +214,10 @@ fn usage_message(error: &clap::Error) -> String {
         if let Some(usage) = line.strip_prefix("Usage:") {
             message.push(format!("(usage: {})", usage.trim()));
         } else if let Some(tip) = line.strip_prefix("tip:") {
-            message.push(format!("({})", tip.trim()));
+            // After `--`, a misspelled option would be stored as a value, or deleted as a key.
+            if !tip.contains("use '-- --") {
+                message.push(format!("({})", tip.trim()));
+            }
         } else if !line.starts_with("For more information") {
             message.push(line.trim_start_matches("error: ").to_owned());
         }
@@ -219,6 +248,16 @@ mod tests {
     }
 
     #[test]
+    fn names_of_quorums_and_roles_are_completed() {
+        let mut script = Vec::new();
+        let shell = clap_complete::Shell::Bash;
+        clap_complete::generate(shell, &mut crate::command(), "dyn", &mut script);
+        let script = String::from_utf8(script).unwrap();
+        assert!(script.contains(r#"-W "none majority local remote""#));
+        assert!(script.contains(r#"-W "reader writer admin""#));
+    }
+
+    #[test]
     fn usage_errors_are_one_helpful_line() {
         for (line, expected) in [
             ("dyn put k", "<VALUE>"),
@@ -241,6 +280,16 @@ mod tests {
             ("dyn dev slow n3", "--by"),
             ("dyn dev cut n1", "NODE"),
             ("dyn dev explode", "(usage: dyn dev [OPTIONS]): see"),
+            ("dyn bucket set b --ttl 1h", "write ttl=1h:"),
+            ("dyn bucket set b --grace-ms=2m", "write grace_ms=2m:"),
+            ("dyn bucket set b -w3", "write w=3:"),
+            ("dyn bucket set b --delete-wins r=1", "write delete_wins=true:"),
+            ("dyn bucket set b r=1 --jsn", "'--json'"),
+            ("dyn delete k --yes", "'--yes' found (usage"),
+            ("dyn put k -5", "use '-- -5'"),
+            ("dyn put k v -w all", "write a number of nodes"),
+            ("dyn get k --pr majority", "--quorum majority"),
+            ("dyn get k --quorum all", "none, majority, local, remote"),
             ("dyn cluster create", "--member"),
             ("dyn hints show", "<TARGET>"),
             ("dyn hints show n1 --limit 0", "1..=100000"),
@@ -248,7 +297,7 @@ mod tests {
             ("dyn merkle diff n1", "NODE"),
             ("dyn merkle diff n1 n2 --limit 5", "--keys"),
             ("dyn merkle roots", "<NODE>"),
-            ("dyn repair start --partition x", "invalid"),
+            ("dyn repair start --partition x", "write a whole number"),
             ("dyn verify --rate 5", "1KiB"),
             ("dyn transfers limit 5", "or none"),
             ("dyn cert client x --role root --ca d --out f --seed h:1", "reader"),

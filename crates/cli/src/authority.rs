@@ -18,9 +18,15 @@ pub(crate) fn ca_paths(dir: &Path) -> [PathBuf; 2] {
 pub(crate) fn load_ca(dir: &Path) -> Result<CertificateAuthority, CliError> {
     let [cert, key] = ca_paths(dir);
     if !cert.exists() {
+        let below = dir.join("ca");
+        let advice = if ca_paths(&below)[0].exists() {
+            format!("there is one in {}", below.display())
+        } else {
+            "give the folder that `dyn cluster init` or `dyn cert ca` wrote, such as shop/ca. A new CA does not fit an existing cluster".into()
+        };
         let dir = dir.display();
         return Err(CliError::Usage(format!(
-            "there is no certificate authority in {dir}: give the folder that `dyn cert ca` wrote, or create one with `dyn cert ca --cluster NAME --dir {dir}`"
+            "there is no certificate authority in {dir}: {advice}"
         )));
     }
     Ok(CertificateAuthority::from_pem(&files::read_text(&cert)?, &files::read_text(&key)?)?)

@@ -73,6 +73,11 @@ impl Connection {
     }
 }
 
+/// The cluster file that the variable DYN_CLUSTER names.
+pub(crate) fn named_file() -> Option<PathBuf> {
+    std::env::var_os("DYN_CLUSTER").filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
 /// Reads the cluster file at `path`. Checks its certificate here, because errors of the client
 /// cannot name the file.
 fn load(path: &Path) -> Result<ClusterFile, CliError> {

@@ -361,7 +361,7 @@ mod tests {
     fn no_part_of_a_bad_line_becomes_a_key() {
         let long = format!("b/{}b/tail\nb/next\n", "x".repeat(LINE_BYTES_MAX as usize - 2));
         for (input, is_null, expected) in [
-            ("\u{feff}b/1\r\n\nb/ 2 \nb/-", false, "b/1|b/ 2 |b/-"),
+            ("\u{feff}b/1\r\n\nb/ 2 \nb/-", false, "b/1|'b/ 2 '|b/-"),
             ("b/\nb/1\nbare\nb/2\n", false, "?|b/1|?"),
             ("b/1\nc/2\0b/\r\0", true, "b/1\\nc/2|b/\\r"),
             ("b/1\0b/2\nc/3", false, "?"),
@@ -378,6 +378,6 @@ mod tests {
     fn bare_keys_stay_in_their_bucket() {
         let read = addresses(&b"users/1\nbare\n\n \n/\n"[..], Some("b"), false, false);
         let read = Vec::from_iter(read.map(|it| it.unwrap().to_string()));
-        assert_eq!(read, ["b/users/1", "b/bare", "b/ ", "b//"]);
+        assert_eq!(read, ["b/users/1", "b/bare", "'b/ '", "b//"]);
     }
 }

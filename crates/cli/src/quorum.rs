@@ -5,13 +5,15 @@ use dynkv_client::{Client, ClusterFile, Get, Quorum};
 
 use crate::connection::Connection;
 use crate::error::CliError;
+use crate::typed::one_of;
 
 /// A [`Connection`] for reads and writes, with their named quorum and the client's region.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DataConnection {
     /// The home replicas that are needed in addition: none, majority, local or remote [default: the
     /// bucket's]
-    #[arg(long, value_name = "NAME", help_heading = "Quorum")]
+    #[arg(long, value_name = "NAME", help_heading = "Quorum", hide_possible_values = true,
+        value_parser = one_of::<Quorum>(&["none", "majority", "local", "remote"]))]
     pub(crate) quorum: Option<Quorum>,
     /// The region in which this command runs [default: that of the cluster file]
     #[arg(
@@ -40,14 +42,21 @@ impl DataConnection {
     }
 }
 
+/// Reads the number of nodes of a quorum.
+pub(crate) fn parse_count(text: &str) -> Result<u8, &'static str> {
+    text.parse().map_err(|_| {
+        "write a number of nodes, such as 3 for all of three replicas. For a majority, write --quorum majority"
+    })
+}
+
 /// How many replicas must answer a read.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct ReadQuorum {
     /// How many replicas must answer [default: the bucket's]
-    #[arg(short, value_name = "N", help_heading = "Quorum")]
+    #[arg(short, value_name = "N", value_parser = parse_count, help_heading = "Quorum")]
     r: Option<u8>,
     /// How many of the answering replicas must be home replicas [default: the bucket's]
-    #[arg(long, value_name = "N", help_heading = "Quorum")]
+    #[arg(long, value_name = "N", value_parser = parse_count, help_heading = "Quorum")]
     pr: Option<u8>,
 }
 
@@ -66,13 +75,13 @@ impl ReadQuorum {
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct WriteQuorum {
     /// How many nodes must acknowledge [default: the bucket's]
-    #[arg(short, value_name = "N", help_heading = "Quorum")]
+    #[arg(short, value_name = "N", value_parser = parse_count, help_heading = "Quorum")]
     pub(crate) w: Option<u8>,
     /// How many of the acknowledging nodes must have the write on disk [default: the bucket's]
-    #[arg(long, value_name = "N", help_heading = "Quorum")]
+    #[arg(long, value_name = "N", value_parser = parse_count, help_heading = "Quorum")]
     pub(crate) dw: Option<u8>,
     /// How many of the acknowledging nodes must be home replicas [default: the bucket's]
-    #[arg(long, value_name = "N", help_heading = "Quorum")]
+    #[arg(long, value_name = "N", value_parser = parse_count, help_heading = "Quorum")]
     pub(crate) pw: Option<u8>,
 }
 

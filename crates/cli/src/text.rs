@@ -35,6 +35,16 @@ pub(crate) fn printable(text: &str) -> String {
     out
 }
 
+/// `word` as one argument in a shell.
+pub(crate) fn quoted(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:=,".contains(letter);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.into()
+    } else {
+        format!("'{}'", printable(word).replace('\'', r"'\''"))
+    }
+}
+
 /// Any bytes as printable text, from which `printf %b` makes the same bytes again.
 pub(crate) fn escaped(bytes: &[u8]) -> String {
     if is_plain(bytes)

@@ -1,9 +1,11 @@
-//! Sizes and paths as people type them, in options and in files.
+//! Sizes, names and paths as people type them, in options and in files.
 
+use std::error::Error;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use bytesize::ByteSize;
-use clap::builder::{PathBufValueParser, TypedValueParser};
+use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
@@ -23,6 +25,14 @@ pub(crate) fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
         other => other.to_string(),
     };
     parse_size(&text).map(Some).map_err(D::Error::custom)
+}
+
+/// The parser of an option that takes one of these names. Shells complete them.
+pub(crate) fn one_of<T>(names: &'static [&'static str]) -> impl TypedValueParser<Value = T>
+where
+    T: FromStr<Err: Error + Send + Sync + 'static> + Clone + Send + Sync + 'static,
+{
+    PossibleValuesParser::new(names).try_map(|name| name.parse())
 }
 
 /// Refuses a path at which files would be created where no user expects them.

@@ -284,7 +284,7 @@ impl fmt::Debug for ClusterFile {
 pub enum ClusterFileError {
     /// The file does not exist.
     #[error(
-        "there is no cluster file at {}: if --cluster or DYN_CLUSTER names it, correct or unset that; `dyn dev` starts a cluster and writes the file",
+        "there is no cluster file at {}: name that of your cluster, such as shop/ops.toml, with --cluster or DYN_CLUSTER. Without these, `dyn` uses the cluster that `dyn dev` starts",
         path.display()
     )]
     Missing {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dynkv_proto::{
-    Answer, Compact, CompactReply, DiskUse, DiskUseReply, Holder, RecoveryChange, Redundancy,
-    RedundancyReply, WarningKind,
+    Answer, Compact, CompactReply, DiskUse, DiskUseReply, Holder, InspectPartition,
+    InspectPartitionReply, RecoveryChange, Redundancy, RedundancyReply, WarningKind,
 };
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
@@ -44,6 +44,19 @@ impl Client {
     pub async fn disk_use(&self, node: NodeId, timeout: Duration) -> Result<DiskUseReply, Error> {
         let (to, until) = (Recipient::Node(node), deadline(&self.inner, Some(timeout)));
         ask_node(&self.inner, &to, until, RetryPolicy::Read, &DiskUse::default()).await
+    }
+
+    /// Asks a node for a page of the records that it stores in a partition.
+    ///
+    /// # Errors
+    /// [`Error`] if the node does not answer in time, or is older than 0.1.7.
+    pub async fn inspect_partition(
+        &self,
+        node: NodeId,
+        request: &InspectPartition,
+    ) -> Result<InspectPartitionReply, Error> {
+        let until = deadline(&self.inner, None);
+        ask_node(&self.inner, &Recipient::Node(node), until, RetryPolicy::Read, request).await
     }
 
     /// Has a node rewrite its files without deleted and overwritten values. With the `number` of an
@@ -119,7 +132,7 @@ impl Client {
             match holdings.survives(&lost.iter().copied().collect()) {
                 // While a partition moves, the advice is to wait.
                 Answer::No(why) if holdings.iter().all(|(_, it)| it.is_planned) => Some(format!(
-                    "{why}: take fewer nodes at once, or let a new node join and this one leave with `dyn cluster plan`"
+                    "{why}: take fewer hosts at once, or first add a host. To take this one away for good, let it leave with `dyn cluster plan`"
                 )),
                 answer => answer.objection(),
             }

@@ -16,10 +16,16 @@ export class Problem extends Error {
     }
 }
 
-/** The token of this tab. It is forgotten when the tab is closed. */
+/** The gateway refuses a longer token. A much longer header would get no answer at all. */
+const TOKEN_MAX = 8192;
+
+/**
+ * The token of this tab. It is forgotten when the tab is closed. Mails and terminals add line
+ * breaks and other characters, with which the browser would send no request.
+ */
 export const token = {
-    set: (text) => sessionStorage.setItem(TOKEN, text.trim()),
-    get: () => sessionStorage.getItem(TOKEN),
+    set: (text) => sessionStorage.setItem(TOKEN, text),
+    get: () => sessionStorage.getItem(TOKEN)?.replace(/[^!-~]/g, "").slice(0, TOKEN_MAX),
 };
 
 async function send(method, path, body, signal) {

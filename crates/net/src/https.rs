@@ -115,7 +115,7 @@ impl TokenVerifier {
             return Err(unreadable("it is too long for a token"));
         }
         let der = BASE64URL_NOPAD
-            .decode(token.as_bytes())
+            .decode(token.trim().as_bytes())
             .map_err(|_| unreadable("it is not the text that `dyn cert token` printed"))?;
         let certificate = CertificateDer::from(der);
         let chain = self.chain.verify_client_cert(&certificate, &[], UnixTime::now());

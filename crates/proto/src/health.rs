@@ -40,6 +40,8 @@ pub enum WarningKind {
     Https,
     /// It has cut writes off its journal that it may have acknowledged.
     Torn,
+    /// It could not reload its settings, and would not start with them.
+    Settings,
     /// Any other subject, including those of newer versions.
     #[serde(other)]
     Other,

@@ -150,6 +150,46 @@ message! {
 }
 
 message! {
+    /// Asks a node for a page of its records in one partition. Nodes before 0.1.7 refuse it.
+    #[derive(Default)]
+    INSPECT_PARTITION, InspectPartition => InspectPartitionReply {
+        /// The partition.
+        partition: u32,
+        /// The last record of the previous page.
+        after: Option<StoredKey>,
+    }
+}
+
+array! {
+    /// A record without its state. It may have only tombstones.
+    #[derive(Default)]
+    pub StoredKey {
+        /// The bucket.
+        bucket: String,
+        /// The key.
+        key: Blob,
+        /// The digest of its state; `None` if the record is damaged.
+        digest: Option<Digest>,
+    }
+}
+
+impl StoredKey {
+    /// The value by which the records of a partition are sorted.
+    pub fn order(&self) -> (usize, &str, &[u8]) {
+        (self.bucket.len(), &self.bucket, &self.key)
+    }
+}
+
+message! {
+    /// A page of a partition's records.
+    #[derive(Default)]
+    INSPECT_PARTITION_REPLY, InspectPartitionReply {
+        /// The records, in their [order](StoredKey::order). Empty after the last page.
+        keys: Vec<StoredKey>,
+    }
+}
+
+message! {
     /// Asks a node what it stores for a key. It asks no other node and repairs nothing.
     exhaustive INSPECT_KEY, InspectKey => InspectKeyReply {
         /// The bucket.

@@ -161,8 +161,8 @@ pub use holdings::{
 pub use ids::{Stamp, TreePosition};
 pub use inspect::{
     Diff, DiffKey, DiffReply, DiffSide, FullInspectKey, FullInspectKeyReply, InspectKey,
-    InspectKeyReply, Relation, StoredState, StoredVersion, TreeStatus, Trees, TreesReply,
-    VersionDetails,
+    InspectKeyReply, InspectPartition, InspectPartitionReply, Relation, StoredKey, StoredState,
+    StoredVersion, TreeStatus, Trees, TreesReply, VersionDetails,
 };
 pub use keepers::{
     Enrol, EnrolReply, GcAskKeeper, GcAskKeeperReply, KEEPERS_LIMIT_KIND, KeeperList,

@@ -62,6 +62,8 @@ pub struct Host {
     pub disk: Disk,
     /// The protocol features with which the node starts.
     pub features: FeatureSet,
+    /// The version of the software that the node tells.
+    pub version: &'static str,
     /// The seeds with which the node starts; `None` for the addresses of all hosts.
     pub seeds: Option<Vec<String>>,
     /// The disk's id and the history of the last process.
@@ -129,6 +131,7 @@ impl World {
                 address: SocketAddr::from(([10, high, 0, low], 7400)),
                 disk: Disk::new(random.next_u64()),
                 features: FeatureSet::known(),
+                version: "sim",
                 seeds: None,
                 known: None,
                 identity: identity(&authority, &name),
@@ -198,7 +201,7 @@ impl World {
             address: host.address.to_string(),
             boot: label.boots,
             disk: label.id,
-            version: "sim".into(),
+            version: host.version.into(),
         };
         let (hint_bytes_max, features) = (dynkv_node::HINT_BYTES_MAX, host.features.clone());
         let parts =
@@ -390,6 +393,7 @@ impl World {
             address: SocketAddr::from(([10, 0, 2, self.moves], 7400)),
             disk,
             features: host.features.clone(),
+            version: host.version,
             seeds: host.seeds.clone(),
             known: None,
             identity: host.identity.clone(),

@@ -104,11 +104,11 @@ def connect(
     urls: gateways, for example "https://n1.example:7480". The default is that of `dyn dev`. If one
         does not answer, the next is asked. List near gateways first: the store returns to an
         earlier one when that is ready again.
-    token: from `dyn cert token`.
+    token: from `dyn cert token`. The line break at the end of its file may be included.
     tls: for a private CA, `ssl.create_default_context(cafile="ca.pem")`.
     timeout_s: how long a call may take, repetitions included.
     """
     if timeout_s <= 0:
         raise ValueError("timeout_s must be positive")
     addresses = [Address(url, tls) for url in urls or ["http://127.0.0.1:7480"]]
-    return Store(Transport(addresses, token, timeout_s, Blocking()))
+    return Store(Transport(addresses, token and token.strip(), timeout_s, Blocking()))

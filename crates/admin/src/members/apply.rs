@@ -125,7 +125,7 @@ impl Order {
 
     fn outdated(&self) -> AdminError {
         AdminError::Refused(format!(
-            "nothing was done now, because the cluster has changed since plan {} was made, perhaps by this plan: see `dyn cluster history`, then plan again",
+            "nothing was done now, because the cluster has changed since plan {} was made, perhaps by this plan, or the plan is for another cluster: see `dyn cluster history`, then plan again",
             self.plan
         ))
     }

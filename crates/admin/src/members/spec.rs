@@ -29,7 +29,7 @@ pub enum MemberError {
     )]
     Address { address: String },
     #[error(
-        "'{option}' is not an option of a member: use zone=ZONE, host=HOST or weight=1..100, each once"
+        "'{option}' is not an option of a member: use zone=ZONE, host=HOST or weight=1..100, each once; a whole host also takes cores=C"
     )]
     Option { option: String },
     #[error("{id}: {source}")]

@@ -65,7 +65,7 @@ pub fn hint_store(reply: &HintsReply) -> Vec<Problem> {
                 text::bytes(kept),
                 text::bytes(reply.limit_bytes),
             ),
-            "start the nodes that are down, or raise hint_bytes_max",
+            "start the nodes that are down, or restart this one with a higher hint_bytes_max",
         ));
     }
     if reply.refused_full > 0 {
@@ -77,7 +77,7 @@ pub fn hint_store(reply: &HintsReply) -> Vec<Problem> {
                 "refused {} since its start, because its hints had reached the limit",
                 text::count(reply.refused_full, "hint"),
             ),
-            "raise hint_bytes_max; other nodes were asked to keep them",
+            "other nodes were asked to keep them; at its next restart, raise hint_bytes_max",
         ));
     }
     problems
@@ -92,9 +92,10 @@ pub(super) fn of_hints(rows: &[NodeAnswer<HintsReply>]) -> Vec<Problem> {
             reply.totals.iter().filter(|one| one.reachable && one.oldest_ms > HINT_AGE_MS_MAX);
         problems.extend(is_old.map(|totals| {
             let target = totals.target;
-            let error = match &totals.last_error[..] {
-                "" => String::new(),
-                error => format!(" ({error})"),
+            let drain = format!("`dyn hints drain {target}`");
+            let (error, help) = match &totals.last_error[..] {
+                "" => (String::new(), drain),
+                error => (format!(" ({error})"), format!("first remove that cause, then {drain}")),
             };
             Problem::of(
                 Warning,
@@ -105,7 +106,7 @@ pub(super) fn of_hints(rows: &[NodeAnswer<HintsReply>]) -> Vec<Problem> {
                     text::count(totals.hints, "hint"),
                     text::duration(totals.oldest_ms)
                 ),
-                format!("`dyn hints drain {target}`"),
+                help,
             )
         }));
     }
@@ -200,7 +201,7 @@ pub(super) fn of_counters(node: NodeId, health: &HealthReply) -> Vec<Problem> {
                 "has refused {} since its start, because their keys had too many siblings",
                 text::count(refused, "put")
             ),
-            "find the client that writes without the context of its reads; `dyn bucket set BUCKET require_context=true` refuses such writes",
+            "find the client that writes without the context of its reads; `dyn bucket set BUCKET require_context=true` refuses such writes. This advice stays until the node restarts",
         ));
     }
     let refused = health.requests_refused_memory;
@@ -213,7 +214,7 @@ pub(super) fn of_counters(node: NodeId, health: &HealthReply) -> Vec<Problem> {
                 "has refused {} since its start for want of memory",
                 text::count(refused, "request")
             ),
-            "give the node more with `--memory-bytes`",
+            "at its next restart, give the node more with `--memory-bytes`",
         ));
     }
     problems
@@ -314,7 +315,8 @@ mod tests {
         }
         let problems = of_hints(&[kept(5, true, 11)]);
         let text = "has kept 5 hints for n2 for 11m, although n2 can be reached (the disk is full)";
-        assert_eq!((&problems[0].text[..], &problems[0].help[..]), (text, "`dyn hints drain n2`"));
+        assert_eq!(problems[0].text, text);
+        assert_eq!(problems[0].help, "first remove that cause, then `dyn hints drain n2`");
     }
 
     #[test]

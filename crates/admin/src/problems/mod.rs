@@ -26,7 +26,7 @@ pub(crate) use self::access::silent_seeds;
 pub use self::data::{hint_store, of_copies};
 pub use self::garbage::SHORT_GRACE_MS;
 pub use self::nodes::{of_nodes, of_slow};
-pub use self::settings::of_zones;
+pub use self::settings::{of_hosts, of_zones};
 pub use self::waiting::Waiting;
 use crate::nodes::NodeAnswer;
 use crate::report::reports;

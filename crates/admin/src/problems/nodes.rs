@@ -10,7 +10,9 @@ use super::Severity::{Advice, Warning};
 use super::{Problem, Severity};
 use crate::condition::{Condition, is_late, is_missed, is_silence};
 use crate::features::{self, NodeFeatures};
+use crate::hosts::stem;
 use crate::live::Live;
+use crate::members::spec::split_address;
 use crate::nodes::{
     NodeAnswer, NodeStatus, PeerState, is_failed_lookup, needs_certificate, peer_state, reason,
 };
@@ -42,7 +44,10 @@ pub fn of_nodes(
         let node = row.info.id;
         let health = health.iter().filter_map(NodeAnswer::answered).find(|(id, _)| *id == node);
         match &row.answer {
-            Ok(status) => problems.extend(of_status(status, health.map(|(_, health)| health))),
+            Ok(status) => {
+                problems.extend(of_refusal(status, rows));
+                problems.extend(of_status(status, health.map(|(_, health)| health)));
+            }
             Err(error) => problems.push(of_silence(row, error, rows)),
         }
         if let Some(missing) = features::missing(on, &known, known_here) {
@@ -71,7 +76,7 @@ pub fn of_nodes(
                     "gc_paused",
                     node,
                     format!("garbage collection is paused: {}", status.gc_paused),
-                    format!("see `dyn status --from {node}`: all keepers must be in reach"),
+                    format!("it goes on when all keepers are in reach and refilled: see `dyn status --from {node}`"),
                 )
             });
         }
@@ -79,19 +84,30 @@ pub fn of_nodes(
     problems
 }
 
-/// The problems that a node knows of itself.
+/// A node that does not serve, and says why.
+fn of_refusal(status: &StatusReply, rows: &[NodeStatus]) -> Option<Problem> {
+    let node = status.node.id;
+    let is_founded = rows.iter().flat_map(|row| &row.answer).any(|other| other.serving);
+    let reaches = format!("`dyn status --from {node}` shows which nodes it reaches");
+    let (text, help) = match &status.reason[..] {
+        "" => return None,
+        // The node cannot know that its cluster exists.
+        reason if is_founded && reason.ends_with("`dyn cluster create`") => (
+            "has an empty disk, and has not found its cluster yet",
+            format!("check its seeds and the network: {reaches}"),
+        ),
+        reason if reason.contains('`') => {
+            (reason, format!("run this command; the log of {node} has more"))
+        }
+        reason => (reason, format!("{reaches}, and its log has more")),
+    };
+    Some(Problem::of(Warning, "not_serving", node, text, help))
+}
+
+/// The other problems that a node knows of itself.
 fn of_status(status: &StatusReply, health: Option<&HealthReply>) -> Vec<Problem> {
     let node = status.node.id;
     let mut problems = Vec::new();
-    if !status.reason.is_empty() {
-        let help = match status.reason.contains('`') {
-            true => format!("run this command; the log of {node} has more"),
-            false => format!(
-                "`dyn status --from {node}` shows which nodes it reaches, and its log has more"
-            ),
-        };
-        problems.push(Problem::of(Warning, "not_serving", node, &status.reason, help));
-    }
     if !status.disk_problem.is_empty() {
         // Only the memory engine occupies no disk.
         let help = match status.disk_bytes {
@@ -116,12 +132,7 @@ fn of_silence(row: &NodeStatus, error: &Error, rows: &[NodeStatus]) -> Problem {
     let node = row.info.id;
     let lacks_name = matches!(error, Error::Connect { message } if is_failed_lookup(message));
     if is_late(row, rows) {
-        let text = match lacks_name {
-            true => "is up for other nodes, but the lookup of its name fails on this machine",
-            false => "is slow, or out of this machine's reach, but other nodes reach it",
-        };
-        let help = "check the load and the network, both of this machine and of the node's host";
-        return Problem::of(Warning, "node_slow", node, text, help);
+        return of_late(row, lacks_name, rows);
     }
     if is_silence(error) && !lacks_name && rows.iter().all(|row| row.answer.is_err()) {
         let text = "is down, or cannot be reached from here";
@@ -144,6 +155,40 @@ fn of_silence(row: &NodeStatus, error: &Error, rows: &[NodeStatus]) -> Problem {
         _ => ("node_down", start.into()),
     };
     Problem::of(Warning, code, node, reason(error), help)
+}
+
+/// A node that other nodes reach, and this client does not. The cause is not known.
+fn of_late(row: &NodeStatus, lacks_name: bool, rows: &[NodeStatus]) -> Problem {
+    let node = row.info.id;
+    let (machine, port) = split_address(&row.info.address);
+    let host = |row: &NodeStatus| stem(&row.info.id).unwrap_or(row.info.id.as_str()).to_owned();
+    let is_neighbour =
+        |it: &&NodeStatus| split_address(&it.info.address).0 == machine && host(it) == host(row);
+    let neighbour = rows.iter().filter(is_neighbour).find(|it| it.answer.is_ok());
+    let firewall = format!("check that the firewall of its host admits UDP port {port}");
+    let (text, help) = if lacks_name {
+        (
+            "is up for other nodes, but the lookup of its name fails on this machine".into(),
+            "check the name server of this machine".into(),
+        )
+    } else if let Some(neighbour) = neighbour {
+        let other = neighbour.info.id;
+        let text = format!(
+            "does not answer this machine at UDP port {port}, although it runs, and {other} answers on the same host"
+        );
+        (
+            text,
+            format!(
+                "{firewall}: each node has its own port. If it does, check the load of that host"
+            ),
+        )
+    } else {
+        (
+            "is slow, or out of this machine's reach, but other nodes reach it".into(),
+            format!("{firewall}. Also check the load and the network, there and on this machine"),
+        )
+    };
+    Problem::of(Warning, "node_slow", node, text, help)
 }
 
 /// The nodes that answer, but whose round trips to all others are long.
@@ -208,9 +253,13 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
                 "the other replicas refill it with the writes that they have. Check its disk, and move the file out of the data directory once `dyn node removable {node}` succeeds"
             ),
         ),
+        WarningKind::Settings => (
+            "node_settings",
+            "correct this on its host before any restart: the node reads its files again when they change".into(),
+        ),
         WarningKind::Seeds => (
             "seeds",
-            "correct `seeds` or --seed before the next start: a node with a new disk finds its cluster only there. The cluster files of applications may have the same seeds".into(),
+            "correct `seeds` or --seed: a node with a new disk finds its cluster only there. The node reads them at its next start. The cluster files of applications may have the same seeds".into(),
         ),
         WarningKind::Https => (
             "https",
@@ -363,6 +412,18 @@ mod tests {
         assert_eq!(seen(heard(2000)), ("node_down", false));
         assert_eq!(seen(heard(500)), ("node_slow", false));
         assert_eq!(help(&[silent("n1"), silent("n2")]), ("node_down", false));
+    }
+
+    #[test]
+    fn silent_port_of_a_host_is_named() {
+        let on_db1 = |mut row: NodeStatus, port| {
+            row.info.address = format!("db1.example:{port}");
+            row
+        };
+        let first = on_db1(row("db1", status("db1", vec![peer("db1-2", true, 0)])), 7400);
+        let rows = [first, on_db1(silent("db1-2"), 7401)];
+        let problem = of_nodes(Digest(1), &Features::default(), &rows, &[]).remove(0);
+        assert!(problem.text.contains("UDP port 7401") && !problem.text.contains("slow"));
     }
 
     #[test]

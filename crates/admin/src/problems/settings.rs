@@ -42,23 +42,77 @@ pub(super) fn of_history(history: &History) -> Option<Problem> {
     (fill >= HISTORY_FILL_WARNING).then_some(Problem { can_wait: true, ..problem })
 }
 
+/// A cluster with too few hosts, and what the restart or the loss of one costs.
+pub fn of_hosts(ring: &Ring) -> Option<Problem> {
+    let members = ring.member_spread();
+    let wanted = usize::from(ring.replica_count());
+    let hosts = text::count(members.hosts as u64, "host");
+    let (severity, code, lack) = if members.nodes < wanted {
+        let replicas = text::count(members.nodes as u64, "replica");
+        let lack = format!(
+            "each value has {replicas} instead of {wanted}, because there are too few members"
+        );
+        (Warning, "few_members", lack)
+    } else if members.hosts < wanted {
+        (Warning, "few_hosts", format!("the {wanted} replicas of each value share {hosts}"))
+    } else if members.hosts <= 2 {
+        (Advice, "few_hosts", format!("the cluster has only {hosts}"))
+    } else {
+        return None;
+    };
+    let cost = cost_of_a_host(ring)?;
+    let mut help = format!(
+        "run at least {} hosts: see \"Add a host\" in docs/deploy.md. Further nodes on the same hosts do not help",
+        wanted.max(3)
+    );
+    if wanted < 3 {
+        help += ". Then give each value three replicas: `dyn cluster plan --replicas 3`";
+    }
+    Some(Problem { can_wait: true, ..Problem::of(severity, code, None, lack + &cost, help) })
+}
+
+/// Sentences on the restart of a host and on the loss of its disk. `None` without members.
+fn cost_of_a_host(ring: &Ring) -> Option<String> {
+    let mut nodes_by_host = BTreeMap::new();
+    for member in ring.members() {
+        *nodes_by_host.entry(member.host_id()).or_insert(0) += 1;
+    }
+    let nodes_min: usize = *nodes_by_host.values().min()?;
+    let hosts = nodes_by_host.len();
+    let spread = ring.spread();
+    let shares_disks = spread.hosts < spread.nodes;
+    // With fewer hosts than replicas, the nodes of one host can form a quorum.
+    let has_own_quorum = shares_disks && nodes_min > 1;
+    let restart = if hosts == 1 {
+        ". While the host restarts, all requests fail"
+    } else if spread.hosts == 1 {
+        ". While a host restarts, gets of its keys fail or find nothing"
+    } else if hosts == 2 && !shares_disks {
+        ". While a host restarts, all requests with the default quorums fail"
+    } else if hosts == 2 && !has_own_quorum {
+        ". While the larger host restarts, all requests with the default quorums fail"
+    } else if shares_disks {
+        ". While a host restarts, gets can miss acknowledged writes"
+    } else {
+        return Some(String::new());
+    };
+    let loss = if hosts == 1 {
+        "loses all data"
+    } else if spread.hosts == 1 {
+        "loses these keys"
+    } else if shares_disks {
+        "can lose acknowledged writes, and make partitions wait for an operator"
+    } else {
+        "loses the writes that the other host has not stored"
+    };
+    Some(format!("{restart}. The loss of its disk {loss}"))
+}
+
 /// Partitions with fewer copies than wanted, or with all copies in one place.
 pub(super) fn of_placement(ring: &Ring) -> Vec<Problem> {
     let mut problems = Vec::new();
     let (members, spread) = (ring.member_spread(), ring.spread());
-    let wanted = usize::from(ring.replica_count());
-    if members.nodes < wanted {
-        problems.push(Problem::of(
-            Warning,
-            "few_members",
-            None,
-            format!(
-                "each value has {} instead of {wanted}, because there are too few members",
-                text::count(members.nodes as u64, "replica")
-            ),
-            "add nodes: `dyn node start --join`",
-        ));
-    }
+    problems.extend(of_hosts(ring));
     for (what, used, possible) in
         [("host", spread.hosts, members.hosts), ("zone", spread.zones, members.zones)]
     {
@@ -108,7 +162,8 @@ pub(super) fn of_regions(membership: &Membership) -> Vec<Problem> {
     // A join and the first naming may have been accepted at the same time.
     for node in membership.members().map(|it| it.member.id).filter(|it| named.of(it).is_none()) {
         let text = "has no region, so the quorum local waits for all regions";
-        problems.push(Problem::of(Warning, "regions", node, text, "`dyn cluster plan --region`"));
+        let help = "name the region of its zone: `dyn cluster plan --region REGION=ZONE`";
+        problems.push(Problem::of(Warning, "regions", node, text, help));
     }
     problems
 }
@@ -251,8 +306,8 @@ mod tests {
         assert!(found(&[("a", ""), ("b", ""), ("c", "")]).is_empty());
         assert!(found(&[("", ""), ("", ""), ("", "")]).is_empty());
         assert_eq!(found(&[("", "")]), ["warning few_members"]);
-        // Only 16 partitions, and much more weight in one zone.
-        assert!(found(&[("a", "h"), ("a", "h"), ("a", "h")]).is_empty());
+        assert_eq!(found(&[("a", "h"), ("a", "h"), ("a", "h")]), ["warning few_hosts"]);
+        assert_eq!(found(&[("", "g"), ("", "h"), ("", "h")]), ["warning few_hosts"]);
     }
 
     #[test]

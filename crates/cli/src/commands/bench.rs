@@ -19,7 +19,7 @@ use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
-use crate::quorum::{DataConnection, WriteQuorum};
+use crate::quorum::{DataConnection, WriteQuorum, parse_count};
 use crate::signals::Stop;
 use crate::{output, text};
 
@@ -106,10 +106,10 @@ pub(crate) struct Bench {
     #[arg(long)]
     json: bool,
     /// How many replicas must answer a get [default: the bucket's]
-    #[arg(short, value_name = "N", help_heading = "Quorum")]
+    #[arg(short, value_name = "N", value_parser = parse_count, help_heading = "Quorum")]
     r: Option<u8>,
     /// How many of the answering replicas must be home replicas [default: the bucket's]
-    #[arg(long, value_name = "N", help_heading = "Quorum")]
+    #[arg(long, value_name = "N", value_parser = parse_count, help_heading = "Quorum")]
     pr: Option<u8>,
     #[command(flatten)]
     quorum: WriteQuorum,

@@ -181,6 +181,7 @@ impl Set {
             let client = self.connection.client().await?;
             settings.check(&client.view()).map_err(CliError::Usage)?;
             let what = format!("bucket set {}", self.bucket);
+            let former_conflict = client.view().buckets().get(&self.bucket).conflict;
             settings.apply(&client).await.map_err(CliError::of(what))?;
             wait_until_known(&client).await;
             let exit = print(&self.bucket, client.view().buckets(), self.json)?;
@@ -192,11 +193,26 @@ impl Set {
                     "warning: the grace period is {grace_ms} ms: with less than 2m, a repeated put can bring back a deleted value"
                 ));
             }
+            if client.view().buckets().get(&self.bucket).conflict != former_conflict {
+                note_siblings(&client, &self.bucket).await;
+            }
             if settings.quota_bytes.flatten().is_some() {
                 note_use_of_quota(&client, &self.bucket).await;
             }
             Ok(exit)
         })
+    }
+}
+
+/// Points out that `conflict=lww` changes no key that is stored already.
+async fn note_siblings(client: &Client, bucket: &str) {
+    let usage = usage::report(client, &[bucket.to_owned()]).await;
+    let size = usage.ok().and_then(|usage| usage.of(bucket));
+    if !size.is_some_and(|size| size.keys == 0 && size.accuracy == Accuracy::Exact) {
+        output::note(
+            "warning: keys that have siblings already can keep them until their next write, and \
+             gets then return all of them",
+        );
     }
 }
 

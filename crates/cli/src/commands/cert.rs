@@ -1,6 +1,6 @@
 //! `dyn cert`
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
@@ -14,11 +14,14 @@ use crate::commands::cert_client::Client;
 use crate::commands::revoke::Revoke;
 use crate::connection::block_on;
 use crate::cores::{Cores, node_ids, numbered};
+use crate::daemon::config::NodeFile;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access, refuse_existing};
-use crate::typed::place_parser;
+use crate::typed::{one_of, place_parser};
 use crate::{output, text};
+
+pub(super) const ROLES: [&str; 3] = ["reader", "writer", "admin"];
 
 /// A hundred years. Certificates cannot express much more.
 const DAYS_MAX: u32 = 36_500;
@@ -102,7 +105,8 @@ struct Token {
     /// The client's name: 1 to 32 of a-z, 0-9, '.', '_' and '-'
     name: String,
     /// The role of the client, as for `dyn cert client`
-    #[arg(long, value_name = "reader|writer|admin")]
+    #[arg(long, value_name = "reader|writer|admin", hide_possible_values = true,
+        value_parser = one_of::<Role>(&ROLES))]
     role: Role,
     /// Limit the role to this bucket; may be repeated [default: all buckets]
     #[arg(long, value_name = "BUCKET")]
@@ -203,7 +207,7 @@ impl Ca {
         output::line(format_args!("{0}/ca.pem\n{0}/ca.key", self.dir.display()))?;
         let end = SystemTime::now() + self.issue.days.unwrap_or(DAY * 10 * 365);
         output::note(format_args!("valid until {}", humantime::format_rfc3339_seconds(end)));
-        output::confirm("next, for each node: dyn cert node ID --ca DIR --out DIR");
+        output::confirm("next, for each node: `dyn cert node ID --ca DIR --out DIR`");
         Ok(())
     }
 }
@@ -216,6 +220,10 @@ impl Node {
         refuse_existing(&paths, self.issue.force)?;
         let [cert, key] = &paths;
         let old = files::read_text(cert).ok();
+        let host = NodeFile::load(&self.out.join("node.toml")).ok();
+        if host.is_some() {
+            check_cluster(cert, old.as_deref().unwrap_or_default(), ca.cluster())?;
+        }
         let present = old.as_deref().map(nodes_in).unwrap_or_default();
         let count = self.cores.map(Cores::nodes).or(self.nodes.map(usize::from));
         let first = match present.first() {
@@ -249,16 +257,41 @@ impl Node {
                 "the files no longer have {dropped}: let these nodes leave before you install them"
             ));
         }
-        if hosts.is_empty() {
+        let used = host.as_ref().and_then(|host| host.certificate.as_deref()?.file_name());
+        if let Some(used) = used.filter(|used| Some(*used) != cert.file_name()) {
+            output::note(format_args!(
+                "warning: the node.toml in {} uses {}, and not this certificate: if the name or --out is wrong, remove {} and {}",
+                self.out.display(),
+                used.display(),
+                cert.display(),
+                key.display()
+            ));
+        } else if hosts.is_empty() {
             output::note(
                 "the certificate has no host, so HTTPS clients will refuse it: if the node \
                  answers HTTPS with it, issue it again with --host HOST --force",
             );
         }
-        output::confirm(
-            "next, on the node's host: dyn node config > node.toml, then dyn node start --config node.toml",
-        );
+        // The command for a new configuration would overwrite that of the host.
+        output::confirm(if host.is_some() || old.is_some() {
+            "next, copy the files to the node's host: a running node reads them by itself"
+        } else {
+            "next, on the node's host: `dyn node config > node.toml`, then `dyn node start --config node.toml`"
+        });
         Ok(())
+    }
+}
+
+/// Refuses to replace the certificates `old` of a host by those of another cluster, with which its
+/// nodes would not start.
+fn check_cluster(path: &Path, old: &str, cluster: &str) -> Result<(), CliError> {
+    let old = Credential::read_all(old).unwrap_or_default();
+    match old.first().map(|credential| credential.name().cluster()) {
+        Some(own) if own != cluster => Err(CliError::Refused(format!(
+            "nothing was written, because {} is for cluster {own}, and --ca is the authority of cluster {cluster}: give that of {own}",
+            path.display()
+        ))),
+        _ => Ok(()),
     }
 }
 

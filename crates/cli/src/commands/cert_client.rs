@@ -8,10 +8,10 @@ use dynkv_client::ClusterFile;
 use dynkv_client::net::certs::hosts_of;
 use dynkv_client::net::{Credential, PeerName, Role};
 
-use super::cert::{Authority, Hosts, Issue, authorities, note_change, note_expiry};
+use super::cert::{Authority, Hosts, Issue, ROLES, authorities, note_change, note_expiry};
 use crate::error::CliError;
 use crate::files::{self, Access, refuse_existing};
-use crate::typed::place_parser;
+use crate::typed::{one_of, place_parser};
 use crate::{output, text};
 
 const USAGE: &str = "\
@@ -30,7 +30,8 @@ pub(super) struct Client {
     name: String,
     /// What the client may do: a reader reads, a writer also writes, an admin also changes the
     /// cluster
-    #[arg(long, value_name = "reader|writer|admin", required_unless_present = "force")]
+    #[arg(long, value_name = "reader|writer|admin", required_unless_present = "force",
+        hide_possible_values = true, value_parser = one_of::<Role>(&ROLES))]
     role: Option<Role>,
     /// Limit the role to this bucket; may be repeated [default: all buckets]
     #[arg(long, value_name = "BUCKET")]

@@ -48,7 +48,8 @@ pub(crate) struct Get {
     #[command(flatten)]
     quorum: ReadQuorum,
     /// With --touch: how many nodes must acknowledge [default: the bucket's]
-    #[arg(short, value_name = "N", help_heading = "Quorum", requires = "touch")]
+    #[arg(short, value_name = "N", help_heading = "Quorum", requires = "touch",
+        value_parser = crate::quorum::parse_count)]
     w: Option<u8>,
     /// Print all values and the context as JSON
     #[arg(long)]

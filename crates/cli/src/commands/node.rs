@@ -183,8 +183,10 @@ impl Start {
                 "each node has {share}, but may use {least}: give the process more memory"
             );
         }
-        let read = || Ok(self.clone().resolve()?.0);
-        Host::new(self.files.clone(), self.json, https).run(nodes, &read)
+        let files = self.files.clone();
+        let json = self.json;
+        let read = Box::new(move || self.clone().resolve());
+        Host::new(files, read, json, https).run(nodes)
     }
 
     /// Merges the options with the configuration file.
@@ -201,6 +203,9 @@ impl Start {
             return Err(CliError::Usage(
                 "the Redis port is a part of the HTTP gateway: add --http IP:PORT, or the setting `http`".into(),
             ));
+        }
+        if http.is_none() && files != HttpsFiles::default() {
+            tracing::warn!("the settings of the gateway have no effect without --http, or `http`");
         }
         let https = http.map(|address| (address, files));
         let engine = self.engine.or(file.engine).unwrap_or(Engine::Disk);

@@ -21,6 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The exit code is 0 for yes, and 3 for no. The answer is no while partitions are being copied,
 /// while hints wait, and while a member is silent or cannot reach another member. The answer
 /// reserves nothing, so take one host at a time.
+///
+/// A yes is about the data. It comes with a warning if requests will fail without the host.
 #[derive(Debug, Args)]
 pub(super) struct Removable {
     /// The host or the node. All nodes of a host, and all that are named, count as gone at once
@@ -60,7 +62,11 @@ impl Removable {
                 let Verdict { reasons, warnings, .. } = restart::check(&client, &nodes).await;
                 (reasons, warnings)
             } else {
-                (client.removal_obstacles(&nodes, answer_time(&client)).await, Vec::new())
+                let reasons = client.removal_obstacles(&nodes, answer_time(&client)).await;
+                let outage =
+                    if reasons.is_empty() { restart::outage(&client, &nodes).await } else { None };
+                let warning = |why| format!("requests will fail while it is away, because {why}");
+                (reasons, Vec::from_iter(outage.map(warning)))
             };
             if reasons.is_empty() || !self.wait {
                 break (reasons, warnings);
@@ -72,11 +78,8 @@ impl Removable {
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         if self.json {
-            let mut answer = json!({"removable": reasons.is_empty(), "reasons": reasons});
-            if self.for_restart {
-                answer["warnings"] = json!(warnings);
-            }
-            output::json(&answer)?;
+            let is_yes = reasons.is_empty();
+            output::json(&json!({"removable": is_yes, "reasons": reasons, "warnings": warnings}))?;
         }
         let (no, yes) = match self.for_restart {
             true => ("do not restart now", "may be restarted now"),

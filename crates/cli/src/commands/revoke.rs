@@ -95,6 +95,12 @@ impl Revoke {
                 output::line(format_args!("revoked: {revocation}"))?;
             }
         }
+        if self.name.is_some() {
+            output::confirm(
+                "the cluster has no list of clients, and accepts a misspelled name, too: after some \
+                 seconds, check that the old credential is refused",
+            );
+        }
         Ok(Exit::Ok)
     }
 

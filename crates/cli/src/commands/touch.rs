@@ -28,7 +28,7 @@ pub(crate) struct Touch {
     #[command(flatten)]
     quorum: ReadQuorum,
     /// How many nodes must acknowledge [default: the bucket's]
-    #[arg(short, value_name = "N", help_heading = "Quorum")]
+    #[arg(short, value_name = "N", help_heading = "Quorum", value_parser = crate::quorum::parse_count)]
     w: Option<u8>,
 }
 

@@ -109,6 +109,20 @@ impl NodeFile {
         Ok(file)
     }
 
+    /// The settings that differ from those of the `start`, and that no reload applies. The number
+    /// of nodes and the settings of a join are left out: new nodes take them without a restart.
+    pub(crate) fn awaiting_restart(&self, start: &NodeFile) -> Vec<&'static str> {
+        macro_rules! changed {
+            ($($name:ident)*) => { [$((self.$name != start.$name).then_some(stringify!($name))),*] };
+        }
+        let changed = changed!(
+            data_dir engine listen advertise seeds http http_certificate http_key http_threads
+            http_connections_max redis redis_overlap cors_origins hint_bytes_max memory_bytes
+            cache_bytes background_share
+        );
+        changed.into_iter().flatten().collect()
+    }
+
     fn parse(text: &str) -> Result<NodeFile, (usize, String)> {
         toml::from_str(text).map_err(|error: toml::de::Error| {
             let begin = error.span().map_or(0, |span| span.start);
@@ -168,6 +182,11 @@ mod tests {
             _ => line,
         });
         let all = NodeFile::parse(&all.collect::<Vec<_>>().join("\n")).unwrap();
+        let awaiting = all.awaiting_restart(&NodeFile::default());
+        let settings = TEMPLATE.lines().filter(|line| !line.starts_with("# "));
+        let names = settings.filter_map(|line| Some(line.split_once(" = ")?.0.trim_matches('#')));
+        let others = Vec::from_iter(names.filter(|name| !awaiting.contains(name)));
+        assert_eq!(others.join(" "), "ca certificate key cores join zone host weight log");
         let NodeFile {
             data_dir,
             engine,

@@ -38,7 +38,7 @@ const DEV_PORTS: u16 = 100;
 const THREADS_DEFAULT_MAX: usize = 16;
 
 /// The options of a gateway with TLS.
-#[derive(Clone, Debug, Default, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct HttpsFiles {
     /// A certificate for HTTPS, with its chain [default: the certificate with which this process
     /// connects to the cluster]
@@ -240,6 +240,9 @@ impl Listen {
     async fn bind_redis(&self, listener: &mut Listener) -> Result<Option<SocketAddr>, CliError> {
         let (Listen::Dev(_, DevHttp { redis, redis_overlap, .. })
         | Listen::Https(_, HttpsFiles { redis, redis_overlap, .. })) = self;
+        if *redis_overlap && redis.is_none() {
+            tracing::warn!("no Redis port is open: --redis-overlap needs --redis IP:PORT");
+        }
         let Some(address) = *redis else { return Ok(None) };
         let bound = listener.bind_port(address, Redis::default().overlap(*redis_overlap)).await;
         bound.map(Some).map_err(not_bound("Redis clients", address, "--redis"))

@@ -7,7 +7,7 @@ use clap::Args;
 use dynkv_client::net::Identity;
 use dynkv_node::Node;
 
-use crate::daemon::config::NodeFile;
+use crate::daemon::config::{ConfigError, NodeFile};
 use crate::daemon::http::HttpsFiles;
 use crate::daemon::logging;
 use crate::error::CliError;
@@ -41,10 +41,15 @@ pub(crate) struct NodeFiles {
 }
 
 impl NodeFiles {
+    /// Reads the configuration file, if there is one.
+    pub(crate) fn settings(&self) -> Result<NodeFile, ConfigError> {
+        self.config.as_deref().map_or(Ok(NodeFile::default()), NodeFile::load)
+    }
+
     /// Reads the configuration file and the certificates, and sets what is logged. There is a
     /// certificate for each node of the process.
     pub(crate) fn read(&self) -> Result<(NodeFile, Vec<Identity>), CliError> {
-        let file = self.config.as_deref().map(NodeFile::load).transpose()?.unwrap_or_default();
+        let file = self.settings()?;
         let path = |option: &Option<PathBuf>, setting: &Option<PathBuf>, what: &str, flag: &str| {
             option.clone().or_else(|| setting.clone()).ok_or_else(|| missing(what, flag))
         };
@@ -68,8 +73,7 @@ impl NodeFiles {
 
     /// The files that a reload reads. `https` are those of the node's gateway.
     pub(crate) fn paths(&self, https: Option<&HttpsFiles>) -> Vec<PathBuf> {
-        let file = self.config.as_deref().and_then(|path| NodeFile::load(path).ok());
-        let NodeFile { ca, certificate, key, .. } = file.unwrap_or_default();
+        let NodeFile { ca, certificate, key, .. } = self.settings().unwrap_or_default();
         let named = [
             (&self.config, None),
             (&self.ca, ca),
@@ -92,7 +96,10 @@ impl NodeFiles {
             let replaced = node.renew(identity.clone());
             replaced.map(|()| identity).map_err(|error| CliError::Refused(error.to_string()))
         });
-        node.set_renewal_failed(read.is_err());
+        // Other errors are those of the settings, and a new certificate would not help.
+        let has_failed =
+            matches!(read, Err(CliError::NodeCertificate { .. } | CliError::Refused(_)));
+        node.set_renewal_failed(has_failed);
         match read {
             Ok(identity) => {
                 let expiry = identity.not_after().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -92,7 +92,8 @@ fn cells(Entry { address, versions, .. }: &Entry) -> impl Iterator<Item = [Strin
     versions.iter().map(move |version| {
         let expires = expires(version.lifetime);
         let field = version.element.as_ref().map(|it| text::printable(&it.field) + "=");
-        [address.to_string(), expires, field.unwrap_or_default() + &shown(&version.value)]
+        let key = format!("{}/{}", address.bucket, show_key(&address.key));
+        [key, expires, field.unwrap_or_default() + &shown(&version.value)]
     })
 }
 

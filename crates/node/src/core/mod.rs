@@ -63,6 +63,8 @@ pub(crate) struct Core {
     pub(crate) env: Arc<Env>,
     /// Whether the latest attempt to renew the certificates has failed.
     pub(crate) renewal_failed: Mutex<bool>,
+    /// Why the node would not start with its present files.
+    pub(crate) settings_error: Mutex<Option<String>>,
     /// The seeds at which no node has answered, although all members were connected.
     pub(crate) outdated_seeds: Mutex<Vec<String>>,
     /// Where this process answers HTTPS with the certificate of this node.
@@ -200,6 +202,7 @@ impl Core {
             neighbours::warnings(&self.cluster.view().membership, self.cluster.me.id, &nodes);
         let host = host.into_iter().map(|text| Warning::new(WarningKind::Host, text));
         let others = foundings.chain(self.cluster.removal_warnings());
+        let others = others.chain(self.settings_warning());
         let others = others.chain(self.seeds_warning()).chain(self.https_warning());
         let torn = self
             .data_dir
@@ -207,6 +210,12 @@ impl Core {
             .as_ref()
             .and_then(|dir| crate::cluster::torn::warning(&dir.store()));
         others.chain(host).chain(clocks).chain(certificates).chain(journals).chain(torn).collect()
+    }
+
+    fn settings_warning(&self) -> Option<Warning> {
+        let error = self.settings_error.lock().clone()?;
+        let text = format!("it runs on its former settings, and would not start again: {error}");
+        Some(Warning::new(WarningKind::Settings, text))
     }
 
     fn seeds_warning(&self) -> Option<Warning> {

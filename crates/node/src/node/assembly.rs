@@ -123,6 +123,7 @@ fn load_core(
         https: Default::default(),
         neighbours: Default::default(),
         renewal_failed: Mutex::new(false),
+        settings_error: Mutex::new(None),
         data_dir: Mutex::new(data_dir),
     }))
 }

@@ -287,6 +287,12 @@ impl Node {
         *self.server.core.renewal_failed.lock() = has_failed;
     }
 
+    /// Says why the node would not start again with its present settings, or that it would. The
+    /// node's status has a warning for as long as there is such an error.
+    pub fn set_settings_error(&self, error: Option<String>) {
+        *self.server.core.settings_error.lock() = error;
+    }
+
     /// Founds the cluster. All members must be up.
     ///
     /// # Errors

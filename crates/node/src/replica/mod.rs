@@ -25,7 +25,7 @@ pub(crate) mod garbage;
 mod get;
 mod hanging;
 pub(crate) mod hints;
-mod list;
+pub(crate) mod list;
 mod list_many;
 mod merge;
 pub(crate) mod promises;

@@ -6,6 +6,7 @@ mod audit;
 mod compact;
 mod emptyings;
 mod inspect_key;
+mod inspect_partition;
 mod replica;
 mod resizing;
 mod snapshots;
@@ -249,6 +250,9 @@ impl Server {
                     check_right(peer, Right::Read(&request.bucket))?;
                     inspect_key::inspect_key(core, request)
                 });
+            },
+            INSPECT_PARTITION, Inspect => {
+                inline(frame, responder, |request| inspect_partition::page(core, &request).map(bare));
             },
 
             HINTS, Inspect => inline(frame, responder, |request| self.hints.list(&request)),

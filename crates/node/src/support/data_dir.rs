@@ -108,7 +108,7 @@ pub enum DataDirError {
     },
     /// The directory belongs to a node of another cluster.
     #[error(
-        "the data directory {path} belongs to cluster {found}, and this node's certificate names cluster {expected}: give this node another directory"
+        "the data directory {path} belongs to cluster {found}, and this node's certificate names cluster {expected}: issue the certificate with the CA of {found}, or give a new node another directory"
     )]
     OtherCluster {
         /// The directory.

@@ -75,4 +75,10 @@ async fn store_with_an_unreadable_journal_page_is_refilled() {
     let read =
         eventually("all are refilled", async || client.get("b", "new").r(3).pr(3).await.ok());
     assert!(read.await.is_absent());
+
+    for node in [n1, n2, n3] {
+        std::fs::remove_file(cluster.data_dir(node).join("store/0.torn-9.unreadable")).unwrap();
+    }
+    let problems = dynkv_admin::problems::report(&client).await.problems;
+    assert!(problems.iter().all(|it| it.code != "torn_journal"), "{problems:?}");
 }

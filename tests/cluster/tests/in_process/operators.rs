@@ -3,6 +3,7 @@
 use std::{ops::ControlFlow, time::Duration};
 
 use bytes::Bytes;
+use dynkv_admin::merkle;
 use dynkv_client::Client;
 use dynkv_net::{Expect, Role};
 use dynkv_node::storage::{FjallOptions, FjallStorage, Space, Storage, write_durably};
@@ -10,7 +11,7 @@ use dynkv_proto::{
     Actor, Conflict, DiffKey, FailureCode, PutId, Relation, RepairRun, RunState, State, VerifyRun,
     Version, value_hash,
 };
-use dynkv_ring::NodeId;
+use dynkv_ring::{NodeId, Position};
 use dynkv_sim::world::{World, simulate};
 use dynkv_tests::{
     cluster::{Cluster, id},
@@ -182,6 +183,43 @@ fn diff_shows_each_difference_until_it_is_repaired() {
         let after = admin.diff(n1, n2).keys(100).await.unwrap();
         assert!(after.differing.is_empty() && after.keys.is_empty(), "{after:?}");
         assert_eq!(admin.repair_status(n2).await.unwrap().run, None);
+    });
+}
+
+#[test]
+fn nodes_that_are_cut_apart_are_compared_by_the_client() {
+    simulate(async {
+        let (mut world, admin) = without_anti_entropy().await;
+        let pair @ [n1, n2] = ["n1", "n2"].map(id);
+        let base = after(&State::default(), 1);
+        // More records than a page holds, in one partition.
+        let count = admin.view().ring().partitions();
+        let keys = (0..).map(|number| format!("k{number}"));
+        let keys = keys.filter(|key| Position::of("b", key.as_bytes()).partition(count).0 == 0);
+        let keys = Vec::from_iter(keys.take(260));
+        for key in &keys[1..] {
+            admin.put("b", key.clone(), "v").w(3).await.unwrap();
+        }
+        give(&mut world, n2, &keys[0], &base).await;
+        give(&mut world, n1, keys.iter().max().unwrap(), &base).await;
+        give(&mut world, n1, "concurrent", &after(&base, 2)).await;
+        give(&mut world, n2, "concurrent", &after(&base, 3)).await;
+        let compare = async |limit| {
+            let report = merkle::report(&admin, pair, None, Some(limit), Duration::from_secs(30));
+            let mut report = report.await.unwrap();
+            report.keys.iter_mut().for_each(|keys| keys.sort_by_key(|it| it.key.clone()));
+            serde_json::json!(report)
+        };
+        let by_the_nodes = compare(100).await;
+        assert_eq!(by_the_nodes["keys"].as_array().unwrap().len(), 3);
+
+        let [one, other] = [0, 1].map(|node| world.hosts[node].address.ip());
+        world.network.cut(one, other);
+        world.network.cut(other, one);
+        assert_refused(admin.diff(n1, n2).timeout(40 * SHORT).await, FailureCode::NoAnswer);
+        assert_eq!(compare(100).await, by_the_nodes);
+        let first = compare(2).await;
+        assert!(first["more"] == true && first["keys"].as_array().unwrap().len() == 2, "{first}");
     });
 }
 

@@ -68,6 +68,27 @@ fn credentials_are_named_in_time_and_keep_their_rights() {
     assert!(widened.contains("changed buckets: all (before: carts)"), "{widened}");
 }
 
+/// A credential counts as in use for 30 s after its successor.
+#[test]
+#[ignore = "`.ci/run clusters`"]
+fn renewed_credential_is_forgotten() {
+    let fleet = Fleet::start();
+    let seed = fleet.address(0);
+    sh(
+        &fleet,
+        &format!("dyn cert client app --role reader --days 1h --ca ca --seed {seed} --out app"),
+    );
+    sh(&fleet, "dyn status --cluster app");
+    sh(
+        &fleet,
+        &crate::advice::proposed(&fleet, "credential")[0]
+            .replace("CA", "ca")
+            .replace("FILE", "app"),
+    );
+    sh(&fleet, "dyn status --cluster app");
+    crate::advice::until_gone(&fleet, "credential");
+}
+
 #[test]
 #[ignore = "`.ci/run clusters`"]
 #[cfg(target_os = "linux")]
@@ -81,4 +102,7 @@ fn moved_node_leaves_no_silent_trap() {
     sh(&fleet, &remedy(&fleet, "", seeds).replace("FILE", "admin.toml"));
     sh(&fleet, &remedy(&fleet, "", https).replace("ADDRESS", &ip).replace("DIR", "certs"));
     until("both are mended", || [seeds, https].iter().all(|it| problem(&fleet, "", it).is_none()));
+    // The harness gives a node the present addresses as its seeds.
+    (1..3).for_each(|node| fleet.restart(node));
+    crate::advice::until_gone(&fleet, "seeds");
 }

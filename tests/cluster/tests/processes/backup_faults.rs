@@ -141,7 +141,8 @@ fn diag_names_snapshots_and_overdue_backups() {
     fleet.run(&["snapshot", "create", "mine", "--node", "n1"]).ok();
     fs::write(fleet.path("data-n1/last-backup"), "1000").unwrap();
     assert!(says("dyn snapshot delete mine") && says("backup_overdue"));
-    fleet.run(&["snapshot", "delete", "mine"]).ok();
-    back_up(&fleet, 0, &[]);
+    for code in ["snapshot_kept", "backup_overdue"] {
+        crate::shell::sh(&fleet, &crate::advice::proposed(&fleet, code)[0]);
+    }
     assert!(!says("snapshot_kept") && !says("backup_overdue"));
 }

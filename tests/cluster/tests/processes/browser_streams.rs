@@ -165,10 +165,18 @@ fn documented_watch_survives_a_restart() {
 #[ignore = "`.ci/run clusters`"]
 fn console_survives_a_restart() {
     let Some(mut site) = Site::start() else { return };
-    site.browser.open(&format!("{}/page", site.url));
-    let token = site.token(&["--role", "admin"]);
-    site.browser.run(&format!("sessionStorage.setItem('dynkv-token', {token})"));
     site.browser.open(&site.url);
+    let log_in = |text: String| {
+        site.browser.until_shown("This cluster asks for a token");
+        site.browser
+            .run(&format!("document.querySelector('[name=token]').value = {}", json!(text)));
+        site.browser.click("Continue");
+    };
+    log_in("wrong \u{2026}".into());
+    site.browser.until_shown("dyn cert token` printed".replace('`', "").as_str());
+    let token = site.token(&["--role", "admin"]);
+    let (first, rest) = token.as_str().unwrap().split_at(70);
+    log_in(format!("{first}\n  {rest}\n"));
     site.browser.until_shown("All 3 nodes are up");
 
     site.fleet.kill(0);

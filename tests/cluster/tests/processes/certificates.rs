@@ -124,6 +124,7 @@ fn reload_refuses_what_would_cut_the_node_off() {
     renew(&fleet, "n1", 900, "ca2", None);
     reload(&mut fleet, true);
     assert_eq!(node_status(&fleet, 0)["certificate_expires"]["days"], 799);
+    fleet.run(&["node", "removable", "n1", "--for-restart"]).fails(3, "not reloaded");
     let unknown = fleet.run(&["cert", "revoke", "--node", "n9"]);
     assert!(unknown.stderr.contains("n9 is no member"), "{unknown:?}");
     fleet.process(0).terminate();

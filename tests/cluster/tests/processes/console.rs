@@ -227,6 +227,18 @@ fn siblings_are_merged_in_the_console() {
     let read: Value = serde_json::from_str(&console.dyn_(&["get", key, "--json"]).ok()).unwrap();
     let saved = ["value", "content_type", "meta"].map(|name| &read["siblings"][0][name]);
     assert_eq!(json!(saved), json!(["[1,2]", "application/json", {"owner": "al", "shop": "7"}]));
+
+    // A field shows each of these line breaks as LF.
+    console.dyn_(&["put", "b/lines", "a\r\nb\nc\rd"]).ok();
+    console.go("#keys/b/lines");
+    browser.until("the lines", |_| {
+        browser.run("return document.getElementById('value')?.value") == "a\nb\nc\nd"
+    });
+    browser.run("const field = document.getElementById('value'); field.focus(); field.setSelectionRange(3, 3)");
+    browser.press(&format!("x{}y", keys::ENTER));
+    browser.click("Save");
+    browser.until_shown("Saved.");
+    assert_eq!(console.dyn_(&["get", "b/lines"]).ok(), "a\r\nbx\r\ny\nc\rd");
     assert_eq!(browser.errors(), Vec::<String>::new());
 }
 

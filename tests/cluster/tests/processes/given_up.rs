@@ -88,7 +88,9 @@ fn stranded_writes_are_named_and_saved() {
     assert_eq!(run(&fleet, "import ~saved --bucket saved").code, Some(5));
     assert_eq!(run(&fleet, "get saved/stranded").ok(), "v");
     assert_eq!(run(&fleet, "get b/old").code, Some(1));
-    run(&fleet, "cluster accept-loss n4 n5 n6").ok();
+    let accept = crate::advice::proposed(&fleet, "stranded").pop().unwrap();
+    assert_eq!(accept, "dyn cluster accept-loss n4 n5 n6");
+    crate::shell::sh(&fleet, &accept);
     assert!(!has_problem(&fleet, "", "stranded"));
 }
 
@@ -105,4 +107,6 @@ fn regions_that_removed_each_other_both_serve() {
     }
     assert_eq!(run(&fleet, "get b/stranded --cluster ~eu").code, Some(1));
     assert_eq!(run(&fleet, "get b/old --cluster ~us").ok(), "v");
+    US.for_each(|node| fleet.kill(node));
+    until("the split ends with one side", || !has_problem(&fleet, "--cluster ~eu", "split"));
 }

@@ -571,6 +571,22 @@ fn folder_of_consul_has_an_empty_value() {
 }
 
 #[test]
+fn single_object_is_offered_as_a_key_for_each_member() {
+    let file = r#"{"colour":"blue","size":9.0,"box":{"a":1}}"#;
+    let offered = readings(file);
+    assert_eq!(offered.len(), 2, "{offered:?}");
+    let pair = |key, value| json!({"key": key, "value": value});
+    let members = first(file, &offered[0].0);
+    let members = members.as_array().unwrap().iter().map(|it| pair(&it["key"], &it["value"]));
+    let expected = [("colour", "blue"), ("size", "9.0"), ("box", r#"{"a":1}"#)];
+    assert!(members.eq(expected.map(|(key, value)| json!({"key": key, "value": value}))));
+    for rows in [r#"{"id":"a","size":9}"#, r#"{"a":1} {"a":2}"#] {
+        assert!(!import(rows, "").stderr.contains("--members"), "{rows}");
+    }
+    import("k,v\n1,2\n", "--bucket b --key k --members --dry-run").fails(2, "leave out --members");
+}
+
+#[test]
 fn text_that_is_no_table_gets_no_proposal() {
     for (file, message) in [
         ("HSET u:1 name Al\nHSET u:2 name Bo\n", "but a list of commands"),

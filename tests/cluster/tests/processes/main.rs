@@ -1,6 +1,7 @@
 //! Tests of the `dyn` command with real processes, files and signals.
 #![cfg(unix)]
 
+mod advice;
 mod ageing;
 mod backup;
 mod backup_faults;

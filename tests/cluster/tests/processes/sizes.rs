@@ -6,8 +6,10 @@ use dynkv_tests::wait::eventually;
 use serde_json::{Value, json};
 
 use crate::{
+    advice::{proposed, until_gone},
     data::{report, run},
     fleet::Fleet,
+    shell::sh,
 };
 
 async fn wait_for_size(fleet: &Fleet, expected: Value) {
@@ -47,6 +49,8 @@ async fn quota_stops_an_import_while_a_node_is_down() {
     assert!(list.ok().contains("QUOTA  TOMBSTONES  EXPIRED"));
     assert!(String::from_utf8_lossy(run(&fleet, "diag").stdout.as_ref()).contains(warning));
 
+    sh(&fleet, &proposed(&fleet, "quota")[0].replace("BUCKET", "q").replace("SIZE", "2KiB"));
+    until_gone(&fleet, "quota");
     run(&fleet, "bucket set q --quota none").ok();
     run(&fleet, &format!("put q/more {}", "v".repeat(100))).ok();
 }

@@ -528,6 +528,17 @@ fn messages_keep_their_numbers_and_bytes() {
     (row.writes, row.bytes, row.work, row.size) = (6, 7, 8, 9);
     (load.window_ms, load.requests, load.work, load.keys) = (1, 2, 3, vec![row]);
     message(&mut pins, "KeyLoadReply", load);
+    let mut stored = StoredKey::default();
+    stored.bucket = "b".into();
+    stored.key = "k".into();
+    stored.digest = Some(Digest(1));
+    let mut inspect = InspectPartition::default();
+    inspect.partition = 2;
+    inspect.after = Some(stored.clone());
+    message(&mut pins, "InspectPartition", inspect);
+    let mut page = InspectPartitionReply::default();
+    page.keys = vec![stored];
+    message(&mut pins, "InspectPartitionReply", page);
     message(&mut pins, "TakeSnapshot", TakeSnapshot::new("s".into(), 1, vec![id("n1")]));
     message(&mut pins, "StoresAside", StoresAside::default());
     let store = StoreAside::new("s".into(), 1, 2, "p".into(), true);

@@ -4,6 +4,7 @@
 //! promise. The additional assertions check that the case did occur, or its special result.
 
 mod absence;
+mod advice;
 mod aging;
 mod clients;
 mod conditions;

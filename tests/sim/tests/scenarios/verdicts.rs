@@ -259,6 +259,9 @@ fn cut_during_a_join_names_the_sealed_partitions() {
         let sloppy = client.with_quorum(Quorum::None);
         sloppy.put("b", key.clone(), "v").await.unwrap();
         sloppy.get("b", key).await.unwrap();
+        world.network.clear();
+        sleep(Duration::from_secs(30)).await;
+        assert!(problems::report(&client).await.problems.iter().all(|it| it.code != "sealed"));
     });
 }
 

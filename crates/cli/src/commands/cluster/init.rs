@@ -1,6 +1,6 @@
 //! `dyn cluster init`
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write as _};
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,13 +15,14 @@ use dynkv_client::ring::Member;
 use toml::Value;
 
 use crate::authority::{ca_paths, issue_nodes, load_ca, nodes_in, save_ca};
+use crate::connection::named_file;
 use crate::cores::{Cores, HostSpec, node_ids, partitions_for};
 use crate::daemon::config::{NodeFile, TEMPLATE};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
 use crate::output;
-use crate::text::{join, printable};
+use crate::text::{join, printable, quoted};
 use crate::typed::place_parser;
 
 /// The admin's cluster file. It is written last, so hosts that come after it are added ones.
@@ -108,6 +109,9 @@ impl Init {
                 ca_folder.display()
             )));
         }
+        if !has_ca && self.out.is_none() {
+            self.check_no_namesake()?;
+        }
         let ca = match has_ca {
             true => load_ca(&ca_folder)?,
             false => CertificateAuthority::create_with(&self.name, Validity::days(10 * 365))?,
@@ -131,6 +135,7 @@ impl Init {
         check_ids(&out, &hosts)?;
         let (mut planned, mut groups) = (Vec::new(), Groups::default());
         let mut warnings = Vec::new();
+        let written = written_hosts(&out);
         for host in &mut hosts {
             let folder = out.join(host.first.member.id.as_str());
             let configuration = folder.join("node.toml");
@@ -147,6 +152,7 @@ impl Init {
                     (false, false) => &mut groups.founding,
                 }
             } else {
+                warnings.extend(self.unlike_others(&written, host));
                 planned.extend(self.certificates(&ca, host, &folder)?);
                 planned.push((folder.join("ca.pem"), trusted.clone(), Access::Public));
                 let text = self.configuration(host, &seeds, joins);
@@ -174,12 +180,35 @@ impl Init {
             };
             file.save(&cluster_file).map_err(CliError::ClusterFile)?;
         }
+        if !has_ca {
+            let out = printable(&out.to_string_lossy());
+            output::note(format_args!("{} is a new cluster, with a new CA in {out}", self.name));
+        }
         if planned.is_empty() {
             output::note(format_args!("{} has all of these hosts already", out.display()));
         }
         output::line(self.steps(&out, &groups))?;
         warnings.into_iter().chain(self.missing_aliases(&out)).for_each(output::note);
         Ok(Exit::Ok)
+    }
+
+    /// Refuses a second cluster with the name of one that is in use here. The operator has probably
+    /// wanted to add a host, and is in the wrong folder.
+    fn check_no_namesake(&self) -> Result<(), CliError> {
+        let near = [CLUSTER_FILE.into(), Path::new("..").join(CLUSTER_FILE)];
+        let has_name =
+            |path: &PathBuf| ClusterFile::load(path).is_ok_and(|it| it.cluster == self.name);
+        let Some(file) = named_file().into_iter().chain(near).find(has_name) else { return Ok(()) };
+        let folder = file.parent().map(|it| Path::new(".").join(it)).unwrap_or_default();
+        let out = match fs::canonicalize(folder) {
+            Ok(folder) if folder.join(CA_FOLDER).exists() => quoted(&folder.to_string_lossy()),
+            _ => "with the folder of its files".into(),
+        };
+        Err(CliError::Refused(format!(
+            "nothing was written, because the cluster {0} of {1} is not in the folder ./{0}: to add a host to it, add --out {out}. For a second cluster with this name and a new CA, add --out with a new folder",
+            self.name,
+            file.display()
+        )))
     }
 
     /// A warning if the configuration `file` at `path` differs from the options.
@@ -194,8 +223,44 @@ impl Init {
         let kept = join(settings.iter().filter(|(_, is_same)| !is_same).map(|it| it.0));
         let path = quoted(&path.to_string_lossy());
         (!kept.is_empty()).then(|| {
-            format!("warning: {path} keeps its own {kept}: only new hosts get these options")
+            format!("warning: {path} keeps its own {kept}: only new hosts get these options, so edit that file")
         })
+    }
+
+    /// Warnings if a new `host` looks like a slip beside the hosts that are `written` already.
+    fn unlike_others(&self, written: &BTreeMap<String, NodeFile>, host: &HostSpec) -> Vec<String> {
+        let MemberSpec { member, address } = &host.first;
+        let id = member.id;
+        let mut warnings = Vec::new();
+        let has_address = |(_, file): &(_, &NodeFile)| file.advertise.as_ref() == Some(address);
+        if let Some((other, _)) = written.iter().find(has_address) {
+            warnings.push(format!("the new host {id} has the address of {other}"));
+        }
+        let zone = |zone: &str| if zone.is_empty() { "default".into() } else { printable(zone) };
+        let zones = written.values().map(|file| zone(file.zone.as_deref().unwrap_or_default()));
+        let zones = BTreeSet::from_iter(zones);
+        let own = zone(&member.zone);
+        if !zones.is_empty() && !zones.contains(&own) {
+            warnings.push(format!("{id} begins the new zone {own}, beside {}", join(zones)));
+        }
+        let port = |address: Option<SocketAddr>| address.map(|it| it.port());
+        let is_shared =
+            |has_it: &dyn Fn(&NodeFile) -> bool| written.is_empty() || written.values().any(has_it);
+        let options = [
+            ("--port", is_shared(&|it| port(it.listen) == Some(self.port))),
+            ("--http-port", is_shared(&|it| port(it.http) == Some(self.http_port))),
+            // Loading puts the folder of the host before a relative path.
+            (
+                "--data-dir",
+                is_shared(&|it| it.data_dir.iter().any(|it| it.ends_with(&self.data_dir))),
+            ),
+        ];
+        let unlike = join(options.iter().filter(|(_, is_shared)| !is_shared).map(|it| it.0));
+        if !unlike.is_empty() {
+            warnings.push(format!("{id} differs from all other hosts in {unlike}"));
+        }
+        let advice = format!("if that is a slip, remove the folder {id} and repeat this command");
+        warnings.into_iter().map(|warning| format!("warning: {warning}: {advice}")).collect()
     }
 
     /// A warning if hosts in `out` lack an alias, with a command for each of them.
@@ -312,7 +377,9 @@ impl Init {
         if !growing.is_empty() {
             text += "   A process that runs already notices the files, and starts its new nodes.\n";
         }
-        let _ = writeln!(text, "4. Here:\n     export DYN_CLUSTER={}", path(CLUSTER_FILE));
+        // Absolute, so that it holds in other folders.
+        let here = if out.is_absolute() { "" } else { "\"$PWD\"/" };
+        let _ = writeln!(text, "4. Here:\n     export DYN_CLUSTER={here}{}", path(CLUSTER_FILE));
         if !joining.is_empty() || !growing.is_empty() {
             return text + "     dyn transfers    # added nodes join by themselves";
         }
@@ -439,11 +506,11 @@ fn check_unchanged(
     )))
 }
 
-/// The folders in `out` that have a host's configuration, each with the host's address.
-fn written_hosts(out: &Path) -> BTreeMap<String, Option<String>> {
+/// The folders in `out` that have a host's configuration, each with its settings.
+fn written_hosts(out: &Path) -> BTreeMap<String, NodeFile> {
     let host = |entry: fs::DirEntry| {
         let file = NodeFile::load(&entry.path().join("node.toml")).ok()?;
-        Some((entry.file_name().into_string().ok()?, file.advertise))
+        Some((entry.file_name().into_string().ok()?, file))
     };
     fs::read_dir(out).into_iter().flatten().flatten().filter_map(host).collect()
 }
@@ -472,7 +539,7 @@ fn parse_hosts(
             Ok(ip) if !ip.is_unspecified() => {
                 let address = SocketAddr::new(ip, port).to_string();
                 let is_here = |other: &str| split_address(other).0 == split_address(&address).0;
-                match written.iter().find(|(_, other)| other.as_deref().is_some_and(is_here)) {
+                match written.iter().find(|(_, it)| it.advertise.as_deref().is_some_and(is_here)) {
                     Some((id, _)) => (id.clone(), address),
                     None => {
                         number = number.max(index) + 1;
@@ -506,12 +573,4 @@ fn parse_hosts(
 /// The name or IP address of a host, as certificates have it.
 fn name_of(host: &HostSpec) -> &str {
     split_address(&host.first.address).0.trim_matches(['[', ']'])
-}
-
-/// `word` for a shell.
-fn quoted(word: &str) -> String {
-    match word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:=,".contains(c)) {
-        true => word.into(),
-        false => format!("'{}'", printable(word).replace('\'', r"'\''")),
-    }
 }

@@ -4,6 +4,7 @@ mod drill;
 mod play;
 mod rest;
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,7 +17,7 @@ use tokio::sync::mpsc;
 
 use self::drill::Drill;
 use self::play::Play;
-use crate::connection::block_on;
+use crate::connection::{block_on, named_file};
 use crate::daemon::http::{DevHttp, Http, Listen, Upstream};
 use crate::daemon::logging::LogOptions;
 use crate::dev::CLUSTER;
@@ -31,7 +32,8 @@ use crate::{dev, output, text};
 /// Run a cluster on this machine, for trying out and for development
 ///
 /// Runs several nodes in one process, with new certificates. The data is kept between runs. While
-/// it runs, `dyn put`, `dyn get` and the other commands use it without further options.
+/// it runs, `dyn put`, `dyn get` and the other commands use it, unless $DYN_CLUSTER names another
+/// cluster.
 ///
 /// The subcommands stop its nodes, cut connections, and so on. They act on the `dyn dev` that runs
 /// in another shell, and wait until the effect shows. Ctrl-C ends only the waiting.
@@ -152,6 +154,9 @@ impl Dev {
         let path = dir.join("cluster.toml");
         let nodes = cluster.state().nodes;
         let ready_ms = begun.elapsed().as_millis() as u64;
+        let is_other = |file: &PathBuf| fs::canonicalize(file).ok() != fs::canonicalize(&path).ok();
+        let export = format!("export DYN_CLUSTER={}", text::quoted(&path.to_string_lossy()));
+        let other = named_file().filter(is_other).map(|file| other_cluster(&file));
         // A closed stdout does not stop the cluster.
         let _ = if self.json {
             let nodes = nodes.iter().map(|it| json!({"node": it.node, "address": it.address}));
@@ -174,6 +179,9 @@ impl Dev {
             if let Some(drill) = drill {
                 ready["backup"] = json!(drill);
             }
+            if let Some(other) = other {
+                output::note(format_args!("warning: {other}: first run `{export}`"));
+            }
             output::json(&ready)
         } else {
             let count = text::count(nodes.len() as u64, "node");
@@ -192,16 +200,15 @@ impl Dev {
                 list +=
                     &format!("  Redis clients{}: redis://{redis}\n", region.unwrap_or_default());
             }
-            // Other commands find the default path by themselves.
-            let export = if path == ClusterFile::default_path() {
-                String::new()
-            } else {
-                format!("  export DYN_CLUSTER='{}'\n", path.display())
-            };
+            if let Some(other) = other {
+                list += &format!("\nwarning: {other}.\nThe first line below changes that.\n");
+            }
+            let last = nodes.last().map(|it| it.node.to_string()).unwrap_or_default();
+            // Always with the export, because the other shell may name another cluster.
             output::line(format_args!(
-                "cluster {CLUSTER} is ready with {count} after {ready_ms} ms\n{list}\nIn another shell:\n{export}  \
-                 dyn put carts/alice '2 apples'\n  dyn get carts/alice\n  dyn status\n  dyn dev stop n3\n  \
-                 curl http://{http}/v1/kv/carts/alice\n\nIn a browser, watch the cluster and break it:\n  \
+                "cluster {CLUSTER} is ready with {count} after {ready_ms} ms\n{list}\nIn another shell:\n  {export}\n  \
+                 dyn put carts/alice '2 apples'\n  dyn get carts/alice\n  dyn status\n  \
+                 curl http://{http}/v1/kv/carts/alice\n  dyn dev stop {last}\n\nIn a browser, watch the cluster and break it:\n  \
                  http://{http}/\n\nCtrl-C stops the cluster and keeps its data in {}",
                 dir.display()
             ))
@@ -234,10 +241,19 @@ async fn start(
     Ok(gateways)
 }
 
+/// Says which cluster other commands reach through the `file` that DYN_CLUSTER names.
+fn other_cluster(file: &Path) -> String {
+    let name = ClusterFile::load(file).map(|it| format!("the cluster {}", it.cluster));
+    let name = name.unwrap_or_else(|_| "the cluster".into());
+    text::printable(&format!(
+        "DYN_CLUSTER is set, so `dyn` reaches {name} of {}, and not this one",
+        file.display()
+    ))
+}
+
 /// The folder of the cluster that other commands use now.
 fn used_dir() -> PathBuf {
-    let named = std::env::var_os("DYN_CLUSTER").filter(|path| !path.is_empty());
-    let folder = named.and_then(|path| Path::new(&path).parent().map(PathBuf::from));
+    let folder = named_file().and_then(|path| path.parent().map(PathBuf::from));
     folder.unwrap_or_else(default_dir)
 }
 

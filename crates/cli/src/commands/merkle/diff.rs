@@ -27,7 +27,8 @@ const DIGEST_DIGITS: usize = 12;
 ///
 /// Without nodes, the command compares the roots of all replicas of each partition. Otherwise the
 /// first node compares its partitions with those of the second one. The name of a host stands for
-/// all its nodes, except with --json.
+/// all its nodes, except with --json. If the two nodes do not reach each other, this machine
+/// compares them, which takes longer.
 ///
 /// Nothing is changed. Recent writes show as differences for some milliseconds. A state that is
 /// "older" lacks writes of the other one; of two "concurrent" states each lacks writes of the

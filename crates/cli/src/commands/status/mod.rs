@@ -9,7 +9,7 @@ use clap::Args;
 use dynkv_admin::Survey;
 use dynkv_admin::condition::Condition;
 use dynkv_admin::live::Live;
-use dynkv_admin::problems::{Problem, of_copies, of_nodes, of_slow};
+use dynkv_admin::problems::{Problem, of_copies, of_hosts, of_nodes, of_slow};
 use dynkv_admin::status::{StatusReport, dead_bytes, report};
 use dynkv_client::proto::{PeerStatus, StatusReply};
 use dynkv_client::ring::NodeId;
@@ -23,7 +23,7 @@ use crate::nodes::{
     NodeStatus, PeerState, answer_time, has_expired, note_left_out, peer_state, summary,
 };
 use crate::watch::Watch;
-use crate::{output, text};
+use crate::{output, screen, text};
 
 /// The largest cluster that is shown as a matrix. For larger ones only problems are listed.
 const MATRIX_NODES_MAX: usize = 12;
@@ -131,7 +131,11 @@ impl Status {
         if let Some(movement) = live.movement() {
             text += &format!("\n\n{movement}: see `dyn transfers`");
         }
-        if has_problems {
+        let few_hosts = of_hosts(view.ring());
+        if let Some(problem) = &few_hosts {
+            text += &format!("\n\n{}", text::wrapped(&problem.text, screen::width()).join("\n"));
+        }
+        if has_problems || few_hosts.is_some() {
             text += "\n\n`dyn diag` shows what helps";
         }
         Ok(text)

@@ -21,12 +21,12 @@ pub(crate) use self::gateway::Https;
 use self::gateway::SharedGateway;
 use self::run::{End, run_once};
 use crate::connection::block_on;
-use crate::daemon::config::Engine;
-use crate::daemon::reload::NodeFiles;
+use crate::daemon::config::{Engine, NodeFile};
+use crate::daemon::reload::{self, NodeFiles};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::signals::{Reload, Stop};
-use crate::{output, text};
+use crate::{files, output, text};
 
 /// The pause before a node that could not be added is started again.
 const RETRY: Duration = Duration::from_secs(30);
@@ -46,6 +46,9 @@ pub(crate) struct HostedNode {
 /// What the nodes of a process share.
 pub(crate) struct Host {
     files: NodeFiles,
+    read: ReadNodes,
+    /// The configuration file at the start.
+    settings: NodeFile,
     json: bool,
     gateway: SharedGateway,
     /// All nodes that the process has started.
@@ -54,21 +57,29 @@ pub(crate) struct Host {
     stopping: watch::Sender<Option<&'static str>>,
 }
 
-/// Reads the present settings of all nodes.
-pub(crate) type ReadNodes<'a> = &'a dyn Fn() -> Result<Vec<HostedNode>, CliError>;
+/// Reads the present settings of all nodes, and those of their gateway.
+pub(crate) type ReadNodes =
+    Box<dyn Fn() -> Result<(Vec<HostedNode>, Option<Https>), CliError> + Sync>;
 
 impl Host {
-    pub(crate) fn new(files: NodeFiles, json: bool, https: Option<Https>) -> Host {
-        let (gateway, stopping) = (SharedGateway::new(https), watch::Sender::new(None));
-        Host { files, json, gateway, nodes: Mutex::default(), stopping }
+    pub(crate) fn new(files: NodeFiles, read: ReadNodes, json: bool, https: Option<Https>) -> Host {
+        Host {
+            settings: files.settings().unwrap_or_default(),
+            files,
+            read,
+            json,
+            gateway: SharedGateway::new(https),
+            nodes: Mutex::default(),
+            stopping: watch::Sender::new(None),
+        }
     }
 
     /// Runs `nodes` until they end, each on a thread of its own. When the files change, it starts
-    /// the further nodes that `read` finds.
+    /// the further nodes that they name.
     ///
     /// If a node fails, all stop in order, so that a service manager starts them again. A node
     /// ends alone if it leaves the cluster, cannot join, or was added and has not served yet.
-    pub(crate) fn run(&self, nodes: Vec<HostedNode>, read: ReadNodes) -> Result<Exit, CliError> {
+    pub(crate) fn run(&self, nodes: Vec<HostedNode>) -> Result<Exit, CliError> {
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
         systemd::expect(&ids);
         self.gateway.expect(&ids);
@@ -78,7 +89,7 @@ impl Host {
             let (ended, ends) = mpsc::unbounded_channel();
             let (running, departed) = Default::default();
             let threads = Threads { host: self, scope, ended, running, departed, retries: false };
-            block_on(threads.supervise(nodes, read, ends))
+            block_on(threads.supervise(nodes, ends))
         })
     }
 
@@ -88,6 +99,31 @@ impl Host {
 
     fn is_stopping(&self) -> bool {
         self.stopping.borrow().is_some()
+    }
+
+    /// Logs the settings that have changed since the start, and that no reload applies.
+    fn note_changed_settings(&self) {
+        let Ok(present) = self.files.settings() else { return };
+        let names = text::join(present.awaiting_restart(&self.settings));
+        if !names.is_empty() {
+            tracing::warn!(
+                target: reload::LOG_TARGET,
+                "these changed settings take effect only after a restart: {names}"
+            );
+        }
+    }
+
+    /// Why the process would not start with its present settings. Nodes report their certificates
+    /// themselves.
+    fn settings_error(&self) -> Option<String> {
+        let read = (self.read)().and_then(|(_, https)| {
+            let mut paths = https.iter().flat_map(|(_, files)| files.paths());
+            paths.try_for_each(|path| files::read_text(&path).map(drop))
+        });
+        match read {
+            Ok(()) | Err(CliError::NodeCertificate { .. }) => None,
+            Err(error) => Some(error.to_string()),
+        }
     }
 
     /// Runs one node until it ends.
@@ -135,7 +171,6 @@ impl Threads<'_, '_> {
     async fn supervise(
         mut self,
         nodes: Vec<HostedNode>,
-        read: ReadNodes<'_>,
         mut ends: mpsc::UnboundedReceiver<Ended>,
     ) -> Result<Exit, CliError> {
         let host = self.host;
@@ -160,9 +195,10 @@ impl Threads<'_, '_> {
                 signal = stop.recv() => host.stop(signal),
                 () = reload.recv() => {
                     reload.watch(host.files.paths(None));
-                    self.grow(read);
+                    host.note_changed_settings();
+                    self.grow();
                 }
-                () = sleep(RETRY), if self.retries => self.grow(read),
+                () = sleep(RETRY), if self.retries => self.grow(),
             }
         }
         result
@@ -194,7 +230,7 @@ impl Threads<'_, '_> {
     }
 
     /// Starts the nodes of the present files that do not run.
-    fn grow(&mut self, read: ReadNodes) {
+    fn grow(&mut self) {
         self.retries = false;
         // The running nodes report files that cannot be read.
         let Ok((_, identities)) = self.host.files.read() else { return };
@@ -203,7 +239,7 @@ impl Threads<'_, '_> {
         if !self.running.iter().all(has) || self.host.is_stopping() {
             return;
         }
-        let started = read().and_then(|mut nodes| {
+        let started = (self.host.read)().and_then(|(mut nodes, _)| {
             nodes.retain(|it| !self.running.contains(&it.id) && !self.departed.contains(&it.id));
             let Some(first) = nodes.first() else { return Ok(()) };
             let ids = text::join(nodes.iter().map(|node| node.id));

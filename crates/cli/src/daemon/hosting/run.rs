@@ -185,6 +185,7 @@ async fn follow_reloads(
     loop {
         reload.recv().await;
         reload.watch(host.files.paths(host.gateway.files()));
+        node.set_settings_error(host.settings_error());
         if let Some(identity) = host.files.reload(node) {
             config.identity = identity;
         }

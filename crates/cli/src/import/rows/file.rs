@@ -1,6 +1,8 @@
 //! The rows of one file, whatever its format.
 
+use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 
 use data_encoding::BASE64;
 
@@ -31,6 +33,8 @@ pub(super) struct RowFile {
     pub(super) format: Format,
     /// The first object, which was read to recognise the format.
     ahead: Option<Row>,
+    /// With `--members`: a row for each remaining member of the latest object.
+    members: Option<VecDeque<Row>>,
 }
 
 impl RowFile {
@@ -38,10 +42,14 @@ impl RowFile {
     pub(super) fn open(file: Reader, options: &RowOptions) -> io::Result<Option<RowFile>> {
         let text = Text::open(file, options.encoding)?;
         if options.delimiter.is_some() || !options.header.is_empty() || !is_json(&text.head) {
+            if options.members {
+                return Err(invalid("it is no JSON, so it has no members: leave out --members"));
+            }
             return Ok(Table::open(text, options)?.map(|table| RowFile {
                 format: Format::Table(table.delimiter),
                 parser: Parser::Table(Box::new(table)),
                 ahead: None,
+                members: None,
             }));
         }
         let mut objects = Objects::open(text);
@@ -60,10 +68,23 @@ impl RowFile {
             (None, Some(row)) if dynamodb::is_typed(&dynamodb::item(row)) => Format::DynamoDb,
             (None, _) => Format::Json,
         };
-        Ok(Some(RowFile { parser: Parser::Objects(objects), format, ahead }))
+        let members = options.members.then(VecDeque::new);
+        Ok(Some(RowFile { parser: Parser::Objects(objects), format, ahead, members }))
     }
 
     pub(super) fn next(&mut self) -> io::Result<Option<Row>> {
+        while self.members.as_ref().is_some_and(VecDeque::is_empty) {
+            let Some(object) = self.next_whole()? else { return Ok(None) };
+            self.members = Some(member_rows(object));
+        }
+        match &mut self.members {
+            Some(members) => Ok(members.pop_front()),
+            None => self.next_whole(),
+        }
+    }
+
+    /// The next row as the file has it.
+    fn next_whole(&mut self) -> io::Result<Option<Row>> {
         let row = match (self.ahead.take(), &mut self.parser) {
             (Some(row), _) => Some(row),
             (None, Parser::Table(table)) => table.next()?,
@@ -94,6 +115,15 @@ impl RowFile {
         let Parser::Table(table) = &self.parser else { return None };
         Some(table)
     }
+}
+
+fn member_rows(Row { place, cells }: Row) -> VecDeque<Row> {
+    let names: [Arc<str>; 2] = ["key".into(), "value".into()];
+    let row = |(name, value): (Arc<str>, Cell)| {
+        let cells = names.clone().into_iter().zip([Cell::Text(name.to_string()), value]);
+        Row { place, cells: cells.collect() }
+    };
+    cells.into_iter().map(row).collect()
 }
 
 /// Decodes a pair of etcd. Its JSON has bytes in Base64, and leaves out an empty value.

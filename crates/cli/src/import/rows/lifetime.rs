@@ -1,10 +1,11 @@
 //! The lifetime in a cell: a duration, or the moment of the expiry.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use dynkv_client::proto::Lifetime;
 use dynkv_client::typed::{parse_ms, parse_ttl};
 
+use super::date::{date, has_year_last};
 use super::row::shown;
 
 /// From this number on, seconds are a date (1973) rather than a duration (three years).
@@ -86,6 +87,11 @@ pub(super) fn expiry(text: &str) -> Result<(Lifetime, bool), String> {
             );
         }
         (_, Some(date)) => date,
+        _ if has_year_last(text) => {
+            return problem(
+                "is not a clear date, because some countries write the day first, and some the month: write 2031-01-31 or 31 Jan 2031",
+            );
+        }
         _ => match parse_ttl(text) {
             Ok(Lifetime::Unlimited) => return Ok((Lifetime::Unlimited, false)),
             Ok(_) => return problem("is a duration: use --ttl-column"),
@@ -109,30 +115,4 @@ pub(super) fn of_dynamodb(number: &str, now: Duration) -> Option<Lifetime> {
 
 fn is_compact_date(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit()) && ["19", "20", "21"].contains(&&text[..2])
-}
-
-/// Reads a date of ISO 8601, perhaps with a time and a zone. Returns its milliseconds since 1970,
-/// and whether it lacks a zone.
-fn date(text: &str) -> Option<(u64, bool)> {
-    let (day, rest) = text.split_at_checked("2031-01-31".len())?;
-    let rest = if rest.is_empty() { "00:00" } else { rest.strip_prefix(['T', ' '])? };
-    let is_zone = |letter: char| !letter.is_ascii_digit() && !matches!(letter, ':' | '.');
-    let (time, zone) = rest.split_at(rest.find(is_zone).unwrap_or(rest.len()));
-    let seconds = if time.len() == "12:00".len() { ":00" } else { "" };
-    let local = humantime::parse_rfc3339(&format!("{day}T{time}{seconds}Z")).ok()?;
-    let offset = |digits: &str| {
-        let (hours, minutes) = match digits.len() {
-            ..=2 => (digits, "00"),
-            length => digits.split_once(':').or(digits.split_at_checked(length - 2))?,
-        };
-        let (hours, minutes): (u64, u64) = (hours.parse().ok()?, minutes.parse().ok()?);
-        (hours < 24 && minutes < 60).then(|| Duration::from_secs((hours * 60 + minutes) * 60))
-    };
-    let utc = match zone.trim_start().split_at_checked(1) {
-        None | Some(("Z", "") | ("U", "TC")) => local,
-        Some(("+", digits)) => local.checked_sub(offset(digits)?)?,
-        Some(("-", digits)) => local.checked_add(offset(digits)?)?,
-        Some(_) => return None,
-    };
-    Some((utc.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64, zone.is_empty()))
 }

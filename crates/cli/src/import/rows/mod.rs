@@ -5,6 +5,7 @@
 //! the first ambiguity. The second pass yields the entries, which are new values.
 
 mod columns;
+mod date;
 mod decode;
 mod dynamodb;
 mod file;
@@ -34,11 +35,12 @@ use self::decode::Reader;
 pub(crate) use self::dynamodb::Manifests;
 use self::file::{Format, RowFile};
 use self::input::{CHANGED, Input, temporary};
-use self::options::{RowOptions, for_shell};
+use self::options::RowOptions;
 use self::pages::Pages;
 use self::repeats::{Found, Repeats};
 use self::row::{Place, invalid, shown};
 use super::{Entry, Item, ItemError, Items, Target, Version};
+use crate::text::quoted;
 
 /// A source of rows, and the user's instructions for it.
 pub(crate) struct Rows {
@@ -68,7 +70,7 @@ impl Rows {
             None => ((vec![Input::file(path.into(), None)?], None), None),
         };
         let has_exact_lifetime = AtomicBool::new(false);
-        let command = format!("dyn import {}", for_shell(&path.to_string_lossy()));
+        let command = format!("dyn import {}", quoted(&path.to_string_lossy()));
         Ok(Arc::new(Rows {
             inputs,
             options,

@@ -5,7 +5,7 @@ use dynkv_client::proto::Lifetime;
 use dynkv_client::typed::parse_ttl;
 use encoding_rs::Encoding;
 
-use crate::text::printable;
+use crate::text::quoted;
 
 /// How to read a file of rows. A column is also a member of a JSON object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
@@ -55,6 +55,9 @@ pub(crate) struct RowOptions {
     /// The column of --value is in Base64, as in an export of Consul; null is an empty value
     #[arg(long, requires = "value")]
     pub(crate) base64: bool,
+    /// Each member of a JSON object is a row, with the columns `key` and `value`
+    #[arg(long, requires = "key")]
+    pub(crate) members: bool,
 }
 
 /// The treatment of a key with a lease, whose remaining time the export of etcd lacks.
@@ -95,9 +98,10 @@ impl RowOptions {
             let Some(value) = value else { continue };
             // As a word of its own, such a value would be taken for an option.
             let joint = if value.starts_with('-') { '=' } else { ' ' };
-            words.push(format!("{option}{joint}{}", for_shell(&value)));
+            words.push(format!("{option}{joint}{}", quoted(&value)));
         }
         let flags = [
+            ("--members", self.members),
             ("--base64", self.base64),
             ("--no-quotes", self.no_quotes),
             ("--backslash", self.backslash),
@@ -105,16 +109,6 @@ impl RowOptions {
         ];
         words.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_string()));
         words.join(" ")
-    }
-}
-
-/// `word` as one argument in a shell.
-pub(super) fn for_shell(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "_-./,".contains(letter);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.into()
-    } else {
-        format!("'{}'", printable(word).replace('\'', "'\\''"))
     }
 }
 

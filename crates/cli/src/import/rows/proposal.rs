@@ -13,11 +13,11 @@ use super::columns::unwrapped;
 use super::decode::Text;
 use super::file::{Format, RowFile};
 use super::input::Input;
-use super::options::{RowOptions, for_shell};
+use super::options::RowOptions;
 use super::row::{Cell, is_like, letters, listed, shown};
 use super::{Rows, lifetime, trial};
 use crate::output;
-use crate::text::printable;
+use crate::text::{printable, quoted};
 
 /// So many rows of a table are searched for an example of each column.
 const TABLE_ROWS_MAX: usize = 1000;
@@ -62,10 +62,19 @@ pub(super) fn propose(source: &Arc<Rows>, input: &Input, file: RowFile) -> io::R
     }
     let what = sample.describe();
     let plain = Reading { options: given.clone(), remarks: Vec::new() };
-    let readings =
+    let mut readings =
         if is_table { of_table(source, input, &plain)? } else { sample.readings(&plain) };
+    if sample.may_be_dictionary() && source.inputs.len() == 1 && !given.is_given() {
+        readings.iter_mut().for_each(|it| it.remarks.push("if the object is one row".into()));
+        let members = plain.with("if each member is a key", |options| {
+            options.members = true;
+            options.key = vec!["key".into()];
+            options.value = Some("value".into());
+        });
+        readings.insert(0, members);
+    }
     let trials = trial::run(source, readings.iter().map(|reading| &reading.options));
-    let bucket = for_shell(source.bucket.as_deref().unwrap_or("BUCKET"));
+    let bucket = quoted(source.bucket.as_deref().unwrap_or("BUCKET"));
     let command = |reading: &Reading| {
         format!("`{} --bucket {bucket} {} --dry-run`", source.command, reading.options.typed())
     };
@@ -180,6 +189,8 @@ struct Sample {
     names: Vec<String>,
     /// The start of the first cell of each column that is not empty.
     examples: BTreeMap<String, String>,
+    /// The number of rows that were read.
+    rows: usize,
 }
 
 impl Sample {
@@ -189,10 +200,11 @@ impl Sample {
     /// Stops at a faulty row, which the trials report.
     fn of(mut file: RowFile) -> Sample {
         let names = file.table().iter().flat_map(|table| table.names()).map(String::from).collect();
-        let mut sample = Sample { format: file.format, names, examples: BTreeMap::new() };
+        let mut sample = Sample { format: file.format, names, examples: BTreeMap::new(), rows: 0 };
         // Any object can have a member that the others lack, such as an expiry.
         let rows_max = if file.table().is_some() { TABLE_ROWS_MAX } else { usize::MAX };
         for row in std::iter::from_fn(|| file.next().ok()?).take(rows_max) {
+            sample.rows += 1;
             for (name, cell) in &row.cells {
                 sample.add(name, &unwrapped(cell));
             }
@@ -214,6 +226,11 @@ impl Sample {
             let text = String::from_utf8_lossy(cell.bytes());
             self.examples.insert(name.into(), text.chars().take(Self::EXAMPLE_CHARS_MAX).collect());
         }
+    }
+
+    /// Whether the file is a single object, of which no member is named like a key.
+    fn may_be_dictionary(&self) -> bool {
+        self.format == Format::Json && self.rows == 1 && key_in(&self.names).is_none()
     }
 
     fn named(&self, usual: &str) -> Option<&String> {
