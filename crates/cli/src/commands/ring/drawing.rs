@@ -1,11 +1,13 @@
 //! The ring as text: a circle of letters, one for the owner of each partition.
 
+use std::ops::Range;
+
 use dynkv_client::ring::{Member, PartitionId, Ring};
 
 /// The drawing has this many lines, unless the names of very many nodes need more.
-const LINES: usize = 15;
+pub(super) const LINES: usize = 15;
 /// Each line of the circle has this many columns: cells of terminals are twice as high as wide.
-const COLUMNS: usize = 2 * LINES;
+pub(super) const COLUMNS: usize = 2 * LINES;
 /// The radius of the hole, in lines.
 const HOLE: f64 = 3.0;
 /// Room for the names beside the circle, in a terminal of 80 columns.
@@ -21,7 +23,7 @@ pub(super) fn draw(ring: &Ring) -> String {
     let names = names(ring);
     let height = names.len().max(LINES);
     let (circle_from, names_from) = ((height - LINES) / 2, (height - names.len()) / 2);
-    let mut circle = circle(ring).into_iter();
+    let mut circle = owners(ring).into_iter();
     let mut names = names.into_iter();
     let mut text = String::new();
     for line in 0..height {
@@ -34,13 +36,23 @@ pub(super) fn draw(ring: &Ring) -> String {
     text
 }
 
-/// The mark of a node, by its place in the order of ids.
-fn mark(index: usize) -> String {
+/// The mark of the node or host with this place in its list.
+pub(super) fn mark(index: usize) -> String {
     char::from(MARKS.as_bytes()[index.min(MARKS.len() - 1)]).into()
 }
 
-/// The lines of the circle, each [`COLUMNS`] wide.
-fn circle(ring: &Ring) -> Vec<String> {
+/// The circle with the mark of the first home replica of each partition.
+fn owners(ring: &Ring) -> Vec<String> {
+    circle(ring.partitions().get(), |partitions| {
+        let owner = ring.homes(PartitionId(partitions.start)).first();
+        let index = ring.members().position(|member| Some(&member.id) == owner);
+        index.map_or(" ".into(), mark)
+    })
+}
+
+/// The lines of the circle, each [`COLUMNS`] wide. `cell` draws the one or more partitions that
+/// share a character.
+pub(super) fn circle(partitions: u32, cell: impl Fn(Range<u32>) -> String) -> Vec<String> {
     // All cells between the two radii, clockwise. They share the partitions evenly.
     let mut cells = Vec::new();
     for line in 0..LINES {
@@ -56,16 +68,10 @@ fn circle(ring: &Ring) -> Vec<String> {
     }
     cells.sort_by(|a, b| a.0.total_cmp(&b.0));
     let mut grid = vec![vec![" ".to_owned(); COLUMNS]; LINES];
-    let partitions = ring.partitions().get() as usize;
+    let first_of = |index: usize| (index * partitions as usize / cells.len()) as u32;
     for (index, (_, line, column)) in cells.iter().enumerate() {
-        let partition = PartitionId((index * partitions / cells.len()) as u32);
-        let owner = ring
-            .homes(partition)
-            .first()
-            .and_then(|owner| ring.members().position(|member| member.id == *owner));
-        if let Some(owner) = owner {
-            grid[*line][*column] = mark(owner);
-        }
+        let first = first_of(index);
+        grid[*line][*column] = cell(first..first_of(index + 1).max(first + 1));
     }
     for (line, text) in [(LINES / 2 - 1, partitions.to_string()), (LINES / 2, "partitions".into())]
     {
@@ -147,7 +153,7 @@ pub(super) mod tests {
     fn every_partition_is_in_the_circle() {
         // With so many nodes, most partitions have an owner of their own.
         let ring = ring(64, 50);
-        let drawing = circle(&ring).concat().replace("partitions", "");
+        let drawing = owners(&ring).concat().replace("partitions", "");
         let owners = ring.partitions().ids().map(|partition| ring.homes(partition)[0]);
         let owners: BTreeSet<_> = owners.collect();
         for (index, member) in ring.members().enumerate() {

@@ -1,6 +1,7 @@
 //! `dyn ring`
 
 mod drawing;
+mod host_ring;
 mod locate;
 mod overview;
 mod picture;
@@ -22,8 +23,8 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
 use crate::nodes::{check_founded, summary};
-use crate::output;
 use crate::watch::Watch;
+use crate::{output, screen};
 
 /// Show the ring: the members and their shares, and where a key is stored
 #[derive(Debug, Args)]
@@ -40,9 +41,12 @@ enum RingCommand {
 
 /// Show who is up, who holds how much, what moves, and which partitions lack copies
 ///
-/// A terminal gets an overview of the hosts. A pipe gets a table with a line for each node, below a
-/// circle whose letters name the first home replica of each partition. There, STATUS says whether a
-/// node stays a member, SHARE is its planned part of all copies, and STATE says whether it is up.
+/// A terminal gets an overview of the hosts, and beside them the ring, if that fits. A full bar
+/// stands for all partitions, and SHARE is the planned part of all copies.
+///
+/// A pipe gets a table with a line for each node, below a circle whose letters name the first home
+/// replica of each partition. There, STATUS says whether a node stays a member, and STATE says
+/// whether it is up.
 #[derive(Debug, Args)]
 struct Show {
     /// Print the overview also into a pipe, such as that of a pager
@@ -110,7 +114,8 @@ impl Show {
         } else if self.overview || self.all || output::is_for_people() {
             // The screen of --watch shows escape sequences as text.
             let colours = output::stdout_colours() && !self.watch.is_on();
-            let drawn = overview::draw(view.membership(), &live, self.all, colours);
+            let drawn =
+                overview::draw(view.membership(), &live, self.all, screen::width(), colours);
             Ok(format!("{}\n\n{drawn}", summary(client)))
         } else {
             let (circle, table) = (drawing::draw(view.ring()), show_table(report.members, &live));

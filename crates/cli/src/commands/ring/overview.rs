@@ -6,13 +6,21 @@ use dynkv_admin::hosts;
 use dynkv_admin::live::{Live, State};
 use dynkv_client::ring::{Membership, NodeId, PartitionId};
 
+use super::drawing::LINES;
+use super::host_ring::{self, HostRing};
 use crate::{output, text};
 
 /// With more hosts, each zone gets one line, in which each host is one mark.
 const HOSTS_MAX: usize = 20;
 
-/// The length of the longest bar, and the most hosts in one line of a zone.
+/// The length of a bar for all partitions, and the most hosts in one line of a zone.
 const BAR_MAX: usize = 36;
+
+/// The ring is left out if the bars beside it would be shorter.
+const BAR_MIN: usize = 8;
+
+/// With more lines, the overview and its title would not fit into a terminal of 30.
+const LINES_MAX: usize = 27;
 
 /// The cells of the line that stands for the whole ring.
 const STRIP_MAX: usize = 64;
@@ -70,6 +78,9 @@ struct Host {
     /// Its region and its zone.
     place: [String; 2],
     name: String,
+    nodes: Vec<NodeId>,
+    /// Its planned part of all copies.
+    share: f64,
     state: State,
     /// Such as `1 of 4 down`.
     state_text: String,
@@ -89,21 +100,56 @@ fn all_hosts(membership: &Membership, live: &Live, progress: &Progress) -> Vec<H
             disk_bytes: nodes.iter().map(|node| live.disk_bytes.get(node)).sum(),
             state: nodes.iter().map(|node| live.state(node)).max().unwrap_or(State::Down),
             state_text: live.of_host(nodes),
+            share: nodes.iter().map(|node| membership.ring().share(node)).sum(),
             name: host.name,
+            nodes: host.nodes,
         }
     };
     hosts::by_zone(membership).into_iter().map(host).collect()
 }
 
 /// The hosts, and below them the state of the partitions. `shows_all` lifts [`HOSTS_MAX`].
-pub(super) fn draw(membership: &Membership, live: &Live, shows_all: bool, colours: bool) -> String {
+pub(super) fn draw(
+    membership: &Membership,
+    live: &Live,
+    shows_all: bool,
+    width: usize,
+    colours: bool,
+) -> String {
     let progress = Progress::of(membership, live);
     let hosts = all_hosts(membership, live, &progress);
-    let mut lines = match hosts.len() > HOSTS_MAX && !shows_all {
-        true => by_zone(&hosts, colours),
-        false => by_host(&hosts, colours),
+    let summary = summary(membership, live, &progress, colours);
+    if hosts.len() > HOSTS_MAX && !shows_all {
+        return [by_zone(&hosts, colours), summary].concat().join("\n");
+    }
+    let partitions = membership.partitions().get() as usize;
+    let table = |bar: usize, colours: bool| by_host(&hosts, partitions, bar, colours);
+    let widest = table(1, false).iter().map(|line| line.chars().count()).max().unwrap_or(0);
+    let room = (width + 1).saturating_sub(widest);
+    let legend = vec![String::new(), legend(&hosts, partitions, colours)];
+    let height = LINES.max(hosts.len() + 1) + legend.len() + 1 + summary.len();
+    if room < host_ring::WIDTH + BAR_MIN || height > LINES_MAX {
+        return [table(room.clamp(BAR_MIN, BAR_MAX), colours), legend, summary].concat().join("\n");
+    }
+    let lacking = progress.lacking.values().flatten().copied().collect();
+    let ring = HostRing {
+        ring: membership.ring(),
+        hosts: hosts.iter().map(|host| &host.nodes[..]).collect(),
+        marked: [lacking, live.moving.iter().copied().collect()],
+        colours,
     };
-    lines.push(String::new());
+    let drawn = ring.beside(&table(BAR_MAX.min(room - host_ring::WIDTH), colours));
+    [drawn, legend, vec![ring.legend()], summary].concat().join("\n")
+}
+
+/// An empty line, the faults, the partitions that lack copies, and those that move.
+fn summary(
+    membership: &Membership,
+    live: &Live,
+    progress: &Progress,
+    colours: bool,
+) -> Vec<String> {
+    let mut lines = vec![String::new()];
     lines.extend(
         live.separation.iter().cloned().chain(live.troubles()).map(|it| paint(&it, 31, colours)),
     );
@@ -130,23 +176,51 @@ pub(super) fn draw(membership: &Membership, live: &Live, shows_all: bool, colour
     if !progress.lacking.is_empty() {
         lines.push(format!("copies, from fewest to most: {}", strip(membership, live, colours)));
     }
-    lines.join("\n")
+    lines
 }
 
-fn by_host(hosts: &[Host], colours: bool) -> Vec<String> {
-    let longest = hosts.iter().map(|host| host.parts.iter().sum()).max().unwrap_or(1).max(1);
+/// A line for each host. A bar of `bar` characters stands for all `partitions`.
+fn by_host(hosts: &[Host], partitions: usize, bar: usize, colours: bool) -> Vec<String> {
+    let whole = whole_bar(hosts, partitions);
     let row = |host: &Host| {
         let Host { name, state_text, parts: [_, arriving, leaving, _], .. } = host;
         let moves = [('+', arriving), ('-', leaving)].into_iter().filter(|it| *it.1 > 0);
         let moves = String::from_iter(moves.map(|(sign, count)| format!(" {sign}{count}")));
-        let disk = host.disk_bytes.map(text::bytes).unwrap_or_default();
-        let cells = [name.clone(), state_text.clone(), disk, format!("{}{moves}", host.holds)];
-        let lengths = host.parts.map(|count| (count * BAR_MAX / longest).max(count.min(1)));
-        (host.place.clone(), cells, (0..4).map(|at| marks(at, lengths[at], colours)).collect())
+        let cells = [
+            name.clone(),
+            state_text.clone(),
+            host.disk_bytes.map(text::bytes).unwrap_or_default(),
+            format!("{:.1} %", host.share * 100.0),
+            format!("{}{moves}", host.holds),
+        ];
+        let mut picture = String::new();
+        let mut left = bar;
+        // The small parts first, so that each of them gets a character.
+        for (at, count) in host.parts.into_iter().enumerate().rev() {
+            let length = (count * bar / whole).max(count.min(1)).min(left);
+            picture.insert_str(0, &marks(at, length, colours));
+            left -= length;
+        }
+        (host.place.clone(), cells, picture + &".".repeat(left))
     };
+    let titles = ["HOST", "STATE", "DISK", "SHARE", "PARTITIONS"];
+    table(titles, &[2, 3], hosts.iter().map(row).collect())
+}
+
+/// The copies for which a full bar stands. With too few hosts, one holds several of a partition.
+fn whole_bar(hosts: &[Host], partitions: usize) -> usize {
+    let most: usize = hosts.iter().map(|host| host.parts.iter().sum()).max().unwrap_or(0);
+    most.max(1).next_multiple_of(partitions)
+}
+
+/// The meaning of the bars.
+fn legend(hosts: &[Host], partitions: usize, colours: bool) -> String {
     let used = (0..4).filter(|at| hosts.iter().any(|host| host.parts[*at] > 0));
-    let legend = text::join(used.map(|at| format!("{} {}", marks(at, 1, colours), MARKS[at].1)));
-    table(["HOST", "STATE", "DISK", "PARTITIONS"], legend, hosts.iter().map(row).collect())
+    let marks = text::join(used.map(|at| format!("{} {}", marks(at, 1, colours), MARKS[at].1)));
+    match whole_bar(hosts, partitions) / partitions {
+        1 => format!("bars, of all {partitions} partitions: {marks}"),
+        copies => format!("bars, of {copies} copies of all {partitions} partitions: {marks}"),
+    }
 }
 
 fn by_zone(hosts: &[Host], colours: bool) -> Vec<String> {
@@ -172,7 +246,7 @@ fn by_zone(hosts: &[Host], colours: bool) -> Vec<String> {
             ));
         }
     }
-    let mut lines = table(["HOSTS", "UP", "DISK", "PARTITIONS EACH"], String::new(), rows);
+    let mut lines = table(["HOSTS", "UP", "DISK", "PARTITIONS EACH"], &[2], rows);
     lines.push(
         "each mark is a host: # up, + receives, - hands over, x out of reach; --all lists them"
             .into(),
@@ -181,11 +255,11 @@ fn by_zone(hosts: &[Host], colours: bool) -> Vec<String> {
 }
 
 /// A table with a picture at the end of each row. A region or a zone is named in its first row, and
-/// has no column if it is the only one.
-fn table(
-    titles: [&str; 4],
-    legend: String,
-    rows: Vec<([String; 2], [String; 4], String)>,
+/// has no column if it is the only one. The columns `numbers` are aligned to the right.
+fn table<const N: usize>(
+    titles: [&str; N],
+    numbers: &[usize],
+    rows: Vec<([String; 2], [String; N], String)>,
 ) -> Vec<String> {
     let places =
         Vec::from_iter((0..2).filter(|at| rows.iter().any(|it| it.0[*at] != rows[0].0[*at])));
@@ -195,10 +269,11 @@ fn table(
         let place = places.iter().map(|at| if is_first(*at) { &*place[*at] } else { "" });
         place.chain(cells.iter().map(String::as_str)).map(text::one_line).collect()
     });
-    let aligned =
-        output::aligned(&Vec::from_iter(header), &[places.len() + 2], &Vec::from_iter(cells));
+    let numbers = Vec::from_iter(numbers.iter().map(|at| places.len() + at));
+    let aligned = output::aligned(&Vec::from_iter(header), &numbers, &Vec::from_iter(cells));
     let width = aligned.lines().map(|line| line.chars().count()).max().unwrap_or(0);
-    let pictures = std::iter::once(legend).chain(rows.into_iter().map(|(.., picture)| picture));
+    let pictures =
+        std::iter::once(String::new()).chain(rows.into_iter().map(|(.., picture)| picture));
     let line =
         |(cells, picture): (&str, String)| format!("{cells:width$}  {picture}").trim_end().into();
     aligned.split('\n').zip(pictures).map(line).collect()
@@ -240,7 +315,7 @@ fn marks(at: usize, count: usize, colours: bool) -> String {
     paint(&MARKS[at].0.to_string().repeat(count), MARKS[at].2, colours && count > 0)
 }
 
-fn paint(text: &str, colour: u8, colours: bool) -> String {
+pub(super) fn paint(text: &str, colour: u8, colours: bool) -> String {
     if colours { format!("\x1b[{colour}m{text}\x1b[0m") } else { text.into() }
 }
 
@@ -253,7 +328,7 @@ mod tests {
     use crate::nodes::tests::id;
 
     /// The last of these hosts has just joined, and db1 is down.
-    fn shown(hosts: usize, colours: bool) -> String {
+    fn shown(hosts: usize, width: usize, colours: bool) -> String {
         let member =
             |it| Member::new(id(&format!("db{it}"))).with_zone(format!("eu-west-{}", it % 3));
         let founding = Founding {
@@ -275,13 +350,13 @@ mod tests {
         live.conditions = (1..=hosts).map(|it| (member(it).id, Condition::Up)).collect();
         live.conditions.insert(id("db1"), Condition::Down);
         live.conditions.insert(member(hosts).id, Condition::Joining);
-        live.moving = vec![7];
-        draw(&Membership::fold(&history), &live, false, colours)
+        live.moving = (0..16).collect();
+        draw(&Membership::fold(&history), &live, false, width, colours)
     }
 
     #[test]
     fn strip_shows_the_share_of_partitions_that_lack_a_copy() {
-        let shown = shown(13, false);
+        let shown = shown(13, 100, false);
         let strip = shown.rsplit(' ').next().unwrap();
         // One of twelve hosts is down, so a quarter of the partitions lacks a copy.
         assert_eq!(strip, "2".repeat(16) + &"3".repeat(48));
@@ -289,11 +364,15 @@ mod tests {
 
     #[test]
     fn trouble_shows_at_each_size() {
-        for hosts in [3, 12, 100] {
-            let plain = shown(hosts, false);
+        for (hosts, width, has_ring) in
+            [(3, 100, true), (12, 100, true), (12, 80, false), (20, 100, false), (100, 100, false)]
+        {
+            let plain = shown(hosts, width, false);
             println!("{plain}\n");
-            assert!(plain.lines().count() <= 20 && plain.lines().all(|it| it.len() <= 100));
-            let rows = || plain.lines().skip(1).take_while(|it| it.starts_with(['e', ' ']));
+            let table = plain.split("\n\n").next().unwrap();
+            assert!(plain.lines().count() <= 30 && table.lines().all(|it| it.len() <= width));
+            assert_eq!(plain.contains("! lacks copies, + moves"), has_ring);
+            let rows = || table.lines().filter(|it| it.contains("iB") || it.contains(" down "));
             let count =
                 |mark| rows().filter(|it| it.rsplit(' ').next().unwrap().contains(mark)).count();
             assert_eq!((count('x'), count('+')), (1, 1));
@@ -301,7 +380,20 @@ mod tests {
                 assert!(plain.contains(words), "{words}");
             }
             let without = |text: String, code| text.replace(&format!("\x1b[{code}m"), "");
-            assert_eq!([0, 31, 32, 33, 36].into_iter().fold(shown(hosts, true), without), plain);
+            assert_eq!((0..100).fold(shown(hosts, width, true), without), plain);
         }
+    }
+
+    #[test]
+    fn bars_and_ring_are_scaled_to_all_partitions() {
+        let shown = shown(13, 100, false);
+        let bar =
+            shown.lines().find(|it| it.contains(" db1 ")).unwrap().rsplit(' ').next().unwrap();
+        // db1 has a quarter of the partitions, which now lack a copy.
+        assert_eq!(bar.matches('x').count(), bar.len() / 4, "{shown}");
+        let ring = String::from_iter(shown.lines().take(LINES).map(|it| &it[..it.len().min(30)]));
+        let cells = ring.replace("partitions", "").replace("256", "").replace(' ', "");
+        let lacking = cells.matches('!').count() as f64 / cells.len() as f64;
+        assert!((0.22..0.28).contains(&lacking) && cells.contains('+'), "{shown}");
     }
 }
