@@ -1,11 +1,13 @@
 //! Sizes, names and paths as people type them, in options and in files.
 
 use std::error::Error;
+use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use bytesize::ByteSize;
-use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
+use clap::builder::{PathBufValueParser, PossibleValue, TypedValueParser};
+use clap::{Arg, Command};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
@@ -32,7 +34,28 @@ pub(crate) fn one_of<T>(names: &'static [&'static str]) -> impl TypedValueParser
 where
     T: FromStr<Err: Error + Send + Sync + 'static> + Clone + Send + Sync + 'static,
 {
-    PossibleValuesParser::new(names).try_map(|name| name.parse())
+    Completed(T::from_str, names)
+}
+
+/// A parser with the names that shells offer. Clap's own one would suggest `remote` for `most`.
+#[derive(Clone)]
+struct Completed<P>(P, &'static [&'static str]);
+
+impl<P: TypedValueParser> TypedValueParser for Completed<P> {
+    type Value = P::Value;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        arg: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<P::Value, clap::Error> {
+        self.0.parse_ref(command, arg, value)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(self.1.iter().map(PossibleValue::new)))
+    }
 }
 
 /// Refuses a path at which files would be created where no user expects them.

@@ -143,15 +143,18 @@ export function editor(view, redraw, reopen) {
  * The value after one edit in a field, which shows each CR and CRLF as LF. Only the edited part
  * changes. A new line break is CRLF if the value has such ones.
  */
-function edited(value, typed) {
+function edited(value, { value: typed, selectionEnd: cursor }) {
     // One item for each character that the field had.
     const items = value.match(/\r\n|./gs) ?? [];
     const shown = value.replace(/\r\n?/g, "\n");
     const shorter = Math.min(shown.length, typed.length);
     let head = 0;
-    while (head < shorter && shown[head] === typed[head]) head++;
     let tail = 0;
-    while (head + tail < shorter && shown.at(-1 - tail) === typed.at(-1 - tail)) tail++;
+    const endsAlike = () => head + tail < shorter && shown.at(-1 - tail) === typed.at(-1 - tail);
+    // The cursor tells which of several equal characters was typed or deleted.
+    while (tail < typed.length - cursor && endsAlike()) tail++;
+    while (head + tail < shorter && shown[head] === typed[head]) head++;
+    while (endsAlike()) tail++;
     // After a lone CR, an LF would become a part of that line break.
     const lineBreak = value.includes("\r\n") ? "\r\n" : items[head - 1] === "\r" ? "\r" : "\n";
     const inserted = typed.slice(head, typed.length - tail).replaceAll("\n", lineBreak);
@@ -184,7 +187,7 @@ function field(view, redraw) {
         // An empty value is only meant if a value was deleted from the field.
         required: view.read.siblings.length !== 1,
         oninput: (event) => {
-            view.draft.value = edited(view.draft.value, event.target.value);
+            view.draft.value = edited(view.draft.value, event.target);
             redraw();
         },
     });

@@ -370,7 +370,8 @@ mod tests {
             let plain = shown(hosts, width, false);
             println!("{plain}\n");
             let table = plain.split("\n\n").next().unwrap();
-            assert!(plain.lines().count() <= 30 && table.lines().all(|it| it.len() <= width));
+            assert!(plain.lines().count() < 30 && plain.lines().all(|it| it.len() <= 100));
+            assert!(table.lines().all(|it| it.len() <= width));
             assert_eq!(plain.contains("! lacks copies, + moves"), has_ring);
             let rows = || table.lines().filter(|it| it.contains("iB") || it.contains(" down "));
             let count =
