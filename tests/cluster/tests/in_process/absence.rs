@@ -77,7 +77,10 @@ async fn store_with_an_unreadable_journal_page_is_refilled() {
     assert!(read.await.is_absent());
 
     for node in [n1, n2, n3] {
-        std::fs::remove_file(cluster.data_dir(node).join("store/0.torn-9.unreadable")).unwrap();
+        let files = std::fs::read_dir(cluster.data_dir(node).join("store")).unwrap().flatten();
+        for file in files.filter(|it| it.file_name().to_string_lossy().starts_with("0.torn-9.")) {
+            std::fs::remove_file(file.path()).unwrap();
+        }
     }
     let problems = dynkv_admin::problems::report(&client).await.problems;
     assert!(problems.iter().all(|it| it.code != "torn_journal"), "{problems:?}");

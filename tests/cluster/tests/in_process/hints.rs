@@ -15,7 +15,7 @@ use dynkv_tests::{
     wait::eventually,
 };
 
-use crate::support::{assert_refused, read, sorted_values, wait_until_background_runs};
+use crate::support::{assert_refused, read, sorted_values, values, wait_until_background_runs};
 
 /// For requests that the client library would repeat until their timeout.
 const SHORT: Duration = Duration::from_millis(500);
@@ -207,16 +207,18 @@ async fn fallbacks_serve_while_all_homes_are_down() {
     for key in &keys[..3] {
         client.put("b", key.clone(), "before").w(3).await.unwrap();
     }
+    // A fallback may have stood in for a slow home replica, and would keep that value in reach.
+    cluster.wait_until_drained().await;
     stop_all(&mut cluster, &homes).await;
 
     for key in &keys {
         // The previous value is out of reach, so the new one becomes its sibling.
         let stored = client.put("b", key.clone(), "first").await.unwrap();
         assert_eq!((stored.replicas, stored.homes), (2, 0), "{key}");
-        client.put("b", key.clone(), "second").context(&stored.context).await.unwrap();
+        let second = client.put("b", key.clone(), "second").context(&stored.context).await.unwrap();
         let fetched = client.get("b", key.clone()).r(2).await.unwrap();
         assert_eq!((fetched.replicas, fetched.homes), (2, 0), "{key}");
-        assert_eq!(fetched.value().unwrap(), "second", "{key}");
+        assert_eq!(values(&fetched), ["second"], "{key}: {stored:?} {second:?} {fetched:?}");
     }
     // Only two nodes are left.
     let short_put = || client.put("b", "k", "x").timeout(SHORT);

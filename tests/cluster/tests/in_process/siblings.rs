@@ -1,12 +1,16 @@
 //! Concurrent writers: siblings, contexts, deletes, and last-writer-wins.
 
+use std::time::Duration;
+
 use dynkv_client::Context;
 use dynkv_net::Role;
 use dynkv_proto::FailureCode;
+use dynkv_sim::world::{World, simulate};
 use dynkv_tests::{
     cluster::{Cluster, bucket_change},
     wait::WAIT_MAX,
 };
+use tokio::time::sleep;
 
 use crate::support::{assert_refused, read, values};
 
@@ -140,22 +144,28 @@ async fn put_beyond_the_sibling_limit_is_refused() {
     assert_eq!(read(&client, "b", "k").await, ["merged"]);
 }
 
-#[tokio::test]
+#[test]
 #[ignore = "`.ci/run clusters`"]
-async fn siblings_beyond_the_message_size_are_refused() {
-    let cluster = Cluster::start(3).await;
-    cluster.set_bucket("b", "value_bytes_max=8000000 siblings_max=1000").await;
-    let client = cluster.client(Role::Writer).await;
-    // An unoptimised build needs more time for megabytes.
-    let put = |bytes| client.put("b", "k", vec![0; bytes]).timeout(WAIT_MAX);
-    for bytes in [6_000_000, 6_000_001] {
-        put(bytes).w(3).await.unwrap();
-    }
-    let error = assert_refused(put(6_000_002).await, FailureCode::SiblingLimit);
-    assert!(error.to_string().contains("get it, merge them, and put"), "{error}");
-    let both = client.get("b", "k").timeout(WAIT_MAX).await.unwrap();
-    assert_eq!(both.siblings.len(), 2);
-    put(8_000_000).context(&both.context).await.unwrap();
+fn siblings_beyond_the_message_size_are_refused() {
+    // A real node that is starved takes so long for these megabytes that it counts as silent.
+    simulate(async {
+        let mut world = World::new(1, 3);
+        world.network.keep_order();
+        world.create_cluster(16, 3, 0).await;
+        let client = world.client(WAIT_MAX).await;
+        let limits = bucket_change("b", "value_bytes_max=8000000 siblings_max=1000");
+        client.propose(limits.to_change(), Vec::new()).await.unwrap();
+        sleep(Duration::from_secs(5)).await;
+        let put = |bytes| client.put("b", "k", vec![0; bytes]);
+        for bytes in [6_000_000, 6_000_001] {
+            put(bytes).w(3).await.unwrap();
+        }
+        let error = assert_refused(put(6_000_002).await, FailureCode::SiblingLimit);
+        assert!(error.to_string().contains("get it, merge them, and put"), "{error}");
+        let both = client.get("b", "k").await.unwrap();
+        assert_eq!(both.siblings.len(), 2);
+        put(8_000_000).context(&both.context).await.unwrap();
+    });
 }
 
 #[tokio::test]

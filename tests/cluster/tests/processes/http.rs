@@ -15,7 +15,10 @@ fn documented_stub_works() {
         return dynkv_tests::skip("Python has no grpcio-tools");
     }
     let home = tempfile::tempdir().unwrap();
-    let mut dev = Process::start(command(DYN, home.path()).args(["dev", "--json"]));
+    let mut dev = command(DYN, home.path());
+    // Starved and unoptimised nodes need more than the usual slack for the megabytes of siblings.
+    dev.env(dynkv_net::slack::VARIABLE, "30000");
+    let mut dev = Process::start(dev.args(["dev", "--json"]));
     let ready: Value = serde_json::from_str(&dev.wait_for("ready")).unwrap();
 
     let document = include_str!("../../../../docs/grpc.md");
