@@ -73,8 +73,6 @@ pub use support::data_dir::DataDirError;
 pub use support::env::Env;
 pub use support::memory::{MEMORY_BYTES_MIN, available_memory_bytes};
 pub use support::notify::ChangeListener;
-#[doc(hidden)]
-pub use support::planted;
 pub use support::storage;
 
 pub use dynkv_net as net;

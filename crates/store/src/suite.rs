@@ -328,7 +328,7 @@ fn disk_store_counts_live_bytes() {
 fn panic_in_storage_thread_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let storage = fjall(dir.path());
-    let apply = Box::new(|_: &mut Transaction<'_>| panic!("a planted panic"));
+    let apply = Box::new(|_: &mut Transaction<'_>| panic!("a deliberate panic"));
     storage.submit(Durability::Disk, apply).unwrap();
     let message = loop {
         match storage.problem() {
@@ -336,7 +336,7 @@ fn panic_in_storage_thread_is_reported() {
             _ => std::thread::yield_now(),
         }
     };
-    assert_eq!(message, "a planted panic");
+    assert_eq!(message, "a deliberate panic");
     let refused = write(&storage, Durability::Disk, |_| {});
     assert!(matches!(refused, Err(StorageError::Refused(DiskProblem::ThreadStopped { .. }))));
     assert_eq!(storage.get(Space::Records, b"a"), Ok(None), "reads still work");

@@ -119,7 +119,7 @@ class Crate:
                 yield from owner.exports(prefix, item)
             elif item is owner.root:
                 yield name, self, entry  # A whole crate has its own listing.
-            elif name != "planted":  # For the simulator only.
+            else:
                 yield from owner.exports(f"{name}::", item)
 
     def definition(self, use: Json) -> tuple["Crate", Json] | None:

@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::{Parser, Subcommand};
-use dynkv_node::planted::{Bug, IS_POSSIBLE, plant};
+use dynkv_planted::{Bug, IS_POSSIBLE, plant};
 use dynkv_sim::{
     batch::{Batch, cores, run_all},
     cart::Cart,

@@ -1,8 +1,9 @@
-//! Bugs planted in the node. The checker must catch them, which shows what it can find.
+//! Hunts for the bugs of `tests/planted`. The checker must catch them, which shows what it
+//! can find.
 
 use std::time::{Duration, Instant};
 
-use dynkv_node::planted::{Bug, IS_POSSIBLE, plant};
+use dynkv_planted::{Bug, IS_POSSIBLE, plant};
 
 use crate::{
     batch::in_parallel,
@@ -20,8 +21,8 @@ use crate::{
     workload::Action,
 };
 
-/// The command for a build that can plant bugs.
-pub const HOW_TO_BUILD: &str = "a release build cannot plant bugs: run `cargo run --profile optimised -p dynkv-sim -- --planted`";
+/// How to get a build that can plant bugs.
+pub const HOW_TO_BUILD: &str = "this build has no bugs to plant: run `.ci/planted`, and then `target/planted/dynkv-sim` with the same arguments";
 
 /// First seed of each hunt. It is fixed, so that the limits have a meaning.
 const START: u64 = 1;
@@ -47,23 +48,16 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::PromiseOfLeaderAlone
         | Bug::RetryWinsBesideRival
         | Bug::TimeAfterBallot
-        | Bug::ElementsOfCoordinator
-        | Bug::TouchWritesVersions
         | Bug::OneExpiryForKey
-        | Bug::LastExpiryWins
         | Bug::ChangeWithoutRead
+        | Bug::WindowWithoutRead
         | Bug::StrictChangeAfterFailedRead
-        | Bug::RemovalDoesNotTrim
-        | Bug::ResetAddsNegative
-        | Bug::ResetTakesCoordinatorsTotal
-        | Bug::TallyForBothSigns
         | Bug::TallyOutlivesRestart
-        | Bug::TallyOutlivesRound
-        | Bug::TalliesCountFromOne
-        | Bug::TalliesOfOthersAddedUp
         | Bug::ForwardedAgainAfterSilence
+        | Bug::TalliesCountFromOne
         | Bug::CutoffOfOneClock
         | Bug::ChangeBelowFloor
+        | Bug::YoungChangesForgotten
         | Bug::SealsIgnoreRegions
         | Bug::RegionShrinksWithoutSync
         | Bug::RegionOfCoordinator
@@ -79,11 +73,14 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::SplitSidesMerged
         | Bug::RemovalsInPieces
         | Bug::DeadRegionOutlastsCopies
-        | Bug::ReturnedNearDiskNotRead
-        | Bug::YoungChangesForgotten => 5,
-        _ if bug >= Bug::KeepersOfRingOnly => 3,
-        Bug::ContextOfCoordinator
-        | Bug::FailingDiskCountsAsDamaged
+        | Bug::ReturnedNearDiskNotRead => 5,
+        Bug::ResignsWithHints
+        | Bug::SilentKeeperStruckOff
+        | Bug::RefillIgnoresLists
+        | Bug::ListCheckedOnce
+        | Bug::NewDiskDenies
+        | Bug::NewDiskAgrees => 3,
+        Bug::FailingDiskCountsAsDamaged
         | Bug::GcAnyView
         | Bug::FoundingWithoutSilent
         | Bug::FoundingPromisedWithoutSeeds
@@ -174,13 +171,11 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
         Bug::ConditionAtAnyReplica => data::writers_race_through_all_nodes(seed),
         Bug::ConditionWithoutRead => data::two_nodes_lead(seed),
         Bug::ConditionAlwaysCertain => data::winner_is_forgotten_before_its_retry(seed),
-        Bug::ElementsOfCoordinator | Bug::ChangeBelowFloor | Bug::YoungChangesForgotten => {
+        Bug::ChangeBelowFloor | Bug::YoungChangesForgotten => {
             data::removed_changes_are_repeated(seed)
         }
-        Bug::TouchWritesVersions
-        | Bug::OneExpiryForKey
-        | Bug::LastExpiryWins
-        | Bug::ChangeWithoutRead => data::node_misses_touches(seed),
+        Bug::OneExpiryForKey | Bug::ChangeWithoutRead => data::node_misses_touches(seed),
+        Bug::WindowWithoutRead => data::node_misses_a_window(seed),
         Bug::StrictChangeAfterFailedRead => data::lone_node_has_missed_a_touch(seed),
         Bug::ForwardedAgainAfterSilence => data::forwarder_hears_no_answer(seed),
         Bug::HintSharesActor => plans::fallback_writes_twice(2 * seed + 1),
@@ -278,16 +273,12 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::RefillSkipsAbsent => Some(operators::only_other_copy_is_absent),
         Bug::FoundingsMixed => Some(founding::two_foundings_meet),
         Bug::ConcurrentDeleteForgotten => Some(crate::data::logout_outlasts_its_edits),
-        Bug::LifeBelowFloor | Bug::EditOutlivesCollectedDelete => {
-            Some(crate::data::delete_wins_for_ever)
-        }
         Bug::DeadlineIgnored => Some(crate::data::attempts_arrive_after_their_deadline),
         Bug::StoppedClockTrusted => Some(crate::data::attempts_arrive_after_a_pause),
         Bug::RepetitionNotSought => Some(crate::data::attempts_arrive_after_an_early_repetition),
         Bug::TimeIgnoresContext => Some(crate::data::timestamp_of_the_future_is_replaced),
         Bug::BallotOfOwnClock => Some(crate::data::promise_is_lost_between_ballots),
         Bug::ExpiredDroppedUnread => Some(crate::data::writes_follow_missed_touches),
-        Bug::MapExpiresInPieces => Some(crate::data::changes_follow_longer_lives),
         Bug::ForwardedAfterRetry => Some(crate::data::asked_node_forwards_nothing),
         Bug::ConditionOfLateAttempt => Some(crate::data::refused_write_stays_refused),
         Bug::ConditionForgetsFormerLeader => Some(crate::data::forwarded_write_stays_unknown),
@@ -297,22 +288,13 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         | Bug::PromiseOfLeaderAlone
         | Bug::RetryWinsBesideRival
         | Bug::TimeAfterBallot => Some(crate::data::overtaken_leader_continues),
-        Bug::ChangeCoversOtherFields => Some(crate::data::change_touches_only_its_fields),
-        Bug::RemovalDoesNotTrim
-        | Bug::ResetAddsNegative
-        | Bug::ResetTakesCoordinatorsTotal
-        | Bug::TallyForBothSigns => Some(crate::data::reset_takes_what_it_has_read),
-        Bug::TallyOutlivesRestart | Bug::TalliesOfOthersAddedUp => {
-            Some(crate::data::tally_ends_with_its_process)
-        }
+        Bug::TallyOutlivesRestart => Some(crate::data::tally_ends_with_its_process),
         Bug::ExpiredBytesWaitForAll | Bug::FreedByOwnClock => {
             Some(crate::data::expired_bytes_go_while_a_member_is_sick)
         }
         Bug::FreedByHeardClocks => Some(crate::data::minority_of_clocks_frees_nothing),
-        Bug::HollowBeatsTouch => Some(crate::data::touched_copy_fills_hollow_ones),
         Bug::HollowIsTouched => Some(crate::data::touch_leaves_hollow_copies_alone),
         Bug::TalliesNeverJoined => Some(crate::data::busy_counter_is_joined),
-        Bug::TallyOutlivesRound => Some(crate::data::tally_ends_with_its_round),
         Bug::TalliesCountFromOne => Some(crate::data::old_client_removes_one_field),
         Bug::WatchLogIdReused | Bug::WatchLogOfEarlierRun => {
             Some(watcher::nodes_restart_while_away)
@@ -338,23 +320,10 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::RemovalsInPieces => Some(given_up::third_party_meets_both_sides),
         Bug::DeadRegionOutlastsCopies => Some(given_up::dead_region_goes_before_any_copy),
         Bug::ReturnedNearDiskNotRead => Some(regions::one_of_two_near_volumes_returns),
-        Bug::KeepersOfRingOnly | Bug::SilentKeeperStruckOff | Bug::ListsStayBehind => {
-            Some(keepers::displaced_fallback_outlasts_a_move)
-        }
+        Bug::SilentKeeperStruckOff => Some(keepers::displaced_fallback_outlasts_a_move),
         Bug::ResignsWithHints => Some(keepers::displaced_fallback_keeps_its_hint),
-        Bug::EnrolledByOne => Some(keepers::only_witness_of_an_enrolment_is_lost),
-        Bug::ListsOfMinority => Some(keepers::both_witnesses_of_an_enrolment_are_lost),
-        Bug::KeeperWithoutMarks => Some(keepers::new_fallback_joins_a_round),
-        Bug::StrangerComparesMarks => Some(keepers::stranger_is_asked_to_stand_in),
-        Bug::RestoredEnrolsAsEmpty => Some(keepers::strangers_admit_an_old_snapshot),
         Bug::RefillIgnoresLists => Some(keepers::refill_waits_for_a_displaced_fallback),
-        Bug::SealedReplicaEnrols => Some(keeper_races::enrolment_follows_a_seal),
-        Bug::RoundIgnoresEpochs => Some(keeper_races::round_has_a_former_epoch),
         Bug::ListCheckedOnce => Some(keeper_races::enrolment_precedes_an_agreement),
-        Bug::StruckOffAfterAnyDenial => Some(keeper_races::enrolment_overtakes_a_denial),
-        Bug::DeniesDuringEnrolment => Some(keeper_races::roll_call_meets_an_enrolment),
-        Bug::EnrolmentLeavesRound => Some(keeper_races::enrolment_precedes_a_decision),
-        Bug::FormerPromiseForgotten => Some(keeper_races::only_a_former_keeper_has_agreed),
         Bug::NewDiskDenies | Bug::NewDiskAgrees => Some(keeper_races::new_disk_is_asked),
         Bug::MapKeepsEveryId => {
             Some(|seed| Row::new(Fault::Killed, Layout::Unrelated, seed).check(Operation::Map))
@@ -380,7 +349,8 @@ pub fn fault_at(bug: Bug, seed: u64) -> Option<(&'static str, String)> {
 /// The promise that `bug` breaks in a run.
 fn fault_of(bug: Bug, report: &Report) -> Option<&'static str> {
     if let Err(violation) = &report.verdict {
-        return Some(violation.promise);
+        let is_meant = bug != Bug::WindowWithoutRead || violation.promise.contains("window");
+        return is_meant.then_some(violation.promise);
     }
     // Some bugs lose only one of several copies, and a read repairs that. In their plans, any
     // repair shows the bug.
@@ -433,7 +403,7 @@ pub fn hunt(bug: Bug) -> Caught {
 /// after each.
 pub fn hunt_all(jobs: usize, name: &str, ended: impl Fn(&Caught) + Sync) -> Vec<Caught> {
     let is_wanted = |bug: &Bug| format!("{bug:?}").contains(name);
-    let wanted: Vec<Bug> = Bug::ALL.iter().copied().filter(is_wanted).collect();
+    let wanted: Vec<Bug> = Bug::all().filter(is_wanted).collect();
     in_parallel(&wanted, jobs, |bug| {
         let caught = hunt(*bug);
         ended(&caught);
@@ -446,9 +416,9 @@ pub fn hunt_all(jobs: usize, name: &str, ended: impl Fn(&Caught) + Sync) -> Vec<
 /// # Errors
 /// If there is none, or this build cannot plant bugs.
 pub fn named(name: &str) -> Result<Bug, String> {
-    match Bug::ALL.iter().find(|bug| format!("{bug:?}") == name) {
+    match Bug::all().find(|bug| format!("{bug:?}") == name) {
         None => Err(format!("there is no bug {name}: --planted lists them")),
         Some(_) if !IS_POSSIBLE => Err(HOW_TO_BUILD.into()),
-        Some(bug) => Ok(*bug),
+        Some(bug) => Ok(bug),
     }
 }

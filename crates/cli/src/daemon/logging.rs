@@ -29,17 +29,7 @@ const MOVED: &[(&str, &[&str])] = &[
     ("cluster", &["torn"]),
     (
         "support",
-        &[
-            "background",
-            "data_dir",
-            "env",
-            "memory",
-            "metrics",
-            "notify",
-            "planted",
-            "storage",
-            "tasks",
-        ],
+        &["background", "data_dir", "env", "memory", "metrics", "notify", "storage", "tasks"],
     ),
 ];
 

@@ -15,10 +15,7 @@ use crate::{
         stored_history::HISTORY,
         view::View,
     },
-    support::{
-        planted::{self, Bug},
-        storage::{Space, Storage, StorageError, write_durably},
-    },
+    support::storage::{Space, Storage, StorageError, write_durably},
 };
 
 const RECORD: Bytes = Bytes::from_static(b"founding");
@@ -44,12 +41,8 @@ struct Accepted {
 impl Record {
     pub(super) fn load(storage: &dyn Storage) -> Result<Record, LoadError> {
         let Some(bytes) = storage.get(Space::Meta, &RECORD)? else { return Ok(Record::default()) };
-        let mut record: Record = ciborium::from_reader(&bytes[..])
-            .map_err(|error| LoadError::Founding { reason: error.to_string() })?;
-        if planted::is(Bug::FoundingAcceptedForgotten) {
-            record.accepted = None;
-        }
-        Ok(record)
+        ciborium::from_reader(&bytes[..])
+            .map_err(|error| LoadError::Founding { reason: error.to_string() })
     }
 
     fn encode(&self) -> Bytes {

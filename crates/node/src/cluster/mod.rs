@@ -11,7 +11,6 @@
 mod addresses;
 pub(crate) mod disk;
 mod founding;
-mod hosts;
 pub(crate) mod neighbours;
 pub(crate) mod removed;
 mod serving;
@@ -25,7 +24,6 @@ mod view;
 pub(crate) use self::{
     addresses::NODES,
     founding::{Committed, Promise},
-    hosts::Hosts,
     serving::OTHER_CA,
     state::{Cluster, HistoryError, carried_over},
     stored_history::{HISTORY, merge_piece},

@@ -9,10 +9,7 @@ use dynkv_ring::{Change, Entry, History, NodeId};
 use dynkv_vclock::HybridTime;
 use tokio::time::Instant;
 
-use crate::{
-    cluster::Cluster,
-    support::planted::{self, Bug},
-};
+use crate::cluster::Cluster;
 
 /// A split is reported for this long after the other side has last answered.
 const SPLIT_REPORTED: Duration = Duration::from_secs(30);
@@ -46,7 +43,6 @@ impl Cluster {
     pub(crate) fn excludes(&self, node: &NodeId) -> bool {
         let view = self.view.read();
         !view.removed.is_empty()
-            && !planted::is(Bug::RemovedNodesAccepted)
             && (view.removed.contains(node)
                 || self.removed.lock().heard.contains(node)
                     && view.membership.member(node).is_none())
@@ -84,8 +80,7 @@ impl Cluster {
         let new = history.entries().filter(|it| !view.history.contains(it));
         let first_removal = new.filter_map(|it| taken.time_of(&it.issuer())).min();
         let is_taken = first_removal.is_none()
-            || is_member && joined < first_removal && Split::check(&view.history, history).is_ok()
-            || planted::is(Bug::SplitSidesMerged);
+            || is_member && joined < first_removal && Split::check(&view.history, history).is_ok();
         if is_taken {
             taken.add(history);
         }

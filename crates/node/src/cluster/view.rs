@@ -4,11 +4,10 @@ use std::{collections::BTreeSet, sync::OnceLock};
 
 use dynkv_proto::{
     Basis, Buckets, Digest, Failure, FailureCode, Features, FormerQuorums, PackedHistory,
-    Recoveries, are_keepers_limited, are_regions_ready, has_n_changed,
+    Recoveries, are_keepers_limited, are_regions_ready, has_n_changed, quorum_hosts,
 };
+use dynkv_quorum::Hosts;
 use dynkv_ring::{Departure, History, Layout, Membership, NodeId, most_hosts};
-
-use super::Hosts;
 
 /// The history and everything folded from it. Immutable: a request works with one view from
 /// beginning to end.
@@ -21,7 +20,7 @@ pub(crate) struct View {
     pub(crate) membership: Membership,
     pub(crate) buckets: Buckets,
     pub(crate) features: Features,
-    pub(crate) hosts: Hosts,
+    pub(crate) hosts: Hosts<NodeId>,
     pub(crate) former_quorums: FormerQuorums,
     pub(crate) recoveries: Recoveries,
     /// The nodes that were removed or replaced.
@@ -87,7 +86,7 @@ impl View {
     fn of(history: History, membership: Membership) -> View {
         let buckets = Buckets::fold(&membership);
         let features = Features::fold(&membership);
-        let hosts = Hosts::fold(&membership, &features);
+        let hosts = quorum_hosts(&membership, &features);
         let digest = Digest(u128::from_be_bytes(history.digest()));
         let recoveries = Recoveries::fold(&history);
         let layouts = membership.other_entries().iter().filter_map(|it| Layout::of(it.change()));

@@ -19,15 +19,12 @@ use crate::{
     },
     core::placement::losses,
     partitions::Standing,
-    support::planted::{self, Bug},
 };
 
 impl Read<'_> {
     /// Counts the answer of `contact`, which has this standing.
     pub(super) fn answered(&mut self, contact: Contact, standing: Standing) {
-        let lacks_data =
-            standing == Standing::LacksData && !planted::is(Bug::EmptyDiskProvesAbsence);
-        if lacks_data && contact.node == contact.slot {
+        if standing == Standing::LacksData && contact.node == contact.slot {
             self.without_data.insert(contact.node);
         }
         match is_same_epoch(standing, self.context.members.epoch) {

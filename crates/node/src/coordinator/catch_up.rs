@@ -21,7 +21,6 @@ use crate::{
         hints::HintError,
         record::{Incoming, Key, Place},
     },
-    support::planted::{self, Bug},
 };
 
 /// With more expired versions than this, a write reads all regions, so that it may drop them.
@@ -112,7 +111,8 @@ pub(super) async fn store_read(
     if merged.state.has_expiry() {
         cluster_time(core, &context.view)?;
     }
-    let (place, is_stored) = (context.place(core.cluster.me.id), merged.is_own());
+    let place = context.place(core.cluster.me.id);
+    let is_stored = merged.is_own();
     if is_stored && (place == Place::Home || merged.own.is_none()) {
         return Ok(true);
     }
@@ -156,14 +156,11 @@ async fn try_catch_up(
     key: &Key,
     quorum: &BucketProperties,
 ) -> Result<bool, Failure> {
-    if planted::is(Bug::ChangeWithoutRead) {
-        return Ok(true);
-    }
     let (limit, majority) = (context.time_left() / 3, majority(context));
     let is_named = context.demand.majority || context.demand.local;
     let needed = if is_named { quorum.pw.max(majority) } else { quorum.pw };
     let is_strict = needed >= majority.max(quorum.r).min(context.quorum_max());
-    if is_strict && !planted::is(Bug::StrictChangeAfterFailedRead) {
+    if is_strict {
         return catch_up(core, context, key, true).await;
     }
     // A coordinator that has missed a longer setting would end the life of the map.
@@ -174,7 +171,7 @@ async fn try_catch_up(
         return catch_up(core, context, key, true).await;
     }
     let read = tokio::time::timeout(limit, catch_up(core, context, key, true)).await;
-    Ok(is_strict || matches!(read, Ok(Ok(true))))
+    Ok(matches!(read, Ok(Ok(true))))
 }
 
 /// More than half of the replicas, or of those in the region to which the request is confined.

@@ -16,7 +16,6 @@ use crate::{
     core::Core,
     peers::{Patience, PeerError},
     replica::put_ids::Attempt,
-    support::planted::{self, Bug},
 };
 
 /// How often a node that waits for the leader looks whether it is still up.
@@ -24,8 +23,7 @@ const LOOK_PERIOD: Duration = Duration::from_millis(20);
 
 /// Whether the replicas order conditional writes by their promises.
 pub(super) fn has_promises(context: &Context) -> bool {
-    let bugs = [Bug::ConditionAtAnyReplica, Bug::ConditionWithoutRead, Bug::FullLeaderKept];
-    context.view.features.is_enabled(Feature::Resilience) && !bugs.into_iter().any(planted::is)
+    context.view.features.is_enabled(Feature::Resilience)
 }
 
 /// The reachable home replicas that lead before this node, in their order.
@@ -46,9 +44,7 @@ pub(super) fn ahead_of_me(core: &Core, context: &Context) -> Vec<NodeId> {
 /// Whether this node leads `attempt` if it is a home replica. With promises it leads all but first
 /// attempts, because the client has come from the preferred leader.
 pub(super) fn leads(core: &Core, context: &Context, attempt: Attempt) -> bool {
-    has_promises(context) && attempt.number > 0
-        || planted::is(Bug::ConditionAtAnyReplica)
-        || ahead_of_me(core, context).is_empty()
+    has_promises(context) && attempt.number > 0 || ahead_of_me(core, context).is_empty()
 }
 
 /// Whether the next home replica should lead after this refusal, which concerns only its sender.

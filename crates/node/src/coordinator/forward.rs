@@ -18,10 +18,7 @@ use crate::{
     core::Core,
     partitions::Part,
     peers::{Patience, PeerError},
-    support::{
-        metrics::RequestOutcome,
-        planted::{self, Bug},
-    },
+    support::metrics::RequestOutcome,
 };
 
 /// How often a request follows its partition to new home replicas.
@@ -79,7 +76,6 @@ pub(super) async fn forward<R: Coordinated>(
             Err(error) if error.is_not_done() || !is_write => {
                 errors.push(format!("{home}: {error}"));
             }
-            Err(_) if planted::is(Bug::ForwardedAgainAfterSilence) => {}
             Err(error) => {
                 let message =
                     format!("node {home}, to which this was forwarded, gave no answer: {error}");

@@ -18,7 +18,6 @@ use crate::{
     },
     core::Core,
     replica::record::{Key, shown},
-    support::planted::{self, Bug},
 };
 
 pub(super) async fn get(core: Arc<Core>, mut context: Context, request: Get, answer: Answer) {
@@ -55,22 +54,15 @@ pub(super) async fn get(core: Arc<Core>, mut context: Context, request: Get, ans
 
 /// A read needs `r` replicas, `pr` of them home replicas.
 pub(super) fn read_quorum(properties: &BucketProperties) -> Need {
-    let less = u8::from(planted::is(Bug::ReadOneFewer));
-    Need {
-        replicas: properties.r.saturating_sub(less),
-        durable: 0,
-        homes: properties.pr.saturating_sub(less),
-    }
+    Need { replicas: properties.r, durable: 0, homes: properties.pr }
 }
 
 fn answer_with(core: &Core, context: &Context, key: &Key, read: &Read<'_>, answer: Answer) {
     let state = &read.merged.state;
     let now_ms = match state.has_expiry().then(|| cluster_time(core, &context.view)).transpose() {
-        Ok(now) => now.filter(|_| !planted::is(Bug::ExpiredShown)).map_or(0, |now| now.earliest_ms),
+        Ok(now) => now.map_or(0, |now| now.earliest_ms),
         Err(failure) => return answer.failed(&failure),
     };
-    let shows_all = planted::is(Bug::OneExpiryForKey) && state.visible_at(now_ms).next().is_some();
-    let now_ms = if shows_all { 0 } else { now_ms };
     let (mut reply, body) = shown(state, key.position, now_ms, read.fastest, context.view.digest);
     // The elements of a map are no conflict that a client should merge.
     let siblings =

@@ -26,10 +26,7 @@ use crate::{
     core::Core,
     peers::Patience,
     replica::{ToWrite, WriteError},
-    support::{
-        env::CLOCK_ERROR_MS_MAX,
-        planted::{self, Bug},
-    },
+    support::env::CLOCK_ERROR_MS_MAX,
 };
 
 /// A repetition may begin this long before the moment at which it can be acknowledged.
@@ -46,11 +43,9 @@ pub(super) async fn check_not_late(
 ) -> Result<bool, Failure> {
     let now = core.now();
     // A pause of this machine may have stopped all its clocks. A later write still tells the time.
-    let met_ms = if planted::is(Bug::StoppedClockTrusted) { 0 } else { met.wall_ms() };
+    let met_ms = met.wall_ms();
     let plausible_ms = times.repeat_after_ms.saturating_add(CLOCK_ERROR_MS_MAX);
-    if let Some((deadline_ms, mut now)) = times.deadline_ms.zip(now)
-        && !planted::is(Bug::DeadlineIgnored)
-    {
+    if let Some((deadline_ms, mut now)) = times.deadline_ms.zip(now) {
         // No replica remembers the repetition of a touch, so only its deadline can stop it.
         if new.operation.put_id().is_none() && met_ms < plausible_ms {
             now.earliest_ms = now.earliest_ms.max(met_ms);
@@ -73,7 +68,7 @@ pub(super) async fn check_not_late(
         context.deadline = Instant::now() + left.min(context.time_left());
     }
     // Each later attempt asks the other nodes about its id anyway.
-    if !new.attempt.is_first || planted::is(Bug::RepetitionNotSought) {
+    if !new.attempt.is_first {
         return Ok(false);
     }
     let met_ms = met_ms.min(plausible_ms);

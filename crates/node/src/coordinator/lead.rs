@@ -39,10 +39,7 @@ use crate::{
         promises::{PermitState, WritePermit},
         put_ids::RETRY_WINDOW,
     },
-    support::{
-        planted::{self, Bug},
-        storage::StorageError,
-    },
+    support::storage::StorageError,
 };
 
 /// For this time after its disk was late, a node leaves first attempts to the other replicas.
@@ -155,7 +152,7 @@ impl Leader<'_> {
             let again = find_earlier_attempts(core, context, key, new, Some(&[])).await;
             has_won = again.is_ok_and(|earlier| earlier.has_won);
         }
-        if has_rival && !has_won && !planted::is(Bug::RetryWinsBesideRival) {
+        if has_rival && !has_won {
             let message = "an earlier attempt of this write was stored, but another write of the key may have won against it: get the key";
             return Err(unknown(&context.view, FailureCode::Condition, message.into()));
         }
@@ -341,7 +338,6 @@ impl Leader<'_> {
     fn ballot_ms(&self) -> Result<u64, Failure> {
         let own_ms = self.core.env.wall_ms();
         match cluster_time(self.core, &self.context.view) {
-            _ if planted::is(Bug::BallotOfOwnClock) => Ok(own_ms),
             Ok(now) => Ok(own_ms.min(now.latest_ms).max(now.earliest_ms)),
             Err(unknown) if self.write.new.facts.conflict == Conflict::Lww => Err(unknown),
             Err(_) => Ok(own_ms),
@@ -355,11 +351,8 @@ impl Leader<'_> {
         let is_up = |home: NodeId| home == core.cluster.me.id || core.peers.is_reachable(home);
         let able = homes.iter().filter(|home| is_up(**home) && !lessons.unable.contains(home));
         let majority = majority(homes.len());
-        match is_strict {
-            _ if planted::is(Bug::PromiseOfLeaderAlone) => 1,
-            true => majority as u8,
-            false => majority.min(able.count()) as u8,
-        }
+        let needed = if is_strict { majority } else { majority.min(able.count()) };
+        needed as u8
     }
 
     /// How long the write waits for this node's disk before another replica should lead it. Later

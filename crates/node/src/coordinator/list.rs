@@ -25,7 +25,6 @@ use crate::{
     core::{Core, placement::losses},
     peers::Patience,
     replica::{Page, record::Key},
-    support::planted::{self, Bug},
 };
 
 /// Keys in one page: keeps a reply far below the longest header.
@@ -181,8 +180,7 @@ impl Wanted {
 
     pub(super) fn is_met(&self, listed: &[NodeId]) -> bool {
         let sees_all = || self.context.sees_all_writes(|home| listed.contains(home));
-        let is_enough = listed.len() >= self.count && (!self.sees_all || sees_all());
-        !listed.is_empty() && (is_enough || planted::is(Bug::SyncedFromOneCopy))
+        !listed.is_empty() && listed.len() >= self.count && (!self.sees_all || sees_all())
     }
 
     /// Takes as many of the `next` home replicas as are needed beside the `asked` ones.

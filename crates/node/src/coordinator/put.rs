@@ -14,7 +14,6 @@ use crate::{
     },
     core::Core,
     replica::{put_ids::Attempt, record::Key},
-    support::planted::{self, Bug},
 };
 
 pub(super) fn put(
@@ -34,7 +33,6 @@ pub(super) fn put(
     put.if_tag = request.if_tag;
     put.is_blind = request.put.context.is_empty() && put.if_tag.is_none();
     put.keeps_touches = matches!(lifetime, Lifetime::KeptMs(_));
-    let quorum = quorum_of_attempt(attempt, quorum);
     let mut write = Write::new(context, key, quorum, Operation::Put(put), bytes);
     (write.new.attempt, write.new.seen_time) = (attempt, token.time);
     (write.times, write.tried) = (request.times, tried);
@@ -43,14 +41,6 @@ pub(super) fn put(
 
 pub(super) fn attempt_of(request: &Put) -> Attempt {
     Attempt { number: request.attempt, is_first: !request.retry }
-}
-
-/// A retry needs the same quorum as the first attempt.
-fn quorum_of_attempt(attempt: Attempt, properties: BucketProperties) -> BucketProperties {
-    match planted::is(Bug::RetryWithoutQuorum) && !attempt.is_first {
-        true => BucketProperties { w: 1, dw: 0, pw: 0, ..properties },
-        false => properties,
-    }
 }
 
 /// Checks all that can be checked before anything is written.

@@ -1,18 +1,14 @@
-//! The quorums of [`dynkv_quorum`], with the ids and hosts of a cluster.
+//! The quorums of [`dynkv_quorum`], with the ids of nodes.
 
 pub(crate) use dynkv_quorum::{Need, Verdict};
 use dynkv_ring::NodeId;
 
-use crate::{
-    cluster::Hosts,
-    partitions::Standing,
-    support::planted::{self, Bug},
-};
+use crate::partitions::Standing;
 
 pub(crate) type Contact = dynkv_quorum::Contact<NodeId>;
-pub(crate) type Quorum<'a> = dynkv_quorum::Quorum<'a, NodeId, Hosts>;
+pub(crate) type Quorum<'a> = dynkv_quorum::Quorum<'a, NodeId>;
 
 /// A home replica counts only if it has answered at the epoch of the request.
 pub(super) fn is_same_epoch(answered: Standing, epoch: u64) -> bool {
-    answered == Standing::At(epoch) || planted::is(Bug::EpochUnchecked)
+    answered == Standing::At(epoch)
 }

@@ -30,10 +30,7 @@ use crate::{
     partitions::Standing,
     peers::PeerError,
     replica::record::{Incoming, Key, Place},
-    support::{
-        planted::{self, Bug},
-        storage::StorageError,
-    },
+    support::storage::StorageError,
 };
 
 /// Another replica is asked after this multiple of the slowest home replica's usual latency, within
@@ -210,7 +207,6 @@ impl<'a> Read<'a> {
         // A near replica that is down comes before the far ones, and must not hide them.
         while round.is_some()
             && let Some(at) = read.unasked.iter().rposition(|it| core.peers.is_reachable(*it))
-            && (at + 1 == read.unasked.len() || !planted::is(Bug::DeadReplicaHidesOthers))
         {
             let home = read.unasked.remove(at);
             read.ask(Contact { node: home, slot: home, durable: false });

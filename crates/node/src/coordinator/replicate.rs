@@ -44,7 +44,6 @@ use crate::{
     },
     support::{
         metrics::RequestOutcome,
-        planted::{self, Bug},
         storage::{Durability, StorageError},
     },
 };
@@ -171,7 +170,7 @@ pub(super) async fn replicate(
         if sealed.is_empty() {
             break replication;
         }
-        need = need_in_next_epoch(need, replication.quorum.got());
+        // A new epoch needs the whole quorum: earlier acknowledgements do not count.
         local = replication.restart();
         let was_majority = usize::from(need.homes) >= majority(context.members.homes.len());
         wait_for_next_members(core, &mut context, key.partition, sealed).await;
@@ -201,18 +200,6 @@ pub(super) async fn replicate(
     drop(permit);
     if lingering.is_some() {
         replication.finish().await;
-    }
-}
-
-/// A new epoch needs the whole quorum: earlier acknowledgements do not count.
-fn need_in_next_epoch(need: Need, got: Need) -> Need {
-    match planted::is(Bug::AcknowledgementsKept) {
-        true => Need {
-            replicas: need.replicas.saturating_sub(got.replicas),
-            durable: need.durable.saturating_sub(got.durable),
-            homes: need.homes.saturating_sub(got.homes),
-        },
-        false => need,
     }
 }
 

@@ -21,7 +21,6 @@ use crate::{
         Replica, ToWrite, WriteError,
         record::{Incoming, Key},
     },
-    support::planted::{self, Bug},
 };
 
 /// If a client names more nodes that it has tried, every member is asked.
@@ -57,10 +56,10 @@ pub(super) async fn find_earlier_attempts(
     new: &ToWrite,
     tried: Option<&[NodeId]>,
 ) -> Result<Earlier, Failure> {
-    let is_retry = !new.attempt.is_first && !planted::is(Bug::RetryWithoutLookup);
-    let Some(put_id) = new.operation.put_id().filter(|_| is_retry) else {
+    if new.attempt.is_first {
         return Ok(Earlier::default());
-    };
+    }
+    let Some(put_id) = new.operation.put_id() else { return Ok(Earlier::default()) };
     let (me, attempt) = (core.cluster.me.id, new.attempt.number);
     context.trace.add(me, || "asks the others what became of earlier attempts".into());
     let mine = lookup_here(core, context, key, new, put_id).await?;
@@ -132,9 +131,7 @@ impl<'a> Writers<'a> {
     fn note(&mut self, node: NodeId, outcome: PutOutcome, receivers: Option<Vec<NodeId>>) {
         if self.forwarders.contains(&node) {
             let Some(receivers) = receivers else { return };
-            if !planted::is(Bug::ConditionForgetsFormerLeader) {
-                self.possible.extend(receivers);
-            }
+            self.possible.extend(receivers);
         }
         if matches!(outcome, PutOutcome::Applied | PutOutcome::NotApplied) {
             self.certain.insert(node);

@@ -16,7 +16,6 @@ use crate::{
         quorum::{Need, Quorum},
         request::{Context, Envelope, failure},
     },
-    support::planted::{self, Bug},
 };
 
 /// The home replicas that a request needs beyond its numbers.
@@ -45,19 +44,15 @@ impl Demand {
         view: &View,
         me: NodeId,
         envelope: &Envelope<'_>,
-        mut scope: Option<Arc<Scope>>,
+        scope: Option<Arc<Scope>>,
     ) -> Result<Demand, Failure> {
-        let (regions, of_bucket) =
-            (view.membership.regions(), view.buckets.quorum(envelope.bucket));
-        if let Some(scope) = scope.as_mut().filter(|_| planted::is(Bug::RegionOfCoordinator)) {
-            Arc::make_mut(scope).region = regions.of(&me).map(String::from);
-        }
+        let regions = view.membership.regions();
+        let of_bucket = view.buckets.quorum(envelope.bucket);
         let asked = scope.as_ref().and_then(|scope| scope.quorum);
         let majority = asked.unwrap_or(of_bucket) == Named::Majority;
         // A strict condition needs `majority`, but its readers use the quorum of the bucket.
-        let needs_both =
-            majority && envelope.conditional.is_some() && !planted::is(Bug::ConditionIgnoresRegion);
-        let named = asked.filter(|_| !needs_both).unwrap_or(of_bucket);
+        let needs_both = majority && envelope.conditional.is_some();
+        let named = if needs_both { of_bucket } else { asked.unwrap_or(of_bucket) };
         let (local, remote) = (named.is_regional(), named == Named::Remote);
         let needs_witness = envelope.conditional.is_some()
             && view.buckets.get(envelope.bucket).conflict == Conflict::Lww;
@@ -116,11 +111,8 @@ impl Context {
 
     /// Whether the client has a region, and `node` is not in it.
     fn is_far(&self, node: &NodeId) -> bool {
-        let membership = &self.view.membership;
-        self.demand.region().is_some_and(|region| {
-            membership.regions().of(node) != Some(region)
-                || planted::is(Bug::RegionForgotten) && membership.member(node).is_none()
-        })
+        let regions = self.view.membership.regions();
+        self.demand.region().is_some_and(|region| regions.of(node) != Some(region))
     }
 
     /// Puts the nodes of the client's region first, and otherwise keeps their order.
@@ -168,15 +160,11 @@ impl Context {
         if let Some(spare) = demand.all_but().filter(|_| !is_write) {
             groups = groups.at_least(homes.len().saturating_sub(spare.into()).max(1), homes);
         }
-        if demand.majority && planted::is(Bug::MajorityOfHistory) {
-            let count = majority(homes.len().min(membership.replicas().into()));
-            groups = groups.at_least(count, homes);
-        } else if demand.majority {
+        if demand.majority {
             groups = Named::Majority.add_to(groups, membership.regions(), (homes, homes), is_write);
         }
         if demand.local {
-            let is_remote = demand.remote && !planted::is(Bug::RemoteStaysLocal);
-            let named = if is_remote { Named::Remote } else { Named::Local };
+            let named = if demand.remote { Named::Remote } else { Named::Local };
             groups = named.add_to(groups, membership.regions(), (homes, &self.near()), is_write);
         }
         groups
@@ -184,11 +172,7 @@ impl Context {
 
     /// No number of a quorum counts for more than this.
     pub(super) fn quorum_max(&self) -> u8 {
-        let homes = self.members.homes.len() as u8;
-        match planted::is(Bug::CappedAtHistory) {
-            true => homes.min(self.view.membership.replicas()),
-            false => homes,
-        }
+        self.members.homes.len() as u8
     }
 
     /// Begins to count the answers at the present epoch.

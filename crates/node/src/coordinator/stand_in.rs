@@ -13,7 +13,6 @@ use crate::{
     coordinator::{quorum::Verdict, read::Read},
     core::Core,
     replica::HANGS_AFTER,
-    support::planted::{self, Bug},
 };
 
 /// How often a request that waits for a home replica looks whether it has fallen silent.
@@ -24,9 +23,7 @@ pub(super) const FALLBACK_DELAY: Duration = Duration::from_millis(70);
 
 /// Whether `home` is silent, or has left a request unanswered for so long that it hangs.
 pub(super) fn is_silent_or_hangs(core: &Core, home: NodeId, waited: Duration) -> bool {
-    waited >= HANGS_AFTER + slack()
-        || home != core.cluster.me.id && core.peers.is_silent(home)
-        || planted::is(Bug::FallbackForSlowReplica)
+    waited >= HANGS_AFTER + slack() || home != core.cluster.me.id && core.peers.is_silent(home)
 }
 
 impl Read<'_> {

@@ -25,7 +25,6 @@ use crate::{
     replica::{ToWrite, WriteError, WrittenVersion, record::Place},
     support::{
         metrics::RequestOutcome,
-        planted::{self, Bug},
         storage::{Durability, StorageError},
     },
 };
@@ -48,14 +47,12 @@ pub(super) async fn coordinate(
         }
         let permit = write_queue.enter(write.bytes, context.deadline).await;
         let permit = permit.ok_or_else(|| overloaded(core, &context))?;
-        let (now, is_conditional) = (core.now(), new.operation.if_tag().is_some());
+        let now = core.now();
         // A clock that is ahead must not let this write beat later ones. One that is behind must
         // not shorten the grace period of a tombstone.
         let own_ms = core.env.wall_ms();
         new.wall_ms = now.map_or(own_ms, |now| own_ms.min(now.latest_ms).max(now.earliest_ms));
-        if is_conditional && planted::is(Bug::ConditionWithoutRead) {
-            new.note_read(false);
-        } else if let Some(read) = new.first_read() {
+        if let Some(read) = new.first_read() {
             new.note_read(Box::pin(read_first(core, &mut context, key, read, quorum)).await?);
             new.facts.merged_at_ms = core.passed_ms();
         }
@@ -72,6 +69,7 @@ pub(super) async fn coordinate(
         new.facts.now = now.or_else(|| core.now());
         context.trace.add(me, || "hands the new version to its disk".into());
         let mut written = write_locally(core, &mut context, write, applied_before).await?;
+        let is_conditional = write.new.operation.if_tag().is_some();
         written.claims = is_conditional.then(|| Box::new(Claims::unpromised(me)));
         Ok((written, permit))
     };
@@ -152,7 +150,7 @@ pub(super) async fn write_locally(
     // A client takes these two refusals as the outcome of all its attempts.
     let message = match &error {
         WriteError::Refused { refusal: Refusal::Condition, was_applied }
-            if (*was_applied || applied_before) && !planted::is(Bug::ConditionAlwaysCertain) =>
+            if *was_applied || applied_before =>
         {
             "the key has changed, perhaps through an earlier attempt of this write".into()
         }
@@ -178,8 +176,7 @@ pub(super) async fn acknowledge(
     // The replication may linger, and its limit of memory does not count these states.
     context.bases.clear();
     context.trace.add(me, || "has the new version in memory".into());
-    let possible_duplicate =
-        (applied_before || version.receipt.twins) && !planted::is(Bug::DuplicatesUnreported);
+    let possible_duplicate = applied_before || version.receipt.twins;
     if possible_duplicate {
         core.metrics.puts_possible_duplicate.inc();
     }
@@ -214,6 +211,5 @@ pub(super) async fn acknowledge(
 
 /// The coordinator writes to disk if at least one acknowledgement must be durable.
 fn local_durability(properties: &BucketProperties) -> Durability {
-    let durable = properties.dw > 0 && !planted::is(Bug::OwnAckFromMemory);
-    if durable { Durability::Disk } else { Durability::Memory }
+    if properties.dw > 0 { Durability::Disk } else { Durability::Memory }
 }

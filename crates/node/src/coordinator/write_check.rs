@@ -20,7 +20,6 @@ use crate::{
         },
     },
     replica::{ToWrite, record::Key},
-    support::planted::{self, Bug},
 };
 
 /// Bytes of metadata per value, including its keys and the content type.
@@ -117,7 +116,7 @@ pub(super) fn write_quorum(
         properties.dw = dw.unwrap_or(properties.dw.min(properties.w));
         properties.pw = pw.unwrap_or(properties.pw.min(properties.w));
     })?;
-    if losses::waits(view, &context.members) && !planted::is(Bug::NewDisksAloneAcknowledge) {
+    if losses::waits(view, &context.members) {
         // The new disks go when the former ones return, so they must not have the only copies.
         let mut left = losses::with_fate(view, &context.members, Fate::Present);
         if !left.any(|replica| is_up(core, &replica.node)) {

@@ -34,7 +34,6 @@ use crate::{
         },
         env::{ClusterTime, Env},
         metrics::{Load, Metrics, UnusualKeys},
-        planted::{self, Bug},
         storage::{Apply, Durability, ReadFor, StorageError, Transaction, read_apart},
     },
 };
@@ -156,11 +155,7 @@ impl Core {
         let own_ms = self.env.wall_ms();
         let own = ClusterTime { earliest_ms: own_ms, latest_ms: own_ms };
         let is_alone = || self.cluster.view().membership.members().nth(1).is_none();
-        match self.peers.clocks.now(own_ms) {
-            _ if planted::is(Bug::TimeOfOwnClock) => Some(own),
-            None if is_alone() || planted::is(Bug::TimeWithoutPeers) => Some(own),
-            heard => heard,
-        }
+        self.peers.clocks.now(own_ms).or_else(|| is_alone().then_some(own))
     }
 
     /// A time that has certainly passed; 0 if this node does not know the time yet.

@@ -26,10 +26,7 @@ use crate::{
         promises::Claim,
         record::{Key, Place},
     },
-    support::{
-        planted::{self, Bug},
-        storage::StorageError,
-    },
+    support::storage::StorageError,
 };
 
 /// Attempts to send a state; each but the first follows a new round of garbage collection.
@@ -170,7 +167,7 @@ pub(crate) async fn send_claiming(
             }
             Err(error) => return Err(error.into()),
         };
-        stamped = read_again(core, key, source, stamped, failure.marks).await?;
+        stamped = read_again(core, key, source, failure.marks).await?;
     }
 }
 
@@ -180,12 +177,8 @@ async fn read_again(
     core: &Core,
     key: &Key,
     source: &Source,
-    refused: StampedState,
     marks: Marks,
 ) -> Result<StampedState, SendError> {
-    if planted::is(Bug::GcRestamps) {
-        return Ok(StampedState { marks, ..refused });
-    }
     core.partitions.promise(key.partition.0, &marks).await?;
     read_local(core, key, source)?.ok_or(SendError::Gone)
 }

@@ -28,10 +28,7 @@ use crate::{
         records::{NewRecord, RecordChange},
         sizes::Weight,
     },
-    support::{
-        planted::{self, Bug},
-        storage::{Apply, Done, Durability, Space, StorageError, Transaction},
-    },
+    support::storage::{Apply, Done, Durability, Space, StorageError, Transaction},
 };
 
 /// Limit for the keys of a round, and for the rounds of a batch.
@@ -97,7 +94,7 @@ pub(crate) fn marks_of_keeper(
     check_view(&view, asked.view)?;
     check_size(partitions.len(), 0)?;
     // Its former disk may be a replica of a partition that no keeper of these rounds knows about.
-    let is_refilling = is_refilling(&*core.replica.storage) && !planted::is(Bug::NewDiskAgrees);
+    let is_refilling = is_refilling(&*core.replica.storage);
     let refused = asked.rounds.into_iter().filter(|&(partition, epoch)| {
         is_refilling
             || !core.partitions.change(partition, |it| are_all_asked(&view, partition, epoch, it))
@@ -112,19 +109,13 @@ fn marks_of(core: &Core, partitions: &[u32]) -> Result<GcAskBatchReply, Refusal>
     let mut marks = Vec::new();
     let mut empty = Vec::new();
     for &partition in partitions {
-        let has_no_hints = has_no_hints(core, partition);
+        let has_no_hints = core.replica.hints.has_none_in(partition);
         core.partitions.look(partition, |part| {
             marks.push(part.rules.announced_marks());
             empty.extend((has_no_hints && part.rules.is_swept()).then_some(partition));
         });
     }
     Ok(GcAskBatchReply::new(marks, core.env.wall_ms(), empty))
-}
-
-fn has_no_hints(core: &Core, partition: u32) -> bool {
-    core.replica.hints.has_none_in(partition)
-        || planted::is(Bug::GcKeylessDespiteHints)
-        || planted::is(Bug::GcIgnoresHints)
 }
 
 pub(super) fn check_size(rounds: usize, keys: usize) -> Result<(), Refusal> {
@@ -146,8 +137,8 @@ pub(crate) async fn prepare(
     let rounds = rounds.collect::<Result<Vec<_>, Refusal>>()?;
     let keys = rounds.iter().flat_map(|(_, keys)| keys);
     core.replica.fetch(Vec::from_iter(keys.map(|key| key.at.clone()))).await;
-    vote(core, agreement_durability(), move |core, tx| prepare_within(core, tx, &rounds, &epochs))
-        .await
+    // An agreement is on disk before the round continues.
+    vote(core, Durability::Disk, move |core, tx| prepare_within(core, tx, &rounds, &epochs)).await
 }
 
 /// Promises the rounds, and finds the keys that this member cannot agree to.
@@ -170,11 +161,9 @@ fn prepare_within(
     let mut epochs = epochs.iter().copied();
     let votes = rounds.iter().map(|&(GcPrepare { partition, round, decided, .. }, ref keys)| {
         let epoch = epochs.next();
-        let has_hints = keys.is_empty() && !has_no_hints(core, partition);
+        let has_hints = keys.is_empty() && !core.replica.hints.has_none_in(partition);
         let may_agree = |part: &mut Part| {
-            let are_all_asked = |epoch| {
-                are_all_asked(&view, partition, epoch, part) || planted::is(Bug::ListCheckedOnce)
-            };
+            let are_all_asked = |epoch| are_all_asked(&view, partition, epoch, part);
             // A hint or a record may have arrived since the issuer has asked.
             (!view.are_keepers_limited || epoch.is_some_and(are_all_asked))
                 && (!keys.is_empty() || !has_hints && part.rules.is_swept())
@@ -235,32 +224,13 @@ fn only_vote(core: &Core, partition: u32, mut votes: GcVotesReply) -> Result<Vec
     votes.votes.pop().flatten().ok_or_else(refusal)
 }
 
-/// An agreement is on disk before the round continues.
-fn agreement_durability() -> Durability {
-    if planted::is(Bug::GcBeforeDurable) { Durability::Memory } else { Durability::Disk }
-}
-
 /// Hints may contain the versions that a round collects, so they are compared like records.
 fn hint_targets(replica: &Replica) -> Result<Vec<NodeId>, Refusal> {
-    match planted::is(Bug::GcIgnoresHints) {
-        true => Ok(Vec::new()),
-        false => replica.hints.targets().ok_or(Refusal::Hints),
-    }
-}
-
-/// Nothing is dropped before its round is decided.
-fn must_be_decided() -> bool {
-    !planted::is(Bug::TombstoneByTime) && !planted::is(Bug::GcTwoPhases)
-}
-
-/// Only the state that all members have agreed on is dropped.
-fn is_unchanged(held: Digest, agreed: Digest) -> bool {
-    held == agreed || planted::is(Bug::GcUnchecked)
+    replica.hints.targets().ok_or(Refusal::Hints)
 }
 
 fn check_view(own: &View, view: Digest) -> Result<(), Refusal> {
-    let same = own.digest == view || planted::is(Bug::GcAnyView);
-    if same { Ok(()) } else { Err(Refusal::View) }
+    if own.digest == view { Ok(()) } else { Err(Refusal::View) }
 }
 
 /// Answers phase 2: records that the rounds are decided.
@@ -409,7 +379,8 @@ impl Replica {
         let (may_drop, marks) = self
             .partitions
             .look(partition, |it| (it.rules.may_drop(round), it.rules.durable_marks()));
-        if must_be_decided() && !may_drop {
+        // Nothing is dropped before its round is decided.
+        if !may_drop {
             return Err(Refusal::Promised(marks));
         }
         let targets = self.hints.targets().ok_or(Refusal::Hints)?;
@@ -449,7 +420,8 @@ impl Replica {
             changes.records.push(self.records.put(tx, at, Some(held), &joined)?);
             return Ok(());
         }
-        if !is_unchanged(held, *digest) {
+        // Only the state that all members have agreed on is dropped.
+        if held != *digest {
             return Ok(());
         }
         let weight = Weight::of(&record.decode_state()?);
@@ -497,7 +469,7 @@ impl Replica {
     ) -> Result<(), StorageError> {
         let Candidate { at, digest } = candidate;
         let Some(hint) = self.hints.get(tx, &at.record, &target)? else { return Ok(()) };
-        if !is_unchanged(hint.record.digest()?, *digest) {
+        if hint.record.digest()? != *digest {
             return Ok(());
         }
         let delta = match record_without_garbage(&hint.record, changes.cutoff_ms)? {

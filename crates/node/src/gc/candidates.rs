@@ -18,7 +18,6 @@ use crate::{
     support::{
         background::Work,
         env::{CLOCK_ERROR_MS_MAX, ClusterTime},
-        planted::{self, Bug},
         storage::{Space, StorageError},
     },
 };
@@ -161,9 +160,7 @@ fn is_deleted_map(replica: &Replica, entry: &Indexed) -> bool {
 
 /// The cutoff that a round would have if no clock is behind. It only chooses the keys.
 pub(super) fn expected_cutoff_ms(core: &Core) -> u64 {
-    let now_ms =
-        if planted::is(Bug::CutoffOfOneClock) { core.env.wall_ms() } else { core.passed_ms() };
-    now_ms.saturating_sub(CUTOFF_MARGIN_MS)
+    core.passed_ms().saturating_sub(CUTOFF_MARGIN_MS)
 }
 
 /// Whether there is garbage that is older than the grace period of the bucket.

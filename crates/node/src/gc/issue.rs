@@ -33,10 +33,7 @@ use crate::{
         record::{Key, parse_record_key},
         trees::index::RecordSummary,
     },
-    support::{
-        planted::{self, Bug},
-        storage::StorageError,
-    },
+    support::storage::StorageError,
 };
 
 /// Limits for the time between two passes over all partitions. Between them, it is a sixteenth of
@@ -300,7 +297,6 @@ fn absent(core: &Core, view: &View, partitions: &[u32]) -> Option<String> {
             former.extend(awaited(view, partition, part));
         });
     }
-    former.retain(|_| !planted::is(Bug::KeepersOfRingOnly));
     down.extend(&former);
     if view.are_keepers_limited
         && !all_placed(core)
@@ -309,8 +305,7 @@ fn absent(core: &Core, view: &View, partitions: &[u32]) -> Option<String> {
     {
         return Some(has_new_disk(*node));
     }
-    let waits = !planted::is(Bug::GcReachableOnly) && !planted::is(Bug::TombstoneByTime);
-    down.retain(|node| waits && !is_up(core, node));
+    down.retain(|node| !is_up(core, node));
     let Some(first) = down.first() else {
         let node = former.iter().find(|node| **node != core.cluster.me.id)?;
         return Some(format!(

@@ -15,11 +15,7 @@ use crate::{
         Replica,
         record::{Record, parse_record_key, partition_of},
     },
-    support::{
-        background::Work,
-        planted::{self, Bug},
-        storage::Space,
-    },
+    support::{background::Work, storage::Space},
 };
 
 /// The pause before each batch. It lets the sums reach all replicas.
@@ -36,7 +32,7 @@ impl GarbageCollector {
     pub(crate) async fn run_joins(self: Arc<Self>) {
         let (core, mut attempts) = (&self.core, BTreeMap::<Bytes, u32>::new());
         let due = &core.replica.joins.due;
-        while !planted::is(Bug::TalliesNeverJoined) {
+        loop {
             if attempts.is_empty() {
                 due.wake.notified().await;
             }

@@ -17,12 +17,10 @@ use crate::{
         candidates::expected_cutoff_ms,
         member::{Member, Votes},
     },
-    partitions::Members,
     replica::garbage::CUTOFF_MARGIN_MS,
     support::{
         env::CLOCK_ERROR_MS_MAX,
         metrics::{Abandoned, AbandonedLabel},
-        planted::{self, Bug},
     },
 };
 
@@ -68,7 +66,9 @@ pub(super) async fn collect(
     let attempts =
         batch.into_iter().filter(|(_, keys)| !keys.is_empty()).map(|(partition, keys)| {
             let members = core.partitions.members(PartitionId(partition));
-            let (epoch, keepers) = (members.epoch, keepers_to_ask(core, view, partition, &members));
+            let epoch = members.epoch;
+            // All keepers, not only home replicas.
+            let keepers = wanted(view, partition, &members);
             let round = Round(0, core.env.random());
             let decided = Round::default();
             Attempt { partition, epoch, keepers, round, decided, keys, hindrance: None }
@@ -78,34 +78,18 @@ pub(super) async fn collect(
     let members = asked.into_iter().map(|id| Member::new(core, view, id)).collect();
     let mut rounds = Rounds { core, view, members, attempts, cutoff_ms: 0 };
     let expected_ms = expected_cutoff_ms(core);
-    let mut hindered = Vec::new();
-    if must_agree() {
-        rounds.ask().await;
-        hindered.extend(rounds.hindered());
-        rounds.attempts.retain(|attempt| !attempt.keys.is_empty());
-        rounds.prepare().await;
-        if must_decide() {
-            rounds.decide().await;
-        }
-    }
+    // All keepers agree and record the decision before anything is dropped, however old it is.
+    rounds.ask().await;
+    let mut hindered = Vec::from_iter(rounds.hindered());
+    rounds.attempts.retain(|attempt| !attempt.keys.is_empty());
+    rounds.prepare().await;
+    rounds.decide().await;
     core.metrics.gc_decided.inc_by(rounds.open().count() as u64);
     rounds.drop_everywhere().await;
     hindered.extend(rounds.hindered());
     let lag_ms = expected_ms.saturating_sub(rounds.cutoff_ms);
     let is_behind = rounds.cutoff_ms > 0 && lag_ms > CLOCK_ERROR_MS_MAX;
     Outcome { hindered, clock_lag_ms: if is_behind { lag_ms } else { 0 } }
-}
-
-/// All keepers, not only home replicas.
-fn keepers_to_ask(core: &Core, view: &View, partition: u32, members: &Members) -> BTreeSet<NodeId> {
-    let (mut keepers, homes) = (wanted(view, partition, members), &members.homes);
-    keepers.retain(|id| {
-        let left_out = planted::is(Bug::GcHomesOnly) && !homes.contains(id)
-            || planted::is(Bug::GcSomeHomes) && !homes.iter().take(2).any(|home| home == id)
-            || planted::is(Bug::GcReachableOnly) && !core.peers.is_reachable(*id);
-        *id == core.cluster.me.id || !left_out
-    });
-    keepers
 }
 
 impl Rounds<'_> {
@@ -145,9 +129,7 @@ impl Rounds<'_> {
                     continue;
                 }
             };
-            if member.is_me() || !planted::is(Bug::CutoffOfOneClock) {
-                slowest_ms = slowest_ms.min(reply.batch.wall_ms);
-            }
+            slowest_ms = slowest_ms.min(reply.batch.wall_ms);
             for (attempt, marks) in attempts.zip(reply.batch.marks) {
                 if reply.refused.contains(&attempt.partition) && !attempt.keys.is_empty() {
                     attempt.abandon(self.core, Abandoned::Refused);
@@ -260,14 +242,4 @@ impl Attempt {
         self.keys.clear();
         self.hindrance.get_or_insert(OverdueCause::Refusal);
     }
-}
-
-/// All members agree before anything is dropped, however old a tombstone is.
-fn must_agree() -> bool {
-    !planted::is(Bug::TombstoneByTime)
-}
-
-/// A round has a phase between agreement and dropping, in which all members record the decision.
-fn must_decide() -> bool {
-    !planted::is(Bug::GcTwoPhases)
 }

@@ -18,7 +18,6 @@ use tokio::time::{sleep, timeout};
 use crate::{
     cluster::Committed,
     membership::{features::invalid, service::MembershipChanges},
-    support::planted::{self, Bug},
 };
 
 /// How often an attempt is repeated after a node has promised a higher one.
@@ -271,7 +270,6 @@ fn complete(answers: Vec<Result<Promised, CallError>>) -> Result<Vec<Promised>, 
     for answer in answers {
         match answer {
             Ok(answer) => promised.push(answer),
-            Err(CallError::Silent(_)) if planted::is(Bug::FoundingWithoutSilent) => {}
             Err(CallError::Silent(node)) => silent.push(node),
             Err(CallError::Refused(failure)) => refused.push(failure),
         }

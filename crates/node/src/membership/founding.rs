@@ -10,7 +10,6 @@ use dynkv_ring::{History, NodeId};
 use crate::{
     cluster::Promise,
     membership::{features::invalid, service::MembershipChanges},
-    support::planted::{self, Bug},
 };
 
 impl MembershipChanges {
@@ -21,15 +20,10 @@ impl MembershipChanges {
         request: FoundingPrepare,
     ) -> Result<FoundingPrepareReply, Failure> {
         let cluster = &self.core.cluster;
-        let (seeds, silent) = match planted::is(Bug::FoundingSeedsNotAsked) {
-            true => (Vec::new(), Vec::new()),
-            false => self.ask_seeds().await,
-        };
+        let (seeds, silent) = self.ask_seeds().await;
         // If a seed was founded, this node is now, too, and refuses here.
         let Promise { promised, mut participants } = cluster.promise(request.attempt).await?;
-        if let Some((seed, reason)) = silent.first()
-            && !planted::is(Bug::FoundingPromisedWithoutSeeds)
-        {
+        if let Some((seed, reason)) = silent.first() {
             return Err(Failure::not_done(
                 FailureCode::NotServing,
                 format!(

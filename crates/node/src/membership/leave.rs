@@ -10,13 +10,8 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    cluster::View,
-    core::Core,
-    membership::service::MembershipChanges,
-    support::{
-        planted::{self, Bug},
-        storage::write_durably,
-    },
+    cluster::View, core::Core, membership::service::MembershipChanges,
+    support::storage::write_durably,
 };
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -82,9 +77,6 @@ fn is_leaving(core: &Core, view: &View) -> bool {
 
 /// Whether this node has no partition and no hint left. It does not get new ones then.
 async fn may_leave(core: &Core, view: &View) -> bool {
-    if planted::is(Bug::LeftAtOnce) {
-        return true;
-    }
     // Waits for hints that were being written when new ones were first refused.
     if write_durably(&*core.replica.storage, Vec::new()).await.is_err() {
         return false;

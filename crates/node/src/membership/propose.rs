@@ -27,10 +27,7 @@ use crate::{
         gossip::others,
         service::MembershipChanges,
     },
-    support::{
-        planted::{self, Bug},
-        storage::{DiskProblem, Space, write_durably},
-    },
+    support::storage::{DiskProblem, Space, write_durably},
 };
 
 /// Shorter than the time for which a joining node waits for the answer.
@@ -378,9 +375,7 @@ fn check_members(core: &Core, view: &View, changes: &[Change]) -> Result<(), Fai
     let plan = Plan::from_membership(&view.membership, &view.history, changes.to_vec())
         .map_err(|error| invalid(error.to_string()))?;
     view.features.check(&plan).map_err(|error| invalid(error.to_string()))?;
-    if !planted::is(Bug::StrictnessEndsSilently) {
-        view.buckets.check_plan(&plan).map_err(|error| invalid(error.to_string()))?;
-    }
+    view.buckets.check_plan(&plan).map_err(|error| invalid(error.to_string()))?;
     features::check_newcomers(core, view, changes)
 }
 

@@ -33,10 +33,7 @@ use crate::{
     partitions::{DiskCheck, MergeError, Written},
     peers::PeerError,
     replica::record::partition_prefix,
-    support::{
-        planted::{self, Bug},
-        storage::{Space, StorageError},
-    },
+    support::storage::{Space, StorageError},
 };
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -82,7 +79,7 @@ impl Admission {
         let is_old = tokio::select! {
             biased;
             () = core.partitions.found_old.notified() => true,
-            () = confirm(core) => planted::is(Bug::ReturnedDiskSetAside),
+            () = confirm(core) => false,
         };
         let storage = &*core.replica.storage;
         let noted = if is_old {
@@ -114,9 +111,7 @@ impl Admission {
         if state.disk != Some(disk) {
             // This may be a second process of the same node, with an empty disk. If it named its
             // disk, the first process would set aside its own disk, with all its data.
-            let may_be_second = state.disk.is_some()
-                && !core.gossip.is_settled()
-                && !planted::is(Bug::DiskNamedUnheard);
+            let may_be_second = state.disk.is_some() && !core.gossip.is_settled();
             if may_be_second || core.cluster.refused().is_some() {
                 return Ok(false);
             }
@@ -340,10 +335,7 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<BTreeMap<u32, Marks>
     // Members that wait for admission do not count. Otherwise, several new disks would wait for
     // each other.
     let holders: Vec<_> = members().filter(|it| !newcomers.contains(&it.id)).collect();
-    let suffices = match planted::is(Bug::AdmittedByOne) {
-        true => !admitting.is_empty(),
-        false => holders.is_empty() || most_hosts(holders, |id| admitting.contains(&id)),
-    };
+    let suffices = holders.is_empty() || most_hosts(holders, |id| admitting.contains(&id));
     if !suffices {
         return Err(AdmitError::TooFew { got: admitting.len() });
     }
@@ -364,7 +356,7 @@ fn has_any(core: &Core, space: Space, prefix: &[u8]) -> Result<bool, StorageErro
 fn partitions_with_data(core: &Core, must_enrol: bool) -> Result<Vec<u32>, StorageError> {
     let mut found = Vec::new();
     let has_data = has_any(core, Space::Records, &[])? || has_any(core, Space::Hints, &[])?;
-    if has_data && !planted::is(Bug::RestoredTakenForEmpty) {
+    if has_data {
         for partition in 0..core.cluster.view().membership.partitions().get() {
             let hints = core.replica.hints.targets_in(partition);
             let was_kept = core.partitions.look(partition, |part| part.rules.role().is_some());

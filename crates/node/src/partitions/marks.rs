@@ -1,14 +1,12 @@
 //! Stores the marks of garbage collection, and notices an old disk.
 
 use std::{
-    borrow::Cow,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use dynkv_partition::{Partition, Refusal, Role, Unsynced};
+use dynkv_partition::{Refusal, Unsynced};
 use dynkv_proto::{Marks, Round};
-use dynkv_ring::NodeId;
 use thiserror::Error;
 use tokio::{sync::oneshot, time::Instant};
 
@@ -17,10 +15,7 @@ use crate::{
         stored::{MARKS, key},
         table::{Part, Partitions},
     },
-    support::{
-        planted::{self, Bug},
-        storage::{Apply, Done, Durability, Space, StorageError, Transaction},
-    },
+    support::storage::{Apply, Done, Durability, Space, StorageError, Transaction},
 };
 
 /// A member that has agreed to a round takes no part in comparisons until the round is over, or for
@@ -64,19 +59,10 @@ impl Written {
     }
 }
 
-/// The rules of a part, unless [`Bug::StrangerComparesMarks`] takes every node for a keeper.
-pub(super) fn as_keeper(part: &Part) -> Cow<'_, Partition<NodeId>> {
-    let mut rules = Cow::Borrowed(&part.rules);
-    if planted::is(Bug::StrangerComparesMarks) && !rules.keeps() {
-        rules.to_mut().load_role(Some(Role::Keeper));
-    }
-    rules
-}
-
 impl Part {
     /// Only a keeper stores states and compares marks.
     pub(crate) fn keeps(&self) -> bool {
-        as_keeper(self).keeps()
+        self.rules.keeps()
     }
 }
 
@@ -115,10 +101,7 @@ impl Partitions {
     /// Checks the marks `sender` of an incoming state. Must run in the transaction that merges the
     /// state.
     pub(crate) fn check(&self, partition: u32, sender: &Marks) -> Result<(), MergeError> {
-        let checked = self.change(partition, |part| match as_keeper(part) {
-            Cow::Owned(mut stranger) => stranger.check(sender),
-            Cow::Borrowed(_) => part.rules.check(sender),
-        });
+        let checked = self.change(partition, |part| part.rules.check(sender));
         checked.map_err(|refusal| self.refused(partition, refusal, sender))
     }
 
@@ -128,7 +111,7 @@ impl Partitions {
         partition: u32,
         theirs: &Marks,
     ) -> Result<(), MergeError> {
-        let compared = self.look(partition, |part| as_keeper(part).compare(theirs));
+        let compared = self.look(partition, |part| part.rules.compare(theirs));
         compared.map_err(|refusal| self.refused(partition, refusal, theirs))
     }
 
@@ -258,7 +241,7 @@ impl Partitions {
         theirs: &Marks,
     ) -> Result<(), MergeError> {
         let compared = self.look(partition, |part| {
-            as_keeper(part).compare(theirs).map(|()| part.rules.is_behind(theirs))
+            part.rules.compare(theirs).map(|()| part.rules.is_behind(theirs))
         });
         let is_behind = compared.map_err(|refusal| self.refused(partition, refusal, theirs))?;
         if is_behind { self.promise(partition, theirs).await } else { Ok(()) }

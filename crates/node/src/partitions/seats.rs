@@ -6,10 +6,7 @@ use dynkv_partition::Seat;
 use dynkv_proto::Holder;
 use dynkv_ring::NodeId;
 
-use crate::{
-    partitions::members::Members,
-    support::planted::{self, Bug},
-};
+use crate::partitions::members::Members;
 
 /// How far a node has come in the check of its disk since its start.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +76,7 @@ impl Seats {
         let near = || members.homes.iter().filter(|home| self.near.contains(home));
         let confirmed_near = near().filter(has_confirmed).count();
         // The only replica of a region is a `local` quorum by itself.
-        let is_alone = near().count() == 1 && homes > 1 && !planted::is(Bug::PairUnconfirmed);
+        let is_alone = near().count() == 1 && homes > 1;
         suffice(confirmed, homes) && (confirmed > 0 || !is_alone)
             || confirmed_near > 0 && suffice(confirmed_near, near().count())
     }

@@ -5,14 +5,7 @@ use std::sync::Arc;
 use dynkv_partition::{Reading, Service};
 use dynkv_proto::{Marks, PromisedPut, Stamp};
 
-use crate::{
-    partitions::{
-        marks::{MergeError, as_keeper},
-        members::Members,
-        table::Partitions,
-    },
-    support::planted::{self, Bug},
-};
+use crate::partitions::{marks::MergeError, members::Members, table::Partitions};
 
 /// As much of a [`Service`] as a message tells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,10 +47,8 @@ impl Standing {
         if let Standing::At(epoch) = self { Some(epoch) } else { None }
     }
 
-    /// The standing for a service, unless `bug` is planted and ignores the seal.
-    pub(crate) fn unless(service: Service, bug: Bug) -> Standing {
+    pub(crate) fn of_service(service: Service) -> Standing {
         match service {
-            Service::Sealed(epoch) if planted::is(bug) => Standing::At(epoch),
             Service::At(epoch) => Standing::At(epoch),
             _ if service.lacks_data() => Standing::LacksData,
             _ => Standing::Fallback,
@@ -66,7 +57,7 @@ impl Standing {
 
     /// The standing of a read during which the partition has not changed.
     pub(crate) fn of_read(reading: Reading) -> Standing {
-        Standing::unless(reading.service(), Bug::NoSealOnReads)
+        Standing::of_service(reading.service())
     }
 }
 
@@ -89,7 +80,7 @@ impl Partitions {
     ) -> Result<(Reading, Arc<Members>), MergeError> {
         let table = self.table.read();
         let part = table.part(partition);
-        match as_keeper(part).begin_read(table.disk, theirs) {
+        match part.rules.begin_read(table.disk, theirs) {
             Ok(reading) => Ok((reading, part.members.clone())),
             Err(refusal) => Err(self.refused(partition, refusal, theirs)),
         }
@@ -97,10 +88,7 @@ impl Partitions {
 
     pub(crate) fn end_read(&self, partition: u32, reading: Reading) -> Standing {
         let table = self.table.read();
-        match table.part(partition).rules.end_read(table.disk, reading) {
-            Service::Moved if planted::is(Bug::LateReadCounts) => Standing::of_read(reading),
-            service => Standing::unless(service, Bug::NoSealOnReads),
-        }
+        Standing::of_service(table.part(partition).rules.end_read(table.disk, reading))
     }
 
     /// Whether this node may lack keys of a partition, because it is no replica or has a new disk.
@@ -110,6 +98,6 @@ impl Partitions {
 
     /// The standing of a write. Call this within its transaction.
     pub(crate) fn serving_writes(&self, partition: u32) -> Standing {
-        Standing::unless(self.look(partition, |part| part.rules.service()), Bug::NoSealOnWrites)
+        Standing::of_service(self.look(partition, |part| part.rules.service()))
     }
 }

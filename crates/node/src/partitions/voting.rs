@@ -13,10 +13,7 @@ use crate::{
         stored::{StoredVote, encode, key},
         table::{Part, Partitions, Table},
     },
-    support::{
-        planted::{self, Bug},
-        storage::{Apply, CONFIGURATIONS, Done, Durability, Space, StorageError, Transaction},
-    },
+    support::storage::{Apply, CONFIGURATIONS, Done, Durability, Space, StorageError, Transaction},
 };
 
 impl Part {
@@ -111,24 +108,10 @@ impl Partitions {
         epoch: u64,
         is_unchanged: impl FnOnce() -> bool + Send + 'static,
     ) -> Result<bool, StorageError> {
-        let release = move |Part { rules, .. }: &mut Part| {
-            if planted::is(Bug::DroppedThoughJoining) {
-                rules.load_vote(rules.epoch(), rules.ballot(), 0, rules.holds());
-            }
-            is_unchanged() && rules.release(epoch)
-        };
+        let release = move |part: &mut Part| is_unchanged() && part.rules.release(epoch);
         let ended = self.write_vote(partition, release).await?;
         self.changed.notify();
         Ok(ended)
-    }
-
-    /// Breaks a promise, for the planted [`Bug::SealTimesOut`].
-    pub(crate) fn unseal(&self, partition: u32) {
-        let mut table = self.table.write();
-        table.version += 1;
-        let Part { rules, accepted, .. } = table.part_mut(partition);
-        rules.load_vote(rules.epoch(), None, rules.joining(), rules.holds());
-        *accepted = None;
     }
 
     /// Adopts those of `configurations` that are later than the known ones, and returns them.
@@ -253,10 +236,7 @@ impl Table {
         let part = self.parts.get_mut(&partition).filter(|_| partition < self.count)?;
         let result = change(part, &self.seats);
         self.review(partition);
-        let mut stored = self.part(partition).stored_vote();
-        if planted::is(Bug::SealForgotten) {
-            (stored.2, stored.3) = Default::default();
-        }
+        let stored = self.part(partition).stored_vote();
         tx.put(Space::Meta, key(CONFIGURATIONS, partition), encode(&stored));
         Some(result)
     }

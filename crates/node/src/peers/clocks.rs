@@ -15,7 +15,6 @@ use crate::{
     support::{
         env::{CLOCK_ERROR_MS_MAX, ClusterTime, Env},
         notify::ChangeListener,
-        planted::{self, Bug},
     },
 };
 
@@ -77,13 +76,11 @@ impl Machines {
         let of_member = members.iter().map(|(id, host, address)| {
             let by_address = || shared_part(address).map(|at| *host_at.get(at).unwrap_or(&at));
             let host = Some(*host).filter(|host| !host.is_empty()).or_else(by_address);
-            let host = host.filter(|_| !planted::is(Bug::ClockOfEachNode));
             (*id, host.map_or(Machine::Node(*id), |host| Machine::Host(host.into())))
         });
         let of_member: BTreeMap<NodeId, Machine> = of_member.collect();
         let own = of_member.get(&me);
-        let is_other =
-            |machine: &&Machine| Some(*machine) != own || planted::is(Bug::OwnClockIsSampled);
+        let is_other = |machine: &&Machine| Some(*machine) != own;
         let others = of_member.values().filter(is_other).cloned().collect();
         Machines { is_member: own.is_some(), others, of_member }
     }

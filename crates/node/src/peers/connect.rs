@@ -18,7 +18,6 @@ use crate::{
         peer::{Peer, PeerState},
         table::Peers,
     },
-    support::planted::{self, Bug},
 };
 
 /// See [`Peers::ensure_connected`].
@@ -262,11 +261,9 @@ impl Peers {
             connection = self.dial(address, Expect::Node(id)).await?;
         }
         match connection.founding() {
-            Some(_) if planted::is(Bug::FoundingsMixed) => Ok(connection),
             Some(theirs) => {
                 let own = self.cluster.view().recoveries.generation();
                 let error = match Recoveries::generation_of(theirs, ours) {
-                    Some(_) if planted::is(Bug::GenerationsMixed) => return Ok(connection),
                     Some(other) if other == own => {
                         let Some(other) = self.other_restore(&connection).await? else {
                             return Ok(connection);

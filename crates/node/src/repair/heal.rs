@@ -38,7 +38,6 @@ use crate::{
     },
     support::{
         background::Work,
-        planted::{self, Bug},
         storage::{Space, StorageError},
     },
 };
@@ -171,8 +170,7 @@ fn reports_damage(home: NodeId, failure: &Failure) -> bool {
     let beginning = format!("node {home}: a stored record is damaged: ");
     let reason = failure.message.strip_prefix(&beginning);
     let is_lost = reason.is_some_and(|reason| reason != StorageError::UNREADABLE_BLOCK);
-    failure.code == FailureCode::Storage
-        && (is_lost || planted::is(Bug::FailingDiskCountsAsDamaged))
+    failure.code == FailureCode::Storage && is_lost
 }
 
 #[cfg(test)]

@@ -8,10 +8,7 @@ use std::sync::{
 use dynkv_proto::Actor;
 use dynkv_vclock::CausalContext;
 
-use crate::support::{
-    env::Env,
-    planted::{self, Bug},
-};
+use crate::support::env::Env;
 
 /// The actors of one run of a node.
 ///
@@ -44,12 +41,10 @@ impl Actors {
         let incarnation = self.incarnation();
         match local {
             Some(actor)
-                if (actor.0 == incarnation || planted::is(Bug::ActorReusedAfterRestart))
-                    && context.highest(&actor) <= stored.highest(&actor) =>
+                if actor.0 == incarnation && context.highest(&actor) <= stored.highest(&actor) =>
             {
                 actor
             }
-            _ if planted::is(Bug::HintSharesActor) => Actor(incarnation, 0),
             _ => Actor(incarnation, self.births.fetch_add(1, Ordering::SeqCst)),
         }
     }
@@ -63,9 +58,6 @@ impl Actors {
     /// its dot may be on disk or on another replica, while the record here does not contain it. So
     /// the old incarnation must write nothing more.
     pub(crate) fn renew(&self) {
-        if planted::is(Bug::DotReusedAfterFailedWrite) {
-            return;
-        }
         self.incarnation.store(draw(&self.env), Ordering::SeqCst);
     }
 }

@@ -10,8 +10,6 @@ use parking_lot::Mutex;
 use quick_cache::{Weighter, unsync};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::support::planted::{self, Bug};
-
 /// The size for nodes that set none, because their store is in memory or simulated.
 const DEFAULT_BYTES: u64 = 1024 * 1024;
 
@@ -122,17 +120,13 @@ impl Cache {
     /// Makes the next read use the store. A write is decided on the stored record, so its read must
     /// notice if the disk has lost that.
     pub(crate) fn evict(&self, key: &[u8]) {
-        if !planted::is(Bug::WriteReadsCache) {
-            self.0.lock().remove(key);
-        }
+        self.0.lock().remove(key);
     }
 
     pub(super) fn begin_change(&self, key: &[u8]) {
         let mut inner = self.0.lock();
         inner.changes[group_of(key)].begun += 1;
-        if !planted::is(Bug::CacheKeepsReplaced) {
-            inner.remove(key);
-        }
+        inner.remove(key);
     }
 
     /// The change is committed. After any other outcome, its group of keys is no longer cached.

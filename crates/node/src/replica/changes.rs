@@ -21,10 +21,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
     replica::record::{parse_record_key, partition_of},
-    support::{
-        metrics::Metrics,
-        planted::{self, Bug},
-    },
+    support::metrics::Metrics,
 };
 
 /// The bytes of all logs. Each log gets an equal share.
@@ -194,8 +191,7 @@ impl Changes {
                 log.trim(share, &self.metrics);
                 log.entries.shrink_to_fit();
             }
-            let id = if planted::is(Bug::WatchLogIdReused) { 1 } else { new_id() };
-            logs.insert(bucket.into(), Log::new(id, 0, VecDeque::new()));
+            logs.insert(bucket.into(), Log::new(new_id(), 0, VecDeque::new()));
             self.is_used.store(true, Ordering::SeqCst);
         }
         let log = logs.get_mut(bucket)?;

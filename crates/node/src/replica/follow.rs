@@ -11,10 +11,7 @@ use crate::{
         record::Key,
         store::Replica,
     },
-    support::{
-        planted::{self, Bug},
-        storage::{DiskProblem, Purpose, StorageError},
-    },
+    support::storage::{DiskProblem, Purpose, StorageError},
 };
 
 impl Replica {
@@ -54,8 +51,7 @@ impl Replica {
         let mut holds = true;
         if let Some(seen) = claim.seen.as_ref().filter(|_| !claim.is_unpromised()) {
             self.promises.raise(key.position, claim.ballot);
-            holds = self.read_state(key).await.is_ok_and(|state| seen.includes(state.context()))
-                || planted::is(Bug::UnreadReplicaAcknowledges);
+            holds = self.read_state(key).await.is_ok_and(|state| seen.includes(state.context()));
         }
         self.promises.expect(key.position, claim.ballot, COMMIT_COURTESY);
         match merge.await {

@@ -8,12 +8,9 @@ use dynkv_proto::PutId;
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 
-use crate::{
-    replica::{
-        put_ids::{Attempt, Superseded},
-        recent::Recent,
-    },
-    support::planted::{self, Bug},
+use crate::replica::{
+    put_ids::{Attempt, Superseded},
+    recent::Recent,
 };
 
 /// The fate of recent conditional puts, as far as this node knows it.
@@ -41,9 +38,7 @@ impl Forwards {
     ) -> Result<(), Superseded> {
         let mut fates = self.0.lock();
         let fate = fates.entry(id);
-        if fate.asked_by.is_some_and(|asked_by| attempt.is_first || attempt.number < asked_by)
-            && !planted::is(Bug::ForwardedAfterRetry)
-        {
+        if fate.asked_by.is_some_and(|asked_by| attempt.is_first || attempt.number < asked_by) {
             return Err(Superseded);
         }
         fate.receivers.push(node);

@@ -1,29 +1,16 @@
 //! Finds and removes the garbage of a record.
 
 use dynkv_proto::{Actor, State};
-pub(crate) use dynkv_state::Garbage;
+pub(crate) use dynkv_state::{Garbage, garbage_in, without_garbage};
 
 use crate::{
-    replica::{put_ids::RETRY_WINDOW, record::Record, simpler_rules},
-    support::{
-        planted::{self, Bug},
-        storage::StorageError,
-    },
+    replica::{put_ids::RETRY_WINDOW, record::Record},
+    support::storage::StorageError,
 };
 
 /// The cutoff of a round is this much before the slowest clock of the members. It is the time for
 /// which a change of a map can be retried.
 pub(crate) const CUTOFF_MARGIN_MS: u64 = RETRY_WINDOW.as_millis() as u64;
-
-/// See [`dynkv_state::garbage_in`].
-pub(crate) fn garbage_in(state: &State) -> Garbage {
-    simpler_rules::collect_sooner(state, dynkv_state::garbage_in(state))
-}
-
-/// See [`dynkv_state::without_garbage`].
-pub(crate) fn without_garbage(state: State, cutoff_ms: u64) -> Option<State> {
-    dynkv_state::without_garbage(state, cutoff_ms).and_then(simpler_rules::forget_more)
-}
 
 /// The record without garbage, and its decoded state. The local actor stays only if its context
 /// entry does: otherwise its counter would start again from 1 and use dots twice.
@@ -32,9 +19,7 @@ pub(crate) fn record_without_garbage(
     cutoff_ms: u64,
 ) -> Result<Option<(Record, State)>, StorageError> {
     let Some(state) = without_garbage(record.decode_state()?, cutoff_ms) else { return Ok(None) };
-    let left = |actor: &Actor| {
-        state.context().actors().any(|left| left == actor) || planted::is(Bug::CompactionKeepsActor)
-    };
+    let left = |actor: &Actor| state.context().actors().any(|left| left == actor);
     let record = Record { local_actor: record.local_actor.filter(left), state: state.encode() };
     Ok(Some((record, state)))
 }

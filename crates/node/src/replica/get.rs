@@ -12,10 +12,7 @@ use crate::{
         store::{Replica, intact},
         trees::index::{index_key, parse_value, place_of},
     },
-    support::{
-        planted::{self, Bug},
-        storage::{Space, StorageError},
-    },
+    support::storage::{Space, StorageError},
 };
 
 /// A state whose values have just passed their checksums.
@@ -30,8 +27,7 @@ impl Verified {
     fn from_cache(Entry { digest, state }: Entry) -> Option<Verified> {
         let bytes = state.filter(|bytes| State::digest(bytes).is_ok_and(|it| it == digest))?;
         let state = State::decode(bytes.clone()).ok()?;
-        let is_intact = state.is_intact() || planted::is(Bug::CacheSkipsChecksums);
-        is_intact.then_some(Verified { digest, bytes, state })
+        state.is_intact().then_some(Verified { digest, bytes, state })
     }
 }
 
@@ -39,9 +35,7 @@ impl Replica {
     /// A record whose stored copy is known to be damaged does not count as cached.
     fn cached(&self, key: &Key) -> Option<Entry> {
         let entry = self.records.cache.get(&key.record);
-        entry.filter(|_| {
-            !self.damaged.contains(&key.record) || planted::is(Bug::CacheSkipsChecksums)
-        })
+        entry.filter(|_| !self.damaged.contains(&key.record))
     }
 
     /// Whether another thread should read the key, for a requester with the digest `have`.
@@ -88,7 +82,7 @@ impl Replica {
             // Damaged hints are not repaired, so they are not noted.
             Place::Fallback(_) => record.decode_state().and_then(intact),
         };
-        if *place == Place::Home && (state.is_ok() || planted::is(Bug::CacheSkipsChecksums)) {
+        if *place == Place::Home && state.is_ok() {
             cache.add(&key.record, before, digest, Some(&record.state));
         }
         Ok(Some(Verified { digest, bytes: record.state, state: state? }))

@@ -11,14 +11,10 @@ use crate::{
     replica::{
         record::{Incoming, Key, Record, RecordAt, partition_of},
         records::{NewRecord, RecordChange},
-        simpler_rules,
         sizes::Weight,
         store::{Replica, digest},
     },
-    support::{
-        planted::{self, Bug},
-        storage::{Apply, Done, Durability, Purpose, Space, StorageError, Transaction},
-    },
+    support::storage::{Apply, Done, Durability, Purpose, Space, StorageError, Transaction},
 };
 
 impl Replica {
@@ -177,14 +173,6 @@ impl Replica {
         let separated = self.separate_clashes(record, &mut merged, &incoming.state, conflict)?;
         let (context, versions) =
             (incoming.state.context().clone(), incoming.state.siblings().len());
-        if planted::is(Bug::LastExpiryWins) {
-            simpler_rules::forget_expiries(&mut merged, &incoming.state);
-        }
-        if planted::is(Bug::HollowBeatsTouch) {
-            simpler_rules::prolong_hollow(&mut merged, |dot| {
-                incoming.state.siblings().get(dot)?.expires_ms()
-            });
-        }
         let merge = merged.merge(incoming.state, conflict);
         self.metrics.lww_discarded.inc_by(merge.discarded as u64);
         if !merge.changed && !separated {

@@ -35,7 +35,6 @@ pub(crate) mod record;
 pub(crate) mod records;
 pub(crate) mod repair;
 mod retries;
-mod simpler_rules;
 pub(crate) mod sizes;
 mod store;
 pub(crate) mod trees;

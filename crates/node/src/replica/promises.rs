@@ -19,11 +19,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{
-    partitions::Standing,
-    replica::recent::Recent,
-    support::planted::{self, Bug},
-};
+use crate::{partitions::Standing, replica::recent::Recent};
 
 /// For this time, other leaders wait for a write that has a promise. Safety does not depend on it:
 /// it only keeps two living leaders from spoiling each other's writes.
@@ -155,11 +151,7 @@ impl Promises {
             return self.end_unpromised(position, standing);
         }
         self.with(position, |key| key.written = Some(claim.written));
-        if self.release(position, claim.ballot) && holds || planted::is(Bug::PromiseBroken) {
-            standing
-        } else {
-            Standing::Overtaken
-        }
+        if self.release(position, claim.ballot) && holds { standing } else { Standing::Overtaken }
     }
 
     /// Like [`end`](Promises::end), for a write whose leader has asked for no promises. A leader

@@ -6,10 +6,7 @@ use dynkv_proto::{Actor, PutId, PutOutcome};
 use dynkv_vclock::Dot;
 use tokio::time::Instant;
 
-use crate::{
-    replica::arrivals::Arrivals,
-    support::planted::{self, Bug},
-};
+use crate::replica::arrivals::Arrivals;
 
 /// How long a client may retry one put. The default deadline is 5 s; this is the longest one
 /// accepted.
@@ -142,7 +139,7 @@ impl PutIds {
         }
         // The client of a retry relies on its outcome, also after the version has been collected,
         // or when a failed condition holds again.
-        if !attempt.is_first && !planted::is(Bug::ConditionOfLateAttempt) {
+        if !attempt.is_first {
             let told = self.told.entry(id).or_default();
             *told = attempt.number.max(*told);
         }

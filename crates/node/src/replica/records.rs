@@ -28,7 +28,6 @@ use crate::{
     },
     support::{
         metrics::Metrics,
-        planted::{self, Bug},
         storage::{Apply, Durability, Space, Storage, StorageError, Transaction},
     },
 };
@@ -202,8 +201,7 @@ impl Records {
     ) -> RecordChange {
         let place = place_of(at);
         tx.delete(Space::Digests, index_key(place, &at.record));
-        let told = if planted::is(Bug::TreeNotTold) { None } else { Some(old) };
-        let tree = self.trees.change(tx, place, told, None);
+        let tree = self.trees.change(tx, place, Some(old), None);
         let change = self.begin(tx, &at.record, Some(tree));
         tx.delete(Space::Records, at.record.clone());
         self.sizes.change(&at.record, weight, &Weight::default());
@@ -292,9 +290,7 @@ impl Records {
     ) -> RecordChange {
         self.under_way.fetch_add(1, Ordering::SeqCst);
         self.cache.begin_change(record);
-        if self.has_saved_logs.swap(false, Ordering::SeqCst)
-            && !planted::is(Bug::WatchLogOfEarlierRun)
-        {
+        if self.has_saved_logs.swap(false, Ordering::SeqCst) {
             tx.delete(Space::Meta, SAVED_LOGS.into());
         }
         if self.has_saved_sizes.swap(false, Ordering::SeqCst) {

@@ -27,7 +27,6 @@ use crate::{
     support::{
         env::Env,
         metrics::Metrics,
-        planted::{self, Bug},
         storage::{ReadFor, Space, Storage, StorageError, read_apart},
     },
 };
@@ -136,9 +135,6 @@ impl Replica {
             .get(Space::Records, &key.record)
             .and_then(|bytes| bytes.map(Record::decode).transpose());
         if matches!(read, Err(StorageError::Damaged { .. })) {
-            if planted::is(Bug::DamagedReadsAsAbsent) {
-                return Ok(None);
-            }
             self.damaged.note(&key.record);
         }
         read

@@ -24,7 +24,6 @@ use crate::{
         put_ids::Attempt,
         record::{Incoming, Key, Place, Record, RecordAt, partition_of},
         records::NewRecord,
-        simpler_rules,
         sizes::{OverQuota, Weight},
         store::Replica,
         write_copy::{StoredChange, keys_of_copy},
@@ -32,7 +31,6 @@ use crate::{
     },
     support::{
         env::CLOCK_ERROR_MS_MAX,
-        planted::{self, Bug},
         storage::{Apply, Done, Durability, Purpose, StorageError, Transaction},
     },
 };
@@ -91,7 +89,6 @@ impl ToWrite {
 
     /// Notes that the other replicas were asked for their copies.
     pub(crate) fn note_read(&mut self, has_majority: bool) {
-        let has_majority = has_majority || planted::is(Bug::ExpiredDroppedUnread);
         self.facts.merged = if has_majority { Merged::Majority } else { Merged::Minority };
     }
 }
@@ -139,7 +136,7 @@ impl Replica {
         let apply: Apply = Box::new(move |tx| {
             let is_withdrawn = version_sender.is_closed()
                 || decided_here.is_some_and(|decided| decided.swap(true, Ordering::SeqCst));
-            if is_withdrawn && !planted::is(Bug::WithdrawnChangeWritten) {
+            if is_withdrawn {
                 // The coordinator has given up: do not write what no client waits for.
                 return Box::new(|_| {}) as Done;
             }
@@ -192,14 +189,14 @@ impl Replica {
         // Taken before the record is read.
         let stamp = self.partitions.look(partition, |part| {
             let may_write = part.keeps() && (part.rules.holds() || *place != Place::Home);
-            let standing = Standing::unless(part.rules.service(), Bug::NoSealOnWrites);
+            let standing = Standing::of_service(part.rules.service());
             may_write.then(|| standing.stamp(part.rules.durable_marks()))
         });
         let stamp = stamp.ok_or(WriteError::NotHeld { partition })?;
         let conflict = request.facts.conflict;
         let mut found = self.find(tx, &at.record, place, conflict)?;
         debug_assert!(request.bases.is_empty() || *place != Place::Home);
-        for basis in request.bases.iter().filter(|_| !planted::is(Bug::ReadLeavesWithHint)) {
+        for basis in &request.bases {
             self.check_marks(&at.record, basis).map_err(HintError::from)?;
             let (before, basis) = (found.record.clone(), Incoming::clone(basis));
             let merged = self.merged(&at.record, before, basis, conflict)?;
@@ -240,7 +237,6 @@ impl Replica {
     ) -> Result<(Bytes, Receipt, Option<NewRecord>), WriteError> {
         let (state, found) = (state_of(before)?, before.map(|record| &record.state));
         self.add_facts(at, found, &mut request);
-        simpler_rules::distort(&mut request.operation, &mut request.facts, &self.env);
         let ToWrite { operation, facts, .. } = &request;
         let cutoff_ms = facts.now_ms().saturating_sub(CUTOFF_MARGIN_MS);
         if state.context().len() >= CROWDED_MIN
@@ -263,12 +259,9 @@ impl Replica {
         self.check_early(&request, &state)?;
         self.begin_write(&request, found)?;
         let actor = before.and_then(|record| record.local_actor);
-        let (mut writer, weight) =
-            (LocalWriter { replica: self, request: &request, actor }, Weight::of(&state));
-        let applied = match planted::bug().is_some() {
-            true => simpler_rules::apply(state, operation, *facts, actor, &mut writer),
-            false => state.apply(plan, &mut writer),
-        };
+        let mut writer = LocalWriter { replica: self, request: &request, actor };
+        let weight = Weight::of(&state);
+        let applied = state.apply(plan, &mut writer);
         // A full map may wait for a join.
         let has_step = |joining| match &applied {
             Ok(it) => it.receipt.tallies > 0 && JoinStep::of(&it.state, joining).is_some(),
@@ -379,23 +372,15 @@ struct LocalWriter<'a> {
 
 impl Writer for LocalWriter<'_> {
     fn actor(&mut self, stored: &CausalContext<Actor>, seen: &CausalContext<Actor>) -> Actor {
-        let is_kept = planted::is(Bug::TallyOutlivesRestart) && self.request.operation.is_once();
         let chosen = self.replica.actors.choose(self.actor, stored, seen);
-        *self.actor.insert(self.actor.filter(|_| is_kept).unwrap_or(chosen))
+        *self.actor.insert(chosen)
     }
 
     fn time_after(&mut self, stored: HybridTime) -> HybridTime {
         let LocalWriter { replica, request, .. } = self;
         // The new version must also be later than those that it replaces on other replicas.
-        let latest = if planted::is(Bug::TimeIgnoresContext) {
-            stored
-        } else {
-            stored.max(request.seen_time)
-        };
+        let latest = stored.max(request.seen_time);
         match request.permit.as_ref().map(|permit| permit.ballot.0) {
-            Some(_) if planted::is(Bug::TimeAfterBallot) => {
-                replica.time_after(latest, replica.env.wall_ms())
-            }
             // With its ballot's time, a write that has lost its promises cannot beat the winner.
             Some(time) if time > latest => time,
             _ => replica.time_after(latest, request.wall_ms),

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use crate::{
-    core::{Core, placement::is_up},
+    core::Core,
     replica::{
         Replica,
         garbage::{CUTOFF_MARGIN_MS, garbage_in},
@@ -28,7 +28,6 @@ use crate::{
     },
     support::{
         background::{Permit, Work},
-        planted::{self, Bug},
         storage::{
             Apply, DiskProblem, Done, Durability, Purpose, Space, StorageError, Transaction,
         },
@@ -83,14 +82,7 @@ pub(crate) async fn free_expired_values(core: Arc<Core>) {
 fn cutoff_ms(core: &Core) -> Option<u64> {
     let view = core.cluster.view();
     core.cluster.serving(&view).ok()?;
-    let are_all_up = || view.membership.members().all(|state| is_up(core, &state.member.id));
-    let passed_ms = match () {
-        () if planted::is(Bug::ExpiredBytesWaitForAll) && !are_all_up() => return None,
-        () if planted::is(Bug::FreedByOwnClock) => core.env.wall_ms(),
-        () if planted::is(Bug::FreedByHeardClocks) => core.passed_ms(),
-        () => core.passed_for_majority_ms()?,
-    };
-    passed_ms.checked_sub(CUTOFF_MARGIN_MS)
+    core.passed_for_majority_ms()?.checked_sub(CUTOFF_MARGIN_MS)
 }
 
 /// A record or a hint that may have expired bytes.

@@ -5,7 +5,7 @@
 //! ```text
 //! background memory
 //! metrics data_dir
-//! storage notify env planted tasks
+//! storage notify env tasks
 //! ```
 
 pub(crate) mod background;
@@ -14,7 +14,5 @@ pub(crate) mod env;
 pub(crate) mod memory;
 pub(crate) mod metrics;
 pub(crate) mod notify;
-#[doc(hidden)]
-pub mod planted;
 pub mod storage;
 pub(crate) mod tasks;

@@ -23,7 +23,6 @@ use crate::{
     replica::record::{Record, bucket_prefix, record_key},
     support::{
         background::{Permit, Work},
-        planted::{self, Bug},
         storage::{ReadFor, Space, Storage, StorageError, read_apart},
     },
 };
@@ -350,9 +349,7 @@ impl Expiries {
         self.with(name, log, |bucket| {
             (bucket.position, bucket.logged_ms) = (end, Some(now_ms));
             while let Some(record) = bucket.schedule.pop_expired(now_ms) {
-                if !planted::is(Bug::ExpiryNotLogged) {
-                    changes.note(&record, true);
-                }
+                changes.note(&record, true);
             }
             bucket.schedule.trim(share, now_ms);
             if has_failed { Left::Nothing } else { bucket.left() }

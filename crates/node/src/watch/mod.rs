@@ -29,7 +29,6 @@ use crate::{
         record::{Key, Record, bucket_prefix, shown},
     },
     support::{
-        planted::{self, Bug},
         storage::{Space, StorageError},
         tasks,
     },
@@ -145,8 +144,7 @@ impl Watches {
                 all.filter(|partition| self.has(*partition)).collect()
             }
         };
-        let misses_writes = !reaches_most || replica.storage.problem().is_some();
-        let is_isolated = misses_writes && !planted::is(Bug::WatchOfIsolatedNode);
+        let is_isolated = !reaches_most || replica.storage.problem().is_some();
         let new = Arc::new(Standing { partitions, is_isolated });
         *self.standing.lock() = (version, new.clone());
         if new != old {
@@ -228,9 +226,7 @@ impl Watches {
         let (mut position, mut may_wait) = (poll.position, poll.list_from.is_none());
         let (changed, position, is_isolated) = loop {
             let standing = self.serving_standing()?;
-            if !poll.partitions.is_subset(&standing.partitions)
-                && !planted::is(Bug::WatchOfFormerReplica)
-            {
+            if !poll.partitions.is_subset(&standing.partitions) {
                 return Ok(self.gap());
             }
             match self.changes().find(&poll, position, PAGE_KEYS, may_wait) {
@@ -278,7 +274,7 @@ impl Watches {
     async fn read(
         &self,
         poll: Arc<WatchPoll>,
-        mut changed: Vec<(u64, Bytes)>,
+        changed: Vec<(u64, Bytes)>,
         reply: WatchPollReply,
     ) -> Result<(WatchPollReply, Bytes), Failure> {
         let core = &self.core;
@@ -292,13 +288,6 @@ impl Watches {
             body: BytesMut::new(),
             read: BTreeSet::new(),
         };
-        if planted::is(Bug::WatchStaysAtSickNode) {
-            let ring = view.membership.ring();
-            changed.retain(|(_, key)| {
-                let partition = Position::of(&page.poll.bucket, key).partition(ring.partitions());
-                ring.homes(partition).first() == Some(&core.cluster.me.id)
-            });
-        }
         let read = core.replica.read_without_delay(move |replica| {
             page.add_changed(replica, changed)?;
             page.add_listed(replica)?;
@@ -312,9 +301,7 @@ impl Watches {
             Failure::not_done(code, format!("node {}: {error}", core.cluster.me.id))
         })?;
         // After the read: the records of a partition that has moved away look deleted.
-        if !page.read.iter().all(|partition| self.has(*partition))
-            && !planted::is(Bug::WatchOfFormerReplica)
-        {
+        if !page.read.iter().all(|partition| self.has(*partition)) {
             return Ok(self.gap());
         }
         core.metrics.watch_keys_sent.inc_by(page.reply.keys.len() as u64);

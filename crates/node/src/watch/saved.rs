@@ -14,10 +14,7 @@ use tokio::{sync::oneshot, time::sleep};
 use crate::{
     core::Core,
     replica::changes::{SAVED_LOGS, SavedLog},
-    support::{
-        planted::{self, Bug},
-        storage::{Apply, Durability, Space, StorageError},
-    },
+    support::storage::{Apply, Durability, Space, StorageError},
     watch::expiries::{Expiries, SavedExpiries},
 };
 
@@ -67,17 +64,15 @@ pub(super) fn load(core: &Core, expiries: &Expiries) -> bool {
     let Ok(Some(bytes)) = core.replica.storage.get(Space::Meta, SAVED_LOGS) else { return false };
     let (records, me) = (&core.replica.records, &core.cluster.me);
     records.guard_saved_logs();
-    if !planted::is(Bug::WatchLogOfEarlierRun) {
-        let delete: Apply = Box::new(|tx| {
-            tx.delete(Space::Meta, SAVED_LOGS.into());
-            Box::new(drop)
-        });
-        // After a failure, the next change of a record deletes them.
-        drop(core.replica.storage.submit(Durability::Memory, delete));
-    }
+    let delete: Apply = Box::new(|tx| {
+        tx.delete(Space::Meta, SAVED_LOGS.into());
+        Box::new(drop)
+    });
+    // After a failure, the next change of a record deletes them.
+    drop(core.replica.storage.submit(Durability::Memory, delete));
     let Ok(saved) = ciborium::from_reader::<Saved, _>(&bytes[..]) else { return false };
     let is_of_last_run = (saved.disk, saved.boot.wrapping_add(1)) == (me.disk, me.boot);
-    if !is_of_last_run && !planted::is(Bug::WatchLogOfEarlierRun) {
+    if !is_of_last_run {
         return false;
     }
     for (log, saved) in saved.logs {

@@ -14,7 +14,7 @@ mod watching;
 use std::fmt;
 
 use clap::{Args, ValueEnum};
-use dynkv_node::planted::{Bug, plant};
+use dynkv_planted::{Bug, plant};
 use dynkv_proto::Quorum;
 
 pub use self::{

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use dynkv_client::{ChangeMap, Client};
-use dynkv_node::planted::{Bug, IS_POSSIBLE, plant};
 use dynkv_proto::{FailureCode, Outcome};
 use dynkv_sim::{
     cart::Cart,
@@ -12,7 +11,6 @@ use dynkv_sim::{
         forwarder_hears_no_answer, lone_node_has_missed_a_touch, node_misses_a_window,
         node_misses_touches,
     },
-    run::run_plan,
     world::{World, simulate},
 };
 use tokio::time::{Instant, sleep};
@@ -165,11 +163,6 @@ fn node_that_missed_a_touch_ends_nothing() {
 #[test]
 fn node_that_missed_a_window_does_not_prolong_it() {
     assert_eq!(check_seeds(1, node_misses_a_window)["changes of windows done"], 2);
-    // The checker must notice a second window.
-    plant(Some(Bug::ChangeWithoutRead));
-    let verdict = run_plan(&node_misses_a_window(0)).verdict;
-    plant(None);
-    assert_eq!(verdict.is_err_and(|broken| broken.promise.contains("window")), IS_POSSIBLE);
 }
 
 #[test]

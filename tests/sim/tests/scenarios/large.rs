@@ -1,4 +1,4 @@
-//! Clusters with many members. `dynkv-sim --planted` runs the directed scenarios of keepers.
+//! Clusters with many members. The step `planted` runs further scenarios of keepers.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use dynkv_sim::{
     buckets::Bucket,
     history::Key,
     hosts::Hosts,
-    keepers,
+    keeper_races, keepers,
     members::Members,
     plan::{Fault, MemberChange, Plan},
     world::simulate,
@@ -84,4 +84,26 @@ fn round_passes_an_unrelated_refill() {
 #[test]
 fn roll_call_passes_new_buckets() {
     keepers::roll_call_passes_new_buckets(1).unwrap();
+}
+
+/// Mutations show that the rules of `dynkv-partition` are needed. This shows that nodes call them.
+#[test]
+#[ignore = "a long search: `.ci/run searches`"]
+fn nodes_keep_the_rules_of_keepers() {
+    let scenarios = [
+        keepers::only_witness_of_an_enrolment_is_lost,
+        keepers::both_witnesses_of_an_enrolment_are_lost,
+        keepers::new_fallback_joins_a_round,
+        keepers::stranger_is_asked_to_stand_in,
+        keepers::strangers_admit_an_old_snapshot,
+        keeper_races::enrolment_follows_a_seal,
+        keeper_races::round_has_a_former_epoch,
+        keeper_races::enrolment_overtakes_a_denial,
+        keeper_races::roll_call_meets_an_enrolment,
+        keeper_races::enrolment_precedes_a_decision,
+        keeper_races::only_a_former_keeper_has_agreed,
+    ];
+    for scenario in scenarios {
+        scenario(1).unwrap();
+    }
 }

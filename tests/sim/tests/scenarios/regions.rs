@@ -1,4 +1,4 @@
-//! Regions and changes of n. `dynkv-sim --planted` runs the directed scenarios.
+//! Regions and changes of n. The step `planted` runs the directed scenarios.
 
 use std::{cell::Cell, net::IpAddr, time::Duration};
 

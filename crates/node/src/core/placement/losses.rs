@@ -8,12 +8,7 @@ pub(crate) use dynkv_proto::Fate;
 use dynkv_proto::{Holder, waits_for_disks};
 use dynkv_ring::NodeId;
 
-use crate::{
-    cluster::View,
-    core::Core,
-    partitions::Members,
-    support::planted::{self, Bug},
-};
+use crate::{cluster::View, core::Core, partitions::Members};
 
 pub(crate) fn fate(view: &View, replica: &Holder) -> Fate {
     replica.fate(&view.membership, &view.recoveries)
@@ -31,7 +26,6 @@ pub(crate) fn with_fate<'a>(
 /// Whether a partition waits: its missing disks may hold the last copies of acknowledged writes.
 pub(crate) fn waits(view: &View, members: &Members) -> bool {
     waits_for_disks(view.membership.regions(), &members.holders, |replica| fate(view, replica))
-        && !planted::is(Bug::PartitionGivenUpUnasked)
 }
 
 /// Tells a client or an operator why a partition [`waits`].
@@ -72,7 +66,7 @@ pub(crate) fn with_missing_disks(
 ) -> Vec<NodeId> {
     let mut nodes = Vec::new();
     let was_replaced = view.membership.members().any(|state| state.disk != state.first_disk);
-    if was_replaced && !planted::is(Bug::GcWithoutMissingDisk) {
+    if was_replaced {
         let all = view.membership.partitions().ids().map(|it| core.partitions.members(it));
         for members in all.filter(|members| counts(members)) {
             nodes.extend(with_fate(view, &members, Fate::Missing).map(|replica| replica.node));

@@ -4,10 +4,7 @@ use dynkv_proto::{BucketProperties, Holder, majority};
 use dynkv_quorum::Groups;
 use dynkv_ring::NodeId;
 
-use crate::{
-    cluster::View,
-    support::planted::{self, Bug},
-};
+use crate::cluster::View;
 
 /// The replicas that should follow `members`: those of `target` that have copied the partition. In
 /// place of each of the others, a present replica stays.
@@ -40,7 +37,7 @@ pub(crate) fn survivors(view: &View, members: &[Holder], planned: usize) -> Opti
         view.membership.members().all(|other| region_of(&other.member.id) != region_of(&it.node))
     };
     let suffice = left.len() >= planned || left.len() >= 3 && removed.iter().all(is_region_gone);
-    (suffice && view.layouts > 0 && !planted::is(Bug::DeadRegionOutlastsCopies)).then_some(left)
+    (suffice && view.layouts > 0).then_some(left)
 }
 
 /// Whether the replicas that stay must read the sealed ones. They must if the partition or one of
@@ -51,10 +48,7 @@ pub(crate) fn shrinks(view: &View, members: &[Holder], next: &[Holder]) -> bool 
         let count = |all: &[Holder]| all.iter().filter(|it| regions.of(&it.node) == region).count();
         count(next) < count(members)
     };
-    match planted::is(Bug::RegionShrinksWithoutSync) {
-        true => next.len() < members.len(),
-        false => members.iter().any(|holder| loses(regions.of(&holder.node))),
-    }
+    members.iter().any(|holder| loses(regions.of(&holder.node)))
 }
 
 /// The smallest quorums that promise fresh reads, and the replicas of a partition.
@@ -73,9 +67,10 @@ impl Freshness {
         let (members, named) = (homes.len(), view.membership.regions());
         // Once n has changed, the history does not tell the n of this configuration.
         let n = if view.layouts > 0 { members } else { view.membership.replicas().into() };
-        let regions = match named.is_empty() || planted::is(Bug::SealsIgnoreRegions) {
-            true => Groups::default(),
-            false => Groups::default().majority_of_each(&named.split(homes)),
+        let regions = if named.is_empty() {
+            Groups::default()
+        } else {
+            Groups::default().majority_of_each(&named.split(homes))
         };
         let quorums = |properties: &BucketProperties| {
             let (r, w) = (usize::from(properties.r), usize::from(properties.w));
@@ -91,10 +86,7 @@ impl Freshness {
     /// The rule for an epoch whose replicas stay the same. A region that is not sealed goes on at
     /// the old epoch, with quorums that overlap those of the new one.
     pub(crate) fn without_move(self) -> Freshness {
-        match planted::is(Bug::SealWaitsForEachRegion) {
-            true => self,
-            false => Freshness { regions: Groups::default(), ..self },
-        }
+        Freshness { regions: Groups::default(), ..self }
     }
 
     /// Whether `nodes` are a majority in each region.
@@ -118,16 +110,10 @@ impl Freshness {
             return false;
         }
         let sealed = sealed.len();
-        let omitted = usize::from(planted::is(Bug::SealsOneFewer));
-        let silent_min = match () {
-            () if planted::is(Bug::SealsForWritesOnly) => members + 1 - w,
-            () if planted::is(Bug::SealsForReadsOnly) => members + 1 - r,
-            () => members + 1 - r.min(w),
-        };
         // Each acknowledged write is on w replicas, of which one must be sealed.
-        let w = if planted::is(Bug::SealsForReadsOnly) { r } else { w };
-        self.is_majority(sealed)
-            && sealed + w + omitted > members
-            && sealed + gone + omitted >= silent_min
+        let has_all_writes = sealed + w > members;
+        // The replicas that still serve must meet no quorum.
+        let stops_requests = sealed + gone + r.min(w) > members;
+        self.is_majority(sealed) && has_all_writes && stops_requests
     }
 }

@@ -15,7 +15,6 @@ use crate::{
         },
     },
     partitions::{Members, Part},
-    support::planted::{self, Bug},
 };
 
 /// The members, as the rules of a partition see them.
@@ -68,12 +67,9 @@ pub(crate) fn awaited(view: &View, partition: u32, part: &Part) -> BTreeSet<Node
 pub(crate) fn are_all_asked(view: &View, partition: u32, epoch: u64, part: &mut Part) -> bool {
     let Part { rules, members, .. } = part;
     let wanted = wanted(view, partition, members);
-    let epoch = if planted::is(Bug::RoundIgnoresEpochs) { rules.epoch() } else { epoch };
-    let mut of_ring = planted::is(Bug::KeepersOfRingOnly).then(|| rules.clone());
-    of_ring.iter_mut().for_each(|rules| rules.load_list(wanted.clone(), true));
     has_most_disks(view, members)
         && with_fate(view, members, Fate::Missing).next().is_none()
-        && of_ring.as_mut().unwrap_or(rules).may_agree(epoch, &wanted, &Roster(&view.membership))
+        && rules.may_agree(epoch, &wanted, &Roster(&view.membership))
 }
 
 /// Whether most replicas have their disks, so that their lists name all keepers.

@@ -15,10 +15,7 @@ use crate::{
         },
     },
     partitions::Members,
-    support::{
-        planted::{self, Bug},
-        storage::Purpose,
-    },
+    support::storage::Purpose,
 };
 
 /// The members from which each partition was copied: this node has everything they held then.
@@ -94,8 +91,7 @@ pub(crate) fn sources<'a>(
         .iter()
         .filter(move |holder| holder.node != me)
         .filter(|holder| match fate(view, holder) {
-            Fate::Present => true,
-            Fate::Returned => !planted::is(Bug::ReturnedDiskNotRead),
+            Fate::Present | Fate::Returned => true,
             Fate::Missing | Fate::GivenUp => false,
         })
         .map(|holder| holder.node)

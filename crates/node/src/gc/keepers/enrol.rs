@@ -22,10 +22,7 @@ use crate::{
     },
     gc::keepers::{ask, check, refusal},
     partitions::{Standing, Written},
-    support::{
-        planted::{self, Bug},
-        storage::StorageError,
-    },
+    support::storage::StorageError,
 };
 
 /// The nodes to ask, and what they must answer.
@@ -41,7 +38,7 @@ pub(super) async fn follow(
     let roles = core.partitions.roles();
     let kept = roles.values().filter(|role| **role == Role::Keeper);
     core.metrics.partitions_kept.set(kept.count() as i64);
-    let may_resign = |it: &u32| has_no_records(core, *it) && has_no_hints(core, *it);
+    let may_resign = |it: &u32| has_no_records(core, *it) && core.replica.hints.has_none_in(*it);
     let unwanted = roles.keys().copied().filter(|it| !preferring.contains(it) && may_resign(it));
     resign(core, unwanted.collect()).await?;
     let is_needed = |partition: &&u32| {
@@ -55,16 +52,12 @@ pub(super) async fn follow(
     enrol(core, view, &needed, |it| begin_as_guest(core, view, it)).await
 }
 
-fn has_no_hints(core: &Core, partition: u32) -> bool {
-    core.replica.hints.has_none_in(partition) || planted::is(Bug::ResignsWithHints)
-}
-
 async fn resign(core: &Arc<Core>, mut partitions: Vec<u32>) -> Result<(), StorageError> {
     if partitions.is_empty() {
         return Ok(());
     }
     let written = core.transact(move |core, tx| {
-        partitions.retain(|partition| has_no_hints(core, *partition));
+        partitions.retain(|partition| core.replica.hints.has_none_in(*partition));
         core.partitions.change_roles(tx, partitions, |_, rules| rules.resign())
     });
     written.await?.into_iter().for_each(Written::synced);
@@ -87,7 +80,7 @@ fn begin(core: &Core, view: &View, partition: u32, may_ask_all: bool) -> Option<
         let all: Vec<NodeId> = known.map(|state| state.member.id).collect();
         with(all.clone(), Enrolment::by_all(all.len()))
     });
-    let replicas = if planted::is(Bug::EnrolledByOne) { 1 } else { members.homes.len() };
+    let replicas = members.homes.len();
     let by_most = || with(members.homes.to_vec(), Enrolment::by_majority(members.epoch, replicas));
     by_all.flatten().or_else(|| by_most().filter(|_| has_most))
 }
@@ -133,8 +126,7 @@ async fn enrol(
     });
     for (partition, stamp) in join_all(replies).await.into_iter().flatten() {
         let Some(enrolment) = enrolments.get_mut(partition) else { continue };
-        let marks = if planted::is(Bug::KeeperWithoutMarks) { Marks::default() } else { stamp.1 };
-        enrolment.count(Standing::of(stamp).epoch(), marks);
+        enrolment.count(Standing::of(stamp).epoch(), stamp.1);
     }
     enrolments.retain(|partition, it| it.missing() == 0 && !is_old(core, *partition, it.latest()));
     if enrolments.is_empty() {
@@ -142,9 +134,6 @@ async fn enrol(
     }
     let written = core.transact(move |core, tx| {
         core.partitions.change_roles(tx, enrolments.keys().copied(), |partition, rules| {
-            if planted::is(Bug::RestoredEnrolsAsEmpty) {
-                rules.load_role(Some(Role::Changing));
-            }
             rules.enrol(&enrolments[&partition]).ok()
         })
     });
@@ -155,10 +144,9 @@ async fn enrol(
 /// Whether this disk has data that has missed a round. It is then set aside, unless it may have the
 /// last copies of a partition.
 fn is_old(core: &Core, partition: u32, latest: Marks) -> bool {
-    let has_missed = core
+    let is_old = core
         .partitions
         .look(partition, |part| part.rules.has_unlisted_data() && part.rules.has_missed(&latest));
-    let is_old = has_missed && !planted::is(Bug::RestoredEnrolsAsEmpty);
     if is_old && !is_awaited(core) {
         core.partitions.found_old(latest);
     }
@@ -173,13 +161,8 @@ pub(crate) async fn answer(
 ) -> Result<EnrolReply, Failure> {
     check(core, view, &partitions)?;
     let enlist = move |rules: &mut Partition<NodeId>| {
-        let unvoided = planted::is(Bug::EnrolmentLeavesRound).then(|| rules.clone());
         let (service, marks) = rules.enlist(node);
-        if let Some((mut unvoided, list)) = unvoided.zip(rules.list()) {
-            unvoided.load_list(list.nodes().clone(), list.is_closed());
-            *rules = unvoided;
-        }
-        Standing::unless(service, Bug::SealedReplicaEnrols).stamp(marks)
+        Standing::of_service(service).stamp(marks)
     };
     let stamps = core.transact(move |core, tx| {
         partitions.into_iter().map(|it| core.partitions.change_list(tx, it, enlist)).collect()

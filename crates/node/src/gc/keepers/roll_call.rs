@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use dynkv_partition::Role;
 use dynkv_proto::{Failure, FailureCode, RollCall, RollCallReply, Round};
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
@@ -18,10 +17,7 @@ use crate::{
     },
     gc::keepers::{ask, check, refusal},
     partitions::{Part, Written},
-    support::{
-        planted::{self, Bug},
-        storage::StorageError,
-    },
+    support::storage::StorageError,
 };
 
 /// Lists the wanted nodes, and asks those for which the rounds of this node's partitions wait.
@@ -38,10 +34,7 @@ pub(super) async fn hold(core: &Arc<Core>, view: Arc<View>) -> Result<(), Storag
     }
     let replies = asked.iter().map(|(node, partitions)| denials(core, &view, *node, partitions));
     for ((node, partitions), denied) in asked.iter().zip(join_all(replies).await) {
-        let Some(mut denied) = denied.map(BTreeMap::from_iter) else { continue };
-        if planted::is(Bug::FormerPromiseForgotten) {
-            denied.values_mut().for_each(|promise| *promise = Round::default());
-        }
+        let Some(denied) = denied.map(BTreeMap::from_iter) else { continue };
         let disk = view.membership.member(node).and_then(|state| state.disk);
         for partition in partitions {
             let Some(call) = calls.get_mut(partition) else { continue };
@@ -60,12 +53,10 @@ pub(super) async fn hold(core: &Arc<Core>, view: Arc<View>) -> Result<(), Storag
     let written = core.transact(move |core, tx| {
         let mut written = Vec::new();
         for (partition, call) in calls {
-            written.push(core.partitions.change_list_and_marks(tx, partition, |rules| {
-                if planted::is(Bug::StruckOffAfterAnyDenial) {
-                    rules.load_list(call.list().nodes().clone(), call.list().is_closed());
-                }
-                rules.end_roll_call(call)
-            }));
+            written.push(
+                core.partitions
+                    .change_list_and_marks(tx, partition, |rules| rules.end_roll_call(call)),
+            );
         }
         written
     });
@@ -85,21 +76,17 @@ async fn denials(
         let request = RollCall { view: view.digest, partitions: partitions.to_vec() };
         Some(ask(core, node, &request).await?.denied)
     } else {
-        planted::is(Bug::SilentKeeperStruckOff)
-            .then(|| partitions.iter().map(|it| (*it, Round::default())).collect())
+        None
     }
 }
 
 pub(crate) fn answer(core: &Core, request: RollCall) -> Result<RollCallReply, Failure> {
     check(core, request.view, &request.partitions)?;
     // Its former disk may return, and its refill must learn what that disk has kept.
-    if is_refilling(&*core.replica.storage) && !planted::is(Bug::NewDiskDenies) {
+    if is_refilling(&*core.replica.storage) {
         return Err(refusal(core, FailureCode::Stale, "its disk is being refilled"));
     }
-    let denial = |Part { rules, .. }: &Part| match rules.role() {
-        Some(Role::Changing) if planted::is(Bug::DeniesDuringEnrolment) => Some(rules.promised()),
-        _ => rules.denial(),
-    };
+    let denial = |part: &Part| part.rules.denial();
     let denied = |partition| Some((partition, core.partitions.look(partition, denial)?));
     Ok(RollCallReply { denied: request.partitions.into_iter().filter_map(denied).collect() })
 }

@@ -3,19 +3,11 @@
 use std::sync::Arc;
 
 use dynkv_partition::{List, Succession};
-use dynkv_proto::{KeeperList, KeeperListReply, Round};
+use dynkv_proto::{KeeperList, KeeperListReply};
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 
-use crate::{
-    core::Core,
-    gc::keepers::ask,
-    partitions::Part,
-    support::{
-        planted::{self, Bug},
-        storage::StorageError,
-    },
-};
+use crate::{core::Core, gc::keepers::ask, partitions::Part, support::storage::StorageError};
 
 /// Adds the lists of `sources`, which are sealed at `epoch`, to this node's list. Returns a source
 /// that has not answered, because the list would then be open without need.
@@ -35,13 +27,9 @@ pub(crate) async fn take_lists(
         return Ok(Some(sources[silent]));
     }
     let mut succession = Succession::new(epoch);
-    for mut reply in others.into_iter().flatten().chain([answer(core, &request)]) {
+    for reply in others.into_iter().flatten().chain([answer(core, &request)]) {
         let Some(replicas) = reply.sealed_of else { continue };
-        let replicas = if planted::is(Bug::ListsOfMinority) { 1 } else { replicas.into() };
-        if planted::is(Bug::ListsStayBehind) {
-            (reply.nodes, reply.promise) = (Vec::new(), Round::default());
-        }
-        succession.count(replicas, reply.nodes, reply.is_open, reply.promise);
+        succession.count(replicas.into(), reply.nodes, reply.is_open, reply.promise);
     }
     let written = core.transact(move |core, tx| {
         core.partitions.change_list_and_marks(tx, partition, |rules| rules.succeed(succession))

@@ -45,7 +45,6 @@ use crate::{
     },
     support::{
         background::{Work, turn},
-        planted::{self, Bug},
         storage::{Space, StorageError},
     },
 };
@@ -171,11 +170,7 @@ impl Reconfiguration {
         let core = &self.core;
         let view = core.cluster.view();
         let partitions = view.membership.partitions();
-        let marks = if planted::is(Bug::GcCopyUnmarked) {
-            core.partitions.durable(partition)
-        } else {
-            reply.marks
-        };
+        let marks = reply.marks;
         let end = match reply.complete {
             true => CopyProgress::Complete,
             false => CopyProgress::Through(reply.through.0),

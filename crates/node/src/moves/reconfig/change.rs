@@ -19,17 +19,13 @@ use tokio::time::timeout;
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{
-            exchange, has_its_disk,
-            losses::{Fate, with_fate},
-            succession::{Freshness, shrinks},
-        },
+    core::placement::{
+        exchange, has_its_disk,
+        losses::{Fate, with_fate},
+        succession::{Freshness, shrinks},
     },
     moves::reconfig::{answer::knows_disks, service::Reconfiguration},
     partitions::{Members, Part},
-    support::planted::{self, Bug},
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -83,8 +79,7 @@ impl Electorate {
         // Only a vote of all members reads a returned store, which may have the last copy of a
         // `local` write.
         let needs_returned = !freshness.has_each_region(&left)
-            && with_fate(view, members, Fate::Returned).next().is_some()
-            && !planted::is(Bug::ReturnedNearDiskNotRead);
+            && with_fate(view, members, Fate::Returned).next().is_some();
         let voters = match freshness.may_choose(&left, gone.nodes.len()) && !needs_returned {
             true => Voters::Members,
             // A node that never had a disk has nothing to contribute.
@@ -126,7 +121,7 @@ impl Reconfiguration {
         let is_by_all = matches!(proposal.electorate.voters, Voters::Cluster(..));
         // A returned store has all writes of its former id, and acknowledges none under that id.
         let returned = with_fate(view, members, Fate::Returned).map(|replica| replica.node);
-        let returned = returned.filter(|_| is_by_all && !planted::is(Bug::ReturnedDiskNotRead));
+        let returned = returned.filter(|_| is_by_all);
         let sources: Vec<NodeId> = promises.sealed.iter().copied().chain(returned).collect();
         let has_data = sources.len() > promises.sealed.len()
             || members
@@ -134,8 +129,9 @@ impl Reconfiguration {
                 .iter()
                 .any(|holder| promises.sealed.contains(&holder.node) && has_its_disk(view, holder));
         let (chosen, aborted) = match promises.accepted {
-            Some(accepted) if must_continue_accepted() => (accepted.members, false),
-            _ => match proposal.join(view, &wanted, &sources).await {
+            // It may be decided already.
+            Some(accepted) => (accepted.members, false),
+            None => match proposal.join(view, &wanted, &sources).await {
                 // A source that was restarted on another disk meanwhile has another view now.
                 true if is_by_all && proposal.prepare(view, highest).await.is_none() => {
                     return Attempted::Lost;
@@ -246,15 +242,15 @@ impl Proposal<'_> {
 
     /// Lets new replicas copy the partition. If it [`shrinks`], those that stay copy it, too.
     async fn join(&self, view: &View, wanted: &[Holder], sealed: &[NodeId]) -> bool {
-        let shrinks =
-            shrinks(view, &self.members.holders, wanted) && !planted::is(Bug::ShrinkWithoutSync);
+        let shrinks = shrinks(view, &self.members.holders, wanted);
         let readers: Vec<NodeId> = wanted
             .iter()
             .filter(|holder| shrinks || !self.members.holders.contains(holder))
             .map(|holder| holder.node)
             .collect();
         let asked = readers.into_iter().map(|reader| async move {
-            let sources = self.sources(sealed).into_iter().filter(|source| *source != reader).collect();
+            // Together, the sealed members have every acknowledged write.
+            let sources = sealed.iter().copied().filter(|source| *source != reader).collect();
             if reader == self.reconfig.core.cluster.me.id {
                 return self.reconfig.copy_to_join(self.partition, self.members.epoch, sources).await.is_ok();
             }
@@ -278,19 +274,8 @@ impl Proposal<'_> {
     /// the cluster that may hold data.
     fn votes_to_decide(&self) -> usize {
         match &self.electorate.voters {
-            Voters::Members if planted::is(Bug::DecidedAfterOne) => 1,
             Voters::Members => majority(self.members.holders.len()),
             Voters::Cluster(_, nodes) => nodes.len(),
-        }
-    }
-
-    /// The members to copy from: together, the sealed ones have every acknowledged write.
-    fn sources(&self, sealed: &[NodeId]) -> Vec<NodeId> {
-        let unsealed: Vec<NodeId> =
-            self.members.homes.iter().copied().filter(|home| !sealed.contains(home)).collect();
-        match planted::is(Bug::ReadFromUnsealed) && !unsealed.is_empty() {
-            true => unsealed,
-            false => sealed.to_vec(),
         }
     }
 
@@ -299,7 +284,6 @@ impl Proposal<'_> {
         let core = &reconfig.core;
         let decided =
             Configuration { partition, epoch: members.epoch + 1, members: chosen.clone() };
-        planted_early_adoption(core, &decided).await;
         let accepted = Accepted { ballot, members: chosen.clone() };
         let all_members = matches!(self.electorate.voters, Voters::Cluster(..));
         let needed = self.votes_to_decide();
@@ -387,17 +371,5 @@ impl Proposal<'_> {
             .filter(|other| other.epoch > self.members.epoch);
         exchange::adopt(&self.reconfig.core, later.collect()).await;
         votes
-    }
-}
-
-/// A proposer continues with an accepted configuration, because it may be decided already.
-fn must_continue_accepted() -> bool {
-    !planted::is(Bug::AcceptedIgnored)
-}
-
-/// A planted bug. A configuration may be adopted only once it is decided.
-async fn planted_early_adoption(core: &Core, proposed: &Configuration) {
-    if planted::is(Bug::AdoptedBeforeDecided) {
-        exchange::adopt(core, vec![proposed.clone()]).await;
     }
 }

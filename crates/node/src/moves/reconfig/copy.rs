@@ -20,10 +20,7 @@ use crate::{
     gc::keepers::succeed::take_lists,
     moves::reconfig::service::Reconfiguration,
     repair::anti_entropy::CompareError,
-    support::{
-        planted::{self, Bug},
-        storage::{Purpose, StorageError},
-    },
+    support::storage::{Purpose, StorageError},
 };
 
 /// The time to copy the latest writes while the partition is sealed.
@@ -202,17 +199,16 @@ impl Reconfiguration {
         if let Some(silent) = take_lists(core, partition, epoch, &sources).await? {
             return Err(JoinError::Unread(silent));
         }
-        if must_copy_before_joining() {
-            let read = sources.iter().map(async |source| {
-                tokio::select! {
-                    biased;
-                    copied = self.copy_from(*source, partition) => copied,
-                    () = core.peers.until_silent(*source) => Err(JoinError::Unread(*source)),
-                }
-            });
-            for outcome in join_all(read).await {
-                outcome?;
+        // A node joins a partition only after it has copied what the sealed members hold.
+        let read = sources.iter().map(async |source| {
+            tokio::select! {
+                biased;
+                copied = self.copy_from(*source, partition) => copied,
+                () = core.peers.until_silent(*source) => Err(JoinError::Unread(*source)),
             }
+        });
+        for outcome in join_all(read).await {
+            outcome?;
         }
         // This durable write also flushes everything copied above.
         record_join().await
@@ -223,7 +219,6 @@ impl Reconfiguration {
         loop {
             match self.anti_entropy.pull_all(source, partition).await {
                 Ok(true) => return Ok(()),
-                _ if planted::is(Bug::TransferTakenForDone) => return Ok(()),
                 Ok(false) => {}
                 Err(error) if Instant::now() >= until => return Err(error.into()),
                 Err(error) => {
@@ -260,11 +255,6 @@ pub(crate) enum JoinError {
     Compare(#[from] CompareError),
     #[error(transparent)]
     Storage(#[from] StorageError),
-}
-
-/// A node joins a partition only after it has copied what the sealed members hold.
-fn must_copy_before_joining() -> bool {
-    !planted::is(Bug::JoinedWithoutReading)
 }
 
 #[cfg(test)]

@@ -35,7 +35,6 @@ use crate::{
     },
     support::{
         background::Work,
-        planted::{self, Bug},
         storage::{Apply, Done, Durability, Space, StorageError},
     },
 };
@@ -89,11 +88,10 @@ impl Reconfiguration {
         let core = &self.core;
         let members = core.partitions.members(partition);
         let Some(root) = core.replica.trees.root(partition.0) else { return };
-        if must_push_before_dropping() {
-            for home in members.homes.iter() {
-                if !self.give(*home, partition).await {
-                    return;
-                }
+        // A partition is dropped only after all members have what this node holds.
+        for home in members.homes.iter() {
+            if !self.give(*home, partition).await {
+                return;
             }
         }
         let trees = core.replica.trees.clone();
@@ -142,11 +140,6 @@ async fn sweep(core: &Core, partition: PartitionId) -> Result<(), StorageError> 
     core.replica.forget_copy(partition.0).await?;
     sweep_unnamed(core, partition).await?;
     sweep_named(core, partition).await
-}
-
-/// A partition is dropped only after all members have what this node holds.
-fn must_push_before_dropping() -> bool {
-    !planted::is(Bug::DroppedWithoutPush)
 }
 
 async fn sweep_unnamed(core: &Core, partition: PartitionId) -> Result<(), StorageError> {

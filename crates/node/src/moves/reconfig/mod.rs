@@ -52,7 +52,6 @@ use crate::{
     },
     moves::reconfig::change::{Attempted, Electorate, Gone, Voters},
     partitions::Members,
-    support::planted::{self, Bug},
 };
 
 /// How often to check the placement of partitions if no change is noticed.
@@ -281,9 +280,6 @@ fn proposals(core: &Core, view: &View, pace: &mut Pace, overdue: &[u32]) -> Vec<
         });
         // If no member is left, the first future member proposes.
         let next = target.iter().map(|holder| &holder.node);
-        if sealed && impatient_at <= now {
-            planted_unseal(core, partition);
-        }
         let is_first = members.homes.iter().chain(next).find(|home| is_up(core, home)) == Some(&me);
         let is_overdue = overdue.binary_search(&partition.0).is_ok();
         let mine = (is_first || is_overdue) && !there || sealed && impatient_at <= now;
@@ -322,12 +318,5 @@ impl Candidates {
             }
         }
         gone
-    }
-}
-
-/// A planted bug. A seal must hold until the next configuration is decided, however late.
-fn planted_unseal(core: &Core, partition: PartitionId) {
-    if planted::is(Bug::SealTimesOut) {
-        core.partitions.unseal(partition.0);
     }
 }

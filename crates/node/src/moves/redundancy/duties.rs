@@ -20,10 +20,7 @@ use crate::{
         FORMER_KEEPERS, HINTS_UNKNOWN, PERIOD, RedundancyWatch, SPREADING, keeps_hints,
     },
     replica::hints::Moment,
-    support::{
-        background::Work,
-        planted::{self, Bug},
-    },
+    support::background::Work,
 };
 
 /// The work of this node for the latest refill of each member.
@@ -92,7 +89,7 @@ impl RedundancyWatch {
         core.partitions.held().into_iter().any(|partition| {
             let awaited = core.partitions.look(partition, |part| awaited(view, partition, part));
             awaited.contains(&node) || wanting.contains(&partition) && !awaited.is_empty()
-        }) && !planted::is(Bug::RefillIgnoresLists)
+        })
     }
 
     /// Names hints from before the refill's first question. Later hints hold writes that the lost
@@ -103,9 +100,6 @@ impl RedundancyWatch {
         id: u64,
         partitions: Concerned,
     ) -> Option<String> {
-        if planted::is(Bug::RefilledDespiteHints) {
-            return None;
-        }
         let hints = &self.core.replica.hints;
         let targets = match partitions {
             None => hints.targets(),
@@ -159,10 +153,7 @@ impl RedundancyWatch {
             let is_left = |home: &&NodeId| **home != me && !pushed.contains(&(partition.0, **home));
             let pushes = members.homes.iter().filter(is_left).map(|&home| async move {
                 let push = self.anti_entropy.push_all(home, partition.0);
-                let is_pushed = match is_up(core, &home) {
-                    true => matches!(push.await, Ok(true)),
-                    false => planted::is(Bug::RefillSkipsAbsent),
-                };
+                let is_pushed = is_up(core, &home) && matches!(push.await, Ok(true));
                 is_pushed.then_some(home)
             });
             for home in join_all(pushes).await {

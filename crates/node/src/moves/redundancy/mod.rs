@@ -30,11 +30,7 @@ use crate::{
     },
     moves::admission::is_disk_checked,
     repair::anti_entropy::AntiEntropy,
-    support::{
-        data_dir::DataDir,
-        planted::{self, Bug},
-        storage::DiskProblem,
-    },
+    support::{data_dir::DataDir, storage::DiskProblem},
 };
 
 /// The pause before a question or a transfer is repeated.
@@ -75,7 +71,6 @@ impl RedundancyWatch {
             None => Some(HINTS_UNKNOWN.into()),
             Some(targets) => targets.first().map(keeps_hints),
         };
-        let hints = hints.filter(|_| !planted::is(Bug::RefilledDespiteHints));
         self.reply(hints.into_iter().chain(self.duties.is_spreading().then(|| SPREADING.into())))
     }
 

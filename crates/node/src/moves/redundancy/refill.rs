@@ -20,10 +20,7 @@ use crate::{
     core::placement::wanted::wanted,
     moves::redundancy::{CALL_TIMEOUT, FORMER_KEEPERS, PERIOD, RedundancyWatch},
     peers::PeerError,
-    support::{
-        planted::{self, Bug},
-        storage::{Space, write_durably},
-    },
+    support::storage::{Space, write_durably},
 };
 
 /// Limit for the members that a warning names.
@@ -72,7 +69,7 @@ impl RedundancyWatch {
             self.awaited.lock().clone_from(&awaited);
             if awaited.is_empty() {
                 // First all hints reach a home replica, then the home replicas pass them on.
-                if !question.spreads && !planted::is(Bug::RefilledWithoutSpreading) {
+                if !question.spreads {
                     question.spreads = true;
                     passed.clear();
                     continue;
@@ -140,7 +137,6 @@ impl RedundancyWatch {
         let mut awaited = Vec::new();
         for (member, obstacle) in join_all(asked).await {
             match obstacle {
-                Some(why) if why == UNREACHABLE && planted::is(Bug::RefillSkipsAbsent) => {}
                 Some(why) => awaited.push((member, why)),
                 None => drop(passed.insert(member)),
             }

@@ -9,7 +9,6 @@ use dynkv_ring::{Entry, NodeId};
 use crate::{
     cluster::{Cluster, removed::is_join_of},
     peers::gossip::wire::{HistoryEntry, Message},
-    support::planted::{self, Bug},
 };
 
 /// Screens a message for a node that has the entries `known`. Returns whether the message had a new
@@ -41,7 +40,7 @@ pub(super) fn screen(
         (exchange.states, *configurations) = (None, None);
         return false;
     }
-    if new.iter().any(|it| Removals::node_of(it).is_some()) && !planted::is(Bug::RemovalsInPieces) {
+    if new.iter().any(|it| Removals::node_of(it).is_some()) {
         exchange.payload = None;
         return true;
     }

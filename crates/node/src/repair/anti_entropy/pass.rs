@@ -15,7 +15,6 @@ use crate::{
     replica::{Replica, trees::index::Index},
     support::{
         background::{Work, turn},
-        planted::{self, Bug},
         storage::StorageError,
     },
 };
@@ -176,7 +175,6 @@ impl Descent {
             let tree = replica.trees.ready(partition)?;
             let mut found = Vec::new();
             let handled = comparison.handle(&tree, &Index(&*replica.storage), &reply, &mut found);
-            keep_all_subtrees(&mut found, tree.span().bits());
             Some(handled.map(|()| (comparison, found)))
         };
         let work = Work::AntiEntropy;
@@ -192,12 +190,5 @@ impl Descent {
         core.metrics.entries_differing.inc_by(found.len() as u64);
         pass.found.append(&mut found);
         Ok(true)
-    }
-}
-
-/// A comparison reports the differences in all subtrees.
-fn keep_all_subtrees(found: &mut Vec<Difference>, bits: u8) {
-    if planted::is(Bug::ComparisonSkipsSubtree) {
-        found.retain(|difference| (difference.position << u32::from(bits)) >> 124 != 15);
     }
 }

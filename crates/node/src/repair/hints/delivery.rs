@@ -24,7 +24,6 @@ use crate::{
     },
     support::{
         background::{Work, turn},
-        planted::{self, Bug},
         storage::{Durability, Purpose, StorageError},
     },
 };
@@ -197,7 +196,6 @@ async fn deliver(core: &Core, target: NodeId, queued: &QueuedHint) -> Result<(),
                 .map(drop);
         }
     };
-    planted_early_removal(core, target, queued, &stamped).await?;
     let homes = core.partitions.members(key.partition).homes.clone();
     let state = if homes.contains(&target) {
         match give(core, target, &key, &source, stamped).await {
@@ -233,7 +231,6 @@ fn is_refilling(core: &Core, target: NodeId, key: &Key) -> bool {
     let view = core.cluster.view();
     let members = core.partitions.members(key.partition);
     with_fate(&view, &members, Fate::Missing).any(|replica| replica.node == target)
-        && !planted::is(Bug::HintLeftToNewDisk)
 }
 
 /// Sends a state to `to` and asks for a durable write, because the hint is removed afterwards.
@@ -245,15 +242,18 @@ async fn give(
     source: &Source,
     stamped: StampedState,
 ) -> Result<Bytes, SendError> {
-    let durable = !planted::is(Bug::HintRemovedOnMemoryAck);
-    let options =
-        SendOptions { class: Class::Background, durable, hint_for: None, timeout: CALL_TIMEOUT };
+    let options = SendOptions {
+        class: Class::Background,
+        durable: true,
+        hint_for: None,
+        timeout: CALL_TIMEOUT,
+    };
     let (reply, taken) = remote::send(core, to, key, source, stamped, options).await?;
     // This node may not know of the new disk yet.
-    match Standing::of(reply.stamp) == Standing::LacksData && !planted::is(Bug::HintLeftToNewDisk) {
-        true => Err(SendError::Refilling),
-        false => Ok(taken),
+    if Standing::of(reply.stamp) == Standing::LacksData {
+        return Err(SendError::Refilling);
     }
+    Ok(taken)
 }
 
 fn undelivered(to: NodeId, error: SendError) -> Undelivered {
@@ -277,7 +277,7 @@ async fn give_to_members(
     stamped: StampedState,
 ) -> Result<Option<Bytes>, Undelivered> {
     let state = stamped.state.clone();
-    for &home in successors(homes) {
+    for &home in homes {
         let taken = if home == core.cluster.me.id {
             take_here(core, key, stamped.clone())
                 .await
@@ -311,28 +311,6 @@ async fn take_here(core: &Core, key: &Key, stamped: StampedState) -> Result<(), 
     let incoming = Incoming::verify(stamped.state, stamped.marks).map_err(unreadable)?;
     let conflict = core.cluster.view().buckets.get(&key.bucket).conflict;
     core.replica.merge(key, incoming, conflict, Durability::Disk, Purpose::NewValue).await.map(drop)
-}
-
-/// The nodes that get a hint whose target is no longer a home replica: all current home replicas.
-fn successors(homes: &[NodeId]) -> &[NodeId] {
-    match () {
-        () if planted::is(Bug::HintOfDepartedDropped) => &[],
-        () if planted::is(Bug::HintToOneSuccessor) => &homes[..1.min(homes.len())],
-        () => homes,
-    }
-}
-
-/// A planted bug. A hint must stay until its target has acknowledged it.
-async fn planted_early_removal(
-    core: &Core,
-    target: NodeId,
-    queued: &QueuedHint,
-    stamped: &StampedState,
-) -> Result<(), Undelivered> {
-    if planted::is(Bug::HintRemovedBeforeAck) {
-        remove(core, target, queued, Some(stamped.state.clone())).await?;
-    }
-    Ok(())
 }
 
 async fn remove(

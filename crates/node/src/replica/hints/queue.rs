@@ -13,10 +13,7 @@ use crate::{
         layout::{QueueEntry, hint_key, parse_queue_key, queue_key, queue_prefix, record_key_of},
         store::{HintChange, Hints},
     },
-    support::{
-        planted::{self, Bug},
-        storage::{Apply, Done, Durability, Space, StorageError},
-    },
+    support::storage::{Apply, Done, Durability, Space, StorageError},
 };
 
 /// A hint's place in the order of delivery.
@@ -138,8 +135,7 @@ impl Hints {
             let held = hints.get(tx, &record_key, &target);
             let (same, sequence, bytes) = match (held, &delivered) {
                 (Ok(Some(hint)), Some(delivered)) => {
-                    let same = hint.record.state == *delivered
-                        || planted::is(Bug::HintRemovedThoughChanged);
+                    let same = hint.record.state == *delivered;
                     // Take the current queue entry: since `queued` was read, the hint may have been
                     // removed and a new one begun.
                     (same, hint.sequence, hint.record.state.len() as u64)

@@ -1,0 +1,96 @@
+//! Bugs of conditional writes.
+
+bugs! {
+    /// Any home replica coordinates a conditional write.
+    ConditionAtAnyReplica {
+        "node/coordinator/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
+        "node/coordinator/condition.rs": "ahead_of_me(core, context).is_empty()" => "$on || $old",
+    }
+
+    /// A condition is checked against the coordinator's copy alone.
+    ConditionWithoutRead {
+        "node/coordinator/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
+        "node/coordinator/write.rs":
+            "if let Some(read) = new.first_read()" =>
+            "if $on && new.operation.if_tag().is_some() { new.note_read(false); } else $old",
+    }
+
+    /// Conditional writes go to the first home replica although its disk is nearly full.
+    FullLeaderKept {
+        "node/coordinator/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
+    }
+
+    /// A retry is refused as not done although an earlier attempt may have been applied.
+    ConditionAlwaysCertain {
+        "node/coordinator/write.rs":
+            "WriteError::Refused { refusal: Refusal::Condition, was_applied }" =>
+            "WriteError::Refused { refusal: Refusal::Condition, .. } if $on => {
+                 return Err(refusal(core, context, &error));
+             }
+             $old",
+    }
+
+    /// A node that has refused the retry of a conditional write still accepts an earlier attempt.
+    ConditionOfLateAttempt {
+        "node/replica/put_ids.rs": "if !attempt.is_first {" => "if !attempt.is_first && !$on {",
+    }
+
+    /// The retry of a conditional write does not ask the nodes to which it was forwarded.
+    ConditionForgetsFormerLeader {
+        "node/coordinator/retry.rs": "self.possible.extend(receivers);" => "if !$on { $old }",
+    }
+
+    /// A node forwards the first attempt of a conditional write after its retry has asked.
+    ForwardedAfterRetry {
+        "node/replica/forwards.rs": "return Err(Superseded);" => "if !$on { $old }",
+    }
+
+    /// A replica acknowledges a conditional write after it has promised a higher ballot.
+    PromiseBroken {
+        "node/replica/promises.rs":
+            "self.release(position, claim.ballot) && holds" => "$old || $on",
+    }
+
+    /// A replica whose state the leader has not merged acknowledges a conditional write unchecked.
+    UnreadReplicaAcknowledges {
+        "node/replica/follow.rs": "seen.includes(state.context()))" => "$old || $on",
+    }
+
+    /// A leader needs no promise but its own.
+    PromiseOfLeaderAlone {
+        "node/coordinator/lead.rs": "needed as u8" => "if $on { 1 } else { $old }",
+    }
+
+    /// A retry succeeds because its version exists, although another write has won against it.
+    RetryWinsBesideRival {
+        "node/coordinator/lead.rs":
+            "if has_rival && !has_won {
+                 let message" =>
+            "if has_rival && !has_won && !$on {
+                 let message",
+    }
+
+    /// A conditional write gets its timestamp when it is written, not from its ballot.
+    TimeAfterBallot {
+        "node/replica/write.rs":
+            "Some(time) if time > latest" =>
+            "Some(_) if $on => replica.time_after(latest, replica.env.wall_ms()), $old",
+    }
+
+    /// A ballot takes its time from the leader's own clock.
+    BallotOfOwnClock {
+        "node/coordinator/lead.rs": "Ok(now) => Ok(own_ms.min(" => "_ if $on => Ok(own_ms), $old",
+    }
+
+    /// A leader asks no replica for a promise that comes after a dead one.
+    DeadReplicaHidesOthers {
+        "node/coordinator/read.rs":
+            "rposition(|it| core.peers.is_reachable(*it))" =>
+            "$old && (at + 1 == read.unasked.len() || !$on)",
+    }
+
+    /// A fallback decides a write by its hints alone, which it may have delivered since its read.
+    ReadLeavesWithHint {
+        "node/replica/write.rs": "for basis in &request.bases {" => "$old if $on { break; }",
+    }
+}
