@@ -68,7 +68,7 @@ async fn catch_up(
                 continue;
             }
         }
-        let is_whole = context.witnesses().are_met(|it| read.has_copy_of(it));
+        let is_whole = context.witnesses().are_met(|it| read.is_witness(it));
         let homes = read.homes_to_report();
         let merged = read.into_merged();
         context.homes_read = homes;

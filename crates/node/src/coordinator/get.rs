@@ -69,7 +69,8 @@ fn answer_with(core: &Core, context: &Context, key: &Key, read: &Read<'_>, answe
         state.visible_at(now_ms).filter(|(dot, it)| it.content(dot) == Content::Value).count();
     core.metrics.siblings_read.observe(siblings as f64);
     core.unusual_keys.note_siblings(&key.bucket, &key.key, siblings);
-    (reply.replicas, reply.homes) = (read.quorum.got().replicas, read.homes_to_report());
+    reply.replicas = read.decisions.quorum().got().replicas;
+    reply.homes = read.homes_to_report();
     reply.coordinator = context.forwarded.then_some(core.cluster.me.id);
     reply.trace = context.trace.steps();
     answer.done(&reply, body);

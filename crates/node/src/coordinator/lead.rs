@@ -271,9 +271,10 @@ impl Leader<'_> {
         let met = read.until_met().await;
         // A node that has just started may have learned the time only during the read.
         self.write.new.facts.now = now.or_else(|| core.now());
-        let (promisers, sealed) = (read.promisers(), read.quorum.uncounted().collect::<Vec<_>>());
+        let promisers = read.promisers();
+        let sealed = read.sealed();
         let is_promised = promisers.len() >= round.needed.into();
-        let shortfall = (!is_promised).then(|| read.without_promises(round.needed));
+        let shortfall = (!is_promised).then(|| read.without_promises());
         let merged = read.into_merged();
         let replies = std::mem::take(&mut *round.replies.lock());
         lessons.unable.extend(replies.unable);

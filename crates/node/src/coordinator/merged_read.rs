@@ -1,6 +1,7 @@
 //! The merged state of the answers to a read, without outdated ones.
 
 use dynkv_proto::{Conflict, Digest, Marks, State};
+use dynkv_ring::NodeId;
 
 use crate::coordinator::quorum::Contact;
 
@@ -106,8 +107,14 @@ impl MergedRead {
             || self.own_state.as_ref() == Some(&self.state)
     }
 
+    /// The home replicas that have answered, each with the digest of its state, if it has one.
+    pub(super) fn held(&self) -> impl Iterator<Item = (NodeId, Option<Digest>)> {
+        let homes = self.answers.iter().filter(|it| it.contact.node == it.contact.slot);
+        homes.map(|answer| (answer.contact.node, answer.digest))
+    }
+
     /// The nodes whose state differs from this node's.
-    pub(super) fn different(&self) -> Vec<dynkv_ring::NodeId> {
+    pub(super) fn different(&self) -> Vec<NodeId> {
         let different = self.answers.iter().filter(|answer| answer.state.is_some());
         different.map(|answer| answer.contact.node).collect()
     }

@@ -4,10 +4,10 @@
 //! coordinate it only if none is reachable. [`Quorum`](quorum::Quorum) counts the answers and
 //! decides when they are enough.
 
-mod absence;
 mod answer;
 mod catch_up;
 mod condition;
+mod decisions;
 mod forward;
 mod get;
 mod late;
@@ -23,6 +23,8 @@ mod promises;
 mod put;
 mod quorum;
 mod read;
+mod read_facts;
+mod read_failure;
 mod read_repair;
 mod replicate;
 mod reply;
@@ -30,7 +32,6 @@ mod request;
 mod retry;
 mod scope;
 mod send;
-mod stand_in;
 mod touch;
 mod trace;
 mod write;

@@ -1,17 +1,16 @@
-//! The read of a conditional write, which also collects the promises of the home replicas.
+//! Collects the promises of the home replicas, during the read of a conditional write.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Ballot, Digest, Failure, FailureCode, Frame, Promise, PromiseReply, ReplicaGet, ReplicaGetReply,
+    Ballot, Digest, FailureCode, Frame, Promise, PromiseReply, ReplicaGet, ReplicaGetReply,
 };
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 
 use crate::{
-    coordinator::{read::Read, request::failure},
     core::Core,
     partitions::Standing,
     peers::{Patience, PeerError},
@@ -31,7 +30,7 @@ pub(super) struct PromiseRound {
 /// What the home replicas have answered.
 #[derive(Default)]
 pub(super) struct Replies {
-    promised: BTreeSet<NodeId>,
+    pub(super) promised: BTreeSet<NodeId>,
     /// The replicas that cannot store the write, or have no copy of the partition yet.
     pub(super) unable: BTreeSet<NodeId>,
     /// The highest ballot that has a promise in place of this one.
@@ -70,47 +69,5 @@ impl PromiseRound {
         let reply: PromiseReply = answer.message()?;
         self.note(home, reply.promised, Standing::of(reply.get.stamp));
         Ok((reply.get, answer.body))
-    }
-}
-
-impl Read<'_> {
-    /// The home replicas that have promised, and whose states are merged.
-    pub(super) fn promisers(&self) -> BTreeSet<NodeId> {
-        let Some(round) = self.round else { return BTreeSet::new() };
-        let promised = &round.replies.lock().promised;
-        promised.iter().copied().filter(|home| self.held.contains_key(home)).collect()
-    }
-
-    /// The refusal of a write that has too few promises.
-    pub(super) fn without_promises(&self, needed: u8) -> Failure {
-        let round = self.round.map(|round| round.replies.lock().unable.clone());
-        let unable =
-            round.iter().flatten().map(|home| format!("{home}: it cannot store the write"));
-        let why: Vec<String> = self.errors.iter().cloned().chain(unable).collect();
-        let message = format!(
-            "only {} of the {needed} home replicas that must agree to a conditional write did ({}): nothing was written; see `dyn status`",
-            self.promisers().len(),
-            why.join("; ")
-        );
-        failure(&self.context.view, FailureCode::Quorum, message)
-    }
-
-    /// The refusal of a write if too few home replicas have answered, and no more will. Fallbacks
-    /// cannot help then.
-    pub(super) fn promises_out_of_reach(&self) -> Option<Failure> {
-        let needed = self.round?.needed;
-        (self.held.len() < needed.into() && !self.awaits_home())
-            .then(|| self.without_promises(needed))
-    }
-
-    fn awaits_home(&self) -> bool {
-        self.quorum.outstanding().any(|contact| contact.node == contact.slot)
-    }
-
-    /// Whether promises are missing that may still come.
-    pub(super) fn awaits_promises(&self) -> bool {
-        let Some(round) = self.round else { return false };
-        let has_rival = round.replies.lock().rival.is_some();
-        !has_rival && self.promisers().len() < round.needed.into() && self.awaits_home()
     }
 }

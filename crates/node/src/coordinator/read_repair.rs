@@ -1,6 +1,6 @@
 //! Read repair: updates replicas that returned an older state (paper, section 5).
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
@@ -36,18 +36,18 @@ impl Read<'_> {
             }
         }
         let me = self.core.cluster.me.id;
-        self.context.note_outcome(me, &self.quorum, "replicas have answered");
+        self.context.note_outcome(me, self.decisions.quorum(), "replicas have answered");
     }
 
     /// The merged state, and the home replicas that hold a different one. `None` if there are none.
-    fn behind(&self) -> Option<(Bytes, Vec<NodeId>)> {
-        if !self.from_fallback && self.held.values().all(|held| *held == self.merged.own) {
+    fn behind(&self) -> Option<(Bytes, BTreeSet<NodeId>)> {
+        if !self.from_fallback && self.merged.held().all(|(_, held)| held == self.merged.own) {
             return None;
         }
         let encoded = self.merged.state.encode();
         let digest = State::digest(&encoded).ok()?;
-        let behind = self.held.iter().filter(|(_, held)| **held != Some(digest));
-        Some((encoded, behind.map(|(home, _)| *home).collect()))
+        let behind = self.merged.held().filter(|(_, held)| *held != Some(digest));
+        Some((encoded, behind.map(|(home, _)| home).collect()))
     }
 
     /// Waits for slower replicas, then writes the merged state to all that hold a different one.

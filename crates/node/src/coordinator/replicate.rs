@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use dynkv_net::Class;
+use dynkv_net::{Class, slack::slack};
 use dynkv_proto::{Actor, Ballot, BucketProperties, Digest, Failure, FailureCode, Frame, majority};
 use dynkv_ring::NodeId;
 use dynkv_vclock::{CausalContext, Dot, HybridTime};
@@ -30,7 +30,6 @@ use crate::{
         quorum::{Contact, Need, Quorum, Verdict, is_same_epoch},
         request::{Context, fallbacks, share_host, unknown, wait_for_next_members},
         send::NewVersion,
-        stand_in::{LOOK_PERIOD, is_silent_or_hangs},
     },
     core::{
         Core,
@@ -38,7 +37,7 @@ use crate::{
     },
     partitions::{Members, Standing},
     replica::{
-        WrittenVersion,
+        HANGS_AFTER, WrittenVersion,
         promises::Claim,
         record::{Key, Place},
     },
@@ -47,6 +46,9 @@ use crate::{
         storage::{Durability, StorageError},
     },
 };
+
+/// How often a write that waits for a home replica looks whether it has fallen silent.
+const LOOK_PERIOD: Duration = Duration::from_millis(20);
 
 /// A home replica is late after this multiple of the slowest home replica's usual latency, within
 /// the bounds below. A fallback replaces a late one if it is silent or hangs.
@@ -486,7 +488,8 @@ impl<'a> Replication<'a> {
     }
 
     /// The home replicas for which a fallback may stand in, and none does yet. This node's own copy
-    /// needs no fallback, because no other node would be faster.
+    /// needs no fallback, because no other node would be faster. A slow replica gets none either:
+    /// the next read could then miss the write.
     fn silent_or_hanging(&self, begun: Instant) -> Vec<NodeId> {
         let Replication { core, context, quorum, .. } = self;
         let waited = begun.elapsed();
@@ -499,7 +502,8 @@ impl<'a> Replication<'a> {
                 && quorum.candidate_for(home) == Some(*home)
         };
         let awaited = context.members.homes.iter().copied().filter(is_awaited);
-        awaited.filter(|home| is_last_chance || is_silent_or_hangs(core, *home, waited)).collect()
+        let hangs = waited >= HANGS_AFTER + slack();
+        awaited.filter(|home| is_last_chance || hangs || !core.peers.probe(*home)).collect()
     }
 
     fn replace_late(&mut self, home: NodeId) {

@@ -21,23 +21,24 @@ use crate::{
 const PROBE_LIMIT: Duration = Duration::from_secs(1);
 
 impl Peers {
-    /// Whether `node` has no connection, or has not reacted to the latest probe.
+    /// Sends the next probe to `node`, unless one is under way. Returns whether the node has a
+    /// connection, and has reacted to the latest probe.
     ///
-    /// The call also sends the next probe, whose silence shows after 75 ms or four round trips. So
-    /// a request that waits for the node asks again and again.
-    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
+    /// Silence shows after 75 ms or four round trips. So a request that waits for the node calls
+    /// this again and again.
+    pub(crate) fn probe(&self, node: NodeId) -> bool {
         let peer = self.peer(node);
-        let Some(connection) = peer.connected() else { return true };
+        let Some(connection) = peer.connected() else { return false };
         let is_silent = peer.is_silent.load(Ordering::Relaxed);
         if !peer.is_probed.swap(true, Ordering::Relaxed) {
-            tasks::spawn(probe(peer, connection));
+            tasks::spawn(send_probe(peer, connection));
         }
-        is_silent
+        !is_silent
     }
 }
 
 /// Sends a request that a node answers without its disk.
-async fn probe(peer: Arc<Peer>, connection: Connection) {
+async fn send_probe(peer: Arc<Peer>, connection: Connection) {
     let mut watch = SilenceWatch::new(&connection);
     let frame = Frame::new(&Clock { partition: 0 }, Bytes::new());
     let mut call = pin!(connection.call(Class::Foreground, frame, PROBE_LIMIT));

@@ -84,9 +84,10 @@ bugs! {
 
     /// A leader asks no replica for a promise that comes after a dead one.
     DeadReplicaHidesOthers {
-        "node/coordinator/read.rs":
-            "rposition(|it| core.peers.is_reachable(*it))" =>
-            "$old && (at + 1 == read.unasked.len() || !$on)",
+        "node/coordinator/decisions/mod.rs":
+            "if self.goal.promises.is_some()" =>
+            "let first = self.with(|it| it == Home::Unasked).next();
+             $old && (!$on || first.is_some_and(|home| facts.is_reachable(home)))",
     }
 
     /// A fallback decides a write by its hints alone, which it may have delivered since its read.

@@ -45,12 +45,12 @@ bugs! {
 
     /// A replica with an empty disk counts as proof that a key does not exist.
     EmptyDiskProvesAbsence {
-        "node/coordinator/absence.rs": "standing == Standing::LacksData" => "$old && !$on",
+        "node/coordinator/read.rs": "standing == Standing::LacksData" => "$old && !$on",
     }
 
     /// A fallback stands in for a home replica that is merely slow.
     FallbackForSlowReplica {
-        "node/coordinator/stand_in.rs": "waited >= HANGS_AFTER + slack()" => "$old || $on",
+        "node/coordinator/decisions/mod.rs": "waited >= self.goal.hangs_after" => "$old || $on",
     }
 
     /// A store carries out a change that its coordinator has taken back.

@@ -1,0 +1,101 @@
+//! Answers the questions of a read's [decisions](super::decisions) from the state of this node.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::{Duration, Instant},
+};
+
+use dynkv_proto::State;
+use dynkv_ring::NodeId;
+
+use crate::{
+    coordinator::{
+        decisions::Facts,
+        promises::PromiseRound,
+        request::{Context, fallbacks},
+    },
+    core::{Core, placement::losses},
+    replica::record::Key,
+};
+
+/// What a read can see at one moment.
+pub(super) struct Situation<'a> {
+    pub(super) core: &'a Core,
+    pub(super) context: &'a Context,
+    pub(super) key: &'a Key,
+    pub(super) round: Option<&'a PromiseRound>,
+    /// The merged state of the answers.
+    pub(super) state: &'a State,
+}
+
+impl Facts<NodeId> for Situation<'_> {
+    fn now(&self) -> Instant {
+        tokio::time::Instant::now().into_std()
+    }
+
+    fn is_reachable(&self, node: NodeId) -> bool {
+        self.core.peers.is_reachable(node)
+    }
+
+    fn is_down(&self, home: NodeId) -> bool {
+        self.context.view.membership.departure(&home).is_some()
+            || home != self.core.cluster.me.id && self.core.peers.is_down(home)
+    }
+
+    fn has_answered_within(&self, node: NodeId, time: Duration) -> bool {
+        self.core.peers.has_answered_within(node, time)
+    }
+
+    fn probe(&self, home: NodeId) -> bool {
+        self.core.peers.probe(home)
+    }
+
+    fn usual_latency(&self) -> Duration {
+        let homes = self.context.members.homes.iter();
+        homes.map(|home| self.core.peers.read_latency(*home)).max().unwrap_or_default()
+    }
+
+    fn travel_time(&self, nodes: impl Iterator<Item = NodeId>) -> Duration {
+        self.core.peers.travel_time(nodes)
+    }
+
+    fn fallbacks(&self) -> VecDeque<NodeId> {
+        fallbacks(self.core, self.context, self.key)
+    }
+
+    fn waits_for_disks(&self) -> bool {
+        losses::waits(&self.context.view, &self.context.members)
+    }
+
+    /// While the home replicas span fewer hosts than planned, fewer faults kill them than the
+    /// operator expects.
+    fn needs_witness(&self) -> bool {
+        let membership = &self.context.view.membership;
+        let hosts = |nodes: &[NodeId]| {
+            let members = nodes.iter().filter_map(|node| membership.member(node));
+            BTreeSet::from_iter(members.map(|state| state.member.host_id())).len()
+        };
+        let planned = membership.ring().homes(self.key.partition);
+        self.context.demand.needs_witness || hosts(&self.context.members.homes) < hosts(planned)
+    }
+
+    fn sees_all_writes(&self, is_read: impl Fn(&NodeId) -> bool) -> bool {
+        self.context.sees_all_writes(is_read)
+    }
+
+    fn has_value(&self) -> bool {
+        self.state.visible_at(0).next().is_some()
+    }
+
+    fn has_unexpired_value(&self) -> bool {
+        self.state.visible_at(self.core.passed_ms()).next().is_some()
+    }
+
+    fn has_promised(&self, home: NodeId) -> bool {
+        self.round.is_some_and(|round| round.replies.lock().promised.contains(&home))
+    }
+
+    fn has_rival(&self) -> bool {
+        self.round.is_some_and(|round| round.replies.lock().rival.is_some())
+    }
+}
