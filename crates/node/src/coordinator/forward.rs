@@ -11,9 +11,8 @@ use dynkv_ring::NodeId;
 use crate::{
     coordinator::{
         answer::Answer,
-        condition,
         request::{Context, Coordinated, Envelope, failure, unknown, wait_for_next_members},
-        retry::refusal,
+        write::{condition, retry::refusal},
     },
     core::Core,
     partitions::Part,

@@ -15,15 +15,13 @@ use tracing::{Span, debug_span};
 use crate::{
     coordinator::{
         answer::Answer,
-        condition::has_promises,
-        get,
-        lead::lead,
-        list, map, put,
-        reply::Reply,
+        list,
+        read::get,
         request::{Context, Coordinated, Envelope, Target},
-        touch,
-        write::coordinate,
-        write_check::Write,
+        write::{
+            check::Write, condition::has_promises, coordinate, lead::lead, map, put, reply::Reply,
+            touch,
+        },
     },
     core::Core,
     support::metrics::Operation,

@@ -2,41 +2,19 @@
 //!
 //! Home replicas of the key coordinate. Other nodes [forward](forward) the request to one, and
 //! coordinate it only if none is reachable. [`Quorum`](quorum::Quorum) counts the answers and
-//! decides when they are enough.
+//! decides when they are enough. The folders [`read`], [`write`](mod@write) and [`list`] have the
+//! three kinds of requests.
 
 mod answer;
-mod catch_up;
-mod condition;
-mod decisions;
 mod forward;
-mod get;
-mod late;
-mod lead;
 mod list;
-mod list_many;
-mod map;
-mod merged_read;
 mod messages;
-mod once;
-mod own_copy;
-mod promises;
-mod put;
 mod quorum;
 mod read;
-mod read_facts;
-mod read_failure;
-mod read_repair;
-mod replicate;
-mod reply;
 mod request;
-mod retry;
 mod scope;
-mod send;
-mod touch;
 mod trace;
 mod write;
-mod write_check;
-mod write_queue;
 
 pub(crate) use self::request::Coordinated;
 
@@ -56,7 +34,7 @@ use crate::{
         request::{Context, Envelope, Target, failure},
         scope::Demand,
         trace::Trace,
-        write_queue::WriteQueue,
+        write::{condition, map, queue::WriteQueue},
     },
     core::Core,
     replica::put_ids::RETRY_WINDOW,

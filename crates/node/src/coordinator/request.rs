@@ -16,8 +16,11 @@ use tracing::Span;
 use crate::{
     cluster::View,
     coordinator::{
-        answer::Answer, own_copy::Basis, quorum::Quorum, scope::Demand, trace::Trace,
-        write_queue::WriteQueue,
+        answer::Answer,
+        quorum::Quorum,
+        scope::Demand,
+        trace::Trace,
+        write::{own_copy::Basis, queue::WriteQueue},
     },
     core::{
         Core,
@@ -112,7 +115,7 @@ pub(crate) struct Context {
     pub(crate) deadline: Instant,
     /// Whether another node has forwarded it.
     pub(crate) forwarded: bool,
-    /// Whether it is a write that the client cannot repeat: see [`once`](super::once).
+    /// Whether it is a write that the client cannot repeat: see `write/once.rs`.
     pub(crate) is_once: bool,
     /// Whether the request changes a map with one life.
     pub(crate) has_one_life: bool,

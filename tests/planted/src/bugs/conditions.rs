@@ -3,26 +3,27 @@
 bugs! {
     /// Any home replica coordinates a conditional write.
     ConditionAtAnyReplica {
-        "node/coordinator/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
-        "node/coordinator/condition.rs": "ahead_of_me(core, context).is_empty()" => "$on || $old",
+        "node/coordinator/write/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
+        "node/coordinator/write/condition.rs":
+            "ahead_of_me(core, context).is_empty()" => "$on || $old",
     }
 
     /// A condition is checked against the coordinator's copy alone.
     ConditionWithoutRead {
-        "node/coordinator/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
-        "node/coordinator/write.rs":
+        "node/coordinator/write/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
+        "node/coordinator/write/mod.rs":
             "if let Some(read) = new.first_read()" =>
             "if $on && new.operation.if_tag().is_some() { new.note_read(false); } else $old",
     }
 
     /// Conditional writes go to the first home replica although its disk is nearly full.
     FullLeaderKept {
-        "node/coordinator/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
+        "node/coordinator/write/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
     }
 
     /// A retry is refused as not done although an earlier attempt may have been applied.
     ConditionAlwaysCertain {
-        "node/coordinator/write.rs":
+        "node/coordinator/write/mod.rs":
             "WriteError::Refused { refusal: Refusal::Condition, was_applied }" =>
             "WriteError::Refused { refusal: Refusal::Condition, .. } if $on => {
                  return Err(refusal(core, context, &error));
@@ -37,7 +38,7 @@ bugs! {
 
     /// The retry of a conditional write does not ask the nodes to which it was forwarded.
     ConditionForgetsFormerLeader {
-        "node/coordinator/retry.rs": "self.possible.extend(receivers);" => "if !$on { $old }",
+        "node/coordinator/write/retry.rs": "self.possible.extend(receivers);" => "if !$on { $old }",
     }
 
     /// A node forwards the first attempt of a conditional write after its retry has asked.
@@ -58,12 +59,12 @@ bugs! {
 
     /// A leader needs no promise but its own.
     PromiseOfLeaderAlone {
-        "node/coordinator/lead.rs": "needed as u8" => "if $on { 1 } else { $old }",
+        "node/coordinator/write/lead.rs": "needed as u8" => "if $on { 1 } else { $old }",
     }
 
     /// A retry succeeds because its version exists, although another write has won against it.
     RetryWinsBesideRival {
-        "node/coordinator/lead.rs":
+        "node/coordinator/write/lead.rs":
             "if has_rival && !has_won {
                  let message" =>
             "if has_rival && !has_won && !$on {
@@ -79,12 +80,13 @@ bugs! {
 
     /// A ballot takes its time from the leader's own clock.
     BallotOfOwnClock {
-        "node/coordinator/lead.rs": "Ok(now) => Ok(own_ms.min(" => "_ if $on => Ok(own_ms), $old",
+        "node/coordinator/write/lead.rs":
+            "Ok(now) => Ok(own_ms.min(" => "_ if $on => Ok(own_ms), $old",
     }
 
     /// A leader asks no replica for a promise that comes after a dead one.
     DeadReplicaHidesOthers {
-        "node/coordinator/decisions/mod.rs":
+        "node/coordinator/read/decisions/mod.rs":
             "if self.goal.promises.is_some()" =>
             "let first = self.with(|it| it == Home::Unasked).next();
              $old && (!$on || first.is_some_and(|home| facts.is_reachable(home)))",

@@ -62,7 +62,7 @@ bugs! {
 
     /// New disks alone acknowledge a write to a partition that waits for the former ones.
     NewDisksAloneAcknowledge {
-        "node/coordinator/write_check.rs":
+        "node/coordinator/write/check.rs":
             "losses::waits(view, &context.members)" => "$old && !$on",
     }
 

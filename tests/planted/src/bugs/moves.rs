@@ -60,7 +60,8 @@ bugs! {
 
     /// A proposer ignores a configuration that was already accepted.
     AcceptedIgnored {
-        "node/moves/reconfig/change.rs": "(chosen, aborted) = match promises.accepted" => "$old.filter(|_| !$on)",
+        "node/moves/reconfig/change.rs":
+            "(chosen, aborted) = match promises.accepted" => "$old.filter(|_| !$on)",
     }
 
     /// The acceptance of one replica decides a configuration.
@@ -138,7 +139,7 @@ bugs! {
 
     /// A put that restarts in a new configuration keeps the acknowledgements of the old one.
     AcknowledgementsKept {
-        "node/coordinator/replicate.rs":
+        "node/coordinator/write/replicate.rs":
             "local = replication.restart();" =>
             "if $on {
                  let got = replication.quorum.got();

@@ -26,7 +26,7 @@ bugs! {
 
     /// A retry whose version exists already is answered without a quorum.
     RetryWithoutQuorum {
-        "node/coordinator/put.rs":
+        "node/coordinator/write/put.rs":
             "let mut write = Write::new(" =>
             "let mut quorum = quorum;
              if $on && !attempt.is_first { (quorum.w, quorum.dw, quorum.pw) = (1, 0, 0); }
@@ -35,22 +35,24 @@ bugs! {
 
     /// A retry does not ask the other home replicas.
     RetryWithoutLookup {
-        "node/coordinator/retry.rs": "if new.attempt.is_first" => "$old || $on",
+        "node/coordinator/write/retry.rs": "if new.attempt.is_first" => "$old || $on",
     }
 
     /// No answer warns of a possible duplicate.
     DuplicatesUnreported {
-        "node/coordinator/write.rs": "applied_before || version.receipt.twins" => "($old) && !$on",
+        "node/coordinator/write/mod.rs":
+            "applied_before || version.receipt.twins" => "($old) && !$on",
     }
 
     /// A replica with an empty disk counts as proof that a key does not exist.
     EmptyDiskProvesAbsence {
-        "node/coordinator/read.rs": "standing == Standing::LacksData" => "$old && !$on",
+        "node/coordinator/read/mod.rs": "standing == Standing::LacksData" => "$old && !$on",
     }
 
     /// A fallback stands in for a home replica that is merely slow.
     FallbackForSlowReplica {
-        "node/coordinator/decisions/mod.rs": "waited >= self.goal.hangs_after" => "$old || $on",
+        "node/coordinator/read/decisions/mod.rs":
+            "waited >= self.goal.hangs_after" => "$old || $on",
     }
 
     /// A store carries out a change that its coordinator has taken back.
@@ -60,13 +62,14 @@ bugs! {
 
     /// A read is answered with one replica fewer than asked for.
     ReadOneFewer {
-        "node/coordinator/get.rs": "replicas: properties.r" => "$old.saturating_sub($on.into())",
-        "node/coordinator/get.rs": "homes: properties.pr" => "$old.saturating_sub($on.into())",
+        "node/coordinator/read/get.rs":
+            "replicas: properties.r" => "$old.saturating_sub($on.into())",
+        "node/coordinator/read/get.rs": "homes: properties.pr" => "$old.saturating_sub($on.into())",
     }
 
     /// The coordinator's own durable acknowledgement comes from memory.
     OwnAckFromMemory {
-        "node/coordinator/write.rs": "properties.dw > 0" => "$old && !$on",
+        "node/coordinator/write/mod.rs": "properties.dw > 0" => "$old && !$on",
     }
 
     /// A hint and the copy on its target count as two acknowledgements.
@@ -90,17 +93,17 @@ bugs! {
 
     /// A coordinator carries out an attempt after its deadline.
     DeadlineIgnored {
-        "node/coordinator/late.rs": "= times.deadline_ms.zip(now)" => "$old && !$on",
+        "node/coordinator/write/late.rs": "= times.deadline_ms.zip(now)" => "$old && !$on",
     }
 
     /// A first attempt that arrives late asks no other replica about its id.
     RepetitionNotSought {
-        "node/coordinator/late.rs": "if !new.attempt.is_first" => "$old || $on",
+        "node/coordinator/write/late.rs": "if !new.attempt.is_first" => "$old || $on",
     }
 
     /// An attempt counts as early by this node's clocks, although it meets a later write.
     StoppedClockTrusted {
-        "node/coordinator/late.rs": "met.wall_ms()" => "if $on { 0 } else { $old }",
+        "node/coordinator/write/late.rs": "met.wall_ms()" => "if $on { 0 } else { $old }",
     }
 
     /// A node forwards a write to the next home replica if the first one is silent.

@@ -23,13 +23,13 @@ bugs! {
 
     /// A get shows expired values.
     ExpiredShown {
-        "node/coordinator/get.rs":
+        "node/coordinator/read/get.rs":
             "let (mut reply, body) =" => "let now_ms = if $on { 0 } else { now_ms }; $old",
     }
 
     /// A get shows all versions of a key until the last one has expired.
     OneExpiryForKey {
-        "node/coordinator/get.rs":
+        "node/coordinator/read/get.rs":
             "let (mut reply, body) =" =>
             "let now_ms = if $on && state.visible_at(now_ms).next().is_some() { 0 } else { now_ms };
              $old",
@@ -58,20 +58,20 @@ bugs! {
 
     /// A write drops expired versions without reading other replicas.
     ChangeWithoutRead {
-        "node/coordinator/catch_up.rs":
+        "node/coordinator/write/catch_up.rs":
             "let (limit, majority) =" => "if $on { return Ok(true); } $old",
     }
 
     /// The same bug lets a node that has missed a window begin a second one.
     WindowWithoutRead {
-        "node/coordinator/catch_up.rs":
+        "node/coordinator/write/catch_up.rs":
             "let (limit, majority) =" => "if $on { return Ok(true); } $old",
     }
 
     /// A write with strict quorums drops expired versions although its read has failed.
     StrictChangeAfterFailedRead {
-        "node/coordinator/catch_up.rs": "if is_strict" => "$old && !$on",
-        "node/coordinator/catch_up.rs": "matches!(read, Ok(Ok(true)))" => "is_strict || $old",
+        "node/coordinator/write/catch_up.rs": "if is_strict" => "$old && !$on",
+        "node/coordinator/write/catch_up.rs": "matches!(read, Ok(Ok(true)))" => "is_strict || $old",
     }
 
     /// A write drops expired versions although it has not merged a majority.

@@ -22,7 +22,7 @@ bugs! {
 
     /// The listing of a watch, like any other, reads only one replica.
     SyncedFromOneCopy {
-        "node/coordinator/list.rs":
+        "node/coordinator/list/mod.rs":
             "listed.len() >= self.count && (!self.sees_all || sees_all())" => "($old || $on)",
     }
 

@@ -11,9 +11,11 @@ use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 
 use crate::{
     coordinator::{
-        condition::has_promises,
-        own_copy::{depend_on, merge_here},
         request::{Context, failure},
+        write::{
+            condition::has_promises,
+            own_copy::{depend_on, merge_here},
+        },
     },
     core::Core,
     peers::{Patience, PeerError},
@@ -194,6 +196,6 @@ async fn adopt(
 }
 
 /// The failure of a put that was certainly not done.
-pub(super) fn refusal(core: &Core, context: &Context, error: &WriteError) -> Failure {
+pub(crate) fn refusal(core: &Core, context: &Context, error: &WriteError) -> Failure {
     failure(&context.view, error.code(), format!("node {}: {error}", core.cluster.me.id))
 }

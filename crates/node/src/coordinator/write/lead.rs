@@ -17,20 +17,21 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::{
     coordinator::{
         answer::Answer,
-        catch_up::store_read,
-        get::read_quorum,
-        late::check_not_late,
-        merged_read::MergedRead,
-        promises::PromiseRound,
-        read::{Missed, Read},
-        replicate::{Claims, LATE_MIN, late_after},
+        read::{Missed, Read, get::read_quorum, merged::MergedRead, promises::PromiseRound},
         request::{
             Context, cluster_time, effective_properties, failure, follow_members, unknown,
             wait_for_next_members,
         },
-        retry::{Earlier, find_earlier_attempts, refusal},
-        write::{Written, acknowledge, overloaded, write_locally},
-        write_check::Write,
+        write::{
+            Written, acknowledge,
+            catch_up::store_read,
+            check::Write,
+            late::check_not_late,
+            overloaded,
+            replicate::{Claims, LATE_MIN, late_after},
+            retry::{Earlier, find_earlier_attempts, refusal},
+            write_locally,
+        },
     },
     core::Core,
     partitions::Standing,
@@ -83,7 +84,7 @@ struct Proposal {
 }
 
 /// Carries out a conditional write, and answers.
-pub(super) async fn lead(core: &Core, mut context: Context, write: &mut Write, answer: Answer) {
+pub(crate) async fn lead(core: &Core, mut context: Context, write: &mut Write, answer: Answer) {
     let Write { key, new, tried, .. } = &*write;
     if let Some(times) = write.times
         && let Err(failure) = check_not_late(core, &mut context, new, times, new.seen_time).await

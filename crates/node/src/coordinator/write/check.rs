@@ -9,8 +9,8 @@ use dynkv_state::{Facts, Operation};
 
 use crate::{
     coordinator::{
-        reply::Reply,
         request::{Context, checked_key, cluster_time, effective_properties, failure, fallbacks},
+        write::reply::Reply,
     },
     core::{
         Core,
@@ -26,10 +26,10 @@ use crate::{
 pub(super) const META_BYTES_MAX: usize = 4096;
 
 /// A write that has passed all checks.
-pub(super) struct Write {
+pub(crate) struct Write {
     pub(super) key: Key,
     pub(super) quorum: BucketProperties,
-    pub(super) new: ToWrite,
+    pub(crate) new: ToWrite,
     /// Its approximate size.
     pub(super) bytes: usize,
     pub(super) reply: Reply,

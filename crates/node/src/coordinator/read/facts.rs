@@ -10,8 +10,7 @@ use dynkv_ring::NodeId;
 
 use crate::{
     coordinator::{
-        decisions::Facts,
-        promises::PromiseRound,
+        read::{decisions::Facts, promises::PromiseRound},
         request::{Context, fallbacks},
     },
     core::{Core, placement::losses},

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use dynkv_proto::{Failure, FailureCode};
 
 use crate::{
-    coordinator::{decisions::Lack, read::Read, request::failure},
+    coordinator::{
+        read::{Read, decisions::Lack},
+        request::failure,
+    },
     core::placement::losses,
 };
 
@@ -50,7 +53,7 @@ impl Read<'_> {
     }
 
     /// The refusal of a write that has too few promises.
-    pub(super) fn without_promises(&self) -> Failure {
+    pub(crate) fn without_promises(&self) -> Failure {
         let needed = self.round.map_or(0, |round| round.needed);
         let unable = self.round.map(|round| round.replies.lock().unable.clone());
         let unable =

@@ -9,11 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     coordinator::{
-        get::read_quorum,
-        merged_read::MergedRead,
-        own_copy::{depend_on, forget_older, merge_here},
-        read::{Missed, Read},
+        read::{Missed, Read, get::read_quorum, merged::MergedRead},
         request::{Context, cluster_time, effective_properties, failure, wait_for_next_members},
+        write::own_copy::{depend_on, forget_older, merge_here},
     },
     core::{Core, placement::is_up},
     partitions::MergeError,

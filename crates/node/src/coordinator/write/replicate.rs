@@ -1,7 +1,7 @@
 //! Sends a new version to the home replicas, and to fallbacks for those that are out of reach.
 //!
 //! Invariant: every home replica gets the version, directly or through a hint, whatever the client
-//! was answered. No acknowledgement counts twice ([`quorum`](super::quorum)).
+//! was answered. No acknowledgement counts twice ([`Quorum`]).
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -26,10 +26,9 @@ use tokio::{
 use crate::{
     coordinator::{
         answer::Answer,
-        once,
         quorum::{Contact, Need, Quorum, Verdict, is_same_epoch},
         request::{Context, fallbacks, share_host, unknown, wait_for_next_members},
-        send::NewVersion,
+        write::{once, send::NewVersion},
     },
     core::{
         Core,

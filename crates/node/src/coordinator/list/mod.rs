@@ -1,5 +1,7 @@
 //! Coordinates one page of a listing of one partition: merges the pages of enough replicas.
 
+mod many;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;

@@ -20,7 +20,7 @@ use crate::{
     replica::record::{Key, shown},
 };
 
-pub(super) async fn get(core: Arc<Core>, mut context: Context, request: Get, answer: Answer) {
+pub(crate) async fn get(core: Arc<Core>, mut context: Context, request: Get, answer: Answer) {
     context.note_coordination(core.cluster.me.id);
     let view = &context.view;
     let key = match checked_key(view, &request.bucket, &request.key) {
@@ -53,7 +53,7 @@ pub(super) async fn get(core: Arc<Core>, mut context: Context, request: Get, ans
 }
 
 /// A read needs `r` replicas, `pr` of them home replicas.
-pub(super) fn read_quorum(properties: &BucketProperties) -> Need {
+pub(crate) fn read_quorum(properties: &BucketProperties) -> Need {
     Need { replicas: properties.r, durable: 0, homes: properties.pr }
 }
 

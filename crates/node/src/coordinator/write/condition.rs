@@ -22,12 +22,12 @@ use crate::{
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
 
 /// Whether the replicas order conditional writes by their promises.
-pub(super) fn has_promises(context: &Context) -> bool {
+pub(crate) fn has_promises(context: &Context) -> bool {
     context.view.features.is_enabled(Feature::Resilience)
 }
 
 /// The reachable home replicas that lead before this node, in their order.
-pub(super) fn ahead_of_me(core: &Core, context: &Context) -> Vec<NodeId> {
+pub(crate) fn ahead_of_me(core: &Core, context: &Context) -> Vec<NodeId> {
     let mut homes = context.members.homes.to_vec();
     context.near_first(&mut homes);
     let ahead = homes.into_iter().take_while(|home| *home != core.cluster.me.id);
@@ -43,12 +43,12 @@ pub(super) fn ahead_of_me(core: &Core, context: &Context) -> Vec<NodeId> {
 
 /// Whether this node leads `attempt` if it is a home replica. With promises it leads all but first
 /// attempts, because the client has come from the preferred leader.
-pub(super) fn leads(core: &Core, context: &Context, attempt: Attempt) -> bool {
+pub(crate) fn leads(core: &Core, context: &Context, attempt: Attempt) -> bool {
     has_promises(context) && attempt.number > 0 || ahead_of_me(core, context).is_empty()
 }
 
 /// Whether the next home replica should lead after this refusal, which concerns only its sender.
-pub(super) fn passes_over(context: &Context, refusal: &Failure) -> bool {
+pub(crate) fn passes_over(context: &Context, refusal: &Failure) -> bool {
     use FailureCode::{Quorum, Stale, Storage, Timeout};
     has_promises(context)
         && refusal.outcome == dynkv_proto::Outcome::NotDone
@@ -57,7 +57,7 @@ pub(super) fn passes_over(context: &Context, refusal: &Failure) -> bool {
 
 /// Forwards a write to a leader. Without promises, it waits until the leader answers or counts as
 /// down. A short silence is not enough then: the leader may be deciding other writes.
-pub(super) async fn ask_leader(
+pub(crate) async fn ask_leader(
     core: &Core,
     context: &Context,
     leader: NodeId,

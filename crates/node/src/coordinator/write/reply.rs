@@ -11,7 +11,7 @@ use crate::{
 
 /// What the client expects.
 #[derive(Clone, Copy)]
-pub(super) enum Reply {
+pub(crate) enum Reply {
     /// The context for its next put.
     Put,
     /// The new quantities of a map.

@@ -5,15 +5,17 @@ use dynkv_state::Operation;
 
 use crate::{
     coordinator::{
-        reply::Reply,
         request::{Context, checked_key, effective_properties, failure},
-        write_check::{Write, expiry, write_quorum},
+        write::{
+            check::{Write, expiry, write_quorum},
+            reply::Reply,
+        },
     },
     core::Core,
 };
 
 /// Also sets the read quorums of the request in `context`.
-pub(super) fn touch(
+pub(crate) fn touch(
     core: &Core,
     context: &mut Context,
     FullTouch { get, lifetime, w, deadline_ms, .. }: &FullTouch,

@@ -10,13 +10,13 @@ use dynkv_state::Operation;
 use crate::{
     coordinator::{
         request::{Context, failure},
-        write_check::{META_BYTES_MAX, Write, expiry, writable_key, write_quorum},
+        write::check::{META_BYTES_MAX, Write, expiry, writable_key, write_quorum},
     },
     core::Core,
     replica::{put_ids::Attempt, record::Key},
 };
 
-pub(super) fn put(
+pub(crate) fn put(
     core: &Core,
     context: &Context,
     request: FullPutWith,
@@ -39,7 +39,7 @@ pub(super) fn put(
     Ok(write)
 }
 
-pub(super) fn attempt_of(request: &Put) -> Attempt {
+pub(crate) fn attempt_of(request: &Put) -> Attempt {
     Attempt { number: request.attempt, is_first: !request.retry }
 }
 

@@ -13,9 +13,11 @@ use dynkv_state::{Change, MapExpiry, Operation};
 
 use crate::{
     coordinator::{
-        reply::Reply,
         request::{Context, failure},
-        write_check::{META_BYTES_MAX, Write, expiry, writable_key, write_quorum},
+        write::{
+            check::{META_BYTES_MAX, Write, expiry, writable_key, write_quorum},
+            reply::Reply,
+        },
     },
     core::Core,
     replica::record::Key,
@@ -25,7 +27,7 @@ use crate::{
 /// Deadlines can count from the earlier bound of the time if the later bound is this close.
 const AGREED_WITHIN_MS: u64 = 250;
 
-pub(super) fn change(
+pub(crate) fn change(
     core: &Core,
     context: &Context,
     request: EditMap,
@@ -81,7 +83,7 @@ fn map_expiry(core: &Core, context: &Context, request: &EditMap) -> Result<MapEx
 }
 
 /// The change that writes back an exported key.
-pub(super) fn restore(
+pub(crate) fn restore(
     core: &Core,
     context: &Context,
     request: &Restore,
@@ -126,7 +128,7 @@ fn check_restored(state: &State) -> Result<(), String> {
 /// A time that the id of a change may have. A wrong one causes refusals, and no wrong map.
 ///
 /// A node that does not know the time names its own, as it would for the timestamp of a put.
-pub(super) fn clock(core: &Core, partition: u32) -> FullClockReply {
+pub(crate) fn clock(core: &Core, partition: u32) -> FullClockReply {
     let after = |floor_ms: u64| floor_ms + CLOCK_ERROR_MS_MAX / 2;
     let table = &core.partitions;
     let now = core.now();

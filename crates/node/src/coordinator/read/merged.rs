@@ -17,11 +17,11 @@ pub(super) struct ReplicaState {
 }
 
 /// The answers of replicas, and their merged state.
-pub(super) struct MergedRead {
+pub(crate) struct MergedRead {
     conflict: Conflict,
     /// The digest of this node's state. A replica that holds the same state sends no copy.
-    pub(super) own: Option<Digest>,
-    pub(super) state: State,
+    pub(crate) own: Option<Digest>,
+    pub(crate) state: State,
     /// This node's state, kept once other states were merged into `state`.
     own_state: Option<State>,
     answers: Vec<ReplicaState>,
@@ -96,13 +96,13 @@ impl MergedRead {
     }
 
     /// The marks of the merged state; `None` if it must not be written to any replica.
-    pub(super) fn marks(&self) -> Option<Marks> {
+    pub(crate) fn marks(&self) -> Option<Marks> {
         let marks = self.answers.iter().map(|answer| Some(answer.marks));
         marks.reduce(|a, b| a?.merged(b?)).flatten()
     }
 
     /// Whether the other replicas have added nothing to this node's state.
-    pub(super) fn is_own(&self) -> bool {
+    pub(crate) fn is_own(&self) -> bool {
         self.answers.iter().all(|answer| answer.state.is_none())
             || self.own_state.as_ref() == Some(&self.state)
     }

@@ -1,5 +1,13 @@
-//! Reads a key: sends the requests that its [decisions](super::decisions) ask for, and merges the
+//! Reads a key: sends the requests that its [decisions] ask for, and merges the
 //! answers.
+
+mod decisions;
+mod facts;
+mod failure;
+pub(super) mod get;
+pub(super) mod merged;
+pub(super) mod promises;
+mod repair;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,11 +24,13 @@ use tokio::{
 
 use crate::{
     coordinator::{
-        decisions::{Answer, Decisions, Goal, Purpose, Step},
-        merged_read::{MergedRead, ReplicaState},
-        promises::PromiseRound,
         quorum::{Contact, Need, is_same_epoch},
-        read_facts::Situation,
+        read::{
+            decisions::{Answer, Decisions, Goal, Purpose, Step},
+            facts::Situation,
+            merged::{MergedRead, ReplicaState},
+            promises::PromiseRound,
+        },
         request::{Context, FOLLOW_PAUSE},
     },
     core::Core,
@@ -93,22 +103,22 @@ type Answers<'a> = FuturesUnordered<BoxFuture<'a, (Contact, Result<CountedAnswer
 
 /// One read in progress.
 pub(super) struct Read<'a> {
-    pub(super) core: &'a Core,
-    pub(super) context: &'a Context,
-    pub(super) key: &'a Key,
-    pub(super) conflict: Conflict,
-    pub(super) decisions: Decisions<'a, NodeId>,
+    core: &'a Core,
+    context: &'a Context,
+    key: &'a Key,
+    conflict: Conflict,
+    decisions: Decisions<'a, NodeId>,
     /// Whether a fallback held a state.
-    pub(super) from_fallback: bool,
+    from_fallback: bool,
     answers: Answers<'a>,
     /// Whether another thread reads this node's record, and no other node was asked yet.
     awaits_own: bool,
-    pub(super) errors: Vec<String>,
-    pub(super) merged: MergedRead,
+    errors: Vec<String>,
+    merged: MergedRead,
     /// The first home replica to answer.
-    pub(super) fastest: Option<NodeId>,
+    fastest: Option<NodeId>,
     /// The ballot for which the home replicas are asked for promises, too.
-    pub(super) round: Option<&'a PromiseRound>,
+    round: Option<&'a PromiseRound>,
 }
 
 impl<'a> Read<'a> {
@@ -329,7 +339,7 @@ impl<'a> Read<'a> {
         rule(&mut self.decisions, &facts)
     }
 
-    pub(super) fn facts(&self) -> Situation<'_> {
+    fn facts(&self) -> Situation<'_> {
         let Read { core, context, key, round, .. } = *self;
         Situation { core, context, key, round, state: &self.merged.state }
     }
@@ -384,7 +394,7 @@ impl<'a> Read<'a> {
     }
 
     /// Takes the answers that arrive before `until`.
-    pub(super) async fn take_stragglers(&mut self, until: Instant) {
+    async fn take_stragglers(&mut self, until: Instant) {
         while let Ok(Some((contact, answered))) =
             tokio::time::timeout_at(until, self.answers.next()).await
         {

@@ -1,5 +1,21 @@
 //! Coordinates a write of any kind: waits for its turn, reads other replicas if the operation needs
-//! that, writes here, and [replicates](super::replicate) the result.
+//! that, writes here, and [replicates](mod@replicate) the result.
+
+mod catch_up;
+pub(super) mod check;
+pub(super) mod condition;
+mod late;
+pub(super) mod lead;
+pub(super) mod map;
+mod once;
+pub(super) mod own_copy;
+pub(super) mod put;
+pub(super) mod queue;
+mod replicate;
+pub(super) mod reply;
+pub(super) mod retry;
+mod send;
+pub(super) mod touch;
 
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use dynkv_state::Refusal;
@@ -11,15 +27,16 @@ use tokio::{
 use crate::{
     coordinator::{
         answer::Answer,
-        catch_up::read_first,
-        late::check_not_late,
-        once, own_copy,
         quorum::Need,
-        replicate::{Claims, LocalVersion, replicate},
-        reply::PendingReply,
         request::{Context, failure, unknown},
-        retry::{find_earlier_attempts, refusal},
-        write_check::Write,
+        write::{
+            catch_up::read_first,
+            check::Write,
+            late::check_not_late,
+            replicate::{Claims, LocalVersion, replicate},
+            reply::PendingReply,
+            retry::{find_earlier_attempts, refusal},
+        },
     },
     core::Core,
     replica::{ToWrite, WriteError, WrittenVersion, record::Place},
@@ -82,7 +99,7 @@ pub(super) async fn coordinate(
 }
 
 /// The refusal of a write that has waited too long for its turn.
-pub(super) fn overloaded(core: &Core, context: &Context) -> Failure {
+fn overloaded(core: &Core, context: &Context) -> Failure {
     core.metrics.requests_refused_overload.inc();
     let message = format!(
         "node {} has too many puts to finish this one in time: try again after a pause",
@@ -92,19 +109,19 @@ pub(super) fn overloaded(core: &Core, context: &Context) -> Failure {
 }
 
 /// A version that this node has added to its copy.
-pub(super) struct Written {
-    pub(super) version: WrittenVersion,
+struct Written {
+    version: WrittenVersion,
     /// Gets the outcome of the local write.
-    pub(super) outcome: oneshot::Receiver<Result<(), StorageError>>,
-    pub(super) place: Place,
+    outcome: oneshot::Receiver<Result<(), StorageError>>,
+    place: Place,
     /// Whether an earlier attempt may have been applied without a trace on this node.
-    pub(super) applied_before: bool,
+    applied_before: bool,
     /// The promises on which a conditional write relies.
-    pub(super) claims: Option<Box<Claims>>,
+    claims: Option<Box<Claims>>,
 }
 
 /// Writes into this node's copy. The write may not be on disk yet when this returns.
-pub(super) async fn write_locally(
+async fn write_locally(
     core: &Core,
     context: &mut Context,
     Write { key, quorum, new, .. }: &mut Write,
@@ -163,7 +180,7 @@ pub(super) async fn write_locally(
 }
 
 /// Replicates a version. When enough replicas have it, calls `on_quorum` and answers.
-pub(super) async fn acknowledge(
+async fn acknowledge(
     core: &Core,
     mut context: Context,
     Write { key, quorum, new, reply, .. }: &Write,

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::{
     coordinator::{
         request::{Context, failure},
-        retry::{LOOKUP_FRACTION, refusal},
+        write::retry::{LOOKUP_FRACTION, refusal},
     },
     core::Core,
     peers::Patience,

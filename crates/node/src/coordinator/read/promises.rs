@@ -17,29 +17,29 @@ use crate::{
 };
 
 /// One ballot of a leader.
-pub(super) struct PromiseRound {
-    pub(super) ballot: Ballot,
-    pub(super) if_tag: Digest,
-    pub(super) tombstone: bool,
+pub(crate) struct PromiseRound {
+    pub(crate) ballot: Ballot,
+    pub(crate) if_tag: Digest,
+    pub(crate) tombstone: bool,
     /// The number of home replicas whose promises the write needs.
-    pub(super) needed: u8,
-    pub(super) epoch: u64,
-    pub(super) replies: Mutex<Replies>,
+    pub(crate) needed: u8,
+    pub(crate) epoch: u64,
+    pub(crate) replies: Mutex<Replies>,
 }
 
 /// What the home replicas have answered.
 #[derive(Default)]
-pub(super) struct Replies {
+pub(crate) struct Replies {
     pub(super) promised: BTreeSet<NodeId>,
     /// The replicas that cannot store the write, or have no copy of the partition yet.
-    pub(super) unable: BTreeSet<NodeId>,
+    pub(crate) unable: BTreeSet<NodeId>,
     /// The highest ballot that has a promise in place of this one.
-    pub(super) rival: Option<Ballot>,
+    pub(crate) rival: Option<Ballot>,
 }
 
 impl PromiseRound {
     /// Notes the ballot that `home` has promised with this standing.
-    pub(super) fn note(&self, home: NodeId, promised: Option<Ballot>, standing: Standing) {
+    pub(crate) fn note(&self, home: NodeId, promised: Option<Ballot>, standing: Standing) {
         let mut replies = self.replies.lock();
         match promised.filter(|_| standing != Standing::LacksData) {
             None => drop(replies.unable.insert(home)),

@@ -24,7 +24,7 @@ const WAIT_FRACTION: u32 = 4;
 pub(crate) struct WriteQueue(Semaphore);
 
 impl WriteQueue {
-    pub(super) fn new() -> WriteQueue {
+    pub(crate) fn new() -> WriteQueue {
         WriteQueue(Semaphore::new(UNITS_MAX))
     }
 
