@@ -56,6 +56,7 @@ pub struct Get {
     purpose: Option<ReadPurpose>,
     witness: Witness,
     is_for_write: bool,
+    needs_whole_r: bool,
     is_at_leader: bool,
 }
 
@@ -84,6 +85,7 @@ impl Get {
             purpose: None,
             witness: Witness::UnlessAllDown,
             is_for_write: false,
+            needs_whole_r: false,
             is_at_leader: false,
         }
     }
@@ -190,9 +192,18 @@ impl Get {
         self
     }
 
+    /// Lets [`for_write`](Get::for_write) ask more replicas than the bucket's `r`, but never fewer.
+    #[doc(hidden)]
+    pub fn with_whole_r(mut self) -> Get {
+        self.needs_whole_r = true;
+        self
+    }
+
     /// The number of replicas to fall back on, if it is below the bucket's `r`.
     fn smaller_r(&self) -> Option<u8> {
-        (self.is_for_write && self.r.is_none()).then_some(())?;
+        if !self.is_for_write || self.r.is_some() || self.needs_whole_r {
+            return None;
+        }
         let view = self.inner.view();
         let bucket = view.buckets().get(&self.bucket);
         let r = self.w.unwrap_or(bucket.w.max(bucket.pr)).max(self.pr.unwrap_or(0)).max(1);
@@ -201,7 +212,9 @@ impl Get {
 
     /// The number of replicas that a write must read, if it is above the bucket's `r`.
     fn larger_r(&self) -> Option<u8> {
-        (self.is_for_write && self.r.is_none()).then_some(())?;
+        if !self.is_for_write || self.r.is_some() {
+            return None;
+        }
         let view = self.inner.view();
         let buckets = view.buckets();
         let drops_late = buckets.delete_wins(&self.bucket) || buckets.one_life(&self.bucket);

@@ -1,4 +1,4 @@
-//! Rules 3, 4, 8 and 9: how a node becomes a keeper, and how it resigns.
+//! How a node becomes a keeper, and how it resigns.
 
 use crate::{Marks, Partition, Refusal, Role, Round, Service, Unsynced};
 
@@ -23,8 +23,8 @@ impl Enrolment {
         Enrolment { role: Role::Keeper, epoch: None, missing: members, latest: Marks::default() }
     }
 
-    /// Rule 9: it needs one replica of `epoch`, and makes the node a [`Role::Guest`]. Only for the
-    /// empty new disk of a replica that [may be a guest](Partition::may_be_guest).
+    /// It needs one replica of `epoch`, and makes the node a [`Role::Guest`]. Only for the empty new
+    /// disk of a replica that [may be a guest](Partition::may_be_guest).
     pub fn as_guest(epoch: u64) -> Enrolment {
         Enrolment { role: Role::Guest, ..Enrolment::by_majority(epoch, 1) }
     }
@@ -54,7 +54,7 @@ impl<N: Clone + Ord> Partition<N> {
         self.role.get_or_insert(Role::Changing);
     }
 
-    /// Rule 3: lists `node` as a keeper. Store the list, and then send the result to that node.
+    /// Lists `node` as a keeper. Store the list, and then send the result to that node.
     pub fn enlist(&mut self, node: N) -> (Service, Marks) {
         self.list.get_or_insert_default().add([node]);
         // The new keeper would never learn that the round was decided.
@@ -89,7 +89,7 @@ impl<N: Clone + Ord> Partition<N> {
         Ok(Unsynced { role: Some(Some(enrolment.role)), ..inherited })
     }
 
-    /// Rule 4: ends the role of a node that has no hint of the partition, and drops its list. It
+    /// Ends the role of a node that has no hint of the partition, and drops its list. It
     /// keeps its marks. `None` if it may still have records.
     pub fn resign(&mut self) -> Option<Unsynced> {
         if !self.is_swept() {
@@ -100,7 +100,7 @@ impl<N: Clone + Ord> Partition<N> {
         Some(Unsynced { marks: None, role: Some(None) })
     }
 
-    /// Rule 8: a new, restored or returned disk keeps nothing until it enrols. Store the role.
+    /// A new, restored or returned disk keeps nothing until it enrols. Store the role.
     pub fn admit(&mut self, has_data: bool) {
         self.role = has_data.then_some(Role::Returning);
     }

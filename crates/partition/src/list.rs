@@ -1,4 +1,4 @@
-//! Rules 2 and 5: the list of possible keepers, and the rounds that may rely on it.
+//! The list of possible keepers, and the rounds that may rely on it.
 //!
 //! Invariant: each majority of a partition's replicas has a list that is open or names a given
 //! keeper.
@@ -73,7 +73,7 @@ impl<N: Clone + Ord> Partition<N> {
         unwanted.cloned().chain(list.unanswered(roster)).collect()
     }
 
-    /// Rule 5: whether a round that asks the `wanted` nodes at `epoch` asks all keepers, as far as
+    /// Whether a round that asks the `wanted` nodes at `epoch` asks all keepers, as far as
     /// this node can tell. A roll call that is under way may then have no effect.
     ///
     /// Ask in the first step of the round, and again with [`agree`](Partition::agree). The caller

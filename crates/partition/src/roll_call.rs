@@ -1,4 +1,4 @@
-//! Rule 6: strikes former keepers off a list, and closes an open one.
+//! Strikes former keepers off a list, and closes an open one.
 
 use std::collections::BTreeSet;
 

@@ -126,7 +126,7 @@ impl<N> Partition<N> {
         Reading { service, marks: self.durable_marks() }
     }
 
-    /// Rule 1: to be called before the node reads a state for a node with the marks `theirs`. With
+    /// To be called before the node reads a state for a node with the marks `theirs`. With
     /// [`Service::NoKeeper`], it must answer that it has nothing.
     ///
     /// # Errors

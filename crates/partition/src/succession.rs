@@ -1,4 +1,4 @@
-//! Rule 7: takes the lists of a partition along to its next replicas.
+//! Takes the lists of a partition along to its next replicas.
 
 use std::collections::BTreeSet;
 

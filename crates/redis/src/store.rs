@@ -109,13 +109,8 @@ impl Key<'_> {
     pub(crate) async fn read_for_write(&self, only_adds: bool) -> Result<Fetched, Error> {
         // Perhaps only the leader has the write that has won.
         let get = if self.is_contended { self.get().at_leader() } else { self.get() };
-        if only_adds {
-            return get.before_put().for_write(None).await;
-        }
-        let view = self.client.view();
-        let properties = view.buckets().get(self.bucket);
-        // With a `w` of at least `r`, `for_write` may ask more replicas, but never fewer.
-        get.witnessed().for_write(Some(properties.w.max(properties.r))).await
+        let get = if only_adds { get.before_put() } else { get.witnessed().with_whole_r() };
+        get.for_write(None).await
     }
 
     /// A reply cannot show that no home replica has answered, so "absent" needs one.

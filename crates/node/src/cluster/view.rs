@@ -9,8 +9,7 @@ use dynkv_proto::{
 use dynkv_quorum::Hosts;
 use dynkv_ring::{Departure, History, Layout, Membership, NodeId, most_hosts};
 
-/// The history and everything folded from it. Immutable: a request works with one view from
-/// beginning to end.
+/// The history and everything folded from it. Immutable, so that a request sees no change halfway.
 #[derive(Debug)]
 pub(crate) struct View {
     pub(crate) history: History,

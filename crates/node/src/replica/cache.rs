@@ -131,7 +131,9 @@ impl Cache {
 
     /// The change is committed. After any other outcome, its group of keys is no longer cached.
     pub(super) fn end_change(&self, key: &[u8]) {
-        self.0.lock().changes[group_of(key)].ended += 1;
+        let changes = &mut self.0.lock().changes[group_of(key)];
+        changes.ended += 1;
+        debug_assert!(changes.ended <= changes.begun, "a change ends that has not begun");
     }
 }
 

@@ -40,6 +40,7 @@ impl MergedRead {
 
     /// Sets this node's state, with which the merge begins.
     pub(super) fn set_own(&mut self, digest: Digest, state: State) {
+        debug_assert!(self.answers.is_empty(), "it would replace merged answers");
         self.own = Some(digest);
         self.state = state;
     }

@@ -244,6 +244,7 @@ impl<'a> Read<'a> {
     }
 
     fn ask(&mut self, contact: Contact) {
+        debug_assert!(self.context.members.homes.contains(&contact.slot));
         self.context.trace.add(contact.node, || match contact.node == contact.slot {
             true => "is asked for its state".into(),
             false => format!("is asked for hints, in place of {}", contact.slot),

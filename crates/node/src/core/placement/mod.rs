@@ -2,7 +2,7 @@
 
 pub(crate) mod exchange;
 pub(crate) mod losses;
-pub(crate) mod succession;
+pub(crate) mod next_epoch;
 pub(crate) mod wanted;
 
 use dynkv_proto::Holder;

@@ -9,7 +9,7 @@ use crate::{
     cluster::View,
     core::{
         Core,
-        placement::{has_its_disk, is_up, succession::Freshness, target},
+        placement::{has_its_disk, is_up, next_epoch::Freshness, target},
         transfers::copied::{CopiedPartitions, sources},
     },
     partitions::Members,

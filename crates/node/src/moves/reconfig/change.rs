@@ -22,7 +22,7 @@ use crate::{
     core::placement::{
         exchange, has_its_disk,
         losses::{Fate, with_fate},
-        succession::{Freshness, shrinks},
+        next_epoch::{Freshness, shrinks},
     },
     moves::reconfig::{answer::knows_disks, service::Reconfiguration},
     partitions::{Members, Part},

@@ -45,9 +45,9 @@ use crate::{
     core::{
         Core,
         placement::{
-            all_placed, has_its_disk, is_up, losses, receives,
-            succession::{Freshness, next, shrinks, survivors},
-            target,
+            all_placed, has_its_disk, is_up, losses,
+            next_epoch::{Freshness, next, shrinks, survivors},
+            receives, target,
         },
     },
     moves::reconfig::change::{Attempted, Electorate, Gone, Voters},

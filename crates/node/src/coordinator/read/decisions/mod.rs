@@ -362,6 +362,8 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
         let fallbacks = self.fallbacks.get_or_insert_with(|| facts.fallbacks());
         let node =
             std::iter::from_fn(|| fallbacks.pop_front()).find(|it| facts.is_reachable(*it))?;
+        debug_assert!(!self.has(Home::Unasked), "home replicas come before fallbacks");
+        debug_assert!(!self.goal.homes.contains(&node) && node != self.goal.me);
         let contact = Contact { node, slot, durable: false };
         self.quorum.asked(contact);
         Some(contact)
