@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dynkv_net::{BindError, Refusal};
+use dynkv_net::{BindError, CertificateError, Refusal};
 use dynkv_proto::{FailureCode, Outcome, PutId};
 use dynkv_ring::NodeId;
 use thiserror::Error;
@@ -43,11 +43,14 @@ fn unreachable_text(cluster: &str, seeds: &[SeedFailure]) -> String {
     if let Some(seed) = seeds.iter().find(|seed| seed.reason.contains(&revoked)) {
         return format!("cluster '{cluster}' refuses this client: {seed}");
     }
-    format!(
-        "no node of cluster '{cluster}' answers ({}): check that the nodes run, and the seeds in \
-         the cluster file",
-        seeds.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
-    )
+    let foreign = CertificateError::Foreign.to_string();
+    let advice = if seeds.iter().any(|seed| seed.reason.contains(&foreign)) {
+        "a node with another CA runs there, so use the cluster file of that CA, or correct the seeds"
+    } else {
+        "check that the nodes run, and the seeds in the cluster file"
+    };
+    let seeds = Vec::from_iter(seeds.iter().map(ToString::to_string)).join("; ");
+    format!("no node of cluster '{cluster}' answers ({seeds}): {advice}")
 }
 
 /// A seed that did not answer.

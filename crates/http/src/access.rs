@@ -86,6 +86,9 @@ impl Tokens {
     }
 
     pub(crate) fn holder(&self, token: &str) -> Result<Arc<Credential>, Problem> {
+        if token.is_empty() {
+            return Err(unauthenticated("the token is empty"));
+        }
         let known = || self.known.lock();
         if let Some(credential) = known().get(token) {
             return Ok(credential.clone());
@@ -232,5 +235,6 @@ mod tests {
             assert_eq!(caller(header), Err(401), "{header}");
         }
         assert_eq!(tokens.caller(&HeaderMap::new()), Ok(None));
+        assert_eq!(tokens.holder("").unwrap_err().detail, "the token is empty");
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use dynkv_client::ClusterFile;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use thiserror::Error;
@@ -78,10 +79,12 @@ pub(crate) struct NodeFile {
 /// Why a configuration file cannot be used.
 #[derive(Debug, Error)]
 pub(crate) enum ConfigError {
-    #[error("cannot read the configuration file {} ({source}): check the path, or create the file with `dyn node config`", path.display())]
+    #[error("cannot read the configuration file {} ({source}): give the path of node.toml, which `dyn cluster init` writes into the folder of each host. `dyn node config` prints a template", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error("the configuration file {}, line {line}: {reason}: compare it with the output of `dyn node config`", path.display())]
     Invalid { path: PathBuf, line: usize, reason: String },
+    #[error("{} is the cluster file of a client, and no configuration of a node: give the path of node.toml", path.display())]
+    OfClient { path: PathBuf },
 }
 
 impl NodeFile {
@@ -89,11 +92,15 @@ impl NodeFile {
     pub(crate) fn load(path: &Path) -> Result<NodeFile, ConfigError> {
         let text = dynkv_client::text_file::read(path)
             .map_err(|source| ConfigError::Read { path: path.into(), source })?;
-        let mut file = NodeFile::parse(&text).map_err(|(line, reason)| ConfigError::Invalid {
-            path: path.into(),
-            line,
-            reason,
-        })?;
+        let mut file = match NodeFile::parse(&text) {
+            Ok(file) => file,
+            Err(_) if text.parse::<ClusterFile>().is_ok() => {
+                return Err(ConfigError::OfClient { path: path.into() });
+            }
+            Err((line, reason)) => {
+                return Err(ConfigError::Invalid { path: path.into(), line, reason });
+            }
+        };
         let folder = path.parent().unwrap_or(Path::new(""));
         let paths = [
             &mut file.data_dir,

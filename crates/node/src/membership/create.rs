@@ -280,9 +280,10 @@ fn complete(answers: Vec<Result<Promised, CallError>>) -> Result<Vec<Promised>, 
     }
     if !silent.is_empty() {
         return Err(not_founded(&format!(
-            "all members and seeds must take part, and these do not answer: {}. Start them. Or \
-             take them out of `seeds` on all nodes and in the cluster file, create the cluster \
-             without them, and let them join later with `dyn node start --join`",
+            "all members and seeds must take part, and these do not answer: {}. Start them, or \
+             correct their address or cores=C in the command. Or take them out of `seeds` on all \
+             nodes and in the cluster file, create the cluster without them, and let them join \
+             later with `dyn node start --join`",
             silent.join(", ")
         )));
     }

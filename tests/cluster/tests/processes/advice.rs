@@ -166,7 +166,7 @@ fn reload_names_wrong_settings_and_those_that_need_a_restart() {
     assert!(log.contains("only after a restart: memory_bytes, background_share\n"), "{log}");
 }
 
-/// What `diag`, `status` and `removable` say of a small cluster, beside what then happens.
+/// Checks that `diag`, `status` and `removable` name the true `cost` of a host's loss or restart.
 fn check_small_cluster(hosts: &[u8], nodes: usize, cost: &str) {
     let shop = Shop::new();
     let steps = shop.init(hosts, &format!("--cores {}", 2 * nodes)).ok();
@@ -290,6 +290,26 @@ fn slips_with_the_files_of_hosts_are_named() {
     shop.run("cert node db1 --ca other/ca --out shop/db1 --force").fails(3, "give that of shop");
     shop.run("cert token app --role writer --ca shop").fails(2, "there is one in shop/ca");
     assert!(warnings("cert node db1 --ca shop/ca --out shop/db2 --force").contains("uses db2.pem"));
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+fn wrong_files_and_cores_lead_to_the_right_ones() {
+    let shop = Shop::new();
+    let steps = shop.init(&[1], "--cores 2").ok();
+    assert!(shop.init(&[1], "--cores 2").stderr.contains("can return only with a new id"));
+    for path in ["shop", "shop/db1", "shop/node.toml", "shop/ops.toml"] {
+        shop.run(&format!("node start --config {path}")).fails(2, "give the path of node.toml");
+    }
+
+    let mut host = shop.start(1, "");
+    wait_for(&mut host, "listens", 1);
+    let create = steps.rsplit_once("dyn ").unwrap().1;
+    shop.run(&create.replace("cores=2", "cores=4")).fails(3, "or cores=C in the command");
+    shop.run(create).ok();
+
+    shop.init(&[1], "--out other").ok();
+    shop.run("get b/k --cluster other/ops.toml").fails(6, "use the cluster file of that CA");
 }
 
 #[test]

@@ -185,7 +185,10 @@ impl Init {
             output::note(format_args!("{} is a new cluster, with a new CA in {out}", self.name));
         }
         if planned.is_empty() {
-            output::note(format_args!("{} has all of these hosts already", out.display()));
+            output::note(format_args!(
+                "{} has all of these hosts already. A host that has left the cluster can return only with a new id: name it as ID=HOST",
+                out.display()
+            ));
         }
         output::line(self.steps(&out, &groups))?;
         warnings.into_iter().chain(self.missing_aliases(&out)).for_each(output::note);
