@@ -23,8 +23,8 @@ impl Enrolment {
         Enrolment { role: Role::Keeper, epoch: None, missing: members, latest: Marks::default() }
     }
 
-    /// It needs one replica of `epoch`, and makes the node a [`Role::Guest`]. Only for the empty new
-    /// disk of a replica that [may be a guest](Partition::may_be_guest).
+    /// It needs one replica of `epoch`, and makes the node a [`Role::Guest`]. Only for the empty
+    /// new disk of a replica that [may be a guest](Partition::may_be_guest).
     pub fn as_guest(epoch: u64) -> Enrolment {
         Enrolment { role: Role::Guest, ..Enrolment::by_majority(epoch, 1) }
     }

@@ -9,7 +9,7 @@ use dynkv_proto::{
 use dynkv_quorum::Hosts;
 use dynkv_ring::{Departure, History, Layout, Membership, NodeId, most_hosts};
 
-/// The history and everything folded from it. Immutable, so that a request sees no change halfway.
+/// The history and everything folded from it. Immutable: a change makes a new view.
 #[derive(Debug)]
 pub(crate) struct View {
     pub(crate) history: History,

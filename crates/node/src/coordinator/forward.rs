@@ -15,7 +15,6 @@ use crate::{
         write::{condition, retry::refusal},
     },
     core::Core,
-    partitions::Part,
     peers::{Patience, PeerError},
     support::metrics::RequestOutcome,
 };
@@ -82,7 +81,7 @@ pub(super) async fn forward<R: Coordinated>(
             }
         }
     }
-    if falls_back && core.partitions.look(partition.0, Part::keeps) {
+    if falls_back && core.partitions.look(partition.0, |part| part.rules.keeps()) {
         // No home replica has begun, so this node may coordinate as a fallback: writes stay
         // possible.
         return request.run(core, context, body, answer).await;

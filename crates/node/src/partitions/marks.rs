@@ -59,13 +59,6 @@ impl Written {
     }
 }
 
-impl Part {
-    /// Only a keeper stores states and compares marks.
-    pub(crate) fn keeps(&self) -> bool {
-        self.rules.keeps()
-    }
-}
-
 impl Partitions {
     /// The marks to send with a state of `partition`. They must be taken before the state is read.
     pub(crate) fn durable(&self, partition: u32) -> Marks {

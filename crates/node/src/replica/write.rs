@@ -188,7 +188,7 @@ impl Replica {
         let partition = partition_of(&at.record);
         // Taken before the record is read.
         let stamp = self.partitions.look(partition, |part| {
-            let may_write = part.keeps() && (part.rules.holds() || *place != Place::Home);
+            let may_write = part.rules.keeps() && (part.rules.holds() || *place != Place::Home);
             let standing = Standing::of_service(part.rules.service());
             may_write.then(|| standing.stamp(part.rules.durable_marks()))
         });

@@ -88,8 +88,11 @@ bugs! {
     DeadReplicaHidesOthers {
         "node/coordinator/read/decisions/mod.rs":
             "if self.goal.promises.is_some()" =>
-            "let first = self.with(|it| it == Home::Unasked).next();
-             $old && (!$on || first.is_some_and(|home| facts.is_reachable(home)))",
+            "let next = self.with(|it| it == Home::Unasked).take(1);
+             let hides = self.with(|it| it == Home::Awaited).chain(next).any(|it| {
+                 it != self.goal.me && !facts.is_reachable(it)
+             });
+             $old && !($on && hides)",
     }
 
     /// A fallback decides a write by its hints alone, which it may have delivered since its read.

@@ -70,8 +70,10 @@ bugs! {
     /// The states of a bulk copy are merged with the marks of the receiver.
     GcCopyUnmarked {
         "node/moves/reconfig/bulk.rs":
-            "let marks = reply.marks;" =>
-            "let marks = if $on { core.partitions.durable(partition) } else { reply.marks };",
+            "let end = match reply.complete" =>
+            "let mut reply = reply;
+             if $on { reply.marks = core.partitions.durable(partition); }
+             $old",
     }
 
     /// The hints of a member are not checked.

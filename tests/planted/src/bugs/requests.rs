@@ -53,6 +53,7 @@ bugs! {
     FallbackForSlowReplica {
         "node/coordinator/read/decisions/mod.rs":
             "waited >= self.goal.hangs_after" => "$old || $on",
+        "node/coordinator/write/replicate.rs": "waited >= HANGS_AFTER + slack()" => "$old || $on",
     }
 
     /// A store carries out a change that its coordinator has taken back.

@@ -122,7 +122,7 @@ pub(super) struct Read<'a> {
 }
 
 impl<'a> Read<'a> {
-    /// Reads this node's copy.
+    /// Begins with this node's copy. Only [`until_met`](Read::until_met) asks other nodes.
     pub(super) fn new(core: &'a Core, context: &'a Context, key: &'a Key, need: Need) -> Read<'a> {
         Read::with_round(core, context, key, need, None)
     }

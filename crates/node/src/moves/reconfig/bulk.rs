@@ -170,7 +170,6 @@ impl Reconfiguration {
         let core = &self.core;
         let view = core.cluster.view();
         let partitions = view.membership.partitions();
-        let marks = reply.marks;
         let end = match reply.complete {
             true => CopyProgress::Complete,
             false => CopyProgress::Through(reply.through.0),
@@ -201,7 +200,7 @@ impl Reconfiguration {
                     })?;
                 bytes += state.len() as u64;
                 // The comparison finds damaged states again.
-                if let Ok(incoming) = Incoming::verify(state, marks) {
+                if let Ok(incoming) = Incoming::verify(state, reply.marks) {
                     records.push((key.at(), incoming, view.buckets.get(&key.bucket).conflict));
                 }
             }

@@ -9,21 +9,32 @@
 //! # When a read asks a fallback
 //!
 //! It does so only after it has asked all home replicas, and never if `pr = r`. A fallback then
-//! stands in at once for a home replica that has failed, and after [`FALLBACK_DELAY`] for one that
-//! is down, is silent or hangs.
+//! stands in for one home replica:
 //!
-//! Invariant: it never stands in for one that is merely slow. Suppose that it did: `a` and `b`
-//! acknowledge a delete, and `c` has yet to store it. A get counts `c` and a fallback, because `a`
-//! and `b` read slowly, and returns the deleted value.
+//! - At once, if that replica has failed, and the other nodes that were asked cannot suffice.
+//! - When its answer is late, if that replica is down or silent. That takes 75 to 500 ms, and
+//!   longer for a far one. A replica that still reacts to probes is replaced only when it *hangs*.
+//!   While one of the asked home replicas is merely slow, no late one is replaced.
+//!
+//! Invariant: a read with fewer than `r` witnesses waits for a slow home replica, even if its
+//! quorum is met. Suppose that it did not: `a` and `b` acknowledge a delete, and `c` has yet to
+//! store it. A get counts `c` and a fallback, because `a` and `b` read slowly, and returns the
+//! deleted value.
 //!
 //! # When a read may say "absent"
 //!
-//! A fallback seldom has the key, and a new disk lacks it until it has copied the partition. What
-//! they have is merged as usual. But their empty answers meet the default quorum, although a slow
-//! replica has the key.
+//! A fallback seldom has the key, and a new disk lacks it until it has copied the partition. Their
+//! empty answers meet the default quorum, although another replica has the key. So "absent" needs
+//! `r` witnesses. With fewer, the first of these cases decides:
 //!
-//! Invariant: "absent" needs witnesses, unless the other home replicas are down.
-//! [`is_proven_absent`](Decisions::is_proven_absent) says how many.
+//! 1. The partition waits for lost disks: fewer are never enough.
+//! 2. An empty disk has answered: all home replicas must have answered, and one must be a witness.
+//! 3. All home replicas but one are witnesses: that is enough, so one sick host delays no answer.
+//! 4. Otherwise, each home replica must have answered or be down. If all are down, the key is
+//!    absent without a witness, unless the read [needs one](Facts::needs_witness).
+//!
+//! The read [before a put](Purpose::BeforePut) is an exception to both rules. It stops waiting
+//! after half of its time, because a put that has missed a value only adds a sibling.
 
 #[cfg(test)]
 mod specification;
@@ -88,8 +99,8 @@ pub(super) trait Facts<Id> {
     fn is_down(&self, home: Id) -> bool;
     /// Whether `node` has answered any request within `time`.
     fn has_answered_within(&self, node: Id, time: Duration) -> bool;
-    /// Asks `home` for a sign of life, and returns whether it has given the latest one. Only this
-    /// method sends a message, and a read without a late answer never calls it.
+    /// Sends `home` a probe. Returns whether it has reacted to the previous one. No other method
+    /// sends a message, and a read of healthy home replicas never calls this one.
     fn probe(&self, home: Id) -> bool;
     /// The usual duration of a read at the slowest home replica, without its distance.
     fn usual_latency(&self) -> Duration;
@@ -117,9 +128,9 @@ pub(super) trait Facts<Id> {
 pub(super) enum Answer {
     /// It serves the partition at the epoch of the read.
     Serving,
-    /// It has its data, but is sealed or at another epoch. It counts only like a fallback.
+    /// It is sealed or at another epoch. It counts like a fallback, but is a witness.
     Sealed,
-    /// It has not copied the partition. It counts only like a fallback.
+    /// It has not copied the partition. It counts like a fallback, and is no witness.
     Empty,
 }
 
@@ -136,7 +147,7 @@ pub(super) enum Step<Id> {
     StartOver,
     /// No node is left to ask. [`Decisions::lack`] says what is missing.
     Fail,
-    /// The same at the deadline.
+    /// The deadline has passed. [`Decisions::lack`] says what is missing.
     TimeOut,
     /// Too few home replicas have answered for the promises, and no more will.
     FailWithoutPromises,
@@ -147,7 +158,7 @@ pub(super) enum Step<Id> {
 pub(super) enum Lack<'a, Id> {
     /// The lost disks for which the partition waits.
     Disks,
-    /// So many of these home replicas, which a named quorum needs.
+    /// A named quorum needs this number of answers from these home replicas.
     Group(usize, &'a [Id]),
     /// The home replicas that together have all writes.
     AllWrites,
@@ -386,7 +397,7 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
     /// Asks a further node if an answer is late enough, and plans when to consider the next one.
     fn hedge(&mut self, facts: &impl Facts<Id>) -> Option<Contact<Id>> {
         let Hedging { late, fallbacks_at, .. } = *self.hedging(facts);
-        // Asked even while a home replica is left, so that the probes begin early.
+        // This comes first, so that the probes begin even while a home replica is unasked.
         let is_slow = self.may_use_fallbacks() && self.awaits_slow_home(facts);
         let due_at = if !self.has(Home::Unasked) {
             if is_slow {
@@ -449,8 +460,8 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
         // A further read would time out, and blame replicas that are well.
         let is_last = time_left.is_zero()
             || self.has_empty_disk() && time_left <= self.goal.pause + self.hedging(facts).late;
-        let may_move = self.quorum.uncounted().next().is_some();
-        if may_move && !is_last { Step::StartOver } else { Step::Fail }
+        let may_be_moving = self.quorum.uncounted().next().is_some();
+        if may_be_moving && !is_last { Step::StartOver } else { Step::Fail }
     }
 }
 
@@ -500,7 +511,8 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
         }
     }
 
-    /// `None` if there are `r` witnesses, or if no further home replica can answer.
+    /// With fewer than `r` witnesses, a read asks each home replica that is not down, and waits for
+    /// the slow ones. `None` if nothing of that is left to do.
     fn outlook_for_slow_homes(&self, facts: &impl Facts<Id>) -> Option<Outlook> {
         if self.has_r_witnesses() {
             None
@@ -533,7 +545,7 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
         if self.has_r_witnesses() { facts.has_value() } else { facts.has_unexpired_value() }
     }
 
-    /// `waits`: whether the partition waits for lost disks.
+    /// The four cases at the top of this file. `waits`: whether the partition waits for lost disks.
     fn is_proven_absent(&self, facts: &impl Facts<Id>, waits: bool) -> bool {
         let witnesses = self.witnesses();
         if waits {
@@ -543,7 +555,6 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
             let have_all_answered = self.homes.iter().all(|(_, home)| home.has_answered());
             return self.has_r_witnesses() || have_all_answered && witnesses > 0;
         }
-        // All home replicas but one are enough: one sick host must not delay the answer.
         let all_but_one = self.homes.len().saturating_sub(1);
         if witnesses > 0 && (self.has_r_witnesses() || witnesses >= all_but_one) {
             return true;
