@@ -488,8 +488,16 @@ impl World {
 
     /// An endpoint on a host of its own, with a certificate of the node `id`.
     pub fn endpoint_of(&mut self, id: NodeId) -> Endpoint {
+        self.endpoint_named(PeerName::node(CLUSTER, id).expect("good names"))
+    }
+
+    /// An endpoint on a host of its own, with a certificate of the client `name`.
+    pub fn endpoint_of_client(&mut self, name: &str) -> Endpoint {
+        self.endpoint_named(PeerName::client(CLUSTER, name, Role::Writer).expect("a good name"))
+    }
+
+    fn endpoint_named(&mut self, name: PeerName) -> Endpoint {
         self.clients += 1;
-        let name = PeerName::node(CLUSTER, id).expect("good names");
         let options = Options { quic_seed: Some(self.random.random()), ..Options::default() };
         let socket = self.network.bind(SocketAddr::new(self.latest_client_ip(), 9000));
         Endpoint::with_socket(

@@ -59,17 +59,46 @@ async fn revocation_holds_on_a_node_that_was_down() {
         "{refused}"
     );
 
-    // The client connects while the node still connects to the other members.
     cluster.restart(id("n3")).await;
     let n3 = cluster.node(id("n3")).local_addr();
-    let status = || Frame::new(&Status { reserved: 0 }, Bytes::new());
-    if let Ok(early) = leaked.connect(n3, Expect::AnyNode).await {
-        assert!(early.call(Class::Foreground, status(), WAIT_MAX).await.is_err());
-    }
+    eventually("n3 refuses the client", async || {
+        let refused = leaked.connect(n3, Expect::AnyNode).await.err()?;
+        matches!(refused, ConnectError::Refused { refusal: Refusal::Revoked, .. }).then_some(())
+    })
+    .await;
     // Another certificate with the same name is not concerned.
     let other = endpoint(cluster.identity(&client_name(Role::Writer)));
-    let other = other.connect(n3, Expect::AnyNode).await.unwrap();
-    other.call(Class::Foreground, status(), WAIT_MAX).await.unwrap();
+    assert!(is_served(&other, n3).await);
+}
+
+async fn is_served(client: &Endpoint, node: SocketAddr) -> bool {
+    let Ok(connection) = client.connect(node, Expect::AnyNode).await else { return false };
+    let status = Frame::new(&Status { reserved: 0 }, Bytes::new());
+    connection.call(Class::Foreground, status, WAIT_MAX).await.is_ok()
+}
+
+/// In simulated time, because the node waits only a second for the other members.
+#[test]
+fn node_that_was_down_serves_no_revoked_client_at_its_start() {
+    simulate(async {
+        let mut world = World::new(1, 3);
+        world.create_cluster(16, 3, 0).await;
+        let admin = world.client(Duration::from_secs(5)).await;
+        // The clients reach the node long before the other members do.
+        for host in &world.hosts[..2] {
+            world.network.slow_down(host.address.ip(), Duration::from_millis(50));
+        }
+        let leaked = world.endpoint_of_client("leaked");
+        let other = world.endpoint_of_client("other");
+        world.stop(2).await;
+        let revocation = Revocation::Serial(leaked.identity().credential().serial().into());
+        for node in ["n1", "n2"] {
+            admin.propose(revocation.to_change(), vec![]).to(id(node)).await.unwrap();
+        }
+        world.start(2);
+        let n3 = world.hosts[2].address;
+        assert_eq!(tokio::join!(is_served(&leaked, n3), is_served(&other, n3)), (false, true));
+    });
 }
 
 #[tokio::test]
