@@ -100,6 +100,9 @@ async fn first_reason(other: Option<watch::Receiver<Option<&'static str>>>) -> &
 /// How often watched files are read.
 const FILE_PERIOD: Duration = Duration::from_secs(1);
 
+/// A process has checked its changed files after this time: two periods, and the reload.
+pub(crate) const FILES_CHECKED_AFTER: Duration = Duration::from_millis(2500);
+
 /// The reasons for a process to read its files again: one of them has changed, or SIGHUP has
 /// arrived. A closed terminal sends that, too.
 pub(crate) struct Reload {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use dynkv_admin::hosts::nodes_of;
 use dynkv_admin::restart::{self, Verdict};
+use dynkv_client::net::slack::slack;
 use dynkv_client::ring::NodeId;
 use serde_json::json;
 
@@ -12,6 +13,7 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{answer_time, check_founded, selected_host};
+use crate::signals::FILES_CHECKED_AFTER;
 use crate::{output, text};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,6 +54,10 @@ impl Removable {
         let is_known = |it: &NodeId| all.member(it).is_some() || all.departure(it).is_some();
         for node in self.nodes.iter().filter(|name| !nodes_of(all, **name).iter().any(is_known)) {
             selected_host(&view, Some(*node))?;
+        }
+        if self.for_restart {
+            // The command before this one may have sent new files to the host.
+            tokio::time::sleep(FILES_CHECKED_AFTER + slack()).await;
         }
         let mut told = Vec::new();
         let of = |name: &NodeId| nodes_of(client.view().membership(), *name);

@@ -96,7 +96,7 @@ impl Revoke {
             }
         }
         if self.name.is_some() {
-            output::confirm(
+            output::note(
                 "the cluster has no list of clients, and accepts a misspelled name, too: after some \
                  seconds, check that the old credential is refused",
             );

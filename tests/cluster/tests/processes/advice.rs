@@ -152,12 +152,12 @@ fn reload_names_wrong_settings_and_those_that_need_a_restart() {
         ("http = '127.0.0.1:0'\nhttp_certificate = 'typo.pem'", "typo.pem"),
     ] {
         fs::write(&file, settings).unwrap();
+        run(&fleet, "node removable n1 --for-restart").fails(3, "would not start again");
         until(named, || {
             let text = problem(&fleet, "node_settings").unwrap_or_default().to_string();
             text.contains(named) && text.contains("would not start again")
         });
         assert_eq!(problem(&fleet, "certificate"), None);
-        run(&fleet, "node removable n1 --for-restart").fails(3, "would not start again");
     }
     fs::write(&file, "log = 'info'\nmemory_bytes = '1GiB'\nbackground_share = 9").unwrap();
     until_gone(&fleet, "node_settings");
@@ -286,6 +286,7 @@ fn slips_with_the_files_of_hosts_are_named() {
         let printed = warnings(&format!("cluster init shop {words}"));
         assert!(printed.contains(warning) && printed.lines().count() == 1, "{printed}");
     }
+    assert!(warnings("cluster init shop db6.test").contains("remove the folder shop/db6, and"));
     shop.run("cluster init other db1.test").ok();
     shop.run("cert node db1 --ca other/ca --out shop/db1 --force").fails(3, "give that of shop");
     shop.run("cert token app --role writer --ca shop").fails(2, "there is one in shop/ca");

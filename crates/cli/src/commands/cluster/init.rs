@@ -152,7 +152,7 @@ impl Init {
                     (false, false) => &mut groups.founding,
                 }
             } else {
-                warnings.extend(self.unlike_others(&written, host));
+                warnings.extend(self.unlike_others(&out, &written, host));
                 planned.extend(self.certificates(&ca, host, &folder)?);
                 planned.push((folder.join("ca.pem"), trusted.clone(), Access::Public));
                 let text = self.configuration(host, &seeds, joins);
@@ -186,7 +186,7 @@ impl Init {
         }
         if planned.is_empty() {
             output::note(format_args!(
-                "{} has all of these hosts already. A host that has left the cluster can return only with a new id: name it as ID=HOST",
+                "{} has all of these hosts already. A host that has left the cluster does not start from its old folder, and can return only with a new id: name it as NEW_ID=HOST",
                 out.display()
             ));
         }
@@ -226,12 +226,17 @@ impl Init {
         let kept = join(settings.iter().filter(|(_, is_same)| !is_same).map(|it| it.0));
         let path = quoted(&path.to_string_lossy());
         (!kept.is_empty()).then(|| {
-            format!("warning: {path} keeps its own {kept}: only new hosts get these options, so edit that file")
+            format!("warning: {path} keeps its own {kept}: only new hosts get these options. To change them, edit that file. Before you change data_dir, stop the host and move its data")
         })
     }
 
     /// Warnings if a new `host` looks like a slip beside the hosts that are `written` already.
-    fn unlike_others(&self, written: &BTreeMap<String, NodeFile>, host: &HostSpec) -> Vec<String> {
+    fn unlike_others(
+        &self,
+        out: &Path,
+        written: &BTreeMap<String, NodeFile>,
+        host: &HostSpec,
+    ) -> Vec<String> {
         let MemberSpec { member, address } = &host.first;
         let id = member.id;
         let mut warnings = Vec::new();
@@ -262,7 +267,9 @@ impl Init {
         if !unlike.is_empty() {
             warnings.push(format!("{id} differs from all other hosts in {unlike}"));
         }
-        let advice = format!("if that is a slip, remove the folder {id} and repeat this command");
+        let folder = quoted(&out.join(id.as_str()).to_string_lossy());
+        let advice =
+            format!("if that is a slip, remove the folder {folder}, and run the corrected command");
         warnings.into_iter().map(|warning| format!("warning: {warning}: {advice}")).collect()
     }
 
