@@ -314,6 +314,28 @@ fn named_quorum_decides_which_nodes_suffice() {
     }
 }
 
+/// While x was the only replica of its region, it acknowledged a write with a hint on z. Then x
+/// lost its disk, and the partitions moved on.
+#[test]
+fn lost_disk_may_have_been_alone_in_its_region() {
+    let x: NodeId = "x".parse().unwrap();
+    let has_all = |bucket, disks: &[u64], asked, is_refilling| {
+        let disks = disks.iter().map(|&disk| Change::Disk { node: x, disk });
+        let cluster = disks.fold(Cluster::new("a b c x y z", 4), Cluster::then);
+        let mut cluster = cluster.told(asked, 3, "a b c y");
+        cluster.replies.entry(x).and_modify(|reply| reply.is_refilling = is_refilling);
+        cluster.has_all(bucket)
+    };
+    assert_eq!(has_all("local", &[1, 2], "a b c x y", true), "unknown");
+    assert_eq!(has_all("local", &[1, 2], "a b c y", false), "unknown");
+    assert_eq!(has_all("local", &[1, 2], "a b c x y", false), "yes");
+    assert_eq!(has_all("local", &[1, 2], "a b c x y z", true), "yes");
+    assert_eq!(has_all("local", &[1], "a b c y", false), "yes");
+    assert_eq!(has_all("remote", &[1, 2], "a b c x y", true), "yes");
+    assert_eq!(has_all("remote", &[1, 2], "a b x y z", true), "unknown");
+    assert_eq!(has_all("majority", &[1, 2], "a b x y z", true), "yes");
+}
+
 #[test]
 fn region_must_keep_a_majority() {
     const ALL: &str = "a b c x y";

@@ -79,9 +79,35 @@ impl Holdings {
             let doubt = doubtful.iter().find_map(|node| self.doubt(node));
             return Answer::Unknown(doubt.unwrap_or_else(|| uncertain(partition)));
         }
+        if let Some(why) = self.why_a_region_was_alone(&rules, &others) {
+            return Answer::Unknown(why);
+        }
         match by_absent {
             Answer::Yes => self.rules_out_former_quorums(buckets, &others),
             unknown => unknown,
+        }
+    }
+
+    /// A partition does not wait for the only replica of a region, so it may have moved on without
+    /// that replica's writes. Until the refill ends, the present holders therefore do not tell
+    /// whether the lost disk and a second one of the `others` have acknowledged a write.
+    fn why_a_region_was_alone(&self, rules: &[QuorumRule], others: &[NodeId]) -> Option<String> {
+        let lost = others.iter().find(|node| self.may_be_refilling(node))?;
+        let regions = self.membership.regions().split(others).len();
+        let rule = rules.iter().find(|rule| {
+            let is_met = rule.named == Quorum::Local || rule.named == Quorum::Remote && regions > 1;
+            is_met && self.count_hosts(others) >= rule.w.min(2)
+        })?;
+        Some(format!(
+            "a former disk of {lost} may have been the only replica of its region for a write to {rule}, and too many nodes are absent or being refilled"
+        ))
+    }
+
+    /// A member that does not answer cannot tell whether the refill of its new disk has ended.
+    fn may_be_refilling(&self, node: &NodeId) -> bool {
+        match self.reply(node) {
+            Some(reply) => reply.is_refilling,
+            None => self.membership.member(node).is_some_and(|it| it.disk != it.first_disk),
         }
     }
 

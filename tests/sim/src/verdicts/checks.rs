@@ -17,7 +17,7 @@ use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 
 use super::{
-    Case, Difference, Findings, Layout,
+    Case, Difference, Findings, Layout, Return,
     stage::{BUCKET, LATE, Stage, TIMEOUT, Write, in_region, key_in, partitions},
 };
 
@@ -102,7 +102,13 @@ pub(super) async fn run(case: &Case) -> Findings {
         let is_excused = is_unknown && !case.layout.is_settled() && case.stopped.len() > 1;
         // An export need not have the writes of fallbacks, but it may say that it lacks them.
         let is_alone = fears_lone_writes(&objection);
-        findings.compare(verdict, objection, flaw, is_excused || is_alone || is_blurred(&stage));
+        // Nobody can ask a stopped node whether the refill of its second disk has ended.
+        let has_second_disk = case.has_rollback || case.returns == Some(Return::Old);
+        let fears_refill = has_second_disk
+            && case.stopped.len() > 1
+            && objection.as_ref().is_some_and(|why| why.contains("only replica of its region"));
+        let is_excused = is_excused || is_alone || fears_refill;
+        findings.compare(verdict, objection, flaw, is_excused || is_blurred(&stage));
     }
     let (objection, flaw) = Box::pin(stage.bucket_list()).await;
     let is_excused = may_lag || fears_lone_writes(&objection);
