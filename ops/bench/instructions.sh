@@ -1,46 +1,59 @@
 #!/usr/bin/env bash
-# Counts the instructions of a put and a get under callgrind and prints the change against the
-# accepted figures in instructions.tsv beside this script. `--accept` writes the new figures there.
-# PROFILE=dist counts them with link-time optimisation. Needs valgrind.
+# Counts the instructions of a put and a get under callgrind: with the Rust client, at the Redis
+# port and over HTTP. Fails if a count is more than 3 % above the accepted one in instructions.tsv.
+# `--accept` writes the new counts there. Needs valgrind.
+#
+# PROFILE=dist counts with link-time optimisation. The files for `callgrind_annotate` stay in
+# target/instructions.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 cd "$here/../.."
 accepted="$here/instructions.tsv"
 profile=${PROFILE:-release}
-keys=1600
+target=${CARGO_TARGET_DIR:-target}
+folder="$target/instructions"
+if [ $# -gt 1 ] || [ "${1:---accept}" != --accept ]; then
+    echo "usage: $0 [--accept]" >&2
+    exit 2
+fi
+command -v valgrind >/dev/null || { echo "$0: valgrind is needed" >&2; exit 1; }
 
 # Link-time optimisation would take long, and let distant changes move the counts.
-cargo build --quiet --locked --profile "$profile" -p dynkv-sim \
+cargo build --quiet --locked --profile "$profile" -p dynkv-cost \
     --config 'profile.release.lto="off"' --config profile.release.codegen-units=16
-target=${CARGO_TARGET_DIR:-target}
-folder=$(mktemp -d)
-trap 'rm -rf "$folder"' EXIT
+rm -rf "$folder"
+mkdir -p "$folder"
 
-# Instructions of one request. The names of the functions are in tests/sim/src/cost.rs.
+# Writes the name and the instructions of each request. tests/cost/src/main.rs names the function.
 count() {
-    valgrind --tool=callgrind --callgrind-out-file="$folder/out" \
-        --toggle-collect="dynkv_sim::cost::measured_$1" \
-        "$target/$profile/dynkv-sim" cost --keys "$keys" >"$folder/log" 2>&1 \
-        || { cat "$folder/log" >&2; exit 1; }
-    sed -n "s/.*Collected : \([0-9]*\).*/\1/p" "$folder/log" \
-        | awk -v keys="$keys" -v name="$1" '$1 > 0 { printf "%s\t%d\n", name, $1 / keys }'
+    local file="$folder/$1" function=dynkv_cost::measured part=0 name requests total
+    valgrind --tool=callgrind --callgrind-out-file="$file" \
+        --toggle-collect=$function --dump-after=$function \
+        "$target/$profile/dynkv-cost" "$1" >"$file.names" 2>"$file.log" \
+        || { cat "$file.log" >&2; exit 1; }
+    while IFS=$'\t' read -r name requests; do
+        total=$(sed -n 's/^totals: //p' "$file.$((++part))")
+        printf '%s\t%d\n' "$name" $((total / requests))
+    done <"$file.names" >"$file.tsv"
 }
-measured=$(count puts && count gets)
-if [ "$(wc -l <<<"$measured")" != 2 ]; then
-    printf '%s\ncallgrind counted nothing:\n' "$measured" >&2
-    cat "$folder/log" >&2
-    exit 1
-fi
+count client &
+count gateway
+wait $!
 
-if [ "${1:-}" = --accept ]; then
-    printf '%s\n' "$measured" >"$accepted"
-    printf 'accepted:\n%s\n' "$measured"
+if [ $# = 1 ]; then
+    cat "$folder"/{client,gateway}.tsv | tee "$accepted"
     exit
 fi
-printf '%-8s %14s %14s %8s\n' request accepted now change
-while IFS=$'\t' read -r name now; do
-    before=$(awk -F'\t' -v name="$name" '$1 == name { print $2 }' "$accepted")
-    change=$(awk -v now="$now" -v before="${before:-$now}" \
-        'BEGIN { printf "%+.1f %%", (now / before - 1) * 100 }')
-    printf '%-8s %14s %14s %8s\n' "$name" "${before:-none}" "$now" "$change"
-done <<<"$measured"
+awk -F'\t' '
+    BEGIN { printf "%-12s %10s %10s %8s\n", "request", "accepted", "now", "change" }
+    NR == FNR { accepted[$1] = $2; next }
+    {
+        change = ($2 / accepted[$1] - 1) * 100
+        printf "%-12s %10d %10d %+6.1f %%\n", $1, accepted[$1], $2, change
+        if (change > 3) failed = 1
+    }
+    END {
+        if (failed) print "A count is more than 3 % above the accepted one."
+        exit failed
+    }
+' "$accepted" "$folder"/{client,gateway}.tsv

@@ -43,7 +43,6 @@ pub mod cart;
 pub mod checker;
 mod converge;
 pub mod copies;
-pub mod cost;
 pub mod data;
 pub mod disk;
 mod draw;

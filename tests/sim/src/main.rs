@@ -11,7 +11,6 @@ use dynkv_planted::{Bug, IS_POSSIBLE, plant};
 use dynkv_sim::{
     batch::{Batch, cores, run_all},
     cart::Cart,
-    cost::Cost,
     data,
     hosts::Hosts,
     keepers,
@@ -80,7 +79,6 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     Cart(Cart),
-    Cost(Cost),
     Hosts(Hosts),
     Members(Members),
     Scale(Scale),
@@ -115,7 +113,6 @@ fn main() -> ExitCode {
                 println!("{life}");
                 return if life.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
             }
-            Command::Cost(cost) => cost.run(),
             Command::Members(members) => println!("{}", members.run()),
             Command::Hosts(hosts) => hosts.run(),
             Command::Scale(scale) => scale.run(),
