@@ -308,7 +308,9 @@ impl Inner {
         if answer.is_partial {
             return self.note_problem(node);
         }
-        if let Target::Partition(partition) | Target::Leader(partition) = routing.target {
+        if let Target::Partition(partition) | Target::Leader(partition) = routing.target
+            && answer.coordinator.is_some()
+        {
             let now = Instant::now();
             self.redirects.lock().answered(partition, node, answer.coordinator, now);
         }

@@ -1,5 +1,6 @@
 //! Reads bucket, key and parameters from a request's URL.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use axum::http::Uri;
@@ -32,7 +33,7 @@ pub(crate) fn parse_path(path: &str) -> Result<(String, Option<Bytes>), Problem>
         Some("") => Err(Problem::invalid(format!(
             "the key is empty: write /v1/kv/{bucket}/KEY, or /v1/kv/{bucket} to list the bucket"
         ))),
-        Some(key) => Ok((bucket, Some(percent_decode_str(key).collect::<Vec<u8>>().into()))),
+        Some(key) => Ok((bucket, Some(Cow::from(percent_decode_str(key)).into_owned().into()))),
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::StatusCode;
+use axum::body::Body;
 use axum::http::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue, IF_MATCH,
     IF_NONE_MATCH, TRANSFER_ENCODING,
 };
+use axum::http::{Response, StatusCode};
 use dynkv_client::proto::{ChangeId, ContextToken, Digest, PutId, parse_dot, value_hash};
 use dynkv_client::{Context, Fetched, Sibling, typed};
 
@@ -42,6 +43,16 @@ pub(crate) const CONTEXT_HEADER_BYTES_MAX: usize = 8 * 1024;
 /// The same limit for the context of a map. That grows with each recent change, so a busy cart
 /// would exceed the 4 KiB that nginx allows for the head of an answer.
 const MAP_CONTEXT_HEADER_BYTES_MAX: usize = 1024;
+
+/// The headers of the answer to a get, with a lifetime.
+const USUAL_HEADERS: usize = 12;
+
+/// An answer with room for its headers, whose table would otherwise grow twice.
+pub(crate) fn response(body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    response.headers_mut().reserve(USUAL_HEADERS);
+    response
+}
 
 /// The text of a header. `None` if there is none.
 pub(crate) fn text<'a>(
@@ -168,12 +179,12 @@ pub(crate) fn add_tag(headers: &mut HeaderMap, tag: Digest) {
 /// The entity tag of a key's current versions. It changes with each put, and with a delete even
 /// if that leaves the values in place. A touch does not change it.
 pub(crate) fn etag(fetched: &Fetched) -> String {
-    let mut dots: Vec<String> = fetched.siblings.iter().map(version_name).collect();
     let deleted = if fetched.concurrent_delete { "-deleted" } else { "" };
-    match &dots[..] {
+    match &fetched.siblings[..] {
         [] => ABSENT.to_owned(),
-        [only] => format!("\"{only}{deleted}\""),
-        _ => {
+        [only] => ["\"", &version_name(only), deleted, "\""].concat(),
+        several => {
+            let mut dots = Vec::from_iter(several.iter().map(version_name));
             dots.sort_unstable();
             let hash = value_hash(dots.join(" ").as_bytes());
             format!("\"{}-{hash:016x}{deleted}\"", dots.len())
@@ -195,7 +206,7 @@ pub(crate) const ABSENT: &str = "\"absent\"";
 
 /// The entity tag of a key whose only version has this dot.
 pub(crate) fn etag_of_dot(dot: &str) -> String {
-    format!("\"{dot}\"")
+    ["\"", dot, "\""].concat()
 }
 
 /// A condition on the current versions of a key.

@@ -13,10 +13,19 @@ use data_encoding::{BASE64, DecodeError, HEXLOWER};
 use dynkv_admin::usage::{Accuracy, Overview};
 use dynkv_client::proto::{BucketProperties, Buckets, Field};
 use dynkv_client::{BucketNames, Fetched, Sibling, Stored};
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-pub(crate) fn json_response(value: &Value) -> Response<Body> {
-    let mut response = Response::new(Body::from(format!("{value}\n")));
+use crate::headers;
+
+/// Room for the answer to a write.
+const USUAL_BYTES: usize = 512;
+
+pub(crate) fn json_response(value: &impl Serialize) -> Response<Body> {
+    let mut line = Vec::with_capacity(USUAL_BYTES);
+    serde_json::to_writer(&mut line, value).expect("the members have names, and a vector grows");
+    line.push(b'\n');
+    let mut response = headers::response(line.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
@@ -179,20 +188,52 @@ pub fn fields(fields: &BTreeMap<String, Field>) -> Value {
 /// The result of a put or a delete: `dyn put --json`. `replaced` counts the values that were read
 /// before, if the key was read.
 pub fn stored(bucket: &str, key: &[u8], stored: &Stored, replaced: Option<usize>) -> Value {
-    of_key(
-        bucket,
-        key,
-        json!({
-            "context": stored.context.to_string(),
-            "dot": stored.dot,
-            "put_id": stored.put_id.to_string(),
-            "replaced": replaced,
-            "replicas": stored.replicas,
-            "home_replicas": stored.homes,
-            "durable": stored.durable,
-            "possible_duplicate": stored.possible_duplicate,
-        }),
-    )
+    json!(StoredJson::new(bucket, key, stored, replaced))
+}
+
+/// The members of [`stored`]. A [`Value`] with them would take a twelfth of a put over HTTP.
+#[derive(Serialize)]
+pub(crate) struct StoredJson<'a> {
+    bucket: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_hex: Option<String>,
+    context: String,
+    dot: &'a str,
+    put_id: String,
+    replaced: Option<usize>,
+    replicas: u8,
+    home_replicas: u8,
+    durable: u8,
+    possible_duplicate: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tag: Option<String>,
+}
+
+impl<'a> StoredJson<'a> {
+    pub(crate) fn new(
+        bucket: &'a str,
+        key: &'a [u8],
+        stored: &'a Stored,
+        replaced: Option<usize>,
+    ) -> StoredJson<'a> {
+        let text = str::from_utf8(key).ok();
+        StoredJson {
+            bucket,
+            key: text,
+            key_hex: text.is_none().then(|| HEXLOWER.encode(key)),
+            context: stored.context.to_string(),
+            dot: &stored.dot,
+            put_id: stored.put_id.to_string(),
+            replaced,
+            replicas: stored.replicas,
+            home_replicas: stored.homes,
+            durable: stored.durable,
+            possible_duplicate: stored.possible_duplicate,
+            tag: None,
+        }
+    }
 }
 
 /// The properties of a bucket: `dyn bucket show --json`.

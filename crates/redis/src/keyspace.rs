@@ -68,7 +68,21 @@ impl Keyspace<'_> {
     }
 
     /// Returns a reply for each command.
-    pub(crate) async fn run(&self, commands: Vec<Keyed>) -> Vec<Reply> {
+    pub(crate) async fn run(&self, mut commands: Vec<Keyed>) -> Vec<Reply> {
+        // Most requests are one command with one key, which need not be grouped with others.
+        if let [Keyed { operations, join }] = &mut commands[..]
+            && operations.len() == 1
+        {
+            let (key, operation) = operations.remove(0);
+            let writes = operation.writes();
+            let replies = self.run_key(&key, vec![operation]).await;
+            return vec![replies.map_or_else(|error| error, |it| joined(it, writes, *join))];
+        }
+        // Boxed, so that an idle connection does not keep the room for it.
+        Box::pin(self.run_by_key(commands)).await
+    }
+
+    async fn run_by_key(&self, commands: Vec<Keyed>) -> Vec<Reply> {
         // For each key, its operations and their places among all operations.
         let mut by_key: HashMap<Bytes, (Vec<Operation>, Vec<usize>)> = HashMap::new();
         let (mut shapes, mut replies) = (Vec::new(), Vec::new());
@@ -90,7 +104,8 @@ impl Keyspace<'_> {
             of_key.for_each(|(reply, place)| replies[place] = reply);
         }
         let mut replies = replies.into_iter();
-        let reply = |(count, writes, join)| joined(replies.by_ref().take(count), writes, join);
+        let reply =
+            |(count, writes, join)| joined(replies.by_ref().take(count).collect(), writes, join);
         shapes.into_iter().map(reply).collect()
     }
 
@@ -148,8 +163,7 @@ impl Keyspace<'_> {
 }
 
 /// The reply to a command. An error never hides that other keys have changed.
-fn joined(replies: impl Iterator<Item = Reply>, writes: bool, join: Join) -> Reply {
-    let mut replies = Vec::from_iter(replies);
+fn joined(mut replies: Vec<Reply>, writes: bool, join: Join) -> Reply {
     let Some(at) = replies.iter().position(|it| it.code().is_some()) else { return join(replies) };
     let error = replies.swap_remove(at);
     match writes && replies.iter().any(Reply::may_be_done) {

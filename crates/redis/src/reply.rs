@@ -10,6 +10,9 @@ pub(crate) const REPLY_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The memory that a word of a request or a reply takes besides its bytes, with all its uses.
 pub(crate) const WORD_BYTES: usize = 256;
 
+/// The most bytes around a string: its length, and two line breaks.
+const FRAMING_BYTES: usize = 16;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
     Status(&'static str),
@@ -91,6 +94,9 @@ impl Reply {
 
     /// Appends its bytes to `out`, and frees each value that it has copied.
     pub(crate) fn encode(self, is_resp3: bool, out: &mut BytesMut) {
+        if let Reply::Bulk(bytes) = &self {
+            out.reserve(bytes.len() + FRAMING_BYTES);
+        }
         let mut line = |kind: char, text: &dyn Display| {
             write!(out, "{kind}{text}\r\n").expect("the buffer grows");
         };
@@ -109,7 +115,6 @@ impl Reply {
         }
         match self {
             Reply::Bulk(bytes) => {
-                out.reserve(bytes.len() + 2);
                 out.extend_from_slice(&bytes);
                 out.extend_from_slice(b"\r\n");
             }

@@ -73,27 +73,26 @@ impl Scope {
     /// Runs commands that name keys, or whose reply is known. They share the read and the write of
     /// each key.
     pub(crate) async fn run(&self, commands: Vec<Command>, allowance: &Allowance) -> Vec<Reply> {
-        let (mut all, mut places, mut keyed) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut known, mut keyed) = (Vec::with_capacity(commands.len()), Vec::new());
         for command in commands {
-            all.push(match command {
-                Command::Answer(reply) => reply,
+            known.push(match command {
+                Command::Answer(reply) => Some(reply),
                 Command::Keyed(command) => {
-                    places.push(all.len());
                     keyed.push(command);
-                    Reply::Nil
+                    None
                 }
                 _ => unreachable!("the session runs all other commands"),
             });
         }
-        if keyed.is_empty() {
-            return all;
-        }
-        let replies = match self.open(keyed.iter().any(Keyed::writes), allowance).await {
-            Ok(keyspace) => keyspace.run(keyed).await,
-            Err(error) => vec![error; places.len()],
+        let replies = match keyed.len() {
+            0 => Vec::new(),
+            count => match self.open(keyed.iter().any(Keyed::writes), allowance).await {
+                Ok(keyspace) => keyspace.run(keyed).await,
+                Err(error) => vec![error; count],
+            },
         };
-        places.into_iter().zip(replies).for_each(|(place, reply)| all[place] = reply);
-        all
+        let mut replies = replies.into_iter();
+        known.into_iter().filter_map(|reply| reply.or_else(|| replies.next())).collect()
     }
 
     /// The only way to the keys, so that no command passes by the rights.

@@ -1,6 +1,6 @@
 //! The ids of writers, puts and states.
 
-use std::fmt;
+use std::fmt::{self, Write};
 
 use dynkv_vclock::Dot;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -29,7 +29,10 @@ impl fmt::Display for Actor {
 
 /// A dot as text, `actor:counter`.
 pub fn display_dot(dot: &Dot<Actor>) -> String {
-    format!("{}:{}", dot.actor, dot.counter)
+    // Each get and put makes such a text, and `format!` would let it grow three times.
+    let mut text = String::with_capacity(48);
+    write!(text, "{}:{}", dot.actor, dot.counter).expect("a string grows");
+    text
 }
 
 /// Reads the text of [`display_dot`]. `None` if it has another form.

@@ -30,12 +30,17 @@ pub struct Lives {
 impl Lives {
     /// The lives that `context` knows.
     pub fn of(context: &CausalContext<Actor>) -> Lives {
+        let mut lives = Lives::default();
         // The entries sort before the actors of nodes, so one comparison is enough for most keys.
-        if context.vector().next().is_none_or(|(first, _)| *first > ENDED) {
-            return Lives::default();
+        for (entry, counter) in context.vector().take_while(|(actor, _)| **actor <= ENDED) {
+            match *entry {
+                BEGUN => lives.begun = counter,
+                ENDED => lives.ended = counter,
+                FLOOR => lives.floor = counter,
+                _ => {}
+            }
         }
-        let [begun, ended, floor] = [BEGUN, ENDED, FLOOR].map(|entry| context.counter(&entry));
-        Lives { begun, ended, floor }
+        lives
     }
 
     /// Whether the counter of `actor` is a number of a life, and counts no versions.

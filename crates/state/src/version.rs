@@ -290,8 +290,31 @@ pub(crate) const TOMBSTONE: u8 = 1;
 impl VersionHeader {
     /// Creates the header of `version`, whose dot is `dot`.
     pub fn new(dot: &Dot<Actor>, version: &Version) -> VersionHeader {
-        let mut meta = version.meta.clone();
-        meta.remove(HOLLOW);
+        VersionHeader::without(dot, version, &[HOLLOW])
+    }
+
+    /// The header for a client, which would take the expiry and the life for metadata, and could
+    /// not put them back. `has_own_lifetime` is [that of the state](crate::State::has_own_lifetime).
+    pub fn for_client(
+        dot: &Dot<Actor>,
+        version: &Version,
+        has_own_lifetime: bool,
+    ) -> VersionHeader {
+        let mut header = VersionHeader::without(dot, version, &[HOLLOW, EXPIRES, LIFE]);
+        if has_own_lifetime
+            && version.is_element()
+            && (version.expires_ms().is_some() || version.life() > 0)
+        {
+            header.meta.insert(OWN_LIFETIME.into(), String::new());
+        }
+        header
+    }
+
+    fn without(dot: &Dot<Actor>, version: &Version, hidden: &[&str]) -> VersionHeader {
+        let mut meta = BTreeMap::new();
+        for (name, text) in version.meta.iter().filter(|(it, _)| !hidden.contains(&it.as_str())) {
+            meta.insert(name.clone(), text.clone());
+        }
         VersionHeader {
             actor: dot.actor,
             counter: dot.counter,

@@ -285,6 +285,9 @@ impl<A: Ord> PartialOrd for CausalContext<A> {
 impl<A: Ord> Extend<Dot<A>> for CausalContext<A> {
     fn extend<I: IntoIterator<Item = Dot<A>>>(&mut self, dots: I) {
         let mut dots: Vec<Dot<A>> = dots.into_iter().filter(|dot| dot.counter > 0).collect();
+        if dots.is_empty() {
+            return;
+        }
         dots.sort_unstable();
         let known = self.entries.len();
         for Dot { actor, counter } in dots {

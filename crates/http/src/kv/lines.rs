@@ -152,7 +152,7 @@ fn line(ended: Ended) -> Bytes {
         Ended::Fetched(Address { bucket, key }, fetched, part) => {
             held(line(json::fetched(&bucket, &key, &fetched)), part)
         }
-        Ended::Written(address, written) => line(written.to_json(&address)),
+        Ended::Written(address, written) => line(json!(written.to_json(&address))),
         Ended::Failed(Some(Address { bucket, key }), problem) => {
             line(json::of_key(&bucket, &key, error(problem)))
         }

@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 use crate::address::{Address, Query};
 use crate::gateway::Inner;
 use crate::headers::{
-    CONCURRENT_DELETE, CONTEXT, Condition, EXPIRES_MS, TTL_MS, add_meta, add_tag, context_value,
-    etag,
+    self, CONCURRENT_DELETE, CONTEXT, Condition, EXPIRES_MS, TTL_MS, add_meta, add_tag,
+    context_value, etag,
 };
 use crate::json;
 use crate::kv::{lifetime, quorum};
@@ -195,17 +195,17 @@ fn unmet(condition: &Condition, fetched: &Fetched) -> Response<Body> {
         }
         false => Problem::condition_failed().into_response(),
     };
-    add_version(&mut response, fetched);
+    add_version(&mut response, fetched, context_value(&fetched.context));
     response
 }
 
-/// Adds the headers that describe the versions of a key. The context is among them if it fits.
-pub(crate) fn add_version(response: &mut Response<Body>, fetched: &Fetched) {
+/// Adds the headers that describe the versions of a key. `context` is `None` if it does not fit.
+fn add_version(response: &mut Response<Body>, fetched: &Fetched, context: Option<HeaderValue>) {
     let headers = response.headers_mut();
     if let Ok(etag) = HeaderValue::try_from(etag(fetched)) {
         headers.insert(ETAG, etag);
     }
-    if let Some(context) = context_value(&fetched.context) {
+    if let Some(context) = context {
         headers.insert(CONTEXT, context);
     }
     add_tag(headers, fetched.tag());
@@ -225,12 +225,13 @@ async fn respond(
     address: &Address,
     fetched: Fetched,
 ) -> Result<Response<Body>, Problem> {
-    let has_short_context = context_value(&fetched.context).is_some();
+    let context = context_value(&fetched.context);
     let mut response = match &fetched.siblings[..] {
         [] => absent(address, &fetched).into_response(),
         // The value of an element means nothing without the name of its field.
-        [only] if has_short_context && only.element.is_none() => {
-            let mut response = Response::new(gateway.budget.hold(only.value.clone()).await?.into());
+        [only] if context.is_some() && only.element.is_none() => {
+            let mut response =
+                headers::response(gateway.budget.hold(only.value.clone()).await?.into());
             let content_type = match only.content_type.as_str() {
                 "" => "application/octet-stream",
                 given => given,
@@ -263,7 +264,7 @@ async fn respond(
             response
         }
     };
-    add_version(&mut response, &fetched);
+    add_version(&mut response, &fetched, context);
     Ok(response)
 }
 

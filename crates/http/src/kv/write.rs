@@ -12,10 +12,11 @@ use dynkv_client::proto::{AttemptTimes, Digest, FailureCode, Lifetime};
 use dynkv_client::{
     Client, Context, Error, Fetched, Quorum, Replace, ReplaceError, Replaced, Stored,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::address::Address;
 use crate::headers::{ABSENT, Condition, TAG, WriteId, etag, etag_of_dot};
+use crate::json::StoredJson;
 use crate::kv::quorum;
 use crate::kv::read::absent;
 use crate::problem::Problem;
@@ -208,9 +209,9 @@ fn unmet(current: &Fetched) -> Problem {
 }
 
 impl Written {
-    pub(crate) fn to_json(&self, Address { bucket, key }: &Address) -> Value {
-        let mut object = crate::json::stored(bucket, key, &self.stored, self.replaced);
-        object["tag"] = self.tag.to_string().into();
+    pub(crate) fn to_json<'a>(&'a self, Address { bucket, key }: &'a Address) -> StoredJson<'a> {
+        let mut object = StoredJson::new(bucket, key, &self.stored, self.replaced);
+        object.tag = Some(self.tag.to_string());
         object
     }
 }

@@ -36,7 +36,7 @@ pub(super) async fn forward<R: Coordinated>(
     let envelope = request.envelope();
     let (conditional, is_write) = (envelope.conditional, envelope.is_write());
     let falls_back = envelope.key().is_some();
-    let Some(partition) = envelope.partition(&context.view) else {
+    let Some(partition) = context.partition else {
         let message = "there is no such partition: refresh the view of the cluster".to_owned();
         return answer.failed(&failure(&context.view, FailureCode::Invalid, message));
     };
@@ -121,8 +121,7 @@ async fn ask(
 /// them could take all the time that the request has.
 fn in_order(core: &Core, context: &Context, envelope: &Envelope<'_>) -> VecDeque<NodeId> {
     // A home replica that has not enrolled cannot lead, and has to ask those behind it, too.
-    let cannot_lead = context.members.homes.contains(&core.cluster.me.id)
-        && !envelope.is_kept(core, &context.view);
+    let cannot_lead = context.members.homes.contains(&core.cluster.me.id) && !context.is_kept(core);
     if envelope.conditional.is_some() && !cannot_lead {
         return condition::ahead_of_me(core, context).into();
     }

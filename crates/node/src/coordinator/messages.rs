@@ -144,8 +144,14 @@ impl Coordinated for Get {
     fn span(&self) -> Span {
         debug_span!("get", request_id = new_request_id())
     }
-    async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
-        get::get(core, context, self, answer).await;
+    fn run(
+        self,
+        core: Arc<Core>,
+        context: Context,
+        _: Bytes,
+        answer: Answer,
+    ) -> impl Future<Output = ()> + Send {
+        get::get(core, context, self, answer)
     }
 }
 

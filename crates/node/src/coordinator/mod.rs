@@ -90,12 +90,16 @@ impl Coordinator {
             return Err(failure(&view, FailureCode::Invalid, error.to_string()));
         }
         let timeout = Duration::from_millis(u64::from(*envelope.timeout_ms)).min(RETRY_WINDOW);
-        let members = envelope.partition(&view).map(|it| core.partitions.members(it));
+        let position = envelope.position();
+        let partition = envelope.partition(&view, position);
+        let members = partition.map(|it| core.partitions.members(it));
         Ok(Context {
             deadline: arrived + timeout,
             properties: view.buckets.get(envelope.bucket).clone(),
             demand: Demand::new(&view, core.cluster.me.id, envelope, scope)?,
             view,
+            position,
+            partition,
             members: members.unwrap_or_default(),
             forwarded: envelope.hops.0 > 0,
             is_once: false,
@@ -147,9 +151,9 @@ impl Coordinator {
             || context.members.homes.contains(&core.cluster.me.id);
         let leads = |(_, attempt)| condition::leads(&core, &context, attempt);
         let yields = !forwarded && !envelope.conditional.is_none_or(leads);
-        if is_home && !yields && envelope.is_kept(&core, &context.view) {
+        if is_home && !yields && context.is_kept(&core) {
             // Boxed, because the task has several kilobytes, and Tokio would copy it several times.
-            tasks::spawn(Box::pin(request.run(core, context, body, answer).instrument(span)));
+            tasks::spawn(Box::pin(request.run(core, context, body, answer)).instrument(span));
         } else if !forwarded {
             tasks::spawn(forward::forward(core, context, request, body, answer).instrument(span));
         } else if is_home {

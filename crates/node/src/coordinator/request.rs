@@ -67,19 +67,16 @@ impl Envelope<'_> {
         if let Target::Key(key) = self.target { Some(key) } else { None }
     }
 
-    /// Whether this node may coordinate it. Even a home replica must enrol if its disk is new.
-    pub(super) fn is_kept(&self, core: &Core, view: &View) -> bool {
-        !view.are_keepers_limited
-            || self
-                .partition(view)
-                .is_none_or(|it| core.partitions.look(it.0, |part| part.rules.keeps()))
+    /// The position of its key; zero if it has none.
+    pub(super) fn position(&self) -> Position {
+        self.key().map(|key| Position::of(self.bucket, key)).unwrap_or_default()
     }
 
-    /// The partition of the request; `None` if it does not exist.
-    pub(super) fn partition(&self, view: &View) -> Option<PartitionId> {
+    /// The partition of the request, whose key has this `position`; `None` if it does not exist.
+    pub(super) fn partition(&self, view: &View, position: Position) -> Option<PartitionId> {
         let partitions = view.membership.partitions();
         match self.target {
-            Target::Key(key) => Some(Position::of(self.bucket, key).partition(partitions)),
+            Target::Key(_) => Some(position.partition(partitions)),
             Target::Partition(id) => (id < partitions.get()).then_some(PartitionId(id)),
             Target::Bucket => None,
         }
@@ -107,6 +104,10 @@ pub(crate) trait Coordinated: Request {
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) view: Arc<View>,
+    /// See [`Envelope::position`].
+    pub(crate) position: Position,
+    /// See [`Envelope::partition`].
+    pub(crate) partition: Option<PartitionId>,
     /// The members of its partition; none if there is no such partition. Replaced when the request
     /// starts over with the next members.
     pub(crate) members: Arc<Members>,
@@ -134,6 +135,12 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// Whether this node may coordinate it. Even a home replica must enrol if its disk is new.
+    pub(super) fn is_kept(&self, core: &Core) -> bool {
+        !self.view.are_keepers_limited
+            || self.partition.is_none_or(|it| core.partitions.look(it.0, |part| part.rules.keeps()))
+    }
+
     pub(super) fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
@@ -243,7 +250,8 @@ pub(super) fn cluster_time(core: &Core, view: &View) -> Result<ClusterTime, Fail
 }
 
 /// Checks the key of a request.
-pub(super) fn checked_key(view: &View, bucket: &str, key: &Bytes) -> Result<Key, Failure> {
+pub(super) fn checked_key(context: &Context, bucket: String, key: Bytes) -> Result<Key, Failure> {
+    let view = &context.view;
     if key.is_empty() {
         return Err(failure(
             view,
@@ -251,7 +259,7 @@ pub(super) fn checked_key(view: &View, bucket: &str, key: &Bytes) -> Result<Key,
             "the key is empty: give it at least one byte".into(),
         ));
     }
-    Ok(Key::new(bucket.to_owned(), key.clone(), view.membership.partitions()))
+    Ok(Key::with_position(context.position, bucket, key, view.membership.partitions()))
 }
 
 /// The bucket's properties after the overrides of a request (`set`), checked against the cluster's

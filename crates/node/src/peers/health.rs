@@ -167,10 +167,12 @@ impl Peers {
 
     /// Whether a request to `node` may succeed: the node is up, or no connection was attempted yet.
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
-        let peer = self.peer(node);
-        let suspected = peer.suspected.load(Ordering::Relaxed);
-        !suspected
-            && (peer.connected().is_some() || self.failed(&peer).is_none() && !peer.is_lost())
+        self.reaches(&self.peer(node))
+    }
+
+    fn reaches(&self, peer: &Peer) -> bool {
+        !peer.suspected.load(Ordering::Relaxed)
+            && (peer.connected().is_some() || self.failed(peer).is_none() && !peer.is_lost())
     }
 
     /// Whether `node` is down, and not only slow or paused: its connection has ended, an attempt to
@@ -216,7 +218,7 @@ impl Peers {
         nodes.sort_by_cached_key(|&node| {
             let peer = self.peer(node);
             let latency = peer.read_latency.get().max(peer.distance());
-            (!self.is_reachable(node), self.is_failing(node), latency)
+            (!self.reaches(&peer), peer.failing.load(Ordering::Relaxed), latency)
         });
     }
 

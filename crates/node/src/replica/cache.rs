@@ -6,8 +6,12 @@
 
 use bytes::Bytes;
 use dynkv_proto::Digest;
+use foldhash::fast::RandomState;
 use parking_lot::Mutex;
-use quick_cache::{Weighter, unsync};
+use quick_cache::{
+    Weighter,
+    unsync::{self, DefaultLifecycle},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The size for nodes that set none, because their store is in memory or simulated.
@@ -25,7 +29,7 @@ const GROUPS: usize = 4096;
 pub(crate) struct Cache(Mutex<Inner>);
 
 struct Inner {
-    entries: unsync::Cache<Box<[u8]>, Entry, ByMemory>,
+    entries: unsync::Cache<Box<[u8]>, Entry, ByMemory, RandomState>,
     changes: Vec<Changes>,
     /// The hashes of keys that were offered lately. A full cache takes a key only the second time,
     /// so that keys which are read once cost no copy and no eviction.
@@ -35,7 +39,13 @@ struct Inner {
 impl Inner {
     fn new(bytes: u64, changes: Vec<Changes>) -> Inner {
         let count = (bytes / 2048).max(1) as usize;
-        let entries = unsync::Cache::with_weighter(count, bytes, ByMemory);
+        let entries = unsync::Cache::with(
+            count,
+            bytes,
+            ByMemory,
+            RandomState::default(),
+            DefaultLifecycle::default(),
+        );
         Inner { entries, changes, offered: vec![0; count] }
     }
 

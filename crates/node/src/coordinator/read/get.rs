@@ -22,8 +22,7 @@ use crate::{
 
 pub(crate) async fn get(core: Arc<Core>, mut context: Context, request: Get, answer: Answer) {
     context.note_coordination(core.cluster.me.id);
-    let view = &context.view;
-    let key = match checked_key(view, &request.bucket, &request.key) {
+    let key = match checked_key(&context, request.bucket, request.key.0) {
         Ok(key) => key,
         Err(failure) => return answer.failed(&failure),
     };
@@ -36,20 +35,22 @@ pub(crate) async fn get(core: Arc<Core>, mut context: Context, request: Get, ans
         Err(failure) => return answer.failed(&failure),
     };
     let need = read_quorum(&properties);
-    let read = loop {
+    loop {
         let mut read = Read::new(&core, &context, &key, need);
         match read.until_met().await {
-            Ok(()) => break read,
+            Ok(()) => {
+                read.note_outcome();
+                answer_with(&core, &context, &key, &read, answer);
+                return read.repair().await;
+            }
             Err(Missed::Failed(failure)) => return answer.failed(&failure),
             Err(Missed::Sealed(sealed)) => {
                 drop(read);
-                wait_for_next_members(&core, &mut context, key.partition, sealed).await;
+                // Boxed, so that the task of a plain get stays small.
+                Box::pin(wait_for_next_members(&core, &mut context, key.partition, sealed)).await;
             }
         }
-    };
-    read.note_outcome();
-    answer_with(&core, &context, &key, &read, answer);
-    read.repair().await;
+    }
 }
 
 /// A read needs `r` replicas, `pr` of them home replicas.

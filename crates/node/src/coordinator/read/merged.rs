@@ -34,7 +34,8 @@ impl MergedRead {
             own: None,
             state: State::default(),
             own_state: None,
-            answers: Vec::new(),
+            // The usual two answers. The first push would make room for four, over a kilobyte.
+            answers: Vec::with_capacity(2),
         }
     }
 

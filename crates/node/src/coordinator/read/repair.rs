@@ -51,10 +51,18 @@ impl Read<'_> {
     }
 
     /// Waits for slower replicas, then writes the merged state to all that hold a different one.
-    pub(super) async fn repair(mut self) {
-        let until = self.context.deadline.min(Instant::now() + STRAGGLERS);
-        self.take_stragglers(until).await;
-        let Some((encoded, behind)) = self.behind() else { return };
+    pub(super) async fn repair(&mut self) {
+        if !self.answers.is_empty() {
+            self.take_stragglers(self.context.deadline.min(Instant::now() + STRAGGLERS)).await;
+        }
+        if let Some((encoded, behind)) = self.behind() {
+            // Boxed, so that the task of a plain get stays small.
+            Box::pin(self.update(behind, encoded)).await;
+        }
+    }
+
+    /// Writes the merged state, which is `encoded`, to the home replicas that are `behind`.
+    async fn update(&mut self, behind: BTreeSet<NodeId>, encoded: Bytes) {
         let Some(_permit) = self.core.background.permit(Work::ReadRepair).await else { return };
         let Some(marks) = self.merged.marks() else { return };
         let me = self.core.cluster.me.id;
@@ -97,7 +105,7 @@ impl Read<'_> {
         if own_behind {
             let mut others = self.merged.different();
             others.retain(|node| *node != me);
-            Box::pin(ask_again(self.core, self.key, self.conflict, others)).await;
+            ask_again(self.core, self.key, self.conflict, others).await;
         }
     }
 }

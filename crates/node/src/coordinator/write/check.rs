@@ -99,7 +99,7 @@ pub(super) fn writable_key(
         );
         return Err(failure(&context.view, FailureCode::TooLarge, message));
     }
-    checked_key(&context.view, bucket, key)
+    checked_key(context, bucket.to_owned(), key.clone())
 }
 
 /// The properties with the quorums of a write, if enough nodes can be reached for them.

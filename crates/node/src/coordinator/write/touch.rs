@@ -20,7 +20,7 @@ pub(crate) fn touch(
     context: &mut Context,
     FullTouch { get, lifetime, w, deadline_ms, .. }: &FullTouch,
 ) -> Result<Write, Failure> {
-    let key = checked_key(&context.view, &get.bucket, &get.key)?;
+    let key = checked_key(context, get.bucket.clone(), get.key.0.clone())?;
     let Some(until_ms) = expiry(core, context, &get.bucket, *lifetime)? else {
         let message = match lifetime {
             Lifetime::OfBucket => {

@@ -34,9 +34,9 @@ const PARTITION_BYTES: usize = 2;
 
 /// The storage key of a record.
 pub(crate) fn record_key(partition: PartitionId, bucket: &str, key: &[u8]) -> Bytes {
-    let mut out = bucket_prefix(partition, bucket);
-    out.put_slice(key);
-    out.freeze()
+    // At most 65,536 partitions and 64 bytes of bucket name: requests are checked for both.
+    let [high, low] = (partition.0 as u16).to_be_bytes();
+    [&[high, low, bucket.len() as u8], bucket.as_bytes(), key].concat().into()
 }
 
 /// Splits a record key into bucket and key. `None` if it has another form.
@@ -75,13 +75,8 @@ pub(crate) fn partition_prefix(partition: PartitionId) -> Bytes {
 }
 
 /// The prefix of all record keys of a bucket within a partition.
-pub(crate) fn bucket_prefix(partition: PartitionId, bucket: &str) -> BytesMut {
-    let mut out = BytesMut::with_capacity(64 + bucket.len());
-    // At most 65,536 partitions and 64 bytes of bucket name: requests are checked for both.
-    out.put_u16(partition.0 as u16);
-    out.put_u8(bucket.len() as u8);
-    out.put_slice(bucket.as_bytes());
-    out
+pub(crate) fn bucket_prefix(partition: PartitionId, bucket: &str) -> Bytes {
+    record_key(partition, bucket, &[])
 }
 
 /// A stored record.

@@ -20,7 +20,17 @@ pub(crate) struct Key {
 
 impl Key {
     pub(crate) fn new(bucket: String, key: Bytes, partitions: PartitionCount) -> Key {
-        let position = Position::of(&bucket, &key);
+        Key::with_position(Position::of(&bucket, &key), bucket, key, partitions)
+    }
+
+    /// Like [`new`](Key::new), for a caller that has hashed the key already.
+    pub(crate) fn with_position(
+        position: Position,
+        bucket: String,
+        key: Bytes,
+        partitions: PartitionCount,
+    ) -> Key {
+        debug_assert_eq!(position, Position::of(&bucket, &key));
         let partition = position.partition(partitions);
         let record = record_key(partition, &bucket, &key);
         Key { bucket, key, position, partition, record }

@@ -1,9 +1,8 @@
 //! A state as clients see it.
 
 use bytes::{Bytes, BytesMut};
-use dynkv_proto::{Actor, ContextToken, Digest, FullGetReply, State, Version, VersionHeader};
+use dynkv_proto::{ContextToken, Digest, FullGetReply, State, VersionHeader};
 use dynkv_ring::{NodeId, Position};
-use dynkv_vclock::Dot;
 
 /// The answer of one home replica to a get, and its body. Hides tombstones, and values that have
 /// expired until `now_ms`, which is 0 for a state without expiry.
@@ -28,20 +27,8 @@ pub(crate) fn shown(
     let token = ContextToken::new(position, state.context_at(now_ms), state.latest_time(), fastest);
     let expiries = visible.iter().map(|(_, version)| version.shown_expires_ms());
     let has_own_lifetime = state.has_own_lifetime();
-    // A client would take the expiry and the life for metadata, and could not put them back.
     let header =
-        |(dot, version): &(&Dot<Actor>, &Version)| match (version.expires_ms(), version.life()) {
-            (None, 0) => VersionHeader::new(dot, version),
-            _ => {
-                let mut version = (*version).clone();
-                version.set_expires_ms(None);
-                version.set_life(0);
-                if has_own_lifetime && version.is_element() {
-                    version.mark_own_lifetime();
-                }
-                VersionHeader::new(dot, &version)
-            }
-        };
+        |&(dot, version): &(_, _)| VersionHeader::for_client(dot, version, has_own_lifetime);
     let reply = FullGetReply {
         concurrent_delete: state.has_concurrent_delete(now_ms),
         expiry: (now_ms > 0).then(|| (now_ms, expiries.collect())),

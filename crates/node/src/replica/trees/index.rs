@@ -51,10 +51,7 @@ pub(crate) fn place_of(at: &RecordAt) -> TreePosition {
 
 /// The storage key of an index entry.
 pub(crate) fn index_key(place: TreePosition, record: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(PLACE_BYTES + record.len());
-    out.put_u128(place.0);
-    out.put_slice(record);
-    out.freeze()
+    [&place.0.to_be_bytes(), record].concat().into()
 }
 
 const VALUE_BYTES: usize = 24;
@@ -88,7 +85,7 @@ impl RecordSummary {
 
 /// Encodes an index entry.
 pub(crate) fn index_value(summary: RecordSummary) -> Bytes {
-    let mut out = BytesMut::with_capacity(VALUE_BYTES);
+    let mut out = BytesMut::with_capacity(VALUE_WITH_HOLLOW_BYTES);
     let Garbage { since_ms, leaves_nothing, first_cutoff_ms, last_cutoff_ms, freeable_ms, hollow } =
         summary.garbage;
     let is_coarse = summary == summary.coarse();
