@@ -272,7 +272,8 @@ impl Call<'_> {
                         outcome => return outcome,
                     }
                 }
-                () = sleep_until(probe_at), if needs_probe => {
+                // In a block, so that other requests make no timer.
+                () = async { sleep_until(probe_at).await }, if needs_probe => {
                     probe_at = Instant::now() + LEADER_PROBE_INTERVAL;
                     if !asked.watch.is_silent() {
                         asked.watch.probe();

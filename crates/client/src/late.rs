@@ -32,7 +32,7 @@ impl Client {
     /// # Errors
     /// [`FailureCode::Late`] if its deadline has certainly passed.
     pub fn check_attempt(&self, times: Option<AttemptTimes>) -> Result<(), Error> {
-        check(times, self.time_ms())
+        times.map_or(Ok(()), |_| check(times, self.time_ms()))
     }
 
     /// Like [`check_attempt`](Client::check_attempt), but it first asks the nodes of two hosts for
