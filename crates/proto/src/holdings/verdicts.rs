@@ -94,13 +94,13 @@ impl Holdings {
     fn why_a_region_was_alone(&self, rules: &[QuorumRule], others: &[NodeId]) -> Option<String> {
         let lost = others.iter().find(|node| self.may_be_refilling(node))?;
         let regions = self.membership.regions().split(others).len();
-        let rule = rules.iter().find(|rule| {
-            let is_met = rule.named == Quorum::Local || rule.named == Quorum::Remote && regions > 1;
-            is_met && self.count_hosts(others) >= rule.w.min(2)
-        })?;
-        Some(format!(
-            "a former disk of {lost} may have been the only replica of its region for a write to {rule}, and too many nodes are absent or being refilled"
-        ))
+        let is_met = |named| named == Quorum::Local || named == Quorum::Remote && regions > 1;
+        let rule = rules.iter().find(|rule| is_met(rule.named))?;
+        (self.count_hosts(others) > 1).then(|| {
+            format!(
+                "{lost} has had a new disk, whose refill may not have ended, and a write to {rule} may be only on its former disk and the absent nodes"
+            )
+        })
     }
 
     /// A member that does not answer cannot tell whether the refill of its new disk has ended.

@@ -106,7 +106,7 @@ pub(super) async fn run(case: &Case) -> Findings {
         let has_second_disk = case.has_rollback || case.returns == Some(Return::Old);
         let fears_refill = has_second_disk
             && case.stopped.len() > 1
-            && objection.as_ref().is_some_and(|why| why.contains("only replica of its region"));
+            && objection.as_ref().is_some_and(|why| why.contains("has had a new disk"));
         let is_excused = is_excused || is_alone || fears_refill;
         findings.compare(verdict, objection, flaw, is_excused || is_blurred(&stage));
     }
