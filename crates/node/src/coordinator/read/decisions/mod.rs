@@ -12,11 +12,12 @@
 //! stands in for one home replica:
 //!
 //! - At once, if that replica has failed, and the other nodes that were asked cannot suffice.
-//! - When its answer is late, if that replica is down or silent. That takes 75 to 500 ms, and
-//!   longer for a far one. A replica that still reacts to probes is replaced only when it *hangs*.
-//!   While one of the asked home replicas is merely slow, no late one is replaced.
+//! - When its answer is late, if that replica is down or silent. An answer is late after 75 to
+//!   500 ms, and later from a far node. A replica that still reacts to probes is *slow*, and is
+//!   replaced only when it [hangs](Goal::hangs_after). While one of the asked home replicas is
+//!   slow, no late one is replaced.
 //!
-//! Invariant: a read with fewer than `r` witnesses waits for a slow home replica, even if its
+//! Invariant: a read with fewer than `r` witnesses waits while a home replica is slow, even if its
 //! quorum is met. Suppose that it did not: `a` and `b` acknowledge a delete, and `c` has yet to
 //! store it. A get counts `c` and a fallback, because `a` and `b` read slowly, and returns the
 //! deleted value.
@@ -29,12 +30,14 @@
 //!
 //! 1. The partition waits for lost disks: fewer are never enough.
 //! 2. An empty disk has answered: all home replicas must have answered, and one must be a witness.
-//! 3. All home replicas but one are witnesses: that is enough, so one sick host delays no answer.
+//! 3. There is a witness, and at most one home replica is none: that is enough, so one sick host
+//!    delays no answer.
 //! 4. Otherwise, each home replica must have answered or be down. If all are down, the key is
 //!    absent without a witness, unless the read [needs one](Facts::needs_witness).
 //!
-//! The read [before a put](Purpose::BeforePut) is an exception to both rules. It stops waiting
-//! after half of its time, because a put that has missed a value only adds a sibling.
+//! The read [before a put](Purpose::BeforePut) stops waiting for slow replicas and for witnesses
+//! after half of its time, or when no further answer can come. A put that has missed a value only
+//! adds a sibling. Case 1 holds for that read, too.
 
 #[cfg(test)]
 mod specification;
