@@ -92,7 +92,8 @@ impl Scope {
             },
         };
         let mut replies = replies.into_iter();
-        known.into_iter().filter_map(|reply| reply.or_else(|| replies.next())).collect()
+        let mut next = || replies.next().expect("a reply for each command");
+        known.into_iter().map(|reply| reply.unwrap_or_else(&mut next)).collect()
     }
 
     /// The only way to the keys, so that no command passes by the rights.

@@ -249,7 +249,7 @@ pub(super) fn cluster_time(core: &Core, view: &View) -> Result<ClusterTime, Fail
     })
 }
 
-/// Checks the key of a request.
+/// Checks the key of a request. It must be that of its [`Envelope`], whose position is known.
 pub(super) fn checked_key(context: &Context, bucket: String, key: Bytes) -> Result<Key, Failure> {
     let view = &context.view;
     if key.is_empty() {
