@@ -4,8 +4,9 @@
 #   ops/bench/compare.sh [BINARY...] > comparison.md
 #
 # Random values of 1 KiB, 64 requests in flight. In each round, each side gets new servers. First
-# all keys are written, then half of the requests are gets, then all of them. The load on dynkv
-# comes from `dyn bench`, and that on the others from load.c, which needs a C compiler.
+# all keys are written, then half of the requests are gets, then all of them. The load of the Rust
+# client comes from `dyn bench`. That on the Redis port, on HTTP and on the other systems comes from
+# load.c, which needs a C compiler and the headers of OpenSSL.
 #
 # It uses the programs etcd and valkey-server on PATH, or redis-server in place of Valkey. Each
 # result is added to a file as it ends. After an interruption, `table.py FOLDER` prints the tables.
@@ -69,6 +70,10 @@ run_dynkv() { # BINARY OPTIONS...
         "${@:2}"
 }
 
+run_gateway() { # BINARY port|http
+    "$here/gateway_round.sh" "$1" "$dir/load" "$2" "$keys" "$seconds"
+}
+
 run_etcd() {
     local client=() peer=() cluster="" i
     for i in 0 1 2; do
@@ -94,22 +99,25 @@ run_etcd() {
     stop_servers
 }
 
-has_two_replicas() { [ "$("$cache-cli" -p "$1" info replication | grep -c state=online)" = 2 ]; }
+has_two_replicas() { [ "$("$cache-cli" "$@" info replication | grep -c state=online)" = 2 ]; }
 
-run_redis() { # APPENDFSYNC
-    local fsync=$1 port=() i
+run_redis() { # APPENDFSYNC [tls]
+    local fsync=$1 ca=${2:+$dir/tls/ca.pem} port=() i
     for i in 0 1 2; do
         port[i]=$(free_tcp_port)
         mkdir -p "$dir/data/$i"
-        local replica=()
-        [ "$i" = 0 ] || replica=(--replicaof 127.0.0.1 "${port[0]}")
-        "$cache-server" --port "${port[i]}" --bind 127.0.0.1 --dir "$dir/data/$i" --daemonize no \
+        local options=(--port "${port[i]}")
+        [ -z "$ca" ] || options=(--port 0 --tls-port "${port[i]}" --tls-replication yes
+            --tls-auth-clients no --tls-ca-cert-file "$ca"
+            --tls-cert-file "$dir/tls/cache.pem" --tls-key-file "$dir/tls/cache.key")
+        [ "$i" = 0 ] || options+=(--replicaof 127.0.0.1 "${port[0]}")
+        "$cache-server" "${options[@]}" --bind 127.0.0.1 --dir "$dir/data/$i" --daemonize no \
             --save "" --appendonly yes --appendfsync "$fsync" --repl-diskless-sync-delay 0 \
-            "${replica[@]}" >"$dir/redis$i.log" 2>&1 &
+            >"$dir/redis$i.log" 2>&1 &
         others+=($!)
     done
-    wait_for "$cache" has_two_replicas "${port[0]}"
-    "$dir/load" redis "$keys" "$seconds" "${port[0]}" "$(join "${others[@]}")"
+    wait_for "$cache" has_two_replicas -p "${port[0]}" ${ca:+--tls --cacert "$ca"}
+    "$dir/load" redis "$keys" "$seconds" "${port[0]}" "$(join "${others[@]}")" ${ca:+"$ca"}
     stop_servers
 }
 
@@ -118,7 +126,9 @@ if ! command -v valkey-server >/dev/null && command -v redis-server >/dev/null; 
 for program in python3 cc curl etcd "$cache-server" "$cache-cli" "${binaries[@]}"; do
     command -v "$program" >/dev/null || fail "$program is needed on PATH"
 done
-cc -O2 -Wall -Wextra -o "$dir/load" "$here/load.c" -lm
+cc -O2 -Wall -Wextra -o "$dir/load" "$here/load.c" -lm -lssl -lcrypto
+"$DYN" cert ca --cluster peers --dir "$dir/ca" >/dev/null
+"$DYN" cert node cache --ca "$dir/ca" --out "$dir/tls" --host 127.0.0.1 >/dev/null
 results=${RESULTS:-$here/../../target/bench/compare-$(date +%FT%H%M%S)}
 [ ! -e "$results" ] || fail "$results exists already: name another folder in RESULTS"
 mkdir -p "$results"
@@ -129,10 +139,13 @@ for round in $(seq "$rounds"); do
     for binary in "${binaries[@]}"; do
         [ -n "${DURABLE:-}" ] || record "$binary, default" run_dynkv "$binary"
         record "$binary, dw 2" run_dynkv "$binary" --dw 2
+        record "$binary, dw 2, Redis port" run_gateway "$binary" port
+        record "$binary, dw 2, HTTP" run_gateway "$binary" http
     done
     record etcd run_etcd
     [ -n "${DURABLE:-}" ] || record "${cache^}, WAIT 1, fsync everysec" run_redis everysec
     record "${cache^}, WAIT 1, fsync always" run_redis always
+    record "${cache^}, WAIT 1, fsync always, TLS" run_redis always tls
 done
 
 echo "$keys keys of 16 bytes, values of 1 KiB, 64 requests in flight, $rounds rounds."

@@ -1,14 +1,21 @@
-// Closed-loop load on etcd or Redis, shaped like the phases load, a and c of `dyn bench`.
+// Closed-loop load on etcd, Redis or a gateway of dynkv, shaped like the phases load, a and c of
+// `dyn bench`.
 //
-//     load etcd|redis KEYS SECONDS PORT,... PID,...
+//     load etcd|redis|port|http KEYS SECONDS PORT,... PID,... [CA_FILE [TOKEN]]
+//
+// `port` is the Redis port of dynkv, which gets the commands of `redis` without WAIT. With CA_FILE,
+// the connections have TLS. `port` and `http` need the TOKEN, and use the bucket of their name.
 //
 // It prints JSON with the names of docs/bench.schema.json, and ends at the first failed request.
 // The usual generators cannot send this load: redis-benchmark has no WAIT behind each SET, h2load
 // has one body and thus one key for all requests, and wrk has no HTTP/2.
+#define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <err.h>
 #include <math.h>
 #include <netinet/tcp.h>
+#include <openssl/ssl.h>
+#include <stdarg.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -19,12 +26,15 @@
 
 enum { IN_FLIGHT = 64, KEY = 16, VALUE = 1024, BUFFER = 1 << 18, SAMPLES_MAX = 1 << 24 };
 enum kind { GET, PUT };
+enum protocol { ETCD, REDIS, PORT, HTTP, PROTOCOLS };
 // The frames and flags of HTTP/2 (RFC 9113).
 enum { DATA, HEADERS, RST = 3, SETTINGS, PING = 6, GOAWAY, WINDOW };
 enum { END_STREAM = 1, ACK = 1, END_HEADERS = 4, WIDE = 1 << 30 };
 
 struct connection {
     int socket;
+    // NULL without TLS.
+    SSL *tls;
     size_t in_length, out_length;
     uint32_t next_stream, consumed;
     // The bytes that etcd accepts.
@@ -32,7 +42,7 @@ struct connection {
     char in[BUFFER], out[BUFFER];
 };
 
-// One of the requests in flight. Redis has a connection for each, because WAIT blocks it.
+// One of the requests in flight. Only those of etcd share connections.
 struct call {
     struct connection *connection;
     enum { IDLE, SENT, ANSWERED } state;
@@ -43,7 +53,10 @@ struct call {
 
 static struct connection connections[IN_FLIGHT];
 static struct call calls[IN_FLIGHT];
-static int is_etcd, connection_count, under_way, poller, pids[16], pid_count;
+static enum protocol protocol;
+static SSL_CTX *trust;
+static const char *token = "";
+static int connection_count, under_way, poller, pids[16], pid_count;
 static long keys, loaded, counts[2];
 static float latencies[2][SAMPLES_MAX];
 static char values[4 << 20];
@@ -94,6 +107,39 @@ static void append(struct connection *to, const void *bytes, size_t length) {
 }
 #define TEXT(to, text) append(to, text, sizeof text - 1)
 
+static void append_format(struct connection *to, const char *format, ...) {
+    char text[4096];
+    va_list arguments;
+    va_start(arguments, format);
+    size_t length = vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+    if (length >= sizeof text) errx(2, "the token is too long");
+    append(to, text, length);
+}
+
+static void flush(struct connection *to) {
+    int length = to->out_length;
+    if (!length) return;
+    int sent = to->tls ? SSL_write(to->tls, to->out, length) : write(to->socket, to->out, length);
+    if (sent != length) err(1, "write");
+    to->out_length = 0;
+}
+
+// Adds what has arrived to the input. That is nothing if TLS has only received a session ticket.
+static void receive(struct connection *from) {
+    do {
+        char *into = from->in + from->in_length;
+        int room = BUFFER - from->in_length;
+        if (!room) errx(1, "an answer is too long");
+        int got = from->tls ? SSL_read(from->tls, into, room) : read(from->socket, into, room);
+        if (got > 0) {
+            from->in_length += got;
+        } else if (!from->tls || SSL_get_error(from->tls, got) != SSL_ERROR_WANT_READ) {
+            errx(1, "the server has closed a connection");
+        }
+    } while (from->tls && SSL_has_pending(from->tls));
+}
+
 static void append_number(struct connection *to, uint32_t number) {
     number = htonl(number);
     append(to, &number, 4);
@@ -136,7 +182,17 @@ static void send_to_redis(struct call *call, const char *key, const char *value)
     if (call->kind == GET) return;
     TEXT(to, "$1024\r\n");
     append(to, value, VALUE);
-    TEXT(to, "\r\n*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$4\r\n9000\r\n");
+    TEXT(to, "\r\n");
+    if (protocol == REDIS) TEXT(to, "*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$4\r\n9000\r\n");
+}
+
+static void send_to_http(struct call *call, const char *key, const char *value) {
+    struct connection *to = call->connection;
+    append_format(to, "%s /v1/kv/http/%s HTTP/1.1\r\n", call->kind == GET ? "GET" : "PUT", key);
+    append_format(to, "Host: localhost\r\nAuthorization: Bearer %s\r\n", token);
+    if (call->kind == PUT) TEXT(to, "Content-Length: 1024\r\n");
+    TEXT(to, "\r\n");
+    if (call->kind == PUT) append(to, value, VALUE);
 }
 
 static void finish(struct call *call) {
@@ -146,15 +202,30 @@ static void finish(struct call *call) {
     under_way--;
 }
 
-// Both readers return the number of bytes that they have used.
+// The readers return the number of bytes that they have used.
 static size_t read_redis(struct connection *from) {
     struct call *call = &calls[from - connections];
-    const char *start = call->kind == GET ? "$1024\r\n" : "+OK\r\n:";
-    size_t whole = call->kind == GET ? 7 + VALUE + 2 : 9, got = from->in_length;
-    if (memcmp(from->in, start, got < 6 ? got : 6)) errx(1, "Redis: %.*s", (int)got, from->in);
+    int waits = call->kind == PUT && protocol == REDIS;
+    const char *start = call->kind == GET ? "$1024" : "+OK\r\n";
+    size_t whole = call->kind == GET ? 7 + VALUE + 2 : waits ? 9 : 5, got = from->in_length;
+    if (memcmp(from->in, start, got < 5 ? got : 5)) errx(1, "Redis: %.*s", (int)got, from->in);
     if (got < whole) return 0;
-    if (call->kind == PUT && from->in[6] == '0') errx(1, "no replica of Redis has the write");
+    if (waits && (from->in[5] != ':' || from->in[6] == '0')) errx(1, "no replica has the write");
     finish(call);
+    return whole;
+}
+
+static size_t read_http(struct connection *from) {
+    static const char name[] = "content-length: ";
+    const char *in = from->in, *end = memmem(in, from->in_length, "\r\n\r\n", 4);
+    if (!end) return 0;
+    const char *length = memmem(in, end - in, name, sizeof name - 1);
+    // The status is 300 if concurrent puts have left siblings.
+    int status = atoi(in + strlen("HTTP/1.1"));
+    if (!length || (status != 200 && status != 300)) errx(1, "%.*s", (int)from->in_length, in);
+    size_t whole = end + 4 - in + atol(length + sizeof name - 1);
+    if (from->in_length < whole) return 0;
+    finish(&calls[from - connections]);
     return whole;
 }
 
@@ -195,6 +266,17 @@ static size_t read_etcd(struct connection *from) {
     return used;
 }
 
+static const struct {
+    const char *name;
+    void (*send)(struct call *, const char *key, const char *value);
+    size_t (*read)(struct connection *);
+} protocols[PROTOCOLS] = {
+    [ETCD] = {"etcd", send_to_etcd, read_etcd},
+    [REDIS] = {"redis", send_to_redis, read_redis},
+    [PORT] = {"port", send_to_redis, read_redis},
+    [HTTP] = {"http", send_to_http, read_http},
+};
+
 // Begins a request in each free place. A negative share of puts means the load of all keys.
 static void begin_calls(double puts, double now) {
     for (struct call *call = calls; call < calls + IN_FLIGHT; call++) {
@@ -207,7 +289,7 @@ static void begin_calls(double puts, double now) {
         call->begun = now;
         under_way++;
         const char *value = values + lrand48() % (sizeof values - VALUE);
-        (is_etcd ? send_to_etcd : send_to_redis)(call, key, value);
+        protocols[protocol].send(call, key, value);
     }
 }
 
@@ -218,21 +300,15 @@ static void run(double puts, double seconds) {
         double now = seconds_of(CLOCK_MONOTONIC);
         int goes_on = puts < 0 ? loaded < keys : now < deadline;
         if (goes_on) begin_calls(puts, now);
-        for (struct connection *to = connections; to < connections + connection_count; to++) {
-            ssize_t length = to->out_length;
-            if (length && write(to->socket, to->out, length) != length) err(1, "write");
-            to->out_length = 0;
-        }
+        for (int i = 0; i < connection_count; i++) flush(&connections[i]);
         if (!goes_on && !under_way) return;
         struct epoll_event events[IN_FLIGHT];
         int ready = epoll_wait(poller, events, IN_FLIGHT, 30000);
         if (ready <= 0) errx(1, "no answer for 30 s");
         while (ready--) {
             struct connection *from = events[ready].data.ptr;
-            ssize_t got = read(from->socket, from->in + from->in_length, BUFFER - from->in_length);
-            if (got <= 0) errx(1, "the server has closed a connection");
-            from->in_length += got;
-            size_t used = (is_etcd ? read_etcd : read_redis)(from);
+            receive(from);
+            size_t used = protocols[protocol].read(from);
             memmove(from->in, from->in + used, from->in_length -= used);
         }
     }
@@ -256,11 +332,35 @@ static void phase(const char *name, double puts, double seconds) {
         float *sorted = latencies[kind];
         if (!counts[kind]) continue;
         qsort(sorted, counts[kind], sizeof *sorted, ascending);
-        printf("%s\"%s\":{\"p50\":%f,\"p99\":%f}", kind == PUT && counts[GET] ? "," : "",
-               kind == PUT ? "put" : "get", sorted[counts[kind] / 2] * 1e6,
-               sorted[counts[kind] * 99 / 100] * 1e6);
+        printf("%s\"%s\":", kind == PUT && counts[GET] ? "," : "", kind == PUT ? "put" : "get");
+        printf("{\"p50\":%f,\"p99\":%f,\"p999\":%f}", sorted[counts[kind] / 2] * 1e6,
+               sorted[counts[kind] * 99 / 100] * 1e6, sorted[counts[kind] * 999 / 1000] * 1e6);
     }
     printf("},\"rss_bytes\":%ld,\"errors\":0}%s", servers_rss(), puts == 0 ? "]}\n" : ",");
+}
+
+static void trust_only(const char *ca_file) {
+    trust = SSL_CTX_new(TLS_client_method());
+    if (!trust || !SSL_CTX_load_verify_locations(trust, ca_file, NULL))
+        errx(2, "%s has no certificate", ca_file);
+    SSL_CTX_set_verify(trust, SSL_VERIFY_PEER, NULL);
+    // A read then takes one system call, and does not wait for data behind a session ticket.
+    SSL_CTX_set_read_ahead(trust, 1);
+    SSL_CTX_clear_mode(trust, SSL_MODE_AUTO_RETRY);
+}
+
+static void begin_tls(struct connection *to) {
+    to->tls = SSL_new(trust);
+    if (!to->tls || !SSL_set_fd(to->tls, to->socket) || SSL_connect(to->tls) != 1)
+        errx(1, "the handshake of TLS has failed");
+}
+
+static void log_in(struct connection *to) {
+    append_format(to, "AUTH port %s\r\n", token);
+    flush(to);
+    while (!memchr(to->in, '\n', to->in_length)) receive(to);
+    if (to->in[0] != '+') errx(1, "%.*s", (int)to->in_length, to->in);
+    to->in_length = 0;
 }
 
 static void open_connection(struct connection *to, int port) {
@@ -274,7 +374,9 @@ static void open_connection(struct connection *to, int port) {
         err(1, "port %d", port);
     to->window = 65535;
     to->next_stream = 1;
-    if (!is_etcd) return;
+    if (trust) begin_tls(to);
+    if (protocol == PORT) log_in(to);
+    if (protocol != ETCD) return;
     TEXT(to, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
     frame(to, SETTINGS, 0, 0, 0);
     frame(to, WINDOW, 0, 0, 4);
@@ -289,13 +391,16 @@ static int numbers(char *list, int *into) {
 }
 
 int main(int count, char **words) {
-    int ports[16], port_count = count == 6 ? numbers(words[4], ports) : 0;
-    if (!port_count || (keys = atol(words[2])) < 3 || atof(words[3]) <= 0)
-        errx(2, "usage: load etcd|redis KEYS SECONDS PORT,... PID,...");
-    is_etcd = !strcmp(words[1], "etcd");
+    int ports[16], port_count = count >= 6 && count <= 8 ? numbers(words[4], ports) : 0;
+    while (port_count && protocol < PROTOCOLS && strcmp(words[1], protocols[protocol].name))
+        protocol++;
+    if (!port_count || protocol == PROTOCOLS || (keys = atol(words[2])) < 3 || atof(words[3]) <= 0)
+        errx(2, "usage: load etcd|redis|port|http KEYS SECONDS PORT,... PID,... [CA_FILE [TOKEN]]");
+    if (count > 6) trust_only(words[6]);
+    if (count > 7) token = words[7];
     pid_count = numbers(words[5], pids);
     poller = epoll_create1(0);
-    connection_count = is_etcd ? port_count : IN_FLIGHT;
+    connection_count = protocol == ETCD ? port_count : IN_FLIGHT;
     for (int i = 0; i < connection_count; i++)
         open_connection(&connections[i], ports[i % port_count]);
     for (int i = 0; i < IN_FLIGHT; i++) calls[i].connection = &connections[i % connection_count];

@@ -11,10 +11,12 @@ from statistics import median
 from typing import Any
 
 PHASES = {"load": "load (puts)", "a": "half gets, half puts", "c": "gets"}
+SHARES = {"p50": "p50", "p99": "p99", "p999": "p99.9"}
 NOTES = """\
 Figures are medians of the rounds. "Load busy" is the share of one core that the load generator
 uses: far below 100 %, the generator is not the limit. Memory is of all three nodes together.
-Only the traffic of dynkv is encrypted.
+The traffic of dynkv is always encrypted, and that of the others only in the row with TLS. At the
+Redis port and over HTTP, a put reads its key first.
 
 | | a put is acknowledged by | a get is answered by |
 |---|---|---|
@@ -34,7 +36,7 @@ def row(name: str, rounds: list[Any], kinds: list[str], etcd_rate: float) -> str
     cells += [f"{median(rates) / etcd_rate:.2f}", f"{cpu['nodes']:.0f} µs"]
     cells += [f"{cpu['client']:.1f} µs", f"{busy * 100:.0f} %"]
     for kind in kinds:
-        for share in ("p50", "p99"):
+        for share in SHARES:
             cells.append(f"{median(one['latency_us'][kind][share] for one in rounds) / 1e3:.2f} ms")
     cells.append(f"{median(one['rss_bytes'] for one in rounds) / 2**20:.0f} MiB")
     cells.append(str(sum(one["errors"] for one in rounds)))
@@ -54,7 +56,7 @@ def main() -> None:
         results = {name: [it for it in of if it["name"] == phase] for name, of in sides.items()}
         kinds = sorted(results["etcd"][0]["latency_us"])
         columns = [title, "ops/s", "range", "to etcd", "servers' CPU", "load's CPU", "load busy"]
-        columns += [f"{kind} {share}" for kind in kinds for share in ("p50", "p99")]
+        columns += [f"{kind} {share}" for kind in kinds for share in SHARES.values()]
         columns += ["memory", "errors"]
         print(f"| {' | '.join(columns)} |\n|---|" + "---:|" * (len(columns) - 1))
         etcd_rate = median(one["ops_per_s"] for one in results["etcd"])
