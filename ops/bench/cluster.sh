@@ -54,9 +54,6 @@ stop_node() { ask stop "n$1" "$2"; }
 # metric NODE NAME: one figure of `dyn metrics`; empty if the node does not answer.
 metric() { ("$DYN" metrics "n$1" 2>/dev/null || true) | awk -v name="dynkv_$2" '$1 == name { print $2 }'; }
 
-# total NAME: the sum of a figure over all nodes that answer.
-total() { ("$DYN" metrics 2>/dev/null || true) | awk -v name="dynkv_$1" '$1 == name { sum += $2 } END { print sum + 0 }'; }
-
 # foreground SECONDS: prints p50 and p99 of gets and puts, in us, with $rate operations per second
 # on $keys keys.
 foreground() {
