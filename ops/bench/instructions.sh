@@ -32,7 +32,8 @@ count() {
         "$target/$profile/dynkv-cost" "$1" >"$file.names" 2>"$file.log" \
         || { cat "$file.log" >&2; exit 1; }
     while IFS=$'\t' read -r name requests; do
-        total=$(sed -n 's/^totals: //p' "$file.$((++part))")
+        part=$((part + 1))
+        total=$(sed -n 's/^totals: //p' "$file.$part")
         printf '%s\t%d\n' "$name" $((total / requests))
     done <"$file.names" >"$file.tsv"
 }
@@ -47,13 +48,11 @@ fi
 awk -F'\t' '
     BEGIN { printf "%-12s %10s %10s %8s\n", "request", "accepted", "now", "change" }
     NR == FNR { accepted[$1] = $2; next }
+    !($1 in accepted) { print $1 " has no accepted count."; failed = 1; next }
     {
         change = ($2 / accepted[$1] - 1) * 100
         printf "%-12s %10d %10d %+6.1f %%\n", $1, accepted[$1], $2, change
-        if (change > 3) failed = 1
+        if (change > 3) { print $1 " is more than 3 % above its accepted count."; failed = 1 }
     }
-    END {
-        if (failed) print "A count is more than 3 % above the accepted one."
-        exit failed
-    }
+    END { exit failed }
 ' "$accepted" "$folder"/{client,gateway}.tsv
