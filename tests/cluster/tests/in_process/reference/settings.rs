@@ -70,6 +70,8 @@ The variables of nodes and gateways are in the tables above. An empty one counts
 also reads these variables:
 ";
 
+const REGION: &str = "The [region](../regions.md) in which the client runs.";
+
 pub(super) fn page() -> Page {
     let (mut page, root) = (Page::default(), definition());
     let node = root.find_subcommand("node").and_then(|node| node.find_subcommand("start"));
@@ -87,7 +89,9 @@ pub(super) fn page() -> Page {
         let required = if field.kind.starts_with("Option<") { "no" } else { "yes" };
         [code(&field.name), field.meaning().into(), required.into()]
     });
-    page.table(["setting", "meaning", "required"], &rows.collect::<Vec<_>>());
+    // It is a setting of the file, but no field of the struct.
+    let region = [code("region"), REGION.into(), "no".into()];
+    page.table(["setting", "meaning", "required"], &Vec::from_iter(rows.chain([region])));
 
     page.add(VARIABLES);
     let others = listed(&read("crates/cli/src/daemon/environment.rs"));
