@@ -102,7 +102,7 @@ pub(super) async fn run(case: &Case) -> Findings {
         let is_excused = is_unknown && !case.layout.is_settled() && case.stopped.len() > 1;
         // An export need not have the writes of fallbacks, but it may say that it lacks them.
         let is_alone = fears_lone_writes(&objection);
-        // Nobody can ask a stopped node whether the refill of its second disk has ended.
+        // A stopped node cannot tell whether the refill of its second disk has ended.
         let has_second_disk = case.has_rollback || case.returns == Some(Return::Old);
         let fears_refill = has_second_disk
             && case.stopped.len() > 1
