@@ -1,66 +1,23 @@
 #!/usr/bin/env python3
-"""The Redis port of `dyn dev`: beside our HTTP, beside Redis, and with many keys in a command.
+"""The Redis port of `dyn dev`: beside Redis, and with many keys in a command.
 
 ops/bench/redis_port.py [DYN]
 
-Needs Linux, redis-server and the Python package redis.
+Needs redis-server and the Python package redis.
 """
 
 import argparse
 import json
-import os
-import re
-import selectors
-import socket
 import subprocess
 import tempfile
 import time
 from collections import defaultdict
 from contextlib import ExitStack
-from pathlib import Path
 from statistics import median
 
 import redis
 from app_speed import KEYS, VALUE, caller, calls, measure, start, start_redis, table
 from nodes import START_S, binary
-
-CONNECTIONS, LOAD_KEYS = 64, 10_000
-BODY = b"v" * 1024
-HEAD = b" /v1/kv/redis/%08d HTTP/1.1\r\nHost: localhost\r\n"
-# Each request, and the pattern of its whole answer. Both kinds of write read the key first.
-LOADS = {
-    ("SET", "redis"): (
-        b"*3\r\n$3\r\nSET\r\n$8\r\n%08d\r\n$1024\r\n" + BODY + b"\r\n",
-        rb"\+OK\r\n",
-    ),
-    ("SET", "http"): (b"PUT" + HEAD + b"Content-Length: 1024\r\n\r\n" + BODY, rb"\S+ 200 .*}\n"),
-    ("GET", "redis"): (b"*2\r\n$3\r\nGET\r\n$8\r\n%08d\r\n", rb"\$1024\r\nv+\r\n"),
-    ("GET", "http"): (b"GET" + HEAD + b"\r\n", rb"\S+ 200 .*?\r\n\r\nv{1024}"),
-}
-
-
-def cpu_s(pid: int) -> float:
-    """The CPU time of a process."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def load(address: str, request: bytes, pattern: bytes, count: int) -> None:
-    """Keeps one request in flight on each connection, until `count` are answered."""
-    (host, port), answer = address.split(":"), re.compile(pattern, re.DOTALL)
-    with ExitStack() as stack, selectors.DefaultSelector() as selector:
-        for sent in range(CONNECTIONS):
-            peer = stack.enter_context(socket.create_connection((host, int(port))))
-            selector.register(peer, selectors.EVENT_READ, peer)
-            peer.sendall(request % sent)
-        while selector.get_map():
-            for key, _ in selector.select():
-                if not answer.fullmatch(received := key.data.recv(1 << 16)):
-                    raise RuntimeError(f"{address} has answered {received[:300]!r}")
-                if (sent := sent + 1) < count:
-                    key.data.sendall(request % (sent % LOAD_KEYS))
-                else:
-                    selector.unregister(key.data)
 
 
 def call_port(address: str) -> None:
@@ -103,15 +60,6 @@ def main() -> None:
             process.submit(measure, "put", 0, START_S).result()
         table(sides, ["put", "get"], args.rounds, "Redis")
         many_keys(ready["redis"], args.rounds)
-        for name, count in ("SET", LOAD_KEYS), ("GET", 3 * LOAD_KEYS):
-            cpu_us = defaultdict(list)
-            for side in ["redis", "http"] * (args.rounds + 1):
-                before = cpu_s(server.pid)
-                load(ready[side], *LOADS[name, side], count)
-                cpu_us[side].append((cpu_s(server.pid) - before) / count * 1e6)
-            # The first round writes the keys, or fills the caches.
-            port, http = (median(rounds[1:]) for rounds in cpu_us.values())
-            print(f"{name}: servers' CPU {port:.0f} µs, over HTTP {http:.0f} µs: {port / http:.2f}")
 
 
 if __name__ == "__main__":
