@@ -73,7 +73,8 @@ impl Scope {
     /// Runs commands that name keys, or whose reply is known. They share the read and the write of
     /// each key.
     pub(crate) async fn run(&self, commands: Vec<Command>, allowance: &Allowance) -> Vec<Reply> {
-        let (mut known, mut keyed) = (Vec::with_capacity(commands.len()), Vec::new());
+        let mut known = Vec::with_capacity(commands.len());
+        let mut keyed = Vec::new();
         for command in commands {
             known.push(match command {
                 Command::Answer(reply) => Some(reply),
