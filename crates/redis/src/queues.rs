@@ -4,7 +4,6 @@
 //! could give up a `SET` at a paused gateway, log out at another one, and the `SET` would then read
 //! the logout and replace it. A job that has read earlier is dropped, or is checked again.
 
-use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use dynkv_client::Client;
 use dynkv_client::proto::Lifetime;
 use dynkv_http::port::Peer;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use crate::draft::{Draft, not_shortened};
@@ -39,20 +38,11 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// A bucket and a key.
 type Address = (Arc<str>, Bytes);
 
-/// For each key whose [`Queue`] is open, the jobs that it has not taken yet. A connection has one
-/// job for a key at a time, so the limit of connections bounds them.
+/// A connection has one job for a key at a time, so the limit of connections bounds a queue.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Queues(Arc<Mutex<HashMap<Address, Vec<Job>>>>);
-
-/// Belongs to the task that runs the jobs of one key.
-struct Queue {
-    queues: Queues,
-    address: Address,
-    is_open: bool,
-}
+pub(crate) struct Queues(Arc<Mutex<HashMap<Address, mpsc::UnboundedSender<Job>>>>);
 
 /// Operations of one connection that take effect together.
-#[derive(Debug)]
 struct Job {
     operations: Vec<Operation>,
     deadline: Instant,
@@ -75,38 +65,42 @@ impl Queues {
     }
 
     fn push(&self, key: &Key<'_>, job: Job) {
-        let address: Address = (key.bucket.into(), key.name.clone());
-        match self.0.lock().entry(address.clone()) {
-            Entry::Occupied(mut waiting) => return waiting.get_mut().push(job),
-            Entry::Vacant(place) => _ = place.insert(Vec::new()),
+        let (address, mut queues) = ((key.bucket.into(), key.name.clone()), self.0.lock());
+        let unsent = match queues.get(&address) {
+            // This fails if the task of the queue has crashed.
+            Some(queue) => queue.send(job).err().map(|error| error.0),
+            None => Some(job),
+        };
+        if let Some(job) = unsent {
+            let (queue, arrivals) = mpsc::unbounded_channel();
+            queues.insert(address.clone(), queue);
+            // Boxed, because Tokio would copy the large task several times.
+            tokio::spawn(Box::pin(self.clone().drain(key.client.clone(), address, job, arrivals)));
         }
-        let queue = Queue { queues: self.clone(), address, is_open: true };
-        // Boxed, because Tokio would copy the large task several times.
-        tokio::spawn(Box::pin(queue.drain(key.client.clone(), job)));
-    }
-}
-
-impl Queue {
-    /// Adds the jobs that have arrived to `jobs`. Returns whether any job is left, and otherwise
-    /// closes the queue.
-    fn take_arrivals(&mut self, jobs: &mut VecDeque<Job>) -> bool {
-        let mut queues = self.queues.0.lock();
-        jobs.extend(queues.get_mut(&self.address).map(std::mem::take).unwrap_or_default());
-        if jobs.is_empty() {
-            queues.remove(&self.address);
-            self.is_open = false;
-        }
-        self.is_open
     }
 
-    async fn drain(mut self, client: Client, first: Job) {
+    async fn drain(
+        self,
+        client: Client,
+        address: Address,
+        first: Job,
+        mut arrivals: mpsc::UnboundedReceiver<Job>,
+    ) {
         // `alone`: the first jobs, which run one by one, because their common write was refused.
         let (mut jobs, mut alone, mut conflicts) = (VecDeque::from([first]), 0_usize, 0);
         let mut is_contended = false;
-        while self.take_arrivals(&mut jobs) {
+        loop {
+            {
+                let mut queues = self.0.lock();
+                jobs.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
+                if jobs.is_empty() {
+                    queues.remove(&address);
+                    return;
+                }
+            }
             let count = if alone > 0 { 1 } else { jobs.len().min(BATCH_MAX) };
             let mut batch: Vec<Job> = jobs.drain(..count).collect();
-            let failure = attempt(&client, &self.address, &mut batch, is_contended).await.err();
+            let failure = attempt(&client, &address, &mut batch, is_contended).await.err();
             match failure {
                 Some(Failure::Changed) => conflicts += 1,
                 Some(Failure::Invalid(_)) if conflicts < INVALID_MAX => conflicts += 1,
@@ -123,15 +117,6 @@ impl Queue {
                 sleep((PAUSE * conflicts.min(8)).mul_f64(rand::random())).await;
             }
             batch.into_iter().rev().for_each(|job| jobs.push_front(job));
-        }
-    }
-}
-
-/// If the task crashes, the waiting jobs end with it, and the next job opens the queue again.
-impl Drop for Queue {
-    fn drop(&mut self) {
-        if self.is_open {
-            self.queues.0.lock().remove(&self.address);
         }
     }
 }

@@ -301,13 +301,9 @@ impl Session {
 
     /// Runs commands in order. Neighbours that name keys share the read and the write of each key.
     async fn run(&mut self, commands: Vec<Command>, allowance: &Allowance) -> Vec<Reply> {
-        let is_neighbour = |it: &Command| matches!(it, Command::Answer(_) | Command::Keyed(_));
-        if commands.iter().all(is_neighbour) {
-            return self.scope.run(commands, allowance).await;
-        }
         let (mut replies, mut neighbours) = (Vec::with_capacity(commands.len()), Vec::new());
         for command in commands {
-            if is_neighbour(&command) {
+            if matches!(command, Command::Answer(_) | Command::Keyed(_)) {
                 neighbours.push(command);
                 continue;
             }
