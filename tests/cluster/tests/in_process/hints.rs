@@ -154,7 +154,10 @@ async fn fallback_serves_while_two_homes_are_down() {
     stop_all(&mut cluster, &homes[1..]).await;
 
     let stored = client.put("b", "k", "v").await.unwrap();
-    assert_eq!((stored.replicas, stored.homes), (2, 1));
+    // The home replica and both fallbacks store it at once, and the two fastest disks count. The
+    // scenario `put_counts_the_first_two_syncs_while_two_homes_are_down` has both orders.
+    assert!(matches!((stored.replicas, stored.homes), (2, 0 | 1)), "{stored:?}");
+    assert_eq!(held(&cluster, homes[0], "k").await, ["v"]);
     // Each of the two fallbacks keeps the hint for one home replica.
     for &home in &homes[1..] {
         eventually("it is kept", async || (cluster.hints_for(home).await == 1).then_some(())).await;

@@ -97,6 +97,27 @@ fn fallback_stands_in_for_a_silent_replica_at_once() {
 }
 
 #[test]
+fn put_counts_the_first_two_syncs_while_two_homes_are_down() {
+    let slower = Speed { sync: SECOND / 50, ..Speed::USUAL };
+    for (is_home_slower, counted_homes) in [(false, 1), (true, 0)] {
+        simulate(async {
+            let (mut world, client, homes) = start(1, 3).await;
+            world.stop(homes[1]).await;
+            world.stop(homes[2]).await;
+            sleep(15 * SECOND).await;
+            for node in (0..5).filter(|node| (*node == homes[0]) == is_home_slower) {
+                world.hosts[node].disk.set_speed(slower);
+            }
+            let old = client.get("b", "k").await.unwrap();
+            let stored = client.put("b", "k", "new").context(&old.context).await.unwrap();
+            assert_eq!((stored.replicas, stored.homes), (2, counted_homes));
+            let read = client.get("b", "k").r(1).pr(1).await.unwrap();
+            assert_eq!(read.value().unwrap(), "new");
+        });
+    }
+}
+
+#[test]
 fn puts_outlast_hanging_and_very_slow_disks() {
     let faults: [fn(&World, usize); 2] = [
         |world, node| world.hosts[node].disk.set_sickness(Some(Sickness::Hanging)),
