@@ -100,9 +100,9 @@ async fn hints_are_delivered_at_a_new_address() {
         assert_eq!(held(&cluster, down, key).await, [value], "{key}");
     }
     assert_eq!(cluster.node(id("n1")).info(), &before);
-    let delivered: u64 =
-        ["n1", "n2"].map(|node| metric(&cluster, id(node), "hints_delivered_total")).iter().sum();
-    assert!(delivered >= 3, "{delivered}");
+    let delivered = |node| metric(&cluster, id(node), "hints_delivered_total");
+    eventually("they are counted", async || (delivered("n1") + delivered("n2") >= 3).then_some(()))
+        .await;
     // Reads may repair now, but find nothing to do.
     cluster.wait_until_ready().await;
     wait_until_background_runs(&cluster).await;
@@ -157,7 +157,8 @@ async fn fallback_serves_while_two_homes_are_down() {
     // The home replica and both fallbacks store it at once, and the two fastest disks count. The
     // scenario `put_counts_the_first_two_syncs_while_two_homes_are_down` has both orders.
     assert!(matches!((stored.replicas, stored.homes), (2, 0 | 1)), "{stored:?}");
-    assert_eq!(held(&cluster, homes[0], "k").await, ["v"]);
+    let has_it = async || (held(&cluster, homes[0], "k").await == ["v"]).then_some(());
+    eventually("the home replica has it", has_it).await;
     // Each of the two fallbacks keeps the hint for one home replica.
     for &home in &homes[1..] {
         eventually("it is kept", async || (cluster.hints_for(home).await == 1).then_some(())).await;
@@ -311,7 +312,10 @@ async fn full_hint_store_fails_no_put() {
             let kept = cluster.hints(node).await;
             let bytes: u64 = kept.totals.iter().map(|totals| totals.bytes).sum();
             assert!(bytes <= 200 && kept.limit_bytes == 200, "{kept:?}");
-            assert_eq!(kept.refused_full, metric(&cluster, node, "hints_refused_full_total"));
+            // A further hint may have been refused since the reply.
+            if kept.refused_full != metric(&cluster, node, "hints_refused_full_total") {
+                return None;
+            }
             refused += kept.refused_full;
         }
         let not_placed: u64 = ["n1", "n2"]
@@ -391,5 +395,6 @@ async fn client_may_not_store_hints() {
     let peer = cluster.connect_as(node, &PeerName::node(CLUSTER, id("n2")).unwrap()).await;
     peer.ask(&request, state).await.unwrap();
     cluster.wait_until_drained().await;
-    assert_eq!(metric(&cluster, node, "hints_delivered_total"), 1);
+    let delivered = || metric(&cluster, node, "hints_delivered_total");
+    eventually("it is counted", async || (delivered() == 1).then_some(())).await;
 }

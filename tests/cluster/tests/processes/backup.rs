@@ -26,6 +26,14 @@ pub(crate) fn filled() -> Fleet {
     fleet
 }
 
+/// The import has waited for only two replicas of each key.
+pub(crate) fn wait_until_n1_has_all_keys(fleet: &Fleet) {
+    runtime().block_on(eventually("n1 has all keys", async || {
+        let is_equal = |other| fleet.run(&["merkle", "diff", "n1", other]).code == Some(0);
+        (is_equal("n2") && is_equal("n3")).then_some(())
+    }));
+}
+
 pub(crate) fn check_all(fleet: &Fleet) {
     let import = ["import", &fleet.text("keys.ndjson"), "--bucket", "b", "--verify", "--json"];
     let told = json(&fleet.run(&import).ok());
@@ -83,10 +91,7 @@ fn export_is_restored_without_loss_of_newer_data() {
 fn sole_survivor_is_exported() {
     let mut fleet = filled();
     fleet.run(&["bucket", "set", "b", "pr=2"]).ok();
-    runtime().block_on(eventually("n1 has all keys", async || {
-        let is_equal = |other| fleet.run(&["merkle", "diff", "n1", other]).code == Some(0);
-        (is_equal("n2") && is_equal("n3")).then_some(())
-    }));
+    wait_until_n1_has_all_keys(&fleet);
     fleet.kill(2);
     assert_eq!(fleet.run(&["export"]).ok().lines().count(), KEYS + 2);
     fleet.kill(1);

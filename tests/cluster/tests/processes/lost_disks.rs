@@ -10,7 +10,7 @@ use dynkv_tests::{
 };
 
 use crate::{
-    backup::{check_all, filled, restore},
+    backup::{check_all, filled, restore, wait_until_n1_has_all_keys},
     fleet::Fleet,
     survival::runtime,
 };
@@ -52,6 +52,7 @@ fn wait_for_probes(fleet: &Fleet, node: &str, expected: [u16; 2]) {
 #[ignore = "`.ci/run clusters`"]
 fn partitions_wait_for_their_volumes_or_an_operator() {
     let mut fleet = filled();
+    wait_until_n1_has_all_keys(&fleet);
     fleet.kill(0);
     fleet.run(&["put", "b/only", "on n2 and n3", "--dw", "2"]).ok();
     fleet.run(&["node", "removable", "n2"]).fails(3, "n1: its state is unknown");
