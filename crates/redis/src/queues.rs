@@ -65,7 +65,8 @@ impl Queues {
     }
 
     fn push(&self, key: &Key<'_>, job: Job) {
-        let (address, mut queues) = ((key.bucket.into(), key.name.clone()), self.0.lock());
+        let address = (key.bucket.into(), key.name.clone());
+        let mut queues = self.0.lock();
         let unsent = match queues.get(&address) {
             // This fails if the task of the queue has crashed.
             Some(queue) => queue.send(job).err().map(|error| error.0),
