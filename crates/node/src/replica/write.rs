@@ -12,7 +12,7 @@ use dynkv_state::{
     Applied, Decision, Effect, Facts, JoinStep, Merged, Operation, ReadFirst, Receipt, Writer,
     forgettable_changes,
 };
-use dynkv_vclock::{CausalContext, HybridTime};
+use dynkv_vclock::{CausalContext, HybridClock, HybridTime};
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
@@ -334,6 +334,10 @@ impl Replica {
     /// A timestamp later than `past`, and not before `wall_ms`.
     pub(crate) fn time_after(&self, past: HybridTime, wall_ms: u64) -> HybridTime {
         let mut clock = self.clock.lock();
+        if clock.last().wall_ms() > wall_ms.saturating_add(CLOCK_ERROR_MS_MAX) {
+            // A wrong time was corrected. As after a restart, only `past` orders a key's versions.
+            *clock = HybridClock::new();
+        }
         if clock.observe(past, wall_ms, CLOCK_ERROR_MS_MAX).is_err() {
             // A node with a wrong clock has written this key. Other keys keep to this clock.
             self.metrics.timestamps_ahead.inc();

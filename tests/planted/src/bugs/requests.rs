@@ -24,6 +24,11 @@ bugs! {
             "stored.max(request.seen_time)" => "if $on { stored } else { $old }",
     }
 
+    /// After the correction of a clock that was ahead, a node keeps its timestamps in the future.
+    TimeStaysAhead {
+        "node/replica/write.rs": "*clock = HybridClock::new();" => "if !$on { $old }",
+    }
+
     /// A retry whose version exists already is answered without a quorum.
     RetryWithoutQuorum {
         "node/coordinator/write/put.rs":

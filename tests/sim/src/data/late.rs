@@ -199,6 +199,31 @@ pub fn timestamp_of_the_future_is_replaced(seed: u64) -> Result<(), Violation> {
     })
 }
 
+/// A node starts alone with a clock that is an hour ahead, and writes a key. After the correction
+/// of its clock, it writes another key, and so does the other side of a cut, a little later.
+///
+/// # Errors
+/// The earlier write wins.
+pub fn corrected_clock_leaves_the_future(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut stage = stage(seed).await;
+        let bucket = Bucket::Lww.name();
+        stage.isolate(0).await;
+        stage.world.kill(0);
+        stage.world.set_skew(0, HOUR_MS.cast_signed());
+        stage.world.start(0);
+        sleep(8 * SECOND).await;
+        stage.clients[0].put(bucket, "ahead", "v").w(1).await.expect("w is 1");
+        stage.world.set_skew(0, 0);
+        stage.clients[0].put(bucket, "k", "earlier").w(1).await.expect("w is 1");
+        sleep(SECOND).await;
+        stage.clients[1].put(bucket, "k", "later").await.expect("two nodes");
+        stage.heal().await;
+        let found = values(&stage.clients[1], bucket, "k").await;
+        expect("the last write wins once the clocks are right", found, "later")
+    })
+}
+
 /// A leader whose clock is ahead has its promises, but its disk hangs. The replica that has
 /// promised restarts, and lets a rival win. Then the first leader writes.
 ///

@@ -23,6 +23,7 @@ fn winner_outlasts_a_forgotten_ballot() {
 fn wrong_clocks_keep_timestamps_in_order() {
     data::wrong_clocks_write_in_turn(1).unwrap();
     data::timestamp_of_the_future_is_replaced(1).unwrap();
+    data::corrected_clock_leaves_the_future(1).unwrap();
 }
 
 #[test]
