@@ -108,8 +108,8 @@ groups:
         annotations:
           summary: The clock of node {{ $labels.node }} is wrong by more than a minute
           description: >-
-            `dyn status` shows by how much. Correct the clock of the machine. Until then, writes
-            through this node win or lose wrongly in `lww` buckets.
+            `dyn status` shows by how much. Correct the clock of the machine. See "A clock is
+            wrong" in docs/troubleshooting.md.
 
   - name: dynkv-requests
     rules:
@@ -281,15 +281,17 @@ groups:
             NODE`.
 
       # The value is the time until the disk is full, and at most a year. Garbage that waits for a
-      # member is reported at once if a disk would fill within six hours.
+      # member is reported at once if a disk would fill within six hours. The nodes of an instance
+      # share a disk.
       - alert: DynkvGarbageOverdue
         expr: >-
           (max by (job) (dynkv_gc_overdue_seconds > 1800
           or dynkv_gc_overdue_seconds{cause="member"} > 0 and on (job)
-          predict_linear(dynkv_disk_live_bytes[15m], 6 * 3600)
-          > dynkv_disk_live_bytes + dynkv_disk_free_bytes) * 0)
-          + clamp_max(min by (job) (dynkv_disk_free_bytes
-          / clamp_min(deriv(dynkv_disk_live_bytes[15m]), 0.001)), 365 * 86400)
+          sum by (job, instance) (deriv(dynkv_disk_live_bytes[15m])) * 6 * 3600
+          > min by (job, instance) (dynkv_disk_free_bytes)) * 0)
+          + clamp_max(min by (job) (min by (job, instance) (dynkv_disk_free_bytes)
+          / clamp_min(sum by (job, instance) (deriv(dynkv_disk_live_bytes[15m])), 0.001)),
+          365 * 86400)
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -80,8 +80,13 @@ tests:
       - { series: 'dynkv_disk_live_bytes{job="late", node="n1"}', values: 5x20 }
       - { series: 'dynkv_disk_free_bytes{job="late", node="n1"}', values: 1e9x20 }
       - { series: 'dynkv_gc_overdue_seconds{job="fills", node="n1", cause="member"}', values: 9x20 }
-      - { series: 'dynkv_disk_live_bytes{job="fills", node="n2"}', values: 0+60000x20 }
-      - { series: 'dynkv_disk_free_bytes{job="fills", node="n2"}', values: 7200000x20 }
+      # Alone, each node would need eight hours. Two of them share a disk.
+      - { series: 'dynkv_disk_live_bytes{job="fills", instance="a", node="n1"}', values: 0+60x20 }
+      - { series: 'dynkv_disk_free_bytes{job="fills", instance="a", node="n1"}', values: 28800x20 }
+      - { series: 'dynkv_disk_live_bytes{job="fills", instance="b", node="n2"}', values: 0+60x20 }
+      - { series: 'dynkv_disk_free_bytes{job="fills", instance="b", node="n2"}', values: 28800x20 }
+      - { series: 'dynkv_disk_live_bytes{job="fills", instance="b", node="n3"}', values: 0+60x20 }
+      - { series: 'dynkv_disk_free_bytes{job="fills", instance="b", node="n3"}', values: 28800x20 }
       - series: 'dynkv_gc_overdue_seconds{job="well", node="n1", cause="backlog"}'
         values: 600x20
       - { series: 'dynkv_disk_live_bytes{job="well", node="n1"}', values: 0+60000x20 }
@@ -100,7 +105,7 @@ tests:
             exp_annotations:
               summary: "Deleted and expired keys of fills are not collected (cause: member)"
               description: >-
-                At this rate, a disk is full in 2h 0m 0s. `dyn diag` explains the cause. See
+                At this rate, a disk is full in 4h 0m 0s. `dyn diag` explains the cause. See
                 "Garbage is overdue" in docs/troubleshooting.md.
 
   - name: there are no metrics

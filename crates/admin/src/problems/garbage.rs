@@ -1,9 +1,10 @@
 //! Problems of deleted and expired keys: garbage that is overdue, and a grace period that is long.
 
 use dynkv_client::proto::{Buckets, DiskUseReply, OverdueCause};
+use dynkv_client::ring::Ring;
 
 use super::Severity::{Advice, Warning};
-use super::{Problem, Waiting};
+use super::{Problem, waiting};
 use crate::nodes::NodeAnswer;
 use crate::text;
 use crate::usage::Usage;
@@ -25,11 +26,11 @@ const TOMBSTONE_BYTES: u64 = 240;
 const TOMBSTONES_MIN: u64 = 10_000;
 
 /// One problem for the most overdue garbage, with the disk that fills first.
-pub(super) fn of_overdue(rows: &[NodeAnswer<DiskUseReply>]) -> Option<Problem> {
-    let answers = || rows.iter().filter_map(NodeAnswer::answered);
-    let overdue = answers().filter_map(|(_, reply)| reply.overdue.as_ref());
+pub(super) fn of_overdue(ring: &Ring, rows: &[NodeAnswer<DiskUseReply>]) -> Option<Problem> {
+    let answers = rows.iter().filter_map(NodeAnswer::answered);
+    let overdue = answers.filter_map(|(_, reply)| reply.overdue.as_ref());
     let overdue = overdue.max_by_key(|overdue| overdue.overdue_ms)?;
-    let disks = answers().map(|(node, reply)| Waiting::of(node, reply));
+    let disks = waiting::of_all(ring, rows).into_iter();
     let first = disks.min_by_key(|disk| disk.full_in_s.unwrap_or(u64::MAX))?;
     let is_pressing = overdue.cause() == Some(OverdueCause::Member)
         && first.full_in_s.is_some_and(|seconds| seconds < FULL_SOON_S);
@@ -98,6 +99,7 @@ mod tests {
 
     #[test]
     fn overdue_garbage_is_named_before_a_disk_is_full() {
+        let ring = Ring::new(["n1", "n2", "n3"], 3).unwrap();
         let found = |minutes: u64, cause, full_in_h: u64| {
             let mut late = DiskUseReply::default();
             late.overdue = Some(Overdue::new(minutes * 60_000, cause));
@@ -105,14 +107,14 @@ mod tests {
             filling.free_bytes = Some(full_in_h * 3_600);
             filling.growth_bytes_per_s = Some(1);
             let rows = [answer("n1", late), answer("n2", filling), no_answer("n3")];
-            of_overdue(&rows).map(|problem| problem.text)
+            of_overdue(&ring, &rows).map(|problem| problem.text)
         };
         assert_eq!(found(30, OverdueCause::Backlog, 1), None);
         assert_eq!(found(1, OverdueCause::Member, 6), None);
         assert!(found(1, OverdueCause::Member, 5).unwrap().contains("waits for a member"));
         assert_eq!(
             found(31, OverdueCause::Clock, 9).unwrap(),
-            "the oldest garbage is 31m overdue, because the clock of a member is behind; on n2, its data grows by 1 B a second, which fills its disk in 9h"
+            "the oldest garbage is 31m overdue, because the clock of a member is behind; on n2, its data grows by 1 B a second, and the disk of its host is full in 9h"
         );
     }
 }

@@ -119,7 +119,7 @@ reports! {
         problems: Vec<Problem> = ranked(find(client, survey)),
         /// The data that each node keeps for absent members. Empty while none is absent.
         #[serde(skip_serializing_if = "Vec::is_empty")]
-        waiting: Vec<Waiting> = waiting::of_nodes(&survey.disk_use),
+        waiting: Vec<Waiting> = waiting::of_nodes(survey.view.ring(), &survey.disk_use),
         /// The partitions that move, and why, for people. A move is no problem.
         #[serde(skip_serializing_if = "Option::is_none")]
         movement: Option<String> = survey.live.movement(),
@@ -155,7 +155,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
         problems.extend(settings::of_history(view.history()));
     }
     problems.extend(survey.quotas.iter().flat_map(settings::of_quotas));
-    problems.extend(garbage::of_overdue(&survey.disk_use));
+    problems.extend(garbage::of_overdue(view.ring(), &survey.disk_use));
     problems.extend(survey.sizes.iter().flat_map(|it| garbage::of_tombstones(view.buckets(), it)));
     problems.extend(data::of_hints(hints));
     problems.extend(data::of_losses(transfers));

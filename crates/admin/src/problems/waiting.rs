@@ -3,7 +3,7 @@
 use std::fmt;
 
 use dynkv_client::proto::DiskUseReply;
-use dynkv_client::ring::NodeId;
+use dynkv_client::ring::{NodeId, Ring};
 
 use crate::nodes::NodeAnswer;
 use crate::report::reports;
@@ -11,7 +11,7 @@ use crate::text;
 
 reports! {
     /// The data that one node keeps until the absent members return.
-    pub struct Waiting, pub(super) fn of(node: NodeId, reply: &DiskUseReply) {
+    pub struct Waiting, fn of(node: NodeId, reply: &DiskUseReply, host_growth: u64) {
         /// The node that keeps it.
         node: NodeId = node,
         /// The members that it cannot reach.
@@ -28,19 +28,28 @@ reports! {
         free_bytes: Option<u64> = reply.free_bytes,
         /// The growth of its data in the last ten minutes; `None` until that is measured.
         growth_bytes_per_s: Option<u64> = reply.growth_bytes_per_s,
-        /// The seconds until the disk is full at that rate; `None` if it never is.
-        full_in_s: Option<u64> = reply
-            .free_bytes
-            .zip(reply.growth_bytes_per_s)
-            .and_then(|(free, growth)| free.checked_div(growth)),
+        /// The seconds until the nodes of its host have filled the disk; `None` if they never do.
+        full_in_s: Option<u64> = reply.free_bytes.and_then(|free| free.checked_div(host_growth)),
     }
 }
 
+/// One report for each node that has answered. The nodes of a host share its disk.
+pub(super) fn of_all(ring: &Ring, rows: &[NodeAnswer<DiskUseReply>]) -> Vec<Waiting> {
+    let answers = || rows.iter().filter_map(NodeAnswer::answered);
+    let share_disk = |one: NodeId, other: NodeId| match (ring.member(&one), ring.member(&other)) {
+        (Some(one), Some(other)) => one.shares_host_with(other),
+        _ => one == other,
+    };
+    let host_growth = |node: NodeId| {
+        let sharing = answers().filter(|(other, _)| share_disk(node, *other));
+        sharing.filter_map(|(_, reply)| reply.growth_bytes_per_s).fold(0, u64::saturating_add)
+    };
+    answers().map(|(node, reply)| Waiting::of(node, reply, host_growth(node))).collect()
+}
+
 /// The nodes that miss a member.
-pub(super) fn of_nodes(rows: &[NodeAnswer<DiskUseReply>]) -> Vec<Waiting> {
-    let answers = rows.iter().filter_map(NodeAnswer::answered);
-    let waiting = answers.filter(|(_, reply)| !reply.absent.is_empty());
-    waiting.map(|(node, reply)| Waiting::of(node, reply)).collect()
+pub(super) fn of_nodes(ring: &Ring, rows: &[NodeAnswer<DiskUseReply>]) -> Vec<Waiting> {
+    of_all(ring, rows).into_iter().filter(|kept| !kept.absent.is_empty()).collect()
 }
 
 impl Waiting {
@@ -53,8 +62,8 @@ impl Waiting {
     pub(super) fn forecast(&self) -> String {
         const DAY_S: u64 = 86_400;
         let growth = match self.growth_bytes_per_s {
-            None => return "the growth of its data is not measured yet".into(),
-            Some(0) => return "its data does not grow".into(),
+            None => "the growth of its data is not measured yet".into(),
+            Some(0) => "its data does not grow".into(),
             Some(bytes) => format!("its data grows by {} a second", text::bytes(bytes)),
         };
         let time = match self.full_in_s {
@@ -62,7 +71,7 @@ impl Waiting {
             Some(seconds) => text::duration(seconds * 1000),
             None => return growth,
         };
-        format!("{growth}, which fills its disk in {time}")
+        format!("{growth}, and the disk of its host is full in {time}")
     }
 }
 
@@ -84,25 +93,43 @@ impl fmt::Display for Waiting {
 
 #[cfg(test)]
 mod tests {
+    use dynkv_client::ring::Member;
+
     use super::*;
     use crate::fixtures::{answer, id, no_answer};
 
     #[test]
     fn forecast_divides_the_free_space_by_the_growth() {
+        let ring = Ring::new(["n1", "n2", "n3"], 3).unwrap();
         let mut reply = DiskUseReply::default();
-        assert!(of_nodes(&[answer("n1", reply.clone()), no_answer("n3")]).is_empty());
+        assert!(of_nodes(&ring, &[answer("n1", reply.clone()), no_answer("n3")]).is_empty());
         (reply.absent, reply.tombstones, reply.free_bytes) = (vec![id("n3")], 2, Some(66_000));
         for (growth, full_in_s, end) in [
             (None, None, "is not measured yet"),
             (Some(0), None, "does not grow"),
-            (Some(100), Some(660), "fills its disk in 11m"),
+            (Some(100), Some(660), "is full in 11m"),
         ] {
             reply.growth_bytes_per_s = growth;
-            let waiting = of_nodes(&[answer("n1", reply.clone())]).remove(0);
+            let waiting = of_nodes(&ring, &[answer("n1", reply.clone())]).remove(0);
             let text = waiting.to_string();
             assert_eq!(waiting.full_in_s, full_in_s);
             assert!(text.contains("n1 misses n3, and keeps 2 tombstones;"), "{text}");
             assert!(text.ends_with(end), "{text}");
         }
+    }
+
+    #[test]
+    fn nodes_of_a_host_fill_its_disk_together() {
+        let nodes = [("a1", "a", 100), ("a2", "a", 200), ("a3", "a", 0), ("b1", "b", 100)];
+        let members = nodes.map(|(node, host, _)| Member::new(id(node)).with_host(host));
+        let rows = nodes.map(|(node, _, growth)| {
+            let mut reply = DiskUseReply::default();
+            reply.free_bytes = Some(6_000);
+            reply.growth_bytes_per_s = Some(growth);
+            answer(node, reply)
+        });
+        let all = of_all(&Ring::new(members, 2).unwrap(), &rows);
+        let times: Vec<_> = all.iter().map(|kept| kept.full_in_s).collect();
+        assert_eq!(times, [20, 20, 20, 60].map(Some));
     }
 }
