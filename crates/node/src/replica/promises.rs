@@ -100,11 +100,14 @@ impl Promises {
         }
     }
 
-    /// Promises `ballot` unless a higher one has the promise. Returns the ballot that has it.
+    /// Promises `ballot` if its time is later than that of the last promise. Returns the ballot
+    /// that has the promise.
+    ///
+    /// A higher name is not enough: in an `lww` bucket, only the times order the two versions.
     pub(crate) async fn promise(&self, position: Position, ballot: Ballot) -> Ballot {
         self.wait_for_rival(position, ballot).await;
         self.with(position, |key| match key.promised {
-            Some(promised) if promised >= ballot => promised,
+            Some(promised) if promised.0 >= ballot.0 => promised,
             _ => {
                 key.expected_until = None;
                 *key.promised.insert(ballot)

@@ -335,7 +335,7 @@ impl Replica {
     pub(crate) fn time_after(&self, past: HybridTime, wall_ms: u64) -> HybridTime {
         let mut clock = self.clock.lock();
         if clock.last().wall_ms() > wall_ms.saturating_add(CLOCK_ERROR_MS_MAX) {
-            // A wrong time was corrected. As after a restart, only `past` orders a key's versions.
+            // The time was set back. As after a restart, only `past` orders the key's versions.
             *clock = HybridClock::new();
         }
         if clock.observe(past, wall_ms, CLOCK_ERROR_MS_MAX).is_err() {

@@ -77,7 +77,7 @@ impl Env {
 }
 
 fn system_ms() -> u64 {
-    // A clock before 1970 reads as 1970. Hybrid timestamps still increase.
+    // A clock before 1970 reads as 1970. A key's timestamps still increase.
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |elapsed| elapsed.as_millis() as u64)
 }
 

@@ -78,6 +78,12 @@ bugs! {
             "Some(_) if $on => replica.time_after(latest, replica.env.wall_ms()), $old",
     }
 
+    /// Of two ballots with the same time, that with the higher name takes the promise.
+    NameOutbids {
+        "node/replica/promises.rs":
+            "promised.0 >= ballot.0" => "if $on { promised >= ballot } else { $old }",
+    }
+
     /// A ballot takes its time from the leader's own clock.
     BallotOfOwnClock {
         "node/coordinator/write/lead.rs":

@@ -199,8 +199,22 @@ pub fn timestamp_of_the_future_is_replaced(seed: u64) -> Result<(), Violation> {
     })
 }
 
-/// A node starts alone with a clock that is an hour ahead, and writes a key. After the correction
-/// of its clock, it writes another key, and so does the other side of a cut, a little later.
+/// The first node starts alone with a clock that is an hour ahead, and writes these `lww` keys.
+/// Then its clock is corrected. It stays cut off.
+async fn write_in_the_future(stage: &mut Stage, keys: &[&'static str]) {
+    stage.isolate(0).await;
+    stage.world.kill(0);
+    stage.world.set_skew(0, HOUR_MS.cast_signed());
+    stage.world.start(0);
+    sleep(8 * SECOND).await;
+    for key in keys {
+        stage.clients[0].put(Bucket::Lww.name(), *key, "ahead").w(1).await.expect("w is 1");
+    }
+    stage.world.set_skew(0, 0);
+}
+
+/// A node writes a key after the correction of its clock. The other side of a cut writes the same
+/// key a little later.
 ///
 /// # Errors
 /// The earlier write wins.
@@ -208,13 +222,7 @@ pub fn corrected_clock_leaves_the_future(seed: u64) -> Result<(), Violation> {
     simulate(async {
         let mut stage = stage(seed).await;
         let bucket = Bucket::Lww.name();
-        stage.isolate(0).await;
-        stage.world.kill(0);
-        stage.world.set_skew(0, HOUR_MS.cast_signed());
-        stage.world.start(0);
-        sleep(8 * SECOND).await;
-        stage.clients[0].put(bucket, "ahead", "v").w(1).await.expect("w is 1");
-        stage.world.set_skew(0, 0);
+        write_in_the_future(&mut stage, &["another"]).await;
         stage.clients[0].put(bucket, "k", "earlier").w(1).await.expect("w is 1");
         sleep(SECOND).await;
         stage.clients[1].put(bucket, "k", "later").await.expect("two nodes");
@@ -259,5 +267,48 @@ pub fn promise_is_lost_between_ballots(seed: u64) -> Result<(), Violation> {
         sleep(12 * SECOND).await;
         let found = values(&clients[quick], Bucket::Lww.name(), "k").await;
         expect("a loser does not discard the winner", found, "winner")
+    })
+}
+
+/// A key has a timestamp in the future, so two leaders draw ballots with the same time. One has its
+/// promises, but its disk hangs until the other has won.
+///
+/// # Errors
+/// The loser has discarded the winner.
+pub fn ballots_have_the_same_time(seed: u64) -> Result<(), Violation> {
+    // The order of the dots is random, so each pair of nodes has a race.
+    const RACES: [(&str, usize, usize); 3] = [("a", 0, 1), ("b", 0, 2), ("c", 1, 2)];
+    simulate(async {
+        let mut stage = stage(seed).await;
+        let bucket = Bucket::Lww.name();
+        write_in_the_future(&mut stage, &RACES.map(|(key, ..)| key)).await;
+        stage.heal().await;
+        for (key, slow, quick) in RACES {
+            let Stage { world, clients, .. } = &stage;
+            let read = clients[slow].get(bucket, key).r(3).await.expect("no faults");
+            stage.separate(slow, quick).await;
+            let claim = |node: usize, value: &'static str| {
+                let put = clients[node].put(bucket, key, value).if_unchanged(&read);
+                // First attempts would be forwarded, and would not wait for the disk.
+                let id = PutId((slow * 100 + quick * 10 + node) as u128);
+                put.timeout(60 * SECOND).retry_of(id).into_future()
+            };
+            world.hosts[slow].disk.set_sickness(Some(Sickness::Hanging));
+            drop(clients[slow].put("plain", "jams the disk", "").timeout(SECOND).await);
+            let (_, won) = join(claim(slow, "loser"), async {
+                sleep(SECOND).await;
+                let won = claim(quick, "winner").await;
+                world.network.clear();
+                sleep(12 * SECOND).await;
+                world.hosts[slow].disk.set_sickness(None);
+                won
+            })
+            .await;
+            won.expect("a majority");
+            sleep(12 * SECOND).await;
+            let found = values(&clients[quick], bucket, key).await;
+            expect("a loser does not discard the winner", found, "winner")?;
+        }
+        Ok(())
     })
 }

@@ -46,9 +46,10 @@ pub use self::{
     journal::Journal,
     late::{
         attempts_arrive_after_a_pause, attempts_arrive_after_an_early_repetition,
-        attempts_arrive_after_their_deadline, corrected_clock_leaves_the_future,
-        promise_is_lost_between_ballots, timestamp_of_the_future_is_replaced,
-        touch_arrives_after_a_pause, wrong_clocks_write_in_turn,
+        attempts_arrive_after_their_deadline, ballots_have_the_same_time,
+        corrected_clock_leaves_the_future, promise_is_lost_between_ballots,
+        timestamp_of_the_future_is_replaced, touch_arrives_after_a_pause,
+        wrong_clocks_write_in_turn,
     },
     leaders::{LeaderFault, leader_fails, leader_is_nearly_full},
     logout::{delete_wins_for_ever, logout_outlasts_its_edits},

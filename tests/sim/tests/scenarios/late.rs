@@ -20,6 +20,11 @@ fn winner_outlasts_a_forgotten_ballot() {
 }
 
 #[test]
+fn winner_outlasts_a_ballot_of_the_same_time() {
+    first_seeds(3).try_for_each(data::ballots_have_the_same_time).unwrap();
+}
+
+#[test]
 fn wrong_clocks_keep_timestamps_in_order() {
     data::wrong_clocks_write_in_turn(1).unwrap();
     data::timestamp_of_the_future_is_replaced(1).unwrap();
