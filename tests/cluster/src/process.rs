@@ -23,7 +23,9 @@ pub struct Process {
     child: Child,
     lines: Receiver<String>,
     seen: Vec<String>,
-    errors: Option<JoinHandle<String>>,
+    log_lines: Receiver<String>,
+    /// The lines of stderr that have been received.
+    log: String,
 }
 
 impl Process {
@@ -34,16 +36,9 @@ impl Process {
     pub fn start(command: &mut Command) -> Process {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-        let (sender, lines) = channel();
-        let stdout = child.stdout.take().expect("piped");
-        // Ends with the process, or when the receiver is dropped.
-        thread::spawn(move || {
-            BufReader::new(stdout).lines().map_while(Result::ok).try_for_each(|l| sender.send(l))
-        });
-        let errors = Some(read_all(child.stderr.take().expect("piped"), |bytes| {
-            String::from_utf8_lossy(&bytes).into_owned()
-        }));
-        Process { child, lines, seen: Vec::new(), errors }
+        let lines = read_lines(child.stdout.take().expect("piped"));
+        let log_lines = read_lines(child.stderr.take().expect("piped"));
+        Process { child, lines, seen: Vec::new(), log_lines, log: String::new() }
     }
 
     /// Waits for a line on stdout that contains `text`.
@@ -81,6 +76,20 @@ impl Process {
         self.seen.clear();
         self.wait_for(end);
         std::mem::take(&mut self.seen)
+    }
+
+    /// Waits until stderr contains `text`.
+    ///
+    /// # Panics
+    /// As [`wait_for`](Process::wait_for).
+    pub fn wait_for_log(&mut self, text: &str) {
+        let give_up = Instant::now() + PROCESS_WAIT_MAX;
+        while !self.log.contains(text) {
+            match self.log_lines.recv_timeout(give_up.saturating_duration_since(Instant::now())) {
+                Ok(line) => self.log.extend([line.as_str(), "\n"]),
+                Err(error) => panic!("no {text:?} in the log ({error}): {}", self.log),
+            }
+        }
     }
 
     /// Sends SIGTERM.
@@ -122,9 +131,8 @@ impl Process {
     /// After [`PROCESS_WAIT_MAX`].
     pub fn wait_for_exit(&mut self) -> (ExitStatus, String) {
         let status = wait(&mut self.child);
-        let errors =
-            self.errors.take().map(|errors| errors.join().expect("a reader does not panic"));
-        (status, errors.unwrap_or_default())
+        self.log.extend(self.log_lines.iter().map(|line| line + "\n"));
+        (status, std::mem::take(&mut self.log))
     }
 }
 
@@ -152,8 +160,8 @@ pub struct CommandOutput {
 pub fn run(command: &mut Command) -> CommandOutput {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let stdout = read_all(child.stdout.take().expect("piped"), |bytes| bytes);
-    let stderr = read_all(child.stderr.take().expect("piped"), |bytes| bytes);
+    let stdout = read_all(child.stdout.take().expect("piped"));
+    let stderr = read_all(child.stderr.take().expect("piped"));
     let status = wait(&mut child);
     let [stdout, stderr] =
         [stdout, stderr].map(|reader| reader.join().expect("a reader does not panic"));
@@ -223,14 +231,21 @@ fn wait(child: &mut Child) -> ExitStatus {
     }
 }
 
-fn read_all<T: Send + 'static>(
-    mut from: impl Read + Send + 'static,
-    then: impl FnOnce(Vec<u8>) -> T + Send + 'static,
-) -> JoinHandle<T> {
+fn read_lines(from: impl Read + Send + 'static) -> Receiver<String> {
+    let (sender, receiver) = channel();
+    // Ends with the process, or when the receiver is dropped.
+    thread::spawn(move || {
+        let mut lines = BufReader::new(from).split(b'\n').map_while(Result::ok);
+        lines.try_for_each(|line| sender.send(String::from_utf8_lossy(&line).into_owned()))
+    });
+    receiver
+}
+
+fn read_all(mut from: impl Read + Send + 'static) -> JoinHandle<Vec<u8>> {
     thread::spawn(move || {
         let mut bytes = Vec::new();
         // After an error, keep what was read until then.
         let _ = from.read_to_end(&mut bytes);
-        then(bytes)
+        bytes
     })
 }

@@ -161,9 +161,8 @@ fn reload_names_wrong_settings_and_those_that_need_a_restart() {
     }
     fs::write(&file, "log = 'info'\nmemory_bytes = '1GiB'\nbackground_share = 9").unwrap();
     until_gone(&fleet, "node_settings");
-    fleet.process(0).terminate();
-    let log = fleet.process(0).wait_for_exit().1;
-    assert!(log.contains("only after a restart: memory_bytes, background_share\n"), "{log}");
+    // The process reads the file by itself, and can be later than its node.
+    fleet.process(0).wait_for_log("only after a restart: memory_bytes, background_share\n");
 }
 
 /// Checks that `diag`, `status` and `removable` name the true `cost` of a host's loss or restart.

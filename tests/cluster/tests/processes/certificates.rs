@@ -196,6 +196,7 @@ fn gateway_follows_its_files_without_a_signal() {
     };
     fs::write(&file, "half a file").unwrap();
     gateway.signal("HUP");
+    gateway.wait_for_log("the old certificates stay in use");
     assert_eq!(put("127.0.0.1"), Some(0));
     issue("new", "renewed.test");
     runtime().block_on(eventually("the new certificate is in use", async || {
@@ -208,7 +209,6 @@ fn gateway_follows_its_files_without_a_signal() {
     assert_eq!(put("renewed.test"), Some(0));
     gateway.terminate();
     let log = gateway.wait_for_exit().1;
-    assert!(log.contains("the old certificates stay in use"), "{log}");
     assert!(log.contains("by=token ") && log.contains("PUT /v1/buckets/b"), "{log}");
     assert!(!log.contains(token.trim()));
 }
