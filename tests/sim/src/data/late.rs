@@ -232,6 +232,46 @@ pub fn corrected_clock_leaves_the_future(seed: u64) -> Result<(), Violation> {
     })
 }
 
+/// Two leaders that cannot reach each other put the same `lww` key on the same condition. The slow
+/// one has its promises first, but its disk hangs until the quick one has won. The node `restarts`
+/// restarts between the two ballots.
+async fn race_with_a_hanging_disk(
+    stage: &mut Stage,
+    key: &'static str,
+    [slow, quick]: [usize; 2],
+    restarts: Option<usize>,
+    condition: impl Fn(Put) -> Put,
+) -> Result<(), Violation> {
+    stage.separate(slow, quick).await;
+    let (world, clients) = (&mut stage.world, &stage.clients);
+    let claim = |node: usize, value: &'static str| {
+        let put = condition(clients[node].put(Bucket::Lww.name(), key, value));
+        // First attempts would be forwarded, and would not wait for the disk.
+        let id = PutId((slow * 100 + quick * 10 + node) as u128);
+        put.timeout(60 * SECOND).retry_of(id).into_future()
+    };
+    world.hosts[slow].disk.set_sickness(Some(Sickness::Hanging));
+    drop(clients[slow].put("plain", "jams the disk", "").timeout(SECOND).await);
+    let (_, won) = join(claim(slow, "loser"), async {
+        sleep(SECOND).await;
+        if let Some(node) = restarts {
+            world.kill(node);
+            world.start(node);
+            sleep(8 * SECOND).await;
+        }
+        let won = claim(quick, "winner").await;
+        world.network.clear();
+        sleep(12 * SECOND).await;
+        world.hosts[slow].disk.set_sickness(None);
+        won
+    })
+    .await;
+    won.expect("a majority");
+    sleep(12 * SECOND).await;
+    let found = values(&clients[quick], Bucket::Lww.name(), key).await;
+    expect("a loser does not discard the winner", found, "winner")
+}
+
 /// A leader whose clock is ahead has its promises, but its disk hangs. The replica that has
 /// promised restarts, and lets a rival win. Then the first leader writes.
 ///
@@ -242,31 +282,8 @@ pub fn promise_is_lost_between_ballots(seed: u64) -> Result<(), Violation> {
         let mut stage = stage(seed).await;
         let [slow, quick, between] = [0, 1, 2].map(|offset| (seed as usize + offset) % 3);
         stage.world.set_skew(slow, HOUR_MS.cast_signed());
-        stage.separate(slow, quick).await;
-        let (world, clients) = (&mut stage.world, &stage.clients);
-        let claim = |node: usize, value: &'static str| {
-            let put = clients[node].put(Bucket::Lww.name(), "k", value).if_absent();
-            // First attempts would be forwarded, and would not wait for the disk.
-            put.timeout(60 * SECOND).retry_of(PutId(node as u128)).into_future()
-        };
-        world.hosts[slow].disk.set_sickness(Some(Sickness::Hanging));
-        drop(clients[slow].put("plain", "jams the disk", "").timeout(SECOND).await);
-        let (_, won) = join(claim(slow, "loser"), async {
-            sleep(SECOND).await;
-            world.kill(between);
-            world.start(between);
-            sleep(8 * SECOND).await;
-            let won = claim(quick, "winner").await;
-            world.network.clear();
-            sleep(12 * SECOND).await;
-            world.hosts[slow].disk.set_sickness(None);
-            won
-        })
-        .await;
-        won.expect("a majority");
-        sleep(12 * SECOND).await;
-        let found = values(&clients[quick], Bucket::Lww.name(), "k").await;
-        expect("a loser does not discard the winner", found, "winner")
+        race_with_a_hanging_disk(&mut stage, "k", [slow, quick], Some(between), Put::if_absent)
+            .await
     })
 }
 
@@ -280,34 +297,13 @@ pub fn ballots_have_the_same_time(seed: u64) -> Result<(), Violation> {
     const RACES: [(&str, usize, usize); 3] = [("a", 0, 1), ("b", 0, 2), ("c", 1, 2)];
     simulate(async {
         let mut stage = stage(seed).await;
-        let bucket = Bucket::Lww.name();
         write_in_the_future(&mut stage, &RACES.map(|(key, ..)| key)).await;
         stage.heal().await;
         for (key, slow, quick) in RACES {
-            let Stage { world, clients, .. } = &stage;
-            let read = clients[slow].get(bucket, key).r(3).await.expect("no faults");
-            stage.separate(slow, quick).await;
-            let claim = |node: usize, value: &'static str| {
-                let put = clients[node].put(bucket, key, value).if_unchanged(&read);
-                // First attempts would be forwarded, and would not wait for the disk.
-                let id = PutId((slow * 100 + quick * 10 + node) as u128);
-                put.timeout(60 * SECOND).retry_of(id).into_future()
-            };
-            world.hosts[slow].disk.set_sickness(Some(Sickness::Hanging));
-            drop(clients[slow].put("plain", "jams the disk", "").timeout(SECOND).await);
-            let (_, won) = join(claim(slow, "loser"), async {
-                sleep(SECOND).await;
-                let won = claim(quick, "winner").await;
-                world.network.clear();
-                sleep(12 * SECOND).await;
-                world.hosts[slow].disk.set_sickness(None);
-                won
-            })
-            .await;
-            won.expect("a majority");
-            sleep(12 * SECOND).await;
-            let found = values(&clients[quick], bucket, key).await;
-            expect("a loser does not discard the winner", found, "winner")?;
+            let get = stage.clients[slow].get(Bucket::Lww.name(), key).r(3);
+            let read = get.await.expect("no faults");
+            let unchanged = |put: Put| put.if_unchanged(&read);
+            race_with_a_hanging_disk(&mut stage, key, [slow, quick], None, unchanged).await?;
         }
         Ok(())
     })
