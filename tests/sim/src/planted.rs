@@ -279,6 +279,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::TimeIgnoresContext => Some(crate::data::timestamp_of_the_future_is_replaced),
         Bug::TimeStaysAhead => Some(crate::data::corrected_clock_leaves_the_future),
         Bug::NameOutbids => Some(crate::data::ballots_have_the_same_time),
+        Bug::OvertakenLeaderWaits => Some(crate::data::rivals_race_beside_a_hanging_disk),
         Bug::BallotOfOwnClock => Some(crate::data::promise_is_lost_between_ballots),
         Bug::ExpiredDroppedUnread => Some(crate::data::writes_follow_missed_touches),
         Bug::ForwardedAfterRetry => Some(crate::data::asked_node_forwards_nothing),

@@ -84,6 +84,12 @@ bugs! {
             "promised.0 >= ballot.0" => "if $on { promised >= ballot } else { $old }",
     }
 
+    /// An overtaken leader waits for a replica whose disk hangs.
+    OvertakenLeaderWaits {
+        "node/coordinator/write/replicate.rs":
+            "self.is_overtaken = true;" => "self.is_overtaken = !$on;",
+    }
+
     /// A ballot takes its time from the leader's own clock.
     BallotOfOwnClock {
         "node/coordinator/write/lead.rs":

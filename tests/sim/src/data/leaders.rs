@@ -234,3 +234,41 @@ pub fn leader_fails(seed: u64, fault: LeaderFault) -> Result<(Duration, usize), 
 pub fn leader_is_nearly_full(seed: u64) -> Result<(), Violation> {
     leader_fails(seed, LeaderFault::Sick(Sickness::NearlyFull)).map(drop)
 }
+
+/// The disk of the first home replica has just begun to hang, so it still gives promises. Pairs of
+/// clients race for new keys at the two other replicas, which overtake each other.
+///
+/// # Errors
+/// A race has not exactly one winner, or a client has waited for the hanging disk.
+pub fn rivals_race_beside_a_hanging_disk(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let (mut world, first) = old_cluster(seed).await;
+        let second = world.client(Duration::from_secs(5)).await;
+        let claim = async |client: &Client, bucket: Bucket, key: &str, delay_ms: u64| {
+            sleep(Duration::from_millis(delay_ms)).await;
+            let began_at = Instant::now();
+            let stored = client.put(bucket.name(), key.to_owned(), "v").if_absent().await;
+            (stored.is_ok(), began_at.elapsed())
+        };
+        world.hosts[0].disk.set_sickness(Some(Sickness::Hanging));
+        // From this write on, the node leaves first attempts to the other replicas.
+        claim(&first, Bucket::Plain, &key_of(&world, 0, Bucket::Plain, "jam"), 0).await;
+        let race = async |number: u64| {
+            let bucket = BUCKETS[number as usize % BUCKETS.len()];
+            let key = key_of(&world, 0, bucket, &format!("race {number} "));
+            let (begin_ms, lag_ms) = (5 * number, number % 4);
+            let (one, other) = join(
+                claim(&first, bucket, &key, begin_ms),
+                claim(&second, bucket, &key, begin_ms + lag_ms),
+            )
+            .await;
+            let longest = one.1.max(other.1);
+            if one.0 != other.0 && longest <= WAIT_MAX {
+                return Ok(());
+            }
+            let what = format!("{key}: done and waited: {one:?}, {other:?}");
+            Err(Violation { promise: "a hanging disk delays no race", key: None, what })
+        };
+        join_all((0..120).map(race)).await.into_iter().collect()
+    })
+}

@@ -51,7 +51,9 @@ pub use self::{
         timestamp_of_the_future_is_replaced, touch_arrives_after_a_pause,
         wrong_clocks_write_in_turn,
     },
-    leaders::{LeaderFault, leader_fails, leader_is_nearly_full},
+    leaders::{
+        LeaderFault, leader_fails, leader_is_nearly_full, rivals_race_beside_a_hanging_disk,
+    },
     logout::{delete_wins_for_ever, logout_outlasts_its_edits},
     mixed::{
         carts_are_changed_beyond_a_cut, changes_follow_longer_lives,

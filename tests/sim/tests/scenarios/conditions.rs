@@ -55,6 +55,11 @@ fn overtaken_leader_is_not_acknowledged() {
 }
 
 #[test]
+fn overtaken_leader_waits_for_no_hanging_disk() {
+    first_seeds(3).try_for_each(data::rivals_race_beside_a_hanging_disk).unwrap();
+}
+
+#[test]
 fn deletes_of_a_full_leader_keep_the_order() {
     first_seeds(2).try_for_each(data::full_leader_deletes).unwrap();
 }

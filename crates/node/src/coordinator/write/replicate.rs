@@ -228,6 +228,8 @@ struct Replication<'a> {
     tried_here: Vec<NodeId>,
     errors: Vec<String>,
     has_asked_sync: bool,
+    /// Whether a replica has given its promise to another conditional write.
+    is_overtaken: bool,
     answered: bool,
 }
 
@@ -267,6 +269,7 @@ impl<'a> Replication<'a> {
             tried_here: own.into_iter().collect(),
             errors: Vec::new(),
             has_asked_sync: false,
+            is_overtaken: false,
             answered: false,
         };
         if let Some(slot) = own {
@@ -454,6 +457,9 @@ impl<'a> Replication<'a> {
                     if is_late && self.quorum.verdict() == Verdict::Waiting {
                         self.sync_elsewhere();
                         gone.into_iter().for_each(|home| self.replace_late(home));
+                        if self.is_overtaken && now >= late_at + self.travel_time() + slack() {
+                            self.stop_waiting_for(|_| true);
+                        }
                     }
                 }
             }
@@ -492,7 +498,7 @@ impl<'a> Replication<'a> {
     fn silent_or_hanging(&self, begun: Instant) -> Vec<NodeId> {
         let Replication { core, context, quorum, .. } = self;
         let waited = begun.elapsed();
-        let travel = core.peers.travel_time(context.members.homes.iter().copied());
+        let travel = self.travel_time();
         let transfer = LATE_PER_BYTE * self.version.stamped.state.len() as u32;
         let is_last_chance = context.time_left() <= waited.min(FALLBACK_TIME + travel + transfer);
         let is_awaited = |home: &NodeId| {
@@ -503,6 +509,10 @@ impl<'a> Replication<'a> {
         let awaited = context.members.homes.iter().copied().filter(is_awaited);
         let hangs = waited >= HANGS_AFTER + slack();
         awaited.filter(|home| is_last_chance || hangs || !core.peers.probe(*home)).collect()
+    }
+
+    fn travel_time(&self) -> Duration {
+        self.core.peers.travel_time(self.context.members.homes.iter().copied())
     }
 
     fn replace_late(&mut self, home: NodeId) {
@@ -536,7 +546,9 @@ impl<'a> Replication<'a> {
                 self.quorum.failed(contact);
                 self.errors
                     .push(format!("{}: another conditional write came between", contact.node));
-                self.stop_waiting_for_failing_nodes();
+                self.is_overtaken = true;
+                let peers = &self.core.peers;
+                self.stop_waiting_for(|node| peers.is_failing(node));
             }
             Ok(standing) if is_same_epoch(standing, self.context.members.epoch) => {
                 self.quorum.answered(contact);
@@ -553,12 +565,12 @@ impl<'a> Replication<'a> {
         }
     }
 
-    /// The next attempt of an overtaken write ends sooner than a second wait for a node that has
-    /// just failed to answer.
-    fn stop_waiting_for_failing_nodes(&mut self) {
-        let awaited = self.quorum.outstanding().copied();
-        let failing: Vec<_> = awaited.filter(|it| self.core.peers.is_failing(it.node)).collect();
-        for contact in failing {
+    /// An overtaken write may need a sick replica for its majority. The next attempt does not, so
+    /// it ends sooner than a wait for a node that is late, or that has just failed to answer.
+    fn stop_waiting_for(&mut self, is_sick: impl Fn(NodeId) -> bool) {
+        let sick: Vec<_> =
+            self.quorum.outstanding().copied().filter(|it| is_sick(it.node)).collect();
+        for contact in sick {
             self.quorum.failed(contact);
             self.errors.push(format!("{}: no answer in time", contact.node));
         }
