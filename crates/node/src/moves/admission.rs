@@ -15,7 +15,12 @@
 //! See `docs/internals/protocols/garbage-collection.md`. In a large cluster, an admitted disk must
 //! also enrol for each partition: see `keepers`.
 
-use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use dynkv_net::Class;
@@ -23,8 +28,8 @@ use dynkv_proto::{
     Admit, AdmitReply, Failure, FailureCode, Frame, Marks, PartitionMarks, RecoveryChange,
 };
 use dynkv_ring::{Change, History, NodeId, PartitionId, most_hosts};
-use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
-use tokio::time::{sleep, timeout};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
     cluster::{NotServing, View, disk},
@@ -39,6 +44,8 @@ use crate::{
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a disk that a majority has admitted waits for the marks of the other members.
+const LATE: Duration = Duration::from_millis(200);
 
 /// Gets this node's disk admitted, and answers other nodes that ask for admission.
 pub(crate) struct Admission {
@@ -226,7 +233,7 @@ pub(crate) fn is_disk_checked(core: &Core, view: &View) -> bool {
 /// because the other members count its data as lost.
 async fn confirm(core: &Core) {
     let (me, disk) = (core.cluster.me.id, core.cluster.me.disk);
-    let mut confirmed = std::collections::BTreeSet::from([me]);
+    let mut confirmed = BTreeSet::from([me]);
     loop {
         let mut changes = core.cluster.subscribe();
         let view = core.cluster.view();
@@ -292,54 +299,81 @@ enum AdmitError {
 /// they are a majority.
 async fn ask(core: &Core, view: &View, disk: u64) -> Result<BTreeMap<u32, Marks>, AdmitError> {
     let me = core.cluster.me.id;
-    let members = || view.membership.members().map(|state| &state.member);
-    let others: Vec<NodeId> = members().map(|it| it.id).filter(|id| *id != me).collect();
-    let asked = others.iter().copied().map(|other| async move {
-        let frame = Frame::new(&Admit { node: me, disk }, Bytes::new());
-        let asked = core.peers.request::<AdmitReply>(other, Class::Background, frame, CALL_TIMEOUT);
-        tokio::select! {
-            biased;
-            answer = asked => answer,
-            () = core.peers.until_silent(other) => Err(PeerError::Unreachable(format!("{other} is silent"))),
-        }
-    });
-    let (mut admitting, mut newcomers) = (Vec::new(), vec![me]);
-    let mut greatest = BTreeMap::<u32, Marks>::new();
-    for (other, answer) in others.iter().zip(join_all(asked).await) {
-        let (reply, _) = match answer {
-            Ok(reply) => reply,
-            Err(error) => {
-                tracing::debug!(%error, "a member did not admit this node's disk");
-                continue;
-            }
-        };
+    let mut replies = Replies::new();
+    for (other, reply) in collect_replies(core, view, disk).await {
         let history = History::from_bytes(&reply.history)
             .map_err(|error| AdmitError::History(error.to_string()))?;
-        if !core.cluster.take_removals(&history, *other) {
+        if !core.cluster.take_removals(&history, other) {
             continue;
         }
         core.cluster
             .merge_history(&history)
             .await
             .map_err(|error| AdmitError::History(error.to_string()))?;
-        if reply.is_newcomer {
-            newcomers.push(*other);
-            continue;
-        }
-        admitting.push(*other);
-        for PartitionMarks { partition, marks } in reply.marks {
-            let greatest = greatest.entry(partition).or_default();
-            *greatest = greatest.latest(marks);
-        }
+        replies.insert(other, reply);
     }
-    // Members that wait for admission do not count. Otherwise, several new disks would wait for
-    // each other.
-    let holders: Vec<_> = members().filter(|it| !newcomers.contains(&it.id)).collect();
-    let suffices = holders.is_empty() || most_hosts(holders, |id| admitting.contains(&id));
+    let suffices = is_majority(view, me, &replies);
+    replies.retain(|_, reply| !reply.is_newcomer);
     if !suffices {
-        return Err(AdmitError::TooFew { got: admitting.len() });
+        return Err(AdmitError::TooFew { got: replies.len() });
+    }
+    let mut greatest = BTreeMap::<u32, Marks>::new();
+    for PartitionMarks { partition, marks } in replies.into_values().flat_map(|it| it.marks) {
+        let greatest = greatest.entry(partition).or_default();
+        *greatest = greatest.latest(marks);
     }
     Ok(greatest)
+}
+
+type Replies = BTreeMap<NodeId, AdmitReply>;
+
+/// Waits until every other member has answered or failed, or until the rest is late beside a
+/// majority. A member whose disk hangs is not silent, and takes seconds to fail.
+async fn collect_replies(core: &Core, view: &View, disk: u64) -> Replies {
+    let me = core.cluster.me.id;
+    let ask_member = async |other: NodeId, is_repeated: bool| {
+        if is_repeated {
+            sleep(RETRY_PAUSE).await;
+        }
+        let frame = Frame::new(&Admit { node: me, disk }, Bytes::new());
+        let asked = core.peers.request::<AdmitReply>(other, Class::Background, frame, CALL_TIMEOUT);
+        let silent = || PeerError::Unreachable(format!("{other} is silent"));
+        tokio::select! {
+            biased;
+            answer = asked => (other, answer),
+            () = core.peers.until_silent(other) => (other, Err(silent())),
+        }
+    };
+    let members = view.membership.members().map(|state| state.member.id);
+    let mut awaited: BTreeSet<NodeId> = members.filter(|id| *id != me).collect();
+    let mut asked: FuturesUnordered<_> = awaited.iter().map(|id| ask_member(*id, false)).collect();
+    let mut replies = Replies::new();
+    let mut until = Instant::now() + CALL_TIMEOUT;
+    while !awaited.is_empty() {
+        let Ok(Some((other, answer))) = timeout_at(until, asked.next()).await else { break };
+        awaited.remove(&other);
+        match answer {
+            Ok((reply, _)) => drop(replies.insert(other, reply)),
+            Err(error) => {
+                tracing::debug!(%error, "a member did not admit this node's disk");
+                // It refuses until it has stored the entry that names the disk.
+                asked.push(ask_member(other, true));
+            }
+        }
+        if is_majority(view, me, &replies) {
+            until = until.min(Instant::now() + LATE);
+        }
+    }
+    replies
+}
+
+/// Members that wait for admission do not count. Otherwise, several new disks would wait for each
+/// other.
+fn is_majority(view: &View, me: NodeId, replies: &Replies) -> bool {
+    let is_newcomer = |id: NodeId| id == me || replies.get(&id).is_some_and(|it| it.is_newcomer);
+    let members = view.membership.members().map(|state| &state.member);
+    let holders: Vec<_> = members.filter(|it| !is_newcomer(it.id)).collect();
+    holders.is_empty() || most_hosts(holders, |id| replies.contains_key(&id))
 }
 
 fn has_any(core: &Core, space: Space, prefix: &[u8]) -> Result<bool, StorageError> {

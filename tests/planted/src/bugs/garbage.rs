@@ -108,8 +108,8 @@ bugs! {
     /// One member alone admits a new disk.
     AdmittedByOne {
         "node/moves/admission.rs":
-            "holders.is_empty() || most_hosts(holders, |id| admitting.contains(&id))" =>
-            "if $on { !admitting.is_empty() } else { $old }",
+            "holders.is_empty() || most_hosts(holders, |id| replies.contains_key(&id))" =>
+            "if $on { replies.values().any(|it| !it.is_newcomer) } else { $old }",
     }
 
     /// A disk that was restored from a snapshot is admitted like an empty one.

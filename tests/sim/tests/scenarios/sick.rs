@@ -33,6 +33,16 @@ fn join_beside_a_full_disk_stops_no_request() {
     assert!(cells.iter().all(|cell| matches!(cell, Cell::Right { .. })), "{cells:?}");
 }
 
+/// The seed picks the sick member. The list of buckets waits until the new disk is admitted.
+#[test]
+fn join_beside_a_hanging_disk_delays_no_export() {
+    for seed in 1..=4 {
+        let row = Row::new(Fault::DiskHangs, Layout::Home, seed);
+        let cells = row.run(&[Operation::Export, Operation::Join]);
+        assert!(matches!(cells[..], [Cell::Right { .. }, Cell::Named]), "{seed}: {cells:?}");
+    }
+}
+
 #[test]
 fn buckets_of_a_cut_off_member_stop_no_export() {
     let row = Row::new(Fault::CutFromNodes, Layout::Unrelated, 1);
