@@ -44,7 +44,8 @@ use crate::{
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a disk that a majority has admitted waits for the marks of the other members.
+/// How long an empty disk waits for further answers when it has those of a majority. A member whose
+/// disk hangs is not silent, and takes seconds to fail.
 const LATE: Duration = Duration::from_millis(200);
 
 /// Gets this node's disk admitted, and answers other nodes that ask for admission.
@@ -299,8 +300,22 @@ enum AdmitError {
 /// they are a majority.
 async fn ask(core: &Core, view: &View, disk: u64) -> Result<BTreeMap<u32, Marks>, AdmitError> {
     let me = core.cluster.me.id;
+    let members = view.membership.members().map(|state| state.member.id);
+    let mut unheard: BTreeSet<NodeId> = members.filter(|id| *id != me).collect();
+    let mut asked: FuturesUnordered<_> =
+        unheard.iter().map(|other| ask_member(core, *other, disk, false)).collect();
+    // A disk with data waits for all members: a single one may know that it is an old copy.
+    let is_empty = !has_data(core)?;
+    let mut until = Instant::now() + CALL_TIMEOUT;
     let mut replies = Replies::new();
-    for (other, reply) in collect_replies(core, view, disk).await {
+    while !unheard.is_empty() {
+        let Ok(Some((other, answer))) = timeout_at(until, asked.next()).await else { break };
+        unheard.remove(&other);
+        let Some(reply) = answer else {
+            // A member refuses until it has stored the entry that names the disk.
+            asked.push(ask_member(core, other, disk, true));
+            continue;
+        };
         let history = History::from_bytes(&reply.history)
             .map_err(|error| AdmitError::History(error.to_string()))?;
         if !core.cluster.take_removals(&history, other) {
@@ -311,6 +326,9 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<BTreeMap<u32, Marks>
             .await
             .map_err(|error| AdmitError::History(error.to_string()))?;
         replies.insert(other, reply);
+        if is_empty && is_majority(view, me, &replies) {
+            until = until.min(Instant::now() + LATE);
+        }
     }
     let suffices = is_majority(view, me, &replies);
     replies.retain(|_, reply| !reply.is_newcomer);
@@ -325,47 +343,30 @@ async fn ask(core: &Core, view: &View, disk: u64) -> Result<BTreeMap<u32, Marks>
     Ok(greatest)
 }
 
-type Replies = BTreeMap<NodeId, AdmitReply>;
-
-/// Waits until every other member has answered or failed, or until the rest is late beside a
-/// majority. A member whose disk hangs is not silent, and takes seconds to fail.
-async fn collect_replies(core: &Core, view: &View, disk: u64) -> Replies {
-    let me = core.cluster.me.id;
-    let ask_member = async |other: NodeId, is_repeated: bool| {
-        if is_repeated {
-            sleep(RETRY_PAUSE).await;
-        }
-        let frame = Frame::new(&Admit { node: me, disk }, Bytes::new());
-        let asked = core.peers.request::<AdmitReply>(other, Class::Background, frame, CALL_TIMEOUT);
-        let silent = || PeerError::Unreachable(format!("{other} is silent"));
-        tokio::select! {
-            biased;
-            answer = asked => (other, answer),
-            () = core.peers.until_silent(other) => (other, Err(silent())),
-        }
-    };
-    let members = view.membership.members().map(|state| state.member.id);
-    let mut awaited: BTreeSet<NodeId> = members.filter(|id| *id != me).collect();
-    let mut asked: FuturesUnordered<_> = awaited.iter().map(|id| ask_member(*id, false)).collect();
-    let mut replies = Replies::new();
-    let mut until = Instant::now() + CALL_TIMEOUT;
-    while !awaited.is_empty() {
-        let Ok(Some((other, answer))) = timeout_at(until, asked.next()).await else { break };
-        awaited.remove(&other);
-        match answer {
-            Ok((reply, _)) => drop(replies.insert(other, reply)),
-            Err(error) => {
-                tracing::debug!(%error, "a member did not admit this node's disk");
-                // It refuses until it has stored the entry that names the disk.
-                asked.push(ask_member(other, true));
-            }
-        }
-        if is_majority(view, me, &replies) {
-            until = until.min(Instant::now() + LATE);
-        }
+async fn ask_member(
+    core: &Core,
+    other: NodeId,
+    disk: u64,
+    is_repeated: bool,
+) -> (NodeId, Option<AdmitReply>) {
+    if is_repeated {
+        sleep(RETRY_PAUSE).await;
     }
-    replies
+    let frame = Frame::new(&Admit { node: core.cluster.me.id, disk }, Bytes::new());
+    let asked = core.peers.request::<AdmitReply>(other, Class::Background, frame, CALL_TIMEOUT);
+    let silent = || PeerError::Unreachable(format!("{other} is silent"));
+    let answer = tokio::select! {
+        biased;
+        answer = asked => answer,
+        () = core.peers.until_silent(other) => Err(silent()),
+    };
+    if let Err(error) = &answer {
+        tracing::debug!(%error, "a member did not admit this node's disk");
+    }
+    (other, answer.ok().map(|(reply, _)| reply))
 }
+
+type Replies = BTreeMap<NodeId, AdmitReply>;
 
 /// Members that wait for admission do not count. Otherwise, several new disks would wait for each
 /// other.
@@ -385,12 +386,15 @@ fn has_any(core: &Core, space: Space, prefix: &[u8]) -> Result<bool, StorageErro
     Ok(found)
 }
 
+fn has_data(core: &Core) -> Result<bool, StorageError> {
+    Ok(has_any(core, Space::Records, &[])? || has_any(core, Space::Hints, &[])?)
+}
+
 /// The partitions for which a restored or returned disk keeps its own agreement, sorted. A disk
 /// that need not enrol keeps all partitions.
 fn partitions_with_data(core: &Core, must_enrol: bool) -> Result<Vec<u32>, StorageError> {
     let mut found = Vec::new();
-    let has_data = has_any(core, Space::Records, &[])? || has_any(core, Space::Hints, &[])?;
-    if has_data {
+    if has_data(core)? {
         for partition in 0..core.cluster.view().membership.partitions().get() {
             let hints = core.replica.hints.targets_in(partition);
             let was_kept = core.partitions.look(partition, |part| part.rules.role().is_some());

@@ -114,7 +114,7 @@ bugs! {
 
     /// A disk that was restored from a snapshot is admitted like an empty one.
     RestoredTakenForEmpty {
-        "node/moves/admission.rs": "if has_data" => "$old && !$on",
+        "node/moves/admission.rs": "if has_data(core)?" => "$old && !$on",
     }
 
     /// A node reuses a record's actor after its context entry was removed.
