@@ -7,7 +7,7 @@ use dynkv_client::{Client, Error, Quorum};
 use dynkv_ring::{NodeId, Position};
 use dynkv_sim::{
     data,
-    disk::Sickness,
+    disk::{Sickness, Speed},
     sick::{Cell, Fault, Layout, Operation, Row},
     world::{World, simulate},
 };
@@ -40,6 +40,46 @@ fn join_beside_a_hanging_disk_delays_no_export() {
         let row = Row::new(Fault::DiskHangs, Layout::Home, seed);
         let cells = row.run(&[Operation::Export, Operation::Join]);
         assert!(matches!(cells[..], [Cell::Right { .. }, Cell::Named]), "{seed}: {cells:?}");
+    }
+}
+
+/// The slow member may be the only one that knows of a round that a restored disk has missed.
+#[test]
+fn only_an_empty_disk_is_admitted_without_a_slow_member() {
+    for is_empty in [true, false] {
+        simulate(async {
+            let mut world = World::new(1, 5);
+            world.create_cluster(16, 3, 0).await;
+            let client = world.client(Duration::from_secs(5)).await;
+            for key in keys() {
+                client.put("b", key, "v").await.unwrap();
+            }
+            sleep(Duration::from_secs(12)).await;
+            world.kill(0);
+            let disk = &world.hosts[0].disk;
+            match is_empty {
+                true => disk.wipe(),
+                false => disk.restore(&disk.as_new_disk(disk.snapshot())),
+            }
+            let slow = Speed { sync: Duration::from_millis(900), ..Speed::USUAL };
+            world.hosts[4].disk.set_speed(slow);
+            let named = |world: &World| {
+                world.node(1).unwrap().membership().member(&world.hosts[0].id).unwrap().disk
+            };
+            let former = named(&world);
+            world.start(0);
+            // The time from the entry that names the disk until its admission.
+            let mut waited = Duration::ZERO;
+            for _ in 0..2000 {
+                let pause = Duration::from_millis(10);
+                sleep(pause).await;
+                if named(&world) != former && world.counters()["disks_admitted"] == 0 {
+                    waited += pause;
+                }
+            }
+            assert_eq!(world.counters()["disks_admitted"], 1);
+            assert_eq!(waited < Duration::from_millis(600), is_empty, "{waited:?}");
+        });
     }
 }
 
