@@ -91,7 +91,7 @@ pub(crate) struct Attempts {
     policy: RetryPolicy,
     /// The latest attempt whose outcome is unknown.
     unknown: Option<NodeError>,
-    /// The latest refusal.
+    /// The latest refusal. A quorum that was missed in a hurry does not replace a missed quorum.
     refused: Option<(FailureCode, NodeError)>,
     /// Nodes that sent damaged values.
     damaged: Vec<NodeId>,
@@ -110,6 +110,8 @@ pub(crate) struct Attempts {
     /// The number of attempts at nodes that are too old for the request.
     too_old: u32,
     is_late: bool,
+    /// Whether the latest attempt has too little time to hear the farthest replicas.
+    is_hurried: bool,
 }
 
 /// An error and the node at which it occurred.
@@ -136,6 +138,11 @@ const SILENCE_MAX: Duration = Duration::from_millis(140);
 /// check of a node comes later than this, unless the request is large.
 const LEADER_SILENCE_MAX: Duration = Duration::from_millis(50);
 
+/// The shortest time limit that suffices with a node at the distance `farthest`.
+fn sufficient_limit(farthest: Duration) -> Duration {
+    ATTEMPT_LIMIT_MIN + farthest * ATTEMPT_ROUND_TRIPS
+}
+
 impl Attempts {
     pub(crate) fn new(policy: RetryPolicy) -> Attempts {
         Attempts {
@@ -151,6 +158,7 @@ impl Attempts {
             count: 0,
             too_old: 0,
             is_late: false,
+            is_hurried: false,
         }
     }
 
@@ -232,7 +240,12 @@ impl Attempts {
             RetryPolicy::Put | RetryPolicy::Conditional | RetryPolicy::Promised => 2,
             RetryPolicy::Once | RetryPolicy::AtMostOnce => 1,
         };
-        (left / share).max(ATTEMPT_LIMIT_MIN + farthest * ATTEMPT_ROUND_TRIPS).min(left)
+        (left / share).max(sufficient_limit(farthest)).min(left)
+    }
+
+    /// Records the time limit of the next attempt.
+    pub(crate) fn note_limit(&mut self, limit: Duration, farthest: Duration) {
+        self.is_hurried = limit < sufficient_limit(farthest);
     }
 
     /// Records a failed attempt at `node` and decides what to do next.
@@ -288,7 +301,13 @@ impl Attempts {
                 if is_unknown {
                     return self.record_unknown(error, was_second);
                 }
-                self.refused = Some((code, error));
+                // A hurried attempt blames healthy replicas, and would hide the sick one.
+                let hides_cause = self.is_hurried
+                    && code == FailureCode::Quorum
+                    && matches!(self.refused, Some((FailureCode::Quorum, _)));
+                if !hides_cause {
+                    self.refused = Some((code, error));
+                }
                 self.too_old += u32::from(code == FailureCode::UnknownKind);
                 match code {
                     FailureCode::NotHome | FailureCode::NotServing => NextStep::RefreshView,
@@ -624,6 +643,21 @@ mod tests {
             Attempts::new(RetryPolicy::Read).into_error().code(),
             Some(FailureCode::Timeout)
         );
+    }
+
+    #[test]
+    fn hurried_attempt_hides_no_missed_quorum() {
+        let farthest = Duration::from_millis(80);
+        let (quorum, other) = (FailureCode::Quorum, FailureCode::Overloaded);
+        for (first, limit_ms, reported) in [(quorum, 100, 1), (quorum, 500, 2), (other, 100, 2)] {
+            let mut attempts = Attempts::new(RetryPolicy::Read);
+            attempts.record(node(1), no(first));
+            attempts.note_limit(Duration::from_millis(limit_ms), farthest);
+            assert_eq!(attempts.record(node(2), no(quorum)), NextNode);
+            let error = attempts.into_error();
+            assert!(matches!(error, Error::NotDone { node: Some(it), .. } if it == node(reported)));
+            assert_eq!(error.code(), Some(quorum));
+        }
     }
 
     #[test]

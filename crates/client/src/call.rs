@@ -210,7 +210,9 @@ impl Call<'_> {
         if left.is_zero() || left < ATTEMPT_LIMIT_MIN && self.attempts.count() > 0 {
             return Err(NextStep::GiveUp);
         }
-        let limit = self.attempts.limit(left, inner.pool.farthest());
+        let farthest = inner.pool.farthest();
+        let limit = self.attempts.limit(left, farthest);
+        self.attempts.note_limit(limit, farthest);
         let connection = match self.connect(view, node, limit).await {
             Ok(connection) => connection,
             Err(error) => {
