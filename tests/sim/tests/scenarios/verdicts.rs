@@ -52,13 +52,18 @@ fn backup_doubts_a_lost_disk_that_was_alone_in_its_region() {
     assert!(findings.answers.iter().any(|it| it == "backup at the admission no"), "{findings:?}");
 }
 
-/// At that moment, only the wiped node knows of its new disk.
+/// For six seconds, only the wiped node knows of its new disk. Then its partitions begin to move,
+/// and requests fail if the stop of another node is not noticed yet.
 #[test]
 fn restart_waits_for_a_new_disk() {
-    let mut case = Case::new(3_352_374_400, Layout::Refilling, Quorum::None, &[1]);
-    (case.has_defaults, case.has_slow_reads, case.cut_at_ms) = (true, false, 3709);
-    let findings = case.run();
-    assert!(findings.answers.iter().any(|it| it == "restart no"), "{findings:?}");
+    let case = Case::new(3_352_374_400, Layout::Refilling, Quorum::None, &[1]);
+    let answers = [3709, 5900].map(|cut_at_ms| {
+        let findings = Case { cut_at_ms, ..case.clone() }.run();
+        assert_eq!(findings.wrong, [""; 0]);
+        findings.answers.into_iter().find(|it| it.starts_with("restart ")).unwrap()
+    });
+    assert!(answers.iter().all(|it| it.starts_with("restart no")), "{answers:?}");
+    assert!(answers.iter().any(|it| it == "restart no"), "{answers:?}");
 }
 
 #[test]
