@@ -648,7 +648,8 @@ mod tests {
     #[test]
     fn hurried_attempt_hides_no_missed_quorum() {
         let farthest = Duration::from_millis(80);
-        let (quorum, other) = (FailureCode::Quorum, FailureCode::Overloaded);
+        let quorum = FailureCode::Quorum;
+        let other = FailureCode::Overloaded;
         for (first, limit_ms, reported) in [(quorum, 100, 1), (quorum, 500, 2), (other, 100, 2)] {
             let mut attempts = Attempts::new(RetryPolicy::Read);
             attempts.record(node(1), no(first));

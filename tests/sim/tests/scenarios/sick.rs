@@ -57,9 +57,10 @@ fn only_an_empty_disk_is_admitted_without_a_slow_member() {
             sleep(Duration::from_secs(12)).await;
             world.kill(0);
             let disk = &world.hosts[0].disk;
-            match is_empty {
-                true => disk.wipe(),
-                false => disk.restore(&disk.as_new_disk(disk.snapshot())),
+            if is_empty {
+                disk.wipe();
+            } else {
+                disk.restore(&disk.as_new_disk(disk.snapshot()));
             }
             let slow = Speed { sync: Duration::from_millis(900), ..Speed::USUAL };
             world.hosts[4].disk.set_speed(slow);
