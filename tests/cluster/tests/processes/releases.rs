@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 
 use crate::{DYN, fleet::Fleet, redis_client::RedisClient, survival::runtime};
 
-const RELEASES: [&str; 7] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6"];
+const RELEASES: [&str; 8] =
+    ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6", "0.1.7"];
 
 /// The fixtures that a checkout has written between two releases.
 const FORMATS: [&str; 7] =
@@ -32,7 +33,7 @@ fn format_of(fixture: &str) -> u64 {
         "0.1.3" => 5,
         "0.1.4" => 6,
         "0.1.5" => 7,
-        "0.1.6" => 8,
+        "0.1.6" | "0.1.7" => 8,
         _ => fixture.strip_prefix("format-").expect("the format of a release").parse().unwrap(),
     }
 }
