@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Cuts the power of nodes on real file systems, and lets their syncs fail.
 
-Needs Linux, the root user, loop devices and 2 GB of free memory. DYN names the program; the default
-is target/optimised/dyn. Exit code 1: a scene has failed. 77: this machine cannot run the scenes.
+Needs Linux, the root user, loop devices and 6 GB of free memory. DYN names the program; the default
+is target/optimised/dyn. DYN_OLD names that of the latest release, which one scene upgrades from.
+Exit code 1: a scene has failed. 77: this machine cannot run the scenes.
 """
 
 import argparse
@@ -15,11 +16,14 @@ import time
 from contextlib import closing
 from pathlib import Path
 
+from deletes import CELLS
 from disk import run
 from machines import Machines
 from nodes import ROOT
 from scenes import SCENES
 
+#: These scenes take minutes, so they run on the first file system only.
+DELETES = {cell.name: cell for cell in CELLS}
 KINDS = ("ext4", "xfs")
 PROGRAMS = ("cc", "fstrim", "ip", "setpriv", "unshare")
 CANNOT_RUN = 77
@@ -45,7 +49,7 @@ def play(name: str, kind: str, is_short: bool, top: Path) -> bool:
     dyn = Path(os.environ.get("DYN", TARGET / "optimised/dyn"))
     with closing(Machines(dyn, folder, kind)) as it:
         try:
-            done = SCENES[name](it, is_short)
+            done = (DELETES.get(name) or SCENES[name])(it, is_short)
         except RuntimeError as error:
             print(f"FAILED: {name} on {kind}: {error}")
             for log in sorted(folder.glob("*.log")):
@@ -57,15 +61,17 @@ def play(name: str, kind: str, is_short: bool, top: Path) -> bool:
 
 def main() -> int:
     """Starts itself again as the first process of new namespaces, and runs the scenes there."""
+    known = [*SCENES, *DELETES]
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("scenes", nargs="*", help=f"default: {' '.join(SCENES)}")
+    parser.add_argument("scenes", nargs="*", help=f"default: {' '.join(known)}")
     parser.add_argument("--fs", choices=KINDS, action="append", help="default: both")
     parser.add_argument("--short", action="store_true", help="cut at only some of the steps")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
-    names, kinds = args.scenes or list(SCENES), args.fs or list(KINDS)
-    if unknown := [name for name in names if name not in SCENES]:
-        parser.error(f"there is no scene {unknown[0]}: choose from {', '.join(SCENES)}")
+    names = args.scenes or (known[: len(SCENES) + 1] if args.short else known)
+    kinds = args.fs or list(KINDS)
+    if unknown := [name for name in names if name not in known]:
+        parser.error(f"there is no scene {unknown[0]}: choose from {', '.join(known)}")
     if not args.isolated or os.getpid() != 1:
         if why := obstacle(kinds):
             print(f"the disks cannot be tested: {why}", file=sys.stderr)
@@ -78,7 +84,8 @@ def main() -> int:
     run("mount", "-t", "tmpfs", "none", top)
     run("ip", "link", "set", "lo", "up")
     run("cc", "-shared", "-fPIC", "-o", top / "trap.so", Path(__file__).with_name("trap.c"))
-    passed = [play(name, kind, args.short, top) for kind in kinds for name in names]
+    plays = [(name, kind) for kind in kinds for name in names if name in SCENES or kind == kinds[0]]
+    passed = [play(name, kind, args.short, top) for name, kind in plays]
     return 0 if all(passed) else 1
 
 
